@@ -89,6 +89,7 @@ class Agent:
         worker: runs the tasks.
         network: applies network state.
         streams: serves managers' requests about containers on this node.
+        introduce: adds to the first message of a session which host it comes from.
     """
 
     def __init__(
@@ -99,7 +100,9 @@ class Agent:
         worker: Worker,
         network: MeshNetwork,
         streams: StreamServer,
+        introduce: Callable[[OpenSession], OpenSession] = lambda opening: opening,
     ) -> None:
+        self._introduce = introduce
         self._node_id = node_id
         self._describe = describe
         self._keeper = keeper
@@ -192,24 +195,23 @@ class Agent:
     async def _serve(self, link: Link, backoff: Backoff) -> None:
         ended = await self._worker.ended_tasks()
         described = self._described = self._describe_node(self._describe())
-        await link.send(
-            OpenSession(
-                node_id=self._node_id,
-                description=described.description,
-                volumes=described.volumes,
-                stamps=described.stamps,
-                serves_streams=True,
-                takes_overlays=True,
-                pulls_ahead=True,
-                takes_path_changes=True,
-                can_omit_heartbeats=True,
-                accepts_any_label=True,
-                takes_upkeep=bool(self._monitoring.parts),
-                data_path_digest=data_path_digest(self._data_path) if self._data_path.peers else "",
-                shutdown=described.shutdown,
-                ended=ended,
-            )
+        opening = OpenSession(
+            node_id=self._node_id,
+            description=described.description,
+            volumes=described.volumes,
+            stamps=described.stamps,
+            serves_streams=True,
+            takes_overlays=True,
+            pulls_ahead=True,
+            takes_path_changes=True,
+            can_omit_heartbeats=True,
+            accepts_any_label=True,
+            takes_upkeep=bool(self._monitoring.parts),
+            data_path_digest=data_path_digest(self._data_path) if self._data_path.peers else "",
+            shutdown=described.shutdown,
+            ended=ended,
         )
+        await link.send(self._introduce(opening))
         async with asyncio.timeout(self._opening_seconds):
             opened = await link.receive()
         if not isinstance(opened, SessionOpened):

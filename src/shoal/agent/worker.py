@@ -51,14 +51,18 @@ class Worker:
         self._report_sequence = 0
         self._report_wake = asyncio.Event()
         self._is_stopped = False
+        self._has_assignments = asyncio.Event()
         self.stamps = parts.stamps
         self._stamping: list[asyncio.Task[None]] = []
 
-    def start(self) -> None:
-        """Resume the tasks this node had when the daemon stopped."""
+    def start(self, may_be_copy: bool = False) -> None:
+        """Resume the tasks this node had when the daemon stopped.
+
+        On a host that `may_be_copy` of another, those that hadn't started wait until a manager has assigned tasks.
+        """
         for record in self._database.load():
             self._revisions[record.revision.id] = record.revision
-            self._begin(record.task, record.revision)
+            self._begin(record.task, record.revision, may_be_copy and record.task.status.state < TaskState.RUNNING)
         self._stamping = [asyncio.create_task(supervise("stamps", self.stamps.run), name="stamps")]
 
     async def stop(self) -> None:
@@ -122,6 +126,7 @@ class Worker:
         """Take assignments from a manager."""
         if self._is_stopped:
             return
+        self._has_assignments.set()
         self._parts.payloads.handle(assignments)
         for revision in assignments.revisions:
             self._revisions[revision.id] = revision
@@ -143,6 +148,13 @@ class Worker:
             self._revisions.pop(id_, None)
         if assignments.complete:
             self._remove_strays()
+
+    def end_tasks(self) -> None:
+        """Stop all tasks, but keep their containers and anonymous volumes."""
+        for runner in self._runners.values():
+            if runner.task.is_wanted:
+                self._change(runner, replace(runner.task, desired_state=TaskState.SHUTDOWN))
+        self._has_assignments.set()
 
     def _change(self, runner: TaskRunner, task: Task) -> None:
         runner.limit_drain(task.drain_ns)
@@ -176,15 +188,20 @@ class Worker:
             self._parts.stopping.discard(name)
         await self._parts.network.detach(task_id)
 
-    def _begin(self, task: Task, revision: Revision) -> None:
+    def _begin(self, task: Task, revision: Revision, is_held: bool = False) -> None:
         if task.status.state < TaskState.ASSIGNED:
             task = replace(task, status=replace(task.status, state=TaskState.ASSIGNED))
         runner = TaskRunner(self._parts, task, revision, self._status_changed, self._database.written)
         self._runners[task.id] = runner
-        self._running[task.id] = asyncio.create_task(runner.run(), name=f"task {task.id}")
+        run = self._run_once_assigned(runner) if is_held and not runner.has_unreported_end else runner.run()
+        self._running[task.id] = asyncio.create_task(run, name=f"task {task.id}")
         self._running[task.id].add_done_callback(_log_failure)
         self._database.set(TaskRecord(task=task, revision=revision))
         self._report(task)
+
+    async def _run_once_assigned(self, runner: TaskRunner) -> None:
+        await self._has_assignments.wait()
+        await runner.run()
 
     def _forget(self, task_id: str) -> None:
         runner = self._runners.pop(task_id, None)

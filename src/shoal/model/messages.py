@@ -35,6 +35,9 @@ class OpenSession(Struct, tag="open-session"):
     `volumes`: see `Node`. `takes_upkeep`: it supports the messages of `model/monitoring.py`. `data_path_digest`: of
     the data path from its last session, which the leader leaves out if it is still the same. `shutdown`: see
     `DescribeNode`. `ended`: tasks that have ended although they are wanted, and must not get traffic again.
+
+    `run_id` differs for each start of a daemon. `may_be_copy`: nothing shows that this host has been the node since it
+    booted. `is_clone`: it knows that another host is the node, and only asks so that it is reported.
     """
 
     node_id: str
@@ -52,6 +55,9 @@ class OpenSession(Struct, tag="open-session"):
     data_path_digest: str = ""
     shutdown: ShutdownStage = ShutdownStage.NONE
     ended: tuple[TaskReport, ...] = ()
+    run_id: str = ""
+    may_be_copy: bool = False
+    is_clone: bool = False
 
 
 class SessionOpened(Struct, tag="session-opened"):
@@ -194,13 +200,14 @@ class EndSession(Struct, tag="end-session"):
     """From either side: the session ends for this reason. `leader_address`: the new leader's address, if known.
 
     `removed`: the node was removed from the swarm and must not reconnect. `returns`: the node's daemon stops, but its
-    containers continue, and it will be back.
+    containers continue, and it will be back. `is_clone`: another host is this node.
     """
 
     reason: str
     leader_address: str = ""
     removed: bool = False
     returns: bool = False
+    is_clone: bool = False
 
 
 Message = (

@@ -172,3 +172,5 @@ class MemberHello(Struct):
     raft_id: int
     node_id: str
     address: str
+    # as in `OpenSession`
+    run_id: str = ""

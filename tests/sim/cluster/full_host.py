@@ -15,6 +15,7 @@ from shoal.daemon.host.layout import Layout
 from shoal.daemon.node_port.forwarding import LAST_WORD_SECONDS
 from shoal.daemon.swarm.member import SwarmMember
 from shoal.daemon.swarm.node_runtime import NodeRuntime
+from shoal.daemon.swarm.own_addresses import OwnAddresses
 from shoal.errors import ShoalError, Unavailable
 from shoal.manager.manager import Manager
 from tests.doubles.cluster import NoOwnNetworks
@@ -39,6 +40,7 @@ class FullHost(Host):
         super().__init__(world, number)
         self.layout = Layout(world.directory / self.name, world.directory / self.name / "exec")
         self.layout.data_root.mkdir(parents=True)
+        self.addresses: OwnAddresses | None = None
         self.found: Callable[[FullHost], Awaitable[None]] | None = None
         self.on_started: Callable[[SwarmMember], Awaitable[None]] | None = None
 
@@ -78,6 +80,7 @@ class FullHost(Host):
             membership = self.layout.read_membership()
             assert membership is not None, "its membership was written"
             part = SwarmMember(self.make_runtime(process), membership, lambda _error: failed.set())
+            part.state.addresses = self.addresses or part.state.addresses
             await part.start(founds=found is not None and membership.raft_id != 0)
             self.part, self.node_id = part, membership.node_id
             if self.on_started is not None:

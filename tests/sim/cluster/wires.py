@@ -18,12 +18,14 @@ from shoal.daemon.node_port.routes import (
     JOIN_PATH,
     RENEW_PATH,
     SESSION_PATH,
+    STREAM_PATH,
     check_member,
 )
 from shoal.daemon.swarm.node_runtime import NodeTransport
 from shoal.errors import Forbidden, NotFound, NotLeader, ShoalError, Unauthenticated, Unavailable
 from shoal.manager.manager import HEALTH_PATH, Manager
 from shoal.manager.members.raft_transport import RAFT_PATH, SNAPSHOT_PATH
+from shoal.manager.members.twins import HELLO_PATH
 from shoal.model.messages import Message
 from shoal.model.node_port import Acknowledged, CertificateCall, Identity, JoinGroupCall
 from shoal.model.states import Role
@@ -164,7 +166,7 @@ class SimulatedDialer(Dialer):
             asyncio.get_running_loop().create_task(watch(connection, silence_timeout), name="link watch")
         return MessageLink(connection)
 
-    async def open_frames(self, address: str, path: str) -> Any:
+    async def open_frames(self, address: str, path: str, may_stall: bool = False) -> Any:
         return await self._network.connect(self._machine, self._identity, address, path)
 
 
@@ -215,6 +217,7 @@ class SimulatedPort:
         self._routes: dict[str, tuple[Admits, Callable[[Identity, Connection], Awaitable[None]]]] = {
             RENEW_PATH: (Admits.NODES, self._renew),
             SESSION_PATH: (Admits.NODES, self._session),
+            HELLO_PATH: (Admits.KNOWN_NODES, self._hello),
             HEALTH_PATH: (Admits.MANAGERS, self._health),
             JOIN_PATH: (Admits.MANAGERS, self._join),
             RAFT_PATH: (Admits.MANAGERS, self._raft),
@@ -237,9 +240,12 @@ class SimulatedPort:
                 end.close()
 
     def _admit(self, path: str, identity: Identity | None) -> Serve:
-        if path not in self._routes:
+        if (stream_id := path.removeprefix(STREAM_PATH.format(id=""))) != path:
+            admits, handler = Admits.NODES, partial(self._stream, stream_id)
+        elif path in self._routes:
+            admits, handler = self._routes[path]
+        else:
             raise NotFound(path)
-        admits, handler = self._routes[path]
         if identity is None:
             raise Unauthenticated("this requires a node certificate of the swarm: join it first")
         if identity.cluster_id != self._cluster_id:
@@ -270,6 +276,13 @@ class SimulatedPort:
 
     async def _session(self, identity: Identity, connection: Connection) -> None:
         await self._manager.serve_session(MessageLink(connection), identity, connection.peer_machine.address)
+
+    async def _stream(self, stream_id: str, identity: Identity, connection: Connection) -> None:
+        await self._manager.streams_of(identity.node_id).take(stream_id, connection).wait_closed()
+
+    async def _hello(self, _identity: Identity, connection: Connection) -> None:
+        await connection.receive()
+        await self._reply(connection, self._manager.transport.hello)
 
     async def _health(self, _identity: Identity, connection: Connection) -> None:
         await connection.receive()

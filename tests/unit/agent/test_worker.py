@@ -4,6 +4,8 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 
+import pytest
+
 from shoal.agent.database import TaskDatabase, TaskRecord
 from shoal.agent.worker import Worker
 from shoal.model.containers.container import ContainerConfig
@@ -132,5 +134,27 @@ def test_database_stores_the_latest_status(tmp_path: Path) -> None:
         records = again.load()
         assert [(each.task.id, each.task.status.state) for each in records] == [("t1", S.RUNNING)]
         again.close()
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize("is_clone", [True, False])
+def test_a_task_that_was_about_to_start_in_a_snapshot_waits_for_the_leader(tmp_path: Path, is_clone: bool) -> None:
+    async def main() -> None:
+        bench = Bench()
+        worker, database = bench.worker(tmp_path)
+        database.set(TaskRecord(task=task("t1"), revision=revision()))
+        await database.written()
+        worker.start(may_be_copy=True)
+        await asyncio.sleep(0)
+        assert state_of(worker, "t1") == S.ASSIGNED
+        if is_clone:
+            worker.end_tasks()
+        else:
+            worker.handle(Assignments(sequence=1, complete=True, tasks=(task("t1"),), revisions=(revision(),)))
+        await bench.until(lambda: state_of(worker, "t1") == (S.SHUTDOWN if is_clone else S.RUNNING))
+        assert bool(bench.engine.list()) != is_clone
+        await worker.stop()
+        database.close()
 
     asyncio.run(main())

@@ -5,12 +5,14 @@ from __future__ import annotations
 import asyncio
 import errno
 from collections.abc import Callable
+from unittest.mock import AsyncMock
 
 import msgspec
 import pytest
 from aiohttp import ClientConnectorError
 from aiohttp.client_reqrep import ConnectionKey
 
+from shoal.errors import Forbidden
 from shoal.manager.members.raft_transport import RaftTransport
 from shoal.model.node_port import Identity, MemberHello
 from shoal.model.states import Role
@@ -38,7 +40,8 @@ def test_announced_address_applies_until_the_store_has_a_newer_one() -> None:
 
     async def body() -> None:
         hello = MemberHello(raft_id=1, node_id="n1", address="10.1.1.1:2377")
-        transport = RaftTransport(None, hello, lambda raft_id: known.get(raft_id, ""))  # type: ignore[arg-type]
+        dialer = AsyncMock(**{"call.side_effect": LinkClosed("nothing answers at the former address")})
+        transport = RaftTransport(dialer, hello, lambda raft_id: known.get(raft_id, ""))
 
         async def hear(address: str) -> None:
             identity = Identity(node_id="n2", role=Role.MANAGER, cluster_id="c")
@@ -58,6 +61,17 @@ def test_announced_address_applies_until_the_store_has_a_newer_one() -> None:
         assert transport.address_of(3) == ""
 
     asyncio.run(body())
+
+
+def test_a_clone_does_not_get_the_messages_of_a_member_that_still_answers() -> None:
+    original = MemberHello(raft_id=2, node_id="n2", address="10.1.1.2:2377", run_id="original")
+    own = MemberHello(raft_id=1, node_id="n1", address="10.1.1.1:2377")
+    transport = RaftTransport(AsyncMock(**{"call.return_value": original}), own, lambda _: original.address)
+    with pytest.raises(Forbidden, match="another host is node n2"):
+        asyncio.run(
+            transport.serve(Frames("10.1.1.52:2377"), Identity(node_id="n2", role=Role.MANAGER, cluster_id="c"))
+        )
+    assert transport.address_of(2) == original.address
 
 
 class FailingDialer:

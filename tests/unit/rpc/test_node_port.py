@@ -75,6 +75,7 @@ ROUTES: dict[tuple[str, str], dict[str, int | str]] = {
     ("POST", "/root"): EVERYBODY,
     ("POST", "/certificate"): EVERYBODY,
     ("POST", "/certificate/renew"): KNOWN_NODES,
+    ("POST", "/hello"): KNOWN_NODES,
     ("POST", "/attachments"): NODES,
     ("POST", "/attachments/release"): NODES,
     ("POST", "/subnets"): NODES,

@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from shoal.core.backups.coverage import coverage_findings
 from shoal.core.backups.findings import backup_findings, rehearsal_findings
 from shoal.core.backups.inventory import unprotected_findings
+from shoal.core.cluster.clones import clone_findings
 from shoal.core.confinement import UNCONFINED, Confinement, public_reason
 from shoal.core.routes.findings import CertificateStatus
 from shoal.core.settings.service import ONE_OFF
@@ -55,6 +56,7 @@ def survey(
     topics: dict[str, Callable[[], Iterable[Finding | None]]] = {
         "nodes": lambda: node_findings(view, waits),
         "the nodes' reports": lambda: report_findings(view, waits, now_ns),
+        "clones": lambda: clone_findings(view),
         "image tags": lambda: tag_findings(view),
         "subnets": lambda: subnet_findings(networks, view.nodes()),
         "routes": lambda: route_findings(view, certificates, seen_here, waits, wall_ns),

@@ -13,6 +13,7 @@ from shoal.errors import Conflict, Forbidden, Unauthenticated, Unavailable
 from shoal.lib.addresses import without_mapping
 from shoal.manager.manager import HEALTH_PATH, RELAY_PATH, Manager
 from shoal.manager.members.raft_transport import RAFT_PATH, SNAPSHOT_PATH
+from shoal.manager.members.twins import HELLO_PATH
 from shoal.manager.sessions.session import max_silence_seconds
 from shoal.model.node_port import (
     Acknowledged,
@@ -62,6 +63,7 @@ def make_node_port(manager: Manager, cluster_id: str, api: web.Application, imag
         PortRoute("POST", ROOT_PATH, Admits.ANYONE, handlers.root),
         PortRoute("POST", CERTIFICATE_PATH, Admits.ANYONE, handlers.certificate),
         PortRoute("POST", RENEW_PATH, Admits.KNOWN_NODES, handlers.renew),
+        PortRoute("POST", HELLO_PATH, Admits.KNOWN_NODES, handlers.hello),
         PortRoute("POST", ATTACH_PATH, Admits.NODES, handlers.attach),
         PortRoute("POST", RELEASE_PATH, Admits.NODES, handlers.release),
         PortRoute("POST", SUBNETS_PATH, Admits.NODES, handlers.subnets),
@@ -164,6 +166,9 @@ class _Handlers:
 
     async def needed_volumes(self, _request: web.Request, identity: Identity | None) -> web.Response:
         return reply(await find_needed_volumes(self._manager, required(identity).node_id))
+
+    async def hello(self, _request: web.Request, _identity: Identity | None) -> web.Response:
+        return reply(self._manager.transport.hello)
 
     async def health(self, _request: web.Request, _identity: Identity | None) -> web.Response:
         return reply(Acknowledged())

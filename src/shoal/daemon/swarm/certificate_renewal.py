@@ -57,6 +57,11 @@ class CertificateRenewal:
         else:
             self._role_changed.set()
 
+    def note_clone(self) -> None:
+        """Handle the news that another host is this node: a clone runs no manager, whatever its role."""
+        self._state.admission.is_clone = True
+        self._role_changed.set()
+
     async def renew_expired(self, starting: Manager) -> None:
         """Renew an expired certificate with the manager that is starting on this node."""
         await self._renew(await asyncio.to_thread(make_request), starting)
@@ -105,7 +110,10 @@ class CertificateRenewal:
 
     async def _apply_role(self) -> None:
         state = self._state
-        if state.credentials.identity().role == Role.MANAGER:
+        if state.admission.is_clone:
+            await self._host.stop()
+            await state.admission.remember_clone()
+        elif state.credentials.identity().role == Role.MANAGER:
             if state.membership.raft_id == self._removed_raft_id:
                 # Complete the missed demotion: after --force-new-cluster its log may even contradict theirs.
                 await self._host.stop()

@@ -150,6 +150,8 @@ class SwarmLifecycle:
         """Return what is wrong with this node's membership, empty if nothing is."""
         if self._member is None:
             return self._join_error
+        if self._member.state.admission.is_clone:
+            return self._member.state.admission.clone_text
         manager = self._member.manager
         if manager is not None and (outage := manager.outage):
             return outage

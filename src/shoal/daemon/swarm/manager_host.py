@@ -96,7 +96,12 @@ class ManagerHost:
         if not founds:
             await self.state_store.prepare(self._unlock_key())
         membership = state.membership
-        hello = MemberHello(raft_id=membership.raft_id, node_id=membership.node_id, address=state.advertised_address())
+        hello = MemberHello(
+            raft_id=membership.raft_id,
+            node_id=membership.node_id,
+            address=state.advertised_address(),
+            run_id=state.admission.run_id,
+        )
 
         async def open_engine(store: Store, transport: Transport) -> ConsensusEngine:
             return await self.state_store.open(store, transport, founds, forgets_others, self._unlock_key())
@@ -254,7 +259,7 @@ class ManagerHost:
         while True:
             if self._manager is None or self.is_member():
                 return
-            if state.credentials.identity().role != Role.MANAGER:
+            if state.credentials.identity().role != Role.MANAGER or state.admission.is_clone:
                 return
             try:
                 await self._request_join()
@@ -265,6 +270,7 @@ class ManagerHost:
             await asyncio.sleep(backoff.next_delay_seconds())
 
     async def _request_join(self) -> None:
+        await self._state.admission.require()
         membership = self._state.membership
         call = self._join_call(membership.advertise_address)
         response = await self._links.call_any(partial(self._join_at, call))
@@ -313,6 +319,7 @@ class ManagerHost:
         # Announce it before asking the leader to store it: if the others can't reach this manager, there may be no
         # quorum and so no leader.
         manager.transport.announce(address)
+        await self._state.admission.require()
         call = self._join_call(address)
         if manager.member_control is not None:
             identity = self._state.credentials.identity()

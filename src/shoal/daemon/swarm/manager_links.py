@@ -137,6 +137,7 @@ class ManagerLinks:
         manager = self._local_manager()
         if manager is not None and manager.is_leader:
             return await here(manager)
+        await self._state.admission.require()
         last = Unavailable("no manager of the swarm is known")
         for address in self._addresses_to_try():
             try:
@@ -187,12 +188,14 @@ class ManagerLinks:
         leader = manager.leader_address if manager is not None else ""
         hint, self._leader_hint = self._leader_hint, ""
         managers = sorted(membership.managers, key=lambda each: each.raft_id)
-        others = [each.address for each in managers if each.node_id != membership.node_id]
+        admission = self._state.admission
+        others = [each.address for each in managers if each.node_id != membership.node_id or admission.is_clone]
         if not likely_leader_first:
             random.shuffle(others)
         others.sort(key=lambda address: address == self._session_address)
         ordered = dict.fromkeys(address for address in (leader, hint, *others, membership.join_address) if address)
-        if manager is not None:
+        may_be_clone_of_leader = hint == membership.advertise_address and not admission.granted.is_set()
+        if manager is not None and not may_be_clone_of_leader:
             # a worker has no manager there, but another daemon of its host may
             ordered.pop(membership.advertise_address, None)
         return list(ordered)

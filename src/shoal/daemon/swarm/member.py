@@ -38,8 +38,9 @@ from shoal.lib.supervise import cancel_and_wait, supervise
 from shoal.lib.threads import write_in_thread
 from shoal.manager.manager import Manager
 from shoal.model.base import replace
+from shoal.model.containers.container import TASK_ID_LABEL, RunStatus
 from shoal.model.events import Event
-from shoal.model.messages import Assignments, EndSession, NodeChanged
+from shoal.model.messages import Assignments, EndSession, NodeChanged, OpenSession
 from shoal.model.objects import Node, NodeDescription, Revision
 from shoal.model.relay import ReachManager
 from shoal.model.specs import ServiceSpec
@@ -77,7 +78,6 @@ class SwarmMember:
         self.manager_host = ManagerHost(self.state, self.links, self._renew_expired, self._reconnect, failed)
         self._renewal = CertificateRenewal(self.state, self.links, self.manager_host, self._reconnect)
         self._is_removed = False
-        self._in_session = asyncio.Event()
         self._worker: Worker | None = None
         self._database: TaskDatabase | None = None
         self._agent: Agent | None = None
@@ -120,9 +120,27 @@ class SwarmMember:
             credentials.unlock(unlock_key)
         self.links.open()
         await self._runtime.network.set_node_number(self.membership.node_number)
-        if credentials.identity().role == Role.MANAGER:
+        if credentials.identity().role == Role.MANAGER and not await self._is_cloned_manager():
             await self.manager_host.start(founds, forgets_others)
         await write_in_thread(self._open_database)
+
+    async def _is_cloned_manager(self) -> bool:
+        admission, former_address = self.state.admission, self.membership.advertise_address
+        if not admission.is_clone and self.state.advertised_address() != former_address and self._may_be_copy():
+            await admission.look_for_original(self.dialer, former_address)
+        return admission.is_clone
+
+    def _may_be_copy(self) -> bool:
+        """A copy of a disk has neither sessions nor running tasks."""
+        admission = self.state.admission
+        if admission.granted.is_set() or admission.has_moved:
+            return False
+        running = (each for each in self._runtime.engine.list() if each.state.status == RunStatus.RUNNING)
+        return not any(TASK_ID_LABEL in each.config.labels for each in running)
+
+    def _introduce(self, opening: OpenSession) -> OpenSession:
+        admission = self.state.admission
+        return replace(opening, run_id=admission.run_id, may_be_copy=self._may_be_copy(), is_clone=admission.is_clone)
 
     def _open_database(self) -> None:
         """The database keeps space in reserve, so it can be written on a full disk. Blocking."""
@@ -152,10 +170,10 @@ class SwarmMember:
         streams = StreamServer(
             runtime.engine, node_id, data.handle, usage.handle if usage else None, self._reach_manager
         )
-        self._agent = Agent(node_id, self.describe, self, self._worker, runtime.network, streams)
+        self._agent = Agent(node_id, self.describe, self, self._worker, runtime.network, streams, self._introduce)
         if runtime.monitoring is not None:
             self._agent.carry(runtime.monitoring.leader)
-        self._worker.start()
+        self._worker.start(self._may_be_copy())
         self._tasks = [
             asyncio.create_task(supervise("agent", self._agent.run), name="agent"),
             asyncio.create_task(supervise("task database", self._database.run), name="task database"),
@@ -177,7 +195,7 @@ class SwarmMember:
 
     async def wait_for_session(self) -> None:
         """Wait until a manager serves this node."""
-        await self._in_session.wait()
+        await self.state.admission.granted.wait()
 
     async def announce_stop(self, for_good: bool) -> None:
         """Tell the manager, if possible, that this node leaves `for_good` or only stops for a while."""
@@ -299,10 +317,18 @@ class SwarmMember:
         return await self.links.open_stream(stream_id)
 
     def session_refused(self, ended: EndSession) -> None:
-        """Handle a refused session: another manager leads, or this node was removed from the swarm."""
+        """Handle a refused session: another manager leads, this node was removed, or this host is its clone."""
         self.links.note_leader(ended.leader_address)
         if ended.removed:
             self._note_removal(ended.reason)
+        if ended.is_clone:
+            self._note_clone()
+
+    def _note_clone(self) -> None:
+        if not self.state.admission.is_clone:
+            self._renewal.note_clone()
+        if self._worker is not None:
+            self._worker.end_tasks()
 
     def _note_removal(self, reason: str) -> None:
         """Stop all tasks because this node was removed from the swarm: they run on other nodes by now."""
@@ -316,7 +342,7 @@ class SwarmMember:
     def handle_node(self, changed: NodeChanged) -> None:
         """Apply what the swarm decided about this node: its role, the managers' addresses, the trusted roots."""
         self.state.error = ""
-        self._in_session.set()
+        self.state.admission.granted.set()
         self._runtime.session_began()
         if self._changes.full():
             self._changes.get_nowait()

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import asyncio
 
+from shoal.core.cluster.clones import CLONE_FILE
 from shoal.daemon.host.layout import SwarmMembership
 from shoal.daemon.settings.addresses import split_address
 from shoal.daemon.settings.values import StoreSettings
+from shoal.daemon.swarm.admission import Admission
 from shoal.daemon.swarm.credentials import Credentials
 from shoal.daemon.swarm.node_runtime import NodeRuntime
 from shoal.daemon.swarm.own_addresses import OwnAddresses
@@ -35,6 +37,7 @@ class MemberState:
         self._has_written = asyncio.Event()
         self.credentials = Credentials(runtime.layout.certificate_files, runtime.clock, runtime.tls_curve)
         self.addresses = OwnAddresses(runtime.layout.swarm / "links.json")
+        self.admission = Admission(runtime.layout.swarm / CLONE_FILE, membership.node_id, runtime.ids.new())
 
     def advertised_address(self) -> str:
         """Return the host and port at which other nodes currently reach this one."""

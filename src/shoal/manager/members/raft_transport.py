@@ -19,6 +19,7 @@ from shoal.lib.addresses import EVERYWHERE, host_of
 from shoal.lib.backoff import Backoff
 from shoal.lib.supervise import cancel_and_wait
 from shoal.lib.threads import CONSENSUS_THREADS
+from shoal.manager.members.twins import has_twin
 from shoal.model.base import replace
 from shoal.model.node_port import Identity, MemberHello
 from shoal.raft.core.messages import Message
@@ -95,6 +96,10 @@ class RaftTransport:
         self._refusing: set[int] = set()
         # as in the run loop
         self.tick_factor = 1.0
+
+    @property
+    def hello(self) -> MemberHello:
+        return self._hello
 
     def attach(self, member: TransportDriver) -> None:
         """Set the driver. Must be called once, before messages are exchanged."""
@@ -271,6 +276,8 @@ class RaftTransport:
             hello = _hello_decoder.decode(await frames.receive())
             if hello.node_id != identity.node_id:
                 raise Forbidden(f"node {identity.node_id} can't send raft messages for another node")
+            if await self._is_from_clone(hello):
+                raise Forbidden(f"another host is node {hello.node_id}")
             self._node_ids[hello.raft_id] = hello.node_id
             if host_of(hello.address) not in EVERYWHERE:
                 self._announced[hello.raft_id] = (hello.address, self._known_address(hello.raft_id))
@@ -282,6 +289,15 @@ class RaftTransport:
         finally:
             self._incoming.discard(frames)
             frames.close()
+
+    async def _is_from_clone(self, hello: MemberHello) -> bool:
+        known = self._known_address(hello.raft_id)
+        if not known or host_of(known) == host_of(hello.address):
+            return False
+        try:
+            return await has_twin(self._dialer, known, hello.node_id, hello.run_id)
+        except ShoalError:
+            return False
 
     async def serve_snapshot(self, stream: AsyncIterator[bytes]) -> None:
         """Receive a snapshot from the leader. Raises InvalidArgument."""

@@ -25,6 +25,7 @@ from shoal.errors import Forbidden, NotFound, ShoalError
 from shoal.lib.backoff import Backoff
 from shoal.lib.ids import Ids
 from shoal.lib.supervise import cancel_and_wait, supervise
+from shoal.manager.sessions.clones import CloneGuard
 from shoal.manager.sessions.monitoring import NodeLinks
 from shoal.manager.sessions.node_reports import write_node_report
 from shoal.manager.sessions.session import (
@@ -80,6 +81,7 @@ class Dispatcher:
         self._store = store
         self._ids = ids
         self._sessions: dict[str, Session] = {}
+        self._clones = CloneGuard(store, self._sessions)
         self._serving: set[asyncio.Task[None]] = set()
         self._absences: dict[str, asyncio.Task[None]] = {}
         self._stopping = False
@@ -157,7 +159,11 @@ class Dispatcher:
         task = asyncio.current_task()
         assert task is not None, "sessions are served in asyncio tasks"
         if not self._background:
-            works = {"session feed": self._feed.run, "heartbeats": self._watch_heartbeats}
+            works = {
+                "session feed": self._feed.run,
+                "heartbeats": self._watch_heartbeats,
+                "clones": self._clones.forget_absent,
+            }
             self._background = tuple(
                 asyncio.create_task(supervise(name, work), name=name) for name, work in works.items()
             )
@@ -171,9 +177,12 @@ class Dispatcher:
             if self._store.view.get(Node, identity.node_id) is None:
                 # a deposed leader that hasn't noticed yet may lack recently joined nodes
                 await self._store.barrier()
-            if self._store.view.get(Node, identity.node_id) is None:
+            if (node := self._store.view.get(Node, identity.node_id)) is None:
                 await link.send(EndSession(reason=f"node {identity.node_id} is not part of this swarm", removed=True))
                 raise NotFound(f"node {identity.node_id} not found")
+            if (refusal := await self._clones.refusal(node, opening, address)) is not None:
+                await link.send(refusal)
+                return
             await self._serve(link, identity, address, opening)
         except asyncio.CancelledError:
             await _send_end(link, "this manager is no longer the leader")

@@ -98,6 +98,7 @@ class Session:
         self, store: Store, feed: SessionFeed, link: Link, ids: Ids, opening: OpenSession, certified_role: Role
     ) -> None:
         self.id = ids.new()
+        self.run_id = opening.run_id
         self._feed = feed
         self.streams = NodeStreams(link, ids, opening.serves_streams)
         self._store = store

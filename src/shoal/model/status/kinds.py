@@ -113,6 +113,13 @@ NODE = _kind(
     meaning="A node that isn't drained is down.",
     advice="Start its host and `shoald`, or retire it with `shoal node update --availability drain NAME`.",
 )
+CLONE = _kind(
+    "clone",
+    title="Two hosts claim to be one node",
+    meaning="A copy of a node's disk runs on a further host, which the swarm refuses. It is over within a minute "
+    "after that host stops asking.",
+    advice="Switch the refused host off, or run `shoal swarm leave --force` there.",
+)
 QUORUM = _kind(
     "quorum",
     title="The majority is at risk",
