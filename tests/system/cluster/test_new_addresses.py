@@ -44,6 +44,7 @@ def test_managers_and_workers_move() -> None:
             )
 
         wait_for(are_known, "the nodes at their new addresses", TIMEOUT_SECONDS)
+        wait_for(lambda: len(running(third, service)) == 4, "the tasks of nodes that were down", TIMEOUT_SECONDS)
         task = next(task for task in running(third, service) if task["NodeID"] == node_id(worker))
         other = next(task for task in running(third, service) if task["NodeID"] == node_id(third))
         address = next(
