@@ -12,7 +12,11 @@ _ORDINARY = re.compile(
     r"r[ow]|nosuid|nodev|(no)?(exec|atime|diratime|relatime|strictatime)|mode=[0-7]{1,5}"
     r"|(uid|gid|size|nr_inodes|nr_blocks)=[0-9]+[kmgKMG%]?"
 )
-_PRIVILEGED = re.compile(r"suid|dev|noswap|r?(private|shared|slave)")
+# these are valid too, but a token needs a grant for them
+_PRIVILEGED = re.compile(
+    r"suid|dev|noswap|r?(private|shared|slave|unbindable)|defaults|a?sync|dirsync|(no)?(mand|lazytime|symfollow)"
+    r"|inode(32|64)|huge=[a-z_]+|mpol=[a-z=]+(:[0-9-]+)?"
+)
 
 
 def unusual_tmpfs_options(mount: Mount) -> list[str]:
