@@ -108,12 +108,14 @@ def judge_plan(configuration: Configuration, ledger: Ledger, before: Sight, afte
         working = {each.place for each in after.replicas if each.serves and each.release == after.release}
         is_whole = len(working) >= after.size and after.serving <= {after.release}
         check("completed-works", is_whole and after.release in ledger.approved, f"it works in {working or 'no slot'}")
-    return ledger if after.state in UNPROMOTED else ledger._replace(has_canary_failed=False)
+    return ledger if {before.state, after.state} <= {*UNPROMOTED} else ledger._replace(has_canary_failed=False)
 
 
 def _judge_spread(configuration: Configuration, ledger: Ledger, before: Sight, after: Sight) -> None:
     release = after.release
-    if after.size and after.state in ("paused", *UNPROMOTED) and before.serving & ledger.approved:
+    # members have data, so the highest slots go, whichever release they have
+    may_choose = after.size and configuration.kind != "quorum"
+    if may_choose and after.state in ("paused", *UNPROMOTED) and before.serving & ledger.approved:
         is_own_slot = {each.place for each in before.replicas} == {each.place for each in after.replicas}
         check("trial-limits", after.serving != {release} or is_own_slot, f"scaling leaves all traffic to {release}")
     if configuration.strategy == "blue-green":
@@ -129,8 +131,9 @@ def _judge_spread(configuration: Configuration, ledger: Ledger, before: Sight, a
 def judge_end(configuration: Configuration, ledger: Ledger, sight: Sight, is_whole: bool) -> None:
     """Judge a state that a calm swarm never leaves, or keeps returning to. `is_whole`: no node is down."""
     what = f"{sight.release} stays {sight.state or 'without a status'}"
-    if not sight.size or (configuration.kind == "quorum" and not is_whole):
-        # members wait for their majority without a deadline
+    is_shrinking = len({each.place for each in sight.replicas}) > sight.size
+    if not sight.size or (configuration.kind == "quorum" and (is_shrinking or not is_whole)):
+        # members wait for their majority without a deadline, and a finding says so
         return
     if sight.state in UNPROMOTED and not any(
         each.is_reachable and each.release == sight.release for each in sight.replicas

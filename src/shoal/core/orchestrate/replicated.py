@@ -70,7 +70,8 @@ def plan(
     # an update that can't run any of its tasks must not count as completed
     resting = resting if steady or len(resting) < len(filled) else {}
     updatable = {place: slot for place, slot in filled.items() if place not in resting}
-    context = replace(context, slots=updatable, resting=resting)
+    leaving = (task for place, slot in context.slots.items() if place not in filled for task in slot.active)
+    context = replace(context, slots=updatable, resting=resting, leaving=tuple(filter(result.is_wanted, leaving)))
     result.depends_on_progress = depends_on_progress(context) or any(slot.stranded for slot in filled.values())
     step = RolloutStep(result, context)
     if step.fail():

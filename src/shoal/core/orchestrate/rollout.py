@@ -118,7 +118,7 @@ def _step(plan: Plan, context: UpdateContext, progress: UpdateProgress, new_id: 
     if plan.guard is not None and plan.guard.kept and (reason := shortage(context, progress)):
         # the members would wait forever for a majority that this release has cost them
         return paused(context, reason)
-    if is_settled and not capacity(context, progress):
+    if is_settled and not context.leaving and not capacity(context, progress):
         return _conclude(plan, context, progress)
     return replace(rollout, message=f"{context.word} in progress: {notice}") if notice else rollout
 

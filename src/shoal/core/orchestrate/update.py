@@ -56,6 +56,8 @@ def _unplanned(plan: Plan, slots: Iterable[Slot]) -> list[Slot]:
 
 def capacity(context: UpdateContext, progress: UpdateProgress) -> int:
     """Return how many more slots may get the candidate now."""
+    if context.rollout.phase == Phase.TRIAL and not all(map(context.is_dirty, context.leaving)):
+        return 0
     limits = [len(progress.outdated)]
     if parallelism := context.config.parallelism:
         # the repair of a broken member may overtake a slot that waits for the majority

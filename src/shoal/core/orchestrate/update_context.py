@@ -47,6 +47,7 @@ class UpdateContext(Struct):
 
     `resting` slots are on paused or unreachable nodes and get no new tasks, but a replacement in progress there is
     finished, so that one task remains. `in_order`: the slots are updated one at a time, from the highest.
+    `leaving`: the tasks of such slots that were scaled away, and run until it is their turn to stop.
     """
 
     service: Service
@@ -59,6 +60,7 @@ class UpdateContext(Struct):
     config: UpdateConfig
     resting: Mapping[SlotKey, Slot] = {}
     in_order: bool = False
+    leaving: tuple[Task, ...] = ()
 
     def is_dirty(self, task: Task) -> bool:
         """Whether a task is outdated."""

@@ -235,3 +235,17 @@ def test_a_cancelled_drain_leaves_one_task_to_a_blue_green_service():
     swarm.set_availability("n1", Availability.ACTIVE)
     swarm.settle()
     assert swarm.images(id_) == ["old"]
+
+
+def test_an_update_waits_for_members_that_were_scaled_away_but_must_stay():
+    swarm = MemberSwarm()
+    swarm.set_image(DB, "next")
+    swarm.pass_seconds(1)
+    swarm.report(1, unready_because="lagging")
+    swarm.scale(DB, 1)
+    swarm.pass_seconds(60)
+    assert (swarm.update_state(DB), swarm.member(1).spec_version) == ("updating", 1)
+    assert "db.1 is not ready" in swarm.findings("members")[0]
+    swarm.report(1, unready_because="")
+    swarm.pass_seconds(60)
+    assert (swarm.update_state(DB), swarm.ready()) == ("completed", {1: "n1"})
