@@ -24,7 +24,10 @@ MUTATIONS = {
 @pytest.mark.parametrize("seeds", [range(SEEDS), pytest.param(range(SEEDS, LONG_SEEDS), marks=pytest.mark.long)])
 def test_histories_obey_the_rules(seeds) -> None:
     judged = set()
-    for seed in seeds:
+    # any change of the product can change what a seed brings about, so further seeds run until each rule was judged
+    for seed in range(seeds.start, seeds.stop + MUTATION_SEEDS):
+        if seed not in seeds and judged >= set(RULES):
+            break
         world = run(seed)
         assert not world.broken, f"python -m tests.sim.cluster.members {seed}"
         judged |= set(world.judged)
