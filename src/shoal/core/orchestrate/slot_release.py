@@ -85,6 +85,7 @@ def release_ranks(context: UpdateContext, remaining_count: int) -> dict[SlotKey,
         return dict.fromkeys(context.slots, 0) | dict.fromkeys(candidates, 1)
     ranks = {place: int(has_stable(context, slot)) for place, slot in context.slots.items()}
     if phase in (Phase.TRIAL, Phase.AWAITING_PROMOTION):
+        ranks |= dict.fromkeys(candidates, -1)
         kept_count = min(trial_size(context, remaining_count), remaining_count - 1)
         ranks |= dict.fromkeys(candidates[:kept_count], 2)
     return ranks

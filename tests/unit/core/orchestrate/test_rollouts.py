@@ -95,6 +95,17 @@ def test_scaling_leaves_the_last_slot_to_the_stable_release_and_brings_the_canar
     assert swarm.images(id_) == ["new"] * 3
 
 
+def test_scaling_prefers_a_promoted_release_to_a_canary_when_the_stable_one_is_gone():
+    swarm, id_ = with_canary(2)
+    for _ in range(120):
+        if swarm.images(id_) != ["new", "new"]:
+            swarm.pass_seconds(1)
+    assert phase_of(swarm.service(id_)) == Phase.SPREADING
+    release(swarm, id_, "newer", 10)
+    send(swarm, id_, scaled(1))
+    assert swarm.images(id_) == ["new"]
+
+
 @pytest.mark.parametrize(("value", "count"), [("50%", 2), ("100%", 4), ("none", 4)])
 def test_a_person_can_widen_the_canaries(value, count):
     swarm, id_ = with_canary(4)
