@@ -6,6 +6,7 @@ The application starts nothing by itself: the daemon serves it on a Unix socket 
 from __future__ import annotations
 
 import re
+from contextlib import nullcontext
 from functools import cache
 from typing import TYPE_CHECKING
 
@@ -16,14 +17,16 @@ from aiohttp.typedefs import Middleware
 from shoal.api.context import CONTEXT, ApiContext
 from shoal.api.endpoint_table import RouteTable, routes_of
 from shoal.api.forwarding import LEADER_HANDLERS, route_to_leader
-from shoal.api.requests import IS_FORWARDED, STALE, STALE_HEADER, actor_of
+from shoal.api.requests import IS_FORWARDED, STALE, STALE_HEADER, actor_of, author_of
 from shoal.api.responses import ENCODED_SERVICES, ENCODED_TASKS, JsonCache, error_response
 from shoal.api.routing import API_VERSION, MIN_API_VERSION, Handler
 from shoal.api.streams import EVENT_LISTENERS, OPEN_STREAMS, cancel_streams
 from shoal.engine.images.registry.user_agent import CLIENT
 from shoal.errors import ShoalError
+from shoal.language.stack_labels import AUTHOR_HEADER
 from shoal.model.tokens import TOKEN_AUTHORITY, token_name_of
 from shoal.rpc.begun_response import break_off_if_begun
+from shoal.store.authors import writing_as
 
 if TYPE_CHECKING:
     from shoal.api.tokens.guard import TokenGuard
@@ -143,11 +146,12 @@ def _identify_caller(routes: RouteTable, needs_token: bool) -> Middleware:
         if needs_token or (request.app[IS_FORWARDED] and token_name_of(actor_of(request))):
             return await guard().handle(request, route, handler)
         manager = request.app[CONTEXT].manager()
-        if route is not None and manager is not None and manager.store.view.records(TOKEN_AUTHORITY.topic):
-            from shoal.api.tokens.audit_notes import note_if_possible
+        with writing_as(author_of(request)) if AUTHOR_HEADER in request.headers else nullcontext():
+            if route is not None and manager is not None and manager.store.view.records(TOKEN_AUTHORITY.topic):
+                from shoal.api.tokens.audit_notes import note_if_possible
 
-            await note_if_possible(request, route)
-        return await handler(request)
+                await note_if_possible(request, route)
+            return await handler(request)
 
     return identify
 

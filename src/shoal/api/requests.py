@@ -7,6 +7,7 @@ import socket
 import struct
 from collections.abc import Awaitable, Callable, Sequence
 from typing import TypeVar
+from urllib.parse import unquote
 from weakref import WeakKeyDictionary
 
 from aiohttp import web
@@ -14,7 +15,8 @@ from aiohttp import web
 from shoal.api.context import CONTEXT, ManagerView
 from shoal.errors import InvalidArgument, Unavailable
 from shoal.language.golang_json import decode_body
-from shoal.language.stack_labels import DEPLOYMENT_HEADER
+from shoal.language.stack_labels import AUTHOR_HEADER, DEPLOYMENT_HEADER
+from shoal.lib.safe_text import printable_line
 from shoal.manager.control.requests import Control
 from shoal.model.events import Event
 from shoal.model.states import LocalNodeState
@@ -179,6 +181,11 @@ def actor_of(request: web.Request) -> str:
     if (process := _peer_process(request)) is not None:
         return f"uid:{process[1]}"
     return (request.remote or "")[:ACTOR_LIMIT]
+
+
+def author_of(request: web.Request) -> str:
+    """Return the name that the caller claims. Nobody has checked it, so it never replaces the actor."""
+    return printable_line(unquote(request.headers.get(AUTHOR_HEADER, "").encode(errors="replace")))[:ACTOR_LIMIT]
 
 
 def deployment_of(request: web.Request) -> str:

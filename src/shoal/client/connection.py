@@ -12,9 +12,11 @@ from contextlib import AbstractContextManager, closing, contextmanager, suppress
 from typing import Any, NamedTuple
 from urllib.parse import quote, urlencode, urlsplit
 
+from shoal.client.author import author
 from shoal.client.dialing import Dialer, TlsFiles, make_dialer
 from shoal.client.exchange import Body, Response, exchange
 from shoal.errors import ShoalError
+from shoal.language.stack_labels import AUTHOR_HEADER
 from shoal.lib.json_types import Json, ReadOnlyJson
 
 UNIX_SCHEME = "unix://"
@@ -219,6 +221,8 @@ class Client:
         given = {key: _query_text(value) for key, value in (query or {}).items() if value is not None}
         target = quote(path, safe="/@:+") + (f"?{urlencode(given, doseq=True)}" if given else "")
         version = "" if self._name else f"/v{API_VERSION}"
+        if method != "GET":
+            headers = {AUTHOR_HEADER: quote(author(), safe="@", errors="replace"), **headers}
         response = self._send(method, version + target, body, headers, timeout_seconds)
         if response.status >= 400:
             with self._reading(response):

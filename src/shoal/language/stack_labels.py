@@ -11,3 +11,7 @@ CHECKED_DEPLOYMENT = "checked-"
 def is_short_name(name: str, stack: str, service_name: str) -> bool:
     """Whether a name is the one that a service has in its stack's file. Every deployment makes that an alias."""
     return f"{stack}_{name}".lower() == service_name.lower()
+
+
+# who makes a change, as the client claims; percent-encoded
+AUTHOR_HEADER = "X-Shoal-Author"

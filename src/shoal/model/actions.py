@@ -141,6 +141,8 @@ class LogEntry(Struct):
     actor: str = ""
     format: int = LOG_FORMAT
     feature_level: int = 1
+    # the name that the actor claims, or that of its token
+    author: str = ""
 
 
 def feature_level_of(actions: Iterable[Action]) -> int:

@@ -18,3 +18,5 @@ class Event(Struct):
     at_ns: int
     index: int
     actor: str = ""
+    # only in the history: see `LogEntry`
+    author: str = ""

@@ -302,6 +302,10 @@ class Service(Struct, tag="service"):
         run = self.kept_run
         return self if run is None else replace(self, spec=run.spec, spec_version=run.spec_version, kept_run=None)
 
+    def handles_due_time(self, before: Service) -> bool:
+        """Whether its schedule has made this change. A person's change can only reset `last_due_ns`."""
+        return self.last_due_ns not in (0, before.last_due_ns)
+
     @property
     def ran_elsewhere(self) -> bool:
         """Whether it is a job whose current run was over before it was adopted."""
@@ -318,6 +322,10 @@ class Revision(Struct, tag="revision"):
     meta: Meta = Meta()
     # empty if the swarm itself has written it, or an earlier release
     author: str = ""
+    # see `LogEntry.author`
+    claimed_author: str = ""
+    # if it only starts a scheduled run: the metadata of the revision that a person wrote, whose author it keeps
+    origin: Meta | None = None
 
 
 def revision_id(service_id: str, spec_version: int) -> str:

@@ -65,6 +65,7 @@ class AuditEntry(Struct):
     at_ns: int = 0
     count: int = 1
     first_at_ns: int = 0
+    author: str = ""
 
 
 TOKENS = RecordKind("token", Token)

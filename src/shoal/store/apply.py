@@ -95,7 +95,7 @@ class _Transaction:
     def __init__(self, tables: Tables, entry: LogEntry, index: int) -> None:
         self.tables = tables
         self.at_ns = entry.at_ns
-        self.actor = entry.actor
+        self.actor, self.author = entry.actor, entry.author
         self.index = index
         self.changes: list[Change] = []
         # services as they were before a write that is no change (see `PatchService`)
@@ -137,7 +137,7 @@ class _Transaction:
         old = self.tables.table(kind).put(value)
         self.changes.append(Change(kind=kind, id=value.id, old=old, new=value))
         if isinstance(value, Service):
-            self._keep_revision(value)
+            self._keep_revision(value, old)
 
     def _delete(self, kind: str, id_: str) -> None:
         old = self.tables.table(kind).delete(id_)
@@ -323,7 +323,7 @@ class _Transaction:
                     network_id, _, address = key.partition("/")
                     raise Conflict(f"address {address} of network {network_id} is in use by {other.id}")
 
-    def _keep_revision(self, service: Service) -> None:
+    def _keep_revision(self, service: Service, old: StoreObject | None) -> None:
         id_ = revision_id(service.id, service.spec_version)
         known = self.tables.revisions.rows.get(id_)
         if known is not None and known.spec != service.spec:
@@ -331,15 +331,19 @@ class _Transaction:
             raise Conflict(f"service {service.id}: another spec needs another spec version than {service.spec_version}")
         if known is None:
             self._services_to_prune[service.id] = None
-            self._put(
-                Revision(
-                    id=id_,
-                    service_id=service.id,
-                    spec_version=service.spec_version,
-                    spec=service.spec,
-                    author=self.actor,
-                ),
+            revision = Revision(
+                id=id_,
+                service_id=service.id,
+                spec_version=service.spec_version,
+                spec=service.spec,
+                author=self.actor,
+                claimed_author=self.author,
             )
+            if isinstance(old, Service) and service.handles_due_time(old):
+                last = self.tables.revisions.rows.get(revision_id(old.id, old.spec_version), revision)
+                origin = last.origin or last.meta
+                revision = replace(revision, author=last.author, claimed_author=last.claimed_author, origin=origin)
+            self._put(revision)
 
     def raise_feature_level(self, level: int) -> None:
         """Note in the swarm that its log needs this level from now on, so that no earlier release joins it."""

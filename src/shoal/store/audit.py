@@ -28,6 +28,8 @@ MAX_NAME_CHARACTERS = 100
 # so that one entry doesn't stand for the releases of many days
 MAX_REPEATS_NS = 3600 * SECOND_NS
 _CHANGES = ("create", "update", "remove")
+# fields that change even if the caller has changed nothing
+_BOOKKEEPING = ("meta", "feature_level", "deployment_id", "predecessor_ids", "partner_ids")
 
 
 class AuditTrail:
@@ -48,10 +50,10 @@ class AuditTrail:
         entries = (each for _, queue in sorted(self._queues.items()) for each in queue)
         return tuple(sorted(entries, key=lambda each: each.at_ns))
 
-    def note(self, changes: Iterable[Change], at_ns: int, actor: str, view: SwarmView) -> None:
+    def note(self, changes: Iterable[Change], at_ns: int, actor: str, view: SwarmView, author: str = "") -> None:
         for change in changes:
             if (entry := _entry_of(change, view)) is not None:
-                self._add(replace(entry, actor=actor, at_ns=at_ns))
+                self._add(replace(entry, actor=actor, at_ns=at_ns, author=entry.author or author))
 
     def _add(self, entry: AuditEntry) -> None:
         queue = self._queues.get(_queue_key(entry))
@@ -125,7 +127,7 @@ def _changed_fields(old: Any, new: Any) -> Iterator[str]:
     if old.spec != new.spec:
         yield from _differences(old.spec, new.spec, "")
     else:
-        names = (name for name in new.__struct_fields__ if name not in ("meta", "feature_level"))
+        names = (name for name in new.__struct_fields__ if name not in _BOOKKEEPING)
         yield from (name for name in names if getattr(old, name) != getattr(new, name))
 
 

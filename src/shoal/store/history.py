@@ -51,12 +51,21 @@ class History:
         for entry in entries:
             self._append(entry)
 
-    def note(self, changes: Iterable[Change], at_ns: int, index: int, actor: str, view: View) -> None:
+    def note(self, changes: Iterable[Change], at_ns: int, index: int, actor: str, view: View, author: str = "") -> None:
         """Add what the changes of one log entry mean. `view` has them already."""
         for change in changes:
             for kind, id_, action, attributes in _entries_of(change, view):
                 short = {name: ellipsis(text, MAX_TEXT_CHARACTERS) for name, text in attributes.items() if text}
-                entry = Event(kind=kind, action=action, id=id_, attributes=short, at_ns=at_ns, index=index, actor=actor)
+                entry = Event(
+                    kind=kind,
+                    action=action,
+                    id=id_,
+                    attributes=short,
+                    at_ns=at_ns,
+                    index=index,
+                    actor=actor,
+                    author=author,
+                )
                 if not self._continues_series(entry):
                     self._append(entry)
 

@@ -27,6 +27,7 @@ from shoal.model.objects import Service, StoreObject, revision_id
 from shoal.model.tokens import AuditEntry, token_name_of
 from shoal.store.apply import apply_entry
 from shoal.store.audit import AuditTrail
+from shoal.store.authors import current_author
 from shoal.store.consensus import Consensus
 from shoal.store.events import EventRing, events_of
 from shoal.store.feed import Feed, Follower, Selector
@@ -221,7 +222,13 @@ class Store:
         if level >= RECORDS_LEVEL:
             check_swarm_has_level("this change", self.view.cluster(), self.view.managers(), level)
         return self._encoder.encode(
-            LogEntry(actions=tuple(actions), at_ns=self.clock.now_ns(), actor=actor, feature_level=level)
+            LogEntry(
+                actions=tuple(actions),
+                at_ns=self.clock.now_ns(),
+                actor=actor,
+                feature_level=level,
+                author=current_author(),
+            )
         )
 
     async def _propose(self, data: bytes) -> int:
@@ -254,9 +261,9 @@ class Store:
         if applied.error is not None:
             return applied.error
         self._events.append(events_of(applied.changes, entry.at_ns, index, entry.actor, self.view.service))
-        self.history.note(applied.changes, entry.at_ns, index, entry.actor, self.view)
+        self.history.note(applied.changes, entry.at_ns, index, entry.actor, self.view, entry.author)
         if entry.actor:
-            self.audit.note(applied.changes, entry.at_ns, entry.actor, self.view)
+            self.audit.note(applied.changes, entry.at_ns, entry.actor, self.view, entry.author)
         self._feed.publish(applied.changes)
         return index
 

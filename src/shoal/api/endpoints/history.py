@@ -30,6 +30,7 @@ def _entry_view(entry: Event) -> Json:
         "Action": entry.action,
         "Actor": entry.actor,
         "Attributes": attributes,
+        "By": entry.author,
     }
 
 

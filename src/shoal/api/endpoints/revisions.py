@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from collections import Counter
+from itertools import groupby
 
 from aiohttp import web
 
@@ -41,23 +42,25 @@ from shoal.model.tokens import DEPLOY, READ, VIEW
 
 
 async def history(request: web.Request) -> web.Response:
-    """Return the stored revisions of a service, newest first."""
+    """Return the stored revisions of a service, newest first. The last scheduled run of a spec stands for all."""
     view, service = await read_object(request, find_service)
     revisions = sorted(view.revisions_of(service.id), key=lambda revision: -revision.spec_version)
+    by_origin = [(origin, list(runs)) for origin, runs in groupby(revisions, lambda each: each.origin or each.meta)]
     tasks = Counter(task.spec_version for task in view.tasks_of_service(service.id) if task.is_wanted)
     cause = service.update_status.cause if service.update_status is not None else ""
     return json_response(
         [
             {
                 "Revision": revision.spec_version,
-                "CreatedAt": time_text(revision.meta.created_at_ns),
+                "CreatedAt": time_text(origin.created_at_ns),
                 "Author": revision.author,
                 "Current": revision.spec_version == service.spec_version,
-                "Tasks": tasks[revision.spec_version],
+                "Tasks": sum(tasks[each.spec_version] for each in (revision, *earlier)),
                 "RollbackCause": cause if revision.spec_version == service.spec_version else "",
                 "Spec": service_spec_view(revision.spec),
+                "By": revision.claimed_author,
             }
-            for revision in revisions
+            for origin, (revision, *earlier) in by_origin
         ]
     )
 

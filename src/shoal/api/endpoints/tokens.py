@@ -104,6 +104,7 @@ async def audit(request: web.Request) -> web.Response:
             "Fields": each.fields,
             "Count": each.count,
             "FirstTime": format_time(each.first_at_ns or each.at_ns),
+            "By": each.author,
         }
         for each in require_manager(request).store.audit.all()[-int(last) :]
     )

@@ -31,6 +31,7 @@ from shoal.model.tokens import (
     token_name_of,
 )
 from shoal.store.audit import MAX_FIELDS
+from shoal.store.authors import current_author
 from shoal.store.store import Planned, Store
 from shoal.store.view import View
 
@@ -139,7 +140,7 @@ def _stack_concerned(request: web.Request, route: Route, view: View, name: str) 
 
 
 async def _store(request: web.Request, entry: AuditEntry) -> None:
-    manager, entry = require_manager(request), replace(entry, actor=actor_of(request))
+    manager, entry = require_manager(request), replace(entry, actor=actor_of(request), author=current_author())
     try:
         async with asyncio.timeout(NOTE_SECONDS if manager.has_quorum else 0):
             if not await request.app[CONTEXT].post_to_leader("/shoal/audit", msgspec.json.encode(entry)):

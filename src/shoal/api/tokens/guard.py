@@ -38,6 +38,7 @@ from shoal.model.tokens import (
     Token,
     token_name_of,
 )
+from shoal.store.authors import writing_as
 from shoal.store.view import View
 
 # the name and fingerprint of the token of each connection that has had a request admitted
@@ -77,10 +78,12 @@ class TokenGuard:
                     f"{route.method} {route.path} needs a token with --role {route.role.name.lower()}{hint}"
                 )
             request[CURRENT_VIEW] = view
-            if token.role == ADMIN or route.path in _WITHOUT_STATE:
-                await note_request(request, route)
-                return await handler(request)
-            return await self._within_stacks(request, route, handler, view, TokenScope(view, token))
+            # a token can't claim another name
+            with writing_as(f"{ACTOR_PREFIX}{token.name}"):
+                if token.role == ADMIN or route.path in _WITHOUT_STATE:
+                    await note_request(request, route)
+                    return await handler(request)
+                return await self._within_stacks(request, route, handler, view, TokenScope(view, token))
         except Forbidden as error:
             await self._refusals.note(request, route, error.fields if isinstance(error, Refused) else ())
             raise

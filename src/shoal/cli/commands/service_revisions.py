@@ -38,6 +38,7 @@ def history(name: str, format: str | None) -> None:  # noqa: A002
         Column("Image", "IMAGE", _image),
         Column("Tasks", "TASKS", lambda item: str(item["Tasks"])),
         Column("Author", "AUTHOR", lambda item: item.get("Author", "")),
+        Column("By", "BY", lambda item: item.get("By", "")),
     ]
     print_list(shown, connect().get(f"/shoal/services/{name}/history"), format)
 

@@ -9,8 +9,8 @@ import click
 from shoal.cli.grammar import command, flag
 from shoal.cli.services.findings import time_text
 from shoal.cli.session import Column, connect, needs_current_release, print_list
-from shoal.cli.stacks.recording import author
 from shoal.cli.stacks.waiting import StackWait
+from shoal.client.author import author
 from shoal.language.values import parse_positive_duration, parse_uint
 from shoal.lib.json_types import Json
 

@@ -2,26 +2,17 @@
 
 from __future__ import annotations
 
-import getpass
-import socket
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 
 import click
 
 from shoal.cli.session import STATUS_NOT_FOUND
+from shoal.client.author import author
 from shoal.client.connection import Client, RemoteError
 from shoal.compose.stack import Stack
 from shoal.core.settings.service import HOME
 from shoal.errors import ShoalError
-
-
-def author() -> str:
-    """Return who runs this command. The daemon sees only root, whoever has logged in."""
-    try:
-        return f"{getpass.getuser()}@{socket.gethostname()}"
-    except (KeyError, OSError, ImportError):
-        return socket.gethostname()
 
 
 @contextmanager
