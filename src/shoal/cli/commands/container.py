@@ -11,6 +11,7 @@ import click
 from shoal.cli.catalogue import CONTAINER
 from shoal.cli.grammar import LazyGroup, command, flag
 from shoal.cli.log_output import log_query, print_raw
+from shoal.cli.moments import SINCE_HELP
 from shoal.cli.screen import state_colour
 from shoal.cli.session import Column, connect, filter_query, labels_text, print_list
 from shoal.client.streams import MULTIPLEXED, STDERR, read_frames
@@ -118,7 +119,7 @@ def _ports_text(item: ReadOnlyJson) -> str:
 @command("logs", "[OPTIONS] CONTAINER", "Show a container's logs")
 @flag("--details", text="Show the log driver's extra attributes")
 @flag("--follow", text="Follow the log output", short="-f")
-@flag("--since", "string", "Start at a time (2026-01-02T13:23:37Z) or a duration ago (42m)")
+@flag("--since", "string", SINCE_HELP)
 @flag("--tail", "string", "Number of lines to show from the end", short="-n", default='"all"')
 @flag("--timestamps", text="Show timestamps", short="-t")
 @click.argument("name", metavar="CONTAINER")

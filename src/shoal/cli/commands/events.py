@@ -7,7 +7,7 @@ import time
 import click
 
 from shoal.cli.grammar import command, flag
-from shoal.cli.moments import moment_text
+from shoal.cli.moments import SINCE_HELP, moment_text
 from shoal.cli.session import connect, filter_query
 from shoal.client.streams import read_objects
 from shoal.language.templates import parse_template
@@ -18,7 +18,7 @@ from shoal.lib.units import format_time
 @command("events", "[OPTIONS]", "Show events as they happen")
 @flag("--filter", "filter", "Filter the events", short="-f", many=True)
 @flag("--format", "string", "json, or a template such as {{.Action}}")
-@flag("--since", "string", "Start at a time (2026-01-02T13:23:37Z) or a duration ago (42m)")
+@flag("--since", "string", SINCE_HELP)
 @flag("--until", "string", "Stop at a time or a duration ago")
 def events(filter: tuple[str, ...], format: str | None, since: str | None, until: str | None) -> None:  # noqa: A002
     """Show events."""

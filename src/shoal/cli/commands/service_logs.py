@@ -12,6 +12,7 @@ import click
 from shoal.cli.commands.service import find_service_or_task
 from shoal.cli.grammar import command, flag, flags
 from shoal.cli.log_output import log_query, print_raw
+from shoal.cli.moments import SINCE_HELP
 from shoal.cli.session import connect, needs_current_release
 from shoal.client.connection import Client, RemoteError
 from shoal.client.streams import STDERR, parse_details, read_frames
@@ -26,7 +27,7 @@ _FLAGS = flags(
     flag("--no-task-ids", text="Don't show task ids"),
     flag("--no-trunc", text="Don't truncate output"),
     flag("--raw", text="Don't format the output"),
-    flag("--since", "string", "Start at a time (2026-01-02T13:23:37Z) or a duration ago (42m)"),
+    flag("--since", "string", SINCE_HELP),
     flag("--tail", "string", "Number of lines to show from the end of each task's log", short="-n", default='"all"'),
     flag("--timestamps", text="Show timestamps", short="-t"),
     flag("--until", "string", "End at a time or a duration ago"),

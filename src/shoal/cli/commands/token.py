@@ -12,6 +12,7 @@ import click
 
 from shoal.cli.docker_contexts import pack_context
 from shoal.cli.grammar import LazyGroup, command, flag
+from shoal.cli.moments import SINCE_HELP, moment_ns
 from shoal.cli.session import Column, connect, for_each, print_list
 from shoal.client.dialing import TLS_PORT
 from shoal.errors import InvalidArgument
@@ -93,16 +94,17 @@ def remove(names: tuple[str, ...]) -> None:
 
 @command("audit", "[OPTIONS]", "Show who changed what, ran a command in a task, or was refused")
 @flag("--format", "string", "json, or a Go template")
-@flag("--since", "duration", "Only this far back, such as 7d", parse=_days_or_duration)
+@flag("--since", "string", SINCE_HELP)
 @flag("--stack", "string", "Only about this stack")
 @flag("--token", "string", "Only by this token")
 def audit(**given: Any) -> None:
+    since_ns = moment_ns("--since", given["since"], time.time_ns()) if given["since"] else 0
     entries = [
         each
         for each in connect().get("/shoal/audit")
         if given["stack"] in (None, each["Stack"])
         and (not given["token"] or each["Actor"].startswith(f"token:{given['token']}@"))
-        if not given["since"] or parse_time_ns(each["Time"]) >= time.time_ns() - given["since"]
+        and parse_time_ns(each["Time"]) >= since_ns
     ]
     columns = [_column(key, key.upper()) for key in ("Actor", "Action", "Subject", "Fields")]
     # managers of earlier releases don't count repeats
