@@ -33,6 +33,7 @@ def running_lab(
     flags: Sequence[str] = (),
     etcd: LabEtcd | None = None,
     prepare: Callable[[Lab], None] | None = None,
+    has_disks: bool = False,
 ) -> Iterator[Lab]:
     """Run a lab in which every node is in the swarm and has the image `busybox`.
 
@@ -43,6 +44,7 @@ def running_lab(
         flags: more flags of each shoald.
         etcd: keeps the swarm's state; None: the store of the running test does.
         prepare: called once the bridge exists, before any node starts.
+        has_disks: each node has a disk of its own, which can fail.
     """
     members = current().etcd_members
     if etcd is None and members:
@@ -65,6 +67,7 @@ def running_lab(
             environment=environment,
             flags=[*flags, *(etcd.flags if etcd is not None else ())],
             prepare=before_nodes,
+            has_disks=has_disks,
         )
         yield lab
     except BaseException:

@@ -6,12 +6,15 @@ doesn't exist is not an error. Must not know of swarms.
 
 from __future__ import annotations
 
+import contextlib
+import errno
 import json
 import math
 import os
 import shutil
 import subprocess
 import time
+from collections.abc import Iterator
 from pathlib import Path
 
 from shoal.errors import ShoalError
@@ -26,20 +29,21 @@ PREFIX_LENGTH = 24
 COMMAND_SECONDS = 30.0
 
 
-def run(*command: str, text: str | None = None, check: bool = True) -> str:
+def run(*command: str, text: str | None = None, check: bool = True, timeout_seconds: float = COMMAND_SECONDS) -> str:
     """Run a program and return its output.
 
     Args:
         command: the program and its arguments.
         text: its standard input.
         check: raise an error if it fails.
+        timeout_seconds: how long it may take.
 
     Raises:
         ShoalError: it isn't installed or fails; the message contains its error output.
     """
     try:
         done = subprocess.run(
-            command, input=text or "", capture_output=True, text=True, check=False, timeout=COMMAND_SECONDS
+            command, input=text or "", capture_output=True, text=True, check=False, timeout=timeout_seconds
         )
     except FileNotFoundError:
         raise ShoalError(f"shoal lab needs {command[0]}: install iproute2, nftables and util-linux") from None
@@ -120,6 +124,18 @@ def disconnect_node(lab: str, node: str) -> None:
     run("ip", "-n", namespace_of(lab, BRIDGE_PART), "link", "del", node, check=False)
 
 
+@contextlib.contextmanager
+def silenced(lab: str, node: str) -> Iterator[None]:
+    """Let no frame reach or leave a node during the block. Its link stays up, and partitions stay as they are."""
+    set_link = ("ip", "-n", namespace_of(lab, BRIDGE_PART), "link", "set", node)
+    try:
+        run(*set_link, "nomaster")
+        yield
+    finally:
+        # it may have lost its power meanwhile
+        run(*set_link, "master", BRIDGE, check=False)
+
+
 def disconnect(lab: str) -> None:
     """Switch the bridge off, which disconnects all nodes."""
     run("ip", "-n", namespace_of(lab, BRIDGE_PART), "link", "set", BRIDGE, "down", check=False)
@@ -176,6 +192,25 @@ def cgroups_of(daemon_id: str) -> list[Path]:
     """Return the cgroups of a daemon in every hierarchy: those of its containers, keeper and resolver."""
     names = (f"shoal-{daemon_id}", f"shoal-keeper-{daemon_id}", f"shoal-resolver-{daemon_id}")
     return [path for name in names for path in (*CGROUPS.glob(name), *CGROUPS.glob(f"*/{name}"))]
+
+
+def limit_memory(daemon_id: str, size_bytes: int | None) -> None:
+    """Limit the common cgroup of a daemon's containers, without a way out into swap. Raises ShoalError."""
+    if (CGROUPS / "cgroup.controllers").exists():
+        cgroup = CGROUPS / f"shoal-{daemon_id}"
+        limit_file, no_limit, swap_file, usual_swap = "memory.max", "max", "memory.swap.max", "max"
+    else:
+        cgroup = CGROUPS / "memory" / f"shoal-{daemon_id}"
+        limit_file, no_limit, swap_file, usual_swap = "memory.limit_in_bytes", "-1", "memory.swappiness", "60"
+    try:
+        cgroup.mkdir(exist_ok=True)
+        (cgroup / limit_file).write_text(str(size_bytes or no_limit))
+        if (cgroup / swap_file).exists():
+            (cgroup / swap_file).write_text("0" if size_bytes else usual_swap)
+    except OSError as error:
+        if error.errno == errno.EBUSY:
+            raise ShoalError("the node's containers use more than that: stop some, or give it more") from None
+        raise ShoalError(f"this machine can't limit the memory of {cgroup}: {error.strerror}") from None
 
 
 def remove_cgroups(daemon_id: str) -> None:

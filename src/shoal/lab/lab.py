@@ -19,6 +19,7 @@ from typing import TypeVar
 from shoal.client.connection import DaemonUnreachable
 from shoal.errors import Conflict, NotFound, ShoalError, Unavailable
 from shoal.lab import image, kernel, swarm
+from shoal.lab.disk import require_disks
 from shoal.lab.node import SHARED_IMAGES, LabNode, with_daemons
 from shoal.lab.plan import (
     DEFAULT_NAME,
@@ -49,7 +50,8 @@ class LabNodeStatus(Struct):
     """The status of a node.
 
     `daemon`: off, stopped, crashed, frozen or running. `swarm`: the state that the node itself reports. `status` and
-    `manager`: as a manager reports them. `network`: from which nodes it is partitioned.
+    `manager`: as a manager reports them. `network`: from which nodes it is partitioned. `disk`: the condition of its
+    own disk, if it has one.
     """
 
     name: str
@@ -60,6 +62,7 @@ class LabNodeStatus(Struct):
     status: str = ""
     manager: str = ""
     network: str = ""
+    disk: str = ""
 
 
 class Lab:
@@ -88,6 +91,7 @@ class Lab:
         flags: Sequence[str] = (),
         environment: Mapping[str, str] | None = None,
         prepare: Callable[[str], None] | None = None,
+        has_disks: bool = False,
     ) -> Lab:
         """Create a lab, or complete and extend an existing one. Afterwards every node runs and is in the swarm.
 
@@ -100,16 +104,21 @@ class Lab:
                 the first three bytes of the lab's addresses.
             environment: additional variables for every shoald of a new lab, also with `{root}`.
             prepare: called with these three bytes once the bridge exists, before any node starts.
+            has_disks: give each node of a new lab a disk of its own, which can fail.
 
         Raises:
             ShoalError: naming the problem and the alternatives.
         """
         file = StateFile(check_name(name))
+        if has_disks:
+            require_disks()
         with file.lock():
             try:
                 state = file.find()
                 if state is None:
-                    state = _new_state(name, scratch, flags, environment)
+                    state = replace(_new_state(name, scratch, flags, environment), has_disks=has_disks)
+                elif has_disks and not state.has_disks:
+                    raise Conflict(f'--disks: lab "{name}" exists: run `shoal lab disk NODE healthy` for each node')
                 elif scratch is not None and scratch.absolute() != Path(state.scratch):
                     raise Conflict(f'lab "{name}" is in {state.scratch}: omit --scratch, or remove the lab first')
                 # saved before anything is created, so that `down` finds everything
@@ -162,6 +171,7 @@ class Lab:
                     status=f"{known.state}, {known.availability}" if known else "",
                     manager=known.manager if known else "",
                     network=describe_cuts(cuts, node.name),
+                    disk=node.disk.condition,
                 )
             )
         return rows

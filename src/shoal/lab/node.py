@@ -20,6 +20,8 @@ import shoal
 from shoal.client.connection import ApiResponse, Client, DaemonUnreachable
 from shoal.errors import Conflict, ShoalError
 from shoal.lab import kernel, processes
+from shoal.lab.disk import LabDisk
+from shoal.lab.disk_server import HEALTHY, OFF, READ_ONLY
 from shoal.lab.plan import LabState, Process, SavedNode
 from shoal.lab.state import StateFile
 from shoal.lib.disk.trees import remove_tree
@@ -55,6 +57,7 @@ class LabNode:
 
     def __init__(self, file: StateFile, name: str) -> None:
         self.name = name
+        self.lab_name = file.name
         self._file = file
         self._state = file.read()
         record = self._state.find(name)
@@ -62,6 +65,7 @@ class LabNode:
         self.address = self._state.address(record)
         self.root = Path(self._state.scratch) / name
         self.data_root = self.root / "data"
+        self.disk = LabDisk(self.root, self.data_root)
         self.exec_root = self.root / "run"
         self.settings_path = self.root / "daemon.json"
         self.log_path = self.root / "shoald.log"
@@ -69,8 +73,9 @@ class LabNode:
         self.namespace = kernel.namespace_path(file.name, name)
         self.uts = file.directory / f"{name}.uts"
         self._clock = file.directory / f"{name}.time"
+        self._id_copy = self.root / "daemon-id"
         self._shutdown_file = self.exec_root / "shutting-down"
-        self._host = processes.NodeProcesses(file.name, name, self.root, self.uts)
+        self.processes = processes.NodeProcesses(file.name, name, self.root, self.uts)
 
     # state
 
@@ -91,7 +96,7 @@ class LabNode:
         if processes.is_running(recorded):
             return recorded
         # it may have been started by a program that ended before saving it
-        return self._host.find_daemon()
+        return self.processes.find_daemon()
 
     @property
     def pid(self) -> int:
@@ -118,14 +123,17 @@ class LabNode:
 
     # actions
 
-    def start(self) -> None:
+    def start(self, makes_disk: bool = False) -> None:
         """Start the host if it is off, and the daemon if it isn't running; wait until the daemon answers.
+
+        Args:
+            makes_disk: first move the data of a host that is off to a disk of its own.
 
         Raises:
             ShoalError: the daemon exits or doesn't answer; the message contains the end of its log.
         """
         with self._file.lock():
-            process = self.launch()
+            process = self.launch(makes_disk=makes_disk)
         self.wait_until_up(process)
 
     def restart(self) -> None:
@@ -152,6 +160,7 @@ class LabNode:
         Raises:
             ShoalError: its shoald doesn't exit.
         """
+        self.disk.end_delays()
         daemon = self.daemon
         if daemon is not None:
             self._shutdown_file.touch()
@@ -162,14 +171,15 @@ class LabNode:
                 raise ShoalError(
                     f"shoald of {self.name} did not exit within {SHUTDOWN_SECONDS:.0f} s; see {self.log_path}"
                 )
-        self._host.terminate_containers(self._read_daemon_id())
+        self.processes.terminate_containers(self.read_daemon_id())
         self.kill()
 
-    def launch(self, note: Callable[[Process], None] | None = None) -> Process:
+    def launch(self, note: Callable[[Process], None] | None = None, makes_disk: bool = False) -> Process:
         """Start the host and its daemon without waiting for it; the caller holds the lock.
 
         Args:
             note: called with the process instead of saving it in the state file.
+            makes_disk: see `start`.
         """
         daemon = self.daemon
         if daemon is not None:
@@ -179,8 +189,11 @@ class LabNode:
             shutil.rmtree(self.exec_root, ignore_errors=True)
         for directory in (self.data_root, self.exec_root):
             directory.mkdir(parents=True, exist_ok=True)
-        kernel.make_host(self._file.name, self.name, self.address, self.uts)
         state = self._file.read()
+        if (makes_disk or state.has_disks) and not self.disk.exists and not self.namespace.exists():
+            self.disk.make()
+        self.disk.attach(python_environment())
+        kernel.make_host(self._file.name, self.name, self.address, self.uts)
         # the host's own /etc/shoal/daemon.json must not apply to this daemon
         if not self.settings_path.exists():
             self.settings_path.write_text("{}\n")
@@ -215,6 +228,8 @@ class LabNode:
             words = "\n".join(self.log().splitlines()[-LOG_TAIL_LINES:])
             what = "has exited" if settled else f"did not answer within {START_SECONDS:.0f} s"
             raise ShoalError(f"shoald of {self.name} {what}; its log ({self.log_path}) ends with\n{words}")
+        if self.disk.condition == HEALTHY:
+            self._id_copy.write_text(self.read_daemon_id())
         if self._state.owner:
             os.chown(self.socket_path, self._state.owner, -1, follow_symlinks=False)
 
@@ -225,22 +240,37 @@ class LabNode:
         except DaemonUnreachable:
             return False
 
-    def kill(self) -> None:
+    def kill(self, loses_unflushed: bool = False) -> None:
         """Cut the power of the host: first its network link, so that its processes can't say goodbye to others.
 
         Its disk survives; everything in memory (sockets, namespaces, mounts, cgroups) is lost.
-        """
-        with self._file.lock():
-            self.cut_power()
-            self._save_daemon(None)
 
-    def cut_power(self) -> None:
+        Raises:
+            Conflict: it should lose its unflushed writes too, but has no disk of its own.
+        """
+        if loses_unflushed and not self.disk.exists:
+            raise Conflict(
+                f"--unflushed: {self.name} writes to this machine's disk: give it its own with "
+                f"`shoal lab disk {self.name} healthy`, or make the lab with `shoal lab up --disks`"
+            )
+        with self._file.lock():
+            self.cut_power(loses_unflushed)
+            self._save_daemon(None)
+            # so that its files can be looked at and changed while it is off
+            self.disk.attach(python_environment())
+
+    def cut_power(self, loses_unflushed: bool = False) -> None:
         """Like `kill`, but without changing the state file; the caller holds the lock."""
         kernel.disconnect_node(self._file.name, self.name)
-        daemon_id = self._read_daemon_id()
-        self._host.kill(daemon_id)
+        if loses_unflushed and self.disk.condition:
+            self.disk.set_condition(OFF)
+        self.disk.end_delays()
+        daemon_id = self.read_daemon_id()
+        self.processes.kill(daemon_id)
         # a filesystem at the data root is the node's disk
         kernel.unmount_under(self.root, keep=self.data_root)
+        if self.disk.condition in (OFF, READ_ONLY):
+            self.disk.detach()
         kernel.remove_host(self._file.name, self.name, self.uts, self._clock)
         if daemon_id:
             kernel.remove_cgroups(daemon_id)
@@ -294,6 +324,7 @@ class LabNode:
 
     def erase(self) -> None:
         """Delete its data; the host must be off."""
+        self.disk.detach()
         kernel.unmount_under(self.root)
         with contextlib.suppress(OSError):
             remove_tree(self.root)
@@ -358,8 +389,11 @@ class LabNode:
     def _enter(self) -> list[str]:
         return kernel.enter(self._file.name, self.name, self.uts, self._clock)
 
-    def _read_daemon_id(self) -> str:
-        identity = self.data_root / "daemon-id"
+    def read_daemon_id(self) -> str:
+        """Return the id in the names of its cgroups; empty if its daemon has never started."""
+        # a disk that has stalled or failed may not even be read
+        is_sick = self.disk.condition not in ("", HEALTHY)
+        identity = self._id_copy if is_sick and self._id_copy.exists() else self.data_root / "daemon-id"
         return identity.read_text().strip() if identity.exists() else ""
 
     def _require_daemon(self) -> Process:

@@ -62,6 +62,7 @@ class LabState(Struct):
     """The saved state of a lab. `network`: the first three bytes of its addresses. `flags`: more flags for shoald.
 
     `owner`: the user who made it with sudo, and may use its sockets. `relay`: offers its ports on loopback.
+    `has_disks`: each node gets a disk of its own when it starts.
     """
 
     name: str
@@ -74,6 +75,7 @@ class LabState(Struct):
     owns_scratch: bool = False
     owner: int = 0
     relay: Process | None = None
+    has_disks: bool = False
 
     def find(self, name: str) -> SavedNode:
         """Return a node.

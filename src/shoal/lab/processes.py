@@ -8,7 +8,7 @@ import os
 import select
 import signal
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 
 from shoal.errors import ShoalError
@@ -167,13 +167,32 @@ class NodeProcesses:
         if not wait_until(lambda: not self._kill_remaining(daemon_id), KILL_SECONDS):
             raise ShoalError(f"these processes do not end: {self._kill_remaining(daemon_id)}")
 
-    def _kill_remaining(self, daemon_id: str) -> list[Process]:
-        """Kill the remaining processes and return them; empty once all have ended."""
-        pids = {*self._members(), *self._without_cgroup()}
+    @contextlib.contextmanager
+    def stopped(self, daemon_id: str) -> Iterator[None]:
+        """Stop everything that runs on this node during the block. What was stopped before stays so."""
+        stopped: set[Process] = set()
+        try:
+            # some may have started others meanwhile
+            while running := [each for each in self._all(daemon_id) if each not in stopped and not is_frozen(each)]:
+                stopped.update(running)
+                for process in running:
+                    send(process, signal.SIGSTOP)
+            yield
+        finally:
+            for process in stopped:
+                send(process, signal.SIGCONT)
+
+    def _all(self, daemon_id: str) -> list[Process]:
+        pids = {*self._members(), *self._without_cgroup(), *(process.pid for process, _ in self._served())}
         for cgroup in cgroups_of(daemon_id) if daemon_id else ():
             pids |= pids_below(cgroup)
-            _thaw(Path(cgroup))
-        rest = [process for process in (*map(identify, pids), *(p for p, _ in self._served())) if process is not None]
+        return [process for process in map(identify, pids) if process is not None]
+
+    def _kill_remaining(self, daemon_id: str) -> list[Process]:
+        """Kill the remaining processes and return them; empty once all have ended."""
+        for cgroup in cgroups_of(daemon_id) if daemon_id else ():
+            _thaw(cgroup)
+        rest = self._all(daemon_id)
         for process in rest:
             send(process, signal.SIGKILL)
             is_running(process)
@@ -203,7 +222,7 @@ class NodeProcesses:
 
 def _thaw(cgroup: Path) -> None:
     """Resume paused containers: with cgroup v1, even SIGKILL waits for that."""
-    for state in cgroup.glob("*/freezer.state"):
+    for state in cgroup.glob("**/freezer.state"):
         with contextlib.suppress(OSError):
             state.write_text("THAWED")
 

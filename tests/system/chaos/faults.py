@@ -19,7 +19,7 @@ ROTATIONS = (
     "on {0} docker swarm ca --rotate --detach",
     "on {0} shoal swarm update --rotate-network-keys",
 )
-KINDS = ("kill", "crash", "freeze", "part", "disk", "clock", "keys", "etcd")
+KINDS = ("kill", "crash", "freeze", "part", "disk", "clock", "keys", "sick", "etcd")
 
 
 class Faults:
@@ -37,6 +37,14 @@ class Faults:
             "disk": [self.fill_disk, self.forbid_writes],
             "clock": [self.jump_clock, self.jump_clock],
             "keys": [self.rotate_key, self.rotate_key],
+            "sick": [
+                self.pause,
+                self.slow_disks,
+                self.stall_disk,
+                self.fail_disk,
+                self.lose_unflushed,
+                self.leak_memory,
+            ],
         }
         if stage.setup.etcd_members:
             kinds["etcd"] = [self.kill_etcd, self.kill_etcd, self.freeze_etcd, self.kill_leader]
@@ -85,6 +93,31 @@ class Faults:
     def forbid_writes(self, node: str) -> str:
         """Every write of the daemon to a file fails, whatever it has in reserve."""
         return f"limit_files {node} 1; {self._hold(5)}; limit_files {node} unlimited; start {node}"
+
+    def pause(self, node: str) -> str:
+        return f"shoal lab pause {node} {self._chance.uniform(1, 12):.1f}"
+
+    def slow_disks(self, _: str) -> str:
+        """Slow disks only show in an election, so the leader pauses too."""
+        nodes = self._chance.sample(self._stage.managers, self._chance.randint(1, len(self._stage.managers)))
+        each = f"for node in {' '.join(nodes)}; do shoal lab disk $node"
+        slow = f"{each} slow --delay {self._chance.uniform(0.2, 2):.1f}; done"
+        return f"first=$(leader); {slow}; shoal lab pause $first 2.5; {self._hold(15)}; {each} healthy; done"
+
+    def stall_disk(self, node: str) -> str:
+        return f"shoal lab disk {node} stalled; {self._hold(20)}; shoal lab disk {node} healthy"
+
+    def fail_disk(self, node: str) -> str:
+        return f"shoal lab disk {node} read-only; {self._hold(10)}; shoal lab kill {node}; boot {node}"
+
+    def lose_unflushed(self, node: str) -> str:
+        """One host loses its power and its page cache, or all of them do."""
+        nodes = " ".join(self._chance.choice([[node], [node], self._stage.nodes]))
+        each = f"for node in {nodes}; do"
+        return f"{each} shoal lab kill --unflushed $node; done; {self._hold(5)}; {each} boot $node; done"
+
+    def leak_memory(self, node: str) -> str:
+        return f"leak_memory {node}"
 
     def lose_log(self, _: str) -> str:
         """A manager comes back without its log: only while all others have theirs, or it is lost for good."""

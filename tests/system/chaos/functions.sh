@@ -51,15 +51,25 @@ crash() {
   for node in $(ls "$HOSTS"); do on "$node" docker ps -q --filter "name=$1" | on "$node" xargs -r docker kill; done
 }
 
-# Shrinks the disk to save memory, and then takes whatever is or becomes free.
+# Allocates most of the disk without writing it, and then takes whatever is or becomes free.
 fill_disk() {
   local disk=$HOSTS/$1/data
   touch "$disk/filling" "$1.full"
-  mount -o remount,size=$(($(df -k --output=used "$disk" | tail -1) + 65536))k "$disk"
+  fallocate -l $(($(df -k --output=avail "$disk" | tail -1) - 4096))KiB "$disk/filling"
   while [ -e "$1.full" ]; do cat /dev/zero; sleep 0.05; done >>"$disk/filling" 2>/dev/null &
   filler=$!
 }
-free_disk() { rm "$1.full"; wait "$filler"; rm "$HOSTS/$1/data/filling"; mount -o "remount,size=$DISK_SIZE" "$HOSTS/$1/data"; }
+free_disk() { rm "$1.full"; wait "$filler"; rm "$HOSTS/$1/data/filling"; }
+
+# leak_memory NODE: leaves its containers 200 MB more than they need, and runs one whose workers want twice that
+leak_memory() {
+  local cgroup=shoal-$(cat "$HOSTS/$1/data/daemon-id") used
+  used=$(cat /sys/fs/cgroup/{memory/,}"$cgroup/memory.stat" 2>/dev/null | awk '$1 ~ /^(total_rss|total_shmem|anon|shmem)$/ {sum += $2} END {print int(sum / 2^20)}')
+  shoal lab memory "$1" $((used + 200))M || return
+  on "$1" timeout 60 docker run --rm --network none busybox sh -c \
+    'for _ in $(seq 40); do dd if=/dev/zero bs=10M count=1 iflag=fullblock | sleep 99 & sleep 0.1; done; sleep 1' 2>/dev/null
+  shoal lab memory "$1" unlimited
+}
 
 # limit_files NODE BYTES
 limit_files() { prlimit --fsize="$2": --pid "$("$PYTHON" -c "from shoal.lab.lab import Lab; print(Lab('$SHOAL_LAB').node('$1').pid)")"; }

@@ -24,6 +24,7 @@ DEPLOY = "shoal stack deploy --wait -c compose.yaml -c compose.cluster.yaml -c c
 # what begins and what ends each
 FAULTS = {
     "power": ("shoal lab kill {node}", "shoal lab start {node}"),
+    "unflushed": ("shoal lab kill --unflushed {node}", "shoal lab start {node}"),
     "partition": ("shoal lab partition {node}", "shoal lab heal"),
     "freeze": ("shoal lab freeze {node}", "shoal lab thaw {node}"),
     "kill": ("shoal lab kill --daemon {node}", "shoal lab start {node}"),

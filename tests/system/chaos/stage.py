@@ -1,4 +1,4 @@
-"""Where a drill or its script runs: a lab whose disks can fill up and whose clocks can be set, a directory with the
+"""Where a drill or its script runs: a lab whose disks can fail and whose clocks can be set, a directory with the
 shop's files, the witness's visitor, and the racing clients.
 """
 
@@ -29,7 +29,6 @@ from tests.system.lab import running_lab
 from tests.system.releases import source_of
 
 HERE = Path(__file__).parent
-DISK_SIZE = "3g"
 # while this file exists, the racing clients work
 CLIENTS_SWITCH = "clients-race"
 
@@ -77,7 +76,9 @@ def running_stage(setup: Setup) -> Iterator[Stage]:
         _write_files(directory, source)
         etcd = LabEtcd(setup.etcd_members) if setup.etcd_members else None
         variables = {"LD_PRELOAD": f"{directory}/clock.so", "TEST_CLOCK": "{root}/clock", "PYTHONPATH": str(source)}
-        lab = stack.enter_context(running_lab(setup.managers, setup.workers, variables, etcd=etcd, prepare=_equip))
+        lab = stack.enter_context(
+            running_lab(setup.managers, setup.workers, variables, etcd=etcd, prepare=_equip, has_disks=True)
+        )
         if etcd is not None:
             stack.enter_context(_taking_orders(etcd, directory / "etcd-order"))
         shell = Shell(directory, _environment(lab, directory))
@@ -106,9 +107,6 @@ def _equip(lab: Lab) -> None:
     outside = kernel.enter(lab.name, kernel.BRIDGE_PART)
     # a bridge otherwise takes the lowest hardware address of its ports, which changes when nodes reboot
     kernel.run(*outside, "ip", "link", "set", kernel.BRIDGE, "address", "02:00:00:00:00:01")
-    for node in lab.nodes:
-        node.data_root.mkdir(parents=True)
-        kernel.run("mount", "-t", "tmpfs", "-o", f"size={DISK_SIZE},mode=711", "disk", str(node.data_root))
 
 
 def _environment(lab: Lab, directory: Path) -> dict[str, str]:
@@ -129,7 +127,6 @@ def _environment(lab: Lab, directory: Path) -> dict[str, str]:
         "WITNESS": witness,
         "FLOATING": f"{network}.{FIRST_ADDRESS - 2}",
         "WEBHOOK": f"http://{witness}:{visitor.WEBHOOK_PORT}",
-        "DISK_SIZE": DISK_SIZE,
         "ROOT_FILESYSTEM": str(root_filesystem()),
     }
 

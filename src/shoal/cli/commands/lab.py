@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import shlex
+import signal
 import sys
 import time
 from collections.abc import Callable
@@ -17,24 +19,30 @@ from shoal.cli.daemon_address import LAB_VARIABLE
 from shoal.cli.grammar import LazyGroup, command, flag
 from shoal.cli.screen import terminal_width
 from shoal.errors import InvalidArgument, ShoalError
-from shoal.lab import relay
+from shoal.lab import relay, sickness
+from shoal.lab.disk import CONDITIONS, DEFAULT_DELAY_SECONDS
+from shoal.lab.disk_server import SLOW
 from shoal.lab.lab import Lab, take_down
 from shoal.lab.plan import DEFAULT_NAME, Direction, check_name
 from shoal.lab.state import DEFAULT_SCRATCH, was_made_with_sudo
 from shoal.lab.user_namespace import become_root
 from shoal.language.tables import table_text
-from shoal.language.values import parse_uint
+from shoal.language.values import parse_bytes, parse_positive_duration, parse_uint
 from shoal.lib.host_privileges import missing_privileges
 from shoal.lib.rootless import IDS_REMEDY, id_count, is_rootless
+from shoal.lib.units import SECOND_NS
 
 _HERE = "shoal.cli.commands.lab"
 HEADS = ("NODE", "ROLE", "ADDRESS", "DAEMON", "SWARM", "STATUS", "MANAGER STATUS", "NETWORK")
+MAX_SECONDS = 3600
+MIN_MEMORY_BYTES, MAX_MEMORY_BYTES = 6 << 20, 1 << 50
 
 lab = LazyGroup(
     "lab",
     lazy={
         "add-manager": (f"{_HERE}:add_manager", "Add a manager"),
         "add-worker": (f"{_HERE}:add_worker", "Add a worker"),
+        "disk": (f"{_HERE}:disk", "Make a node's disk slow, stalled, read-only or healthy"),
         "down": (f"{_HERE}:down", "Take the lab away, with all its data"),
         "env": (f"{_HERE}:env", "Print shell commands that point docker at a node, for eval"),
         "exec": (f"{_HERE}:execute", "Run a command on a node"),
@@ -42,7 +50,9 @@ lab = LazyGroup(
         "heal": (f"{_HERE}:heal", "Let nodes hear each other again"),
         "kill": (f"{_HERE}:kill", "Cut the power of a node, or kill its shoald only"),
         "logs": (f"{_HERE}:logs", "Show the log of a node's shoald"),
+        "memory": (f"{_HERE}:memory", "Limit the memory that a node's containers share"),
         "partition": (f"{_HERE}:partition", "Cut a node's network off from the others"),
+        "pause": (f"{_HERE}:pause", "Pause a whole node for some seconds, like a virtual machine"),
         "reboot": (f"{_HERE}:reboot", "Shut a node down as systemd would, and start it again"),
         "remove": (f"{_HERE}:remove", "Remove a node from the swarm and the lab"),
         "start": (f"{_HERE}:start", "Start a node, or its shoald"),
@@ -101,10 +111,11 @@ _NODE = click.argument("node", metavar="NODE")
 @flag("--managers", "uint", "Number of managers (default 3, or as many as an existing lab has)", parse=parse_uint)
 @flag("--workers", "uint", "Number of workers (default 2, or as many as an existing lab has)", parse=parse_uint)
 @flag("--scratch", "directory", "Directory for the lab's data", parse=Path, default=f"{DEFAULT_SCRATCH}/shoal-lab-NAME")
-def up(name: str, managers: int | None, workers: int | None, scratch: Path | None) -> None:
+@flag("--disks", text="Give each node a disk of its own, for `lab disk` and `lab kill --unflushed`")
+def up(name: str, managers: int | None, workers: int | None, scratch: Path | None, disks: bool | None) -> None:
     """Create a lab and show it."""
     begun = time.monotonic()
-    made = Lab.up(managers=managers, workers=workers, name=name, scratch=scratch)
+    made = Lab.up(managers=managers, workers=workers, name=name, scratch=scratch, has_disks=bool(disks))
     relay.start(name)
     seconds = time.monotonic() - begun
     if is_rootless() and id_count() == 1:
@@ -124,11 +135,13 @@ def status(name: str) -> None:
 
 
 def _print_status(of: Lab) -> None:
+    nodes = of.status()
+    heads = [*HEADS, "DISK"] if any(row.disk for row in nodes) else list(HEADS)
     rows = [
-        [row.name, row.role, row.address, row.daemon, row.swarm, row.status, row.manager, row.network]
-        for row in of.status()
+        [row.name, row.role, row.address, row.daemon, row.swarm, row.status, row.manager, row.network, row.disk]
+        for row in nodes
     ]
-    click.echo(table_text([list(HEADS), *rows], terminal_width()), nl=False)
+    click.echo(table_text([heads, *(row[: len(heads)] for row in rows)], terminal_width()), nl=False)
     if offered := [published.describe(port) for published, port in relay.offers(of.name)]:
         click.echo("\n" + table_text([["NAME", "IN THE LAB", "ON THIS MACHINE"], *offered], terminal_width()), nl=False)
 
@@ -154,14 +167,17 @@ def env(name: str, node: str | None, unset: bool | None) -> None:
 
 @_lab_command("kill", "[OPTIONS] NODE", "Cut a node's power: everything on it stops, its disk stays")
 @flag("--daemon", text="Only kill shoald (SIGKILL); its containers keep running")
+@flag("--unflushed", text="Also lose the writes that weren't flushed; the node needs a disk of its own")
 @_NODE
-def kill(name: str, node: str, daemon: bool | None) -> None:
+def kill(name: str, node: str, daemon: bool | None, unflushed: bool | None) -> None:
     """Kill a node or its daemon."""
+    if daemon and unflushed:
+        raise InvalidArgument("--unflushed: only a power cut loses writes: omit --daemon")
     chosen = Lab(name).node(node)
     if daemon:
         chosen.kill_daemon()
     else:
-        chosen.kill()
+        chosen.kill(loses_unflushed=bool(unflushed))
     click.echo(node)
 
 
@@ -204,6 +220,64 @@ def freeze(name: str, node: str) -> None:
 def thaw(name: str, node: str) -> None:
     """Resume a daemon."""
     Lab(name).node(node).thaw()
+    click.echo(node)
+
+
+def _parse_seconds(field: str, text: str) -> float:
+    with contextlib.suppress(ValueError, InvalidArgument):
+        seconds = parse_positive_duration(f"{text}s" if text[-1:].isdecimal() else text) / SECOND_NS
+        if 0 < seconds <= MAX_SECONDS:
+            return seconds
+    raise InvalidArgument(f'{field} "{text}": use a time above 0 and up to an hour, such as 6, 2.5 or 500ms')
+
+
+@_lab_command("pause", "[OPTIONS] NODE SECONDS", "Pause a node like a virtual machine: nothing on it runs or answers")
+@_NODE
+@click.argument("seconds", metavar="SECONDS")
+def pause(name: str, node: str, seconds: str) -> None:
+    """Pause a node, and return when it runs again."""
+    for number in (signal.SIGTERM, signal.SIGHUP):
+        # the node must go on if this command doesn't
+        signal.signal(number, signal.default_int_handler)
+    sickness.pause(Lab(name).node(node), _parse_seconds("SECONDS", seconds))
+    click.echo(node)
+
+
+@_lab_command("disk", f"[OPTIONS] NODE {'|'.join(CONDITIONS)}", "Make a node's disk fail, or repair it")
+@flag("--delay", "duration", "How long a slow disk takes for each flush", default=f"{DEFAULT_DELAY_SECONDS:g}s")
+@_NODE
+@click.argument("condition", metavar="CONDITION")
+def disk(name: str, node: str, condition: str, delay: str | None) -> None:
+    """Change the condition of a disk."""
+    if condition not in CONDITIONS:
+        raise InvalidArgument(f'CONDITION "{condition}": use one of {", ".join(CONDITIONS)}')
+    if delay is not None and condition != SLOW:
+        raise InvalidArgument(f"--delay: only a slow disk has one: omit it, or use `shoal lab disk {node} slow`")
+    chosen = Lab(name).node(node)
+    had_disk = chosen.disk.exists
+    sickness.set_disk(chosen, condition, DEFAULT_DELAY_SECONDS if delay is None else _parse_seconds("--delay", delay))
+    if not had_disk:
+        click.echo(
+            f"Note: {node} was restarted to get a disk of its own. `shoal lab up --disks` avoids that.", err=True
+        )
+    click.echo(node)
+
+
+def _parse_memory(text: str) -> int | None:
+    if text == "unlimited":
+        return None
+    with contextlib.suppress(ValueError, InvalidArgument):
+        if MIN_MEMORY_BYTES <= (size_bytes := parse_bytes(text)) <= MAX_MEMORY_BYTES:
+            return size_bytes
+    raise InvalidArgument(f'SIZE "{text}": use a size of at least 6M, such as 300M, or "unlimited"')
+
+
+@_lab_command("memory", "[OPTIONS] NODE SIZE|unlimited", "Limit the memory that a node's containers share")
+@_NODE
+@click.argument("size", metavar="SIZE")
+def memory(name: str, node: str, size: str) -> None:
+    """Limit a node's memory."""
+    sickness.limit_memory(Lab(name).node(node), _parse_memory(size))
     click.echo(node)
 
 
