@@ -8,6 +8,11 @@ from __future__ import annotations
 from shoal.model.base import Struct
 from shoal.model.floating_address import AddressRequest, AddressResponse
 
+# the kind of a `Problem` about a task, on any node, that leaves the requests of this node's gateway unanswered
+HANGING_TASK = "hanging-task"
+# that of a gateway at its limit of connections; unlike a faulty one, it keeps the floating address
+FULL_GATEWAY = "full-gateway"
+
 # -- from the node
 
 
@@ -26,10 +31,20 @@ class ImagesCollected(Struct, tag="images-collected"):
     hindrance: str = ""
 
 
+class DiskFault(Struct):
+    """Why a filesystem takes no writes, with the remedy. `is_risk`: it is only slow."""
+
+    text: str
+    remedy: str = ""
+    lacks_space: bool = False
+    is_risk: bool = False
+
+
 class DiskReport(Struct, tag="disk-report"):
-    """Sent in each session, and when it changes: what is nearly full and what fills it; empty if nothing is."""
+    """Sent in each session, and when it changes. `text`: what is nearly full and what fills it. `fault`: the worst."""
 
     text: str = ""
+    fault: DiskFault | None = None
 
 
 class ServiceLoad(Struct):

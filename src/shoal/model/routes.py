@@ -94,12 +94,19 @@ class GatewayChange(Struct):
     complete: bool = False
 
 
+class TaskTraffic(Struct):
+    """The requests that a gateway has sent to a task, and the responses that it has begun to get. No websockets."""
+
+    requests: int = 0
+    responses: int = 0
+
+
 class RouteTraffic(Struct):
     """What one node's gateway has seen of a route since its process began.
 
     `responses`: by status class, such as `2xx`. `in_progress` includes requests that wait, and `websockets`.
     `response_seconds`: the mean time until a task began to answer, of about the last thousand requests.
-    `task_responses`: those that its present tasks have begun to send.
+    `task_responses`: those that its present tasks have begun to send. `tasks`: by their ids.
     `silent_task_ids`: tasks that haven't accepted a connection yet.
     `counted_…`: without the requests for ignored paths.
     """
@@ -116,3 +123,4 @@ class RouteTraffic(Struct):
     response_seconds: float = 0.0
     task_responses: int = 0
     silent_task_ids: tuple[str, ...] = ()
+    tasks: dict[str, TaskTraffic] = {}

@@ -11,6 +11,7 @@ import structlog
 
 from shoal.core.routes.changes import changed_gateway
 from shoal.errors import ShoalError, Unavailable
+from shoal.model.monitoring import Problem
 from shoal.model.routes import HTTP_PORT, HTTPS_PORT, GatewayChange, GatewayState, RouteTarget, RouteTraffic
 from shoal.network.kernel_state import KernelState
 from shoal.network.routes.place import DIRECTORY, GatewayPlace
@@ -94,6 +95,9 @@ class GatewayOnDemand:
     def targets(self) -> list[RouteTarget]:
         """Return the tasks behind all routes."""
         return [target for route in self._state.routes.values() for target in route.targets]
+
+    def problems(self) -> list[Problem]:
+        return self._gateway.problems() if self._gateway is not None else []
 
     async def traffic(self, service_ids: Collection[str] | None = None) -> list[RouteTraffic]:
         """Return this node's traffic of some services' routes; None: of all. Raises Unavailable."""

@@ -208,7 +208,7 @@ def test_an_idle_connection_outlasts_a_balancers_minute(site: Site) -> None:
 def test_a_crowded_gateway_keeps_only_the_connections_of_proxies(site: Site, tmp_path, monkeypatch) -> None:
     site.serve({})
     assert site.ask().headers["connection"] is None
-    monkeypatch.setattr(configuration, "CROWDED_CONNECTIONS", 1)
+    monkeypatch.setattr(configuration, "CROWDED_SHARE", 0)
     with running_haproxy(tmp_path / "crowded") as gateway:
         for proxies, header in (((), "close"), (PROXIES, None)):
             gateway.apply(site.routes({}), proxies)

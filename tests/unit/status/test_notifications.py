@@ -48,7 +48,7 @@ class Ledger(PureSwarm):
 def test_one_message_when_it_begins_and_one_when_it_is_over() -> None:
     swarm = Ledger()
     swarm.last(50, DOWN)
-    swarm.last(50)
+    swarm.last(3650)
     assert (swarm.told(), ENTRIES.all(swarm.view)) == ([], {}), "it has passed by itself"
     swarm.last(600, DOWN)
     swarm.last(30)

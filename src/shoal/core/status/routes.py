@@ -22,7 +22,7 @@ from shoal.core.tasks.reachability import all_as_reachable, is_down
 from shoal.core.view import SwarmView
 from shoal.model.actions import SITES_LEVEL
 from shoal.model.base import replace
-from shoal.model.monitoring import Problem
+from shoal.model.monitoring import FULL_GATEWAY, HANGING_TASK, Problem
 from shoal.model.objects import Node, Service, Task, node_name
 from shoal.model.states import TaskState
 from shoal.model.status.diagnosis import GOOD, PROBLEM
@@ -49,6 +49,7 @@ def route_findings(
         if routing is not None or closed:
             addresses = [str(address) for address in routing.ports] if routing is not None else []
             yield from _of_service(view, service, addresses, closed, failing, waits)
+    yield from _hanging(view, closed)
     for status in certificates:
         yield from _certificate(status, tuple(by_host.get(status.host, ())), waits, now_ns)
     services = tuple(sorted(set(owners.values())))
@@ -110,6 +111,33 @@ def _of_service(
         )
 
 
+def _hanging(view: SwarmView, closed: Mapping[str, Problem]) -> Iterator[Finding]:
+    """Yield a finding for each service with tasks that gateways avoid, unless a closed port explains that."""
+    reported = (each for node in view.nodes() if not is_down(node) for each in stored_problems(view, node.id))
+    since_ns = {
+        each.about: each.since_ns for each in reported if each.kind == HANGING_TASK and each.about not in closed
+    }
+    for service in view.services() if since_ns else ():
+        tasks = all_as_reachable(view.tasks_of_service(service.id), view)
+        hanging = [task for task in tasks if task.id in since_ns and task.is_wanted and task.is_ready]
+        name, routing = service.spec.name, routing_of(service.spec.labels)
+        if not hanging or routing is None:
+            continue
+        places = sorted(
+            f"{name}.{task.slot or task.node_id} on {node_name(view.node(task.node_id), task.node_id)}"
+            for task in hanging
+        )
+        cause = f"requests to {listed(places)} get no answer, so the route prefers the other tasks"
+        remedy = f"see `shoal service logs {name}`; `shoal service update --force {name}` replaces its tasks"
+        yield replace(
+            _finding(service, [str(address) for address in routing.ports], cause, remedy),
+            subject_id=f"{service.id}/{HANGING_TASK}",
+            over_text=f"no task of service {name} hangs any more",
+            since_ns=min(since_ns[task.id] for task in hanging),
+            task_id=hanging[0].id,
+        )
+
+
 def _never_listening(view: SwarmView, running: Iterable[Task]) -> dict[str, Problem]:
     """Return the tasks that have opened no port of their routes. Their status shows that before their node's check."""
     found = {}
@@ -160,7 +188,7 @@ def _certificate(status: CertificateStatus, services: tuple[str, ...], waits: Wa
 
 
 def _gateway(view: SwarmView, node: Node, services: tuple[str, ...]) -> Iterator[Finding]:
-    reported = (each.text for each in stored_problems(view, node.id) if each.kind == GATEWAY)
+    reported = (each.text for each in stored_problems(view, node.id) if each.kind in (GATEWAY, FULL_GATEWAY))
     name, cause, remedy = (
         node_name(node, node.id),
         node.description.gateway_error or next(reported, ""),

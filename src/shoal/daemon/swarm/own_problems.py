@@ -37,7 +37,7 @@ class OwnProblems:
             self._of_host = [*await asyncio.to_thread(self._examine_host), *conflicts]
         self._check_count += 1
         paths = path_problems(await network.probe_peers(MAX_PEERS))
-        return [*self._of_host, *paths, *await self._closed_ports()]
+        return [*self._of_host, *paths, *network.gateway.problems(), *await self._closed_ports()]
 
     def _examine_host(self) -> list[Problem]:
         from shoal.daemon.doctor.helper_processes import inspect_helpers

@@ -88,7 +88,7 @@ ROUTE = _kind(
     meaning="A route has no task and doesn't sleep, a task doesn't listen on its route's port or has closed a "
     "published one, or most requests get a 5xx status or no answer. That takes at least three requests, "
     "and is over when requests succeed or the service is updated. A risk if an older service has the same"
-    " route.",
+    " route. Also a failure: one task has left requests unanswered for 30 seconds while others answer.",
     advice="Read `shoal service logs NAME`. Check `--https-port`, and that the server listens on 0.0.0.0. A "
     "health check lets the swarm replace such tasks.",
 )
@@ -101,7 +101,8 @@ CERTIFICATE = _kind(
 GATEWAY = _kind(
     "gateway",
     title="A node doesn't serve all routes",
-    meaning="A node's HAProxy is missing, can't start or doesn't answer, or its release has no routes.",
+    meaning="A node's HAProxy is missing, can't start or doesn't answer, is at its limit of connections, "
+    "or its release has no routes.",
     advice="Run `shoal doctor` on that node.",
 )
 

@@ -18,11 +18,13 @@ SCRIPT_FILE = "actions.lua"
 RETIRED_MAP = "retired.map"
 # a process that only checks the files has no listeners, and binds nothing
 CHECK_ENVIRONMENT = {"PLAIN": "127.0.0.1:80", "SECURE": "127.0.0.1:443"}
-MAX_CONNECTIONS = 8_000
+MIN_CONNECTIONS, MAX_CONNECTIONS = 400, 8_000
+# A client that doesn't read costs HAProxy about 220 KB, so together they take about a fifth of the host's memory.
+HOST_BYTES_PER_CONNECTION = 1_000_000
 # A request is lost if a balancer reuses a connection just as the gateway closes it, so the balancer must close first.
 KEEP_ALIVE_SECONDS = 130
-# from here on, only trusted proxies may leave their connections idle
-CROWDED_CONNECTIONS = 6_000
+# from this share of the limit on, only trusted proxies may leave their connections idle
+CROWDED_SHARE = 0.75
 # how many trusted proxies a request may have passed
 MAX_PROXY_HOPS = 4
 # A task that refuses connections is tried twice a second, for as long as it takes the swarm to notice a crash.
@@ -230,10 +232,17 @@ def _hop_rule(number: int) -> str:
     return f"  http-request set-var(txn.client) {address} if is_proxied client_is_proxy{after}\n"
 
 
-def render_fixed_part(plain: Sequence[int], secure: Sequence[int], user_id: int, group_id: int) -> str:
+def connection_limit(memory_bytes: int) -> int:
+    """Return how many clients the gateway of a host with so much memory serves at once. Further ones wait."""
+    return min(max(round(memory_bytes // HOST_BYTES_PER_CONNECTION, -2), MIN_CONNECTIONS), MAX_CONNECTIONS)
+
+
+def render_fixed_part(
+    plain: Sequence[int], secure: Sequence[int], user_id: int, group_id: int, connections: int = MAX_CONNECTIONS
+) -> str:
     """Return everything but the backends. `plain`, `secure`: the descriptors of the listeners."""
     head = _GLOBAL.format(
-        connections=MAX_CONNECTIONS,
+        connections=connections,
         keep_alive_seconds=KEEP_ALIVE_SECONDS,
         root=CHROOT_DIRECTORY,
         user_id=user_id,
@@ -245,7 +254,7 @@ def render_fixed_part(plain: Sequence[int], secure: Sequence[int], user_id: int,
         plain=",".join(f"fd@{each}" for each in plain),
         secure=",".join(f"fd@{each}" for each in secure),
         certificates=CERTIFICATE_LIST,
-        crowded=CROWDED_CONNECTIONS,
+        crowded=int(connections * CROWDED_SHARE),
         access_line=_ACCESS_LINE,
         hops="".join(_hop_rule(number) for number in range(1, MAX_PROXY_HOPS + 1)),
     )

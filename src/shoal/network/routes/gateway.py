@@ -11,16 +11,19 @@ import contextlib
 import os
 import shutil
 import socket
+import time
 from collections.abc import Awaitable, Callable, Collection
 from concurrent.futures import ThreadPoolExecutor
 from typing import Protocol, TypeVar
 
 import structlog
 
+from shoal.core.routes import hanging
 from shoal.errors import ShoalError, Unavailable
 from shoal.lib.backoff import Backoff
 from shoal.lib.files import make_private_directory
 from shoal.lib.supervise import cancel_and_wait, supervise
+from shoal.model.monitoring import FULL_GATEWAY, HANGING_TASK, Problem
 from shoal.model.routes import GatewayState, RouteTraffic
 from shoal.network.routes.place import GatewayPlace
 from shoal.network.routes.proxies import Proxies
@@ -65,6 +68,9 @@ class Gateway:
         self._settled.set()
         self._is_failing = False
         self._error = ""
+        self._backlogs: hanging.Backlogs = {}
+        self._weight_limits: dict[tuple[str, str], int] = {}
+        self._watching: asyncio.Task[None] | None = None
         self._work: asyncio.Task[None] | None = None
         self._notices = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK)
 
@@ -74,6 +80,7 @@ class Gateway:
         asyncio.get_running_loop().add_reader(self._notices.fileno(), self._read_notices)
         await self._host.set_open(self._proxies.is_listening)
         self._work = asyncio.create_task(supervise("gateway", self._follow), name="gateway")
+        self._watching = asyncio.create_task(supervise("hanging tasks", self._avoid_hanging), name="hanging tasks")
 
     async def serve(self, state: GatewayState) -> None:
         """Serve a state. Returns when it does, or soon if the proxy is slow, or at once if it is failing."""
@@ -98,10 +105,18 @@ class Gateway:
         except OSError as error:
             raise Unavailable(f"HAProxy doesn't answer: {error}") from error
 
+    def problems(self) -> list[Problem]:
+        """Return the tasks that hang, and whether new clients have to wait."""
+        task_ids = hanging.reported_task_ids(self._backlogs, time.monotonic())
+        found = [Problem(kind=HANGING_TASK, about=task_id) for task_id in sorted(task_ids)]
+        if limit := self._proxies.reached_connection_limit:
+            text = f"new clients wait, because it has the {limit} connections that its host's memory allows"
+            found.append(Problem(kind=FULL_GATEWAY, text=text))
+        return found
+
     async def close(self, remove: bool) -> None:
         """Stop. `remove`: end the processes, too."""
-        if self._work is not None:
-            await cancel_and_wait(self._work)
+        await cancel_and_wait(self._work, self._watching)
         self._settled.set()
         asyncio.get_running_loop().remove_reader(self._notices.fileno())
         self._notices.close()
@@ -140,11 +155,32 @@ class Gateway:
                 continue
             if self._changed.is_set() or self._is_failing or await self._run(self._proxies.needs_change):
                 self._changed.clear()
-                await self._apply(self._wanted)
+                await self._apply(hanging.with_weight_limits(self._wanted, self._weight_limits))
             if not self._is_failing:
                 backoff.reset()
             if not self._changed.is_set():
                 self._settled.set()
+
+    async def _avoid_hanging(self) -> None:
+        while True:
+            await asyncio.sleep(WATCH_SECONDS)
+            routes = self._wanted.routes.values() if self._wanted is not None else ()
+            replicated = {route.service_id for route in routes if len(route.targets) > 1}
+            try:
+                traffic = await self.traffic(replicated) if replicated else []
+            except Unavailable:
+                continue  # the node's check reports that
+            now = time.monotonic()
+            self._backlogs = {
+                each.address: hanging.next_backlogs(self._backlogs.get(each.address, {}), each.tasks, now)
+                for each in traffic
+            }
+            limits = hanging.weight_limits(self._backlogs, now)
+            for address, task_id in limits.keys() - self._weight_limits.keys():
+                _log.warning("avoiding a task that leaves requests unanswered", route=address, task=task_id)
+            if limits != self._weight_limits:
+                self._weight_limits = limits
+                self._changed.set()
 
     async def _apply(self, state: GatewayState) -> None:
         try:

@@ -47,6 +47,7 @@ class Generation:
     def __init__(self, directory: Path, record: GenerationRecord, refusals: dict[str, str]) -> None:
         self.directory = directory
         self.record = record
+        self.reached_connection_limit = 0
         self._refusals = refusals
         self._written: dict[str, str] = {}
         self._pid = ""
@@ -186,7 +187,10 @@ class Generation:
     def is_up_to_date(self) -> bool:
         """Whether the process is the one that has got the last change. Deletes servers that have become unused."""
         with connected(self.directory) as admin:
-            if admin.facts()["Pid"] != self._pid:
+            facts = admin.facts()
+            limit = int(facts["Maxconn"])
+            self.reached_connection_limit = limit if int(facts["CurrConns"]) >= limit else 0
+            if facts["Pid"] != self._pid:
                 return False
             self._delete_servers(admin)
         return True

@@ -60,6 +60,11 @@ class Proxies:
         """Whether ports 80 and 443 are the gateway's."""
         return bool(self._generations)
 
+    @property
+    def reached_connection_limit(self) -> int:
+        """The limit on connections if it was reached at the last look, otherwise 0. Any thread may ask."""
+        return next((each.reached_connection_limit for each in self._generations[-1:]), 0)
+
     def adopt(self) -> None:
         """Find the generations of an earlier daemon."""
         directories = (each for each in self._place.directory.glob("*") if each.name.isdecimal())
@@ -209,7 +214,7 @@ class Proxies:
         plain, secure = (
             [each for each in listeners.DESCRIPTORS[port] if each in sockets] for port in (HTTP_PORT, HTTPS_PORT)
         )
-        fixed_part = configuration.render_fixed_part(plain, secure, *_account())
+        fixed_part = configuration.render_fixed_part(plain, secure, *_account(), _connection_limit())
         fresh.write_fixed_files(fixed_part, stand_in_bundle(time.time_ns()))
         # If one certificate is refused, it starts without any, and gets them one by one through its socket.
         for attempt in (state, replace(state, identities={})):
@@ -256,14 +261,18 @@ def _account() -> tuple[int, int]:
     return mapped_owner(entry.pw_uid, entry.pw_gid)
 
 
+def _connection_limit() -> int:
+    return configuration.connection_limit(os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES"))
+
+
 def _build_of(program: str) -> str:
     status = Path(program).stat()
-    text = configuration.render_fixed_part((), (), 0, 0) + configuration.SCRIPT
+    text = configuration.render_fixed_part((), (), 0, 0, _connection_limit()) + configuration.SCRIPT
     return f"{program} {status.st_ino} {status.st_mtime_ns} {digest_of(text)}"
 
 
 def _configuration_error(program: str, directory: Path) -> str:
-    """Return why HAProxy wouldn't start from the files, or nothing."""
+    """Return why HAProxy wouldn't start from the files, or nothing. Raises Unavailable."""
     command = (program, "-c", "--", *CONFIGURATION_FILES)
     try:
         done = subprocess.run(
@@ -276,6 +285,8 @@ def _configuration_error(program: str, directory: Path) -> str:
             check=False,
         )
     except subprocess.TimeoutExpired:
-        return "it doesn't answer"
+        raise Unavailable(
+            f"HAProxy didn't read its configuration in {START_SECONDS:.0f} s: the host is overloaded"
+        ) from None
     alerts = [line for line in done.stderr.splitlines() if "[ALERT]" in line]
     return (alerts[0] if alerts else f"it ends with {done.returncode}") if done.returncode else ""

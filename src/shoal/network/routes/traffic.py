@@ -6,7 +6,7 @@ import csv
 import re
 from collections.abc import Iterable, Mapping
 
-from shoal.model.routes import RouteTraffic
+from shoal.model.routes import RouteTraffic, TaskTraffic
 from shoal.network.routes.layout import FILTERS, WEBSOCKETS, address_of
 
 STATUS_CLASSES = ("1xx", "2xx", "3xx", "4xx", "5xx")
@@ -44,6 +44,7 @@ def traffic_of(
     backend, _, _, service_id, service_name = value.split(":")
     names = backends_of(value, options)
     *requests, websockets = (_totals(rows.get(name, ())) for name in names)
+    tasks = _by_task(row for name in names[:-1] for row in rows.get(name, ()) if row["svname"] != "BACKEND")
 
     def total(column: str) -> int:
         return sum(_number(row, column) for row in (*requests, websockets))
@@ -63,19 +64,26 @@ def traffic_of(
         counted_requests=without_ignored("stot", "http_req_cnt"),
         counted_in_progress=without_ignored("scur", "conn_cur"),
         response_seconds=_number(max(requests, key=lambda row: _number(row, "stot")), "rtime") / 1000,
-        task_responses=sum(
-            _number(row, f"hrsp_{each}")
-            for name in names[:-1]
-            for row in rows.get(name, ())
-            if row["svname"] != "BACKEND"
-            for each in STATUS_CLASSES
-        ),
+        task_responses=sum(each.responses for each in tasks.values()),
+        tasks=tasks,
         silent_task_ids=tuple(
             row["svname"].partition(".")[0]
             for row in rows.get(backend, ())
             if row["svname"] != "BACKEND" and row["status"].startswith("DOWN")
         ),
     )
+
+
+def _by_task(servers: Iterable[Row]) -> dict[str, TaskTraffic]:
+    tasks: dict[str, TaskTraffic] = {}
+    for row in servers:
+        task_id = row["svname"].partition(".")[0]
+        before = tasks.get(task_id, TaskTraffic())
+        responses = sum(_number(row, f"hrsp_{each}") for each in STATUS_CLASSES)
+        tasks[task_id] = TaskTraffic(
+            requests=before.requests + _number(row, "stot"), responses=before.responses + responses
+        )
+    return tasks
 
 
 def _totals(rows: Iterable[Row]) -> Row:

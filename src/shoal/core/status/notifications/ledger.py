@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from shoal.language.texts import duration_text
 from shoal.lib.units import SECOND_NS
 from shoal.model.actions import Action
 from shoal.model.base import Struct, replace
@@ -23,6 +24,14 @@ FLAPPING_QUIET_NS = 1800 * SECOND_NS
 # While a receiver is dead, no more are made than this. What still holds when it is back is told then.
 MAX_UNSENT = 200
 MAX_ACTIONS = 200
+MAX_SPELLS = 120
+
+
+class Spell(Struct):
+    """A time in which an alert held, too short for a message."""
+
+    ended_ns: int
+    lasted_ns: int
 
 
 class Entry(Struct):
@@ -31,7 +40,8 @@ class Entry(Struct):
     `alert`: as it was when it began or was sent. `holds`, `since_ns`: its state, and since when. `is_told`: a
     notification was raised and not yet resolved. `told_at_ns`: when it was raised, within the window. `returns`: how
     often it came back since it began to flap; None if it doesn't. `is_excused`, `excused_until_ns`: planned work or
-    another finding explains it, or did until then.
+    another finding explains it, or did until then. `spells`: those since the last message; within the window, they
+    add up.
     """
 
     alert: Finding
@@ -42,6 +52,7 @@ class Entry(Struct):
     returns: int | None = None
     is_excused: bool = False
     excused_until_ns: int = 0
+    spells: tuple[Spell, ...] = ()
 
 
 class Notification(Struct):
@@ -104,9 +115,11 @@ def plan_notifications(view: RecordView, alerts: Iterable[Finding], after_ns: in
                 actions.append(_records_for(key).put(view, key, replace(before, holds=True)))
             if before is None or before.is_told:
                 continue
-            # nobody was told yet, so it has to last afresh
-            alert = None
-        entry = _excused(_observed(before, alert, now_ns), alert, now_ns)
+            # nobody was told yet, so this spell has to last afresh
+            alert, entry = None, replace(_observed(before, None, now_ns), spells=before.spells)
+        else:
+            entry = _observed(before, alert, now_ns)
+        entry = _excused(entry, alert, now_ns)
         state = _due(entry, alert, after_ns, now_ns) if unsent_count < MAX_UNSENT else ""
         if state:
             notification = _notification(
@@ -115,7 +128,7 @@ def plan_notifications(view: RecordView, alerts: Iterable[Finding], after_ns: in
             actions.append(UNSENT.put(view, notification.id, notification))
             unsent_count += 1
             entry = _told(entry, state, alert or entry.alert, now_ns)
-        if not (entry.holds or entry.is_told or _recent(entry, now_ns)):
+        if not (entry.holds or entry.is_told or _recent(entry, now_ns) or _spells(entry, now_ns)):
             actions.append(_records_for(key).remove(view, key))
         elif entry != before:
             actions.append(_records_for(key).put(view, key, entry))
@@ -133,11 +146,32 @@ def _observed(entry: Entry | None, alert: Finding | None, now_ns: int) -> Entry:
         assert alert is not None, "the key is that of an entry or of an alert"
         return Entry(alert=alert, since_ns=now_ns)
     if alert is None:
-        return replace(entry, holds=False, since_ns=now_ns) if entry.holds else entry
+        return _ended(entry, now_ns) if entry.holds else entry
     if entry.holds:
         return entry
     returns = None if entry.returns is None else entry.returns + 1
     return replace(entry, holds=True, since_ns=now_ns, returns=returns)
+
+
+def _ended(entry: Entry, now_ns: int) -> Entry:
+    spells = _spells(entry, now_ns)
+    if entry.alert.may_pass and not entry.is_told and not _was_excused(entry):
+        spells = (*spells, Spell(ended_ns=now_ns, lasted_ns=now_ns - entry.since_ns))[-MAX_SPELLS:]
+    return replace(entry, holds=False, since_ns=now_ns, spells=spells)
+
+
+def _was_excused(entry: Entry) -> bool:
+    """Whether planned work or another finding has had a part in the present spell."""
+    return entry.is_excused or entry.excused_until_ns > entry.since_ns
+
+
+def _spells(entry: Entry, now_ns: int) -> tuple[Spell, ...]:
+    return tuple(each for each in entry.spells if now_ns - each.ended_ns < FLAPPING_WINDOW_NS)
+
+
+def _earlier_ns(entry: Entry, now_ns: int) -> int:
+    """Return the time that earlier spells add to the present one."""
+    return 0 if _was_excused(entry) else sum(each.lasted_ns for each in _spells(entry, now_ns))
 
 
 def _excused(entry: Entry, alert: Finding | None, now_ns: int) -> Entry:
@@ -165,7 +199,7 @@ def _due(entry: Entry, alert: Finding | None, after_ns: int, now_ns: int) -> str
         return RAISED if alert.occurrence != entry.alert.occurrence and entry.returns is None else ""
     # when planned work ends, its traces need a moment to go
     unexcused_ns = lasted_ns if entry.is_excused else min(lasted_ns, now_ns - entry.excused_until_ns)
-    if lasted_ns < alert.patience_ns or (alert.may_pass and unexcused_ns < after_ns):
+    if lasted_ns < alert.patience_ns or (alert.may_pass and unexcused_ns + _earlier_ns(entry, now_ns) < after_ns):
         return ""
     # failed releases are separate events, which people have caused
     return FLAPPING if not alert.occurrence and len(_recent(entry, now_ns)) + 1 >= FLAPPING_COUNT else RAISED
@@ -179,7 +213,9 @@ def _told(entry: Entry, state: str, alert: Finding, now_ns: int) -> Entry:
     if state == RESOLVED:
         return replace(entry, is_told=False, returns=None)
     told_at_ns = (*_recent(entry, now_ns), now_ns)[-FLAPPING_COUNT:]
-    return replace(entry, alert=alert, is_told=True, told_at_ns=told_at_ns, returns=0 if state == FLAPPING else None)
+    return replace(
+        entry, alert=alert, is_told=True, spells=(), told_at_ns=told_at_ns, returns=0 if state == FLAPPING else None
+    )
 
 
 def _notification(id_: str, state: str, entry: Entry, alert: Finding, now_ns: int) -> Notification:
@@ -189,6 +225,9 @@ def _notification(id_: str, state: str, entry: Entry, alert: Finding, now_ns: in
             f". This has happened {FLAPPING_COUNT} times within an hour; "
             "the next message comes when it has been over for half an hour"
         )
+    elif state == RAISED and (earlier_ns := _earlier_ns(entry, now_ns)):
+        total = duration_text(round(earlier_ns + now_ns - entry.since_ns, -9))
+        text += f". This has happened {len(_spells(entry, now_ns)) + 1} times within an hour, for {total} in all"
     elif state == RESOLVED:
         text, remedy = alert.over_text, ""
         if entry.returns:

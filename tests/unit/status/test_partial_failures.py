@@ -1,0 +1,38 @@
+"""Short outages add up, and one hanging replica is a failure."""
+
+import pytest
+
+from shoal.core.status.notifications.ledger import ENTRIES
+from shoal.model.monitoring import HANGING_TASK, Problem
+from shoal.model.states import NodeState
+from tests.doubles.releasing import forced
+from tests.doubles.swarm import service_spec
+from tests.unit.status.watched import WatchedSwarm, site
+
+
+@pytest.mark.parametrize(
+    ("break_seconds", "is_planned", "is_told"), [(10, False, True), (1900, False, False), (10, True, False)]
+)
+def test_short_outages_within_an_hour_add_up_unless_they_are_planned(break_seconds, is_planned, is_told) -> None:
+    swarm, messages = WatchedSwarm(), []
+    for _ in range(4):
+        if is_planned:
+            swarm.shut_down("n2")
+        else:
+            swarm.set_state("n2", NodeState.DOWN)
+        messages += swarm.watch(25)
+        swarm.set_state("n2", NodeState.READY)
+        messages += swarm.watch(break_seconds)
+    assert messages + swarm.watch(3700) == ["node n2 raised", "node n2 resolved"] * is_told
+    assert not ENTRIES.all(swarm.view)
+
+
+def test_a_hanging_task_is_one_finding_until_it_is_replaced() -> None:
+    swarm = WatchedSwarm(site(replicas=3), service_spec("other"))
+    task = swarm.running("s-web")[0]
+    for node_id in ("n1", "n2"):
+        swarm.report(node_id, Problem(kind=HANGING_TASK, about=task.id))
+    assert swarm.watch(100) == ["route web raised"]
+    assert f"requests to web.{task.slot} on {task.node_id} get no answer" in swarm.shown()
+    swarm.send("s-web", forced)
+    assert swarm.watch(100) == ["route web resolved"]
