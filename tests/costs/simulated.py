@@ -11,10 +11,11 @@ from collections.abc import Awaitable, Callable
 from pathlib import Path
 from types import CodeType
 from typing import Any
-from unittest.mock import Mock
+from unittest.mock import Mock, patch
 
 import shoal
 from shoal.manager.control.service_plans import ServiceUpdate
+from shoal.manager.status.findings import survey_store
 from shoal.model.specs import SecretSpec, ServiceSpec
 from shoal.model.states import TaskState
 from tests.doubles.releasing import container, labelled
@@ -55,6 +56,10 @@ async def update_web(manager: Any) -> None:
     web = manager.store.view.service_named("web")
     update = ServiceUpdate(version=web.meta.version, spec=container(env=("RELEASE=2",))(web.spec))
     await manager.control.update_service(web.id, update)
+
+
+async def survey(manager: Any) -> None:
+    survey_store(manager.store.view, manager.store.clock.now_ns())
 
 
 def package_of(code: CodeType) -> str:
@@ -98,6 +103,7 @@ class CostWorld(FullWorld):
         states = sorted(task.status.state for task in view.tasks_of_service(view.service_named("web").id))
         assert states == [TaskState.RUNNING, TaskState.SHUTDOWN], states
         await self._count("remove", lambda manager: manager.control.remove_service("web"))
+        await self._count("survey", survey)
         assert not self.judge.broken, self.judge.broken
 
     async def _request(self, request: Request) -> None:
@@ -120,7 +126,9 @@ def main() -> None:
     lines = []
     for count, has_features in ((15, False), (150, False), (15, True)):
         beside = f"beside {count} services{' with routes and backups' if has_features else ''}"
-        world = CostWorld(bystanders(count, has_features)).run()
+        # surveys are paced by time and not by operations, so one is counted apart
+        with patch("shoal.manager.status.notifier.survey_store", return_value=[]):
+            world = CostWorld(bystanders(count, has_features)).run()
         lines += [f'"{operation} {beside}": {json.dumps(calls)}' for operation, calls in world.calls.items()]
     print("{", ",\n".join(lines), "}", sep="\n")
 

@@ -24,7 +24,7 @@ MIN_WATCHING_POLL_SECONDS = 0.2
 MAX_POLL_SECONDS = 5.0
 # for a task that serves, which rarely opens or closes a port
 SERVING_POLL_SECONDS = 30.0
-# A port that was open for so long is no part of the start. If it closes, that is a failure to report.
+# A port that was open for so long is no part of the start. Even if it closes, a successor must open it.
 LASTING_SECONDS = 300.0
 
 
@@ -84,7 +84,8 @@ class PortWatch:
         # Each report is a write to the log, and other ports than the targets may come and go all the time.
         # A task that has closed them all is broken or ending, which must not lower the bar for its successor.
         if not known or (task.is_wanted and targets & ports and targets & used != reported):
-            self._set_status(replace(task.status, listening_ports=reported_ports(used, targets)))
+            dropped = tuple(sorted(reported.union(task.status.dropped_ports) - used))
+            self._set_status(replace(task.status, listening_ports=reported_ports(used, targets), dropped_ports=dropped))
         return ports
 
 

@@ -28,6 +28,7 @@ from shoal.core.services.privileges import parse_privileges
 from shoal.core.services.update_order import may_overlap
 from shoal.core.settings.service import FAILOVER, is_routed
 from shoal.core.standalone.network import port_conflict
+from shoal.core.status.causes import failing_output
 from shoal.core.tasks.container_config import container_config, task_name
 from shoal.core.tasks.draining import any_active, drain_seconds
 from shoal.core.tasks.state_machine import Detail, Instruction, TaskEvent, advance, decide
@@ -340,7 +341,9 @@ class TaskRunner:
         has_lost_lease = self._parts.gates.has_run_out(self.task.id)
         self._is_blameless = self._is_blameless or has_lost_lease
         text = EXPIRED_TEXT if has_lost_lease else exit_text(exit_status, is_unhealthy)
-        self._advance(TaskEvent.EXITED_WITH_ERROR, Detail(err=text, container=known))
+        container = self._find_container() if is_unhealthy else None
+        output = failing_output(container.state.health) if container is not None else ""
+        self._advance(TaskEvent.EXITED_WITH_ERROR, Detail(err=text, container=known, health_output=output))
 
     async def _stop(self) -> None:
         container = self._find_container()
@@ -545,7 +548,7 @@ class TaskRunner:
 def exit_text(exit_status: ExitStatus, is_unhealthy: bool = False) -> str:
     """Return the error message of a task whose container has exited; Docker's where it has one."""
     if exit_status.code is None:
-        text = "task: exit code unknown, the container exited while nothing was watching it"
+        text = "task: exit code unknown, the container exited while nothing was watching it, as when its host restarts"
     else:
         text = f"task: non-zero exit ({exit_status.code})"
     if is_unhealthy:

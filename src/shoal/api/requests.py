@@ -6,7 +6,7 @@ import asyncio
 import socket
 import struct
 from collections.abc import Awaitable, Callable, Sequence
-from typing import TypeVar
+from typing import TYPE_CHECKING, TypeVar
 from urllib.parse import unquote
 from weakref import WeakKeyDictionary
 
@@ -17,10 +17,14 @@ from shoal.errors import InvalidArgument, Unavailable
 from shoal.language.golang_json import decode_body
 from shoal.language.stack_labels import AUTHOR_HEADER, DEPLOYMENT_HEADER
 from shoal.lib.safe_text import printable_line
+from shoal.lib.units import parse_time_ns
 from shoal.manager.control.requests import Control
 from shoal.model.events import Event
 from shoal.model.states import LocalNodeState
 from shoal.store.view import View
+
+if TYPE_CHECKING:
+    from shoal.core.tokens.scope import TokenScope
 
 T = TypeVar("T")
 V = TypeVar("V")
@@ -32,9 +36,10 @@ ELECTION_TIMEOUT_SECONDS = 2.0
 SAFE = frozenset({"GET", "HEAD"})
 STALE = web.RequestKey("stale", bool)
 STALE_HEADER = "X-Shoal-Stale"
-# What `tokens/guard.py` adds to a request: the caller, the view that it has waited for, and three functions.
+# What `tokens/guard.py` adds to a request: the caller, the view that it has waited for, its scope, and some functions.
 ACTOR = web.RequestKey("actor", str)
 CURRENT_VIEW = web.RequestKey("current_view", View)
+TOKEN_SCOPE: web.RequestKey[TokenScope] = web.RequestKey("token_scope")
 SHOWS_EVENT: web.RequestKey[Callable[[Event], bool]] = web.RequestKey("shows_event")
 # adds the names of loaded images to the audit trail
 NOTE_IMAGES: web.RequestKey[Callable[[Sequence[str]], Awaitable[None]]] = web.RequestKey("note_images")
@@ -167,6 +172,14 @@ def version_number(request: web.Request, word: str) -> int:
             f"invalid {word} version '{text}': strconv.ParseUint: parsing \"{text}\": value out of range"
         )
     return int(text)
+
+
+def time_parameter_ns(request: web.Request, name: str) -> int:
+    """Return a time in the query; 0 if there is none. Raises InvalidArgument."""
+    try:
+        return min(parse_time_ns(request.query.get(name) or "0"), 2**63 - 1)
+    except ValueError as error:
+        raise InvalidArgument(f'invalid value for "{name}": {error}') from None
 
 
 def actor_of(request: web.Request) -> str:

@@ -11,10 +11,10 @@ from urllib.parse import quote_plus
 
 from aiohttp import web
 
-from shoal.api.requests import flag
+from shoal.api.requests import flag, time_parameter_ns
 from shoal.errors import InvalidArgument, ShoalError
 from shoal.lib.supervise import cancel_and_wait
-from shoal.lib.units import format_time_fixed, parse_time_ns
+from shoal.lib.units import format_time_fixed
 from shoal.model.base import Struct
 from shoal.model.containers.container import LogLine, LogOptions
 
@@ -58,21 +58,11 @@ def read_log_request(
         stdout=stdout,
         stderr=stderr,
         follow=flag(request, "follow"),
-        since_ns=_time(request, "since"),
-        until_ns=_time(request, "until"),
+        since_ns=time_parameter_ns(request, "since"),
+        until_ns=time_parameter_ns(request, "until"),
         tail=_tail(request, takes_any_tail),
     )
     return LogRequest(options=options, timestamps=flag(request, "timestamps"), details=flag(request, "details"))
-
-
-def _time(request: web.Request, name: str) -> int:
-    text = request.query.get(name, "")
-    if text in ("", "0"):
-        return 0
-    try:
-        return parse_time_ns(text)
-    except ValueError as error:
-        raise InvalidArgument(f'invalid value for "{name}": {error}') from None
 
 
 def _tail(request: web.Request, takes_any: bool) -> int | None:

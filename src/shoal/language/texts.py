@@ -62,6 +62,19 @@ def duration_text(nanoseconds: int) -> str:
     return f"{sign}{minutes}m{text}" if minutes else sign + text
 
 
+def span_text(nanoseconds: int) -> str:
+    """Say how long something has lasted: `70 s`, `12 min`, `3 h 5 min`."""
+    seconds = max(1, round(nanoseconds / SECOND_NS))
+    if seconds < 300:
+        return f"{seconds} s"
+    hours, minutes = divmod(round(seconds / 60), 60)
+    return f"{hours} h {minutes} min" if hours else f"{minutes} min"
+
+
+def counted(count: int, noun: str) -> str:
+    return f"{count} {noun}{'' if count == 1 else 's'}"
+
+
 def _decimal(value: int, unit: int) -> str:
     whole, fraction = divmod(value, unit)
     digits = f"{fraction:0{len(str(unit)) - 1}d}".rstrip("0") if fraction else ""

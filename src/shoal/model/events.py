@@ -20,3 +20,19 @@ class Event(Struct):
     actor: str = ""
     # only in the history: see `LogEntry`
     author: str = ""
+
+
+# The kind of the history's entries about incidents. Their action is a severity, and their time the incident's start.
+INCIDENT = "incident"
+TASK_FAILED, BACKED_UP, RAN = "task-failed", "backed-up", "ran"
+
+
+class Successes(Struct):
+    """When the backups or the scheduled runs of one service have succeeded, in seconds since the epoch."""
+
+    action: str
+    name: str
+    stack: str
+    at_seconds: tuple[int, ...]
+    # earlier ones were dropped
+    is_cut: bool = False

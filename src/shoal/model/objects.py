@@ -372,6 +372,10 @@ class TaskStatus(Struct):
     primary_claim: int = 0
     # what it waits for before it starts; `err` has the same in words
     wait: Wait | None = None
+    # ports that it closed soon after its start: no successor waits for them, but their clients are refused
+    dropped_ports: tuple[int, ...] = ()
+    # if it has failed for being unhealthy: what its health check printed
+    health_output: str = ""
 
 
 class NetworkAttachment(Struct):

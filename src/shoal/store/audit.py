@@ -131,6 +131,12 @@ def _changed_fields(old: Any, new: Any) -> Iterator[str]:
         yield from (name for name in names if getattr(old, name) != getattr(new, name))
 
 
+def changed_names(old: object, new: object) -> str:
+    """Name the fields in which two specs differ, briefly: `Env, Image`."""
+    paths = _differences(old, new, "")
+    return ", ".join(dict.fromkeys(path.removeprefix("TaskTemplate.").removeprefix("ContainerSpec.") for path in paths))
+
+
 def _differences(old: object, new: object, path: str) -> Iterator[str]:
     if old == new:
         return

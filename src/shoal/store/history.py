@@ -1,104 +1,187 @@
 """The swarm's history: what a person asks about afterwards. Derived from the changes of log entries, like events.
 
-Unlike Docker's events it tells of tasks, moves, backups and disks, and what repeats itself pushes out only its like.
+Unlike Docker's events it tells of tasks, moves, backups, disks and incidents. Routine successes are only counted.
 """
 
 from __future__ import annotations
 
 import heapq
 from collections.abc import Iterable, Iterator
-from typing import TypeVar
+from itertools import chain
 
-import msgspec
+import structlog
 
-from shoal.core.orchestrate.comparison import is_same_release
-from shoal.core.services.defaults import is_replicated, wanted_replicas
-from shoal.core.status.nodes import FULL_DISKS
 from shoal.language.texts import ellipsis
 from shoal.lib.units import SECOND_NS
-from shoal.model.backups import BACKUPS
-from shoal.model.base import Struct, replace
-from shoal.model.events import Event
-from shoal.model.objects import Node, Record, Service, Task, node_name
-from shoal.model.records import RecordKind
-from shoal.model.states import NodeState, Promotion, TaskState, UpdateState
-from shoal.model.volumes.moves import MOVES
+from shoal.model.base import replace
+from shoal.model.events import BACKED_UP, INCIDENT, RAN, TASK_FAILED, Event, Successes
 from shoal.store.apply import Change
+from shoal.store.history_entries import happenings_of
 from shoal.store.view import View
 
+_log = structlog.get_logger(__name__)
+
+# of changes, and as many of incidents
 MAX_ENTRIES = 1000
 # of one action on one object
 MAX_ALIKE = 20
+MAX_ALIKE_INCIDENTS = 100
 MAX_TEXT_CHARACTERS = 400
-# failures of one revision are one entry, until it spans this time
+# failures of one revision with one cause are one entry, until it spans this time
 SERIES_NS = 3600 * SECOND_NS
-TASK_FAILED = "task-failed"
+# An error may differ each time, as by an id. Within that time, the rest share an entry, so that the first one stays.
+MAX_CAUSES = 5
+OTHER_CAUSES = "various other causes"
+# of one service: a week with a run every five minutes
+MAX_SUCCESSES = 2016
+MAX_COUNTED_SERVICES = 100
 
-Value = TypeVar("Value", bound=Struct)
-# the kind and the id of an object, the action, and the attributes
-_Entry = tuple[str, str, str, dict[str, str]]
 _Key = tuple[str, str, str]
 
 
 class History:
-    """The last entries. They are part of every snapshot; an earlier release ignores them."""
+    """The last entries. They are part of every snapshot; an earlier release ignores them.
 
-    def __init__(self, entries: Iterable[Event] = ()) -> None:
-        self._alike: dict[_Key, list[Event]] = {}
-        self._count = 0
-        # a heap with the index and the key of every entry, and of some that are gone
-        self._ages: list[tuple[int, _Key]] = []
+    Attributes:
+        complete_since_ns: every change and incident after this time is still here.
+    """
+
+    def __init__(
+        self, entries: Iterable[Event] = (), successes: Iterable[Successes] = (), complete_since_ns: int = 0
+    ) -> None:
+        self.complete_since_ns = complete_since_ns
+        self._changes, self._incidents = _Entries(MAX_ALIKE), _Entries(MAX_ALIKE_INCIDENTS)
+        # the least recent first
+        self._successes = {(each.action, each.name): each for each in successes}
         for entry in entries:
             self._append(entry)
 
     def note(self, changes: Iterable[Change], at_ns: int, index: int, actor: str, view: View, author: str = "") -> None:
         """Add what the changes of one log entry mean. `view` has them already."""
+        last = None
         for change in changes:
-            for kind, id_, action, attributes in _entries_of(change, view):
-                short = {name: ellipsis(text, MAX_TEXT_CHARACTERS) for name, text in attributes.items() if text}
+            try:
+                happenings = tuple(happenings_of(change, view))
+            except Exception:
+                # an error while an entry is applied would end every manager, again at each start
+                _log.exception("a change is missing in the history", kind=change.kind, id=change.id)
+                continue
+            for each in happenings:
                 entry = Event(
-                    kind=kind,
-                    action=action,
-                    id=id_,
-                    attributes=short,
-                    at_ns=at_ns,
+                    kind=each.kind,
+                    action=each.action,
+                    id=each.id,
+                    attributes={
+                        key: ellipsis(text, MAX_TEXT_CHARACTERS) for key, text in each.attributes.items() if text
+                    },
+                    at_ns=each.at_ns or at_ns,
                     index=index,
                     actor=actor,
                     author=author,
                 )
-                if not self._continues_series(entry):
-                    self._append(entry)
+                # the tasks of a run may end together
+                if entry != last and (author or not each.needs_author):
+                    self._add(last := entry)
 
     def all(self) -> tuple[Event, ...]:
-        """Return the entries, oldest first."""
-        return tuple(sorted((entry for alike in self._alike.values() for entry in alike), key=_order))
+        """Return the entries in the order in which they became known."""
+        return tuple(sorted((*self._changes, *self._incidents), key=_order))
 
-    def _continues_series(self, entry: Event) -> bool:
-        alike = self._alike.get((entry.kind, entry.id, entry.action))
-        if entry.action != TASK_FAILED or not alike:
-            return False
-        first = alike[-1]
-        if first.attributes["revision"] != entry.attributes["revision"] or entry.at_ns - first.at_ns >= SERIES_NS:
-            return False
+    def successes(self) -> tuple[Successes, ...]:
+        return tuple(self._successes.values())
+
+    def _add(self, entry: Event) -> None:
+        if entry.action in (RAN, BACKED_UP):
+            self._count_success(entry)
+        if entry.kind == INCIDENT:
+            self._add_incident(entry)
+        elif entry.action == TASK_FAILED:
+            self._add_failure(entry)
+        elif entry.action != RAN:
+            self._append(entry)
+
+    def _count_success(self, entry: Event) -> None:
+        name, stack = entry.attributes.get("name", ""), entry.attributes.get("stack", "")
+        known = self._successes.pop((entry.action, name), None)
+        times = (*(known.at_seconds if known else ()), entry.at_ns // SECOND_NS)
+        self._successes[entry.action, name] = Successes(
+            action=entry.action,
+            name=name,
+            stack=stack,
+            at_seconds=times[-MAX_SUCCESSES:],
+            is_cut=len(times) > MAX_SUCCESSES,
+        )
+        if len(self._successes) > MAX_COUNTED_SERVICES:
+            del self._successes[next(iter(self._successes))]
+
+    def _add_incident(self, entry: Event) -> None:
+        alike = self._incidents.alike(entry)
+        for place, known in enumerate(alike):
+            if known.at_ns == entry.at_ns:
+                # an incident can go on after a break, and can outlive the service whose stack it has
+                lasting = {name: text for name, text in known.attributes.items() if name != "end"}
+                alike[place] = replace(known, attributes=lasting | entry.attributes)
+                return
+        self._append(entry)
+
+    def _add_failure(self, entry: Event) -> None:
+        alike, about = self._changes.alike(entry), entry.attributes
+        places = {
+            each.attributes.get("text"): place
+            for place, each in enumerate(alike)
+            if each.attributes["revision"] == about["revision"] and entry.at_ns - each.at_ns < SERIES_NS
+        }
+        if about.get("text") not in places and len(places) >= MAX_CAUSES:
+            about = about | {"text": OTHER_CAUSES}
+        if (place := places.get(about.get("text"))) is None:
+            self._append(replace(entry, attributes=about))
+            return
+        first = alike[place]
         count = int(first.attributes.get("count", 1)) + 1
-        alike[-1] = replace(first, attributes=entry.attributes | {"count": str(count), "last": str(entry.at_ns)})
-        return True
+        alike[place] = replace(first, attributes=first.attributes | {"count": str(count), "last": str(entry.at_ns)})
 
     def _append(self, entry: Event) -> None:
+        dropped = (self._incidents if entry.kind == INCIDENT else self._changes).append(entry)
+        # a backup is still counted
+        if dropped is not None and dropped.action != BACKED_UP:
+            ended_ns = int(dropped.attributes.get("end") or dropped.attributes.get("last") or dropped.at_ns)
+            self.complete_since_ns = max(self.complete_since_ns, ended_ns)
+
+
+class _Entries:
+    """A limited number of entries. What repeats itself pushes out only its like."""
+
+    def __init__(self, max_alike: int) -> None:
+        self._max_alike = max_alike
+        self._alike: dict[_Key, list[Event]] = {}
+        self._count = 0
+        # a heap with the index and the key of every entry, and of some that are gone
+        self._ages: list[tuple[int, _Key]] = []
+
+    def __iter__(self) -> Iterator[Event]:
+        return chain.from_iterable(self._alike.values())
+
+    def alike(self, entry: Event) -> list[Event]:
+        """Return the entries with the same action and object. One may be replaced by another of the same index."""
+        return self._alike.get((entry.kind, entry.id, entry.action), [])
+
+    def append(self, entry: Event) -> Event | None:
+        """Return the entry that has made room, if any."""
         key = entry.kind, entry.id, entry.action
         self._alike.setdefault(key, []).append(entry)
         self._count += 1
         heapq.heappush(self._ages, (entry.index, key))
         if len(self._ages) > 2 * MAX_ENTRIES:
             self._ages = sorted((each.index, its_key) for its_key, alike in self._alike.items() for each in alike)
-        if len(self._alike[key]) <= MAX_ALIKE:
+        if len(self._alike[key]) <= self._max_alike:
             if self._count <= MAX_ENTRIES:
-                return
+                return None
             key = self._pop_oldest()
-        del self._alike[key][0]
+        dropped = self._alike[key].pop(0)
         self._count -= 1
         if not self._alike[key]:
             del self._alike[key]
+        return dropped
 
     def _pop_oldest(self) -> _Key:
         while True:
@@ -109,100 +192,3 @@ class History:
 
 def _order(entry: Event) -> tuple[int, str, str, str]:
     return entry.index, entry.kind, entry.id, entry.action
-
-
-def _entries_of(change: Change, view: View) -> Iterable[_Entry]:
-    old, new = change.old, change.new
-    if isinstance(old, Task) and isinstance(new, Task):
-        return _of_task(old, new, view) if old.status.state != new.status.state else ()
-    if isinstance(value := new or old, Service):
-        happenings = _of_service(old if isinstance(old, Service) else None, value) if new else [("removed", {})]
-        return (("service", value.id, action, {"name": value.spec.name} | about) for action, about in happenings)
-    if isinstance(old, Node):
-        happenings = _of_node(old, new) if isinstance(new, Node) else [("removed", {})]
-        return (("node", old.id, action, {"name": node_name(old, old.id)} | about) for action, about in happenings)
-    return _of_record(value, change, view) if isinstance(value, Record) else ()
-
-
-def _of_task(old: Task, new: Task, view: View) -> Iterator[_Entry]:
-    has_failed = new.status.state in (TaskState.FAILED, TaskState.REJECTED)
-    lacks_data = bool(new.data_notice) and old.status.state < TaskState.STARTING <= new.status.state
-    if not (has_failed or lacks_data) or (service := view.service(new.service_id)) is None:
-        return
-    about = {"name": service.spec.name, "node": node_name(view.node(new.node_id), new.node_id)}
-    if has_failed:
-        failure = {"task": new.id, "revision": str(new.spec_version), "text": new.status.err}
-        yield "service", service.id, TASK_FAILED, about | failure
-    if lacks_data and new.status.state not in (TaskState.REJECTED, TaskState.SHUTDOWN, TaskState.ORPHANED):
-        yield "service", service.id, "without-data", about | {"text": new.data_notice}
-
-
-def _of_service(old: Service | None, new: Service) -> Iterable[tuple[str, dict[str, str]]]:
-    container, status = new.spec.task_template.container_spec, new.update_status
-    revision = {"revision": str(new.spec_version), "image": container.image.partition("@")[0] if container else ""}
-    if old is None:
-        yield "created", revision
-        return
-    is_scaled = is_replicated(new.spec) and wanted_replicas(old) != wanted_replicas(new)
-    if old.spec_version != new.spec_version:
-        if status is not None and status.state == UpdateState.ROLLBACK_STARTED and status != old.update_status:
-            yield "rolled-back", revision | {"text": status.cause}
-        elif not is_same_release(old.spec, new.spec):
-            yield "released", revision
-        elif not is_scaled:
-            yield "changed", revision
-    elif status is not None and (old.update_status is None or status.state != old.update_status.state):
-        if status.state in (UpdateState.PAUSED, UpdateState.ROLLBACK_PAUSED):
-            is_canary = status.promotion == Promotion.AWAITED
-            yield "awaits-promotion" if is_canary else "paused", {"text": status.message}
-        elif status.state == UpdateState.COMPLETED:
-            yield "completed", {"revision": revision["revision"]}
-    if is_scaled:
-        reason = new.scaling.reason.partition(": ")[2] if new.scaling and new.scaling != old.scaling else ""
-        yield "scaled", {"from": str(wanted_replicas(old)), "to": str(wanted_replicas(new)), "text": reason}
-
-
-def _of_node(old: Node, new: Node) -> Iterable[tuple[str, dict[str, str]]]:
-    if old.status.state != new.status.state:
-        if new.status.state == NodeState.DOWN:
-            yield "down", {"text": new.status.message}
-        elif old.status.state == NodeState.DOWN:
-            yield "back", {}
-    if old.spec.availability != new.spec.availability:
-        yield "availability", {"to": str(new.spec.availability)}
-    if old.spec.role != new.spec.role:
-        yield "role", {"to": str(new.spec.role)}
-
-
-def _of_record(record: Record, change: Change, view: View) -> Iterator[_Entry]:
-    if record.topic == MOVES.topic:
-        before, move = _decoded(MOVES, change.old), _decoded(MOVES, change.new)
-        if move is not None and move.has_ended and not (before is not None and before.has_ended):
-            done, failed = ("restored", "restore-failed") if move.is_restore else ("moved", "move-failed")
-            about = {
-                "services": " ".join(sorted({name for name, _ in move.slots})),
-                "from": node_name(view.node(move.source_id), move.source_id),
-                "to": node_name(view.node(move.target_id), move.target_id),
-                "text": move.error,
-            }
-            for volume in move.volumes:
-                yield "volume", volume, failed if move.error else done, about | {"name": volume}
-    elif record.topic == BACKUPS.topic:
-        earlier, state = _decoded(BACKUPS, change.old), _decoded(BACKUPS, change.new)
-        if state is not None and earlier is not None and state.results > earlier.results:
-            name = BACKUPS.key_of(record).rpartition("/")[0]
-            about = {"name": name, "services": name, "text": state.error or state.warning}
-            yield "backup", BACKUPS.key_of(record), "backup-failed" if state.error else "backed-up", about
-    elif record.topic == FULL_DISKS.topic and (change.old is None or change.new is None):
-        report = _decoded(FULL_DISKS, change.new)
-        if (node := view.node(FULL_DISKS.key_of(record))) is not None:
-            about = {"name": node_name(node, node.id), "text": report.text if report is not None else ""}
-            yield "node", node.id, "disk-freed" if change.new is None else "disk-full", about
-
-
-def _decoded(kind: RecordKind[Value], record: object) -> Value | None:
-    """A later release may have stored what this one can't read, and applying an entry must not fail for that."""
-    try:
-        return kind.decode(record) if isinstance(record, Record) else None
-    except msgspec.DecodeError:
-        return None

@@ -22,7 +22,7 @@ from shoal.lib.clock import Clock
 from shoal.lib.locks import SharedLock
 from shoal.model.actions import LOG_FORMAT, RECORDS_LEVEL, Action, LogEntry, feature_level_of
 from shoal.model.base import Struct, replace
-from shoal.model.events import Event
+from shoal.model.events import Event, Successes
 from shoal.model.objects import Service, StoreObject, revision_id
 from shoal.model.tokens import AuditEntry, token_name_of
 from shoal.store.apply import apply_entry
@@ -59,6 +59,8 @@ class _SnapshotHead(Struct):
     events: tuple[Event, ...]
     history: tuple[Event, ...] = ()
     audit: tuple[AuditEntry, ...] = ()
+    successes: tuple[Successes, ...] = ()
+    history_complete_since_ns: int = 0
 
 
 class Store:
@@ -271,7 +273,12 @@ class Store:
         """Yield the current state in chunks of a few hundred objects. Later changes do not affect them."""
         objects = tuple(self._tables.everything())
         head = _SnapshotHead(
-            format=LOG_FORMAT, events=self._events.all(), history=self.history.all(), audit=self.audit.all()
+            format=LOG_FORMAT,
+            events=self._events.all(),
+            history=self.history.all(),
+            audit=self.audit.all(),
+            successes=self.history.successes(),
+            history_complete_since_ns=self.history.complete_since_ns,
         )
         return self._snapshot_chunks(head, objects)
 
@@ -293,7 +300,7 @@ class Store:
                 self.clock.see(value.meta.updated_at_ns)
         for service in tuple(tables.services.rows.values()):
             tables.services.put(_share_spec(tables, service))
-        self.history = History(head.history)
+        self.history = History(head.history, head.successes, head.history_complete_since_ns)
         self.audit = AuditTrail(head.audit)
         self._load(tables, EventRing(head.events))
         self._feed.invalidate()

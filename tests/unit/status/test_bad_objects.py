@@ -113,7 +113,9 @@ def test_a_new_leader_serves_all_services_but_the_bad_one_and_names_it(name):
         async with leading(store) as leader:
             await pass_seconds(200)
             assert f'the leader keeps failing at "{name}" for service bad: KeyError' in texts(store.view)
-            assert {each.object_id for loop in leader.loops.values() for each in loop.failures.all()} == {"s-bad"}
+            # the survey also names the topics that it could not examine
+            others = (loop for loop in leader.loops.values() if loop is not leader.notifier.alerts)
+            assert {each.object_id for loop in others for each in loop.failures.all()} == {"s-bad"}
             assert store.view.tasks_of_service("s-good")
             await create(store, "later")
             await until(store, lambda: is_placed(store, "later"), seconds=1)

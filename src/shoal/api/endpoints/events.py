@@ -9,7 +9,7 @@ from aiohttp import web
 
 from shoal.api.context import CONTEXT, ManagerView
 from shoal.api.filters import Filters, matches_labels, parse_filters
-from shoal.api.requests import SHOWS_EVENT
+from shoal.api.requests import SHOWS_EVENT, time_parameter_ns
 from shoal.api.responses import encode
 from shoal.api.routing import Route
 from shoal.api.streams import EVENT_LISTENERS, run_until_gone
@@ -19,7 +19,7 @@ from shoal.engine.events import EventFollower
 from shoal.errors import InvalidArgument
 from shoal.language.image_reference import is_image_reference, parse_reference
 from shoal.lib.clock import Clock
-from shoal.lib.units import SECOND_NS, parse_time_ns
+from shoal.lib.units import SECOND_NS
 from shoal.model.base import Struct
 from shoal.model.events import Event
 from shoal.model.tokens import VIEW
@@ -76,13 +76,7 @@ async def events(request: web.Request) -> web.StreamResponse:
 
 
 def _time(request: web.Request, name: str) -> int | None:
-    text = request.query.get(name, "")
-    if not text:
-        return None
-    try:
-        return parse_time_ns(text)
-    except ValueError as error:
-        raise InvalidArgument(f'invalid value for "{name}": {error}') from None
+    return time_parameter_ns(request, name) if request.query.get(name) else None
 
 
 async def _send(request: web.Request, response: web.StreamResponse, wanted: _EventQuery) -> None:

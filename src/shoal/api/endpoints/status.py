@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from aiohttp import web
 
+from shoal.api.endpoints.history import count_recent_incidents
 from shoal.api.findings import current_findings
 from shoal.api.requests import flag, read_view, require_manager
 from shoal.api.responses import empty_response, json_response
@@ -48,6 +49,7 @@ async def status(request: web.Request) -> web.Response:
             "Notifies": settings_of(view.cluster()) is not None,
             "HasHeartbeat": heartbeat_of(view.cluster()) is not None,
             "HasLeader": manager.has_quorum,
+            "RecentIncidents": count_recent_incidents(request),
         }
     )
 

@@ -15,6 +15,7 @@ from shoal.api.requests import (
     IS_FORWARDED,
     SHOWS_EVENT,
     STALE,
+    TOKEN_SCOPE,
     actor_of,
     read_view,
     require_manager,
@@ -106,6 +107,7 @@ class TokenGuard:
             kinds = _SCOPED_LISTS[route.path]
             request[CURRENT_VIEW] = ScopedView(view, scope.owns if Service in kinds else scope.may_use, kinds)
         request[SHOWS_EVENT] = lambda event: shows_event(store.view, token, event)
+        request[TOKEN_SCOPE] = scope
         request[HIDES_IMAGE] = scope.hides_image
         await note_request(request, route)
         try:

@@ -65,7 +65,6 @@ REDUCERS: dict[str, Callable[[View, TokenScope, Json], Json | None]] = {
     "/images/json": _image,
     "/shoal/backups": _backups,
     "/shoal/status": _status,
-    "/shoal/history": lambda view, scope, entry: entry if scope.owns(view.service(entry["ID"])) else None,
     "/shoal/members": lambda view, scope, each: each if scope.owns(view.service_named(each["Service"])) else None,
     "/shoal/audit": lambda _view, scope, entry: entry if scope.covers(entry["Stack"]) else None,
 }

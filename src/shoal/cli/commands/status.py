@@ -4,13 +4,17 @@ from __future__ import annotations
 
 import contextlib
 import json
+import time
 
 import click
 
 from shoal.cli.grammar import command, flag
+from shoal.cli.moments import moment_text
 from shoal.cli.services.findings import HEADINGS, finding_lines, time_text
 from shoal.cli.session import connect
+from shoal.cli.timeline import timeline_lines
 from shoal.errors import InvalidArgument, ShoalError
+from shoal.language.texts import counted
 from shoal.lib.json_types import Json
 
 MAX_NODES_UNASKED = 10
@@ -18,18 +22,24 @@ MAX_NODES_UNASKED = 10
 
 @command("status", "[OPTIONS]", "Show what in the swarm needs a person, and fail if anything does")
 @flag("--format", "string", "json")
+@flag("--since", "string", "Also list incidents and changes since a time (22:00) or a duration ago (12h, 7d)")
 @flag("--what-if", text="Say for every node what its loss would cost")
-def status(format: str | None, what_if: bool) -> None:  # noqa: A002
+def status(format: str | None, since: str | None, what_if: bool) -> None:  # noqa: A002
     """Print the findings, and exit with 1 if one is a failure that nobody has silenced."""
     if format not in (None, "json"):
         raise InvalidArgument(f'--format "{format}" is not supported: use json')
+    query = {"since": moment_text("--since", since, time.time_ns())} if since is not None else None
     client = connect()
     found = client.get("/shoal/status")
+    if query is not None:
+        found["Timeline"] = client.find("/shoal/timeline", query)
+        if found["Timeline"] is None:
+            raise ShoalError("--since: this manager's release records no incidents; upgrade it")
     if found.get("HasHeartbeat") and found["HasLeader"]:
         # only the leader knows it, and may just have gone
         with contextlib.suppress(ShoalError):
             found["Heartbeat"] = client.get("/shoal/heartbeat")
-    if what_if or 1 < found["Nodes"] <= MAX_NODES_UNASKED:
+    if what_if or (since is None and 1 < found["Nodes"] <= MAX_NODES_UNASKED):
         # an earlier release can't tell
         with contextlib.suppress(*(() if what_if else (ShoalError,))):
             found["HostFailures"] = client.get("/shoal/host-failures")
@@ -37,11 +47,15 @@ def status(format: str | None, what_if: bool) -> None:  # noqa: A002
         click.echo(json.dumps(found, indent=4, ensure_ascii=False))
     else:
         _print(found)
+        if since is not None:
+            click.echo("\n".join(("", *timeline_lines(found["Timeline"]))))
+        elif count := found.get("RecentIncidents"):
+            click.echo(f"{counted(count, 'incident')} in the last 24 hours; see `shoal status --since 24h`.", err=True)
         if hosts := [each for each in found.get("HostFailures", ()) if what_if or each["Stops"] or each["Loses"]]:
             # unasked it is a hint, so that scripts read what they always did
             click.echo("\n".join(("", "If a host dies:", *map(_loss_text, hosts))), err=not what_if)
     if found["Alerts"]:
-        raise ShoalError(_counted(len(found["Alerts"]), "alert"))
+        raise ShoalError(counted(len(found["Alerts"]), "alert"))
 
 
 def _print(found: Json) -> None:
@@ -51,7 +65,7 @@ def _print(found: Json) -> None:
         verdict = (
             "No failure is known, but not everything can be seen" if found.get("Unknown") else "Nothing needs a person"
         )
-        click.echo(f"{verdict}: {_counted(found['Nodes'], 'node')}, {_counted(found['Services'], 'service')}.")
+        click.echo(f"{verdict}: {counted(found['Nodes'], 'node')}, {counted(found['Services'], 'service')}.")
     for section, heading in HEADINGS.items():
         if findings := found.get(section):
             # for a healthy swarm that was set up before there were heartbeats, scripts still read a single line
@@ -76,10 +90,6 @@ def _loss_text(host: Json) -> str:
         lines.append(f"{each['Data']} of service {each['Service']} is lost, {saved}")
     name = host["Hostname"] + (" (holds the floating address)" if host["HoldsAddress"] else "")
     return "\n".join(f"  {name}: {line}" for line in lines or ["everything goes on, and no data is lost"])
-
-
-def _counted(count: int, word: str) -> str:
-    return f"{count} {word}{'' if count == 1 else 's'}"
 
 
 @command("test-notify", "", "Send a test message to the swarm's webhook")

@@ -7,11 +7,14 @@ from collections.abc import Iterable
 from shoal.core.orchestrate.slots import Slot
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
+from shoal.language.texts import ellipsis
+from shoal.model.containers.container import Health
 from shoal.model.objects import Task
 from shoal.model.states import TaskState
 from shoal.model.status.finding import listed
 
 MEBIBYTE = 1 << 20
+MAX_OUTPUT_CHARACTERS = 300
 
 
 def last_changed(tasks: Iterable[Task]) -> Task | None:
@@ -30,6 +33,15 @@ def cause_of(view: SwarmView, task: Task) -> str:
     limit_bytes = resources.limits.memory_bytes if resources and resources.limits else 0
     why = f"at its memory limit of {limit_bytes / MEBIBYTE:g} MiB" if limit_bytes else "as its node ran out of memory"
     return f"{task.status.err} {why}"
+
+
+def failing_output(health: Health | None) -> str:
+    """Return what a container's health check prints while it fails."""
+    if health is None or not health.failing_streak:
+        return ""
+    # a check that the end of the container has cut short says nothing
+    telling = [each for each in health.log if each.exit_code > 0 and each.output] or health.log
+    return ellipsis("".join(each.output for each in telling[-1:]).rstrip(), MAX_OUTPUT_CHARACTERS)
 
 
 def remedy_for(task: Task, service_name: str) -> str:

@@ -98,6 +98,7 @@ def _crashes(view: SwarmView, service: Service, failed: list[Task], is_unstable:
         subject=name,
         severity=FAILURE if is_acute and is_unstable else RISK,
         since_ns=min(task.status.applied_at_ns for task in recent),
+        last_ns=last.status.applied_at_ns,
         text=f"service {name} {what}: {cause_of(view, last)}",
         remedy=remedy_for(last, name),
         over_text=f"service {name} no longer crashes",

@@ -80,6 +80,7 @@ class Detail(Struct):
     container: ContainerStatus | None = None
     host_ports: tuple[PortConfig, ...] | None = None
     image: ImagePin | None = None
+    health_output: str = ""
 
 
 def decide(state: TaskState, desired: TaskState) -> Instruction:
@@ -117,6 +118,7 @@ def advance(
         status,
         state=state,
         timestamp_ns=now_ns,
+        health_output=detail.health_output,
         # a failed task keeps the message about its last step; the error explains the rest
         message=MESSAGES.get(state, status.message),
         err=detail.err,

@@ -72,5 +72,6 @@ export function attention() {
     make("ul", { class: "alerts" }, shown.map((alert) => entry(alert, explained.includes(alert)))),
     shown.length < alerts.length && showAllButton(alerts.length),
     Object.keys(OTHER_SECTIONS).map((name) => otherSection(name, status.data?.[name] ?? [])),
+    status.data?.RecentIncidents > 0 && note(make("a", { href: "#history" }, text("recentIncidents", { n: status.data.RecentIncidents }))),
     loaded(status, ({ Notifies }) => !Notifies && note(withCode(text("nobodyNotified")))));
 }

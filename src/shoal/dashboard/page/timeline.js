@@ -9,7 +9,7 @@ import { hasText, text, word } from "./texts.js";
 
 const TONES = {
   "task-failed": "bad", "without-data": "bad", "move-failed": "bad", "restore-failed": "bad", "backup-failed": "bad", "disk-full": "bad", down: "bad",
-  "rolled-back": "warn", paused: "warn", released: "busy", created: "busy",
+  failure: "bad", risk: "warn", "rolled-back": "warn", paused: "warn", released: "busy", created: "busy",
   completed: "good", moved: "good", restored: "good", "backed-up": "good", back: "good", "disk-freed": "good",
 };
 
@@ -25,8 +25,9 @@ function subject({ Type, ID, Attributes: { name } }) {
 }
 
 function sentence({ Action, Attributes: about }) {
-  const key = `did-${Action}${about.count ? "-often" : ""}`;
-  const values = { ...about, to: ["availability", "role"].includes(Action) ? word(about.to) : about.to, last: about.last && dateTime(new Date(about.last)) };
+  const key = `did-${Action}${about.count ? "-often" : ""}${about.end ? "-ended" : ""}`;
+  const when = (time) => time && dateTime(new Date(time));
+  const values = { ...about, to: ["availability", "role"].includes(Action) ? word(about.to) : about.to, last: when(about.last), end: when(about.end) };
   // a later release may know more actions
   return hasText(key) ? text(key, values) : Action;
 }
@@ -34,7 +35,8 @@ function sentence({ Action, Attributes: about }) {
 function item(entry) {
   return make("li", { class: TONES[entry.Action] ?? "quiet", key: entry.Time + entry.Action + entry.ID, "data-entry": entry.Action },
     moment(entry.Time),
-    make("div", {}, make("p", {}, subject(entry), " ", sentence(entry)), entry.Attributes.text && note(entry.Attributes.text)));
+    make("div", {}, make("p", {}, subject(entry), " ", sentence(entry), entry.By && ` ${text("byAuthor", { name: entry.By })}`),
+      [entry.Attributes.text, entry.Attributes.output].map((said) => said && note(said))));
 }
 
 export function timeline(isWanted, { most = Infinity } = {}) {
@@ -47,7 +49,8 @@ export function timeline(isWanted, { most = Infinity } = {}) {
 function auditTrail() {
   return loaded(loadAudit(), (all) => {
     const action = (each) => (each.Count > 1 ? `${each.Action} ×${each.Count}` : each.Action);
-    const rows = all.map((each) => [each.Time, each.Actor, action(each), each.Subject, each.Fields.join(", ")])
+    const who = (each) => (each.By && !each.Actor.startsWith(each.By) ? `${each.Actor} (${each.By})` : each.Actor);
+    const rows = all.map((each) => [each.Time, who(each), action(each), each.Subject, each.Fields.join(", ")])
       .filter((cells) => matches(cells)).reverse().map(([time, ...cells]) => [time + cells, moment(time), ...cells]);
     const headings = ["auditTime", "auditActor", "auditAction", "auditSubject", "auditFields"].map((key) => text(key));
     return rows.length ? table(headings, rows) : note(text("noHistory"));

@@ -1,4 +1,4 @@
-"""Makes notifications and delivers them. Two loops, so that a dead receiver holds up nothing."""
+"""Makes incidents and notifications, and delivers the latter. Two loops, so that a dead receiver holds up nothing."""
 
 from __future__ import annotations
 
@@ -10,12 +10,14 @@ from functools import partial
 import structlog
 
 from shoal.core.confinement import Confinement
+from shoal.core.history.incidents import Sighting, next_sightings, plan_incidents
 from shoal.core.settings.swarm import NOTIFY
 from shoal.core.status.notifications.formats import TEST, TaskOutput, WebhookRequest, render
 from shoal.core.status.notifications.ledger import UNSENT, Notification, plan_forgetting, plan_notifications
-from shoal.core.status.notifications.settings import parse_address, settings_of
+from shoal.core.status.notifications.settings import after_ns_of, parse_address, settings_of
 from shoal.core.status.survey import SURVEY_LOOP
 from shoal.errors import InvalidArgument, ShoalError
+from shoal.lib.units import SECOND_NS
 from shoal.manager.background_work import BackgroundWork, Work
 from shoal.manager.reconciler import Reconciler, ReconcileResult, all_at_once
 from shoal.manager.status.findings import survey_store
@@ -28,6 +30,8 @@ _log = structlog.get_logger(__name__)
 
 # A survey reads all tasks. One follows each burst of changes, but takes at most a small share of the processor.
 MIN_PAUSE_SECONDS = 0.5
+# if only the history waits for it
+UNNOTIFIED_PAUSE_SECONDS = 5.0
 PAUSE_FACTOR = 200
 # without changes, only waiting times end
 IDLE_SECONDS = 15.0
@@ -54,7 +58,7 @@ async def send(view: View, post: Post, notification: Notification, log: Sequence
 
 
 class Notifier:
-    """Waits for a change of the swarm's settings as long as nobody is to be notified.
+    """Surveys the swarm after its changes.
 
     Args:
         store: has the settings, the alerts and the unsent notifications.
@@ -70,18 +74,18 @@ class Notifier:
         self._delivered_id = ""
         # those that have raised an unexpected error, and so let the later ones pass
         self._crashed_ids: set[str] = set()
-        self._is_on = True
+        self._pause_seconds = MIN_PAUSE_SECONDS
+        self._sightings: dict[str, Sighting] = {}
         self._costs_seconds = deque([0.0], maxlen=2)
         self.alerts = Reconciler(
             SURVEY_LOOP,
             store,
             store.clock,
             kinds=(),
-            only=lambda change: self._is_on or change.kind == "cluster",
             plan=all_at_once(self._plan),
             is_atomic=True,
             # neither a busy host nor one slow survey may delay the next alarm
-            rest_seconds=lambda _seconds: max(MIN_PAUSE_SECONDS, min(self._costs_seconds) * PAUSE_FACTOR),
+            rest_seconds=lambda _seconds: max(self._pause_seconds, min(self._costs_seconds) * PAUSE_FACTOR),
         )
         work = BackgroundWork(self._wanted, cancels=False, max_at_once=1, retry_seconds=(1.0, MAX_RETRY_SECONDS))
         self.delivery = Reconciler(
@@ -89,19 +93,28 @@ class Notifier:
         )
 
     def _plan(self, view: View, now_ns: int) -> ReconcileResult:
-        """Keep the ledger in line with the findings."""
+        """Keep the incidents and the ledger in line with the findings."""
         settings, clock = settings_of(view.cluster()), self._store.clock
-        self._is_on = settings is not None
+        after_ns = after_ns_of(view.cluster())
+        idle_seconds, self._pause_seconds = min(IDLE_SECONDS, after_ns / 4e9), MIN_PAUSE_SECONDS
         if settings is None:
-            forgetting = plan_forgetting(view)
-            return ReconcileResult(actions=forgetting, wake_in_seconds=0.0 if forgetting else None)
+            self._pause_seconds = min(max(idle_seconds, MIN_PAUSE_SECONDS), UNNOTIFIED_PAUSE_SECONDS)
+            idle_seconds *= 2
         begun, used_seconds = clock.monotonic(), time.thread_time()
         confinement = Confinement()
         findings = survey_store(view, now_ns, wall_ns=clock.wall_ns(), confinement=confinement)
-        actions = plan_notifications(view, findings, int(settings.after_ns * clock.speed()), now_ns)
+        actions = (
+            plan_notifications(view, findings, int(after_ns * clock.speed()), now_ns)
+            if settings
+            else plan_forgetting(view)
+        )
+        with confinement.to("incidents"):
+            self._sightings = next_sightings(view, self._sightings, findings, now_ns)
+            actions += plan_incidents(view, self._sightings, now_ns)
+        due_seconds = ((each.due_ns - now_ns) / SECOND_NS for each in self._sightings.values() if each.due_ns > now_ns)
         self._costs_seconds.append(min(clock.monotonic() - begun, time.thread_time() - used_seconds))
         return ReconcileResult(
-            actions=actions, wake_in_seconds=min(IDLE_SECONDS, settings.after_ns / 4e9), errors=confinement.errors
+            actions=actions, wake_in_seconds=min((idle_seconds, *due_seconds)), errors=confinement.errors
         )
 
     def _wanted(self, view: View) -> dict[Hashable, Work]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 
+from shoal.core.status.causes import failing_output
 from shoal.core.status.notifications.formats import TaskOutput
 from shoal.errors import ShoalError
 from shoal.language.texts import ellipsis
@@ -22,14 +23,10 @@ async def read_output(containers: RemoteContainers, task: Task) -> TaskOutput:
     health, log = "", list[str]()
     with contextlib.suppress(ShoalError, TimeoutError):
         async with asyncio.timeout(TIMEOUT_SECONDS), containers.container(task.node_id, task.id) as remote:
-            state = remote.container.state.health
-            if state is not None and state.failing_streak:
-                # a check that the end of the container has cut short says nothing
-                health = next((each.output for each in reversed(state.log) if each.exit_code > 0 and each.output), "")
-                health = health or "".join(each.output for each in state.log[-1:])
+            health = failing_output(remote.container.state.health)
             async for batch in remote.log_batches(LogOptions(tail=LOG_LINES)):
                 log += (_shortened(line.data.decode(errors="replace")) for line in batch)
-    return TaskOutput(health=_shortened(health), log=tuple(log[-LOG_LINES:]))
+    return TaskOutput(health=health, log=tuple(log[-LOG_LINES:]))
 
 
 def _shortened(text: str) -> str:

@@ -33,6 +33,8 @@ class Finding(Struct):
         silenced_until_ns: it is still shown, but fails no command and isn't sent. `FOREVER_NS` if it was accepted.
         occurrence: another value means that it has happened again, even though it was never over.
         is_undecided: for the moment nobody can tell whether it holds, so whatever was said about it stands.
+        last_ns: when it last happened, if it is only over after a quiet time. Its `since_ns` is exact then.
+        has_own_incident: the history gets it from the counts of requests, which have better times.
     """
 
     kind: str
@@ -55,6 +57,8 @@ class Finding(Struct):
     silenced_until_ns: int = 0
     occurrence: int = 0
     is_undecided: bool = False
+    last_ns: int = 0
+    has_own_incident: bool = False
 
     @property
     def key(self) -> str:

@@ -41,7 +41,7 @@ def used_published_ports(task: Task, spec: ServiceSpec) -> set[int]:
     """Return the published TCP ports on which a task has listened. A service may publish others that it never uses."""
     published = spec.endpoint_spec.ports if spec.endpoint_spec is not None else ()
     return {port.target_port for port in published if port.protocol in ("", "tcp")}.intersection(
-        task.status.listening_ports or ()
+        (*(task.status.listening_ports or ()), *task.status.dropped_ports)
     )
 
 

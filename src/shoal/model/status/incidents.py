@@ -1,0 +1,50 @@
+"""Trouble that has a start and an end. The history keeps what these records say (`store/history.py`)."""
+
+from __future__ import annotations
+
+from shoal.model.base import Struct
+from shoal.model.records import RecordKind
+from shoal.model.status.finding import FAILURE
+
+# kinds of incidents beside those of findings
+REQUESTS = "requests"
+HOST_CRASH, DAEMON_CRASH, SHUTDOWN, NO_LEADER = "host-crash", "daemon-crash", "shutdown", "no-leader"
+
+
+class Incident(Struct):
+    """One spell of a finding, or of a route's failed requests. Its text stays the one with which it began.
+
+    `ended_ns`: 0 while it lasts. `failed_requests` of all `requests`: only for a route.
+    """
+
+    kind: str
+    subject: str
+    began_ns: int
+    ended_ns: int = 0
+    severity: str = FAILURE
+    text: str = ""
+    remedy: str = ""
+    services: tuple[str, ...] = ()
+    occurrence: int = 0
+    failed_requests: int = 0
+    requests: int = 0
+
+
+class Absence(Struct):
+    """A time in which a node was off, or had no leader, by its own clock. No leader may have seen it."""
+
+    kind: str
+    began_ns: int
+    ended_ns: int
+
+
+class Absences(Struct):
+    """The last ones that a node has reported."""
+
+    absences: tuple[Absence, ...] = ()
+
+
+# by the key of the finding, until shortly after its end
+INCIDENTS = RecordKind("incident", Incident)
+# by node id
+ABSENCES = RecordKind("absences", Absences)
