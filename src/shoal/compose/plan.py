@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import base64
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from typing import Any
 
+from shoal.compose.masking import masked
 from shoal.lib.json_types import ReadOnlyJson
 from shoal.model.base import Struct
 
@@ -85,11 +86,13 @@ def _size(data: str | None) -> str:
     return f"{len(base64.b64decode(data or ''))} bytes"
 
 
-def forecast_change(forecast: ReadOnlyJson, *, is_outside: bool = False, is_built: bool = False) -> PlannedChange:
+def forecast_change(
+    forecast: ReadOnlyJson, *, is_outside: bool = False, is_built: bool = False, passwords: Collection[str] = ()
+) -> PlannedChange:
     """Return the change to an existing service from the manager's forecast. `is_built`: its image is built first."""
     # managers of earlier releases run every job, and don't say so
     is_run = forecast.get("IsRun", _is_job(forecast["After"]))
-    fields = differences(forecast["After"], forecast["Before"], has_defaults=False)
+    fields = differences(*masked(forecast["After"], forecast["Before"], passwords), has_defaults=False)
     if forecast["Kept"] and not forecast["Replaced"]:
         # the tasks stay, so their template is only spelled differently
         fields = [each for each in fields if not each.startswith("TaskTemplate.") or ".Placement." in each]
@@ -135,17 +138,20 @@ def _is_job(spec: ReadOnlyJson) -> bool:
     return not {"ReplicatedJob", "GlobalJob"}.isdisjoint(spec.get("Mode") or {})
 
 
-def service_change(name: str, desired: ReadOnlyJson, current: ReadOnlyJson | None) -> PlannedChange:
+def service_change(
+    name: str, desired: ReadOnlyJson, current: ReadOnlyJson | None, passwords: Collection[str] = ()
+) -> PlannedChange:
     """Return the change to a service without a forecast: it is new, would be refused, or the manager makes none.
 
     Args:
         name: its full name.
         desired: the spec from the files.
         current: the current spec; None if the service doesn't exist.
+        passwords: values that must not be printed.
     """
     if current is None:
         return PlannedChange(kind="service", name=name, action=CREATE, is_run=_is_job(desired))
-    fields = differences(desired, current)
+    fields = differences(*masked(desired, current, passwords))
     return PlannedChange(
         kind="service",
         name=name,

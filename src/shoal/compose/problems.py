@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import re
+from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 
 from shoal.errors import InvalidArgument
 
 MAX_PROBLEMS = 100
+_PLACED = re.compile(r"(?P<line>.+?:[0-9]+): (?P<key>\S+): (?P<text>.*)")
 
 
 class Problems:
@@ -45,3 +47,15 @@ class Problems:
         """Raise InvalidArgument with all messages, if there are any."""
         if self.messages:
             raise InvalidArgument("\n".join(self.messages))
+
+
+def without_repeats(warnings: Iterable[str]) -> list[str]:
+    """Return one line for all warnings that say the same about different keys."""
+    first_lines: dict[str, str] = {}
+    keys: dict[str, list[str]] = {}
+    for warning in dict.fromkeys(warnings):
+        placed = _PLACED.fullmatch(warning)
+        text = placed["text"] if placed else warning
+        if first_lines.setdefault(text, warning) != warning and placed:
+            keys.setdefault(text, []).append(placed["key"])
+    return [f"{line} (also {', '.join(keys[text])})" if text in keys else line for text, line in first_lines.items()]

@@ -20,9 +20,11 @@ from shoal.compose.converting.start_order import order_services
 from shoal.compose.converting.surprises import warn_of_surprises
 from shoal.compose.loading.cursor import Cursor
 from shoal.compose.loading.documents import Position
+from shoal.compose.loading.encryption import STILL_ENCRYPTED, encrypted_values, is_encrypted
 from shoal.compose.loading.environment import ReadFile
 from shoal.compose.loading.paths import check_is_linux_path
 from shoal.compose.loading.project import Project
+from shoal.compose.masking import passwords_in
 from shoal.compose.places import Places
 from shoal.compose.problems import Problems
 from shoal.errors import NotFound
@@ -68,8 +70,12 @@ class Stack(Struct):
     external_secrets: tuple[str, ...] = ()
     external_configs: tuple[str, ...] = ()
     folders: tuple[str, ...] = ()
+    # sources of bind mounts with `:rw`
+    written_paths: frozenset[str] = frozenset()
     relative_folders: dict[str, str] = {}
     warnings: tuple[str, ...] = ()
+    # values of variables that a plan must not print
+    passwords: frozenset[str] = frozenset()
 
 
 def make_stack(
@@ -89,9 +95,10 @@ def make_stack(
     """
     top = Cursor(project.values, "", Position())
     conversion = Conversion(name, problems or Problems(), project.warnings, builds=builds)
+    _refuse_encrypted(top, conversion.problems)
+    data_of = partial(_data, read=read, variables=project.variables, warn=conversion.warn)
     payloads = {
-        kind: _objects(conversion, top, kind, partial(_payload, kind, read=read, variables=project.variables))
-        for kind in ("secret", "config")
+        kind: _objects(conversion, top, kind, partial(_payload, kind, data_of=data_of)) for kind in ("secret", "config")
     }
     networks = _objects(conversion, top, "network", partial(_network, warn=conversion.warn))
     conversion.volumes = {
@@ -120,8 +127,18 @@ def make_stack(
         external_secrets=tuple(each.name for each in payloads["secret"].values() if each.is_external),
         external_configs=tuple(each.name for each in payloads["config"].values() if each.is_external),
         folders=creatable_folders(services.values(), conversion.folders),
+        written_paths=frozenset(conversion.written_paths),
         warnings=tuple(conversion.warnings),
+        passwords=frozenset(passwords_in(project.variables)),
     )
+
+
+def _refuse_encrypted(top: Cursor, problems: Problems) -> None:
+    objects = (each for kind in ("service", *_KEYS) for each in _section(top, f"{kind}s").values())
+    # searching the text first is much faster than a cursor for each value
+    values = (value for each in objects if is_encrypted(str(each.value)) for value in encrypted_values(each))
+    if (first := next(values, None)) is not None:
+        problems.add(f"{first.where}: the value {STILL_ENCRYPTED}")
 
 
 def check_keys(project: Project, problems: Problems) -> None:
@@ -274,7 +291,7 @@ def _volume(_cursor: Cursor, _name: str, stack: str, fields: Fields) -> Json:
 
 
 def _payload(
-    kind: str, cursor: Cursor, name: str, stack: str, fields: Fields, read: ReadFile, variables: Mapping[str, str]
+    kind: str, cursor: Cursor, name: str, stack: str, fields: Fields, data_of: Callable[[str, Cursor], bytes]
 ) -> Json:
     body: Json = {"Name": name, "Labels": _labels(fields, stack)}
     sources = [source for source in ("file", "environment", "content", "driver") if source in fields]
@@ -290,20 +307,27 @@ def _payload(
             "Options": fields["driver_opts"].labels() if "driver_opts" in fields else {},
         }
     else:
-        body["Data"] = base64.b64encode(_data(sources[0], source, read, variables)).decode()
+        body["Data"] = base64.b64encode(data_of(sources[0], source)).decode()
     if "template_driver" in fields:
         body["Templating"] = {"Name": fields["template_driver"].text()}
     return body
 
 
-def _data(kind: str, source: Cursor, read: ReadFile, variables: Mapping[str, str]) -> bytes:
+def _data(
+    kind: str, source: Cursor, read: ReadFile, variables: Mapping[str, str], warn: Callable[[str], None]
+) -> bytes:
     if kind == "file":
         try:
-            return read(source.parsed(check_is_linux_path))
+            content = read(source.parsed(check_is_linux_path))
         except NotFound as error:
             raise source.error(f"{error.message}; create it, or correct the path") from None
+        if is_encrypted(content.decode(errors="replace")):
+            warn(f"{source.where}: the file is still encrypted by SOPS; decrypt it first, unless the service does that")
+        return content
     if kind == "content":
         return source.text().encode()
     if source.text() not in variables:
         raise source.error(f"the variable {source.text()} is not set; set it in the environment or in .env")
+    if is_encrypted(variables[source.text()]):
+        raise source.error(f"the variable {source.text()} {STILL_ENCRYPTED}")
     return variables[source.text()].encode()

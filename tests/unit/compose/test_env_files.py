@@ -56,7 +56,7 @@ def test_mistakes_name_the_line(text: str, message: str) -> None:
 def test_a_dollar_sign_that_takes_part_of_a_password_away_is_reported() -> None:
     warnings: list[str] = []
     assert parse_env_file("A=1\nPASSWORD=pa$word\n", ".env", {}, warnings.append) == {"A": "1", "PASSWORD": "pa"}
-    assert warnings == [".env:2: the variable word is not set; write $$ for a dollar sign"]
+    assert warnings == [".env:2: a variable in PASSWORD is not set; write $$ for a dollar sign"]
 
 
 def test_raw_files_are_taken_as_they_are() -> None:

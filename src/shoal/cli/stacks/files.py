@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import sys
 from collections.abc import Sequence
+from functools import cache
 from pathlib import Path
 from typing import BinaryIO
 
@@ -12,11 +13,12 @@ import click
 
 from shoal.cli.windows import local_path, posix_path
 from shoal.compose.loading.project import Loader, Project
-from shoal.compose.problems import Problems
+from shoal.compose.loading.selection import Disk, Selection, select_files
+from shoal.compose.problems import Problems, without_repeats
 from shoal.compose.stack import Stack, make_stack
 from shoal.errors import InvalidArgument, NotFound
+from shoal.model.base import replace
 
-DEFAULT_FILES = ("compose.yaml", "compose.yml", "docker-compose.yaml", "docker-compose.yml")
 MAX_FILE_BYTES = 4 << 20
 # for checking files that aren't being deployed
 _ANY_NAME = "stack"
@@ -63,7 +65,7 @@ def load_project(
     """Load a project.
 
     Args:
-        files: the Compose files; if empty, the one with a default name in the current directory.
+        files: the Compose files; if empty, those of COMPOSE_FILE, or with a default name in the current directory.
         env_files: replace `.env` next to the first file.
         profiles: to activate in addition to those of COMPOSE_PROFILES.
         name: of the project; if empty, it comes from the environment or the files.
@@ -75,14 +77,11 @@ def load_project(
         NotFound: a file doesn't exist.
     """
     paths = [posix_path(part) for each in files for part in each.split(",") if part]
-    if not paths:
-        paths = [each for each in DEFAULT_FILES if Path(each).exists()][:1]
-        if not paths:
-            raise InvalidArgument(f"no Compose file found here; name one with -c, or create {DEFAULT_FILES[0]}")
-        override = Path(paths[0]).with_suffix(f".override{Path(paths[0]).suffix}")
-        paths += [str(override)] if override.exists() else []
+    # an env file may be a pipe, and is needed both to choose the files and to load them
+    read = cache(read_file)
+    chosen = select_files(Selection(paths, env_files), os.environ, Disk(read, _is_file, os.pathsep))
     loader = Loader(
-        read_file,
+        read,
         os.environ,
         profiles,
         directory=posix_path(str(Path.cwd())),
@@ -90,7 +89,14 @@ def load_project(
         replaces_variables=replaces_variables,
         problems=problems,
     )
-    return loader.load(paths, env_files=env_files)
+    project = loader.load([posix_path(each) for each in chosen.files], env_files=chosen.env_files)
+    return replace(project, warnings=(*chosen.warnings, *project.warnings))
+
+
+def _is_file(path: str) -> bool:
+    """Password managers provide `.env` as a named pipe, and a virtual environment may have that name too."""
+    file = Path(local_path(path)).expanduser()
+    return file.exists() and not file.is_dir()
 
 
 def load_stack(
@@ -117,5 +123,5 @@ def load_stack(
         raise InvalidArgument("\n".join(dict.fromkeys([*problems.messages, *error.message.split("\n")]))) from None
     finally:
         # print them before an error, too: an unset variable is often its cause
-        for warning in warnings:
+        for warning in without_repeats(warnings):
             click.echo(f"warning: {warning}", err=True)

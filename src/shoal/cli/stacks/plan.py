@@ -22,7 +22,7 @@ STATUS_TOO_LARGE = 413
 
 
 def plan_deploy(
-    current: CurrentStack, stack: Stack, specs: Mapping[str, ReadOnlyJson], logins: Logins | None, *, prune: bool
+    current: CurrentStack, stack: Stack, specs: Mapping[str, ReadOnlyJson], logins: Logins | None, *, removed: list[str]
 ) -> tuple[list[PlannedChange], list[Remark]]:
     """Return the changes in order, and the writes that the manager's dry run has refused.
 
@@ -31,9 +31,8 @@ def plan_deploy(
         stack: its desired state.
         specs: of its services, as they will be sent.
         logins: the credentials that will be sent with them.
-        prune: remove services that aren't in the stack any more.
+        removed: the services to prune.
     """
-    removed = [name for name in current.by_kind["service"] if prune and name not in stack.services]
     names = _in_order(current, stack)
     forecast = _request_preview(current, stack, [specs[name] for name in names], removed, logins)
     current.unchanged_at = dict.fromkeys(forecast.get("Unchanged", ()), str(forecast.get("Time")))
@@ -47,7 +46,7 @@ def plan_deploy(
             item = current.by_kind[kind].get(name)
             changes.append(payload_change(kind, body, item["Spec"] if item else None, payloads.get((kind, name))))
     services = {each["Name"]: each for each in forecast.get("Services", ())}
-    changes += [_service_change(current, name, stack.services[name], services.get(name)) for name in names]
+    changes += [_service_change(current, stack, name, services.get(name)) for name in names]
     changes += [forecast_change(each, is_outside=True) for name, each in services.items() if name not in specs]
     return changes, msgspec.convert(forecast.get("Refusals", []), list[Remark])
 
@@ -78,14 +77,17 @@ def _request_preview(
     return forecast
 
 
-def _service_change(
-    current: CurrentStack, name: str, desired: ReadOnlyJson, forecast: ReadOnlyJson | None
-) -> PlannedChange:
+def _service_change(current: CurrentStack, stack: Stack, name: str, forecast: ReadOnlyJson | None) -> PlannedChange:
+    desired = stack.services[name]
     if forecast is not None:
         named = {key: with_network_names(forecast[key], current.networks) for key in ("Before", "After")}
-        return forecast_change({**forecast, **named}, is_built=desired["Labels"][IMAGE_LABEL] in current.built)
+        return forecast_change(
+            {**forecast, **named}, is_built=desired["Labels"][IMAGE_LABEL] in current.built, passwords=stack.passwords
+        )
     item = current.by_kind["service"].get(name)
-    return service_change(name, desired, None if item is None else _in_file_terms(item["Spec"], current.networks))
+    return service_change(
+        name, desired, None if item is None else _in_file_terms(item["Spec"], current.networks), stack.passwords
+    )
 
 
 def _in_order(current: CurrentStack, stack: Stack) -> list[str]:

@@ -16,6 +16,7 @@ from shoal.cli.stacks.check import Findings, check_with_swarm
 from shoal.cli.stacks.deploy import apply_changes, specs_to_send
 from shoal.cli.stacks.files import load_project, load_stack
 from shoal.cli.stacks.plan import plan_deploy
+from shoal.cli.stacks.ports import opened_databases, opened_ports
 from shoal.cli.stacks.project_files import with_project_files
 from shoal.cli.stacks.recording import recorded
 from shoal.cli.stacks.relative_folders import with_stack_folders
@@ -23,10 +24,12 @@ from shoal.cli.stacks.state import CurrentStack
 from shoal.cli.stacks.validation import split_invalid
 from shoal.cli.stacks.waiting import StackWait
 from shoal.compose.builds import ImageBuild, image_builds
+from shoal.compose.converting.aliases import scoped_name
 from shoal.compose.loading.project import Project
+from shoal.compose.loading.selection import is_switched_on
 from shoal.compose.output import project_text
 from shoal.compose.plan import CREATE, KEEP, REMOVE, UPDATE, PlannedChange
-from shoal.compose.problems import Problems
+from shoal.compose.problems import Problems, without_repeats
 from shoal.compose.stack import Stack, check_keys
 from shoal.errors import InvalidArgument, ShoalError
 from shoal.model.deployments import Remark
@@ -45,6 +48,10 @@ class PreparedDeployment(NamedTuple):
     findings: Findings
     logins: Logins | None
 
+    def warn(self, remarks: Iterable[Remark]) -> None:
+        for line in without_repeats(self.lines(remarks)):
+            click.echo(f"warning: {line}", err=True)
+
     def lines(self, remarks: Iterable[Remark]) -> list[str]:
         """Return remarks with the lines of the files that they are about."""
         return list(dict.fromkeys(map(self.desired.places.describe, remarks)))
@@ -59,12 +66,14 @@ def prepare_deployment(given: dict[str, Any], name: str, *, will_deploy: bool = 
     builds: tuple[ImageBuild, ...] = ()
     files = (given["compose_file"], given["env_file"], given["profile"])
     project, desired = load_stack(name, *files, problems, builds=bool(given["build"]))
+    if len(project.files) > len(given["compose_file"]):
+        click.echo(f"Reading {', '.join(project.files)}")
     with problems.caught():
         builds = _builds(project, name, given["build"])
     desired, invalid = split_invalid(desired)
     try:
         current = CurrentStack(connect(), desired, {each.image for each in builds})
-        removed = [each for each in current.by_kind["service"] if given["prune"] and each not in desired.services]
+        removed = _pruned(project, desired, current, given["prune"])
         desired = with_project_files(project, desired, current)
         desired = with_stack_folders(current.client, project, desired)
         desired, findings = check_with_swarm(current.client, desired, removed)
@@ -85,13 +94,23 @@ def prepare_deployment(given: dict[str, Any], name: str, *, will_deploy: bool = 
         current.renewed = build_images(current.client, builds)
     logins = read_logins() if given["with_registry_auth"] else None
     specs = specs_to_send(current, desired, resolve=resolve, logins=logins, quiet=not will_deploy)
-    changes, refusals = plan_deploy(current, desired, specs, logins, prune=bool(given["prune"]))
+    changes, refusals = plan_deploy(current, desired, specs, logins, removed=removed)
     unchanged = {change.name for change in changes if change.kind == "service" and change.action == KEEP}
-    findings = findings.without(unchanged)
+    findings = findings.without(unchanged)._replace(warnings=[*findings.warnings, *opened_databases(current, desired)])
     # The manager's dry run would repeat these obstacles. A real deployment gets its errors from the writes.
     if not findings.obstacles and not will_deploy:
         findings = findings._replace(obstacles=refusals)
     return PreparedDeployment(desired, current, specs, changes, findings, logins)
+
+
+def _pruned(project: Project, stack: Stack, current: CurrentStack, wanted: bool | None) -> list[str]:
+    """Return the services to remove. As with Compose, one that only lacks its profile is no orphan."""
+    prunes = is_switched_on(project.variables, "COMPOSE_REMOVE_ORPHANS") if wanted is None else wanted
+    orphans = [each for each in current.by_kind["service"] if prunes and each not in stack.services]
+    inactive = {scoped_name(stack.name, each) for each in project.inactive_services}
+    for name in sorted(inactive.intersection(orphans)):
+        click.echo(f"Keeping service {name}, whose profile is inactive; `shoal service rm {name}` removes it")
+    return [each for each in orphans if each not in inactive]
 
 
 def _builds(project: Project, name: str, wanted: bool | None) -> tuple[ImageBuild, ...]:
@@ -123,9 +142,10 @@ def show_plan(plan: PreparedDeployment) -> None:
     """Print a plan, and exit with 1 if the deployment would be refused."""
     for path, where in plan.findings.folders:
         click.echo(f"+ folder {path} is created on {where}")
+    for phrase in opened_ports(plan.current, plan.desired):
+        click.echo(f"+ publishes {phrase}")
     _print_changes(plan.changes)
-    for line in plan.lines(plan.findings.warnings):
-        click.echo(f"warning: {line}", err=True)
+    plan.warn(plan.findings.warnings)
     # a service that is refused has no tasks to find room for
     refused = {each.name for each in plan.findings.obstacles}
     shortages = plan.lines(each for each in plan.findings.shortages if each.name not in refused)
@@ -167,13 +187,11 @@ def deploy_stack(given: dict[str, Any], name: str) -> None:
     if given["dry_run"]:
         show_plan(plan)
         return
-    for line in plan.lines(plan.findings.warnings):
-        click.echo(f"warning: {line}", err=True)
+    plan.warn(plan.findings.warnings)
     if plan.findings.obstacles:
         raise InvalidArgument("\n".join(["nothing was deployed:", *plan.lines(plan.findings.obstacles)]))
     # nodes may be added or labelled later, so these tasks just wait
-    for line in plan.lines(plan.findings.shortages):
-        click.echo(f"warning: {line}", err=True)
+    plan.warn(plan.findings.shortages)
     for path, where in plan.findings.folders:
         click.echo(f"Creating folder {path} on {where}")
     services = (each.name for each in plan.changes if each.kind == "service")
@@ -181,6 +199,8 @@ def deploy_stack(given: dict[str, Any], name: str) -> None:
         plan.current.client, plan.desired, [each for each in services if each not in plan.current.unchanged_at]
     ):
         touched = apply_changes(plan.current, plan.desired, plan.specs, plan.changes, plan.logins)
+    for phrase in opened_ports(plan.current, plan.desired):
+        click.echo(f"Publishing {phrase}")
     if given["wait"] or given["detach"] is False:
         wait = StackWait(plan.current.client, name, touched, plan.current.unchanged_at)
         wait.run(given["timeout"], quiet=bool(given["quiet"]))

@@ -20,6 +20,7 @@ class Conversion:
         payloads: the same for each of `secret` and `config`.
         volumes: the same, with mount options; external volumes have none.
         folders: the sources of bind mounts that Compose would create, and that look like folders.
+        written_paths: the sources of bind mounts that are writable in so many words.
     """
 
     def __init__(self, stack: str, problems: Problems, warnings: Iterable[str], *, builds: bool) -> None:
@@ -34,6 +35,7 @@ class Conversion:
         self.volumes: dict[str, tuple[str, Json | None]] = {}
         self.networks_used: set[str] = set()
         self.folders: set[str] = set()
+        self.written_paths: set[str] = set()
         self.port_count = 0
 
     def warn(self, text: str) -> None:

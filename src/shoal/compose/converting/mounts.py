@@ -36,6 +36,8 @@ def convert_mounts(conversion: Conversion, name: str, fields: Fields) -> list[Js
             conversion.places.note(each, name, "mount", detail_of("mount", mount))
             if mount["Type"] == "bind" and _may_create(each) and looks_like_folder(mount["Source"], mount["Target"]):
                 conversion.folders.add(mount["Source"])
+            if mount["Type"] == "bind" and _asks_to_write(each):
+                conversion.written_paths.add(mount["Source"])
             if mount["Type"] == "volume" and not mount.get("Source"):
                 warn(
                     f"{each.where}: this volume has no name, so each new task starts with an empty one, "
@@ -46,6 +48,13 @@ def convert_mounts(conversion: Conversion, name: str, fields: Fields) -> list[Js
             with conversion.problems.caught():
                 _add(found, _tmpfs(each, warn), each, warn)
     return list(found.values())
+
+
+def _asks_to_write(cursor: Cursor) -> bool:
+    if cursor.is_mapping:
+        choice = cursor.field("read_only")
+        return choice is not None and not choice.boolean()
+    return "rw" in cursor.text().rpartition(":")[2].split(",")
 
 
 def _may_create(cursor: Cursor) -> bool:

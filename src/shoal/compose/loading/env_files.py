@@ -8,6 +8,7 @@ from collections.abc import Callable, Mapping
 
 from shoal.compose.loading.interpolation import Variables
 from shoal.errors import InvalidArgument
+from shoal.language.confidential import looks_confidential
 
 _EXPORT = re.compile(r"export[^\S\n]+")
 # `NAME: VALUE` is valid, too; a name alone takes its value from the environment
@@ -67,7 +68,11 @@ def parse_env_file(
                 known = len(variables.unset)
                 value = variables.text(value)
                 for unset in variables.unset[known:]:
-                    warn(f"{file}:{line}: the variable {unset} is not set; write $$ for a dollar sign")
+                    # what follows a dollar sign in a password is a part of that password
+                    what = (
+                        f"a variable in {name['name']}" if looks_confidential(name["name"]) else f"the variable {unset}"
+                    )
+                    warn(f"{file}:{line}: {what} is not set; write $$ for a dollar sign")
         except ValueError as error:
             raise InvalidArgument(f"{file}:{line}: {error}") from None
         found[name["name"]] = value

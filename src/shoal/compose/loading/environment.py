@@ -6,6 +6,7 @@ from collections.abc import Callable, Mapping
 
 from shoal.compose.loading.cursor import Cursor
 from shoal.compose.loading.documents import Map, decode_text
+from shoal.compose.loading.encryption import SOPS_CHECKSUM, STILL_ENCRYPTED, is_encrypted
 from shoal.compose.loading.env_files import parse_env_file, parse_raw_env_file
 from shoal.compose.problems import Problems
 from shoal.errors import NotFound, ShoalError
@@ -60,10 +61,10 @@ class EnvironmentFiles:
     def _from_files(self, files: Cursor, own: Mapping[str, str]) -> dict[str, str]:
         found: dict[str, str] = {}
         for entry in files.elements() if files.is_sequence else [files]:
-            found |= self._from_file(entry, {**found, **own, **self._variables})
+            found |= self._from_file(entry, {**found, **own, **self._variables}, own)
         return found
 
-    def _from_file(self, entry: Cursor, variables: Mapping[str, str]) -> dict[str, str]:
+    def _from_file(self, entry: Cursor, variables: Mapping[str, str], own: Mapping[str, str]) -> dict[str, str]:
         is_required, is_raw, path = True, False, entry
         if entry.is_mapping:
             fields = entry.fields(frozenset({"path", "required", "format"}))
@@ -81,6 +82,8 @@ class EnvironmentFiles:
             if is_required:
                 self._problems.add(f"{path.where}: {error.message}; create it, or remove this entry")
             return {}
-        if is_raw:
-            return parse_raw_env_file(text, variables)
-        return parse_env_file(text, name, variables, self._warn)
+        found = parse_raw_env_file(text, variables) if is_raw else parse_env_file(text, name, variables, self._warn)
+        if any(is_encrypted(value) for key, value in found.items() if key not in own and key != SOPS_CHECKSUM):
+            self._problems.add(f"{name} {STILL_ENCRYPTED}")
+            return {}
+        return found

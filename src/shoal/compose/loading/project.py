@@ -45,6 +45,9 @@ class Project(Struct):
     # the folder of the first file, and the paths that were written as relative ones; all are absolute here
     directory: str = "/"
     relative_paths: frozenset[str] = frozenset()
+    # all Compose files and env files, in the order in which they were read
+    files: tuple[str, ...] = ()
+    inactive_services: tuple[str, ...] = ()
 
 
 class Loader:
@@ -84,10 +87,11 @@ class Loader:
         self._directory = directory
         self._name = name
         self._relative_paths: set[str] = set()
+        self._files: dict[str, None] = {}
         self._warnings: dict[str, None] = {}
         self._included_variables: dict[str, str] = {}
 
-    def load(self, paths: Sequence[str], *, env_files: Sequence[str] = ()) -> Project:
+    def load(self, paths: Sequence[str], *, env_files: Sequence[str] | None = None) -> Project:
         """Load files; later ones override earlier ones.
 
         Args:
@@ -105,7 +109,8 @@ class Loader:
         name, name_in_files = self._name or stated, stated or _name_of_directory(self._absolute(directory))
         values[NAME_VARIABLE] = name or name_in_files
         self._profiles |= {each.strip() for each in values.get(PROFILES_VARIABLE, "").split(",") if each.strip()}
-        found = self._without_inactive(self._assembled(documents, directory, values, 0))
+        whole = self._assembled(documents, directory, values, 0)
+        found = self._without_inactive(whole)
         if self._raises:
             self._problems.raise_any()
         return Project(
@@ -116,6 +121,8 @@ class Loader:
             name_in_files=name_in_files,
             directory=self._absolute(directory),
             relative_paths=frozenset(self._relative_paths),
+            files=tuple(self._files),
+            inactive_services=tuple(each for each in whole.get("services") or () if each not in found["services"]),
         )
 
     def _absolute(self, directory: str) -> str:
@@ -136,13 +143,14 @@ class Loader:
 
     def _read(self, path: str) -> bytes:
         content = self._read_file(path)
+        self._files[self._absolute(path).removeprefix(f"{self._directory}/")] = None
         self._expansion_limit.count(path, values=content.count(b"\n"), characters=len(content))
         return content
 
-    def _variables(self, directory: str, env_files: Sequence[str], outer: Mapping[str, str]) -> dict[str, str]:
+    def _variables(self, directory: str, env_files: Sequence[str] | None, outer: Mapping[str, str]) -> dict[str, str]:
         """Return the variables of a project; `outer` takes precedence over its `.env`."""
         found: dict[str, str] = {}
-        for path in env_files or (posixpath.join(directory, ".env"),):
+        for path in (posixpath.join(directory, ".env"),) if env_files is None else env_files:
             try:
                 text = decode_text(self._read(path), path)
             except NotFound:
@@ -232,7 +240,7 @@ class Loader:
             if "project_directory" in fields:
                 own = posixpath.join(directory, fields["project_directory"].text())
             try:
-                variables = self._variables(own, env_files, outer)
+                variables = self._variables(own, env_files or None, outer)
             except NotFound as error:
                 raise entry.error(f"{error.message}; create it, or correct the path") from None
             self._included_variables |= variables

@@ -50,6 +50,8 @@ class StackCheck(Spec):
     obstacles: tuple[Remark, ...]
     warnings: tuple[Remark, ...]
     fits: tuple[Fit, ...]
+    # the sources of bind mounts that none of the nodes has that have answered
+    missing_paths: tuple[str, ...]
     earlier_manager: str = ""
 
 
@@ -137,6 +139,7 @@ def _judge(
         obstacles=tuple(obstacles),
         warnings=tuple(folders.warnings),
         fits=tuple(plan_fit(homed, infos, view, encrypted)),
+        missing_paths=tuple(sorted({path for spec in specs for path in bound_paths(spec)}.difference(*found.values()))),
         earlier_manager=node_name(manager, manager.id) if manager is not None else "",
     )
 

@@ -1,0 +1,32 @@
+"""Recognizes values that SOPS has encrypted. A service would take such a value from git for its password."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+
+from shoal.compose.loading.cursor import Cursor
+
+_CIPHERTEXT = re.compile(r"ENC\[AES256_GCM,data:[^,]*,iv:")
+# a variable that SOPS adds to an env file; no program reads it
+SOPS_CHECKSUM = "sops_mac"
+STILL_ENCRYPTED = (
+    "is still encrypted by SOPS; decrypt its file first, "
+    "or pass its values as variables: sops exec-env FILE 'shoal stack deploy STACK'"
+)
+
+
+def is_encrypted(text: str) -> bool:
+    return _CIPHERTEXT.search(text) is not None
+
+
+def encrypted_values(cursor: Cursor) -> Iterator[Cursor]:
+    """Yield the encrypted values at any depth."""
+    if cursor.is_mapping:
+        for key, field in cursor.fields().items():
+            yield from encrypted_values(field) if key != SOPS_CHECKSUM else ()
+    elif cursor.is_sequence:
+        for element in cursor.elements():
+            yield from encrypted_values(element)
+    elif is_encrypted(str(cursor.value)):
+        yield cursor

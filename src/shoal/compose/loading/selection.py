@@ -1,0 +1,90 @@
+"""Chooses the files of a project, from the flags, Compose's own variables and the default names."""
+
+from __future__ import annotations
+
+import posixpath
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from typing import NamedTuple
+
+from shoal.compose.loading.documents import decode_text
+from shoal.compose.loading.env_files import parse_env_file
+from shoal.compose.loading.environment import ReadFile
+from shoal.errors import InvalidArgument
+
+DEFAULT_FILES = ("compose.yaml", "compose.yml", "docker-compose.yaml", "docker-compose.yml")
+# in Compose's order of preference
+_OVERRIDES = (
+    "compose.override.yml", "compose.override.yaml", "docker-compose.override.yml", "docker-compose.override.yaml",
+)  # fmt: skip
+
+
+class Selection(NamedTuple):
+    """In both lists, later files override earlier ones."""
+
+    files: Sequence[str]
+    env_files: Sequence[str]
+    warnings: Sequence[str] = ()
+
+
+class Disk(NamedTuple):
+    """`separator` stands between the paths of a list on this system."""
+
+    read: ReadFile
+    has_file: Callable[[str], bool]
+    separator: str = ":"
+
+
+def is_switched_on(variables: Mapping[str, str], name: str) -> bool:
+    return variables.get(name, "").lower() in ("1", "t", "true")
+
+
+def select_files(given: Selection, environment: Mapping[str, str], disk: Disk) -> Selection:
+    """Complete what the flags have `given`. Raises InvalidArgument."""
+    named = given.env_files or _split(environment.get("COMPOSE_ENV_FILES", ""), ",")
+
+    def env_files(*directories: str) -> Sequence[str]:
+        if named or is_switched_on(environment, "COMPOSE_DISABLE_ENV_FILE"):
+            return named
+        paths = dict.fromkeys(posixpath.normpath(posixpath.join(each, ".env")) for each in directories)
+        return list(filter(disk.has_file, paths))
+
+    if given.files:
+        return Selection(given.files, env_files(posixpath.dirname(given.files[0])))
+    variables = _variables(env_files(""), environment, disk)
+    files = _split(variables.get("COMPOSE_FILE", ""), variables.get("COMPOSE_PATH_SEPARATOR") or disk.separator)
+    if missing := [each for each in files if each != "-" and not disk.has_file(each)]:
+        raise InvalidArgument(f"COMPOSE_FILE: there is no file {missing[0]}; correct the variable, or use -c")
+    if files:
+        return Selection(files, env_files(posixpath.dirname(files[0]), ""))
+    files = _default_files(disk)
+    return Selection(files, env_files(""), list(_warnings(files, disk)))
+
+
+def _split(text: str, separator: str) -> list[str]:
+    return [each.strip() for each in text.split(separator) if each.strip()]
+
+
+def _variables(paths: Sequence[str], environment: Mapping[str, str], disk: Disk) -> dict[str, str]:
+    found: dict[str, str] = {}
+    for path in paths:
+        found |= parse_env_file(decode_text(disk.read(path), path), path, {**found, **environment})
+    return {**found, **environment}
+
+
+def _default_files(disk: Disk) -> list[str]:
+    first = next(filter(disk.has_file, DEFAULT_FILES), None)
+    if first is None:
+        raise InvalidArgument(f"no Compose file found here; name one with -c, or create {DEFAULT_FILES[0]}")
+    return [first, *filter(disk.has_file, [first.replace(".", ".override.")])]
+
+
+def _warnings(files: Sequence[str], disk: Disk) -> Iterator[str]:
+    """Compose's choice differs for some mixtures of names. Following it would change stacks that are deployed."""
+    first = files[0]
+    for override in files[1:]:
+        yield f"{override} is merged, as by Compose; if it is meant for development, leave it out with -c {first}"
+    of_compose = next(filter(disk.has_file, _OVERRIDES), first)
+    if of_compose not in files:
+        yield f"{of_compose} is not read, unlike with Compose; to merge it, use -c {first} -c {of_compose}"
+    if first == "docker-compose.yaml" and disk.has_file("docker-compose.yml"):
+        yield f"{first} is read, where Compose prefers docker-compose.yml; choose one with -c"

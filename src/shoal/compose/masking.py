@@ -1,0 +1,80 @@
+"""Marks the values of a service that a plan compares, but doesn't print."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from typing import Any
+
+from shoal.language.confidential import looks_confidential
+from shoal.lib.json_types import ReadOnlyJson
+
+_COMMANDS = frozenset({"Args", "Command", "Test"})
+_FREE_PAIRS = frozenset({"Labels", "Options", "DriverOpts"})
+# shorter values, such as `true`, are in too many commands
+MIN_PASSWORD_CHARACTERS = 6
+
+
+class Masked(str):
+    """Compares like its text, but is printed without it."""
+
+    __slots__ = ()
+
+    def __str__(self) -> str:
+        return "…"
+
+
+class MaskedVariable(Masked):
+    __slots__ = ()
+
+    def __str__(self) -> str:
+        return self.partition("=")[0] + "=…"
+
+
+def passwords_in(variables: Mapping[str, str]) -> set[str]:
+    """Return the values that must not be printed, wherever they were interpolated."""
+    values = (value for name, value in variables.items() if name != "PWD" and looks_confidential(f"{name}={value}"))
+    return {each for each in values if len(each) >= MIN_PASSWORD_CHARACTERS}
+
+
+def masked(one: ReadOnlyJson, other: ReadOnlyJson, passwords: Collection[str]) -> tuple[Any, Any]:
+    """Return two specs in which a value is masked if it may have a password in either."""
+    known = set(passwords)
+    for spec in (one, other):
+        lines = spec.get("TaskTemplate", {}).get("ContainerSpec", {}).get("Env") or ()
+        known |= passwords_in(dict(line.partition("=")[::2] for line in lines))
+    return _masked(one, other, "", known), _masked(other, one, "", known)
+
+
+def _masked(value: Any, counterpart: Any, field: str, passwords: Collection[str]) -> Any:
+    def is_confidential(*words: str) -> bool:
+        text = " ".join(words)
+        return looks_confidential(text) or any(each in text for each in passwords)
+
+    if field == "Env":
+        return _masked_variables(value or [], counterpart or [])
+    if field in _COMMANDS and value and is_confidential(*value, *(counterpart or ())):
+        return Masked(value)
+    if not isinstance(value, Mapping):
+        return value
+    others = counterpart or {}
+    if field in _FREE_PAIRS:
+        return {
+            key: Masked(text) if is_confidential(key, text, others.get(key, "")) else text
+            for key, text in value.items()
+        }
+    return {key: _masked(each, others.get(key), key, passwords) for key, each in value.items()}
+
+
+def _masked_variables(lines: list[str], others: list[str]) -> list[str]:
+    """Any variable may have a password, unless its value is too short for one."""
+    if len(lines) != len(others):
+        # such lists are printed whole
+        lines = [each for each in lines if each not in others]
+    return [_masked_variable(each) for each in lines]
+
+
+def _masked_variable(line: str) -> str:
+    name, _, value = line.partition("=")
+    if len(value) < MIN_PASSWORD_CHARACTERS and not looks_confidential(name):
+        return line
+    return MaskedVariable(line)

@@ -1,0 +1,45 @@
+"""Which published ports anybody may reach, and which of them lead to a database. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from ipaddress import ip_address
+
+from shoal.core.services.port_addresses import addresses_of
+from shoal.model.specs import PortConfig, ServiceSpec
+
+_DATABASES = {
+    1433: "SQL Server", 1521: "Oracle", 2379: "etcd", 3306: "MySQL", 5432: "PostgreSQL", 5672: "RabbitMQ",
+    5984: "CouchDB", 6379: "Redis", 6432: "PgBouncer", 7687: "Neo4j", 9042: "Cassandra", 9200: "Elasticsearch",
+    11211: "Memcached", 26257: "CockroachDB", 27017: "MongoDB",
+}  # fmt: skip
+# these have no port that is meant for the public, whatever its number
+_IMAGES = frozenset({"postgres", "postgresql", "postgis", "mysql", "mariadb", "redis", "valkey", "mongo", "memcached"})
+
+
+def public_ports(spec: ServiceSpec) -> Iterator[PortConfig]:
+    for port in spec.endpoint_spec.ports if spec.endpoint_spec is not None else ():
+        addresses = addresses_of(spec, port)
+        if not addresses or any(ip_address(each).is_global for each in addresses):
+            yield port
+
+
+def database_at(spec: ServiceSpec, port: PortConfig) -> str:
+    """Return the name of the database that a port seems to lead to, or nothing."""
+    container = spec.task_template.container_spec
+    image = (container.image if container else "").partition("@")[0].rpartition("/")[2].partition(":")[0]
+    return _DATABASES.get(port.target_port, image if image in _IMAGES else "")
+
+
+def port_text(port: PortConfig) -> str:
+    protocol = "" if port.protocol in ("", "tcp") else f"/{port.protocol}"
+    return (
+        f"port {port.published_port}{protocol}" if port.published_port else f"a port for {port.target_port}{protocol}"
+    )
+
+
+def closing_advice(port: PortConfig) -> str:
+    return (
+        "other services need no published port, so remove it, "
+        f"or write 127.0.0.1:{port.published_port or ''}:{port.target_port} in a file for `shoal stack deploy`"
+    )
