@@ -11,6 +11,7 @@ from aiohttp import web
 
 from shoal.api.context import CONTEXT, ApiContext, ManagerView
 from shoal.api.requests import QUORUM_PERIOD_SECONDS
+from shoal.core.members.primary import primary_of
 from shoal.core.tasks.reachability import is_down
 from shoal.engine.handles import ContainerHandle, ExecHandle, LocalContainer, LocalExec
 from shoal.engine.protocol import Engine
@@ -26,7 +27,7 @@ from shoal.store.view import View
 async def open_container(request: web.Request, *, or_service: bool = False) -> AsyncIterator[ContainerHandle]:
     """Open the container named in the path for the duration of the request.
 
-    `or_service`: the name of a service stands for its running task with the lowest slot.
+    `or_service`: the name of a service stands for its primary, or else its running task with the lowest slot.
 
     Raises:
         NotFound: `No such container: …`.
@@ -75,6 +76,8 @@ def first_running_task(view: View, service: Service) -> Task:
     running = [task for task in tasks if task.status.state == TaskState.RUNNING]
     if not running:
         raise Conflict(f"service {name} has no running task: see `shoal service ps {name}`")
+    if (primary := primary_of(view, service.id)) is not None:
+        return primary
     return min(running, key=lambda task: (not task.is_wanted, task.withheld, task.slot, task.meta.created_version))
 
 

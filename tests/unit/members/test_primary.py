@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from shoal.api.container_lookup import first_running_task
 from shoal.core.dispatch.ingress import is_serving
 from shoal.core.dispatch.traffic import tasks_for_traffic
 from shoal.core.orchestrate.slots import age_key
@@ -63,3 +64,10 @@ def test_tasks_from_before_the_label_serve_until_there_is_a_primary():
     assert served(swarm) == [1, 2]
     swarm.report(3, primary_claim=1)
     assert served(swarm) == [3]
+
+
+def test_commands_that_name_the_service_reach_its_primary():
+    swarm = MemberSwarm(primary="true")
+    assert first_running_task(swarm.view, swarm.service(DB)).slot == 1
+    swarm.report(2, primary_claim=1)
+    assert first_running_task(swarm.view, swarm.service(DB)).slot == 2
