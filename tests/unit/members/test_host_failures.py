@@ -91,3 +91,17 @@ def test_the_job_runs_on_the_holder_and_again_when_that_changes():
 def test_only_the_address_of_a_host_can_float(text):
     with pytest.raises(InvalidArgument, match=r"shoal\.address"):
         prepare_cluster(ClusterSpec(labels={"shoal.address": text}))
+
+
+@pytest.mark.parametrize("label", ["shoal.address", "shoal.address.job"])
+def test_visitors_are_stranded_unless_an_address_follows(label):
+    def stranding():
+        return {each.strands_visitors for each in host_failures(swarm.view, swarm.now_ns)}
+
+    swarm = MemberSwarm()
+    make_managers(swarm, "n1", "n2", "n3")
+    assert stranding() == {False}
+    swarm.create(replace(service_spec("web"), labels={"shoal.https": "example.com"}))
+    assert stranding() == {True}
+    swarm.label_swarm({label: "192.0.2.1"})
+    assert stranding() == {False}

@@ -10,8 +10,9 @@ from shoal.api.routing import Route, Scope
 from shoal.api.views.task import shown_texts
 from shoal.core.floating_address.job import holder_of
 from shoal.core.members.primary import primary_of
-from shoal.core.members.quorum import has_members, ready_members, reason_to_keep_any
+from shoal.core.members.quorum import has_majority, has_members, ready_members, reason_to_keep_any
 from shoal.core.services.defaults import wanted_replicas
+from shoal.core.settings.service import PRIMARY
 from shoal.core.status.host_failures import host_failures
 from shoal.lib.json_types import Json
 from shoal.lib.units import format_time
@@ -34,6 +35,7 @@ def _members_view(view: View, service: Service) -> Json:
         "Replicas": wanted_replicas(service),
         "Ready": len(ready_members(view, service)),
         "Primary": node_name(view.node(primary.node_id), primary.node_id) if primary is not None else None,
+        "Serves": has_majority(view, service) and (primary is not None or not PRIMARY.is_set(service.spec.labels)),
         "Waits": [f"{name}.{task.slot}: {shown_texts(task)[1] or task.status.state.word}" for task in absent],
     }
 
@@ -48,6 +50,7 @@ async def failures(request: web.Request) -> web.Response:
                 "Hostname": node_name(each.node, each.node.id),
                 "HoldsAddress": each.node.id == holder_id,
                 "CostsMajority": each.costs_majority,
+                "StrandsVisitors": each.strands_visitors,
                 "Stops": [{"Service": name, "Reason": reason} for name, reason in sorted(each.stops.items())],
                 "Loses": [
                     {

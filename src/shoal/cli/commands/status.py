@@ -71,6 +71,8 @@ def _print(found: Json) -> None:
             # for a healthy swarm that was set up before there were heartbeats, scripts still read a single line
             is_hint = section == "Risks" and all(each["Kind"] == "heartbeat" for each in findings)
             click.echo("\n".join(("", heading, *finding_lines(findings))), err=is_hint)
+    for name, moment in sorted(found.get("SavedUntil", {}).items()):
+        click.echo(f"The data of {name} is safe up to {time_text(moment)}.")
     if beat := found.get("Heartbeat"):
         last = f"last accepted at {time_text(beat['LastAccepted'])}" if beat["LastAccepted"] else "none accepted yet"
         click.echo(
@@ -88,6 +90,9 @@ def _loss_text(host: Json) -> str:
             f"except for its backup of {time_text(each['LastBackup'])}" if each["LastBackup"] else "and has no backup"
         )
         lines.append(f"{each['Data']} of service {each['Service']} is lost, {saved}")
+    if host.get("StrandsVisitors"):
+        lines = lines or ["all services go on, and no data is lost"]
+        lines.append("visitors whom DNS sends there get no answer: no floating address would move to another node")
     name = host["Hostname"] + (" (holds the floating address)" if host["HoldsAddress"] else "")
     return "\n".join(f"  {name}: {line}" for line in lines or ["everything goes on, and no data is lost"])
 

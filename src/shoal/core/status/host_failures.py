@@ -10,6 +10,7 @@ from shoal.core.members.quorum import has_members, ready_members
 from shoal.core.placement.filters import first_failure, takes_tasks
 from shoal.core.placement.nodes import NodeInfo, survey
 from shoal.core.placement.requests import request_for
+from shoal.core.routes.labels import routing_of
 from shoal.core.services.data_sources import has_one_slot, sources_of
 from shoal.core.services.defaults import is_job, restart_policy, wanted_replicas
 from shoal.core.settings.service import (
@@ -17,6 +18,7 @@ from shoal.core.settings.service import (
     FAILOVER,
     STATEFUL,
 )
+from shoal.core.settings.swarm import ADDRESS, ADDRESS_JOB
 from shoal.core.tasks.reachability import all_as_reachable, is_down
 from shoal.core.view import SwarmView
 from shoal.core.volumes.companions import Companions
@@ -27,18 +29,25 @@ from shoal.model.objects import Node, Service, Task, node_name
 
 
 class HostFailure(Struct):
-    """`stops`: the reasons by service. `loses`: data of which it has the only copy."""
+    """`stops`: the reasons by service. `loses`: data of which it has the only copy.
+
+    `strands_visitors`: it answers for routes or published ports, and nothing would lead their visitors to another node.
+    """
 
     node: Node
     costs_majority: bool
     stops: dict[str, str]
     loses: tuple[DataItem, ...]
+    strands_visitors: bool
 
 
 def host_failures(view: SwarmView, now_ns: int) -> Iterator[HostFailure]:
     data = [item for item in inventory(view) if STATEFUL.of(item.service.spec.labels) is not False]
     managers = [node for node in view.nodes() if node.manager_status is not None]
     infos = survey(filter(takes_tasks, view.nodes()), view, now_ns)
+    cluster = view.cluster()
+    has_address = cluster is not None and any(each.is_set(cluster.spec.labels) for each in (ADDRESS, ADDRESS_JOB))
+    has_visitors = any(map(_has_visitors, view.services()))
     for node in sorted(view.nodes(), key=lambda each: node_name(each, each.id)):
         costs_majority = 2 * sum(each is not node and not is_down(each) for each in managers) <= len(managers)
         # all of its tasks compete for what the other nodes have left
@@ -53,7 +62,12 @@ def host_failures(view: SwarmView, now_ns: int) -> Iterator[HostFailure]:
             item for item in data if item.node_id == node.id and not _members_elsewhere(view, item.service, node.id)
         )
         yield HostFailure(
-            node=node, costs_majority=costs_majority, stops=_with_dependents(view, stops), loses=tuple(loses)
+            node=node,
+            costs_majority=costs_majority,
+            stops=_with_dependents(view, stops),
+            loses=tuple(loses),
+            # only a leader renews the lease of the address
+            strands_visitors=has_visitors and (costs_majority or not has_address),
         )
 
 
@@ -71,6 +85,11 @@ class _SpareCapacity:
                 self._used[node_id].add(service.id, request.needs)
                 return True
         return False
+
+
+def _has_visitors(service: Service) -> bool:
+    endpoint = service.spec.endpoint_spec
+    return bool(endpoint and endpoint.ports) or routing_of(service.spec.labels) is not None
 
 
 def _members_elsewhere(view: SwarmView, service: Service, node_id: str) -> int:
