@@ -6,6 +6,7 @@ import ipaddress
 import json
 import os
 import sys
+import urllib.error
 import urllib.parse
 import urllib.request
 from pathlib import Path
@@ -31,7 +32,8 @@ def main() -> None:
     if not public:
         sys.exit(f"node {os.environ['SHOAL_HOLDER']} has no public IPv4 address")
     for name in os.environ["NAMES"].split() or sys.exit("NAMES is empty"):
-        records = call("GET", "?" + urllib.parse.urlencode({"type": "A", "name": name}))
+        found = call("GET", "?" + urllib.parse.urlencode({"type": "A", "name.exact": name}))
+        records = [each for each in found if each["name"].lower() == name.lower()]
         if len(records) != 1:
             sys.exit(f"{name} must have exactly one A record, and has {len(records)}")
         if records[0]["content"] not in public:
@@ -40,4 +42,7 @@ def main() -> None:
 
 # before the swarm names this job, it runs without a holder
 if "SHOAL_HOLDER" in os.environ:
-    main()
+    try:
+        main()
+    except urllib.error.HTTPError as error:
+        sys.exit(f"Cloudflare answers {error.code}: {error.read(1000).decode(errors='replace')}")

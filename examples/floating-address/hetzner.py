@@ -7,6 +7,7 @@ import json
 import os
 import sys
 import time
+import urllib.error
 import urllib.request
 from pathlib import Path
 
@@ -50,4 +51,7 @@ def main() -> None:
 
 # before the swarm names this job, it runs without a holder
 if "SHOAL_HOLDER" in os.environ:
-    main()
+    try:
+        main()
+    except urllib.error.HTTPError as error:
+        sys.exit(f"Hetzner answers {error.code}: {error.read(1000).decode(errors='replace')}")

@@ -33,7 +33,10 @@ def hetzner(server_id, works):
 
 def cloudflare(content, works):
     return {
-        f"GET {RECORDS}?type=A&name=shop.test": {"success": True, "result": [{"id": "r", "content": content}]},
+        f"GET {RECORDS}?type=A&name.exact=shop.test": {
+            "success": True,
+            "result": [{"name": "other.test"}, {"id": "r", "name": "shop.test", "content": content}],
+        },
         f"PATCH {RECORDS}/r": {"success": works, "result": {}, "errors": []},
     }
 
@@ -69,5 +72,8 @@ def test_a_job_changes_only_what_is_wrong_and_fails_with_the_provider(tmp_path, 
         variables |= {"SHOAL_HOLDER": "a", "SHOAL_HOLDER_ADDRESSES": f"10.0.0.2 {PUBLIC}", "SHOAL_ADDRESS": "192.0.2.1"}
         variables |= {"ZONE_ID": "z", "NAMES": "shop.test"}
         done = subprocess.run([sys.executable, EXAMPLES / f"{provider.__name__}.py"], env=variables, check=False)
+        (tmp_path / "token").write_text("wrong")
+        refused = subprocess.run(done.args, env=variables, check=False, capture_output=True, text=True)
         server.shutdown()
+    assert 'answers 401: {"' in refused.stderr
     assert (done.returncode == 0, bodies) == (works, changes)
