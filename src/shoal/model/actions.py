@@ -36,7 +36,9 @@ RECORDS_LEVEL = 3
 DATA_LEVEL = 4
 # of nodes that know the options of routes, such as redirects and forward authentication
 SITES_LEVEL = 5
-HIGHEST_FEATURE_LEVEL = SITES_LEVEL
+# of nodes that know up to which time a service has saved its own data
+ARCHIVES_LEVEL = 6
+HIGHEST_FEATURE_LEVEL = ARCHIVES_LEVEL
 
 
 class Create(Struct, tag="create"):

@@ -370,6 +370,9 @@ class TaskStatus(Struct):
     unready_because: str = ""
     # while the check in `shoal.primary` passes: a value that differs from those of its earlier claims
     primary_claim: int = 0
+    # the last time that the command in `shoal.backup.external` has printed, and why its last run failed
+    saved_until_ns: int = 0
+    saving_error: str = ""
     # what it waits for before it starts; `err` has the same in words
     wait: Wait | None = None
     # ports that it closed soon after its start: no successor waits for them, but their clients are refused

@@ -11,8 +11,7 @@ from pathlib import Path
 from typing import IO
 
 from shoal.core.backups.dump import dump_arguments
-from shoal.engine.engine import RuncEngine
-from shoal.engine.protocol import ContainerStream
+from shoal.engine.protocol import ContainerStream, Engine
 from shoal.errors import Conflict, NotFound
 from shoal.lib.supervise import cancel_and_wait
 from shoal.lib.threads import STREAM_THREADS, uninterrupted
@@ -26,7 +25,7 @@ EXIT_PERIOD_SECONDS = 0.02
 
 
 async def run_command(
-    engine: RuncEngine,
+    engine: Engine,
     container_id: str,
     purpose: str,
     command: str,
@@ -92,7 +91,7 @@ async def _read(
 
 
 async def _end(
-    engine: RuncEngine, exec_id: str, starting: Awaitable[ContainerStream | None], feeding: asyncio.Task[None] | None
+    engine: Engine, exec_id: str, starting: Awaitable[ContainerStream | None], feeding: asyncio.Task[None] | None
 ) -> None:
     stream = await starting
     with contextlib.suppress(NotFound):

@@ -9,6 +9,7 @@ from shoal.api.findings import current_findings
 from shoal.api.requests import flag, read_view, require_manager
 from shoal.api.responses import empty_response, json_response
 from shoal.api.routing import Route, Scope
+from shoal.core.backups.external import saved_times
 from shoal.core.cluster.feature_levels import check_swarm_has_level
 from shoal.core.status.notifications.formats import TaskOutput
 from shoal.core.status.notifications.settings import heartbeat_of, settings_of
@@ -49,6 +50,7 @@ async def status(request: web.Request) -> web.Response:
             "Notifies": settings_of(view.cluster()) is not None,
             "HasHeartbeat": heartbeat_of(view.cluster()) is not None,
             "HasLeader": manager.has_quorum,
+            "SavedUntil": {each.spec.name: format_time(at_ns) for each, at_ns in saved_times(view) if at_ns},
             "RecentIncidents": count_recent_incidents(request),
         }
     )

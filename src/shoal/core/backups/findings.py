@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from shoal.core.backups.external import external_findings
 from shoal.core.backups.rehearsals import rehearsal_node, rehearsal_obstacle
 from shoal.core.backups.subjects import Subject, subjects
 from shoal.core.cluster.recovery import holds_backups, is_rehearsal
@@ -24,6 +25,7 @@ OVERDUE_NS = 2 * 3600 * SECOND_NS
 
 def backup_findings(view: SwarmView, now_ns: int) -> Iterator[Finding]:
     """Yield the findings about all that is backed up, by the wall clock."""
+    yield from external_findings(view, now_ns)
     if holds_backups(view):
         yield from _hold_findings(view)
         return

@@ -5,6 +5,7 @@ from __future__ import annotations
 import zlib
 from collections.abc import Iterator
 
+from shoal.core.backups.external import saved_times
 from shoal.core.backups.subjects import Subject, is_skipped, subjects
 from shoal.core.services.data_sources import (
     has_slots,
@@ -73,12 +74,14 @@ def inventory(view: SwarmView) -> list[DataItem]:
         service_id = subject.service.id if subject.service is not None else ""
         for name in subject.saved_volumes:
             savers.setdefault(_place(homes, service_id, subject.name, subject.slot, name), []).append((name, subject))
-    found = {}
+    found, external = {}, {service.id: until_ns for service, until_ns in saved_times(view)}
     for service in view.services():
         for item in (*_mounted(view, homes, service), *_anonymous(view, service)):
             own = backed_up.get(slot_key(service.spec.name, item.slot))
             has_dump = own is not None and bool(own.settings.command) and item.gap == NO_BACKUP
             judged = replace(item, gap=ONLY_DUMP) if has_dump else item
+            if (until_ns := external.get(service.id)) is not None:
+                judged = replace(item, gap="" if until_ns else NOT_YET, saved_at_ns=until_ns)
             found[service.id, item.name, item.node_id] = _with_backups(view, judged, savers.get(item.node_id, []))
     return list(found.values())
 

@@ -6,6 +6,8 @@ from shoal.core.view import SwarmView
 from shoal.model.backups import RECOVERIES, Recovery
 
 RECOVERY_KEY = "swarm"
+# what every task of a rehearsal gets, so that it can leave the original's archives and customers alone
+REHEARSAL_VARIABLE = "SHOAL_REHEARSAL=1"
 
 
 def recovery_of(view: SwarmView) -> Recovery | None:

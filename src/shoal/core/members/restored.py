@@ -6,11 +6,12 @@ from shoal.core.cluster.recovery import holds_backups
 from shoal.core.copies.catalog import Catalog
 from shoal.core.members.quorum import has_members, members_of
 from shoal.core.services.data_sources import planned_slots, sources_of
+from shoal.core.settings.service import BACKUP_EXTERNAL
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
 from shoal.model.actions import Action
 from shoal.model.base import replace
-from shoal.model.members import MEMBERS
+from shoal.model.members import MEMBERS, Members
 from shoal.model.objects import Service
 from shoal.model.states import TaskState
 from shoal.model.volumes.moves import Move
@@ -27,15 +28,24 @@ def has_other_data(view: SwarmView, service: Service, slot: int) -> bool:
     return False
 
 
+def restores_itself(view: SwarmView, service: Service, slot: int) -> bool:
+    """Whether all members may start empty: the service has a backup of its own, and there is no copy to outvote."""
+    if not BACKUP_EXTERNAL.of(service.spec.labels):
+        return False
+    return slot in members_of(view, service).unseeded or not has_other_data(view, service, slot)
+
+
+def seeded_by(members: Members, service: Service, slot: int) -> Members:
+    return replace(members, seed_slot=slot, unseeded=tuple(each for each in planned_slots(service) if each != slot))
+
+
 def plan_seed(view: SwarmView, move: Move) -> list[Action]:
     """Return what the entry that completes a restore writes about the members that it concerns."""
     actions = []
     for name, slot in dict(move.slots).items() if move.is_restore else ():
         service = view.service_named(name)
         if service is not None and has_members(service) and not has_other_data(view, service, slot):
-            others = tuple(each for each in planned_slots(service) if each != slot)
-            members = replace(members_of(view, service), seed_slot=slot, unseeded=others)
-            actions.append(MEMBERS.put(view, service.id, members))
+            actions.append(MEMBERS.put(view, service.id, seeded_by(members_of(view, service), service, slot)))
     return actions
 
 

@@ -15,7 +15,6 @@ from shoal.core.services import constraint
 from shoal.core.services.constraint import Constraint
 from shoal.core.services.drivers import has_drivers
 from shoal.core.services.releases import is_of_earlier_release
-from shoal.core.settings.service import READY
 from shoal.language.platform import architecture_of
 from shoal.language.texts import size_text
 from shoal.model.base import Struct
@@ -38,7 +37,8 @@ class Request(Struct):
     is_encrypted: bool = False
     has_port_addresses: bool = False
     needs_lease: bool = False
-    has_checks: bool = False
+    # the feature level of its commands for readiness, a primary and an external backup
+    checks_level: int = 0
     drivers: tuple[tuple[str, str], ...] = ()
     max_replicas: int = 0
     spread: tuple[str, ...] = ()
@@ -141,7 +141,7 @@ FILTERS: tuple[Filter, ...] = (
     ),
     Filter(
         name="checks",
-        check=lambda request, info: not request.has_checks or has_level(info.node, READY.level),
+        check=lambda request, info: not request.checks_level or has_level(info.node, request.checks_level),
         explain=lambda count: f"an earlier release would not check for readiness or a primary on {_nodes(count)}",
     ),
     Filter(

@@ -18,7 +18,7 @@ from shoal.core.schedule.plan import ASSIGNED_MESSAGE, keep_pending, placement_p
 from shoal.core.schedule.stranded_peers import STRANDED_PEER_DELAY_NS, stranded_peer
 from shoal.core.services.data_sources import DataSource, has_one_slot, read_volumes, sources_of
 from shoal.core.services.stateful import failover_delay_ns
-from shoal.core.settings.service import FAILOVER, HOME, STATEFUL
+from shoal.core.settings.service import BACKUP_EXTERNAL, FAILOVER, HOME, STATEFUL
 from shoal.core.tasks import data_texts
 from shoal.core.tasks.reachability import is_down
 from shoal.core.tasks.waits import (
@@ -254,7 +254,8 @@ class Homing:
         node_id = home.node_ids[0]
         notice = data_texts.data_notice(home.source, self._view.node(node_id), node_id)
         chosen = self._place_with_stack(task, service, self._infos)
-        if chosen and chosen not in home.node_ids:
+        is_restored = self._view.node(node_id) is None and BACKUP_EXTERNAL.of(service.spec.labels)
+        if chosen and chosen not in home.node_ids and not is_restored:
             self.patches[-1] = replace(self.patches[-1], data_notice=notice)
 
     def _place(self, task: Task, infos: dict[str, NodeInfo], message: str) -> str:
@@ -291,7 +292,7 @@ class Homing:
 
     def _loss_notice(self, task: Task, service: Service | None, node_id: str) -> str:
         sources = sources_of(self._view.revision_of(task).spec, task.service_id, task.slot)
-        if service is None or not sources:
+        if service is None or not sources or BACKUP_EXTERNAL.of(service.spec.labels):
             return ""
         missing, lost = self._missing.of_task(task), self._homes.lost(task, service, sources)
         if lost is not None and not missing:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from shoal.core.copies.catalog import Catalog
 from shoal.core.members.primary import primary_of
 from shoal.core.members.quorum import has_majority, members_of, nodes_of_other_members
-from shoal.core.members.restored import can_copy_from_seed
+from shoal.core.members.restored import can_copy_from_seed, restores_itself, seeded_by
 from shoal.core.placement.filters import takes_tasks
 from shoal.core.services.data_sources import is_folder, is_volume_name, sources_of
 from shoal.core.services.defaults import wanted_replicas
@@ -96,6 +96,8 @@ def _wait_for_node(
 
 
 def _obstacle(view: SwarmView, service: Service, slot: int, names: list[str], has_empty_node: bool) -> Wait | None:
+    if has_empty_node and restores_itself(view, service, slot):
+        return None
     if not has_majority(view, service) and not can_copy_from_seed(view, service, slot):
         volumes = " and ".join(filter(is_volume_name, names))
         by_hand = f"restore or create the volume {volumes} on a free node" if volumes else f"remove the label {QUORUM}"
@@ -110,6 +112,8 @@ def _obstacle(view: SwarmView, service: Service, slot: int, names: list[str], ha
 def rebuilding(view: SwarmView, task: Task, service: Service, node: Node) -> list[Action]:
     """Return what gives a member its new node for good: a task on the old one must not go on if that returns."""
     before = members_of(view, service)
+    if task.slot not in before.unseeded and restores_itself(view, service, task.slot):
+        before = seeded_by(before, service, task.slot)
     home = MemberHome(
         node_id=node.id, hostname=node_name(node, node.id), generation=task.meta.created_version, is_rebuilding=True
     )

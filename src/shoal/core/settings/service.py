@@ -105,6 +105,8 @@ BACKUP_CHECK = Setting(SERVICE, "shoal.backup.check", values.command, "health", 
     "What a rehearsal checks (health, files, or a command)", level=4)
 BACKUP_REHEARSE = Setting(SERVICE, "shoal.backup.rehearse", str, "auto", "--backup-rehearse string",
     "When to rehearse restores (auto, never, @daily)", level=4)
+BACKUP_EXTERNAL = Setting(SERVICE, "shoal.backup.external", values.command, "none", "--backup-external string",
+    "It saves and restores its own data; this command prints up to when", unset="", level=6, replaces_tasks=True)
 BACKUP_SKIP = Setting(SERVICE, "shoal.backup.skip", values.words, "none", "--backup-skip list",
     "Mounts that need no backup (all, or /cache,/tmp/work)", unset=(), level=4)
 
@@ -192,7 +194,9 @@ HTTPS_MAINTENANCE = Setting(SERVICE, "shoal.https.maintenance",
     "--https-maintenance string", "Answer with a maintenance page (true, false, config:NAME)", unset="", level=5)
 # fmt: on
 
-BACKUP_SETTINGS = [each for label, each in SERVICE.items() if ".backup." in label and each is not BACKUP_SKIP]
+BACKUP_SETTINGS = [
+    each for label, each in SERVICE.items() if ".backup." in label and each not in (BACKUP_SKIP, BACKUP_EXTERNAL)
+]
 
 
 def is_routed(labels: Labels) -> bool:

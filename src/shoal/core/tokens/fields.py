@@ -89,6 +89,7 @@ SETTINGS = (
         "update.canary.promote-after update.auto restart.backoff rebalance depends-on shm-size one-off stateful "
         "stateful.on-drain stateful.failover shared-data home quorum quorum.replace-after ready primary "
         "backup.repository backup.schedule backup.keep backup.command backup.consistency backup.load backup.check "
+        "backup.external "
         "backup.rehearse backup.skip swarm.cronjob.enable swarm.cronjob.schedule swarm.cronjob.skip-running "
         "swarm.cronjob.replicas cron.timezone cron.missed cron.history autoscale autoscale.cpu autoscale.memory "
         "autoscale.requests autoscale.down-after autoscale.ignore https https.port https.certificate https.wait "

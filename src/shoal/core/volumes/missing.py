@@ -19,7 +19,7 @@ from shoal.core.services.data_sources import (
     read_volumes,
     sources_of,
 )
-from shoal.core.settings.service import STATEFUL
+from shoal.core.settings.service import BACKUP_EXTERNAL, STATEFUL
 from shoal.core.tasks.reachability import is_down
 from shoal.core.tasks.waits import (
     FOR_MISSING_DATA,
@@ -136,6 +136,8 @@ class MissingData:
 
     def _has_used(self, name: str, service: Service, slot: int, node_id: str) -> bool:
         """Whether this very service has. Removing a stack and its data, and deploying it again, is how people reset."""
+        if BACKUP_EXTERNAL.of(service.spec.labels):
+            return False  # it fills an empty volume by itself
         copies = self._homes.copies(service.id, service.spec.name, slot, name)
         return (has_one_slot(service.spec) and self._was_saved(name, service, slot)) or any(
             each.node_id == node_id
@@ -164,7 +166,7 @@ class MissingData:
             is_missing = BACKUPS.get(view, slot_key(service.spec.name, slot)) is not None
         else:
             is_missing = self._was_saved(name, service, slot)
-        if not is_missing:
+        if not is_missing or BACKUP_EXTERNAL.of(service.spec.labels):
             return None
         generation = copies[-1].generation if copies else 0
 

@@ -15,6 +15,7 @@ from itertools import islice
 import structlog
 
 from shoal.core.cluster.feature_levels import has_level
+from shoal.core.cluster.recovery import REHEARSAL_VARIABLE, is_rehearsal
 from shoal.core.cluster.shutdown import shutdown_stage
 from shoal.core.dispatch.ingress import is_serving
 from shoal.core.dispatch.session_pace import manager_silence_seconds
@@ -180,6 +181,8 @@ class SessionFeed:
         session is notified and sends the real state.
         """
         task = with_current_drain(task, self._store.view.get(Service, task.service_id))
+        if is_rehearsal(self._store.view):
+            task = replace(task, variables=(*task.variables, REHEARSAL_VARIABLE))
         if not task.is_wanted and self._removals.is_held(task.id):
             return replace(task, desired_state=TaskState.RUNNING, is_leaving=True)
         return task
