@@ -15,6 +15,7 @@ from shoal.cli.windows import local_path, posix_path
 from shoal.compose.loading.project import Loader, Project
 from shoal.compose.loading.selection import Disk, Selection, select_files
 from shoal.compose.problems import Problems, without_repeats
+from shoal.compose.recipes.expansion import with_recipes
 from shoal.compose.stack import Stack, make_stack
 from shoal.errors import InvalidArgument, NotFound
 from shoal.model.base import replace
@@ -116,6 +117,7 @@ def load_stack(
     try:
         project = load_project(files, env_files, profiles, name=name, problems=problems)
         warnings = project.warnings
+        project = with_recipes(project)
         stack = make_stack(project, name or _ANY_NAME, read_file, builds, problems)
         warnings = stack.warnings
         return project, stack

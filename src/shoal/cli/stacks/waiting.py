@@ -13,11 +13,14 @@ import click
 
 from shoal.cli.services.converge import POLL_SECONDS, NotConverged, ProgressScreen, ServiceWatch
 from shoal.cli.services.findings import findings_about, print_findings
+from shoal.cli.services.progress import update_state
+from shoal.cli.stacks.recipes import role_of
 from shoal.client.connection import Client
 from shoal.client.parallel import in_parallel
 from shoal.client.streams import read_frames
 from shoal.compose.converting.start_order import COMPLETED
-from shoal.core.settings.service import DEPENDS_ON
+from shoal.compose.recipes.postgres import APPLY, CHECK
+from shoal.core.settings.service import DEPENDS_ON, QUORUM
 from shoal.errors import ShoalError
 from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.language.texts import duration_text
@@ -55,6 +58,7 @@ class StackWait:
         self._ids = service_ids
         self._unchanged_at = unchanged_at
         self._failures: dict[str, str] = {}
+        self._warnings: list[str] = []
         self._watches = {
             name: ServiceWatch(client, each, is_rollback, self._failures) for name, each in service_ids.items()
         }
@@ -83,6 +87,8 @@ class StackWait:
             findings = findings_about(self._client, self._ids)
         for watch in self._watches.values():
             watch.print_warnings()
+        for warning in self._warnings:
+            click.echo(f"warning: {warning}", err=True)
         print_findings(findings, quiet=quiet)
         for name in (*self._failures, *self._pending):
             error = self._print_last_log(name)
@@ -122,12 +128,39 @@ class StackWait:
             watch.must_complete = name in awaited
             if name in self._unchanged_at:
                 watch.stable_seconds = _stable_seconds(service, own, self._unchanged_at[name])
+                if self._serves_without_some(service, own, nodes):
+                    del self._pending[name]
+                    continue
             try:
                 if watch.is_over(service, own, nodes, now):
                     del self._pending[name]
             except NotConverged as error:
                 self._failures[name] = error.message
                 del self._pending[name]
+                if role_of(service["Spec"]) in (CHECK, APPLY):
+                    # the database, and all that needs it, would wait in vain
+                    self._pending.clear()
+                    return
+
+    def _serves_without_some(self, service: Json, tasks: list[Json], nodes: list[Json]) -> bool:
+        """Warn of an unchanged quorum that works although a member's host is away; return whether it is one."""
+        name = service["Spec"]["Name"]
+        if not QUORUM.of(service["Spec"]["Labels"]) or update_state(service) not in (
+            "",
+            "completed",
+            "rollback_completed",
+        ):
+            return False
+        connected = {each["ID"] for each in nodes if each["Status"]["State"] == "ready"}
+        if all(each.get("NodeID") in connected for each in tasks if each["DesiredState"] in ("ready", "running")):
+            return False
+        members = next((each for each in self._client.get("/shoal/members") if each["Service"] == name), None)
+        if members is None or not members.get("Serves") or members["Ready"] >= members["Replicas"]:
+            return False
+        count = f"{members['Ready']}/{members['Replicas']}"
+        self._watches[name].summary = f"running {count}, unchanged"
+        self._warnings.append("; ".join((f"{name} serves with only {count} members", *members["Waits"])))
+        return True
 
     def _summary(self, name: str) -> str:
         return "failed" if name in self._failures else self._watches[name].summary

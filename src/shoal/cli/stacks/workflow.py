@@ -18,6 +18,7 @@ from shoal.cli.stacks.files import load_project, load_stack
 from shoal.cli.stacks.plan import plan_deploy
 from shoal.cli.stacks.ports import opened_databases, opened_ports
 from shoal.cli.stacks.project_files import with_project_files
+from shoal.cli.stacks.recipes import recipe_builds, recipe_obstacles
 from shoal.cli.stacks.recording import recorded
 from shoal.cli.stacks.relative_folders import with_stack_folders
 from shoal.cli.stacks.state import CurrentStack
@@ -72,7 +73,9 @@ def prepare_deployment(given: dict[str, Any], name: str, *, will_deploy: bool = 
         builds = _builds(project, name, given["build"])
     desired, invalid = split_invalid(desired)
     try:
+        builds += tuple(recipe_builds(connect(), project, renews=bool(given.get("renew_recipes"))))
         current = CurrentStack(connect(), desired, {each.image for each in builds})
+        current.obstacles += recipe_obstacles(project, desired, current)
         removed = _pruned(project, desired, current, given["prune"])
         desired = with_project_files(project, desired, current)
         desired = with_stack_folders(current.client, project, desired)

@@ -1,0 +1,84 @@
+"""What a deployment does for recipes: it builds their images once, and refuses files that would hide their data."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from shoal.cli.stacks.state import CurrentStack
+from shoal.client.connection import Client, RemoteError
+from shoal.compose.builds import ImageBuild
+from shoal.compose.loading.project import Project
+from shoal.compose.recipes.postgres import BUILD_KEY, CHECK, LEFT_OUT_LABEL, MEMBER, ROLE_LABEL
+from shoal.compose.stack import Stack
+from shoal.core.settings.service import QUORUM
+from shoal.lib.json_types import ReadOnlyJson
+from shoal.model.deployments import Remark
+from shoal.recipes import postgres
+
+
+def role_of(spec: ReadOnlyJson) -> str:
+    return str((spec.get("Labels") or {}).get(ROLE_LABEL, ""))
+
+
+def recipe_builds(client: Client, project: Project, *, renews: bool) -> Iterator[ImageBuild]:
+    """A new image restarts the database, so neither `--build` nor a later `shoal` makes one."""
+    for name, service in (project.values.get("services") or {}).items():
+        build = service.get(BUILD_KEY) if isinstance(service, dict) and "image" in service else None
+        if isinstance(build, dict) and (renews or not _is_in_swarm(client, service["image"])):
+            arguments = ["--tag", service["image"], "--build-arg", f"PACKAGES={build.get('packages', '')}"]
+            arguments += ["--pull", "--no-cache"] if renews else []
+            yield ImageBuild(service=name, image=service["image"], arguments=(*arguments, postgres.__path__[0]))
+
+
+def _is_in_swarm(client: Client, image: str) -> bool:
+    try:
+        client.get(f"/distribution/{image}/json")
+    except RemoteError:
+        return False
+    return True
+
+
+def recipe_obstacles(project: Project, stack: Stack, current: CurrentStack) -> Iterator[Remark]:
+    for name, spec in stack.services.items():
+        present = current.by_kind["service"].get(name, {}).get("Spec", {})
+        if role_of(present) == MEMBER:
+            text = _step_back(current.client, present, spec)
+        else:
+            text = _left_out_data(project, stack, current, name) if role_of(spec) == MEMBER else ""
+        if text:
+            yield Remark(kind="service", name=name, text=text)
+
+
+def _step_back(client: Client, present: ReadOnlyJson, desired: ReadOnlyJson) -> str:
+    if role_of(desired) != MEMBER:
+        return (
+            "it runs a recipe, and these files would put other data in its place; add the file with its provider or, "
+            f"to leave the recipe's data behind, first run `shoal service rm {desired['Name']}`"
+        )
+    if QUORUM.of(present["Labels"]) and not QUORUM.of(desired["Labels"]):
+        tasks = client.get("/tasks", {"filters": {"service": [desired["Name"]]}})
+        # after a deployment that its check has refused, the further members have never started
+        if any(each["Slot"] > 1 and each.get("NodeID") for each in tasks):
+            return "it has three members, and the first may lack the latest rows; write members: 3"
+    return ""
+
+
+def _left_out_data(project: Project, stack: Stack, current: CurrentStack, name: str) -> str:
+    source = stack.services.get(f"{name}-{CHECK}", {}).get("Labels", {}).get(LEFT_OUT_LABEL)
+    if source is None:
+        return ""
+    remedy = "to keep its data, add the option import: volume; to start empty,"
+    if name in current.by_kind["service"]:
+        return f"the recipe would replace this service by an empty database; {remedy} remove the service first"
+    if not source:
+        return ""
+    declared = (project.values.get("volumes") or {}).get(source) or {}
+    volume = declared.get("name") or (source if declared.get("external") else f"{stack.name}_{source}")
+    existing = {each["Name"] for each in current.client.get("/shoal/volumes")}
+    # nodes don't list their folders
+    may_have_data = volume in existing or source.startswith("/")
+    if may_have_data and f"{name}-1" not in existing:
+        return (
+            f"the recipe doesn't use {source}; {remedy} or from the archive, write volumes: !reset [] beside provider"
+        )
+    return ""

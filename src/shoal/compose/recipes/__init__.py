@@ -1,0 +1,1 @@
+"""Replaces a service with a `provider` that Shoal knows by ordinary services. `shoal/recipes` runs inside them."""

@@ -1,0 +1,130 @@
+"""Reads the options of `provider: {type: postgres}`, and what the service says in the official image's terms."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Mapping
+from datetime import datetime
+from typing import NamedTuple
+
+from shoal.compose.loading.cursor import Cursor
+from shoal.recipes.postgres.records import FROM_VOLUME, Settings, Wish
+
+OPTIONS = frozenset(
+    {
+        "version", "members", "password", "archive", "keep", "parameters", "extensions", "packages", "generation",
+        "from", "at", "import",
+    }
+)  # fmt: skip
+VERSIONS, MEMBERS = ("15", "16", "17", "18"), ("1", "3")
+DEFAULT_KEEP = "7d"
+MAX_NAME_BYTES = 63
+_REQUIRED = {"version": "17", "password": "SECRET", "archive": "SECRET"}
+_NAME = r"[A-Za-z0-9][\w.-]*"
+# the archive, the failover or the recipe's own connections depend on these
+_RESERVED_PARAMETERS = re.compile(
+    r"archive_.*|recovery_.*|restore_command|primary_.*|synchronous_(standby_names|commit)|hot_standby|wal_level"
+    r"|wal_log_hints|max_wal_senders|fsync|full_page_writes|port|listen_addresses|unix_socket_.*|data_directory"
+    r"|(config|hba|ident|external_pid)_file|include.*|cluster_name|update_process_title"
+)
+
+
+class Options(NamedTuple):
+    """`password`, `archive`: keys of secrets. `fields`: as they are written."""
+
+    settings: Settings
+    wish: Wish
+    password: str
+    archive: str
+    fields: Mapping[str, Cursor]
+
+
+def read_options(service: Cursor, provider: Cursor, secrets: Collection[str]) -> Options:
+    """Raises InvalidArgument."""
+    written = provider.fields(frozenset({"type", "options"})).get("options")
+    given = written.fields(OPTIONS) if written is not None else {}
+    # an unset variable leaves an option empty
+    fields = {name: each for name, each in given.items() if each.value not in (None, "")}
+    if missing := [f"{name}: {example}" for name, example in _REQUIRED.items() if name not in fields]:
+        raise provider.error(f"add {', '.join(missing)} to its options")
+    for secret in (fields["password"], fields["archive"]):
+        if secret.text() not in secrets:
+            # not quoted, since it may be the password itself
+            raise secret.error("must be the name of a secret; declare it below the file's top-level key secrets")
+    wish = _wish(fields)
+    return Options(_settings(service, fields, wish), wish, fields["password"].text(), fields["archive"].text(), fields)
+
+
+def _wish(fields: Mapping[str, Cursor]) -> Wish:
+    wish = Wish(
+        version=int(_text(fields["version"], "|".join(VERSIONS), f"one of {', '.join(VERSIONS)}")),
+        members=int(_text(fields.get("members"), "|".join(MEMBERS), "1 or 3") or 1),
+        generation=int(_text(fields.get("generation"), r"[1-9]\d{0,8}", "a number from 1") or 1),
+        source=_text(fields.get("from"), _NAME, "the full name of a service, such as shop_db"),
+        at=_moment(fields["at"]) if "at" in fields else 0,
+        imported=_text(fields.get("import"), _NAME, f'"{FROM_VOLUME}" or the name of a service'),
+        extensions=tuple(_names(fields.get("extensions"), "pg_trgm")),
+    )
+    if wish.imported and (wish.source or wish.at):
+        raise fields["import"].error("the data has one origin: remove import, or from and at")
+    if wish.at and not wish.source and wish.generation == 1:
+        raise fields["at"].error("add from: STACK_SERVICE for a copy, or generation: 2 to put this database back")
+    if wish.imported == FROM_VOLUME and wish.members > 1:
+        raise fields["import"].error(
+            "a volume is imported with members: 1; afterwards, remove import and raise members"
+        )
+    return wish
+
+
+def _settings(service: Cursor, fields: Mapping[str, Cursor], wish: Wish) -> Settings:
+    environment = service.field("environment")
+    variables = {name: each for name, each in (environment.fields() if environment else {}).items() if each.value}
+    for name in sorted(variables.keys() & {"POSTGRES_INITDB_ARGS", "POSTGRES_INITDB_WALDIR"}):
+        raise variables[name].error("the recipe always uses UTF8, en_US.utf8, checksums and one volume; remove it")
+    for name in sorted(variables.keys() & {"POSTGRES_USER_FILE", "POSTGRES_DB_FILE"}):
+        raise variables[name].error(f"the recipe doesn't read it; set {name.removesuffix('_FILE')} instead")
+    # the official image's user is a superuser, and migrations count on that
+    is_official = service.field("image") is not None or "POSTGRES_USER" in variables
+    pattern, expected = rf"[\w .@-]{{1,{MAX_NAME_BYTES}}}", f"up to {MAX_NAME_BYTES} letters, digits or _.@-"
+    user = _text(variables.get("POSTGRES_USER"), pattern, expected) or ("postgres" if is_official else "app")
+    keep = _text(fields.get("keep"), r"[1-9]\d{0,3}d", "a number of days, such as 14d") or DEFAULT_KEEP
+    return Settings(
+        user=user,
+        database=_text(variables.get("POSTGRES_DB"), pattern, expected) or user,
+        is_superuser=is_official,
+        parameters=_parameters(fields["parameters"]) if "parameters" in fields else {},
+        packages=sorted(set(_names(fields.get("packages"), "pgvector"))),
+        keep_days=int(keep.removesuffix("d")),
+        volume_import=wish.generation if wish.imported == FROM_VOLUME else 0,
+    )
+
+
+def _text(cursor: Cursor | None, pattern: str, expected: str) -> str:
+    if cursor is None:
+        return ""
+    if not re.fullmatch(pattern, cursor.text(), re.ASCII):
+        raise cursor.error(f'"{cursor.text()}" is not valid; write {expected}')
+    return cursor.text()
+
+
+def _names(cursor: Cursor | None, example: str) -> list[str]:
+    return [_text(each, _NAME, f"a name such as {example}") for each in (cursor.elements() if cursor else ())]
+
+
+def _moment(cursor: Cursor) -> float:
+    expected = 'a time with its zone, such as "2026-03-01 16:59+01"'
+    text = _text(cursor, r"2\d{3}-\d\d-\d\d[ T][\d:.]+(Z|[+-][\d:]+)", expected)
+    try:
+        return datetime.fromisoformat(text).timestamp()
+    except ValueError:
+        raise cursor.error(f'"{text}" is not valid; write {expected}') from None
+
+
+def _parameters(cursor: Cursor) -> dict[str, str]:
+    found = {name.lower(): value for name, value in cursor.labels().items()}
+    for name, value in found.items():
+        if not re.fullmatch(r"[a-z_][a-z0-9_.]*", name) or not value.isprintable():
+            raise cursor.error(f'"{name}" is not valid; write a name and one line, such as work_mem: 16MB')
+        if _RESERVED_PARAMETERS.fullmatch(name):
+            raise cursor.error(f"the recipe depends on its own value of {name}; remove it")
+    return found

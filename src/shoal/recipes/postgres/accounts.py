@@ -1,0 +1,68 @@
+"""The roles, the database and the extensions that the options ask for."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from pathlib import Path
+
+from shoal.recipes.postgres.programs import run, say
+from shoal.recipes.postgres.records import Failure
+from shoal.recipes.postgres.server import DRAFT_PORT, MEMBER_ROLE, identifier, literal, psql, query
+from shoal.recipes.postgres.task import Task
+
+INIT_SCRIPTS = Path("/docker-entrypoint-initdb.d")
+_READERS = {".sql": "cat", ".sql.gz": "zcat", ".sql.xz": "busybox xzcat", ".sql.zst": "zstdcat"}
+
+
+def create_accounts(task: Task) -> None:
+    settings, user = task.settings, identifier(task.settings.user)
+    if settings.user != "postgres":
+        query(f"create role {user} login {'superuser' if settings.is_superuser else 'createdb'}", DRAFT_PORT)
+    if settings.database != "postgres":
+        query(f"create database {identifier(settings.database)} owner {user}", DRAFT_PORT)
+
+
+def check_accounts(task: Task, port: int) -> None:
+    """Creating what is missing would give the application an empty database beside its data."""
+    for variable, name, listing in (
+        ("POSTGRES_USER", task.settings.user, "select rolname from pg_roles where rolcanlogin"),
+        ("POSTGRES_DB", task.settings.database, "select datname from pg_database where not datistemplate"),
+    ):
+        names = [each for each in query(listing, port).splitlines() if each != MEMBER_ROLE]
+        if name not in names:
+            raise Failure(f'the data has no "{name}": set {variable} in environment to one of {", ".join(names)}')
+
+
+def set_passwords(task: Task, port: int) -> None:
+    query(
+        # a new primary and a deployment may do this at the same time
+        "begin; lock pg_authid in share row exclusive mode;\n"
+        f"select 'create role {MEMBER_ROLE}' where to_regrole('{MEMBER_ROLE}') is null \\gexec\n"
+        f"alter role {MEMBER_ROLE} login superuser replication password {literal(task.member_password)};\n"
+        f"select format('alter role %I password %L', rolname, {literal(task.password)}) "
+        f"from pg_roles where rolname = {literal(task.settings.user)} \\gexec\ncommit;",
+        port,
+    )
+
+
+def create_extensions(names: Iterable[str], database: str, port: int) -> None:
+    for name in names:
+        try:
+            query(f"create extension if not exists {identifier(name)} cascade", port, PGDATABASE=database)
+        except Failure as failure:
+            raise Failure(f"{failure} Correct the name, or add its package to packages", "extensions") from None
+
+
+def run_init_scripts(task: Task) -> None:
+    """Run what the official image runs in a new database."""
+    user, database = task.settings.user, task.settings.database
+    variables = {"POSTGRES_USER": user, "POSTGRES_DB": database, "POSTGRES_PASSWORD": task.password}
+    variables |= {"PGUSER": user, "PGDATABASE": database, "PGPORT": str(DRAFT_PORT)}
+    for script in sorted(INIT_SCRIPTS.glob("*")):
+        reader = next((each for ending, each in _READERS.items() if script.name.endswith(ending)), "")
+        if reader:
+            run("bash", "-o", "pipefail", "-c", f'{reader} "$0" | "$@"', script, *psql(DRAFT_PORT), variables=variables)
+        elif script.suffix == ".sh":
+            run("bash", "-e", script, variables=variables)
+        else:
+            say(f"ignoring {script}")

@@ -1,0 +1,142 @@
+"""Patroni, which runs PostgreSQL when there are three members."""
+
+from __future__ import annotations
+
+import base64
+import contextlib
+import json
+import re
+import sys
+import time
+from http import HTTPStatus
+from pathlib import Path
+
+from shoal.recipes.postgres.peers import ETCD_PORT, PATRONI_PORT, Etcd, reports, request
+from shoal.recipes.postgres.programs import say
+from shoal.recipes.postgres.records import History
+from shoal.recipes.postgres.server import (
+    ACCESS,
+    DEFAULTS,
+    MEMBER_ROLE,
+    PORT,
+    literal,
+    parameters_of,
+    programs_of,
+    query,
+)
+from shoal.recipes.postgres.task import Task
+from shoal.recipes.postgres.volume import RUN, directory_of
+
+STUCK_SECONDS = 30
+# Patroni takes these only from etcd
+_SHARED_PARAMETERS = (
+    "max_connections", "max_locks_per_transaction", "max_prepared_transactions", "max_replication_slots",
+    "max_wal_senders", "max_worker_processes", "track_commit_timestamp", "wal_keep_size", "wal_level",
+)  # fmt: skip
+# There is no restore_command: a promotion would wait for an archive that doesn't answer.
+_REPLICATION = {"wal_sender_timeout": "5s", "wal_receiver_timeout": "5s", "wal_retrieve_retry_interval": "500ms"}
+_RULES = {
+    # the shortest lock that Patroni allows
+    "ttl": 20,
+    "loop_wait": 1,
+    "retry_timeout": 7,
+    "synchronous_mode": True,
+    "primary_start_timeout": 20,
+    # the primary keeps all WAL for a member that is away for this long
+    "member_slots_ttl": "10min",
+}
+_STRICT = "synchronous_mode_strict"
+
+
+def passes(check: str) -> bool:
+    return request("127.0.0.1", PATRONI_PORT, f"/{check}")[0] == HTTPStatus.OK
+
+
+class Patroni:
+    """Methods raise Failure."""
+
+    def __init__(self, task: Task, slot: int, etcd: Etcd) -> None:
+        self._task, self._etcd, self._name = task, etcd, task.host(slot)
+        self._position, self._moved_at = "", 0.0
+
+    def share_settings(self, history: History, is_strict: bool | None = None) -> None:
+        """`is_strict`: whether a commit needs a second member even while there is none; None leaves that as it is."""
+        key = f"/service/{history.id}/config"
+        text, revision = self._etcd.read(key)
+        before = json.loads(text or "{}")
+        settings = _RULES | {_STRICT: True} | before
+        if is_strict is None:
+            given = self._task.settings.parameters
+            settings["postgresql"] = {"parameters": {name: given[name] for name in _SHARED_PARAMETERS if name in given}}
+        else:
+            settings[_STRICT] = is_strict
+        if settings != before:
+            self._etcd.write(key, json.dumps(settings), revision)
+
+    def command(self, history: History) -> list[str]:
+        """Without a section `bootstrap`, Patroni never creates an empty database."""
+        self.share_settings(history)
+        login = {"username": MEMBER_ROLE, "password": self._task.member_password}
+        (RUN / "empty.conf").touch()
+        settings = {
+            "scope": history.id,
+            "name": self._name,
+            "log": {"deduplicate_heartbeat_logs": True},
+            "etcd3": {"hosts": [f"{host}:{ETCD_PORT}" for host in self._etcd.hosts]},
+            "restapi": {**self._addresses(PATRONI_PORT), "authentication": login},
+            "watchdog": {"mode": "off"},
+            "postgresql": {
+                **self._addresses(PORT),
+                "authentication": {"superuser": login, "replication": login},
+                "data_dir": str(directory_of(history)),
+                "bin_dir": str(programs_of(history.version)),
+                "custom_conf": str(RUN / "empty.conf"),
+                "pgpass": str(RUN / "pgpass"),
+                "use_unix_socket": True,
+                "use_unix_socket_repl": True,
+                "use_pg_rewind": True,
+                "remove_data_directory_on_rewind_failure": True,
+                "basebackup": {"checkpoint": "fast"},
+                "pg_hba": ACCESS,
+                "parameters": DEFAULTS | _REPLICATION | parameters_of(self._task, history),
+            },
+        }
+        (RUN / "patroni.yaml").write_text(json.dumps(settings))
+        return [sys.executable, "-m", "patroni", str(RUN / "patroni.yaml")]
+
+    def _addresses(self, port: int) -> dict[str, str]:
+        return {"listen": f"0.0.0.0:{port}", "connect_address": f"{self._name}:{port}"}
+
+    def tend(self, history: History) -> None:
+        if not passes("readiness"):
+            self._copy_again_if_stuck(history)
+            return
+        self._position = ""
+        if passes("synchronous"):
+            self.share_settings(history, is_strict=True)
+
+    def _copy_again_if_stuck(self, history: History) -> None:
+        """A standby that was away for long needs WAL that the primary has dropped."""
+        position, now = _replayed_segment(), time.monotonic()
+        primary = next((each for each in reports(self._task) if each.is_primary and each.history == history), None)
+        if primary is None or not position or position != self._position:
+            self._position, self._moved_at = position, now
+        elif now - self._moved_at > STUCK_SECONDS and not self._receives_from(primary.slot):
+            say("this member can't catch up by the primary's WAL: copying the primary's data")
+            self._position = ""
+            login = base64.b64encode(f"{MEMBER_ROLE}:{self._task.member_password}".encode()).decode()
+            request("127.0.0.1", PATRONI_PORT, "/reinitialize", b'{"force": true}', Authorization=f"Basic {login}")
+
+    def _receives_from(self, slot: int) -> bool:
+        login = {"PGHOST": self._task.host(slot), "PGUSER": MEMBER_ROLE, "PGPASSWORD": self._task.member_password}
+        own = f"application_name = {literal(self._name)} and state <> 'startup'"
+        return bool(query(f"select 1 from pg_stat_replication where {own}", PORT, **login))
+
+
+def _replayed_segment() -> str:
+    """Read the title of the process that replays WAL: a standby may be too far behind to answer a query."""
+    for path in Path("/proc").glob("[0-9]*/cmdline"):
+        with contextlib.suppress(OSError):
+            if title := re.match(r"postgres: \w+: startup(?:.* [0-9A-F]{8}([0-9A-F]{16}))?", path.read_text("latin-1")):
+                return title[1] or "none"
+    return ""

@@ -1,0 +1,118 @@
+"""Configures PostgreSQL, queries it, and runs it where no client can reach it."""
+
+from __future__ import annotations
+
+import contextlib
+import re
+import shlex
+import signal
+import subprocess
+import tempfile
+import time
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+
+from shoal.recipes.postgres.programs import POLL_SECONDS, last_words, run
+from shoal.recipes.postgres.records import Failure, History
+from shoal.recipes.postgres.task import Task
+from shoal.recipes.postgres.volume import RUN, write_file
+
+PORT, DRAFT_PORT, SOURCE_PORT = 5432, 5433, 5434
+QUERY_SECONDS = 60
+MEMBER_ROLE = "shoal_member"
+ACCESS = ("local all all trust", "local replication all trust", "host all,replication all all scram-sha-256")
+# what initdb writes in the official image, where that differs from PostgreSQL's own defaults
+DEFAULTS = {
+    "timezone": "UTC",
+    "log_timezone": "UTC",
+    "default_text_search_config": "pg_catalog.english",
+    **dict.fromkeys(("lc_monetary", "lc_numeric", "lc_time"), "en_US.utf8"),
+    "unix_socket_directories": str(RUN),
+}
+# a second server must fit beside the one that serves
+DRAFT_PARAMETERS = {"listen_addresses": "", "hot_standby": "off", "shared_buffers": "128MB"}
+
+
+def programs_of(version: int) -> Path:
+    return Path(f"/usr/lib/postgresql/{version}/bin")
+
+
+def literal(text: str) -> str:
+    return "E" + _quoted(text)
+
+
+def identifier(name: str) -> str:
+    return '"' + name.replace('"', '""') + '"'
+
+
+def _quoted(text: str) -> str:
+    return "'" + text.replace("\\", "\\\\").replace("'", "''") + "'"
+
+
+def psql(port: int) -> tuple[str, ...]:
+    return (str(programs_of(17) / "psql"), "-XqAtw", "--set=ON_ERROR_STOP=1", f"--port={port}")
+
+
+def query(statements: str, port: int = PORT, **variables: str) -> str:
+    """Run statements as the superuser, without waiting for a standby. Raises Failure."""
+    # a statement that fails may hold a password
+    options = "-c synchronous_commit=local -c log_statement=none -c log_min_error_statement=panic"
+    options += " -c log_min_duration_statement=-1 -c default_transaction_read_only=off -c statement_timeout=0"
+    usual = {"PGUSER": "postgres", "PGDATABASE": "postgres", "PGOPTIONS": options, "PGCONNECT_TIMEOUT": "10"}
+    return run(*psql(port), text=statements, variables=usual | variables, timeout_seconds=QUERY_SECONDS)
+
+
+def parameters_of(task: Task, history: History) -> dict[str, str]:
+    """Return the user's parameters, and those that archive a history."""
+    if task.is_rehearsal:
+        return task.settings.parameters
+    push = shlex.join(task.archive.push_words(history)).replace("%", "%%")
+    return task.settings.parameters | {"archive_mode": "on", "archive_command": f"{push} %p"}
+
+
+def configure(directory: Path, parameters: Mapping[str, str]) -> None:
+    lines = (f"{name} = {_quoted(value)}\n" for name, value in {**DEFAULTS, **parameters}.items())
+    write_file(directory / "postgresql.conf", "".join(lines))
+    write_file(directory / "pg_hba.conf", "\n".join(ACCESS) + "\n")
+
+
+def initialize(directory: Path, version: int) -> None:
+    flags = ("--data-checksums", "--encoding=UTF8", "--locale=en_US.utf8", "--auth=trust", "--username=postgres")
+    run(programs_of(version) / "initdb", *flags, directory)
+
+
+def accepts_clients(directory: Path) -> bool:
+    try:
+        return (directory / "postmaster.pid").read_text().split()[-1:] == ["ready"]
+    except FileNotFoundError:
+        return False
+
+
+@contextlib.contextmanager
+def private_server(
+    directory: Path, version: int, parameters: Mapping[str, str], port: int = DRAFT_PORT
+) -> Iterator[None]:
+    """Run a server on a socket only, from the end of its recovery. Raises Failure."""
+    configure(directory, {})
+    (directory / "postmaster.pid").unlink(missing_ok=True)
+    # as flags, so that they override what ALTER SYSTEM has left in restored data
+    own = {"port": str(port), "logging_collector": "off", "synchronous_standby_names": ""}
+    flags = [f"--{name}={value}" for name, value in {"archive_mode": "off", **parameters, **own}.items()]
+    with tempfile.TemporaryFile("a+", errors="replace") as log:
+        process = subprocess.Popen([programs_of(version) / "postgres", "-D", directory, *flags], stdout=log, stderr=log)
+        try:
+            while not accepts_clients(directory):
+                if process.poll() is not None:
+                    log.seek(0)
+                    output = log.read()
+                    reasons = re.findall(r"(?:FATAL|PANIC|ERROR|HINT): +(.{1,200})|(last completed trans.*)", output)
+                    reason = "; ".join(map("".join, reasons)) or output
+                    raise Failure(f"PostgreSQL {version} has not started: {last_words(reason)}")
+                time.sleep(POLL_SECONDS / 5)
+            yield
+            process.send_signal(signal.SIGINT)
+            if process.wait():
+                raise Failure(f"PostgreSQL {version} has not stopped cleanly: is the disk full?")
+        finally:
+            process.send_signal(signal.SIGQUIT)
+            process.wait()

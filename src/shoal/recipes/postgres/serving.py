@@ -1,0 +1,166 @@
+"""Keeps the server of a member's present history running. With three members, etcd says which history that is."""
+
+from __future__ import annotations
+
+import contextlib
+import signal
+import subprocess
+import threading
+from collections.abc import Iterator
+from dataclasses import replace
+
+from shoal.recipes.postgres import patroni, volume
+from shoal.recipes.postgres.peers import Etcd, reports
+from shoal.recipes.postgres.programs import comes_true, say
+from shoal.recipes.postgres.records import Failure, History, Report
+from shoal.recipes.postgres.server import accepts_clients, configure, parameters_of, programs_of
+from shoal.recipes.postgres.task import SLOTS, Task
+
+HISTORY_KEY = "/shoal/history"
+STOP_SECONDS = 100
+
+
+class Serving:
+    """Methods raise Failure."""
+
+    def __init__(self, task: Task, slot: int) -> None:
+        self._task, self.slot = task, slot
+        self._etcd = Etcd(task)
+        self.patroni = patroni.Patroni(task, slot, self._etcd)
+        self.history = volume.stored_history()
+        self._process: subprocess.Popen[bytes] | None = None
+        self._lock = threading.RLock()
+        self._revision = 0
+
+    @property
+    def is_running(self) -> bool:
+        return self._process is not None
+
+    def passes(self, check: str) -> bool:
+        """`check`: readiness or primary."""
+        history = self.history
+        if history is None or not self.is_running:
+            return False
+        return patroni.passes(check) if history.members > 1 else accepts_clients(volume.directory_of(history))
+
+    def others(self) -> list[Report]:
+        return reports(self._task, (slot for slot in SLOTS if slot != self.slot))
+
+    def reconcile(self) -> None:
+        """Start or stop the server as the present history asks. Raises SystemExit if it has ended by itself."""
+        if not self._lock.acquire(blocking=False):
+            return  # a change has taken over
+        try:
+            if self._process is not None and self._process.poll() is not None:
+                raise SystemExit(f"the server has exited with {self._process.returncode}")
+            known = [self.history] if self.history else [each.history for each in self.others()]
+            if any(each and each.members > 1 for each in known):
+                self._adopt(self._agreed_history())
+            history = self.history
+            if history is None or history.paused_by or self.is_running:
+                return
+            if history.members > 1 or volume.has_data(history):
+                self._refuse_outdated(history)
+                self._start(history)
+        finally:
+            self._lock.release()
+
+    def _agreed_history(self) -> History:
+        text, revision = self._etcd.read(HISTORY_KEY)
+        if text:
+            agreed = History.decode(text)
+            if agreed.paused_by != self.slot:
+                return agreed
+        else:
+            known = [self.history, *(each.history for each in self.others())]
+            if len(known) < len(SLOTS):
+                raise Failure("etcd has lost its data, so all members must answer before one starts")
+            agreed = max(filter(None, known), key=lambda each: (each.id, each.members))
+            if agreed.members == 1:
+                raise Failure("member 1 runs alone")
+        # an upgrade holds the lock, so this member's own has failed
+        agreed = replace(agreed, paused_by=0)
+        self._etcd.write(HISTORY_KEY, agreed.encode(), revision)
+        return agreed
+
+    def _adopt(self, history: History) -> None:
+        before = self.history
+        if history == before:
+            return
+        if before is not None and history.id < before.id:
+            raise Failure(f"etcd is outdated: remove the service {self._task.service}-etcd and its volumes, and deploy")
+        self._stop()
+        volume.store_history(history)
+        self.history = history
+
+    def _refuse_outdated(self, history: History) -> None:
+        own = f"the volume {self._task.host(self.slot)}"
+        if history.is_rehearsal != self._task.is_rehearsal:
+            kind = "a rehearsal" if history.is_rehearsal else "production"
+            raise Failure(f"{own} has the data of {kind}, and this swarm is not {kind}: use an empty volume")
+        mark = volume.VOLUME / f"replaced-{history.id}"
+        ids = [each.history.id for each in self.others() if each.history] if history.members > 1 else []
+        # a database that has its data doesn't need the archive to start
+        with contextlib.suppress(Failure):
+            ids += [] if history.is_rehearsal else self._task.archive.ages()
+        if max(ids, default="") > history.id:
+            mark.touch()
+        if mark.exists():
+            raise Failure(f"{own} is outdated: the database went on elsewhere. Remove it to get the later data")
+
+    def _start(self, history: History) -> None:
+        directory, programs = volume.directory_of(history), programs_of(history.version)
+        say(f"starting PostgreSQL {history.version}, generation {history.generation}, in {directory}")
+        # it is from another container, whose process ids mean nothing here
+        (directory / "postmaster.pid").unlink(missing_ok=True)
+        (volume.RUN / "bin").unlink(missing_ok=True)
+        (volume.RUN / "bin").symlink_to(programs)
+        if history.members > 1:
+            self._process = subprocess.Popen(self.patroni.command(history))
+        else:
+            configure(directory, parameters_of(self._task, history) | {"listen_addresses": "*"})
+            self._process = subprocess.Popen([programs / "postgres", "-D", directory])
+
+    def _stop(self) -> None:
+        process, history = self._process, self.history
+        if process is None or history is None:
+            return
+        process.send_signal(signal.SIGTERM if history.members > 1 else signal.SIGINT)
+        directory = volume.directory_of(history)
+        if not comes_true(lambda: process.poll() is not None, STOP_SECONDS, 0.1):
+            # it waits for an archive that doesn't answer; its WAL stays for the next start
+            subprocess.run([programs_of(history.version) / "pg_ctl", "stop", "-mi", "-D", directory], check=False)
+            process.kill()
+            process.wait()
+        self._process = None
+
+    def shut_down(self) -> None:
+        """A change that is under way just ends with the container."""
+        self._stop()
+
+    def begin_change(self, members: int) -> None:
+        """Note what `switch` replaces, so that of two members' changes only one takes effect."""
+        if members > 1:
+            self._revision = self._etcd.read(HISTORY_KEY)[1]
+
+    def switch(self, history: History) -> None:
+        with self._lock:
+            if history.members > 1:
+                self._etcd.write(HISTORY_KEY, history.encode(), self._revision)
+            self._adopt(history)
+
+    @contextlib.contextmanager
+    def paused(self, history: History) -> Iterator[None]:
+        """Stop all members, so that this one has every acknowledged row. Without a switch, they go on afterwards."""
+        with self._lock:
+            if history.members > 1:
+                paused = replace(history, paused_by=self.slot)
+                self._revision = self._etcd.write(HISTORY_KEY, paused.encode(), self._revision)
+                # the standbys first, or one would be promoted
+                have_stopped = comes_true(
+                    lambda: [each.history for each in self.others()] == [paused] * 2, STOP_SECONDS
+                )
+                if not have_stopped or not self.passes("primary"):
+                    raise Failure("a member has failed during the upgrade: deploy again when all are ready", "version")
+            self._stop()
+            yield

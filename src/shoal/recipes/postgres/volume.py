@@ -1,0 +1,61 @@
+"""A member's volume: a directory for each history, and a file that names the present one."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import time
+from pathlib import Path
+
+from shoal.recipes.postgres.records import History
+
+VOLUME = Path("/var/lib/postgresql/data")
+RUN = Path("/run/postgresql")
+# emptied whenever a change ends
+SCRATCH = VOLUME / "scratch"
+_PRESENT = VOLUME / "history.json"
+
+
+def directory_of(history: History) -> Path:
+    return VOLUME / f"history-{history.id}"
+
+
+def has_data(history: History | None) -> bool:
+    # pg_basebackup copies this file last
+    return history is not None and (directory_of(history) / "global/pg_control").exists()
+
+
+def stored_history() -> History | None:
+    return History.decode(_PRESENT.read_text()) if _PRESENT.exists() else None
+
+
+def store_history(history: History) -> None:
+    write_file(_PRESENT, history.encode())
+
+
+def write_file(path: Path, text: str) -> None:
+    """Replace a file completely or not at all, even in a power cut."""
+    if path.exists() and path.read_text() == text:
+        return  # so a full disk doesn't prevent a start
+    draft = path.with_suffix(".draft")
+    with draft.open("w") as file:
+        file.write(text)
+        file.flush()
+        os.fsync(file.fileno())
+    draft.rename(path)
+    folder = os.open(path.parent, os.O_RDONLY)
+    try:
+        os.fsync(folder)
+    finally:
+        os.close(folder)
+
+
+def remove(directory: Path) -> None:
+    shutil.rmtree(directory, ignore_errors=True)
+
+
+def remove_left_histories(present: History, idle_seconds: float) -> None:
+    """Remove former histories and interrupted drafts. A server changes its directory when it starts and stops."""
+    for directory in set(VOLUME.glob("history-*")) - {directory_of(present)}:
+        if time.time() - max(directory.stat().st_mtime, present.began_at) > idle_seconds:
+            remove(directory)

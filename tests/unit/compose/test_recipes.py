@@ -1,0 +1,131 @@
+"""What `provider: {type: postgres}` becomes, and what it refuses."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from shoal.cli.stacks.validation import split_invalid
+from shoal.compose.output import project_text
+from shoal.compose.recipes.expansion import with_recipes
+from shoal.compose.stack import make_stack
+from shoal.errors import InvalidArgument
+from shoal.recipes.postgres.records import Settings, Wish
+from tests.unit.compose.files import Files
+
+DATA = "/var/lib/postgresql/data"
+
+
+def recipe_file(options=None, others=None, **service):
+    options = {"version": 17, "password": "word", "archive": "backups"} | (options or {})
+    services = {"db": {"provider": {"type": "postgres", "options": options}, **service}, **(others or {})}
+    secrets = {"word": {"content": "w"}, "backups": {"content": "b"}}
+    return json.dumps({"services": services, "secrets": secrets, "volumes": {"data": {}}}, indent=1)
+
+
+def stack_of(*texts):
+    files = Files({f"{number}.yml": text for number, text in enumerate(texts)})
+    project = with_recipes(files.project(*(f"{number}.yml" for number in range(len(texts))), name="st"))
+    return project, make_stack(project, "st", files.read)
+
+
+def container(text, name="db"):
+    return stack_of(text)[1].services[f"st_{name}"]["TaskTemplate"]["ContainerSpec"]
+
+
+def variables(text, name="db"):
+    return dict(line.split("=", 1) for line in container(text, name)["Env"])
+
+
+@pytest.mark.parametrize("members", [1, 3])
+def test_the_printed_file_is_plain_valid_and_means_the_same(members):
+    project, stack = stack_of(recipe_file({"members": members, "parameters": {"log_line_prefix": "{{$$}}"}}))
+    assert (stack.warnings, split_invalid(stack)[1]) == ((), [])
+    assert Files({"c.yml": project_text(project)}).stack().services == stack.services
+    assert ("st_db-etcd" in stack.services) == (members == 3)
+
+
+def test_only_the_jobs_know_which_data_is_wanted():
+    text = recipe_file({"members": 3, "version": 18, "generation": 2, "at": "2026-03-01 16:59+01"})
+    assert container(text) == container(recipe_file())
+    assert Wish.decode(variables(text, "db-apply")["RECIPE_WISH"]).origin == "at: 2026-03-01 15:59:00+00"
+
+
+@pytest.mark.parametrize(
+    ("service", "expected"),
+    [
+        ({}, ("app", "app", False)),
+        ({"image": "postgres"}, ("postgres", "postgres", True)),
+        ({"environment": ["POSTGRES_USER=me"]}, ("me", "me", True)),
+        ({"image": "postgres", "environment": {"POSTGRES_DB": "site"}}, ("postgres", "site", True)),
+    ],
+)
+def test_names_follow_the_official_image(service, expected):
+    settings = Settings.decode(variables(recipe_file(**service))["RECIPE_SETTINGS"])
+    assert (settings.user, settings.database, settings.is_superuser) == expected
+
+
+def test_an_override_keeps_what_applies_and_clients_wait_for_its_data():
+    plain = """
+services:
+  web: {image: web, depends_on: [db]}
+  db:
+    image: postgres
+    environment: {POSTGRES_PASSWORD: development, TZ: UTC}
+    networks: {back: {aliases: [sql]}}
+    deploy: {replicas: 1, placement: {constraints: [node.role==manager]}, labels: [a=b, shoal.backup.command=dump]}
+networks: {back: {internal: true}}
+"""
+    services = stack_of(plain, recipe_file())[1].services
+    assert "st_db-apply:completed" in services["st_web"]["Labels"]["shoal.depends-on"]
+    members = json.dumps(services["st_db"])
+    assert all(kept in members for kept in ('"sql"', "TZ=UTC", "node.role==manager", '"a": "b"'))
+    assert not any(dropped in members for dropped in ("development", "dump"))
+    assert '"sql"' not in json.dumps(services["st_db-check"])
+
+
+@pytest.mark.parametrize(
+    "mount", [f"data:{DATA}/", "data:/var/lib/postgresql", {"type": "volume", "source": "data", "target": DATA}]
+)
+def test_the_former_volume_is_only_read(mount):
+    mounts = container(recipe_file({"import": "volume"}, volumes=[mount, "/scratch"]))["Mounts"]
+    assert [(each["Target"], each["ReadOnly"]) for each in mounts if each.get("Source") == "st_data"] == [
+        ("/imported", True)
+    ]
+
+
+@pytest.mark.parametrize(
+    ("options", "service", "remedy"),
+    [
+        ({"version": None}, {}, "add version: 17"),
+        ({"version": 17.2}, {}, "one of 15, 16, 17, 18"),
+        ({"member": 3}, {}, "members"),
+        ({"members": 2}, {}, "1 or 3"),
+        ({"password": "hunter2"}, {}, "name of a secret"),
+        ({"generation": 0}, {}, "a number from 1"),
+        ({"keep": "1h"}, {}, "14d"),
+        ({"at": "2026-03-01 16:59"}, {}, "with its zone"),
+        ({"at": "2026-13-01 16:59Z"}, {}, "with its zone"),
+        ({"at": "2026-03-01 16:59Z"}, {}, "generation: 2"),
+        ({"import": "old", "from": "other"}, {}, "one origin"),
+        ({"import": "volume", "members": 3}, {}, "members: 1"),
+        ({"import": "volume"}, {}, "no volume to import"),
+        ({"packages": ["a; b"]}, {}, "pgvector"),
+        ({"parameters": {"Archive_Mode": "off"}}, {}, "own value of archive_mode"),
+        ({"parameters": {"work_mem": "1\nfsync=off"}}, {}, "one line"),
+        ({}, {"command": "postgres -c x=1"}, "option parameters"),
+        ({}, {"deploy": {"replicas": 3}}, "option members"),
+        ({}, {"environment": {"POSTGRES_INITDB_ARGS": "--locale=C"}}, "remove it"),
+        ({}, {"environment": {"POSTGRES_DB_FILE": "/name"}}, "set POSTGRES_DB"),
+        ({}, {"others": {"db-check": {"image": "i"}}}, "rename yours"),
+    ],
+)
+def test_a_mistake_is_named_with_its_line(options, service, remedy):
+    with pytest.raises(InvalidArgument, match=rf"0\.yml:\d+: services\.db.*{remedy}"):
+        stack_of(recipe_file(options, **service))
+
+
+def test_other_providers_stay_as_they_are():
+    project = Files({"c.yml": "services: {a: {image: i, provider: {type: model}}}"}).project()
+    assert with_recipes(project) == project

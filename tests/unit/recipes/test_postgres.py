@@ -1,0 +1,143 @@
+"""The decisions of the recipe's program. `tests/system/postgres` runs it."""
+
+from __future__ import annotations
+
+import re
+import sys
+from dataclasses import replace
+from datetime import UTC, datetime
+from pathlib import Path
+
+import pytest
+from botocore.auth import S3SigV4Auth
+from botocore.awsrequest import AWSRequest
+from botocore.credentials import Credentials
+
+from shoal.core.backups.variables import read_variables
+from shoal.recipes import postgres
+from shoal.recipes.postgres.archive import Archive
+from shoal.recipes.postgres.bucket import Bucket, read_secret
+from shoal.recipes.postgres.importing import loadable
+from shoal.recipes.postgres.jobs import member_obstacle
+from shoal.recipes.postgres.records import Failure, History, Report, Wish
+from shoal.recipes.postgres.steps import DAY_SECONDS, Backup, Step, choose_backup, due_backup, holes, next_step
+
+SECOND = History("2", generation=2, version=17, members=1, origin="from: a", began_at=200, saved_until=300)
+KEYS = b"\nRESTIC_PASSWORD=p\nAWS_ACCESS_KEY_ID=id\nAWS_SECRET_ACCESS_KEY=key\nAWS_SESSION_TOKEN=token"
+
+
+def segment(timeline, number):
+    return f"{timeline:08X}{number // 256:08X}{number % 256:08X}"
+
+
+def backup(ended_at, is_full=True):
+    return Backup(str(ended_at), is_full, ended_at, segment(1, 255))
+
+
+@pytest.mark.parametrize(
+    ("current", "has_data", "wish", "expected"),
+    [
+        (None, False, Wish(17), Step.CREATE),
+        (None, False, Wish(17, generation=2), "doesn't exist yet"),
+        (None, False, Wish(17, imported="old"), Step.IMPORT),
+        (SECOND, True, Wish(17), "outdated"),
+        (SECOND, False, Wish(17), "outdated"),
+        (SECOND, True, Wish(17, generation=3), "add at, from or import"),
+        (SECOND, True, Wish(17, generation=3, at=5), Step.RESTORE),
+        (SECOND, True, Wish(17, generation=2, source="b"), "write generation: 3"),
+        (SECOND, True, Wish(17, generation=2, source="a"), Step.FINISH),
+        (SECOND, False, Wish(17, generation=2, source="a"), Step.RECOVER),
+        (SECOND, True, Wish(16, generation=2), "downgraded"),
+        (SECOND, True, Wish(18, generation=2), Step.UPGRADE),
+        (SECOND, True, Wish(18, generation=2, members=3), Step.GROW),
+        (replace(SECOND, members=3), True, Wish(17, generation=2), "members: 3"),
+        (replace(SECOND, members=3), False, Wish(17, generation=2), Step.RECOVER),
+    ],
+)
+def test_the_next_step(current, has_data, wish, expected):
+    if isinstance(expected, Step):
+        assert next_step(current, has_data, wish) == expected
+    else:
+        with pytest.raises(Failure, match=expected):
+            next_step(current, has_data, wish)
+
+
+def test_a_time_belongs_to_the_history_that_served_then():
+    first = replace(SECOND, id="1", began_at=60, saved_until=190)
+    backups = {first: [backup(50)], SECOND: [backup(180), backup(250)]}
+    assert [choose_backup(backups, at)[1].ended_at for at in (185, 249, 250, 0)] == [50, 180, 250, 250]
+    for outside in (59, 195, 301):
+        with pytest.raises(Failure, match=r"from .*00:01:00\+00 to .*03:10\+00 and from .*03:20\+00 to .*05:00\+00"):
+            choose_backup(backups, outside)
+    with pytest.raises(Failure, match="no base backup"):
+        choose_backup(backups | {SECOND: []}, 0)
+
+
+def test_holes_and_due_backups():
+    whole = [segment(1, 7), segment(1, 255), segment(1, 256), segment(1, 257), segment(2, 258)]
+    for missing in whole[1:4]:
+        assert holes(set(whole) - {missing}, [backup(0)]) == [missing]
+    assert not holes(whole, [backup(0)])
+    moments = (("00000001", 60), ("00000002", 60), ("00000001", DAY_SECONDS), ("00000001", 8 * DAY_SECONDS))
+    assert [due_backup([backup(0)], *each) for each in moments] == ["", "incr", "incr", "full"]
+
+
+def test_only_earlier_histories_expire_and_only_when_they_are_old():
+    class Objects(dict):
+        delete = dict.__delitem__
+
+        def ages(self, prefix):
+            return {key: age for key, age in self.items() if key.startswith(prefix)}
+
+    def objects(**days):
+        keys = ("db/histories/{}.json", "db/backup/{}/x", "db/archive/{}/x")
+        return Objects({key.format(name): age * DAY_SECONDS for name, age in days.items() for key in keys})
+
+    bucket = objects(a=8, b=6, c=8, d=8)
+    Archive(bucket, "db").expire(replace(SECOND, id="c"), 7)
+    assert bucket == objects(b=6, c=8, d=8)
+
+
+def test_a_release_needs_two_members_and_an_upgrade_or_a_recovery_all():
+    history = replace(SECOND, members=3).encode()
+    two = [Report(slot, "f", history, has_data=True, is_ready=True, is_primary=slot == 2) for slot in (1, 2)]
+    assert not member_obstacle(two, Step.FINISH, 3, "f")
+    assert "new settings" in member_obstacle(two, Step.FINISH, 3, "g")
+    assert "2 of 3" in member_obstacle(two, Step.UPGRADE, 3, "f")
+    assert "2 of 3" in member_obstacle([Report(1, "f"), Report(2, "f")], Step.RECOVER, 3, "f")
+
+
+def test_an_import_changes_roles_and_never_rows():
+    lines = [b"DROP ROLE IF EXISTS a;\n", b"CREATE ROLE postgres;\n", b"GRANT a TO b GRANTED BY me;\n"]
+    rest = [b"\\connect x\n", *lines]
+    assert list(loadable(lines + rest)) == [b"GRANT a TO b;\n", *rest]
+
+
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
+@pytest.mark.parametrize("line", ["A=b c", "export A = 'b # c' # d\r\n", 'A="b"', "A=b#c", "A=b # c", "A=b=='"])
+def test_the_secret_is_read_as_for_other_backups(line, encoding):
+    content = line.encode(encoding)
+    assert read_secret(content)["A"] == next(read_variables(content, "")).value
+
+
+@pytest.mark.parametrize(
+    "address", [b"/folder", b"s3:http://host.test/bucket", b"s3:https://host.test", b"sftp:a@b:/c"]
+)
+def test_other_repositories_are_refused(address):
+    with pytest.raises(Failure, match="S3 over HTTPS"):
+        Bucket(b"RESTIC_REPOSITORY=" + address + KEYS)
+
+
+def test_signatures_are_those_of_amazons_library():
+    request = AWSRequest("PUT", "https://host.test/bucket/a%20b?prefix=c%2Fd", data=b"content")
+    S3SigV4Auth(Credentials("id", "key", "token"), "s3", "us-east-1").add_auth(request)
+    now = datetime.fromisoformat(request.headers["X-Amz-Date"]).astimezone(UTC)
+    bucket = Bucket(b"RESTIC_REPOSITORY=s3:host.test/bucket" + KEYS)
+    headers = bucket.signed_headers("PUT", "/bucket/a%20b", "prefix=c%2Fd", b"content", now)
+    assert headers["authorization"] == request.headers["Authorization"]
+
+
+def test_the_program_imports_only_what_its_image_has():
+    for path in Path(postgres.__path__[0]).glob("*.py"):
+        for module in re.findall(r"^(?:from|import) (\S+)(?: import |$)", path.read_text(), re.MULTILINE):
+            assert module.startswith(postgres.__name__) or module.partition(".")[0] in sys.stdlib_module_names
