@@ -45,6 +45,8 @@ _log = structlog.get_logger(__name__)
 
 MAX_RETRY_SECONDS = 2.0
 GOODBYE_TIMEOUT_SECONDS = 1.0
+# The leader answers once the node's report is on the managers' disks, which may be slow. The link notices a dead one.
+REGISTRATION_SECONDS = 30.0
 # the number of concurrent streams that managers may open on this node
 MAX_STREAMS = 512
 
@@ -212,7 +214,7 @@ class Agent:
             ended=ended,
         )
         await link.send(self._introduce(opening))
-        async with asyncio.timeout(self._opening_seconds):
+        async with asyncio.timeout(max(self._opening_seconds, REGISTRATION_SECONDS)):
             opened = await link.receive()
         if not isinstance(opened, SessionOpened):
             if isinstance(opened, EndSession):

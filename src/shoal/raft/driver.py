@@ -119,7 +119,7 @@ class RaftDriver:
 
     def has_quorum(self) -> bool:
         """Whether the group has a leader with a quorum, as far as this member knows."""
-        return not self.failure.done() and self._loop.membership.has_quorum()
+        return not self.failure.done() and not self._loop.is_stalled and self._loop.membership.has_quorum()
 
     def outage(self) -> str:
         """Explain why no leader can be elected; empty if one can, or if there is one."""

@@ -14,7 +14,7 @@ and reports, and wake the loop. Each round empties the queues into the core, the
 
 After a stall the loop reads its queue of messages first and counts a single tick, so that a slow host doesn't start
 elections. A failed write ends the member: it sends nothing more, and the others elect a new leader. A full disk is
-different, see `full_disk.py`.
+different, see `full_disk.py`. For what goes on during a slow write, see `slow_writes.py`.
 """
 
 from __future__ import annotations
@@ -54,6 +54,7 @@ from shoal.raft.lost_entries import LostEntries
 from shoal.raft.membership import ChangeRefused, GroupMembership
 from shoal.raft.reads import PendingReads
 from shoal.raft.settings import DriverSettings
+from shoal.raft.slow_writes import SLOW_TICK_FACTOR, STALLED_TICKS, SlowWrites, is_voting_notice
 from shoal.raft.snapshot_keeper import SnapshotKeeper
 from shoal.raft.snapshots import SnapshotFiles
 
@@ -63,6 +64,8 @@ MAX_PROPOSALS_QUEUED = 10_000
 MAX_PROPOSALS_PER_APPEND = 512
 MAX_MESSAGES_QUEUED = 10_000
 FAILED = "this manager has failed and restarts as soon as its disk works: see `docker info` and its log"
+DEPOSED = "this manager lost leadership; the change may still be made"
+STALLED = "the swarm cannot be changed: the disk of its leader has stalled"
 # a leader that is silent for so long is busy, or its host has lost power
 TICKS_UNTIL_SEARCH = 4
 BEFORE_WRITE_TYPES = frozenset({MessageType.APPEND, MessageType.HEARTBEAT})
@@ -126,6 +129,7 @@ class RunLoop:
         # Proposals that were appended, by the index of their entry.
         self._appended: dict[int, _Proposal] = {}
         self._inbox: deque[Message] = deque()
+        self._slow = SlowWrites(self.node.raft, self._inbox, self._step, self._send)
         self._reports: deque[Callable[[], None]] = deque()
         self._conditions = Waiters()
         self._reads = PendingReads(settings.raft_id, settings.election_ticks)
@@ -166,6 +170,11 @@ class RunLoop:
         return raft.role is RaftRole.LEADER and self._applied_term == raft.term and not self.failure.done()
 
     @property
+    def is_stalled(self) -> bool:
+        """Whether a write has lasted so long that this member no longer takes part."""
+        return self._slow.ticks >= STALLED_TICKS
+
+    @property
     def has_caught_up_with_disk(self) -> bool:
         """Whether everything that was known to be committed at the start is applied."""
         return self.applied_index >= self._committed_at_start
@@ -192,6 +201,8 @@ class RunLoop:
         self.require_running()
         if self.node.raft.role is not RaftRole.LEADER:
             raise NotLeader("this manager does not lead the swarm")
+        if self._slow.ticks >= STALLED_TICKS:
+            raise Unavailable(STALLED)
         self.full_disk.refuse_changes()
         if len(self._proposals) >= MAX_PROPOSALS_QUEUED:
             raise Unavailable("too many changes are waiting: try again")
@@ -287,9 +298,11 @@ class RunLoop:
         Nodes try that one first, and so most need only one connection to find the new leader.
         """
         raft = self.node.raft
+        is_overdue = raft.election_elapsed >= self._settings.election_ticks
+        if is_overdue and self._tick < self._slow.slow_until_tick:
+            return self._settings.tick_seconds * max(SLOW_TICK_FACTOR, self.tick_factor)
         if self.tick_factor == 1 or raft.leader == NO_ONE:
             return self._settings.tick_seconds
-        is_overdue = raft.election_elapsed >= self._settings.election_ticks
         is_first = raft.id == min(raft.tracker.progress.keys() - {raft.leader}, default=NO_ONE)
         return self._settings.tick_seconds * (1.0 if is_overdue and is_first else self.tick_factor)
 
@@ -313,20 +326,25 @@ class RunLoop:
 
     def _handle_inbox(self) -> None:
         while self._inbox:
-            message = self._inbox.popleft()
-            self.membership.note_heard(message.sender)
-            if message.type is MessageType.HEARTBEAT:
-                self._lost.check(message)
-            elif self._lost.is_unfit_candidacy(message):
-                continue
-            try:
-                self.node.step(message)
-            except ProposalDropped:
-                continue
-            if message.snapshot is not None and self.node.raft.log.next_snapshot() != message.snapshot:
-                self.keeper.discard(message.snapshot.index)
+            self._step(self._inbox.popleft())
         while self._reports:
             self._reports.popleft()()
+
+    def _step(self, message: Message) -> None:
+        self.membership.note_heard(message.sender)
+        if message.type is MessageType.HEARTBEAT:
+            self._lost.check(message)
+        elif is_voting_notice(message):
+            self.node.raft.postpone_election()
+            return
+        elif self._lost.is_unfit_candidacy(message):
+            return
+        try:
+            self.node.step(message)
+        except ProposalDropped:
+            return
+        if message.snapshot is not None and self.node.raft.log.next_snapshot() != message.snapshot:
+            self.keeper.discard(message.snapshot.index)
 
     def _handle_proposals(self) -> None:
         """Append what was proposed. Ordinary entries that follow each other share one message to each member."""
@@ -362,7 +380,9 @@ class RunLoop:
         await self._write(ready)
         self._send(message for message in ready.messages if message.type not in NOT_AFTER_WRITE_TYPES)
         for entry in ready.committed_entries:
-            self._apply(entry)
+            # some may have been applied during a slow write
+            if entry.index > self.applied_index:
+                self._apply(entry)
         for response in ready.read_states:
             self._reads.confirm(response)
         self._reads.release(self.applied_index)
@@ -374,7 +394,7 @@ class RunLoop:
         if ready.soft_state is not None:
             self._reads.request_again()
             if ready.soft_state.role != RaftRole.LEADER:
-                self._fail_appended(NotLeader("this manager lost leadership; the change may still be made"))
+                self._fail_appended(NotLeader(DEPOSED))
         if self._was_removed is not self.removed.is_set() and self.applied_index >= self.node.raft.log.committed:
             await self._note_removal()
         self._note_leadership()
@@ -396,8 +416,50 @@ class RunLoop:
                 _fail_one(self._appended.pop(index), NotLeader("another manager leads now; the change may be made"))
             return
         if ready.must_sync:
-            await self.full_disk.write(CONSENSUS_THREADS.run, self.database.write, ready.entries, hard_state)
+            await self.full_disk.write(self._write_log, ready, hard_state)
         self.storage.append(list(ready.entries))
+
+    async def _write_log(self, ready: Ready, hard_state: HardState) -> None:
+        loop, tick_seconds = asyncio.get_running_loop(), self._settings.tick_seconds
+
+        def tick() -> None:
+            nonlocal timer
+            if not self.failure.done():
+                timer = loop.call_later(tick_seconds, tick)
+                try:
+                    self._work_during_write(ready)
+                except Exception as error:
+                    self.fail(error)
+
+        timer = loop.call_later(tick_seconds, tick)
+        try:
+            await CONSENSUS_THREADS.run(self.database.write, ready.entries, hard_state)
+        finally:
+            timer.cancel()
+            if self._slow.ticks:
+                self._slow.end(self._tick, tick_seconds)
+
+    def _work_during_write(self, ready: Ready) -> None:
+        """Apply what is on the disk already and answer reads, since leases are renewed through them."""
+        raft = self.node.raft
+        for entry in ready.committed_entries:
+            if entry.type is not EntryType.NORMAL or (ready.entries and entry.index >= ready.entries[0].index):
+                break
+            if entry.index > self.applied_index:
+                self._apply(entry)
+        if (context := self._reads.begin_round(self._tick)) is not None:
+            self.node.read_index(context)
+        self._slow.tick(ready)
+        confirmed, raft.read_states = (*ready.read_states, *raft.read_states), []
+        for response in confirmed:
+            self._reads.confirm(response)
+        self._reads.release(self.applied_index)
+        if raft.role is not RaftRole.LEADER:
+            self._fail_proposals(NotLeader(DEPOSED))
+        elif self.is_stalled:
+            self._fail_proposals(Unavailable(f"{STALLED}; the change may still be made"))
+        self._note_leadership()
+        self._conditions.settle()
 
     def _apply(self, entry: Entry) -> None:
         assert entry.index == self.applied_index + 1, "entries are applied in order, each once"
@@ -465,12 +527,15 @@ class RunLoop:
         for proposal in appended.values():
             _fail_one(proposal, error)
 
-    def _fail_all(self, error: Unavailable) -> None:
+    def _fail_proposals(self, error: Unavailable) -> None:
         proposals = [*self._appended.values(), *self._proposals]
         self._appended = {}
         self._proposals.clear()
         for proposal in proposals:
             _fail_one(proposal, error)
+
+    def _fail_all(self, error: Unavailable) -> None:
+        self._fail_proposals(error)
         self._conditions.fail(error)
         self._reads.fail(error)
 

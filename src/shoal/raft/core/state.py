@@ -226,6 +226,13 @@ class RaftState:
             self.election_elapsed = max(self.election_elapsed, self.config.election_ticks)
             self.randomized_election_ticks = self.election_elapsed + remaining
 
+    def postpone_election(self) -> None:
+        """Restart the election timeout because another member is writing a vote, unless a leader is being heard."""
+        is_overdue = self.role is RaftRole.FOLLOWER and self.election_elapsed >= self.config.election_ticks
+        if self.leader == NO_ONE or is_overdue:
+            # with a leader and a fresh timer, it would ignore the request for its vote
+            self.leader, self.election_elapsed = NO_ONE, 0
+
     def become_follower(self, term: int, leader: int) -> None:
         """Follow `leader` in `term`; `NO_ONE` while the leader is unknown."""
         self._reset(term)
