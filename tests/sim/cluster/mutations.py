@@ -64,8 +64,8 @@ MUTATIONS = {
     "a_network_that_misses_lost_nodes": Mutation(
         "down-node-gets-no-traffic", "manager.sessions.network_feed:_seen_by_tasks", "return None"
     ),
-    "crashes_that_count_as_lost_hosts": Mutation(
-        "last-task-keeps-traffic", "manager.sessions.dispatcher:Dispatcher._mark_down", "host = HostState.LOST"
+    "last_tasks_that_are_given_up": Mutation(
+        "last-task-keeps-traffic", "core.dispatch.traffic:_is_given_up", "return True"
     ),
     "dead_tasks_that_stay_reachable": Mutation(
         "replaced-task-is-cut-off", "core.dispatch.traffic:_is_given_up", "return False"

@@ -16,8 +16,8 @@ RULES = {
     "returning-node-keeps-tasks": "a node that returns before a replacement has started keeps its tasks",
     "failover-is-delayed": "the tasks of a node that is down move no sooner than the swarm's setting says",
     # a node that is down gets no traffic and holds nothing up
-    "down-node-gets-no-traffic": "a task on a down node gets no traffic if its host is lost or another task serves",
-    "last-task-keeps-traffic": "a service's last task keeps its traffic while only the daemon of its node is dead",
+    "down-node-gets-no-traffic": "a task on a down node gets no traffic if it was replaced or another task serves",
+    "last-task-keeps-traffic": "a service's last task keeps its traffic while its node is down, unless it shut down",
     "replaced-task-is-cut-off": "no node keeps connections to a task that was replaced after its host was lost",
     "host-leaves-traffic-first": "in a sound swarm, a host that shuts down stops no task that still gets requests",
     "shutdown-ends": "a host finishes its shutdown, with or without a leader",

@@ -44,7 +44,8 @@ def tasks_for_traffic(view: SwarmView, service_id: str, *, is_internal: bool = F
         if _is_given_up(view, task, node, has_others):
             continue
         # the managers may have lost a node that its peers and clients still reach
-        is_needed = is_quorum or task is primary
+        is_last_resort = not has_others and not shutdown_stage(node)
+        is_needed = is_quorum or task is primary or is_last_resort
         if is_needed or (node.status.host != HostState.LOST if is_down(node) else is_internal):
             # a withheld task keeps its host name
             tasks.append(replace(task, withheld=True) if has_others else task)

@@ -14,6 +14,8 @@ from shoal.model.specs import ServiceSpec
 
 # without the label: about as long as Docker takes, so that a crash of a daemon separates no task from its data
 DATA_FAILOVER_DELAY_NS = 20 * SECOND_NS
+# outlasts a pause of 10 seconds, and the time that its node then takes to connect
+PAUSE_FAILOVER_DELAY_NS = 15 * SECOND_NS
 
 
 def is_stateful(spec: ServiceSpec, sources: Iterable[DataSource], cluster: Cluster | None) -> bool:
@@ -43,12 +45,17 @@ def is_stateful_by_default(cluster: Cluster | None) -> bool:
     return cluster.stateful_by_default if stated is None else stated
 
 
-def failover_delay_ns(cluster: Cluster | None, *, has_data: bool) -> int:
-    """Return how long a task that isn't stateful waits for a node that is down."""
+def failover_delay_ns(cluster: Cluster | None, *, has_data: bool, can_wait: bool = False) -> int:
+    """Return how long a task that isn't stateful waits for a node that is down.
+
+    `can_wait`: a replacement would do more harm than a short wait, as it repeats a job or isn't needed to serve.
+    """
     delay_ns = FAILOVER_DELAY.of(cluster.spec.labels if cluster is not None else {})
-    if delay_ns is None:
-        return DATA_FAILOVER_DELAY_NS if has_data else 0
-    return delay_ns
+    if delay_ns is not None:
+        return delay_ns
+    if has_data:
+        return DATA_FAILOVER_DELAY_NS
+    return PAUSE_FAILOVER_DELAY_NS if can_wait else 0
 
 
 def has_one_writer(spec: ServiceSpec) -> bool:

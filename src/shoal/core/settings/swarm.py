@@ -50,8 +50,8 @@ EXPECTED_NODES = Setting(SWARM, "shoal.expected-nodes", values.words, "none", ""
 STATEFUL_BY_DEFAULT: Setting[bool | None] = Setting(SWARM, "shoal.stateful", switch, "auto", "--stateful-by-default",
     "Let tasks that own a volume wait for its node (true in new swarms)", unset=None)
 FAILOVER_DELAY: Setting[int | None] = Setting(SWARM, "shoal.failover-delay", duration_ns(), "auto",
-    "--failover-delay duration", "How long tasks wait for a node that is down (auto: 0s, and 20s if they have data)",
-    unset=None)
+    "--failover-delay duration", "How long tasks wait for a node that is down (auto: 20s with data, else 15s, "
+    "but 0s if their service has no other task that serves and is no job)", unset=None)
 ADDRESS = Setting(SWARM, "shoal.address", _host_address, "none", "--address ip",
     "Floating address, which one healthy node holds", unset="", level=5)
 ADDRESS_JOB = Setting(SWARM, "shoal.address.job", str, "none", "--address-job string",

@@ -12,16 +12,17 @@ from shoal.core.services.cron import (
     is_to_run,
     spec_of_run,
 )
+from shoal.core.services.stateful import failover_delay_ns
 from shoal.core.settings.service import CRON_ENABLE
 from shoal.core.status.jobs import plan_due_time
-from shoal.core.tasks.reachability import all_as_reachable
+from shoal.core.tasks.reachability import as_reachable
 from shoal.errors import ShoalError
 from shoal.lib.clock import Clock
 from shoal.manager.control.service_plans import ServiceUpdate, updated_service
 from shoal.manager.reconciler import Reconciler, ReconcileResult, each_key
 from shoal.model.actions import Replace
 from shoal.model.base import replace
-from shoal.model.objects import Service
+from shoal.model.objects import Service, Task
 from shoal.model.states import TaskState
 from shoal.store.feed import with_label
 from shoal.store.store import Store
@@ -57,13 +58,20 @@ def plan_runs(view: View, service_id: str, now_ns: int) -> ReconcileResult:
     due = due_runs(settings, service.last_due_ns, now_ns)
     if due.latest_ns is None:
         return ReconcileResult(wake_at_ns=due.next_ns)
-    tasks = all_as_reachable(view.tasks_of_service(service_id), view)
-    is_running = any(task.is_wanted and task.status.state <= TaskState.RUNNING for task in tasks)
+    is_running = any(_may_be_running(view, task, now_ns) for task in view.tasks_of_service(service_id))
     runs, why = is_to_run(settings, due.latest_ns, now_ns, is_running)
     changed = _run(view, service, settings, now_ns) if runs else service
     written = Replace(object=replace(changed, last_due_ns=due.latest_ns), expected_version=service.meta.version)
     outcome = plan_due_time(view, service, due.latest_ns, is_run=changed is not service)
     return ReconcileResult(actions=(written, *outcome), wake_at_ns=due.next_ns, why=(f"{service.spec.name}: {why}",))
+
+
+def _may_be_running(view: View, task: Task, now_ns: int) -> bool:
+    """A node that has only just gone down may merely pause, so its run still counts."""
+    node, delay_ns = view.node(task.node_id), failover_delay_ns(view.cluster(), has_data=False, can_wait=True)
+    if node is None or abs(now_ns - node.meta.updated_at_ns) >= delay_ns:
+        task = as_reachable(task, node)
+    return task.is_wanted and task.status.state <= TaskState.RUNNING
 
 
 def _settings(service: Service) -> CronSettings | None:

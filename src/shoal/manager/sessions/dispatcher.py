@@ -3,7 +3,8 @@
 A node is READY while its session lasts. How the session ends decides how soon the node counts as DOWN:
 - The link was closed: the node has a moment to reconnect. A daemon that announced its restart has longer, because its
   containers keep running.
-- The link went silent: the host or the network has failed, so the node is DOWN at once.
+- The link went silent: the host or the network has failed, so the node is DOWN at once. But if the leader's own host
+  has just been paused, that is the likely cause, and the node has time to reconnect.
 - Three heartbeats were missed though the host responds: the daemon hangs, so the node is DOWN at once.
 The status also says whether the host is up, in which case its tasks may still answer (`core/dispatch/traffic.py`).
 A new leader gives all nodes three heartbeat periods to connect, and more while they keep arriving: the rest may be
@@ -57,6 +58,8 @@ HEARTBEAT_WATCH_SECONDS = 1.0
 # the longest time a link may go without an acknowledgement, plus time for the first link to open
 MEMBER_SILENCE_SECONDS = 3.5
 ROLL_CALL_SECONDS = 60.0
+# from this length on, a pause of the leader costs it its links
+OWN_PAUSE_SECONDS = 3.0
 MAX_RETRY_SECONDS = 2.0
 
 IsHostUp = Callable[[int], Awaitable[bool]]
@@ -87,6 +90,8 @@ class Dispatcher:
         self._stopping = False
         # when a node last connected that had been ready under the previous leader
         self._arrival_at = -math.inf
+        # when the watch of heartbeats last ran, and when it last found that this process had been suspended
+        self._looked_at, self._resumed_at = math.inf, -math.inf
         self._feed = SessionFeed(store)
         self.network_failures = self._feed.network_failures
         self._background: tuple[asyncio.Task[None], ...] = ()
@@ -233,12 +238,14 @@ class Dispatcher:
         Most nodes send none, because their links notice silence.
         """
         loop = asyncio.get_running_loop()
-        looked_at = loop.time()
+        self._looked_at = loop.time()
         while True:
             await asyncio.sleep(HEARTBEAT_WATCH_SECONDS)
             now = loop.time()
-            suspended_seconds = max(0.0, now - looked_at - 2 * HEARTBEAT_WATCH_SECONDS)
-            looked_at = now
+            suspended_seconds = max(0.0, now - self._looked_at - 2 * HEARTBEAT_WATCH_SECONDS)
+            if now - self._looked_at > OWN_PAUSE_SECONDS:
+                self._resumed_at = now
+            self._looked_at = now
             silence_seconds = self._grace_seconds()
             for session in self._sessions.values():
                 session.heard_at += suspended_seconds
@@ -251,7 +258,14 @@ class Dispatcher:
         if self._sessions.get(node_id) is not session or self._stopping:
             return
         _log.info("session ended", node=node_id, session=session.id, reason=reason)
+        if self._was_paused():
+            within_seconds = max(within_seconds, self._grace_seconds())
         self._mark_down_later(node_id, within_seconds, reason, host)
+
+    def _was_paused(self) -> bool:
+        """Whether this process has just been suspended, be it so recently that the watch hasn't run since."""
+        now = asyncio.get_running_loop().time()
+        return now - self._looked_at > OWN_PAUSE_SECONDS or now - self._resumed_at < MEMBER_SILENCE_SECONDS
 
     def _mark_down_later(self, node_id: str, within_seconds: float, reason: str, host: HostState) -> None:
         task = asyncio.create_task(self._mark_down(node_id, within_seconds, reason, host), name=f"absence of {node_id}")

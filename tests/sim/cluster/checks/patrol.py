@@ -6,6 +6,7 @@ import asyncio
 import math
 from typing import TYPE_CHECKING
 
+from shoal.core.cluster.shutdown import shutdown_stage
 from shoal.model.objects import Service
 from shoal.model.states import HostState
 from tests.sim.cluster.facts import TaskFacts
@@ -129,7 +130,7 @@ class Patrol:
             and self._connected_at.get(each.task.node_id, since) < since
             for each in others
         )
-        if is_lost or has_other or known.unwanted_at < since:
+        if has_other or known.unwanted_at < since:
             what = f"{host.name} sends traffic to {known.name} on a node that is down"
             self._check("down-node-gets-no-traffic", not is_used, what)
         if is_lost and known.unwanted_at < since:
@@ -139,10 +140,17 @@ class Patrol:
         crashed_at = owners[task.node_id].crashed_at
         # without any other fault since, the leader has seen the link close
         is_crash = crashed_at is not None and self._connected_at[host.node_id] < crashed_at - TOLD_SECONDS
+        is_silent = is_lost and not shutdown_stage(self._world.judge.store.view.node(task.node_id))
         is_last = not any(each.confirmed_at < math.inf and each.unwanted_at > since for each in others)
         was_serving = known.serves and known.confirmed_at < since and not task.withheld
         is_client = known.app.port or any(network_id in kernel.overlays for network_id, _ in addresses_of(known))
-        if is_crash and is_last and was_serving and is_client and self._world.judge.store.view.service(task.service_id):
+        if (
+            (is_crash or is_silent)
+            and is_last
+            and was_serving
+            and is_client
+            and self._world.judge.store.view.service(task.service_id)
+        ):
             self._check("last-task-keeps-traffic", is_used, f"{host.name} cuts its clients off from {known.name}")
 
     def _resolves(self, host: Host, known: TaskFacts) -> bool:
