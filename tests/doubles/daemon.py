@@ -215,6 +215,9 @@ class MemoryDaemon:
     def describe_node(self) -> NodeDescription:
         return describe()
 
+    def disk_fault(self) -> None:
+        return None
+
     async def route_traffic(self) -> list:
         return []
 

@@ -41,7 +41,14 @@ from shoal.lib.backoff import Backoff
 from shoal.lib.supervise import cancel_and_wait
 from shoal.lib.units import SECOND_NS
 from shoal.model.base import replace
-from shoal.model.containers.container import RESOLVER_ADDRESS, Container, ExitStatus, HealthStatus, RunStatus
+from shoal.model.containers.container import (
+    KILLED_BELOW_LIMIT,
+    RESOLVER_ADDRESS,
+    Container,
+    ExitStatus,
+    HealthStatus,
+    RunStatus,
+)
 from shoal.model.netstate import Sandbox, SandboxRequest
 from shoal.model.node_port import AttachResponse
 from shoal.model.objects import ContainerStatus, Revision, Task, TaskStatus
@@ -554,4 +561,6 @@ def exit_text(exit_status: ExitStatus, is_unhealthy: bool = False) -> str:
     if is_unhealthy:
         # exiting with code 0 when stopped for being unhealthy still counts as a failure
         text = f"{text}: {UNHEALTHY_TEXT}" if exit_status.code else f"task: {UNHEALTHY_TEXT}"
+    if exit_status.was_below_limit:
+        return f"{text}: {KILLED_BELOW_LIMIT}"
     return f"{text}: OOM killed" if exit_status.oom_killed else text

@@ -20,6 +20,7 @@ from shoal.manager.status.majority import MajorityWatch
 from shoal.model.base import Struct
 from shoal.model.containers.container import LogLine, LogOptions, RemoteManifest
 from shoal.model.containers.runtimes import Runtimes
+from shoal.model.monitoring import DiskFault
 from shoal.model.netstate import Overlay
 from shoal.model.objects import Network, NodeDescription, Task
 from shoal.model.requests import JoinRequest, RestoreRequest
@@ -197,6 +198,9 @@ class Report(Protocol):
 
     def host(self) -> HostFacts:
         """Return current facts about the machine and the daemon."""
+
+    def disk_fault(self) -> tuple[str, DiskFault] | None:
+        """Return this node's id in its swarm with the worst fault of its disks, if it has both."""
 
     async def route_traffic(self) -> list[RouteTraffic]:
         """Return what this node's gateway has counted."""

@@ -10,7 +10,7 @@ from shoal.api.context import CONTEXT
 from shoal.api.requests import STALE, require_manager
 from shoal.core.dispatch.routes import routes_of
 from shoal.core.status.doctor.problems import closed_ports
-from shoal.core.status.nodes import no_leader
+from shoal.core.status.nodes import disk_fault_finding, no_leader
 from shoal.manager.status.findings import survey_store
 from shoal.model.monitoring import Problem
 from shoal.model.routes import RouteTraffic
@@ -27,6 +27,11 @@ async def current_findings(request: web.Request) -> list[Finding]:
     )
     if request.get(STALE) or not manager.has_quorum:
         found.insert(0, no_leader(view, manager.majority.changed_at_ns()))
+    # a manager whose disk fails can't store that it does
+    if (own := request.app[CONTEXT].report.disk_fault()) is not None and (node := view.node(own[0])) is not None:
+        finding = disk_fault_finding(view, node, own[1], manager.store.clock.now_ns())
+        if not any((each.key, each.severity) == (finding.key, finding.severity) for each in found):
+            found.insert(0, finding)
     return [each for each in found if not each.is_undecided]
 
 

@@ -11,6 +11,7 @@ import subprocess
 from contextlib import suppress
 from pathlib import Path
 
+from shoal.engine.pressure.background import BACKGROUND
 from shoal.errors import Unavailable
 from shoal.lib.files import make_private_directory
 
@@ -62,6 +63,7 @@ class BuildkitProgram:
         settings = ("--config", str(settings_file)) if settings_file is not None else ()
         with self._log.open("wb") as log:
             process = await asyncio.create_subprocess_exec(
+                *BACKGROUND.prefix(),
                 *(self._program, "--addr", address, "--root", self.root, *settings, *ARGUMENTS),
                 stdin=subprocess.DEVNULL,
                 stdout=log,

@@ -92,7 +92,7 @@ class SwarmNode:
         self._disk = DiskWatch(
             settings.data_root, settings.images, settings.exec_root, self._engine.list, self._engine.log_archive.prune
         )
-        self._watching: asyncio.Task[None] | None = None
+        self._watching: list[asyncio.Task[None]] = []
         self._make_networks(settings, daemon_id)
         self._builder = Builder(
             self._engine.local_images,
@@ -140,7 +140,7 @@ class SwarmNode:
         self._report = NodeReport(
             settings, self._daemon_id, self._facts, engine, network, local_networks, self._disk, lambda: self.swarm
         )
-        self._monitoring = NodeMonitoring(engine, network, settings, self._clock)
+        self._monitoring = NodeMonitoring(engine, network, self._disk, settings, self._clock)
         runtime = NodeRuntime(
             layout,
             engine,
@@ -164,9 +164,10 @@ class SwarmNode:
 
     async def start(self) -> None:
         """Start the engine and the network, and return to the swarm if the node was in one."""
-        await self._disk.check()
-        self._watching = asyncio.create_task(supervise("disk", self._disk.run), name="disk")
+        await self._disk.start_up()
+        self._watching.append(asyncio.create_task(supervise("disk", self._disk.run), name="disk"))
         await gather(self._engine.start_up(), self._network.start_up())
+        self._watching.append(asyncio.create_task(supervise("pressure", self._engine.pressure.run), name="pressure"))
         await self._local_networks.start_up()
         with contextlib.suppress(OSError):
             await asyncio.to_thread(remember, self._bridge_subnet, self._network.egress()[0])
@@ -212,7 +213,7 @@ class SwarmNode:
         else would respect their grace periods.
         """
         following, self._following = self._following, None
-        await cancel_and_wait(following, self._watching)
+        await cancel_and_wait(following, *self._watching)
         await self._builder.close()
         if await asyncio.to_thread(is_machine_going_down):
             in_swarm = await self._shut_down()

@@ -27,6 +27,7 @@ from shoal.lib.disk.set_aside import things_set_aside
 from shoal.lib.supervise import gather
 from shoal.model.base import replace
 from shoal.model.containers.container import RunStatus
+from shoal.model.monitoring import DiskFault
 from shoal.model.objects import NodeDescription, Plugin
 from shoal.model.routes import RouteTraffic
 from shoal.model.status.diagnosis import CheckResult, PathFacts, SwarmFacts
@@ -129,6 +130,10 @@ class NodeReport:
             warnings=(*unencrypted_hosts(self.settings), *self._disk.warnings),
             proxies=proxies_in_use(os.environ),
         )
+
+    def disk_fault(self) -> tuple[str, DiskFault] | None:
+        membership, fault = self._swarm().membership, self._disk.fault
+        return (membership.node_id, fault) if membership is not None and fault is not None else None
 
     async def route_traffic(self) -> list[RouteTraffic]:
         """Return what this node's gateway has counted; nothing if it doesn't answer."""

@@ -37,6 +37,7 @@ from shoal.engine.logs.plugin_logs import PluginLogs
 from shoal.engine.logs.tags import check_log_tag
 from shoal.engine.plugins.node_plugins import NodePlugins
 from shoal.engine.plugins.store import PluginStore
+from shoal.engine.pressure.watch import PressureWatch
 from shoal.engine.protocol import Images
 from shoal.engine.runs import ContainerRuns, WillRestart
 from shoal.engine.runtime.apparmor import with_apparmor
@@ -170,6 +171,7 @@ class RuncEngine:
         self.deadlines = KeeperDeadlines(keeper, lambda: layout.host, layout.cgroup)
         self._probes = Probes(layout, keeper, self._ids)
         self._health = HealthChecks(self._probes, clock, self._ids, work.in_thread, events)
+        self.pressure = PressureWatch(layout, self.list)
         self._runs: ContainerRuns = ContainerRuns(
             live,
             layout,
@@ -181,6 +183,7 @@ class RuncEngine:
             self.execs,
             self._probes,
             self._health,
+            self.pressure,
             will_restart,
         )
         self.changes = ContainerChanges(live, layout, work, events)

@@ -22,6 +22,7 @@ from shoal.engine.health.probes import Probes
 from shoal.engine.live import ContainerEntry, LiveContainers
 from shoal.engine.logs.plugin_logs import PluginLogs
 from shoal.engine.memory_watch import MemoryWatch
+from shoal.engine.pressure.watch import PressureWatch
 from shoal.engine.records import FailedStart
 from shoal.engine.runtime.root import rootfs
 from shoal.engine.runtime.root.rootfs import ContainerLayout
@@ -60,6 +61,7 @@ class ContainerRuns:
         execs: Execs,
         probes: Probes,
         health: HealthChecks,
+        pressure: PressureWatch,
         will_restart: WillRestart,
     ) -> None:
         self._will_restart = will_restart
@@ -73,6 +75,7 @@ class ContainerRuns:
         self._execs = execs
         self._probes = probes
         self._health = health
+        self._pressure = pressure
 
     def on_event(self, event: dict[str, Any]) -> None:
         """Handle an event of the keeper: an exit, or the outcome of a start that an earlier daemon requested."""
@@ -103,6 +106,7 @@ class ContainerRuns:
         """Prepare for the rest of a run, which has just begun unless an earlier daemon started it."""
         self._emit_start(live)
         self._leave_root(live)
+        self._pressure.note_start(live.container, is_new)
         if live.container.config.memory_bytes and live.memory_watch is None:
             # it may have ended already
             with contextlib.suppress(OSError):
@@ -122,7 +126,10 @@ class ContainerRuns:
 
     def _on_exit(self, live: ContainerEntry, event: dict[str, Any]) -> None:
         live.status = ExitStatus(
-            code=event["code"], finished_at_ns=event["finished_at_ns"], oom_killed=event["oom_killed"]
+            code=event["code"],
+            finished_at_ns=event["finished_at_ns"],
+            oom_killed=event["oom_killed"],
+            was_below_limit=event["oom_killed"] and self._pressure.was_killed_below_limit(live.container),
         )
         self._note_end(live, live.status, int(event["started_at_ns"]))
         _log.info("container ended", container_id=live.container.id, code=event["code"], oom=event["oom_killed"])
@@ -197,6 +204,7 @@ class ContainerRuns:
     def finish(self, live: ContainerEntry) -> None:
         """Announce the end of a run, then clean up in the background so that nobody waits for it."""
         self._health.end(live.container.id)
+        self._pressure.note_end(live.container)
         self._execs.forget_container(live.container.id, only_unstarted=True)
         self._emit_start(live)
         if live.container.state.oom_killed and not (live.memory_watch and live.memory_watch.has_emitted):

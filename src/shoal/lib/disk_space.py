@@ -36,7 +36,11 @@ def lacks_space(error: BaseException) -> bool:
 
 def explain(place: str, number: int) -> str:
     """Return a message about the filesystem of `place` for an error number, with a remedy."""
-    return f"the filesystem of {place} {_REASONS[number]}: {_REMEDIES.get(number, _FREE_SPACE)}"
+    return ": ".join(cause_and_remedy(place, number))
+
+
+def cause_and_remedy(place: str, number: int) -> tuple[str, str]:
+    return f"the filesystem of {place} {_REASONS[number]}", _REMEDIES.get(number, _FREE_SPACE)
 
 
 def shortage(place: str, min_bytes: int = MIN_FREE_BYTES) -> int:

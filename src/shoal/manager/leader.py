@@ -40,6 +40,7 @@ from shoal.manager.status.heartbeat import Heartbeat
 from shoal.manager.status.job_outcomes import job_outcomes
 from shoal.manager.status.node_checks import NodeChecks
 from shoal.manager.status.notifier import Notifier
+from shoal.manager.status.votes import VoteRecorder
 from shoal.manager.volumes.work import DataWork
 from shoal.model.backups import BACKUPS, COVERAGES
 from shoal.model.members import MEMBERS, PRIMARIES
@@ -136,6 +137,7 @@ class Leader:
             self.floating_address.loop,
             AutoUpdate(store, clock, outside.registry).loop if outside.registry else None,
             member_control.loop if member_control else None,
+            VoteRecorder(store, member_control.group, links).loop if member_control else None,
             rotation,
             Reconciler("loop failures", store, store.clock, ("cluster",), plan=all_at_once(self._plan_failures)),
         )

@@ -13,7 +13,7 @@ from shoal.agent.images import ImageSource
 from shoal.agent.monitoring import LeaderLink
 from shoal.agent.scaling import LoadMeter, RouteUse, TaskUse
 from shoal.agent.status.checks import SelfCheck
-from shoal.agent.status.disks import DiskMonitor
+from shoal.agent.status.disks import DiskReporter
 from shoal.core.pruning.images import CollectionPolicy
 from shoal.core.tasks.container_config import SERVICE_ID_LABEL
 from shoal.engine.protocol import PullProgress
@@ -64,7 +64,7 @@ class MonitoringHost(LightHost):
         self.site_responses: Counter[str] = Counter()
         # by container id
         self.cpu_ns: Counter[str] = Counter()
-        self._disks: DiskMonitor | None = None
+        self._disks: DiskReporter | None = None
         self.meter: LoadMeter | None = None
 
     def containers_of(self, service_id: str) -> list[str]:
@@ -91,7 +91,7 @@ class MonitoringHost(LightHost):
 
         link = LeaderLink()
         collector = ImageCollector(self.disk, self.disk.id_of, self.clock, CollectionPolicy())
-        self._disks = DiskMonitor(link, collector, lambda: {"/data": self.disk.disk_use()}, no_users)
+        self._disks = DiskReporter(link, collector, lambda: {"/data": self.disk.disk_use()}, no_users)
         self.meter = LoadMeter(link, self._measure, self.gateway.requests)
         link.parts += [self._disks, self.meter, SelfCheck(link, self._find_problems, self._traffic)]
         agent.carry(link)

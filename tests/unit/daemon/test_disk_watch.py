@@ -1,20 +1,76 @@
+"""The watcher of disks, with flushes that fail, hang or are slow."""
+
 from __future__ import annotations
 
 import asyncio
 import errno
+import os
+import threading
 
-from shoal.daemon.host import disk_watch
+import pytest
+
+from shoal.daemon.host import disk_watch, filesystem_probe
 from shoal.daemon.host.disk_watch import DiskWatch
+from shoal.lib.disk.write_probe import write_error
 
 
-def test_a_check_survives_a_disk_that_refuses_its_files(tmp_path, monkeypatch):
-    def refuse(_root: str) -> None:
-        raise OSError(errno.EFBIG, "File too large")
+def failing_with(number: int):
+    def fail(_subject) -> None:
+        raise OSError(number, os.strerror(number))
 
-    monkeypatch.setattr(disk_watch, "make_spares", refuse)
-    monkeypatch.setattr(disk_watch, "refusal", lambda _root: errno.EIO)
-    watch = DiskWatch(tmp_path, tmp_path, tmp_path, tuple)
-    watch.test_writes()
-    asyncio.run(watch.check())
+    return fail
+
+
+@pytest.fixture
+def watch(tmp_path, monkeypatch) -> DiskWatch:
+    monkeypatch.setattr(disk_watch, "PROMPT_SECONDS", 60)
+    return DiskWatch(tmp_path, tmp_path, tmp_path, tuple)
+
+
+@pytest.mark.parametrize(
+    ("number", "text"),
+    [(errno.EUCLEAN, "fails: see the kernel's log"), (errno.EROFS, "read-only"), (errno.EDQUOT, "quota")],
+)
+def test_a_disk_that_looks_sound_but_refuses_writes(watch, monkeypatch, number, text):
+    monkeypatch.setattr(disk_watch, "make_spares", failing_with(errno.EFBIG))
+    monkeypatch.setattr(os, "fsync", failing_with(number))
+    asyncio.run(watch.start_up())
     (warning,) = watch.warnings
-    assert "fails: see the kernel's log" in warning
+    assert text in warning
+    assert watch.fault.lacks_space == (number == errno.EDQUOT)
+    monkeypatch.setattr(os, "fsync", failing_with(errno.EMFILE))
+    asyncio.run(watch.check())
+    assert watch.fault is None
+
+
+def test_a_write_that_hangs_is_reported_and_holds_one_thread(watch, monkeypatch):
+    thawed, flushes = threading.Event(), []
+    monkeypatch.setattr(os, "fsync", lambda _: flushes.append(thawed.wait()))
+    monkeypatch.setattr(disk_watch, "PROMPT_SECONDS", 0)
+
+    async def main():
+        for _ in range(filesystem_probe.STALLED_CHECKS + 1):
+            assert watch.fault is None
+            await watch.check()
+        assert "stalled" in watch.fault.text
+        monkeypatch.setattr(disk_watch, "PROMPT_SECONDS", 60)
+        thawed.set()
+        await watch.check()
+        assert (watch.fault, len(flushes)) == (None, 1)
+
+    asyncio.run(main())
+
+
+def test_slow_flushes_in_a_row_are_a_risk(watch, monkeypatch):
+    levels = []
+    for limit_seconds in (-1, -1, -1, 999, 999, 999):
+        monkeypatch.setattr(filesystem_probe, "SLOW_SECONDS", limit_seconds)
+        asyncio.run(watch.check(must_write=True))
+        levels += [each.level for each in watch.findings()]
+    assert levels == ["good", "good", "note", "note", "note", "good"]
+
+
+def test_a_users_folder_shows_no_trace_of_the_test(tmp_path):
+    before = tmp_path.stat()
+    assert write_error(tmp_path, is_own=False) == write_error(tmp_path / "gone", is_own=False) == 0
+    assert (tmp_path.stat().st_mtime_ns, list(tmp_path.iterdir())) == (before.st_mtime_ns, [])

@@ -1,4 +1,4 @@
-"""Keeps the node's disks from filling up, and tells the leader when that fails."""
+"""Keeps the node's disks from filling up, and tells the leader what their watcher finds."""
 
 from __future__ import annotations
 
@@ -15,13 +15,15 @@ from shoal.agent.monitoring import LeaderLink
 from shoal.core.pruning.images import DiskUse, is_nearly_full
 from shoal.errors import ShoalError
 from shoal.language.texts import size_text
+from shoal.lib.supervise import gather
 from shoal.model.base import replace
-from shoal.model.monitoring import CollectImages, DiskReport, FromLeader, ImagesCollected
+from shoal.model.monitoring import CollectImages, DiskFault, DiskReport, FromLeader, ImagesCollected
 
 _log = structlog.get_logger(__name__)
 
 # a look at the filesystems costs next to nothing, unlike the rest
 POLL_SECONDS = 10.0
+REPORT_SECONDS = 5.0
 TIDY_SECONDS = 300.0
 # above the high mark: images that were too young or in use may have become spare
 PRESSED_TIDY_SECONDS = 30.0
@@ -30,7 +32,7 @@ AFTER_PULL_SECONDS = 1.0
 _FAILURES = (ShoalError, OSError, sqlite3.Error)
 
 
-class DiskMonitor:
+class DiskReporter:
     """Collects images after pulls and from time to time.
 
     Args:
@@ -38,6 +40,7 @@ class DiskMonitor:
         collector: removes images.
         disks: returns the node's filesystems, each by one of its directories.
         largest_users: returns what takes the most space besides images, with its bytes.
+        fault: returns why a filesystem takes no writes, or only slowly.
     """
 
     def __init__(
@@ -46,6 +49,7 @@ class DiskMonitor:
         collector: ImageCollector,
         disks: Callable[[], Mapping[str, DiskUse]],
         largest_users: Callable[[], Awaitable[Mapping[str, int]]],
+        fault: Callable[[], DiskFault | None] = lambda: None,
     ) -> None:
         self._leader = leader
         self._collector = collector
@@ -53,7 +57,10 @@ class DiskMonitor:
         self._largest_users = largest_users
         self._pulled = asyncio.Event()
         self._nearly_full: set[str] = set()
-        self._report: DiskReport | None = None
+        self._fault = fault
+        # None until it is known, so that a restart doesn't end the finding
+        self._fullness: str | None = None
+        self._sent: DiskReport | None = None
 
     def note_pull(self) -> None:
         """Look at the disk soon: an image has arrived."""
@@ -70,8 +77,23 @@ class DiskMonitor:
             return False
 
     async def serve(self) -> None:
+        self._sent = None
+        # tidying hangs with the disk
+        await gather(self._keep_tidy(), self._keep_reporting())
+
+    async def _keep_reporting(self) -> None:
+        while True:
+            await self._report()
+            await asyncio.sleep(REPORT_SECONDS)
+
+    async def _report(self) -> None:
+        report = DiskReport(text=self._fullness or "", fault=self._fault())
+        if report != self._sent and (self._fullness is not None or report.fault is not None):
+            self._sent = report
+            await self._leader.send(report)
+
+    async def _keep_tidy(self) -> None:
         loop = asyncio.get_running_loop()
-        sent: DiskReport | None = None
         tidied_at = -math.inf
         while True:
             is_pressed = self._collector.images.disk_use().percent > self._collector.policy.high_percent
@@ -81,9 +103,8 @@ class DiskMonitor:
                 self._pulled.clear()
                 tidied_at = loop.time()
                 await self._tidy()
-            if (report := await self._check()) != sent:
-                await self._leader.send(report)
-                sent = report
+            await self._note_fullness()
+            await self._report()
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(POLL_SECONDS):
                     await self._pulled.wait()
@@ -103,22 +124,24 @@ class DiskMonitor:
     async def _collect(self) -> None:
         await self._collector.collect_as_needed(self._leader.request_needed)
 
-    async def _check(self) -> DiskReport:
-        """Return the report. It only changes when another disk is nearly full, since measuring puts load on disks."""
+    async def _note_fullness(self) -> None:
+        """The text only changes when another disk is nearly full, since measuring puts load on disks."""
         policy = self._collector.policy
         full = {
             place: disk
             for place, disk in self._disks().items()
             if is_nearly_full(disk, policy, place in self._nearly_full)
         }
-        if self._report is None or set(full) != self._nearly_full:
-            self._report = DiskReport(text=await self._describe(full) if full else "")
+        if self._fullness is None or set(full) != self._nearly_full:
+            self._fullness = await self._describe(full) if full else ""
             self._nearly_full = set(full)
-        return self._report
 
     async def _describe(self, full: Mapping[str, DiskUse]) -> str:
         parts = [
-            f"{place} is {disk.percent:.0f}% full ({size_text(disk.free_bytes)} free)" for place, disk in full.items()
+            f"{place} has used {disk.inodes_percent:.0f}% of its inodes, of which each file takes one"
+            if disk.inodes_percent > disk.percent
+            else f"{place} is {disk.percent:.0f}% full ({size_text(disk.free_bytes)} free)"
+            for place, disk in full.items()
         ]
         with contextlib.suppress(*_FAILURES):
             users = {"images": await self._collector.images.size_bytes(), **await self._largest_users()}

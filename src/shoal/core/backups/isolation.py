@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 
+from shoal.core.containers.oom_score import BACKGROUND_SCORE
 from shoal.core.containers.volume import ANONYMOUS
 from shoal.language.host_paths import is_host_interface
 from shoal.model.base import replace
@@ -12,7 +13,6 @@ from shoal.model.containers.spec import Mount, VolumeOptions
 
 TRIAL_LABEL = "shoal.trial-restore"
 # if memory runs out, the kernel kills this container and not the real database
-MAX_OOM_SCORE = 1000
 
 
 def sources_to_replace(config: ContainerConfig, files: Collection[str], volumes: Collection[str]) -> list[str]:
@@ -51,7 +51,7 @@ def isolated(config: ContainerConfig, name: str, scratch_names: Mapping[str, str
         devices=(),
         named_devices=(),
         host_namespaces=(),
-        oom_score_adj=MAX_OOM_SCORE,
+        oom_score_adj=BACKGROUND_SCORE,
         log_driver="json-file",
         log_options={},
     )

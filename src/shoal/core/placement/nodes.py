@@ -6,6 +6,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable
 
 from shoal.core.allocate.attachments import is_attachment
+from shoal.core.cluster.sick_nodes import unwritable_node_ids
 from shoal.core.confinement import UNCONFINED, Confinement
 from shoal.core.placement.resources import HostRequirements, needs_of
 from shoal.core.view import SwarmView
@@ -28,6 +29,7 @@ class NodeInfo:
         self.memory_bytes = node.description.resources.memory_bytes
         self.generic = Counter(_generic_totals(node))
         self._free_names = _free_names(node)
+        self.takes_writes = True
         self.tasks_total = 0
         self.tasks_by_service: Counter[str] = Counter()
         self.host_ports: Counter[tuple[str, int]] = Counter()
@@ -144,8 +146,10 @@ def survey(
     """Compute the load of each node from the tasks assigned to it; with `counts`, only from those it selects."""
     known: dict[tuple[str, int], HostRequirements] = {}
     infos: dict[str, NodeInfo] = {}
+    unwritable = unwritable_node_ids(view)
     for node in nodes:
         info = infos[node.id] = _without_load(node, confinement)
+        info.takes_writes = node.id not in unwritable
         for task in filter(counts, view.tasks_of_node(node.id)):
             state = task.status.state
             if state < TaskState.ASSIGNED or is_attachment(task):

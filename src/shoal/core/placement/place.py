@@ -93,7 +93,11 @@ def label_of(node: Node, descriptor: str) -> str:
 
 
 def place(request: Request, count: int, infos: dict[str, NodeInfo], avoided: Collection[str] = ()) -> Placement:
-    """Choose nodes for `count` identical tasks, and add these to the nodes' load. `avoided` nodes are a last resort."""
+    """Choose nodes for `count` identical tasks, and add these to the nodes' load.
+
+    `avoided` nodes are a last resort, and so are those whose disks take no writes.
+    """
+    avoided = {*avoided, *(node_id for node_id, info in infos.items() if not info.takes_writes)}
     fitting = [info for info in infos.values() if first_failure(request, info) is None]
     source = _branch(request, [info for info in fitting if info.node.id not in avoided], request.spread)
     last_resort = _branch(request, [info for info in fitting if info.node.id in avoided], request.spread)

@@ -35,6 +35,7 @@ class DiskUse(Struct):
 
     used_bytes: int
     free_bytes: int
+    inodes_percent: float = 0.0
 
     @property
     def percent(self) -> float:
@@ -108,4 +109,4 @@ def removal_reason(image: FetchedImage, disk: DiskUse, is_pressed: bool, policy:
 def is_nearly_full(disk: DiskUse, policy: CollectionPolicy, was_nearly_full: bool) -> bool:
     """Whether a disk needs a person, after collection has done what it can."""
     limit_percent = max(NEARLY_FULL_PERCENT, policy.high_percent)
-    return disk.percent >= limit_percent - (RECOVERY_PERCENT if was_nearly_full else 0)
+    return max(disk.percent, disk.inodes_percent) >= limit_percent - (RECOVERY_PERCENT if was_nearly_full else 0)

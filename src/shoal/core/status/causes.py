@@ -8,8 +8,8 @@ from shoal.core.orchestrate.slots import Slot
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
 from shoal.language.texts import ellipsis
-from shoal.model.containers.container import Health
-from shoal.model.objects import Task
+from shoal.model.containers.container import KILLED_BELOW_LIMIT, Health
+from shoal.model.objects import Task, node_name
 from shoal.model.states import TaskState
 from shoal.model.status.finding import listed
 
@@ -29,8 +29,7 @@ def cause_of(view: SwarmView, task: Task) -> str:
     """Return why a task has ended."""
     if not is_out_of_memory(task):
         return task.status.err or ("it exited with 0" if task.status.state == TaskState.COMPLETE else "it was stopped")
-    resources = view.revision_of(task).spec.task_template.resources
-    limit_bytes = resources.limits.memory_bytes if resources and resources.limits else 0
+    limit_bytes = _reached_limit_bytes(view, task)
     why = f"at its memory limit of {limit_bytes / MEBIBYTE:g} MiB" if limit_bytes else "as its node ran out of memory"
     return f"{task.status.err} {why}"
 
@@ -44,7 +43,18 @@ def failing_output(health: Health | None) -> str:
     return ellipsis("".join(each.output for each in telling[-1:]).rstrip(), MAX_OUTPUT_CHARACTERS)
 
 
-def remedy_for(task: Task, service_name: str) -> str:
+def _reached_limit_bytes(view: SwarmView, task: Task) -> int:
+    """Return the limit at which a task was killed; 0 if it was its node that ran out of memory."""
+    resources = view.revision_of(task).spec.task_template.resources
+    if task.status.err.endswith(KILLED_BELOW_LIMIT):
+        return 0
+    return resources.limits.memory_bytes if resources and resources.limits else 0
+
+
+def remedy_for(view: SwarmView, task: Task, service_name: str) -> str:
+    if is_out_of_memory(task) and not _reached_limit_bytes(view, task):
+        node = node_name(view.node(task.node_id), task.node_id)
+        return f"another service may be the cause: `shoal status` names who has used the memory of node {node}"
     if is_out_of_memory(task):
         return f"let it use less memory, or `shoal service update --limit-memory SIZE {service_name}`"
     if task.status.state in (TaskState.FAILED, TaskState.COMPLETE):

@@ -55,7 +55,7 @@ def job_finding(view: SwarmView, service: Service, waits: Waits, now_ns: int) ->
     if bad is None:
         return None
     task = next((task for task in view.tasks_of_service(service.id) if task.id == bad.task_id), None)
-    remedy = remedy_for(task, name) if task is not None else f"see `shoal service ps --no-trunc {name}`"
+    remedy = remedy_for(view, task, name) if task is not None else f"see `shoal service ps --no-trunc {name}`"
     allowed_ns = waits.planned_ns if is_maintained(view) else waits.overdue_ns
     lost_on = next(filter(None, (down_node_of(view, slot) for slot in slots)), "")
     return Finding(

@@ -1,19 +1,21 @@
-"""Finds what is wrong with nodes: some are down, the quorum is at risk, or a disk is nearly full. Pure."""
+"""Finds what is wrong with nodes: some are down, the quorum is at risk, or a disk is nearly full or fails. Pure."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 
 from shoal.core.cluster.shutdown import shutdown_stage
+from shoal.core.cluster.sick_nodes import DISK_FAULTS, LOST_VOTES, can_vote
 from shoal.core.status.causes import affecting, services_of
 from shoal.core.status.notifications.waits import Waits
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
-from shoal.model.monitoring import DiskReport
+from shoal.model.base import replace
+from shoal.model.monitoring import DiskFault, DiskReport
 from shoal.model.objects import Node, Task, node_name
 from shoal.model.records import RecordKind
 from shoal.model.states import Availability, NodeState
-from shoal.model.status.finding import RISK, Finding, undecided
+from shoal.model.status.finding import FAILURE, RISK, Finding, undecided
 from shoal.model.status.kinds import DISK, NODE, QUORUM
 
 # by node id, only of those whose disks are nearly full
@@ -21,7 +23,7 @@ FULL_DISKS = RecordKind("full-disk", DiskReport)
 
 
 def node_findings(view: SwarmView, waits: Waits) -> Iterator[Finding]:
-    disks = FULL_DISKS.all(view)
+    disks, faults, lost_votes = FULL_DISKS.all(view), DISK_FAULTS.all(view), LOST_VOTES.all(view)
     for node in view.nodes():
         name = node_name(node, node.id)
         if node.status.state == NodeState.UNKNOWN:
@@ -51,7 +53,44 @@ def node_findings(view: SwarmView, waits: Waits) -> Iterator[Finding]:
                 remedy="see `shoal system df` on that node; remove what isn't needed, or enlarge the disk",
                 over_text=f"the disks of node {name} have space again",
             )
-    yield from _quorum(list(view.nodes()), waits)
+        if node.id in faults and not (faults[node.id].lacks_space and node.id in disks):
+            found = disk_fault_finding(view, node, faults[node.id], DISK_FAULTS.created_at_ns(view, node.id))
+            yield replace(found, is_undecided=is_down(node))
+        if node.id in lost_votes and not is_down(node):
+            yield _lost_vote(view, node)
+    yield from _quorum(view, waits)
+
+
+def disk_fault_finding(view: SwarmView, node: Node, fault: DiskFault, since_ns: int) -> Finding:
+    """A disk that has filled up continues the finding that it is nearly full. Any other fault is news."""
+    name, services = node_name(node, node.id), services_of(view, view.tasks_of_node(node.id))
+    what = "is slow" if fault.is_risk else "takes no writes"
+    return Finding(
+        kind=DISK,
+        subject_id=node.id if fault.lacks_space else f"{node.id}/writes",
+        subject=name,
+        severity=RISK if fault.is_risk else FAILURE,
+        since_ns=since_ns,
+        text=f"a disk of node {name} {what}: {fault.text}{affecting(services)}",
+        remedy=fault.remedy,
+        over_text=f"the disks of node {name} take writes again",
+        services=services,
+    )
+
+
+def _lost_vote(view: SwarmView, node: Node) -> Finding:
+    name = node_name(node, node.id)
+    return Finding(
+        kind=QUORUM,
+        subject_id=node.id,
+        subject=name,
+        since_ns=LOST_VOTES.created_at_ns(view, node.id),
+        text=f"manager {name} can't vote, although its node is connected",
+        remedy="run `shoal doctor` there: its disk may have failed, or the leader can't connect to it",
+        over_text=f"the vote of manager {name} is no longer missing",
+        may_pass=True,
+        explained_by=f"{QUORUM}/",
+    )
 
 
 def _tasks_that_need(view: SwarmView, node: Node) -> Iterator[Task]:
@@ -62,10 +101,12 @@ def _tasks_that_need(view: SwarmView, node: Node) -> Iterator[Task]:
         )
 
 
-def _quorum(nodes: list[Node], waits: Waits) -> Iterator[Finding]:
+def _quorum(view: SwarmView, waits: Waits) -> Iterator[Finding]:
     """A swarm of one or two managers never has one to spare. That is its owner's choice, and only a risk."""
+    nodes = list(view.nodes())
     managers = [node for node in nodes if node.manager_status is not None]
-    down = sorted(node_name(node, node.id) for node in managers if is_down(node))
+    missing = [node for node in managers if not can_vote(view, node)]
+    down = sorted(node_name(node, node.id) for node in missing)
     if down and len(managers) - len(down) <= len(managers) // 2 + 1:
         yield Finding(
             kind=QUORUM,
@@ -75,8 +116,8 @@ def _quorum(nodes: list[Node], waits: Waits) -> Iterator[Finding]:
             f"are up, without {', '.join(down)}",
             remedy="bring the missing managers back, or demote them and promote other nodes",
             over_text="the majority of managers is no longer at risk",
-            since_ns=max(node.meta.updated_at_ns for node in managers if is_down(node)),
-            patience_ns=waits.planned_ns if all(shutdown_stage(node) for node in managers if is_down(node)) else 0,
+            since_ns=max(LOST_VOTES.created_at_ns(view, node.id) or node.meta.updated_at_ns for node in missing),
+            patience_ns=waits.planned_ns if all(shutdown_stage(node) for node in missing) else 0,
             may_pass=True,
         )
     elif any(node.status.state == NodeState.UNKNOWN for node in managers):
@@ -104,5 +145,5 @@ def no_leader(view: SwarmView, since_ns: int) -> Finding:
         + affecting(services),
         since_ns=since_ns,
         services=services,
-        remedy="start more than half of the managers; `shoal doctor` shows which can be reached",
+        remedy="start more than half of the managers; `shoal doctor` shows which can be reached, and failed disks",
     )

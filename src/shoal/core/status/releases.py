@@ -59,7 +59,7 @@ def release_finding(view: SwarmView, service: Service, tasks: list[Task]) -> Fin
     )
 
 
-def update_finding(service: Service, tasks: list[Task], waits: Waits, now_ns: int) -> Finding | None:
+def update_finding(view: SwarmView, service: Service, tasks: list[Task], waits: Waits, now_ns: int) -> Finding | None:
     """Report an update that gets nowhere, long before its progress deadline makes it fail."""
     status, name = service.update_status, service.spec.name
     if status is None:
@@ -71,7 +71,7 @@ def update_finding(service: Service, tasks: list[Task], waits: Waits, now_ns: in
         severity, since_ns = FAILURE, task.meta.created_at_ns
         why = task.status.err or task.status.unready_because or task.status.message
         cause = f"a new task is still {task.status.state.word}: {why}"
-        remedy = remedy_for(task, name)
+        remedy = remedy_for(view, task, name)
     else:
         return None
     return Finding(

@@ -19,7 +19,7 @@ from shoal.model.objects import Node, node_name
 from shoal.model.records import RecordKind
 from shoal.model.states import NodeState
 from shoal.model.status.finding import FAILURE, RISK, UNKNOWN, Finding
-from shoal.model.status.kinds import HOST, PATH, UNCHECKED
+from shoal.model.status.kinds import HOST, MEMORY, PATH, UNCHECKED
 
 MAX_PROBLEMS = 100
 
@@ -57,10 +57,13 @@ def plan_report(
     judged = meaningful(view, stored)
     kept = {key: each for key, each in known.items() if each not in judged}
     for each in problems:
-        if (key := (each.kind, each.about)) in confirmed:
+        # a kill is a fact, which needs no second look
+        if (key := (each.kind, each.about)) in confirmed or each.kind == MEMORY:
             old = known.get(key, replace(each, since_ns=now_ns))
             # a text may contain a measurement, which is no reason to write
-            kept.setdefault(key, old if old.remedy == each.remedy else replace(each, since_ns=old.since_ns))
+            is_same = (old.remedy, old.is_risk) == (each.remedy, each.is_risk)
+            is_new_kill = each.kind == MEMORY and not each.is_risk and each.text != old.text
+            kept.setdefault(key, old if is_same and not is_new_kill else replace(each, since_ns=old.since_ns))
     wanted = tuple(kept[key] for key in sorted(kept))[:MAX_PROBLEMS]
     # the first record shuts managers of releases without records out, which a mere risk isn't worth
     is_first = not stored and cluster is not None and cluster.feature_level < RECORDS_LEVEL
@@ -82,6 +85,8 @@ def report_findings(view: SwarmView, waits: Waits, now_ns: int) -> Iterator[Find
         for each in problems:
             if each.kind == HOST:
                 yield _host(node, each)
+            elif each.kind == MEMORY:
+                yield _memory(node, each)
             elif each.kind == PATH and each.about in by_number:
                 yield _path(view, node, by_number[each.about], each)
 
@@ -127,6 +132,22 @@ def _host(node: Node, problem: Problem) -> Finding:
         over_text=f"{problem.about} on {name}: the problem is gone",
         check=f"{problem.about} on {name}",
         may_pass=True,
+        is_undecided=node.status.state != NodeState.READY,
+    )
+
+
+def _memory(node: Node, problem: Problem) -> Finding:
+    name, service = node_name(node, node.id), problem.about.partition("/")[2]
+    return Finding(
+        kind=MEMORY,
+        subject_id=f"{node.id}/{problem.about}",
+        subject=service or name,
+        severity=RISK if problem.is_risk else FAILURE,
+        since_ns=problem.since_ns,
+        text=f"node {name} {problem.text}",
+        remedy=problem.remedy,
+        over_text=f"{f'service {service} on ' if service else ''}node {name} no longer runs out of memory",
+        services=(service,) if service else (),
         is_undecided=node.status.state != NodeState.READY,
     )
 

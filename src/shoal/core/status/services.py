@@ -35,7 +35,7 @@ def service_findings(view: SwarmView, service: Service, waits: Waits, now_ns: in
     if is_batch(service):
         yield from filter(None, (job_finding(view, service, waits, now_ns) or release,))
         return
-    yield from filter(None, (release, update_finding(service, tasks, waits, now_ns)))
+    yield from filter(None, (release, update_finding(view, service, tasks, waits, now_ns)))
     is_updating = is_under_way(service) or (release is not None and stands_still(service))
     failed = [
         task
@@ -100,7 +100,7 @@ def _crashes(view: SwarmView, service: Service, failed: list[Task], is_unstable:
         since_ns=min(task.status.applied_at_ns for task in recent),
         last_ns=last.status.applied_at_ns,
         text=f"service {name} {what}: {cause_of(view, last)}",
-        remedy=remedy_for(last, name),
+        remedy=remedy_for(view, last, name),
         over_text=f"service {name} no longer crashes",
         services=(name,),
         task_id=last.id,
@@ -129,7 +129,7 @@ def _replicas(view: SwarmView, service: Service, tasks: list[Task], failed: list
         text += f": {reason}"
     if routing is not None and not running:
         text += f"; nothing answers at {listed([str(address) for address in routing.ports])}"
-    remedy = remedy_for(crashed, name) if crashed is not None else f"see `shoal service ps --no-trunc {name}`"
+    remedy = remedy_for(view, crashed, name) if crashed is not None else f"see `shoal service ps --no-trunc {name}`"
     if any(not slot.active for slot in missing):
         remedy += f"; `shoal service update --force {name}` starts it again"
     is_planned = crashed is None and (all(is_on_its_way(slot.latest) for slot in missing) or is_maintained(view))

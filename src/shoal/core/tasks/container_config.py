@@ -6,20 +6,23 @@ import contextlib
 from collections.abc import Iterator
 
 from shoal.core.containers.names import check_hostname
+from shoal.core.containers.oom_score import OWN_DATA_SCORE, SHARED_DATA_SCORE, STATELESS_SCORE, data_mounts
+from shoal.core.services.defaults import is_job, is_replicated, replicas_of
 from shoal.core.services.placeholders import Context, expand, expand_name
 from shoal.core.services.privileges import parse_privileges
+from shoal.core.services.scheduled_runs import has_scheduled_runs
+from shoal.core.settings.service import FAILOVER, PRIMARY, QUORUM, STATEFUL
 from shoal.core.tasks.payload_files import Payloads, container_files
 from shoal.errors import InvalidArgument
 from shoal.language.device_names import is_device_name
 from shoal.model.base import replace
-from shoal.model.containers.container import TASK_ID_LABEL, ContainerConfig, MoreLimits
+from shoal.model.containers.container import SERVICE_NAME_LABEL, TASK_ID_LABEL, ContainerConfig, MoreLimits
 from shoal.model.containers.spec import ContainerSpec, Driver, Mount
 from shoal.model.objects import NodeDescription, Revision, Task
 from shoal.model.specs import Limit, ResourceRequirements, ServiceSpec, TaskSpec
 
 NODE_ID_LABEL = "com.docker.swarm.node.id"
 SERVICE_ID_LABEL = "com.docker.swarm.service.id"
-SERVICE_NAME_LABEL = "com.docker.swarm.service.name"
 TASK_NAME_LABEL = "com.docker.swarm.task.name"
 TASK_LABEL = "com.docker.swarm.task"
 
@@ -107,6 +110,7 @@ def _config(
         sysctls=spec.sysctls,
         ulimits=spec.ulimits,
         oom_score_adj=spec.oom_score_adj,
+        default_oom_score=_default_oom_score(service, spec),
         healthcheck=spec.healthcheck,
         hosts=spec.hosts,
         dns_nameservers=spec.dns_config.nameservers if spec.dns_config else (),
@@ -114,6 +118,20 @@ def _config(
         dns_options=spec.dns_config.options if spec.dns_config else (),
     )
     return _with_limits_and_log(_with_privileges(config, service), service.task_template)
+
+
+def _default_oom_score(service: ServiceSpec, spec: ContainerSpec) -> int | None:
+    """Return a task's score; None if that depends on whether it or its image has a volume."""
+    labels, mounts = service.labels, data_mounts(spec.mounts)
+    if (is_stateful := STATEFUL.of(labels)) is not None:
+        return OWN_DATA_SCORE if is_stateful else STATELESS_SCORE
+    if QUORUM.of(labels) or FAILOVER.of(labels) or PRIMARY.is_set(labels):
+        return OWN_DATA_SCORE
+    is_per_slot = any("{{" in mount.source for mount in mounts)
+    is_shared = is_replicated(service) and replicas_of(service) > 1 and not is_per_slot
+    if is_shared or is_job(service) or has_scheduled_runs(service):
+        return SHARED_DATA_SCORE if mounts else STATELESS_SCORE
+    return None
 
 
 def logged_config(task: Task, revision: Revision, description: NodeDescription) -> ContainerConfig:

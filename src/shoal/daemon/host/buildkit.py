@@ -19,6 +19,7 @@ from shoal.builder.launchers import (
     BuildkitProgram,
     listener_of,
 )
+from shoal.core.containers.oom_score import BACKGROUND_SCORE
 from shoal.core.standalone.request import requested_config
 from shoal.daemon.settings.values import DEFAULT_CONFIG_FILE, Settings
 from shoal.engine.images.registry.remote import Registries
@@ -146,7 +147,9 @@ class NodeBuildkit:
         if SETTINGS_FILE in access.files:
             binds.append(f"{self._access_directory / SETTINGS_FILE}:{SETTINGS_DIRECTORY / SETTINGS_FILE}:ro")
         # builds mustn't depend on the receiver of the node's log driver
-        host = HostConfig(privileged=True, binds=tuple(binds), log_config=LogConfig(type="local"))
+        host = HostConfig(
+            privileged=True, oom_score_adj=BACKGROUND_SCORE, binds=tuple(binds), log_config=LogConfig(type="local")
+        )
         request = ContainerRequest(
             image=self._settings.buildkit_image, cmd=list(ARGUMENTS), env=access.variables, host_config=host
         )

@@ -418,10 +418,9 @@ class SwarmLifecycle:
         """Exit the daemon once the disk works, because only a restart reads the state on disk again."""
 
         async def end() -> None:
-            self._disk.test_writes()
             # only for the warnings it adds to `docker info`
             with contextlib.suppress(OSError):
-                await self._disk.check()
+                await self._disk.check(must_write=True)
             await wait_until_writable(self._layout.data_root)
             self.failed.set()
 

@@ -12,11 +12,11 @@ from shoal.agent.image_pruning import ImageCollector
 from shoal.agent.monitoring import LeaderLink
 from shoal.agent.scaling import LoadMeter, RouteUse, TaskUse
 from shoal.agent.status.checks import SelfCheck
-from shoal.agent.status.disks import DiskMonitor
+from shoal.agent.status.disks import DiskReporter
 from shoal.agent.usage import UsageRecorder
-from shoal.core.pruning.images import DiskUse
 from shoal.core.tasks.container_config import SERVICE_ID_LABEL
 from shoal.core.usage.hour import HOST, Amounts, Counters
+from shoal.daemon.host.disk_watch import DiskWatch
 from shoal.daemon.host.load import read_host_load
 from shoal.daemon.settings.image_collection import collection_policy
 from shoal.daemon.settings.values import Settings
@@ -25,7 +25,7 @@ from shoal.engine.engine import RuncEngine
 from shoal.engine.full_disk import largest_users
 from shoal.engine.images.registry.tag_lookup import TagLookup
 from shoal.engine.images.store import LacksSpace
-from shoal.engine.images.task_images import TaskImages, disk_use_of
+from shoal.engine.images.task_images import TaskImages
 from shoal.engine.protocol import PullProgress, RegistryCredentials
 from shoal.errors import ShoalError
 from shoal.lib.clock import Clock
@@ -45,23 +45,25 @@ class NodeMonitoring:
         usage: runs while the node is in a swarm.
     """
 
-    def __init__(self, engine: RuncEngine, network: NodeNetwork, settings: Settings, clock: Clock) -> None:
+    def __init__(
+        self, engine: RuncEngine, network: NodeNetwork, disks: DiskWatch, settings: Settings, clock: Clock
+    ) -> None:
         self._engine = engine
-        self._data_root, self._image_root = settings.data_root, settings.images
+        self._data_root = settings.data_root
         self.leader = LeaderLink()
         self.outside = Outside(registry=TagLookup(engine.local_images.registries))
         self._collector = ImageCollector(
             TaskImages(engine.local_images), lambda name: engine.images.get(name).id, clock, collection_policy(settings)
         )
-        self._disks = DiskMonitor(self.leader, self._collector, self._filesystems, self._largest_users)
+        self._disks = DiskReporter(self.leader, self._collector, disks.uses, self._largest_users, lambda: disks.fault)
         self._gateway = gateway = network.gateway
         meter = LoadMeter(self.leader, self._measure, self._count_requests)
         gateway.on_waiting.add(meter.note_waiting)
-        problems = OwnProblems(network, settings, self.leader)
+        problems = OwnProblems(network, settings, self.leader, engine.pressure.problems)
         self.leader.parts += [self._disks, meter, SelfCheck(self.leader, problems.find, gateway.traffic)]
         self.leader.parts.append(AddressHolder(self.leader, KernelAddresses(), clock))
         self._route_counters: Counters = {}
-        self.usage = UsageRecorder(self._read_counters, self._filesystems, clock)
+        self.usage = UsageRecorder(self._read_counters, disks.uses, clock)
 
     def reload(self, settings: Settings) -> None:
         self._collector.policy = collection_policy(settings)
@@ -116,12 +118,6 @@ class NodeMonitoring:
                 for route in await self._gateway.traffic()
             }
         return {**counters, **self._route_counters}
-
-    def _filesystems(self) -> dict[str, DiskUse]:
-        # volumes often have a disk of their own
-        places = (self._image_root, self._data_root / "volumes", self._data_root)
-        by_device = {place.stat().st_dev: str(place) for place in places if place.exists()}
-        return {place: disk_use_of(place) for place in by_device.values()}
 
     async def _largest_users(self) -> dict[str, int]:
         containers = self._engine.list()

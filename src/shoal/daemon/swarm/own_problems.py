@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 
 from shoal.agent.monitoring import LeaderLink
 from shoal.core.status.doctor.diagnosis import examine_port_conflicts, examine_set_aside, examine_swarm
@@ -22,7 +23,10 @@ HOST_CHECK_EVERY = 8
 
 
 class OwnProblems:
-    def __init__(self, network: NodeNetwork, settings: Settings, leader: LeaderLink) -> None:
+    def __init__(
+        self, network: NodeNetwork, settings: Settings, leader: LeaderLink, shortages: Callable[[], list[Problem]]
+    ) -> None:
+        self._shortages = shortages
         self._network = network
         self._settings = settings
         self._leader = leader
@@ -37,7 +41,7 @@ class OwnProblems:
             self._of_host = [*await asyncio.to_thread(self._examine_host), *conflicts]
         self._check_count += 1
         paths = path_problems(await network.probe_peers(MAX_PEERS))
-        return [*self._of_host, *paths, *network.gateway.problems(), *await self._closed_ports()]
+        return [*self._of_host, *self._shortages(), *paths, *network.gateway.problems(), *await self._closed_ports()]
 
     def _examine_host(self) -> list[Problem]:
         from shoal.daemon.doctor.helper_processes import inspect_helpers

@@ -70,4 +70,8 @@ def disk_use_of(place: str) -> DiskUse:
     """Return how full a filesystem is, as `df` counts: what is reserved for root isn't free."""
     found = os.statvfs(place)
     used = found.f_blocks - found.f_bfree
-    return DiskUse(used_bytes=used * found.f_frsize, free_bytes=found.f_bavail * found.f_frsize)
+    # btrfs has no fixed number of inodes, and reports 0
+    inodes_percent = 100 * (1 - found.f_ffree / found.f_files) if found.f_files else 0.0
+    return DiskUse(
+        used_bytes=used * found.f_frsize, free_bytes=found.f_bavail * found.f_frsize, inodes_percent=inodes_percent
+    )

@@ -167,6 +167,7 @@ class PluginProcess:
             device_rules=("a *:* rwm",) if config.linux.allow_all_devices else (),
             mounts=self._own_mounts(),
             oom_score_adj=self._layout.host.oom_score_adj,
+            default_oom_score=0,
         )
         cgroup, arguments = self._layout.cgroup(plugin.id), (*config.entrypoint, *config.args.value)
         places = ContainerPaths(root=str(self._root), cgroup=cgroup, devices=find_devices(container))

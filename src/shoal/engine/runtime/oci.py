@@ -10,6 +10,7 @@ import base64
 from pathlib import PurePosixPath
 from typing import Any
 
+from shoal.core.containers.oom_score import oom_score_of
 from shoal.core.containers.tmpfs import check_tmpfs_options
 from shoal.engine.runtime.apparmor import profile_of
 from shoal.engine.runtime.devices import DeviceNode, device_entries, device_rules, parse_device_rule
@@ -284,8 +285,8 @@ def make_spec(
     if profile := profile_of(config, host):
         process["apparmorProfile"] = profile
     # otherwise the container would inherit the daemon's own value
-    if config.oom_score_adj != host.oom_score_adj:
-        process["oomScoreAdj"] = config.oom_score_adj
+    if (score := oom_score_of(config)) != host.oom_score_adj:
+        process["oomScoreAdj"] = score
     mounts = _mounts(config, places, host)
     spec: dict[str, Any] = {
         "ociVersion": "1.0.2",

@@ -42,7 +42,7 @@ class MemberControl:
 
     def __init__(self, store: Store, group: ManagerGroup, check_reachable: Callable[[str], Awaitable[None]]) -> None:
         self._store = store
-        self._group = group
+        self.group = group
         self._check_reachable = check_reachable
         work = BackgroundWork(self._wanted, cancels=False, max_at_once=1, retry_seconds=(0.2, PROMOTE_RETRY_SECONDS))
         self.loop = Reconciler("managers", store, store.clock, ("node",), background=work)
@@ -79,7 +79,7 @@ class MemberControl:
             if call.raft_id in self._members():
                 await self._store.update(lambda _view: (patch,))
             else:
-                await self._group.add_learner(call.raft_id, self._store.encode((patch,)))
+                await self.group.add_learner(call.raft_id, self._store.encode((patch,)))
             _log.info("manager joined", node=node.id, member=call.raft_id, address=address)
         self.loop.wake()
         await self._promote_soon(call.raft_id)
@@ -92,7 +92,7 @@ class MemberControl:
         """
         try:
             async with asyncio.timeout(PROMOTE_WAIT_SECONDS):
-                await self._group.promote(raft_id)
+                await self.group.promote(raft_id)
         except (ShoalError, TimeoutError) as error:
             _log.info("new manager has no vote yet", member=raft_id, reason=str(error))
 
@@ -110,10 +110,10 @@ class MemberControl:
             if status is None or node.spec.role != Role.MANAGER:
                 continue
             if status.raft_id in self._learners():
-                await self._group.promote(status.raft_id)
+                await self.group.promote(status.raft_id)
                 _log.info("manager has a vote now", node=node.id, member=status.raft_id)
         for raft_id in self._orphans():
-            await self._group.remove_member(raft_id)
+            await self.group.remove_member(raft_id)
             _log.info("orphaned raft member removed", member=raft_id)
 
     def _nodes_to_demote(self) -> list[Node]:
@@ -122,23 +122,23 @@ class MemberControl:
         return sorted(nodes, key=lambda n: n.manager_status is not None and n.manager_status.raft_id == self._own_id)
 
     def _members(self) -> frozenset[int]:
-        return frozenset(member.raft_id for member in self._group.members())
+        return frozenset(member.raft_id for member in self.group.members())
 
     def _learners(self) -> frozenset[int]:
-        return frozenset(member.raft_id for member in self._group.members() if not member.is_voter)
+        return frozenset(member.raft_id for member in self.group.members() if not member.is_voter)
 
     @property
     def _own_id(self) -> int:
-        return self._group.raft_id
+        return self.group.raft_id
 
     async def _demote(self, node: Node) -> None:
         assert node.manager_status is not None, "only members are demoted"
         raft_id = node.manager_status.raft_id
         if raft_id == self._own_id:
             _log.info("demoted leader transfers leadership", node=node.id)
-            await self._group.transfer_leadership()
+            await self.group.transfer_leadership()
             raise NotLeader("leadership was transferred because this manager was demoted")
-        if not self._group.can_remove(raft_id):
+        if not self.group.can_remove(raft_id):
             raise Unavailable(f"node {node.id} can't be demoted: the remaining reachable managers would have no quorum")
         await self._remove(node, raft_id)
         _log.info("manager demoted", node=node.id, member=raft_id)
@@ -146,7 +146,7 @@ class MemberControl:
     async def _remove(self, node: Node, raft_id: int) -> None:
         patch = PatchNode(id=node.id, clear_manager_status=True)
         if raft_id in self._members():
-            await self._group.remove_member(raft_id, self._store.encode((patch,)))
+            await self.group.remove_member(raft_id, self._store.encode((patch,)))
         else:
             await self._store.update(lambda _view: (patch,))
 

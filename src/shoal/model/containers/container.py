@@ -18,6 +18,7 @@ HOST_NETWORK = ""
 RESOLVER_ADDRESS = "127.0.0.11"
 # of a one-off task: the id of the service that it was made from, and whether it starts only once a client is attached
 ONE_OFF_SERVICE_LABEL, ATTACHED_LABEL = "shoal.one-off.service", "shoal.one-off.attached"
+SERVICE_NAME_LABEL = "com.docker.swarm.service.name"
 TASK_ID_LABEL = "com.docker.swarm.task.id"
 DEFAULT_CAPABILITIES = frozenset(
     {
@@ -190,6 +191,8 @@ class ContainerConfig(Struct):
     sysctls: dict[str, str] = {}
     ulimits: tuple[Ulimit, ...] = ()
     oom_score_adj: int = 0
+    # applies while that is 0; None: it follows from the mounts
+    default_oom_score: int | None = None
     nano_cpus: int = 0
     memory_bytes: int = 0
     pids_limit: int = 0
@@ -270,12 +273,18 @@ class ContainerConfig(Struct):
         return self.kind is ContainerKind.TASK and ATTACHED_LABEL in self.labels
 
 
+# the end of a task's error if `ExitStatus.was_below_limit`
+KILLED_BELOW_LIMIT = "below its own limit: OOM killed"
+
+
 class ExitStatus(Struct):
     """How a container ended. `code` is None if that is unknown (the keeper died, too); this counts as a failure."""
 
     code: int | None
     finished_at_ns: int
     oom_killed: bool = False
+    # it has a memory limit, but was killed because its node had run out
+    was_below_limit: bool = False
 
 
 class HealthStatus(StrEnum):

@@ -41,7 +41,7 @@ CRASHES = _kind(
     meaning="Tasks of the current release have failed three times within 15 minutes, or one has run out of "
     "memory. It is over when they have run for 5 minutes, or another release runs. A risk for a day "
     "afterwards, and after three failures within a day.",
-    advice="Read `shoal service logs NAME`. Raise `--limit-memory` if tasks run out of memory.",
+    advice="Read `shoal service logs NAME`. Raise `--limit-memory` if tasks are killed at that limit.",
 )
 UPDATE = _kind(
     "update",
@@ -124,8 +124,8 @@ CLONE = _kind(
 QUORUM = _kind(
     "quorum",
     title="The majority is at risk",
-    meaning="The swarm has no leader, or managers are down and one more failure would cost the majority. "
-    "A risk if a swarm of several nodes has fewer than three managers.",
+    meaning="The swarm has no leader, a connected manager can't vote, or managers are missing and one more failure "
+    "would cost the majority. A risk if a swarm of several nodes has fewer than three managers.",
     advice="Bring the missing managers back, or demote them and promote other nodes.",
 )
 ADDRESS = _kind(
@@ -143,10 +143,19 @@ LOOP = _kind(
 )
 DISK = _kind(
     "disk",
-    title="A disk is nearly full",
-    meaning="The filesystem of a node's data, images or volumes is 90% full after collecting images. It is over "
-    "below 87%.",
-    advice="See `shoal system df` on that node. Remove what isn't needed, or enlarge the disk.",
+    title="A disk is nearly full or fails",
+    meaning="The filesystem of a node's data, images or volumes has used 90% of its space or inodes after collecting "
+    "images; that is over below 87%. Or one that the node or its containers write to refuses a write, or doesn't "
+    "finish it in 25 seconds. A risk if three flushes in a row take over a second.",
+    advice="See `shoal system df` on that node. Remove what isn't needed, or enlarge the disk. If writes fail for "
+    "another reason, read the kernel's log.",
+)
+MEMORY = _kind(
+    "memory",
+    title="Memory runs out",
+    meaning="The kernel has killed processes because a node ran out of memory, or a child process at its task's limit. "
+    "A failure for 5 minutes, then a risk for a day. Also a risk: containers leave their host no reserve.",
+    advice="Give the service that the remedy names a `--limit-memory` that fits, or add memory.",
 )
 PATH = _kind(
     "path",
@@ -158,7 +167,8 @@ HOST = _kind(
     "host",
     title="A host has a problem",
     meaning="A node's check of itself has failed: its firewall drops containers' packets, or a helper process is "
-    "dead. Other problems, such as a wrong clock or a port conflict, are risks.",
+    "dead, or containers use up their process ids. "
+    "Other problems, such as a wrong clock or a port conflict, are risks.",
     advice="Run `shoal doctor` on that node.",
 )
 UNCHECKED = _kind(

@@ -37,6 +37,8 @@ _CGROUP_TRIES = 10
 _CGROUP_FIRST_WAIT_SECONDS = 0.001
 # an upper bound, not what is used: one copy of each secret and config per container
 SECRETS_BYTES = 256 << 20
+# of the programs for builds and backups, beside those of the containers
+BACKGROUND_CGROUP = "background"
 # The lowest layer of every container, below its image's layers (numbered from 1), provides mount points. If an image
 # lacked them, runc would create them in the container's own layer: a copy of /etc and four files per start.
 MOUNTPOINTS = "0"
@@ -120,7 +122,7 @@ class ContainerLayout:
     def remove_cgroups(self) -> None:
         """Remove the daemon's empty cgroups."""
         for mount in self.host.cgroup_mounts:
-            for name in (self.cgroup_parent, f"/{self.keeper_cgroup}"):
+            for name in (f"{self.cgroup_parent}/{BACKGROUND_CGROUP}", self.cgroup_parent, f"/{self.keeper_cgroup}"):
                 with contextlib.suppress(OSError):
                     Path(mount + name).rmdir()
 

@@ -12,6 +12,7 @@ from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from shoal.engine.pressure.background import BACKGROUND
 from shoal.errors import Conflict
 from shoal.lib.supervise import gather
 from shoal.lib.threads import uninterrupted
@@ -55,7 +56,7 @@ async def started(
     require(words[0])
     require("setpriv", "util-linux")
     process = await asyncio.create_subprocess_exec(
-        *("setpriv", "--pdeathsig", "KILL", "--", *words),
+        *("setpriv", "--pdeathsig", "KILL", "--", *BACKGROUND.prefix(), *words),
         cwd=directory,
         env={"PATH": os.environ.get("PATH", os.defpath), "LC_ALL": "C", **(variables or {})},
         start_new_session=True,

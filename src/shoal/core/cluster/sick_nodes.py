@@ -1,0 +1,28 @@
+"""What the leader has stored about nodes that are connected but sick: failing disks, and managers without a vote."""
+
+from __future__ import annotations
+
+from shoal.core.tasks.reachability import is_down
+from shoal.core.view import SwarmView
+from shoal.model.base import Struct
+from shoal.model.monitoring import DiskFault
+from shoal.model.objects import Node
+from shoal.model.records import RecordKind
+
+
+class LostVote(Struct):
+    """A manager's node has its session, but the manager takes no part in the consensus."""
+
+
+# both by node id
+DISK_FAULTS = RecordKind("disk-fault", DiskFault)
+LOST_VOTES = RecordKind("lost-vote", LostVote)
+
+
+def can_vote(view: SwarmView, manager: Node) -> bool:
+    return not is_down(manager) and LOST_VOTES.get(view, manager.id) is None
+
+
+def unwritable_node_ids(view: SwarmView) -> set[str]:
+    """Return the nodes with a disk that takes no writes."""
+    return {node_id for node_id, fault in DISK_FAULTS.all(view).items() if not fault.is_risk}

@@ -1,0 +1,158 @@
+"""Notices when containers run out of memory or process ids, and remembers who had them.
+
+It polls: a watch for each container would cost an inotify instance, of which a user has 128. While nothing is short,
+it reads a few files of the kernel, however many containers there are.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator
+from pathlib import Path
+
+from shoal.core.containers import pressure
+from shoal.core.containers.oom_score import OWN_DATA_SCORE, oom_score_of
+from shoal.core.containers.pressure import BACKGROUND_WORK, FAILURE_SECONDS, OF_NODE, REST_OF_HOST, RISK_SECONDS, Owner
+from shoal.engine.pressure.background import BACKGROUND
+from shoal.engine.pressure.cgroup import MEMORY, PIDS, Cgroup
+from shoal.engine.pressure.reserve import HostReserve
+from shoal.engine.runtime.root.rootfs import BACKGROUND_CGROUP, ContainerLayout
+from shoal.lib.rootless import is_rootless
+from shoal.model.base import replace
+from shoal.model.containers.container import SERVICE_NAME_LABEL, Container, RunStatus
+from shoal.model.monitoring import Problem
+
+POLL_SECONDS = 2.0
+# from this share of the memory on, its users are noted, since after a kill it is too late
+TIGHT_SHARE = 0.7
+
+
+class PressureWatch:
+    """`containers` returns all of the node."""
+
+    def __init__(self, layout: ContainerLayout, containers: Callable[[], Iterable[Container]]) -> None:
+        self._layout = layout
+        self._containers = containers
+        self._reserve = HostReserve(layout)
+        self._host_kills = _kernel_counter("/proc/vmstat", "oom_kill")
+        # by the names of cgroups: the kills that are known
+        self._kills = {BACKGROUND_CGROUP: self._cgroup(BACKGROUND_CGROUP).kills()}
+        self._uses: dict[Owner, int] = {}
+        # those killed for the node's memory: since the last poll with their peaks, and in the present shortage
+        self._new_victims: dict[Owner, int] = {}
+        self._victims: set[Owner] = set()
+        # by container id, or `OF_NODE`: the last kill, and its time
+        self._incidents: dict[str, tuple[Problem, float]] = {}
+
+    async def run(self) -> None:
+        """Watch until cancelled."""
+        if not is_rootless():
+            BACKGROUND.cgroup = self._cgroup(BACKGROUND_CGROUP).directory(MEMORY)
+        while True:
+            self.poll()
+            await asyncio.sleep(POLL_SECONDS)
+
+    def note_start(self, container: Container, is_new: bool) -> None:
+        self._reserve.confine(container, is_new)
+        if not is_new:
+            self._kills[container.id] = self._cgroup(container.id).kills()
+
+    def note_end(self, container: Container) -> None:
+        """Look at a container's cgroup before that is removed. The end of a task at its own limit is a crash."""
+        if container.state.oom_killed:
+            self._count_kills(container.id, _owner_of(container))
+        self._kills.pop(container.id, None)
+        self._incidents.pop(container.id, None)
+
+    def was_killed_below_limit(self, container: Container) -> bool:
+        """Whether a container that has just been killed for memory hadn't reached its own limit."""
+        cgroup = self._cgroup(container.id)
+        return bool(cgroup.limit(MEMORY)) and not cgroup.has_hit_memory_limit()
+
+    def problems(self) -> list[Problem]:
+        now = time.monotonic()
+        latest = {
+            each.about: (each, now - at) for each, at in sorted(self._incidents.values(), key=lambda pair: pair[1])
+        }
+        found = [replace(each, is_risk=age >= FAILURE_SECONDS) for each, age in latest.values() if age < RISK_SECONDS]
+        if self._reserve.lacks_memory:
+            found.append(pressure.no_reserve(self._measure()))
+        return [*found, *self._lack_of_processes()]
+
+    def poll(self) -> None:
+        self._reserve.keep()
+        before, self._host_kills = self._host_kills, _kernel_counter("/proc/vmstat", "oom_kill")
+        if self._host_kills != before:
+            for name, owner in self._owners():
+                self._count_kills(name, owner)
+        common, host_bytes = self._reserve.common, self._layout.host.memory_bytes
+        used_bytes, limit_bytes = common.used(MEMORY), common.limit(MEMORY) or host_bytes
+        possible_bytes = used_bytes + (_kernel_counter("/proc/meminfo", "MemAvailable:") << 10)
+        capacity_bytes = min(limit_bytes, possible_bytes)
+        uses = self._measure() if self._new_victims or used_bytes >= capacity_bytes * TIGHT_SHARE else {}
+        if self._new_victims:
+            at_kill = pressure.uses_at_kill(self._uses, uses, self._new_victims, capacity_bytes)
+            # what the rest of the host has taken beyond its reserve
+            self._note_shortage(at_kill | {REST_OF_HOST: limit_bytes - capacity_bytes})
+        self._uses = uses
+
+    def _note_shortage(self, uses: dict[Owner, int]) -> None:
+        now = time.monotonic()
+        if OF_NODE in self._incidents and now - self._incidents[OF_NODE][1] >= FAILURE_SECONDS:
+            self._victims.clear()
+        self._victims.update(self._new_victims)
+        self._new_victims = {}
+        self._incidents[OF_NODE] = pressure.node_out_of_memory(self._victims, uses), now
+
+    def _count_kills(self, name: str, owner: Owner) -> None:
+        cgroup = self._cgroup(name)
+        if (kills := cgroup.kills()) <= self._kills.get(name, 0):
+            return
+        self._kills[name] = kills
+        if not cgroup.has_hit_memory_limit():
+            peak_bytes = cgroup.peak_bytes() or self._layout.host.memory_bytes
+            self._new_victims[owner] = self._new_victims.get(owner, 0) + peak_bytes
+        elif owner.service:
+            self._incidents[name] = pressure.killed_at_limit(owner.service, cgroup.limit(MEMORY)), time.monotonic()
+
+    def _lack_of_processes(self) -> Iterator[Problem]:
+        """Yield the largest user of those at Shoal's limits. Users may well run at limits of their own."""
+        common, limit = self._reserve.common, self._reserve.processes_per_container
+        if not pressure.is_full(total := common.used(PIDS), limit):
+            return
+        is_node_full = pressure.is_full(total, common.limit(PIDS))
+        counts: Counter[Owner] = Counter()
+        for name, owner in self._owners():
+            count = self._cgroup(name).used(PIDS)
+            if is_node_full or (pressure.is_full(count, limit) and self._cgroup(name).limit(PIDS) == limit):
+                counts[owner] += count
+        yield from (pressure.out_of_processes(*each) for each in counts.most_common(1))
+
+    def _measure(self) -> dict[Owner, int]:
+        uses: Counter[Owner] = Counter()
+        for name, owner in self._owners():
+            uses[owner] += self._cgroup(name).used(MEMORY)
+        return uses
+
+    def _owners(self) -> Iterator[tuple[str, Owner]]:
+        yield from ((each.id, _owner_of(each)) for each in self._containers() if each.state.status == RunStatus.RUNNING)
+        yield BACKGROUND_CGROUP, BACKGROUND_WORK
+
+    def _cgroup(self, name: str) -> Cgroup:
+        return Cgroup(self._layout.host, self._layout.cgroup(name))
+
+
+def _owner_of(container: Container) -> Owner:
+    service = container.config.labels.get(SERVICE_NAME_LABEL, "")
+    return Owner(
+        title=f"service {service}" if service else f"container {container.config.name}",
+        service=service,
+        has_own_data=oom_score_of(container.config) <= OWN_DATA_SCORE,
+    )
+
+
+def _kernel_counter(path: str, name: str) -> int:
+    words = Path(path).read_text().partition(f"\n{name} ")[2].split(maxsplit=1)
+    return int(words[0]) if words else 0

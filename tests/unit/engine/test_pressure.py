@@ -1,0 +1,90 @@
+"""The reserve and the watch of memory, on files that stand for cgroups of version 2."""
+
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from shoal.engine.pressure import watch
+from shoal.engine.pressure.background import BackgroundPrograms
+from shoal.engine.pressure.watch import PressureWatch
+from shoal.engine.runtime.root.rootfs import ContainerLayout
+from shoal.model.base import replace
+from shoal.model.containers.container import SERVICE_NAME_LABEL, Container, ContainerConfig, ContainerState, RunStatus
+from tests.unit.engine.runtime.test_oci import HOST
+
+MIB = 1 << 20
+APP = Container(
+    id="app",
+    config=ContainerConfig(name="app.1", image="app", labels={SERVICE_NAME_LABEL: "app"}),
+    image_id="",
+    created_at_ns=0,
+    state=ContainerState(status=RunStatus.RUNNING),
+)
+
+
+@pytest.fixture
+def common(tmp_path: Path) -> Path:
+    (tmp_path / "shoal-d" / "app").mkdir(parents=True)
+    return tmp_path / "shoal-d"
+
+
+def started(common: Path, host_mib: int = 960) -> PressureWatch:
+    root = common.parent
+    host = replace(HOST, cgroup_v2=True, cgroup_mounts=(str(root),), memory_bytes=host_mib * MIB)
+    made = PressureWatch(ContainerLayout(root, root, root, "d", host), lambda: [APP])
+    made.poll()
+    return made
+
+
+def test_the_limit_waits_for_room_follows_the_host_and_yields_to_an_administrator(common: Path) -> None:
+    limit = common / "memory.max"
+    (common / "memory.current").write_text(str(700 * MIB))
+    assert [each.about for each in started(common).problems()] == ["reserve"]
+    assert not limit.exists()
+    (common / "memory.stat").write_text(f"active_file {300 * MIB}")
+    assert not started(common).problems()
+    assert limit.read_text() == str(656 * MIB)
+    started(common, 2000)
+    assert limit.read_text() == str(1644 * MIB)
+    limit.write_text("123")
+    started(common)
+    assert limit.read_text() == "123"
+
+
+@pytest.mark.parametrize(("own_limit_hits", "about", "outlasts_task"), [(0, "node", True), (1, "service/app", False)])
+def test_a_killed_child_is_reported(common: Path, monkeypatch, own_limit_hits, about, outlasts_task) -> None:
+    counters = {"oom_kill": 0, "MemAvailable:": 900_000}
+    monkeypatch.setattr(watch, "_kernel_counter", lambda _path, name: counters[name])
+    watching = started(common)
+    (common / "app" / "memory.events").write_text(f"oom {own_limit_hits}\noom_kill 1")
+    counters["oom_kill"] = 1
+    watching.poll()
+    (problem,) = watching.problems()
+    assert (problem.about, problem.is_risk, "SIZE app" in problem.remedy) == (about, False, True)
+    watching.note_end(APP)
+    assert bool(watching.problems()) == outlasts_task
+
+
+def test_an_adopted_container_gets_a_score_and_a_limit_on_processes(common: Path) -> None:
+    watching, limit = started(common), common / "app" / "pids.max"
+    watching.note_start(replace(APP, config=replace(APP.config, pids_limit=9)), is_new=True)
+    assert not limit.exists()
+    with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as process:
+        score = Path(f"/proc/{process.pid}/oom_score_adj")
+        inherited = int(score.read_text())
+        (common / "app" / "cgroup.procs").write_text(str(process.pid))
+        watching.note_start(APP, is_new=False)
+        assert int(score.read_text()) == (inherited or 900)
+    for cgroup in (common, common / "app"):
+        (cgroup / "pids.current").write_text(limit.read_text())
+    (problem,) = watching.problems()
+    assert "--limit-pids NUMBER app" in problem.remedy
+
+
+def test_background_programs_are_killed_first_and_share_the_containers_memory(common: Path) -> None:
+    programs = BackgroundPrograms()
+    programs.cgroup = str(common / "back ground")
+    with subprocess.Popen([*programs.prefix(), "cat", "/proc/self/oom_score_adj"], stdout=subprocess.PIPE) as process:
+        assert process.stdout.read() == b"1000\n"
+    assert int(Path(programs.cgroup, "cgroup.procs").read_text()) == process.pid
