@@ -421,6 +421,7 @@ class RunLoop:
 
     async def _write_log(self, ready: Ready, hard_state: HardState) -> None:
         loop, tick_seconds = asyncio.get_running_loop(), self._settings.tick_seconds
+        timer: asyncio.TimerHandle
 
         def tick() -> None:
             nonlocal timer

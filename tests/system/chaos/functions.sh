@@ -11,6 +11,33 @@ within() {
   until "${@:2}"; do [ $SECONDS -lt $end ] || return 1; sleep 0.3; done
 }
 
+# throughout SECONDS COMMAND...: repeats it, and fails as soon as it does
+throughout() {
+  local end=$((SECONDS + $1))
+  while [ $SECONDS -lt $end ]; do "${@:2}" >/dev/null || return; sleep 0.2; done
+}
+
+# ask_port NUMBER_OF_NODE PORT
+ask_port() { nsenter --net="$OUTSIDE" curl -fsS -m 10 --noproxy '*' "http://$NETWORK.$1:$2"; }
+
+# running_tasks SERVICE: prints the node and id of each, and fails if there is none
+running_tasks() { docker service ps "$1" --format '{{.Node}} {{.ID}} {{.CurrentState}}' | grep ' Running ' | cut -d' ' -f1,2; }
+
+# await_status SECONDS PATTERN: `shoal status`, once it fails with these words or the time is up
+await_status() {
+  local end=$((SECONDS + $1)) said code
+  until said=$(shoal status); code=$?; [[ $code != 0 && $said =~ $2 || $SECONDS -ge $end ]]; do sleep 3; done
+  echo "$said"; return $code
+}
+
+# memory_kills NODE SERVICE: prints its containers, and how many of their processes the kernel has killed
+memory_kills() {
+  local id
+  for id in $(on "$1" docker ps -q --no-trunc -f "name=$2"); do
+    echo "$id $(grep -hsw oom_kill /sys/fs/cgroup/{memory/,}shoal-*/"$id"/memory.{oom_control,events})"
+  done
+}
+
 # visit NAME PATH [OPTION...]: from where the witness is
 visit() {
   nsenter --net="$OUTSIDE" curl -fsS -m 10 --noproxy '*' --cacert shoal-root.crt --resolve "$1:443:$NETWORK.1" "https://$1$2" "${@:3}"

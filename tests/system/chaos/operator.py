@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from typing import Any
 
 from tests.system.chaos.recovery import Recovery
+from tests.system.chaos.sickness import Sickness
 from tests.system.chaos.stage import Stage
 from tests.system.chaos.witness.evidence import Claim, Command, Evidence, Excuse, Period, ReleaseClaim
 
@@ -34,6 +35,7 @@ class Operator:
     """
 
     def __init__(self, stage: Stage, evidence: Evidence, recovery: Recovery) -> None:
+        self._stage = stage
         self._shell = stage.shell
         self._evidence = evidence
         self.managers = stage.managers
@@ -138,6 +140,11 @@ class Operator:
     def expect_any_release(self) -> None:
         for claim in self._evidence.releases[-1:]:
             claim.ended = min(claim.ended, time.monotonic())
+
+    def sickness(self) -> Sickness:
+        """Return the trials of sick hosts, during which requests may fail."""
+        self.excuse()
+        return Sickness(self._stage, self._evidence, self.chance, "shop_db", min(self.nodes_of("db")))
 
     def excuse(self, only_orders: bool = False, only_node: str = "") -> None:
         """Allow requests to fail until the site is back."""

@@ -12,10 +12,13 @@ import shlex
 import time
 from collections.abc import Callable, Sequence
 
+from tests.system.chaos.faults import Faults
 from tests.system.chaos.result import Result
+from tests.system.chaos.sickness import TRIALS, Sickness
 from tests.system.chaos.stage import Stage
 from tests.system.chaos.steps.opening import IMAGES
 from tests.system.chaos.witness.evidence import Evidence, Request
+from tests.system.chaos.witness.rules import SICKNESS_RULES
 from tests.system.chaos.witness.visitor import AUTHORITY, PATIENCE_SECONDS, read_news
 from tests.system.debian_images import SEARCH_PATH, SETTINGS
 from tests.system.members.patroni_image import cluster_filesystem
@@ -35,7 +38,9 @@ PLANNED = {
     "update": ("shoal service update -q --force shop_postgres", "shoal service update -q --force shop_etcd"),
     "back_up": ("shoal volume backup shop_postgres-1", "shoal volume rehearse shop_postgres-1"),
 }
-REPLICATED_STEPS = FAULTS | PLANNED
+# These end by themselves. "sick" is any such fault of `faults.py`.
+SICKNESSES = ("sick", *TRIALS)
+REPLICATED_STEPS = (*FAULTS, *PLANNED, *SICKNESSES)
 DEADLINE_SECONDS = 240
 REQUESTS_IN_A_ROW = 24
 MAX_ELECTIONS = 8
@@ -62,8 +67,9 @@ class ReplicatedDrill:
         try:
             self._open()
             for number, name in enumerate(plan, 1):
-                drawn = self._chance.choice([*FAULTS] * 3 + [*PLANNED])
-                self._take_step(number, name if name in REPLICATED_STEPS else drawn)
+                drawn = self._chance.choice([*FAULTS, "sick"] * 3 + [*PLANNED, *TRIALS])
+                step = name if name in REPLICATED_STEPS else drawn
+                (self._make_sick if step in SICKNESSES else self._take_step)(number, step)
         except AssertionError as error:
             self.result.broken.append(f"seed {self._stage.setup.seed}, {self._title}: {error}")
             for node in self._stage.nodes:
@@ -85,7 +91,7 @@ class ReplicatedDrill:
         node = self._choose_node(number, name)
         roles = [role for role, holder in self._roles().items() if holder == node]
         other = next(each for each in self._stage.nodes if each != node)
-        begin, end = (line.format(node=node, other=other) for line in REPLICATED_STEPS[name])
+        begin, end = (line.format(node=node, other=other) for line in (FAULTS | PLANNED)[name])
         self._title = f"step {number}, {name} {node} ({', '.join(roles) or 'no role'})"
         began = time.monotonic()
         self._do(begin)
@@ -105,6 +111,23 @@ class ReplicatedDrill:
         self.result.seconds[name] += time.monotonic() - began
         self.result.faults.update([f"of the node that is {' and '.join(roles) or 'nothing'}"] if name in FAULTS else [])
         print(f"seed {self._stage.setup.seed}, {self._title}: pauses of {during} s, then {after} s", flush=True)
+
+    def _make_sick(self, number: int, name: str) -> None:
+        began, self._title = time.monotonic(), f"step {number}, {name}"
+        if name in TRIALS:
+            TRIALS[name](Sickness(self._stage, self._evidence, self._chance, "shop_postgres", self._roles()["primary"]))
+        else:
+            fault, line = Faults(self._stage, self._chance, name).draw()
+            self._title += f" + {fault}"
+            self._do(line)
+            self.result.faults[fault] += 1
+        for rule, find in SICKNESS_RULES.items():
+            assert not (found := list(find(self._evidence))), f'"{rule}" is broken: {found}'
+        self._await_redundancy()
+        self._count_rows()
+        self.result.steps[name] += 1
+        self.result.seconds[name] += time.monotonic() - began
+        print(f"seed {self._stage.setup.seed}, {self._title}: pauses of {_pauses(self._requests(began))} s", flush=True)
 
     def _choose_node(self, number: int, name: str) -> str:
         """Take the primary's node every other time, and try to give it the other roles too."""

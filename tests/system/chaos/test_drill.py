@@ -7,6 +7,7 @@ import pytest
 
 from tests.system.chaos.drill import FAULTS, Result, run_drill
 from tests.system.chaos.replicated import REPLICATED_STEPS
+from tests.system.chaos.sickness import TRIALS
 from tests.system.chaos.stage import Setup
 from tests.system.etcd.server import needs_etcd
 
@@ -40,6 +41,12 @@ def test_faults_on_five_nodes(tmp_path: Path, kind: str, etcd_members: int) -> N
     result = passed_drill(Setup(workers=2, etcd_members=etcd_members), [kind] * 8, tmp_path)
     assert result.totals["updates by racing clients"] > 20
     assert result.totals["reads by racing clients"] > 40
+
+
+@pytest.mark.long
+def test_sick_hosts(tmp_path: Path) -> None:
+    plan = [*TRIALS, "sick"]
+    assert list(passed_drill(Setup(), plan, tmp_path).steps) == plan
 
 
 @pytest.mark.long

@@ -20,6 +20,8 @@ from tests.system.chaos.witness.evidence import (
     ReleaseClaim,
     Request,
     StatusCheck,
+    Survival,
+    Symptom,
     Wait,
 )
 from tests.system.chaos.witness.rules import RULES, judge
@@ -47,6 +49,13 @@ def outage(*calls: tuple[float, str, str], exit_code: int = 1, named: str = "sho
 
 
 BREAKING = {
+    "a client that can reach the only task is never refused": [Evidence(reachable=[REFUSED])],
+    "a fault of under 10 seconds restarts no job": [Evidence(paused_jobs=[Survival("m1 a", "m2 b")])],
+    "the database isn't killed for another's memory": [Evidence(crowded_databases=[Survival("a 0", "a 1")])],
+    "the status isn't calm while a host or replica is sick": [
+        Evidence(symptoms=[Symptom("m1", Command("status", 0, "m1"))]),
+        Evidence(symptoms=[Symptom("m1", Command("status", 1, "m2"))]),
+    ],
     "what fails for a minute is reported": [
         outage(),
         outage(told(50), exit_code=0),
@@ -83,6 +92,12 @@ BREAKING = {
     ],
 }
 HARMLESS = {
+    "sickness is sat out and reported": Evidence(
+        reachable=[DONE],
+        paused_jobs=[Survival("a", "a")],
+        crowded_databases=[Survival("a", "a")],
+        symptoms=[Symptom("m1", Command("status", 1, "m1"))],
+    ),
     "an outage is reported": outage(told(50)),
     "the heartbeat stops": outage((9, "/heartbeat", "")),
     "an outage is short": outage(exit_code=0, at=69),

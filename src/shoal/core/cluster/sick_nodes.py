@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
 from shoal.model.base import Struct
 from shoal.model.monitoring import DiskFault
 from shoal.model.objects import Node
 from shoal.model.records import RecordKind
+from shoal.model.states import NodeState
 
 
 class LostVote(Struct):
@@ -20,7 +20,7 @@ LOST_VOTES = RecordKind("lost-vote", LostVote)
 
 
 def can_vote(view: SwarmView, manager: Node) -> bool:
-    return not is_down(manager) and LOST_VOTES.get(view, manager.id) is None
+    return manager.status.state != NodeState.DOWN and LOST_VOTES.get(view, manager.id) is None
 
 
 def unwritable_node_ids(view: SwarmView) -> set[str]:

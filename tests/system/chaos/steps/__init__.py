@@ -6,6 +6,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from tests.system.chaos.operator import Operator
+from tests.system.chaos.sickness import TRIALS, Sickness
 from tests.system.chaos.steps import daily, data, edits, maintenance, neglect, releases
 
 
@@ -35,6 +36,14 @@ def _is_steady(operator: Operator) -> bool:
     """Whether the application gets no new tasks by itself."""
     labels = operator.changes["services"].get("app", {}).get("deploy", {}).get("labels", {})
     return operator.is_deployed and "shoal.autoscale.cpu" not in labels
+
+
+def _trial(trial: Callable[[Sickness], None]) -> Step:
+    def take(operator: Operator) -> None:
+        trial(operator.sickness())
+
+    take.__name__ = trial.__name__
+    return _trouble(take, 0.6, lambda operator: _is_steady(operator) and len(operator.managers) >= 3)
 
 
 STEPS = {
@@ -94,5 +103,6 @@ STEPS = {
         _trouble(neglect.unmount_repository, 0.4, _has_backup),
         _trouble(neglect.lose_database_host, 0.4),
         _trouble(neglect.lose_majority, 0.4),
+        *map(_trial, TRIALS.values()),
     )
 }

@@ -105,6 +105,22 @@ class StatusCheck:
     command: Command
 
 
+@dataclass(frozen=True)
+class Survival:
+    """What identifies a task's run, before and after a fault that must not touch it."""
+
+    before: str
+    after: str
+
+
+@dataclass(frozen=True)
+class Symptom:
+    """What `shoal status` said after a host or task had been sick for long enough. It must match `pattern`."""
+
+    pattern: str
+    status: Command
+
+
 @dataclass
 class Evidence:
     """Everything since the drill began.
@@ -114,6 +130,7 @@ class Evidence:
         backups: when the operator's backups ended, and whether they succeeded.
         given_up: from a backup to the loss or replacement of the data.
         planned: work that succeeded while nothing was wrong.
+        reachable: series of requests to an only task, over links that worked.
     """
 
     requests: list[Request] = field(default_factory=list)
@@ -127,3 +144,7 @@ class Evidence:
     given_up: list[Period] = field(default_factory=list)
     planned: list[Period] = field(default_factory=list)
     checks: list[StatusCheck] = field(default_factory=list)
+    reachable: list[Command] = field(default_factory=list)
+    paused_jobs: list[Survival] = field(default_factory=list)
+    crowded_databases: list[Survival] = field(default_factory=list)
+    symptoms: list[Symptom] = field(default_factory=list)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from collections import Counter
 from collections.abc import Iterator, Sequence
 
@@ -70,6 +71,30 @@ def false_alarms(evidence: Evidence) -> Iterator[str]:
             yield f"{message['kind']}: {message['text']}"
 
 
+def refused_clients(evidence: Evidence) -> Iterator[str]:
+    return (str(each) for each in evidence.reachable if not each.succeeded)
+
+
+def restarted_jobs(evidence: Evidence) -> Iterator[str]:
+    return (f"{each.before} became {each.after}" for each in evidence.paused_jobs if each.before != each.after)
+
+
+def killed_databases(evidence: Evidence) -> Iterator[str]:
+    return (f"{each.before} became {each.after}" for each in evidence.crowded_databases if each.before != each.after)
+
+
+def calm_statuses(evidence: Evidence) -> Iterator[str]:
+    for each in evidence.symptoms:
+        if each.status.succeeded or not re.search(each.pattern, each.status.output):
+            yield str(each.status)
+
+
+SICKNESS_RULES = {
+    "a client that can reach the only task is never refused": refused_clients,
+    "a fault of under 10 seconds restarts no job": restarted_jobs,
+    "the database isn't killed for another's memory": killed_databases,
+    "the status isn't calm while a host or replica is sick": calm_statuses,
+}
 RULES = {
     "no acknowledged row is lost": lost_rows,
     "no request fails during planned work": failed_requests,
@@ -77,6 +102,7 @@ RULES = {
     "a command that reports success did what it says": false_reports,
     "what fails for a minute is reported": silent_outages,
     "planned work alarms nobody": false_alarms,
+    **SICKNESS_RULES,
 }
 
 

@@ -36,7 +36,7 @@ def fate(swarm, task, is_internal=False):
     [
         (CRASHED, "serves", "reachable"),
         (MISSING, "serves", "reset"),
-        (LOST, "reachable", "reset"),
+        (LOST, "serves", "reset"),
         (HANDING_OVER, "serves", "serves"),
         (DRAINING, "reachable", "reachable"),
         (STOPPED, "reset", "reset"),
