@@ -7,6 +7,7 @@ import pytest
 
 from shoal.errors import NotLeader, Unavailable
 from tests.sim.raft.slow_disks import SlowGroup, simulate
+from tests.unit.manager.test_background_work import pass_seconds
 
 SEEDS = [*range(2), *(pytest.param(seed, marks=pytest.mark.long) for seed in range(2, 40))]
 SLOW_MEMBERS = [(3, "2"), (3, "12"), (3, "23"), (3, "123"), (5, "345"), (5, "12345")]
@@ -20,19 +21,19 @@ def test_an_election_ends_and_its_winner_stays(tmp_path, seed: int, size: int, s
         flush_seconds = chance.choice([(5, 5), (5, 5), (2, 2), (1, 5)])
         group.flush_seconds = dict.fromkeys(map(int, slow), flush_seconds)
         group.network.spawn(group.keep_writing())
-        await asyncio.sleep(chance.choice([0, 7]))
+        await pass_seconds(chance.choice([0, 7]))
         assert group.drivers[1].is_leader
         group.network.cut.add(1)
-        await asyncio.sleep(2.5)
+        await pass_seconds(2.5)
         if seed % 2:
             group.network.cut.clear()
-        await asyncio.sleep(20)
+        await pass_seconds(20)
         leader = await group.elected(group.drivers.keys() - group.network.cut, 40)
         term, count = leader.term, len(group.acknowledged)
         for _ in range(20):
             # the floating address is renewed like this
             await asyncio.wait_for(leader.read_barrier(), 1)
-            await asyncio.sleep(1)
+            await pass_seconds(1)
         assert (leader.is_leader, leader.term) == (True, term)
         assert len(group.acknowledged) > count
 
@@ -44,7 +45,7 @@ def test_a_healthy_majority_does_not_wait_for_a_slow_member(tmp_path, seed: int)
     async def story(group: SlowGroup) -> None:
         group.flush_seconds = {2: (5, 5)}
         await group.drivers[1].propose(b"row")
-        await asyncio.sleep(6)
+        await pass_seconds(6)
         group.network.cut.add(1)
         # a split vote costs another timeout, but nobody waits for a flush
         await group.elected((3, 4, 5), 4.5)
@@ -59,7 +60,7 @@ def test_a_leader_with_a_stalled_disk_is_replaced_knows_it_and_counts_as_missing
             await asyncio.wait_for(stalled.propose(b"row"), 5)
         leader = await group.elected((2, 3), 1)
         assert (stalled.is_leader, stalled.leader_id) == (False, leader.raft_id)
-        await asyncio.sleep(25)
+        await pass_seconds(25)
         assert not leader.is_reachable(1)
         assert not stalled.has_quorum()
 
@@ -72,5 +73,7 @@ def test_an_only_manager_refuses_changes_while_its_disk_is_stalled(tmp_path) -> 
         for _ in range(2):
             with pytest.raises(Unavailable, match="stalled"):
                 await group.drivers[1].propose(b"row")
+        with pytest.raises(TimeoutError):
+            await asyncio.wait_for(group.drivers[1].read_barrier(), 1)
 
     simulate(tmp_path, 0, 1, story)

@@ -65,7 +65,7 @@ MAX_PROPOSALS_PER_APPEND = 512
 MAX_MESSAGES_QUEUED = 10_000
 FAILED = "this manager has failed and restarts as soon as its disk works: see `docker info` and its log"
 DEPOSED = "this manager lost leadership; the change may still be made"
-STALLED = "the swarm cannot be changed: the disk of its leader has stalled"
+STALLED = "the disk of this manager has stalled: see `shoal doctor` on its node"
 # a leader that is silent for so long is busy, or its host has lost power
 TICKS_UNTIL_SEARCH = 4
 BEFORE_WRITE_TYPES = frozenset({MessageType.APPEND, MessageType.HEARTBEAT})
@@ -215,7 +215,8 @@ class RunLoop:
         """Return once everything committed before the call is applied here, with the index applied."""
         self.require_running()
         raft = self.node.raft
-        if self.is_leader and raft.tracker.is_singleton and self.applied_index >= raft.log.committed:
+        needs_no_round = self.is_leader and raft.tracker.is_singleton and self._slow.ticks < STALLED_TICKS
+        if needs_no_round and self.applied_index >= raft.log.committed:
             return self.applied_index
         read = self._reads.add()
         self._wake.set()
@@ -448,7 +449,8 @@ class RunLoop:
                 break
             if entry.index > self.applied_index:
                 self._apply(entry)
-        if (context := self._reads.begin_round(self._tick)) is not None:
+        # a read also vouches for the swarm, as before each call of the heartbeat
+        if not self.is_stalled and (context := self._reads.begin_round(self._tick)) is not None:
             self.node.read_index(context)
         self._slow.tick(ready)
         confirmed, raft.read_states = (*ready.read_states, *raft.read_states), []

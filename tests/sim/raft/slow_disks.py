@@ -11,6 +11,7 @@ from shoal.errors import ShoalError
 from shoal.raft.driver import DriverSettings, RaftDriver
 from tests.doubles.raft_group import Group, Journal
 from tests.sim.virtual_loop import Process, VirtualLoop
+from tests.unit.manager.test_background_work import pass_seconds
 
 POLL_SECONDS = 0.05
 
@@ -37,7 +38,7 @@ class SlowGroup(Group):
     async def elected(self, among: Collection[int], seconds: float) -> RaftDriver:
         """Return the member that leads within so many seconds."""
         for _ in range(round(seconds / POLL_SECONDS)):
-            await asyncio.sleep(POLL_SECONDS)
+            await pass_seconds(POLL_SECONDS)
             for raft_id in among:
                 if self.drivers[raft_id].is_leader:
                     return self.drivers[raft_id]
@@ -53,7 +54,7 @@ class SlowGroup(Group):
             for driver in self.drivers.values():
                 if driver.is_leader:
                     self.network.spawn(write(driver, self.network.random.randbytes(8)))
-            await asyncio.sleep(self.network.random.uniform(0, 4))
+            await pass_seconds(self.network.random.uniform(0, 4))
 
 
 def simulate(folder: Path, seed: int, size: int, story: Callable[[SlowGroup], Awaitable[None]]) -> None:
@@ -62,13 +63,13 @@ def simulate(folder: Path, seed: int, size: int, story: Callable[[SlowGroup], Aw
     async def main() -> None:
         async with SlowGroup(folder, seed) as group:
             await group.found(size)
-            await asyncio.sleep(1)
+            await pass_seconds(1)
             try:
                 await story(group)
             finally:
                 group.flush_seconds.clear()
             group.network.cut.clear()
-            await asyncio.sleep(8)
+            await pass_seconds(8)
             assert set(await group.until_alike()) >= set(group.acknowledged)
             assert not any(each.failure.done() for each in group.drivers.values())
 

@@ -58,7 +58,7 @@ class Sickness:
     def hang_replica(self) -> None:
         node = self._chance.choice(self._do("running_tasks shop_app").splitlines()).split()[0]
         self._do(f"on {node} docker pause $(on {node} docker ps -qf name=shop_app | sed -n 1p)")
-        self._ask_status(node, "service shop_app")
+        self._ask_status(node, "shop_app: requests to|shop_app runs [0-9]+ of")
         self._do(f"on {node} docker ps -qf name=shop_app -f status=paused | on {node} xargs -r docker unpause")
 
     def _ask_status(self, node: str, pattern: str) -> None:
