@@ -119,6 +119,7 @@ def test_a_node_that_connects_while_a_new_leader_marks_all_as_unknown_stays_read
 
 def test_a_node_closes_the_link_to_a_manager_that_opens_no_session_in_time(tmp_path, monkeypatch):
     monkeypatch.setattr("shoal.agent.agent.MIN_OPENING_SECONDS", 0.01)
+    monkeypatch.setattr("shoal.agent.agent.REGISTRATION_SECONDS", 0.01)
 
     async def check():
         cluster, links = FakeCluster(tmp_path, SystemClock()), asyncio.Queue()

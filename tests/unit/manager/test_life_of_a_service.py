@@ -298,7 +298,9 @@ def test_image_is_pulled_before_replacing_a_task_on_a_full_node(
     scenario(tmp_path, 1, body)
 
 
-def test_replicas_of_a_down_node_are_replaced(tmp_path: Path) -> None:
+def test_replicas_of_a_down_node_are_replaced(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setattr("shoal.core.services.stateful.PAUSE_FAILOVER_DELAY_NS", 50_000_000)
+
     async def body(cluster: FakeCluster) -> None:
         id_ = await cluster.create(spec("web", 4))
         await cluster.until(lambda: len(cluster.wanted_running(id_)) == 4, "four run")

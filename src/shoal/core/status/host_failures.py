@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from shoal.core.backups.inventory import DataItem, inventory
+from shoal.core.cluster.sick_nodes import can_vote
 from shoal.core.members.primary import primary_of
 from shoal.core.members.quorum import has_members, ready_members
 from shoal.core.placement.filters import first_failure, takes_tasks
@@ -19,7 +20,7 @@ from shoal.core.settings.service import (
     STATEFUL,
 )
 from shoal.core.settings.swarm import ADDRESS, ADDRESS_JOB
-from shoal.core.tasks.reachability import all_as_reachable, is_down
+from shoal.core.tasks.reachability import all_as_reachable
 from shoal.core.view import SwarmView
 from shoal.core.volumes.companions import Companions
 from shoal.core.volumes.homes import Homes
@@ -49,7 +50,7 @@ def host_failures(view: SwarmView, now_ns: int) -> Iterator[HostFailure]:
     has_address = cluster is not None and any(each.is_set(cluster.spec.labels) for each in (ADDRESS, ADDRESS_JOB))
     has_visitors = any(map(_has_visitors, view.services()))
     for node in sorted(view.nodes(), key=lambda each: node_name(each, each.id)):
-        costs_majority = 2 * sum(each is not node and not is_down(each) for each in managers) <= len(managers)
+        costs_majority = 2 * sum(each is not node and can_vote(view, each) for each in managers) <= len(managers)
         # all of its tasks compete for what the other nodes have left
         spare = _SpareCapacity(view, infos, node, now_ns)
         tasks = {task.service_id: task for task in view.tasks_of_node(node.id) if task.is_wanted}

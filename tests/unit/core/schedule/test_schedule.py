@@ -232,7 +232,10 @@ def test_the_survey_counts_what_is_on_nodes() -> None:
         task(TaskState.FAILED, applied_at_ns=now - FAILURE_WINDOW_NS),
     ]
     view = SimpleNamespace(
-        tasks_of_node=lambda _id: tasks, revision_of=lambda _task: revision, service=lambda _id: None
+        tasks_of_node=lambda _id: tasks,
+        revision_of=lambda _task: revision,
+        service=lambda _id: None,
+        records=lambda _topic: (),
     )
     info = survey([node("n1")], view, now)["n1"]
     assert info.nano_cpus == 2_000_000_000 - 2
