@@ -71,6 +71,7 @@ from shoal.model.relay import (
     UsageSampled,
     WriteArchive,
 )
+from shoal.model.routes import ReadRouteLog, RouteLogRead
 from shoal.model.usage import ReadUsage, UsageRead
 from shoal.model.volumes.calls import CopyFrame, DataCall
 from shoal.rpc.link import Frames, LinkClosed
@@ -96,6 +97,7 @@ class StreamServer:
         handle_data: serves moves, backups and leases.
         read_usage: says what the host or a service has used.
         reach_manager: connects to a manager's address.
+        read_route_log: returns the requests that the gateway has logged.
     """
 
     def __init__(
@@ -105,7 +107,9 @@ class StreamServer:
         handle_data: HandleData | None = None,
         read_usage: Callable[[ReadUsage], Awaitable[UsageRead]] | None = None,
         reach_manager: Callable[[ReachManager], Awaitable[None]] | None = None,
+        read_route_log: Callable[[ReadRouteLog], Awaitable[RouteLogRead]] | None = None,
     ) -> None:
+        self._read_route_log = read_route_log
         self._reach_manager = reach_manager
         self._read_usage = read_usage
         self._handle_data = handle_data
@@ -171,7 +175,7 @@ class StreamServer:
                 await end.send(Done())
             case InspectExec() | ResizeExec():
                 await self._handle_exec_call(end, call)
-            case FindPaths() | ReadUsage() | ReachManager() | ReadBlob() | ReadArchivedLogs():
+            case FindPaths() | ReadUsage() | ReadRouteLog() | ReachManager() | ReadBlob() | ReadArchivedLogs():
                 await self._handle_node_call(end, call)
             case Input() | InputEnded():
                 # input sent before the manager knew that the process had exited
@@ -191,6 +195,10 @@ class StreamServer:
                 if self._read_usage is None:
                     raise Unimplemented("this node does not record its usage")
                 await end.send(await self._read_usage(call))
+            case ReadRouteLog():
+                if self._read_route_log is None:
+                    raise Unimplemented("this node has no gateway")
+                await end.send(await self._read_route_log(call))
             case ReachManager():
                 if self._reach_manager is None:
                     raise Unimplemented("this node does not check the addresses of managers")

@@ -115,6 +115,7 @@ EXAMPLES: dict[str, str] = {
     "rm": "shoal rm --force toolbox",
     "rmi": "shoal rmi nginx:alpine",
     "route authority": "shoal route authority > shoal-root.crt",
+    "route logs": "shoal route logs --failed --since 12h shop.example.com",
     "route ls": "shoal route ls",
     "route plan": "shoal route plan",
     "route renew": "shoal route renew shop.example.com",

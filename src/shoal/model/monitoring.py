@@ -7,6 +7,8 @@ from __future__ import annotations
 
 from shoal.model.base import Struct
 from shoal.model.floating_address import AddressRequest, AddressResponse
+from shoal.model.routes import TaskTraffic
+from shoal.model.status.incidents import Absence
 
 # the kind of a `Problem` about a task, on any node, that leaves the requests of this node's gateway unanswered
 HANGING_TASK = "hanging-task"
@@ -90,12 +92,19 @@ class Problem(Struct):
 
 
 class RouteCount(Struct):
-    """A route's requests since the last check. `failed`: they got a 5xx status, or no task answers any."""
+    """A route's requests since the last check. `failed`: they got a 5xx status, or no task answers any.
+
+    `waited_seconds`: how long the failed ones had waited. `slow`: of the `timed` responses. `tasks`: if any has errors.
+    """
 
     service_id: str
     address: str
     answered: int = 0
     failed: int = 0
+    waited_seconds: float = 0.0
+    timed: int = 0
+    slow: int = 0
+    tasks: dict[str, TaskTraffic] = {}
 
 
 class NodeChecked(Struct, tag="node-checked"):
@@ -103,6 +112,7 @@ class NodeChecked(Struct, tag="node-checked"):
 
     problems: tuple[Problem, ...] = ()
     routes: tuple[RouteCount, ...] = ()
+    absences: tuple[Absence, ...] = ()
 
 
 # -- from the leader

@@ -21,6 +21,7 @@ from shoal.model.containers.container import (
 )
 from shoal.model.containers.streams import AttachOptions, ContainerStats, ExecConfig, ExecRecord, ProcessTable
 from shoal.model.containers.volume import Volume
+from shoal.model.routes import ReadRouteLog, RouteLogRead
 from shoal.model.usage import ReadUsage, UsageRead
 from shoal.model.volumes.calls import CopyFrame, DataCall, DataResponse
 
@@ -334,6 +335,7 @@ Call = (
     | ReachManager
     | ReadBlob
     | ReadUsage
+    | ReadRouteLog
     | DataCall
 )
 ToNode = Call | Input | InputEnded | CopyFrame
@@ -344,6 +346,7 @@ Response = (
     | LogBatchReply
     | UsageSampled
     | UsageRead
+    | RouteLogRead
     | ProcessesListed
     | Exited
     | ArchivedLines

@@ -99,6 +99,16 @@ class TaskTraffic(Struct):
 
     requests: int = 0
     responses: int = 0
+    # 5xx responses, and connections that ended without a valid one
+    errors: int = 0
+
+
+class RouteTiming(Struct):
+    """The responses that a gateway has timed, which are a sample while it is busy. Each counter has 32 bits."""
+
+    responses: int = 0
+    slow_responses: int = 0
+    milliseconds: int = 0
 
 
 class RouteTraffic(Struct):
@@ -124,3 +134,47 @@ class RouteTraffic(Struct):
     task_responses: int = 0
     silent_task_ids: tuple[str, ...] = ()
     tasks: dict[str, TaskTraffic] = {}
+    timing: RouteTiming = RouteTiming()
+
+
+class LoggedRequest(Struct):
+    """A line of a node's logs of requests. `client`: `-` unless the route is logged.
+
+    `task`: HAProxy's name of the server. `ended`: its termination state. `count`: how many requests it stands for.
+    """
+
+    time: str
+    client: str
+    service: str
+    method: str
+    host: str
+    path: str
+    status: int
+    milliseconds: int
+    task: str
+    ended: str = ""
+    count: int = 1
+
+    @property
+    def task_id(self) -> str:
+        return "" if self.task.startswith("<") else self.task.partition(".")[0]
+
+
+class ReadRouteLog(Struct, tag="read-route-log"):
+    """Answered by `RouteLogRead`. `address`: a host and the start of a path. `service_names`: None for all."""
+
+    tail: int
+    since_ns: int = 0
+    only_failed: bool = False
+    address: str = ""
+    service_names: tuple[str, ...] | None = None
+
+
+class RouteLogRead(Struct, tag="route-log-read"):
+    """The last requests; and of all that match, their number, their commonest paths and tasks, and their clients."""
+
+    requests: tuple[LoggedRequest, ...] = ()
+    total: int = 0
+    paths: dict[str, int] = {}
+    tasks: dict[str, int] = {}
+    clients: tuple[str, ...] = ()

@@ -12,7 +12,16 @@ import structlog
 from shoal.core.routes.changes import changed_gateway
 from shoal.errors import ShoalError, Unavailable
 from shoal.model.monitoring import Problem
-from shoal.model.routes import HTTP_PORT, HTTPS_PORT, GatewayChange, GatewayState, RouteTarget, RouteTraffic
+from shoal.model.routes import (
+    HTTP_PORT,
+    HTTPS_PORT,
+    GatewayChange,
+    GatewayState,
+    ReadRouteLog,
+    RouteLogRead,
+    RouteTarget,
+    RouteTraffic,
+)
 from shoal.network.kernel_state import KernelState
 from shoal.network.routes.place import DIRECTORY, GatewayPlace
 
@@ -98,6 +107,15 @@ class GatewayOnDemand:
 
     def problems(self) -> list[Problem]:
         return self._gateway.problems() if self._gateway is not None else []
+
+    async def read_log(self, call: ReadRouteLog) -> RouteLogRead:
+        """The logs outlast the routes. Raises Unavailable."""
+        from shoal.network.routes.log_reader import read_route_log
+
+        try:
+            return await asyncio.to_thread(read_route_log, self._access_log, call)
+        except OSError as error:
+            raise Unavailable(f"the log of requests can't be read: {error}") from error
 
     async def traffic(self, service_ids: Collection[str] | None = None) -> list[RouteTraffic]:
         """Return this node's traffic of some services' routes; None: of all. Raises Unavailable."""

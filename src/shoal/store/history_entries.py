@@ -22,7 +22,7 @@ from shoal.model.objects import Cluster, Config, Node, Record, Revision, Secret,
 from shoal.model.records import RecordKind
 from shoal.model.states import NodeState, Promotion, TaskState, UpdateState
 from shoal.model.status.finding import FOREVER_NS
-from shoal.model.status.incidents import ABSENCES, INCIDENTS, Absences, Incident
+from shoal.model.status.incidents import ABSENCES, INCIDENTS, REQUEST_INCIDENTS, Absences, Incident
 from shoal.model.volumes.moves import MOVES
 from shoal.store.apply import Change
 from shoal.store.audit import changed_names
@@ -181,7 +181,7 @@ def _of_silence(key: str, change: Change, _view: View) -> Iterator[Happening]:
         yield Happening("finding", key, action, {"name": silence.subject, "finding": silence.kind})
 
 
-def _of_finding(key: str, change: Change, view: View) -> Iterator[Happening]:
+def _of_incident(key: str, change: Change, view: View) -> Iterator[Happening]:
     if (incident := _decoded(INCIDENTS, change.new)) is not None:
         yield _incident(key, incident, view)
 
@@ -214,7 +214,8 @@ _RECORDS: dict[str, Callable[[str, Change, View], Iterable[Happening]]] = {
     BACKUPS.topic: _of_backup,
     FULL_DISKS.topic: _of_disk,
     SILENCES.topic: _of_silence,
-    INCIDENTS.topic: _of_finding,
+    INCIDENTS.topic: _of_incident,
+    REQUEST_INCIDENTS.topic: _of_incident,
     ABSENCES.topic: _of_absences,
 }
 

@@ -18,7 +18,10 @@ async def describe(request):
     await asyncio.sleep(float(request.query.get("wait", 0)))
     headers = {name.lower(): ", ".join(request.headers.getall(name)) for name in request.headers}
     port = request.transport.get_extra_info("peername")[1] if request.transport else 0
-    return web.json_response(WHO | {"path": request.raw_path, "bytes": len(body), "headers": headers, "port": port})
+    return web.json_response(
+        WHO | {"path": request.raw_path, "bytes": len(body), "headers": headers, "port": port},
+        status=int(request.query.get("status", 200)),
+    )
 
 
 async def page(_):

@@ -23,6 +23,7 @@ from tests.system.lab import running_lab
 from tests.system.routes import name_server
 from tests.system.routes.loopback import running
 from tests.system.routes.web import SETTLE_SECONDS, Web, app_words, generations, haproxy_pid, running_pebble
+from tests.system.swarm import get
 
 pytestmark = pytest.mark.root
 
@@ -142,6 +143,34 @@ def test_requests_wait_for_a_task_that_listens_and_no_path_leads_around_the_guar
     assert {json.loads(line)["service"] for line in log.read_text().splitlines()} == {"admin"}
     wait_for(lambda: f"{counter} {before + 1}" in metrics(web), "the response is counted")
     web.manager.shoal("service", "rm", "admin")
+
+
+def test_the_morning_after_failed_and_slow_requests(web: Web) -> None:
+    def read(*words: str) -> dict:
+        return json.loads(web.manager.shoal(*words, "--format", "json", "--since", began, check=False).stdout)
+
+    # the graphs of a route begin with its first reading
+    get(web.manager, "/shoal/services/shop/usage")
+    began = str(int(time.time()))
+    web.ask("https://shop.test/slow?wait=5.2")
+    for through in ("m1", "w1") * 6:
+        assert web.ask("https://shop.test/pay;session=s3cret?status=500&card=s3cret", through=through).status == 500
+    wait_for(lambda: read("route", "logs", "--failed", "shop.test/pay")["Total"] == 12, "all are logged")
+    failed = read("route", "logs", "--failed", "shop.test/pay")
+    assert {(each["Node"], each["Path"], each["Client"]) for each in failed["Requests"]} == {
+        ("m1", "/pay", ""),
+        ("w1", "/pay", ""),
+    }
+    assert "s3cret" not in (web.client.data_root / "routes" / "failed.log").read_text()
+    assert [read("route", "logs", *flags, "shop.test/slow")["Total"] for flags in ((), ("--failed",))] == [1, 0]
+    assert "Paths: shop.test/pay (12)" in web.manager.shoal("route", "logs", "--failed", "shop.test/pay").stdout
+    incident = wait_for(
+        lambda: next((each for each in read("status")["Timeline"]["Entries"] if each["FailedRequests"]), None),
+        "the history has them",
+        SETTLE_SECONDS,
+    )
+    assert "GET shop.test/pay" in web.manager.shoal(*incident["Remedy"].split()[1:]).stdout
+    assert any(each["ResponseSeconds"] for each in get(web.manager, "/shoal/services/shop/usage")["Past"])
 
 
 def metrics(web: Web) -> str:

@@ -4,11 +4,14 @@ import asyncio
 
 import pytest
 
+from shoal.agent.status.usage_journal import UsageJournal
 from shoal.agent.usage import UsageRecorder
 from shoal.core.pruning.images import DiskUse
 from shoal.core.usage import hour, totals
-from shoal.core.usage.hour import HOST, Amounts, Hour
+from shoal.core.usage.hour import HOST, Amounts, Hour, Reading
+from shoal.core.usage.periods import WEEK_SECONDS, long_point
 from shoal.lib.clock import ManualClock
+from shoal.lib.supervise import cancel_and_wait
 from shoal.model.base import replace
 from shoal.model.usage import DiskUsage, ReadUsage, UsagePoint
 from tests.doubles.swarm import PureSwarm, service_spec
@@ -59,7 +62,7 @@ def test_an_hour_is_kept_and_no_more(monkeypatch: pytest.MonkeyPatch) -> None:
     assert found.past("late", START + 3 * 3600) == ()
 
 
-def test_a_node_measures_when_it_is_asked() -> None:
+def test_a_node_measures_when_it_is_asked(tmp_path) -> None:
     clock, readings = ManualClock(), []
 
     async def read() -> dict:
@@ -67,7 +70,7 @@ def test_a_node_measures_when_it_is_asked() -> None:
         return {(HOST, ""): readings[-1]}
 
     async def ask_thrice() -> None:
-        recorder = UsageRecorder(read, lambda: {"/data": DiskUse(used_bytes=1, free_bytes=3)}, clock)
+        recorder = UsageRecorder(read, lambda: {"/data": DiskUse(used_bytes=1, free_bytes=3)}, clock, tmp_path)
         await recorder.handle(ReadUsage())
         clock.advance(2)
         host, service = (
@@ -101,3 +104,54 @@ def test_in_a_large_swarm_the_nodes_with_tasks_are_asked(monkeypatch: pytest.Mon
     assert ([node.id for node in asked], needed) == (["n4", "n1"], {"n4"})
     routed = replace(service, spec=replace(service.spec, labels={"shoal.https": "a.test"}))
     assert totals.nodes_of_service(swarm.view, routed)[1] == {"n1", "n2", "n3", "n4"}
+
+
+def test_the_hour_and_the_week_outlast_the_daemon(tmp_path) -> None:
+    clock = ManualClock()
+
+    async def live(errors: int) -> list[tuple[UsagePoint, ...]]:
+        counters, has_read = {("web", "route"): Amounts()}, asyncio.Event()
+
+        async def read() -> dict:
+            has_read.set()
+            return dict(counters)
+
+        recorder = UsageRecorder(read, dict, clock, tmp_path)
+        running = asyncio.create_task(recorder.run())
+        await has_read.wait()
+        clock.advance(30)
+        counters["web", "route"] = Amounts(requests=90, errors=errors, timed=4, timed_seconds=2)
+        await cancel_and_wait(running)
+        clock.advance(600)
+        calls = (ReadUsage(service_id="web", with_past=True, past_seconds=seconds) for seconds in (0, WEEK_SECONDS))
+        return [(await recorder.handle(call)).past for call in calls]
+
+    asyncio.run(live(30))
+    for past in asyncio.run(live(60)):
+        assert [(each.errors, each.response_seconds) for each in past if each.requests] == [(1, 0.5), (2, 0.5)]
+
+
+def test_the_files_are_limited_and_damage_costs_only_its_periods(tmp_path) -> None:
+    def write(*times: int) -> UsageJournal:
+        journal = UsageJournal(tmp_path, 300, 900, files_kept=2)
+        journal.add(Reading(at, 150, {"web": Amounts(memory_bytes=150 * at), "idle": Amounts()}) for at in times)
+        return journal
+
+    write(*range(0, 2101, 150))
+    assert sorted(each.name for each in tmp_path.iterdir()) == ["1800", "900"]
+    (tmp_path / "900").write_bytes(bytes(100) + (tmp_path / "900").read_bytes()[100:])
+    (tmp_path / "1800").write_bytes((tmp_path / "1800").read_bytes() + b"half a record")
+    journal = write(2250, 2400)
+    points = [long_point(each, "web", 3000) for each in journal.read(0, 3000, "web")]
+    assert [(each.at_seconds, each.peak_memory_bytes, each.is_incomplete) for each in points] == [
+        (1200, 1350, False), (1500, 1650, False), (1800, 1950, False), (2100, 2250, False), (2400, 2400, True),
+    ]  # fmt: skip
+    assert [long_point(each, "web", 3000) for each in journal.read(0, 3000)] == points
+
+
+def test_a_period_without_one_of_the_nodes_is_incomplete() -> None:
+    swarm = PureSwarm(3)
+    start = swarm.now_ns // 10**9
+    points = [UsagePoint(at_seconds=start + at, memory_bytes=1) for at in (-60, 30, 60, 90)]
+    past = totals.past_of_service(swarm.view, {"n1": points, "n2": points[2:3], "n3": ()}, ["n1"])
+    assert [each.is_incomplete for each in past] == [False, True, False, False]

@@ -6,9 +6,10 @@ import re
 
 import pytest
 
+from shoal.core.routes.request_counts import count_requests
 from shoal.core.status.doctor.problems import closed_ports, host_problems, path_problems, used_published_ports
 from shoal.core.status.reports import plan_report
-from shoal.core.status.requests import count_requests, next_streaks, plan_failing_routes, stored_streaks
+from shoal.core.status.requests import next_streaks, plan_failing_routes, stored_streaks
 from shoal.model.actions import Replace
 from shoal.model.base import replace
 from shoal.model.monitoring import Problem, RouteCount
@@ -118,7 +119,7 @@ class Visited(WatchedSwarm):
 
 def test_a_route_fails_until_requests_succeed_whoever_leads() -> None:
     swarm = Visited()
-    assert swarm.visit(10, (9, 0), (0, 5)) == []
+    assert swarm.visit(10, (200, 0), (0, 5)) == []
     assert swarm.visit(2, (1, 9)) == []
     assert "most requests" in swarm.shown()
     assert swarm.visit(3, (1, 9)) == ["route web raised"]
@@ -160,5 +161,9 @@ def test_counting_requests(now, expected) -> None:
     before = RouteTraffic(
         address="a", service_id="s", service_name="", requests=10, responses={"2xx": 10}, task_responses=10
     )
-    count = count_requests(before, replace(before, **now))
+    after = replace(before, **now)
+    count, stall = count_requests(before, after)
+    if stall is not None:
+        assert (count.failed, count_requests(after, after, stall, 59)[0].failed) == (0, 0), "it may be a long poll"
+        count, _ = count_requests(after, after, stall, 60)
     assert (count.answered, count.failed) == expected

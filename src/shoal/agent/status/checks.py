@@ -2,18 +2,24 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Awaitable, Callable, Iterable
 
 import structlog
 
 from shoal.agent.monitoring import LeaderLink
-from shoal.core.status.requests import count_requests
+from shoal.core.routes.request_counts import Stall, count_requests
 from shoal.errors import ShoalError
+from shoal.model.base import replace
 from shoal.model.monitoring import CheckNode, FromLeader, NodeChecked, Problem, RouteCount
 from shoal.model.routes import RouteTraffic
+from shoal.model.status.incidents import Absence
 from shoal.model.status.kinds import GATEWAY
 
 _log = structlog.get_logger(__name__)
+
+# a new leader hears of the requests that have failed while the last one died
+MAX_UNREPORTED_SECONDS = 30.0
 
 
 class SelfCheck:
@@ -23,6 +29,7 @@ class SelfCheck:
         leader: asks, and gets the answers.
         find_problems: checks the host, the paths to other nodes and the ports of tasks.
         traffic: returns the counters of the gateway. Raises ShoalError.
+        absences: returns the last times in which the node was away.
     """
 
     def __init__(
@@ -30,23 +37,28 @@ class SelfCheck:
         leader: LeaderLink,
         find_problems: Callable[[], Awaitable[Iterable[Problem]]],
         traffic: Callable[[], Awaitable[Iterable[RouteTraffic]]],
+        absences: Callable[[], tuple[Absence, ...]] = tuple,
     ) -> None:
+        self._absences = absences
         self._leader = leader
         self._find_problems = find_problems
         self._traffic = traffic
         self._counters: dict[str, RouteTraffic] | None = None
+        self._counted_at_seconds = 0.0
+        self._stalls: dict[str, Stall | None] = {}
         self._is_checking = False
 
     async def serve(self) -> None:
-        """Requests from before a session are no news."""
-        self._counters = None
+        """Requests from long before a session are no news."""
+        if asyncio.get_running_loop().time() - self._counted_at_seconds > MAX_UNREPORTED_SECONDS:
+            self._counters, self._stalls = None, {}
 
     async def handle(self, message: FromLeader) -> None:
         if not isinstance(message, CheckNode) or self._is_checking:
             return
         self._is_checking = True
         try:
-            await self._leader.send(await self._check())
+            await self._leader.send(replace(await self._check(), absences=self._absences()))
         except (ShoalError, OSError) as error:
             _log.warning("this node could not check itself", reason=str(error))
         finally:
@@ -61,7 +73,12 @@ class SelfCheck:
 
     async def _count(self) -> tuple[RouteCount, ...]:
         before, self._counters = self._counters, {each.address: each for each in await self._traffic()}
+        self._counted_at_seconds = now_seconds = asyncio.get_running_loop().time()
         if before is None:
             return ()
-        counts = (count_requests(before.get(address), now) for address, now in self._counters.items())
-        return tuple(each for each in counts if each.answered or each.failed)
+        results = [
+            count_requests(before.get(address), now, self._stalls.get(address), now_seconds)
+            for address, now in self._counters.items()
+        ]
+        self._stalls = {count.address: stall for count, stall in results}
+        return tuple(count for count, _ in results if count.answered or count.failed)

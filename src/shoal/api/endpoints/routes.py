@@ -2,21 +2,28 @@
 
 from __future__ import annotations
 
+import re
+
 from aiohttp import web
 
 from shoal.api.context import CONTEXT
 from shoal.api.findings import current_findings
-from shoal.api.requests import actor_of, read_view, require_manager
+from shoal.api.node_queries import query_nodes
+from shoal.api.requests import TOKEN_SCOPE, actor_of, flag, read_view, require_manager, time_parameter_ns
 from shoal.api.responses import json_response
 from shoal.api.routing import Route, Scope
 from shoal.api.views.route import route_views
 from shoal.core.routes.addresses import parse_host
 from shoal.core.routes.certificates import AUTHORITY
 from shoal.core.routes.labels import INTERNAL
-from shoal.errors import NotFound
+from shoal.errors import InvalidArgument, NotFound
 from shoal.manager.routes.orders import plan_renewal
 from shoal.manager.routes.statuses import certificate_statuses
-from shoal.model.tokens import ADMIN, VIEW
+from shoal.model.routes import ReadRouteLog
+from shoal.model.tokens import ADMIN, READ, VIEW
+
+DEFAULT_TAIL, MAX_TAIL = 1000, 10_000
+LOG_TIMEOUT_SECONDS = 15.0
 
 
 async def list_routes(request: web.Request) -> web.Response:
@@ -26,6 +33,26 @@ async def list_routes(request: web.Request) -> web.Response:
         return json_response([])
     findings = await current_findings(request)
     return json_response(route_views(view, certificate_statuses(view), findings))
+
+
+async def logs(request: web.Request) -> web.Response:
+    """Return the `tail` of the logged or `failed` requests of all nodes, `since` a time and for an `address`."""
+    from shoal.api.views.route_log import route_log_view
+
+    view, remote, scope = await read_view(request), require_manager(request).remote_containers, request.get(TOKEN_SCOPE)
+    tail = request.query.get("tail", str(DEFAULT_TAIL))
+    if not re.fullmatch("[0-9]{1,5}", tail) or int(tail) > MAX_TAIL:
+        raise InvalidArgument(f"tail: give a number from 0 to {MAX_TAIL}")
+    host, slash, path = request.query.get("address", "").removeprefix("https://").partition("/")
+    call = ReadRouteLog(
+        tail=int(tail),
+        since_ns=time_parameter_ns(request, "since"),
+        only_failed=flag(request, "failed"),
+        address=host.lower() + slash + path,
+        service_names=None if scope is None else tuple(each.spec.name for each in scope.own_services),
+    )
+    by_node = await query_nodes(view.nodes(), lambda node_id: remote.read_route_log(node_id, call), LOG_TIMEOUT_SECONDS)
+    return json_response(route_log_view(view, by_node, call.tail))
 
 
 async def authority(request: web.Request) -> web.Response:
@@ -46,6 +73,7 @@ async def renew(request: web.Request) -> web.Response:
 
 ROUTES = (
     Route("GET", "/shoal/routes", list_routes, ADMIN),
+    Route("GET", "/shoal/routes/logs", logs, READ),
     Route("GET", "/shoal/routes/authority", authority, VIEW),
     Route("POST", "/shoal/routes/renew", renew, ADMIN, Scope.LEADER),
 )

@@ -18,6 +18,7 @@ route = LazyGroup(
     "route",
     lazy={
         "authority": (f"{_HERE}:authority", "Print the root certificate that signs private names"),
+        "logs": ("shoal.cli.commands.route_logs:logs", "Show the failed, slow and logged requests of all nodes"),
         "ls": (f"{_HERE}:list_routes", "List routes with their tasks, certificates and errors"),
         "plan": (f"{_HERE}:plan", "Show what each of Traefik's routers would become, and who could reach it"),
         "renew": (f"{_HERE}:renew", "Order the certificate of a host name now"),

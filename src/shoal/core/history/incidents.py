@@ -56,7 +56,7 @@ def _counts(finding: Finding) -> bool:
 
 
 def _min_duration_ns(view: SwarmView, finding: Finding) -> int:
-    if finding.severity == RISK:
+    if finding.severity == RISK and not finding.last_ns:
         return waits_of(view).after_ns
     return MIN_FAILURE_NS if finding.may_pass else 0
 

@@ -162,6 +162,9 @@ HTTPS_AUTH = Setting(SERVICE, "shoal.https.auth",
     "--https-auth string", "Ask for a password from a secret's lines (secret:NAME)", unset="", level=3, lazy=True)
 HTTPS_LOG = Setting(SERVICE, "shoal.https.log", switch, "false", "--https-log",
     "Write the routes' requests to each node's access log", level=3, lazy=True)
+ERROR_SHARE = Setting(SERVICE, "shoal.https.error-share",
+    number(r"(50|[1-4]\d|[1-9])%?", "a percentage from 1% to 50%"),
+    "5%", "--https-error-share number", "Share of failed requests that is a failure if it lasts", level=3, lazy=True)
 HTTPS_TRAEFIK: Setting[bool | None] = Setting(SERVICE, "shoal.https.traefik", switch, "auto", "--https-traefik",
     "Make routes of its labels for Traefik", unset=None, level=3)
 HTTPS_PROTOCOL = Setting(SERVICE, "shoal.https.protocol", choice("http", "h2c", "https"), "http",

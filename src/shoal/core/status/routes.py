@@ -16,7 +16,7 @@ from shoal.core.status.doctor.problems import closed_ports
 from shoal.core.status.notifications.waits import Waits
 from shoal.core.status.planned import is_maintained
 from shoal.core.status.reports import stored_problems
-from shoal.core.status.requests import FAILING_ROUTES, FailingRoute
+from shoal.core.status.requests import FAILING_ROUTES, SLOW_ROUTES, FailingRoute, culprit_text
 from shoal.core.tasks.listening import IMAGE_PORT, resolved
 from shoal.core.tasks.reachability import all_as_reachable, is_down
 from shoal.core.view import SwarmView
@@ -27,7 +27,7 @@ from shoal.model.objects import Node, Service, Task, node_name
 from shoal.model.states import TaskState
 from shoal.model.status.diagnosis import GOOD, PROBLEM
 from shoal.model.status.finding import FAILURE, FOREVER_NS, RISK, Finding, listed
-from shoal.model.status.kinds import CERTIFICATE, GATEWAY, ROUTE
+from shoal.model.status.kinds import CERTIFICATE, GATEWAY, ROUTE, SLOW
 
 
 def route_findings(
@@ -50,6 +50,7 @@ def route_findings(
             addresses = [str(address) for address in routing.ports] if routing is not None else []
             yield from _of_service(view, service, addresses, closed, failing, waits)
     yield from _hanging(view, closed)
+    yield from _slow(view)
     for status in certificates:
         yield from _certificate(status, tuple(by_host.get(status.host, ())), waits, now_ns)
     services = tuple(sorted(set(owners.values())))
@@ -99,16 +100,41 @@ def _of_service(
     elif bad := {
         each: failing[each] for each in addresses if each in failing and failing[each].service_id == service.id
     }:
-        found = _finding(
-            service, list(bad), "most requests get a 5xx status or no answer", f"see `shoal service logs {name}`"
-        )
-        yield replace(
-            found,
-            since_ns=min(each.since_ns for each in bad.values()),
-            task_id=running[0].id if running else "",
-            may_pass=False,
-            patience_ns=0 if any(each.has_lasted for each in bad.values()) else FOREVER_NS,
-        )
+        yield _failing(view, service, bad, running)
+
+
+def _failing(view: SwarmView, service: Service, bad: Mapping[str, FailingRoute], running: list[Task]) -> Finding:
+    worst = max(bad.values(), key=lambda each: each.failed)
+    cause = f"{'most' if worst.is_mostly_failing else 'some'} requests get a 5xx status or no answer"
+    if worst.last_ns:
+        cause += f": {worst.failed} of {worst.requests}{culprit_text(view, worst)}"
+    remedy = f"see `shoal service logs {service.spec.name}` and `shoal route logs --failed`"
+    return replace(
+        _finding(service, list(bad), cause, remedy),
+        since_ns=min(each.since_ns for each in bad.values()),
+        task_id=worst.task_id or next((task.id for task in running), ""),
+        may_pass=False,
+        patience_ns=0 if any(each.has_lasted for each in bad.values()) else FOREVER_NS,
+        has_own_incident=True,
+    )
+
+
+def _slow(view: SwarmView) -> Iterator[Finding]:
+    for address, route in SLOW_ROUTES.all(view).items():
+        if (service := view.service(route.service_id)) is not None:
+            name = service.spec.name
+            cause = f"it is slow: {route.failed} of {route.requests} timed answers took 5 s or more"
+            remedy = f"`shoal route logs` lists them; if they are long polls, run `shoal finding accept {SLOW} {name}`"
+            yield replace(
+                _finding(service, [address], cause, remedy),
+                kind=SLOW,
+                subject_id=f"{service.id}/{address}",
+                severity=RISK,
+                since_ns=route.since_ns,
+                last_ns=route.last_ns,
+                # `route ls` shows the findings of an address as its errors
+                addresses=(),
+            )
 
 
 def _hanging(view: SwarmView, closed: Mapping[str, Problem]) -> Iterator[Finding]:

@@ -1,1 +1,1 @@
-"""The last hour of what nodes and services use: processor, memory, requests."""
+"""The last hour and week of what nodes and services use: processor, memory, requests."""

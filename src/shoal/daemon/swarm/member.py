@@ -10,6 +10,7 @@ import asyncio
 import contextlib
 import os
 from collections.abc import Awaitable, Callable
+from functools import partial
 
 import structlog
 
@@ -166,10 +167,9 @@ class SwarmMember:
         assert self._database is not None, "`start` has opened it"
         self._worker = Worker(parts, self._database)
         data = DataRequests(runtime.engine, parts, runtime.layout.exec_root)
-        usage = runtime.monitoring.usage if runtime.monitoring is not None else None
-        streams = StreamServer(
-            runtime.engine, node_id, data.handle, usage.handle if usage else None, self._reach_manager
-        )
+        monitoring = runtime.monitoring
+        read_usage, read_log = (monitoring.usage.handle, monitoring.read_route_log) if monitoring else (None, None)
+        streams = StreamServer(runtime.engine, node_id, data.handle, read_usage, self._reach_manager, read_log)
         self._agent = Agent(node_id, self.describe, self, self._worker, runtime.network, streams, self._introduce)
         if runtime.monitoring is not None:
             self._agent.carry(runtime.monitoring.leader)
@@ -185,8 +185,12 @@ class SwarmMember:
             asyncio.create_task(supervise("node changes", self._follow_changes), name="node changes"),
             asyncio.create_task(supervise("address", self.manager_host.follow_address), name="address"),
         ]
-        if usage is not None:
-            self._tasks.append(asyncio.create_task(supervise("usage", usage.run), name="usage"))
+        if monitoring is not None:
+            recorders: dict[str, Callable[[], Awaitable[None]]] = {
+                "usage": monitoring.usage.run,
+                "presence": partial(monitoring.presence.run, node_id),
+            }
+            self._tasks += [asyncio.create_task(supervise(name, run), name=name) for name, run in recorders.items()]
 
     async def _reach_manager(self, call: ReachManager) -> None:
         from shoal.daemon.swarm.port_move import reach_manager

@@ -13,6 +13,7 @@ from shoal.agent.monitoring import LeaderLink
 from shoal.agent.scaling import LoadMeter, RouteUse, TaskUse
 from shoal.agent.status.checks import SelfCheck
 from shoal.agent.status.disks import DiskReporter
+from shoal.agent.status.presence import Presence
 from shoal.agent.usage import UsageRecorder
 from shoal.core.tasks.container_config import SERVICE_ID_LABEL
 from shoal.core.usage.hour import HOST, Amounts, Counters
@@ -42,7 +43,7 @@ class NodeMonitoring:
     Attributes:
         leader: for the agent.
         outside: for the manager.
-        usage: runs while the node is in a swarm.
+        presence, usage: run while the node is in a swarm.
     """
 
     def __init__(
@@ -57,13 +58,16 @@ class NodeMonitoring:
         )
         self._disks = DiskReporter(self.leader, self._collector, disks.uses, self._largest_users, lambda: disks.fault)
         self._gateway = gateway = network.gateway
+        self.read_route_log = gateway.read_log
         meter = LoadMeter(self.leader, self._measure, self._count_requests)
         gateway.on_waiting.add(meter.note_waiting)
         problems = OwnProblems(network, settings, self.leader, engine.pressure.problems)
-        self.leader.parts += [self._disks, meter, SelfCheck(self.leader, problems.find, gateway.traffic)]
+        self.presence = Presence(settings.data_root, settings.exec_root, clock)
+        check = SelfCheck(self.leader, problems.find, gateway.traffic, lambda: self.presence.absences)
+        self.leader.parts += [self._disks, meter, self.presence, check]
         self.leader.parts.append(AddressHolder(self.leader, KernelAddresses(), clock))
         self._route_counters: Counters = {}
-        self.usage = UsageRecorder(self._read_counters, disks.uses, clock)
+        self.usage = UsageRecorder(self._read_counters, disks.uses, clock, settings.data_root / "usage")
 
     def reload(self, settings: Settings) -> None:
         self._collector.policy = collection_policy(settings)
@@ -114,7 +118,14 @@ class NodeMonitoring:
         # if the gateway doesn't answer, the last counters stand, or the next would count everything again
         with contextlib.suppress(ShoalError):
             self._route_counters = {
-                (route.service_id, route.address): Amounts(0, 0, route.requests, route.responses.get("5xx", 0))
+                (route.service_id, route.address): Amounts(
+                    0,
+                    0,
+                    route.requests,
+                    route.responses.get("5xx", 0),
+                    route.timing.responses,
+                    route.timing.milliseconds / 1000,
+                )
                 for route in await self._gateway.traffic()
             }
         return {**counters, **self._route_counters}

@@ -63,6 +63,7 @@ from shoal.model.relay import (
     UsageSampled,
     WriteArchive,
 )
+from shoal.model.routes import ReadRouteLog, RouteLogRead
 from shoal.model.usage import ReadUsage, UsageRead
 from shoal.rpc.link import LinkClosed
 from shoal.rpc.relay import ManagerEnd
@@ -268,6 +269,11 @@ class RemoteContainers:
         """Return what a host, or a service on it, has used. Raises Unavailable, Unimplemented (older version)."""
         async with self._open_end(node_id) as end:
             return await end.request(call, UsageRead)
+
+    async def read_route_log(self, node_id: str, call: ReadRouteLog) -> RouteLogRead:
+        """Return the requests that a node has logged. Raises Unavailable, Unimplemented (older version)."""
+        async with self._open_end(node_id) as end:
+            return await end.request(call, RouteLogRead)
 
     async def archived_logs(
         self, node_id: str, service_ids: tuple[str, ...], options: LogOptions

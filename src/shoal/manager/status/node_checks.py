@@ -9,15 +9,27 @@ from functools import partial
 
 from shoal.core.cluster.feature_levels import can_store_records, has_level
 from shoal.core.confinement import Confinement
+from shoal.core.history.absences import plan_absences
+from shoal.core.history.failed_requests import plan_request_incidents
 from shoal.core.status.notifications.waits import waits_of
 from shoal.core.status.reports import NODE_PROBLEMS, meaningful, plan_report, stored_problems
-from shoal.core.status.requests import FAILING_ROUTES, next_streaks, plan_failing_routes, stored_streaks
+from shoal.core.status.requests import (
+    FAILING_ROUTES,
+    SLOW_ROUTES,
+    SLOW_SHARE,
+    next_streaks,
+    plan_failing_routes,
+    plan_slow_routes,
+    slow_counts,
+    stored_streaks,
+)
 from shoal.lib.units import SECOND_NS
 from shoal.manager.background_work import BackgroundWork
 from shoal.manager.reconciler import Reconciler
 from shoal.manager.sessions.monitoring import NodeLinks
 from shoal.model.actions import DATA_LEVEL, Action
 from shoal.model.monitoring import CheckNode, FromNode, NodeChecked, Problem, RouteCount
+from shoal.model.status.incidents import ABSENCES, Absence
 from shoal.model.status.kinds import UNCHECKED
 from shoal.store.store import Store
 from shoal.store.view import View
@@ -40,6 +52,7 @@ class _Answers:
     last: tuple[Problem, ...] | None = None
     before: tuple[Problem, ...] = ()
     asked_at: float | None = None
+    absences: tuple[Absence, ...] = ()
 
 
 class NodeChecks:
@@ -51,6 +64,7 @@ class NodeChecks:
         self._answers: dict[str, _Answers] = {}
         self._counts: list[RouteCount] = []
         self._streaks = stored_streaks(store.view, store.clock.now_ns())
+        self._slow_streaks = stored_streaks(store.view, store.clock.now_ns(), SLOW_ROUTES)
         self._awaited: set[str] = set()
         self._all_answered = asyncio.Event()
         # with this key, a new period applies at once
@@ -66,7 +80,9 @@ class NodeChecks:
     def handle(self, node_id: str, message: FromNode) -> None:
         answers = self._answers.get(node_id)
         if isinstance(message, NodeChecked) and answers is not None and answers.asked_at is not None:
-            self._answers[node_id] = _Answers(meaningful(self._store.view, message.problems), answers.last or ())
+            self._answers[node_id] = _Answers(
+                meaningful(self._store.view, message.problems), answers.last or (), absences=message.absences
+            )
             self._counts += message.routes
             self._awaited.discard(node_id)
             if not self._awaited:
@@ -80,6 +96,9 @@ class NodeChecks:
             confinement, clock = Confinement(), store.clock
             with confinement.to("routes"):
                 self._streaks = next_streaks(store.view, self._streaks, counts, clock.now_ns(), clock.speed())
+                self._slow_streaks = next_streaks(
+                    store.view, self._slow_streaks, slow_counts(counts), clock.now_ns(), clock.speed(), SLOW_SHARE
+                )
             self.loop.failures.set_confined("streaks", confinement.errors)
         if can_store_records(store.view):
             await store.update(self._plan)
@@ -112,11 +131,14 @@ class NodeChecks:
         now_ns, silent_before = self._store.clock.now_ns(), self._store.clock.monotonic() - SILENT_SECONDS
         checked = {node.id for node in view.nodes() if has_level(node, DATA_LEVEL)}
         actions = [NODE_PROBLEMS.remove(view, node_id) for node_id in NODE_PROBLEMS.all(view) if node_id not in checked]
+        reporters = map(ABSENCES.key_of, view.records(ABSENCES.topic))
+        actions += [ABSENCES.remove(view, node_id) for node_id in reporters if view.node(node_id) is None]
         confinement = Confinement()
         for node_id, answers in self._answers.items():
             if node_id not in checked:
                 continue
             with confinement.to(node_id):
+                actions += plan_absences(view, node_id, answers.absences)
                 if answers.asked_at is not None and answers.asked_at < silent_before:
                     problems = (*stored_problems(view, node_id), Problem(kind=UNCHECKED))
                     actions += plan_report(view, node_id, problems, problems, now_ns)
@@ -124,5 +146,7 @@ class NodeChecks:
                     actions += plan_report(view, node_id, answers.last, answers.before, now_ns)
         with confinement.to("routes"):
             actions += plan_failing_routes(view, self._streaks, now_ns)
+            actions += plan_slow_routes(view, self._slow_streaks)
+            actions += plan_request_incidents(view, self._streaks)
         self.loop.failures.set_confined("reports", confinement.errors)
         return actions[:MAX_ACTIONS]

@@ -12,9 +12,9 @@ HOST_CRASH, DAEMON_CRASH, SHUTDOWN, NO_LEADER = "host-crash", "daemon-crash", "s
 
 
 class Incident(Struct):
-    """One spell of a finding, or of a route's failed requests. Its text stays the one with which it began.
+    """One spell of a finding, or of a route's failed requests. A finding keeps the text with which it began.
 
-    `ended_ns`: 0 while it lasts. `failed_requests` of all `requests`: only for a route.
+    `ended_ns`: 0 while it lasts. `failed_requests` of all `requests`, until `last_ns`: only for a route.
     """
 
     kind: str
@@ -28,6 +28,7 @@ class Incident(Struct):
     occurrence: int = 0
     failed_requests: int = 0
     requests: int = 0
+    last_ns: int = 0
 
 
 class Absence(Struct):
@@ -46,5 +47,7 @@ class Absences(Struct):
 
 # by the key of the finding, until shortly after its end
 INCIDENTS = RecordKind("incident", Incident)
+# by the address of a route
+REQUEST_INCIDENTS = RecordKind("request-incident", Incident)
 # by node id
 ABSENCES = RecordKind("absences", Absences)

@@ -88,9 +88,16 @@ ROUTE = _kind(
     meaning="A route has no task and doesn't sleep, a task doesn't listen on its route's port or has closed a "
     "published one, or most requests get a 5xx status or no answer. That takes at least three requests, "
     "and is over when requests succeed or the service is updated. A risk if an older service has the same"
-    " route. Also a failure: one task has left requests unanswered for 30 seconds while others answer.",
+    " route. Also a failure: one task has left requests unanswered for 30 seconds while others answer; "
+    "or for a minute, at least ten requests and 5% of all (`--https-error-share`) or most of one task's have failed.",
     advice="Read `shoal service logs NAME`. Check `--https-port`, and that the server listens on 0.0.0.0. A "
     "health check lets the swarm replace such tasks.",
+)
+SLOW = _kind(
+    "slow",
+    title="A route is slow",
+    meaning="A risk: for a minute, half of a route's answers, and at least ten, have taken 5 seconds or more to begin.",
+    advice="`shoal route logs` lists the slow requests. Accept the finding if the service uses long polling.",
 )
 CERTIFICATE = _kind(
     "certificate",

@@ -9,10 +9,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 from importlib import resources
 
+from shoal.network.routes.request_log import SLOW_MILLISECONDS
 from shoal.network.routes.supervisor import CHROOT_DIRECTORY
 
 ADMIN_SOCKET = "admin.sock"
 CERTIFICATE_LIST = "certificates.list"
+TIMED_TABLE = "timed"
 SCRIPT_FILE = "actions.lua"
 # gets an entry when the process must ask its clients to connect again
 RETIRED_MAP = "retired.map"
@@ -37,10 +39,10 @@ SCRIPT = "".join(
 )
 
 _ACCESS_LINE = (
-    '{"time":"%[date,utime(%Y-%m-%dT%H:%M:%SZ)]","client":"%[var(txn.client)]",'
+    '{"time":"%[date,utime(%Y-%m-%dT%H:%M:%SZ)]","client":"%[var(txn.logged_client)]",'
     '"service":"%[var(txn.route),field(5,:)]","method":"%[var(txn.method),bytes(0,32),json(utf8s)]",'
     '"host":"%[var(txn.host),json(utf8s)]","path":"%[var(txn.path),bytes(0,500),json(utf8s)]",'
-    '"status":%ST,"bytes":%B,"milliseconds":%Ta,"task":"%s"}'
+    '"status":%ST,"bytes":%B,"milliseconds":%Ta,"task":"%s","ended":"%ts"}'
 )
 
 # One thread: with more, a request could see a route's last task, lose it to another thread, and fail instead of wait.
@@ -111,6 +113,10 @@ unless is_routed
   http-request return status 404 content-type text/plain string "No service has this address.\n" unless is_routed
   http-request redirect location https://%[var(txn.host)]%[pathq] code 308 unless {{ var(txn.secure) -m found }}
 
+  # No rule sees the errors that HAProxy itself answers, so a request is logged unless its response says otherwise.
+  http-request set-log-level info
+  http-request set-var(txn.method) method
+  http-request set-var(txn.began) date(0,ms)
   http-request set-header X-Forwarded-For %[var(txn.client)]
   http-request set-header X-Real-IP %[var(txn.client)]
   http-request set-header X-Forwarded-Proto https
@@ -133,8 +139,7 @@ if is_beside_guard !{{ var(txn.checked_route) -m found }}
   http-request set-var(txn.flags) var(txn.route),field(2,:)
 
   acl is_logged var(txn.flags) -m sub L
-  http-request set-var(txn.method) method if is_logged
-  http-request set-log-level info if is_logged
+  http-request set-var(txn.logged_client) var(txn.client) if is_logged
   http-response set-header Connection close if {{ str(yes),map(retired.map) -m found }} !{{ status 101 }}
   http-after-response set-header Connection close if {{ fe_conn ge {crowded} }} !is_proxied !{{ status lt 200 }}
 
@@ -142,6 +147,16 @@ if is_beside_guard !{{ var(txn.checked_route) -m found }}
 if {{ var(txn.flags) -m sub H }}
   http-after-response set-header Strict-Transport-Security %[var(txn.hsts)] if {{ var(txn.hsts) -m found }}
   http-response lua.edit_response if {{ var(txn.edits_response) -m found }}
+
+  acl is_slow date(-{slow_milliseconds},ms),sub(txn.began) ge 0
+  http-response set-log-level silent unless {{ status ge 500 }} || is_slow || is_logged
+  # a busy gateway times only a sample of its responses
+  http-response allow if {{ rand(32) gt 0 }} {{ fe_req_rate ge 100 }}
+  http-response set-var(txn.took) date(0,ms),sub(txn.began)
+  http-response track-sc1 var(txn.backend) table {timed_table} if {{ var(txn.took) -m int ge 0 }}
+  http-response sc-inc-gpc0(1)
+  http-response sc-inc-gpc1(1) if is_slow
+  http-response sc-set-gpt0(1) sc_get_gpt0(1),add(txn.took)
 
   acl is_upgrade req.hdr(upgrade) -m found
   acl limits_body var(txn.flags) -m sub B
@@ -169,6 +184,12 @@ backend counted from base
   timeout connect 1s
   timeout server 1s
   stick-table type string len 16 size 1m store conn_cur,http_req_cnt
+
+# for each route: the timed responses, the slow ones among them, and the sum of their milliseconds
+backend {timed_table} from base
+  timeout connect 1s
+  timeout server 1s
+  stick-table type string len 16 size 1m store gpc0,gpc1,gpt0
 """.replace("\\\n", "")
 
 # The checks belong to the backend, so no spelling of a path reaches a service without them.
@@ -255,6 +276,8 @@ def render_fixed_part(
         secure=",".join(f"fd@{each}" for each in secure),
         certificates=CERTIFICATE_LIST,
         crowded=int(connections * CROWDED_SHARE),
+        slow_milliseconds=SLOW_MILLISECONDS,
+        timed_table=TIMED_TABLE,
         access_line=_ACCESS_LINE,
         hops="".join(_hop_rule(number) for number in range(1, MAX_PROXY_HOPS + 1)),
     )

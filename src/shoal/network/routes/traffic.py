@@ -6,12 +6,14 @@ import csv
 import re
 from collections.abc import Iterable, Mapping
 
-from shoal.model.routes import RouteTraffic, TaskTraffic
+from shoal.model.routes import RouteTiming, RouteTraffic, TaskTraffic
 from shoal.network.routes.layout import FILTERS, WEBSOCKETS, address_of
 
 STATUS_CLASSES = ("1xx", "2xx", "3xx", "4xx", "5xx")
 # of about 200: keeping them all is a large part of what an idle node with many routes does
-COLUMNS = frozenset(("svname", "status", "stot", "scur", "rtime", *(f"hrsp_{each}" for each in STATUS_CLASSES)))
+COLUMNS = frozenset(
+    ("svname", "status", "stot", "scur", "rtime", "eresp", *(f"hrsp_{each}" for each in STATUS_CLASSES))
+)
 
 Row = Mapping[str, str]
 
@@ -28,6 +30,18 @@ def rows_by_backend(replies: Iterable[str]) -> dict[str, list[Row]]:
     return rows
 
 
+def timings_by_backend(reply: str) -> dict[str, RouteTiming]:
+    """Parse the reply to `show table`. The process of an earlier release has no such table."""
+    entries = (dict(re.findall(r"(\w+)=(\S+)", line)) for line in reply.splitlines())
+    return {
+        each["key"]: RouteTiming(
+            responses=int(each["gpc0"]), slow_responses=int(each["gpc1"]), milliseconds=int(each["gpt0"])
+        )
+        for each in entries
+        if "key" in each
+    }
+
+
 def backends_of(value: str, options: Mapping[str, str]) -> list[str]:
     """Return the backends of an entry in the map of routes. That for websockets is the last."""
     main = value.partition(":")[0]
@@ -35,7 +49,12 @@ def backends_of(value: str, options: Mapping[str, str]) -> list[str]:
 
 
 def traffic_of(
-    key: str, value: str, rows: Mapping[str, list[Row]], counted: str | None = None, options: Mapping[str, str] = {}
+    key: str,
+    value: str,
+    rows: Mapping[str, list[Row]],
+    counted: str | None = None,
+    options: Mapping[str, str] = {},
+    timings: Mapping[str, RouteTiming] = {},
 ) -> RouteTraffic:
     """Return the traffic of a route, given its entry in the map of routes.
 
@@ -66,6 +85,7 @@ def traffic_of(
         response_seconds=_number(max(requests, key=lambda row: _number(row, "stot")), "rtime") / 1000,
         task_responses=sum(each.responses for each in tasks.values()),
         tasks=tasks,
+        timing=timings.get(backend, RouteTiming()),
         silent_task_ids=tuple(
             row["svname"].partition(".")[0]
             for row in rows.get(backend, ())
@@ -81,7 +101,9 @@ def _by_task(servers: Iterable[Row]) -> dict[str, TaskTraffic]:
         before = tasks.get(task_id, TaskTraffic())
         responses = sum(_number(row, f"hrsp_{each}") for each in STATUS_CLASSES)
         tasks[task_id] = TaskTraffic(
-            requests=before.requests + _number(row, "stot"), responses=before.responses + responses
+            requests=before.requests + _number(row, "stot"),
+            responses=before.responses + responses,
+            errors=before.errors + _number(row, "hrsp_5xx") + _number(row, "eresp"),
         )
     return tasks
 

@@ -1,0 +1,59 @@
+"""Sorts HAProxy's lines about requests into the logs. Part of the supervisor, so it imports nothing.
+
+Failed and slow requests are always kept, since nobody switches a log on before the trouble.
+"""
+
+from __future__ import annotations
+
+FAILED_LOG, SLOW_LOG = "failed.log", "slow.log"
+SLOW_MILLISECONDS = 5000
+# Each service gets so many lines at once, and then one a second, so that a flood pushes out neither its own beginning
+# nor the errors of other services for hours.
+BURST_LINES = 1000
+MAX_ALLOWANCES = 2000
+# of a route without `shoal.https.log`
+NO_CLIENT = b'"client":"-"'
+_STATUS = b'","status":'
+
+
+def log_of(line: bytes) -> str:
+    """Return the log for a request's line, beside the access log; empty if there is none."""
+    try:
+        status, _, milliseconds, _, ended = line.rpartition(_STATUS)[2].split(b",")
+        is_error, is_slow = int(status) >= 500, int(milliseconds.partition(b":")[2]) >= SLOW_MILLISECONDS
+    except ValueError:
+        # a full pipe has cut it
+        return ""
+    # CH: the client left while it waited for the answer
+    if is_error or (is_slow and b'"CH"' in ended):
+        return FAILED_LOG
+    return SLOW_LOG if is_slow and NO_CLIENT in line else ""
+
+
+class LineLimiter:
+    def __init__(self) -> None:
+        # by log and service: how many lines it may have, as of when, and how many were left out since its last
+        self._allowances: dict[tuple[str, bytes], tuple[float, float, int]] = {}
+
+    def admit(self, lines: list[bytes], now_seconds: float) -> dict[str, list[bytes]]:
+        """Return the lines to keep, by their logs. `count` in a line includes those that were left out before it."""
+        kept: dict[str, list[bytes]] = {}
+        if len(self._allowances) > MAX_ALLOWANCES:
+            self._allowances.clear()
+        for line in lines:
+            if not (log := log_of(line)):
+                continue
+            key = log, line.partition(b'"service":"')[2].partition(b'"')[0]
+            allowed, at_seconds, skipped = self._allowances.get(key, (BURST_LINES, now_seconds, 0))
+            allowed = min(allowed + now_seconds - at_seconds, BURST_LINES)
+            if allowed < 1:
+                self._allowances[key] = allowed, now_seconds, skipped + 1
+                continue
+            self._allowances[key] = allowed - 1, now_seconds, 0
+            head, _, tail = line.rpartition(_STATUS)
+            # The path is the end of the head. What follows these characters in it can be the id of a session.
+            front, mark, path = head.partition(b'"path":"')
+            path = path.partition(b";")[0].partition(b"#")[0]
+            count = b',"count":%d' % (skipped + 1) if skipped else b""
+            kept.setdefault(log, []).append(b"".join((front, mark, path, _STATUS, tail[:-2], count, b"}\n")))
+        return kept
