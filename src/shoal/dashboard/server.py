@@ -38,7 +38,7 @@ PASSED_ON: Mapping[str, tuple[str, tuple[str, ...]]] = {
     "volumes": ("/shoal/volumes", ()),
     "backups": ("/shoal/backups", ()),
     "snapshots": ("/shoal/snapshots", ("volume",)),
-    "usage": ("/shoal/nodes/usage", ("node", "past")),
+    "usage": ("/shoal/nodes/usage", ("node", "past", "hours")),
 }
 # each open log, and each request that waits for a node, takes one
 MAX_THREADS = 64
@@ -185,7 +185,8 @@ class Dashboard:
     async def _usage(self, request: web.Request) -> web.Response:
         service_id = request.match_info["id"]
         running = [key for key, row in self.feed.tasks.items() if row[0] == service_id and row[3] == "running"]
-        return web.json_response(await service_usage(self.feed.client, service_id, running), dumps=_compact)
+        usage = await service_usage(self.feed.client, service_id, running, request.query.get("hours"))
+        return web.json_response(usage, dumps=_compact)
 
     async def _last_lines(self, request: web.Request) -> web.Response:
         choice = _log_choice(request)

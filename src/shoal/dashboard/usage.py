@@ -1,4 +1,4 @@
-"""What a service uses: the hour that the nodes keep, or from a manager that lacks it, the present of some tasks."""
+"""What a service uses: the past that the nodes keep, or from a manager that lacks it, the present of some tasks."""
 
 from __future__ import annotations
 
@@ -16,10 +16,10 @@ from shoal.lib.units import parse_time_ns
 MAX_MEASURED = 20
 
 
-async def service_usage(client: Client, service_id: str, task_ids: Sequence[str]) -> Json:
+async def service_usage(client: Client, service_id: str, task_ids: Sequence[str], hours: str | None = None) -> Json:
     """Return what `GET /shoal/services/{id}/usage` does. `task_ids`: those that run."""
     try:
-        found: Json = await asyncio.to_thread(client.get, f"/shoal/services/{service_id}/usage")
+        found: Json = await asyncio.to_thread(client.get, f"/shoal/services/{service_id}/usage", {"hours": hours})
     except RemoteError as error:
         if error.http_status != HTTPStatus.NOT_FOUND:
             raise

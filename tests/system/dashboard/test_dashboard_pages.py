@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import os
 import re
 import time
@@ -225,6 +226,45 @@ def test_a_service_shows_all_that_it_is(page: Page) -> None:
     for field in ("CPU", "Memory", "Requests", "Errors"):
         (mark,) = page.all(f"[data-graph={field}] .mark")
         assert (len(page.all(f"[data-graph={field}] .curve")), round(float(mark.get_attribute("x1")), -2)) == (2, 500)
+
+
+def test_a_week_shows_releases_incidents_and_gaps(page: Page, answers: dict[str, Any], tmp_path) -> None:
+    now = int(time.time()) // 300 * 300
+
+    def point(back: int) -> dict[str, Any]:
+        load = 1.2 + math.sin(back / 46)
+        measured = {
+            "CPU": load / 4,
+            "Memory": 10**8,
+            "PeakMemory": 10**8 + (2016 - back) % 700 * 10**5,
+            "Requests": 9 * load,
+        }
+        trouble = {"Errors": 3 * (back == 300), "ResponseSeconds": 1.2 if back == 300 else load / 10}
+        return measured | trouble | {"Time": now - 300 * back, "Incomplete": 600 <= back < 800}
+
+    past = [point(back) for back in range(2015, -1, -1) if not 1200 <= back < 1300]
+    answers["/shoal/services/web/usage"] = {
+        "Now": point(0),
+        "Period": 300,
+        "Past": past,
+        "Missing": [],
+        "HasRoutes": True,
+    }
+    about = {"name": "shop.example", "services": "web", "text": "<b>24</b> failed", "end": ago(89_930)}
+    answers["/shoal/history"].append(
+        {"Time": ago(90_000), "Type": "incident", "ID": "a", "Action": "failure", "Attributes": about}
+    )
+    show(page, "nodes")
+    show(page, "service/web")
+    page.click(".spans button", "Week")
+    page.wait(lambda: len(page.all(".graph .incident")) == 5, "each graph has the incident")
+    page.driver.save_screenshot(str(tmp_path / "week.png"))
+    drawn = [len(page.all(f"[data-graph=ResponseSeconds] {part}")) for part in (".area", ".incomplete", ".mark")]
+    assert drawn == [3, 1, 2]
+    assert round(float(page.all(".graph .incident")[0].get_attribute("x")), -1) == 850
+    assert "peak 3.0/s" in page.find("[data-graph=Errors]").text
+    page.find(".past", "<b>24</b> failed")
+    page.click(".spans button", "Hour")
 
 
 def test_values_of_variables_reach_the_page_only_on_request(page: Page) -> None:

@@ -5,7 +5,7 @@ import { actionBar, actionForm, nameList } from "./commands.js";
 import { make } from "./elements.js";
 import { filterField, matches } from "./filter.js";
 import { byName, bytes, percent } from "./formats.js";
-import { graph } from "./graphs.js";
+import { graph, incidentsAbout, loadUsage, spanChoice } from "./graphs.js";
 import { load } from "./loading.js";
 import { facts, heading, link, loaded, mainLink, meter, note, section, table } from "./parts.js";
 import { taskTable } from "./service.js";
@@ -84,9 +84,10 @@ function actions(id) {
 function usageOf(id) {
   const node = swarm.nodes[id];
   const isFull = allAlerts().some((alert) => alert.Kind === "disk" && alert.node === id);
-  return loaded(load(`/data/usage?past=1&node=${id}`, USAGE_SECONDS), ({ [id]: usage }) => (usage ? make("div", { class: "graphs" },
-    graph(usage, "CPU", text("cpu"), (cores) => percent(Math.min(1, cores / node.cpus)), { least: node.cpus }),
-    graph(usage, "Memory", text("memory"), bytes, { least: node.memory }),
+  const incidents = incidentsAbout((entry) => entry.ID.includes(id));
+  return loaded(loadUsage(`/data/usage?past=1&node=${id}`), ({ [id]: usage }) => (usage ? make("div", { class: "graphs" },
+    graph(usage, "CPU", text("cpu"), (cores) => percent(Math.min(1, cores / node.cpus)), { least: node.cpus, incidents }),
+    graph(usage, "Memory", text("memory"), bytes, { least: node.memory, incidents }),
     make("figure", { class: "graph disks" }, make("figcaption", {}, make("span", {}, text("disk"))),
       usage.Disks.map((disk) => make("div", {}, diskMeter(disk, isFull && disk === fullest(usage.Disks)), note(disk.Path))))) : note(text("nodeSilent"))));
 }
@@ -98,7 +99,7 @@ export function nodePage(id) {
   const isAbout = (entry) => entry.ID === id || [entry.Attributes.node, ...(entry.Type === "volume" ? [entry.Attributes.from, entry.Attributes.to] : [])].includes(node.name);
   return [
     heading(node.name, nodeBadge(node), note(roleText(node))), actions(id), alertsAbout((alert) => alert.node === id),
-    make("section", { class: "usage", key: "usage", "aria-label": text("usage") }, usageOf(id)),
+    make("section", { class: "usage", key: "usage", "aria-label": text("usage") }, spanChoice(), usageOf(id)),
     make("div", { class: "columns", key: "columns" },
       make("div", {},
         section("present", text("tasks"), taskTable(presentTasks("node", id), [text("service"), service])),

@@ -5,7 +5,7 @@ import { actionBar, actionForm, changeList } from "./commands.js";
 import { make } from "./elements.js";
 import { failure, keptTasks } from "./failures.js";
 import { amount, byName, bytes, percent } from "./formats.js";
-import { graph } from "./graphs.js";
+import { graph, incidentsAbout, legend, loadUsage, spanChoice } from "./graphs.js";
 import { load } from "./loading.js";
 import { logAddress, logLines } from "./logs.js";
 import { badge, facts, heading, link, loaded, moment, note, section, table } from "./parts.js";
@@ -17,7 +17,6 @@ import { text } from "./texts.js";
 import { isAboutService, timeline } from "./timeline.js";
 import { volumeSummaries } from "./volumes.js";
 
-const USAGE_SECONDS = 5;
 const TASKS_SHOWN = 200;
 const FAILURES_SHOWN = 10;
 // each of these asks a node for a log
@@ -56,13 +55,16 @@ function graphs(id, hasRoutes) {
   const marks = (loadHistory().data ?? []).filter((entry) => entry.ID === id && ["released", "rolled-back"].includes(entry.Action)).map((entry) => ({
     at: Date.parse(entry.Time) / 1000, isRollback: entry.Action === "rolled-back", label: text(`did-${entry.Action}`, entry.Attributes),
   }));
+  const incidents = incidentsAbout((entry) => isAboutService(entry, swarm.services[id].name) || entry.Attributes.finding === "host-crash");
+  const time = (seconds) => (seconds >= 1 ? `${amount(seconds)} s` : `${amount(1000 * seconds)} ms`);
   const rate = (value) => text("perSecond", { n: amount(value) });
-  return make("section", { class: "usage", key: "usage", "aria-label": text("usage") }, loaded(load(`/data/services/${id}/usage`, USAGE_SECONDS), (usage) => [
+  return make("section", { class: "usage", key: "usage", "aria-label": text("usage") }, spanChoice(), loaded(loadUsage(`/data/services/${id}/usage`), (usage) => [
     make("div", { class: "graphs" },
-      graph(usage, "CPU", text("cpuOfCore"), percent, { least: 0.05, marks }), graph(usage, "Memory", text("memory"), bytes, { least: 1e6, marks }),
-      hasRoutes && "Requests" in usage.Now && [graph(usage, "Requests", text("requests"), rate, { least: 1, marks }),
-        graph(usage, "Errors", text("errors"), rate, { least: 1, marks, isAlarming: true })]),
-    note(marks.length > 0 && [make("span", { class: "legend" }, text("release")), make("span", { class: "legend rollback" }, text("aRollback"))],
+      graph(usage, "CPU", text("cpuOfCore"), percent, { least: 0.05, marks, incidents }), graph(usage, "Memory", text("memory"), bytes, { least: 1e6, marks, incidents }),
+      (usage.HasRoutes ?? hasRoutes) && "Requests" in usage.Now && [graph(usage, "Requests", text("requests"), rate, { least: 1, marks, incidents }),
+        graph(usage, "Errors", text("errors"), rate, { least: 1, marks, incidents, isAlarming: true }),
+        "ResponseSeconds" in usage.Now && graph(usage, "ResponseSeconds", text("responseTime"), time, { least: 0.05, marks, incidents })]),
+    note(legend(usage, { marks, incidents }),
       usage.Missing.length > 0 && text("usageMissing", { names: usage.Missing.slice(0, 5).join(", "), n: usage.Missing.length }),
       usage.Unmeasured > 0 && text("usageUnmeasured", { n: usage.Unmeasured })),
   ]));
