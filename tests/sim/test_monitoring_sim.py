@@ -8,6 +8,7 @@ import pytest
 
 from shoal.agent import image_pruning as collector
 from shoal.agent import scaling as load
+from shoal.core.history import incidents
 from shoal.core.images import auto_update as following
 from shoal.core.scaling import decision
 from shoal.core.status.notifications import ledger
@@ -80,6 +81,7 @@ MUTATIONS = {
     "planned-work-is-quiet": changed(
         ledger, "_due", lambda due, entry, *given: due(replace(entry, since_ns=0), *given)
     ),
+    "history-is-true": (incidents, "_following", lambda incident, *_: incident),
     "heartbeat-is-true": (heartbeat, "reason_to_withhold", lambda *_: ""),
 }
 

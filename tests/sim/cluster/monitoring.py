@@ -48,6 +48,7 @@ RULES = {
     "nothing-is-repeated": "a state is told once; a request is only repeated across a change of leader",
     "failures-are-told": "a site or a firewall that fails for a minute is listed, and is told or stops the heartbeat",
     "planned-work-is-quiet": "good releases, scaling, sleeping and changes of leader cause no message",
+    "history-is-true": "at rest, the history's open incidents are the failures that hold",
     "heartbeat-is-true": "at rest, the heartbeat goes on exactly if no notification has been stuck for long",
 }
 EPOCHS, FAULT_SECONDS, SETTLE_SECONDS, CALM_SECONDS = 4, 45.0, 25.0, 130.0
@@ -335,6 +336,13 @@ class MonitoringWorld(LightWorld):
     def _judge_notifications(self) -> None:
         self.check("nothing-is-lost", self._made == set(self._received), f"{self._made ^ set(self._received)}")
         alerts = self._failures()
+        for host in self.hosts:
+            if host.manager is not None and host.manager.is_leader:
+                entries = host.manager.store.history.all()
+                lasting = [
+                    each.attributes for each in entries if each.action == "failure" and "end" not in each.attributes
+                ]
+                self.check("history-is-true", len(lasting) == len(alerts), f"{lasting}, but {alerts}")
         told = self._told()
         for key in alerts | told.keys():
             state = told.get(key, "resolved")

@@ -23,6 +23,7 @@ from tests.system.chaos.steps import STEPS
 from tests.system.chaos.steps.opening import open_shop
 from tests.system.chaos.witness.evidence import Evidence, Period
 from tests.system.chaos.witness.rules import judge
+from tests.system.chaos.witness.timeline import seen_outages
 from tests.system.chaos.witness.visitor import read_news
 from tests.system.daemon import REPOSITORY
 from tests.system.resource_use import sample
@@ -36,6 +37,8 @@ SHARE_OF_DISTURBED_STEPS = 0.08
 SHARE_OF_DISASTERS = 0.5
 # a notification about trouble may arrive this long after it
 AFTERMATH_SECONDS = 15.0
+# after these, the swarm's times can't be compared with the witness's, or its history is gone
+ENDS_TIMELINE = {"jump_clock", "lose_everything"}
 EXAMPLES_PER_RULE = 3
 STEPS_PER_SAMPLE = 10
 
@@ -76,6 +79,7 @@ class Drill:
                     self.result.samples.append([sample(node) for node in self._stage.lab.nodes if node.daemon])
                 if self.result.broken and not keeps_going:
                     break
+            self._recovery.read_timeline()
             self._judge_clients()
         except AssertionError as error:
             self._report(f"the drill can't go on: {error}")
@@ -97,6 +101,8 @@ class Drill:
             count = int(planned == ANY and step.allows_fault and chance.random() < SHARE_OF_DISTURBED_STEPS)
         faults = [Faults(self._stage, chance, name if name in KINDS else "").draw() for _ in range(count)]
         names, line = [name for name, _ in faults], "; ".join(line for _, line in faults)
+        if ENDS_TIMELINE.intersection([name, *names]):
+            self._recovery.read_timeline()
         self._title = f"step {number}, {' + '.join([name, *names])}"
         self._stage.shell.script.append(f"\necho '== {self._title}'")
         self._stage.shell.transcript.append(f"\n== {self._title}")
@@ -111,6 +117,7 @@ class Drill:
         seconds = time.monotonic() - began
         if is_trouble:
             self._calm_from = time.monotonic() + AFTERMATH_SECONDS
+            self._evidence.troubles.append(Period(began, time.monotonic()))
         else:
             self._evidence.planned.append(Period(max(began, self._calm_from), time.monotonic()))
         self.result.steps[name] += 1
@@ -149,6 +156,7 @@ class Drill:
                 "notifications": paths.count("/alerts"),
                 "heartbeats": paths.count("/heartbeat"),
                 "outages of a minute": len(self._evidence.checks),
+                "outages compared with the timeline": len(seen_outages(self._evidence)),
                 "restores": len(self._evidence.given_up),
                 "runs of the job": paths.count("/job"),
                 "backups": len(list(self._stage.shell.directory.glob("repository/snapshots/*"))),

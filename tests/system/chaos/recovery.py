@@ -13,6 +13,7 @@ from tests.system.chaos.stage import CLIENTS_SWITCH, Stage
 from tests.system.chaos.witness.evidence import Evidence, Excuse, Listing, StatusCheck, Wait
 from tests.system.chaos.witness.outages import OUTAGE_SECONDS, Outage, outages
 from tests.system.chaos.witness.rules import is_back
+from tests.system.chaos.witness.timeline import TOLERANCE_SECONDS, read_timeline, untrue_timeline
 from tests.system.chaos.witness.visitor import SITE, read_news, requests_per_round
 from tests.system.daemon import wait_for
 
@@ -62,6 +63,17 @@ class Recovery:
             while what not in (each.what for each in self._check_status()):
                 assert time.monotonic() < deadline, f"{what} did not fail"
                 time.sleep(CENSUS_INTERVAL_SECONDS)
+
+    def read_timeline(self) -> None:
+        """Show the witness `shoal status --since`, once. The last outage takes the nodes' checks to get there."""
+        evidence, deadline = self._evidence, time.monotonic() + TOLERANCE_SECONDS
+        if evidence.timeline is not None:
+            return
+        while evidence.timeline is None or (any(untrue_timeline(evidence)) and time.monotonic() < deadline):
+            status = self._shell.look("shoal status --since 7d --format json")
+            assert status.output, str(status)
+            evidence.timeline = read_timeline(status.output)
+        self._shell.run("shoal status --since 7d")
 
     def _check_status(self) -> list[Outage]:
         """Return the present outages. For a new one, the witness learns what `shoal status` says."""

@@ -15,6 +15,7 @@ from tests.system.chaos.witness.evidence import (
     Command,
     Evidence,
     Excuse,
+    ListedOutage,
     Listing,
     Period,
     ReleaseClaim,
@@ -22,6 +23,7 @@ from tests.system.chaos.witness.evidence import (
     StatusCheck,
     Survival,
     Symptom,
+    Timeline,
     Wait,
 )
 from tests.system.chaos.witness.rules import RULES, judge
@@ -48,6 +50,16 @@ def outage(*calls: tuple[float, str, str], exit_code: int = 1, named: str = "sho
     return Evidence([FAILED_PAGE], ALWAYS, calls=list(calls), checks=[check])
 
 
+def night(*listed: tuple[float, float]) -> Evidence:
+    failed = [replace(FAILED_PAGE, began=at, ended=at) for at in range(100, 200, 5)]
+    outages = tuple(ListedOutage("requests", "", began, ended) for began, ended in listed)
+    return Evidence([PAGE, *failed], ALWAYS, timeline=Timeline(900, outages))
+
+
+def test_a_timeline_may_be_wrong_by_half_a_minute() -> None:
+    assert not judge(night((125, 220)))
+
+
 BREAKING = {
     "a client that can reach the only task is never refused": [Evidence(reachable=[REFUSED])],
     "a fault of under 10 seconds restarts no job": [Evidence(paused_jobs=[Survival("m1 a", "m2 b")])],
@@ -55,6 +67,12 @@ BREAKING = {
     "the status isn't calm while a host or replica is sick": [
         Evidence(symptoms=[Symptom("m1", Command("status", 0, "m1"))]),
         Evidence(symptoms=[Symptom("m1", Command("status", 1, "m2"))]),
+    ],
+    "the timeline has every outage, and no other": [
+        night(),
+        night((140, 200)),
+        night((100, 240)),
+        night((100, 200), (500, 510)),
     ],
     "what fails for a minute is reported": [
         outage(),

@@ -121,6 +121,22 @@ class Symptom:
     status: Command
 
 
+@dataclass(frozen=True)
+class ListedOutage:
+    kind: str
+    text: str
+    began: float
+    ended: float
+
+
+@dataclass(frozen=True)
+class Timeline:
+    """What `shoal status --since` listed."""
+
+    asked_at: float
+    outages: tuple[ListedOutage, ...]
+
+
 @dataclass
 class Evidence:
     """Everything since the drill began.
@@ -131,6 +147,7 @@ class Evidence:
         given_up: from a backup to the loss or replacement of the data.
         planned: work that succeeded while nothing was wrong.
         reachable: series of requests to an only task, over links that worked.
+        troubles: the other steps.
     """
 
     requests: list[Request] = field(default_factory=list)
@@ -143,6 +160,8 @@ class Evidence:
     backups: list[tuple[float, bool]] = field(default_factory=list)
     given_up: list[Period] = field(default_factory=list)
     planned: list[Period] = field(default_factory=list)
+    troubles: list[Period] = field(default_factory=list)
+    timeline: Timeline | None = None
     checks: list[StatusCheck] = field(default_factory=list)
     reachable: list[Command] = field(default_factory=list)
     paused_jobs: list[Survival] = field(default_factory=list)

@@ -9,6 +9,7 @@ from collections.abc import Iterator, Sequence
 
 from tests.system.chaos.witness.evidence import Evidence, Excuse, Request, Wait
 from tests.system.chaos.witness.outages import outages
+from tests.system.chaos.witness.timeline import untrue_timeline
 
 # three of the intervals that the operator sets
 HEARTBEAT_SILENCE_SECONDS = 30.0
@@ -103,6 +104,7 @@ RULES = {
     "what fails for a minute is reported": silent_outages,
     "planned work alarms nobody": false_alarms,
     **SICKNESS_RULES,
+    "the timeline has every outage, and no other": untrue_timeline,
 }
 
 
