@@ -8,6 +8,7 @@ from typing import NamedTuple, TypeVar
 import msgspec
 
 from shoal.core.history.absences import incident_of_absence
+from shoal.core.history.records import ABSENCES, INCIDENTS, REQUEST_INCIDENTS
 from shoal.core.orchestrate.comparison import is_same_release
 from shoal.core.services.defaults import is_replicated, wanted_replicas
 from shoal.core.services.scheduled_runs import has_scheduled_runs
@@ -22,7 +23,7 @@ from shoal.model.objects import Cluster, Config, Node, Record, Revision, Secret,
 from shoal.model.records import RecordKind
 from shoal.model.states import NodeState, Promotion, TaskState, UpdateState
 from shoal.model.status.finding import FOREVER_NS
-from shoal.model.status.incidents import ABSENCES, INCIDENTS, REQUEST_INCIDENTS, Absences, Incident
+from shoal.model.status.incidents import Absences, Incident
 from shoal.model.volumes.moves import MOVES
 from shoal.store.apply import Change
 from shoal.store.audit import changed_names

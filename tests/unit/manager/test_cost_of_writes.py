@@ -22,7 +22,8 @@ def test_a_plain_service_wakes_only_the_loops_that_it_needs(tmp_path, monkeypatc
                 change = Change(kind="service", id=service.id, old=old, new=new)
                 following = (each for each in loops.values() if "service" in each.kinds or not each.kinds)
                 woken = {each.name for each in following if each.only is None or each.only(change)}
-                assert woken <= {"orchestrator", "allocator"}
+                # the survey for the history runs at most once for a burst of changes
+                assert woken <= {"orchestrator", "allocator", "alerts"}
             allocator, examined = reconcilers.allocator(cluster.store, cluster.store.clock), []
             monkeypatch.setattr(reconcilers, "is_allocated", lambda service, _: examined.append(service))
             allocator.plan(view, allocator.keys_of_change(view, change), 0)

@@ -7,12 +7,12 @@ import random
 import pytest
 
 from shoal.core.history.failed_requests import plan_request_incidents
+from shoal.core.history.records import REQUEST_INCIDENTS
 from shoal.core.status import requests
 from shoal.core.status.requests import next_streaks, plan_failing_routes, plan_slow_routes, stored_streaks
 from shoal.model.actions import Remove
 from shoal.model.monitoring import RouteCount
 from shoal.model.routes import TaskTraffic
-from shoal.model.status.incidents import REQUEST_INCIDENTS
 from tests.doubles.releasing import labelled
 from tests.unit.status.test_timeline import Night
 from tests.unit.status.watched import site

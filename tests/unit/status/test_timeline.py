@@ -12,6 +12,7 @@ from shoal.cli.timeline import timeline_lines
 from shoal.core.history import incidents
 from shoal.core.history.absences import plan_absences
 from shoal.core.history.incidents import next_sightings, plan_incidents
+from shoal.core.history.records import INCIDENTS
 from shoal.core.history.timeline import count_incidents, count_routine, timeline
 from shoal.lib.clock import ManualClock
 from shoal.lib.supervise import cancel_and_wait
@@ -22,7 +23,7 @@ from shoal.model.events import Successes
 from shoal.model.specs import RestartPolicy
 from shoal.model.states import NodeState
 from shoal.model.status.finding import Finding, undecided
-from shoal.model.status.incidents import INCIDENTS, Absence
+from shoal.model.status.incidents import Absence
 from shoal.model.status.kinds import KINDS
 from shoal.store import history
 from shoal.store.apply import apply_entry

@@ -3,19 +3,11 @@
 from __future__ import annotations
 
 from shoal.core.history.incidents import may_record
+from shoal.core.history.records import ABSENCES
 from shoal.core.view import SwarmView
 from shoal.model.actions import Action
 from shoal.model.status.finding import FAILURE, RISK
-from shoal.model.status.incidents import (
-    ABSENCES,
-    DAEMON_CRASH,
-    HOST_CRASH,
-    NO_LEADER,
-    SHUTDOWN,
-    Absence,
-    Absences,
-    Incident,
-)
+from shoal.model.status.incidents import DAEMON_CRASH, HOST_CRASH, NO_LEADER, SHUTDOWN, Absence, Absences, Incident
 
 MAX_ABSENCES = 10
 TEXTS = {

@@ -5,13 +5,14 @@ from __future__ import annotations
 import shlex
 from collections.abc import Mapping
 
+from shoal.core.history.records import REQUEST_INCIDENTS
 from shoal.core.status.notifications.waits import waits_of
 from shoal.core.status.requests import MAX_STORED_AGE_NS, FailingRoute, Streak, culprit_text
 from shoal.core.view import SwarmView
 from shoal.lib.units import SECOND_NS, format_time
 from shoal.model.actions import Action
 from shoal.model.base import replace
-from shoal.model.status.incidents import REQUEST_INCIDENTS, REQUESTS, Incident
+from shoal.model.status.incidents import REQUESTS, Incident
 
 
 def plan_request_incidents(view: SwarmView, streaks: Mapping[str, Streak]) -> list[Action]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 
 from shoal.core.cluster.feature_levels import can_store_records
+from shoal.core.history.records import INCIDENTS
 from shoal.core.status.notifications.waits import waits_of
 from shoal.core.view import SwarmView
 from shoal.language.texts import ellipsis
@@ -13,7 +14,7 @@ from shoal.lib.units import SECOND_NS
 from shoal.model.actions import RECORDS_LEVEL, Action
 from shoal.model.base import Struct, replace
 from shoal.model.status.finding import FAILURE, FOREVER_NS, RISK, UNKNOWN, Finding
-from shoal.model.status.incidents import INCIDENTS, Incident
+from shoal.model.status.incidents import Incident
 
 # what passes sooner is a step of normal work, such as a task that waits for its predecessor's port
 MIN_FAILURE_NS = 3 * SECOND_NS

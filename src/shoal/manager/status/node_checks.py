@@ -11,6 +11,7 @@ from shoal.core.cluster.feature_levels import can_store_records, has_level
 from shoal.core.confinement import Confinement
 from shoal.core.history.absences import plan_absences
 from shoal.core.history.failed_requests import plan_request_incidents
+from shoal.core.history.records import ABSENCES
 from shoal.core.status.notifications.waits import waits_of
 from shoal.core.status.reports import NODE_PROBLEMS, meaningful, plan_report, stored_problems
 from shoal.core.status.requests import (
@@ -29,7 +30,7 @@ from shoal.manager.reconciler import Reconciler
 from shoal.manager.sessions.monitoring import NodeLinks
 from shoal.model.actions import DATA_LEVEL, Action
 from shoal.model.monitoring import CheckNode, FromNode, NodeChecked, Problem, RouteCount
-from shoal.model.status.incidents import ABSENCES, Absence
+from shoal.model.status.incidents import Absence
 from shoal.model.status.kinds import UNCHECKED
 from shoal.store.store import Store
 from shoal.store.view import View

@@ -1,9 +1,8 @@
-"""Trouble that has a start and an end. The history keeps what these records say (`store/history.py`)."""
+"""Trouble that has a start and an end."""
 
 from __future__ import annotations
 
 from shoal.model.base import Struct
-from shoal.model.records import RecordKind
 from shoal.model.status.finding import FAILURE
 
 # kinds of incidents beside those of findings
@@ -43,11 +42,3 @@ class Absences(Struct):
     """The last ones that a node has reported."""
 
     absences: tuple[Absence, ...] = ()
-
-
-# by the key of the finding, until shortly after its end
-INCIDENTS = RecordKind("incident", Incident)
-# by the address of a route
-REQUEST_INCIDENTS = RecordKind("request-incident", Incident)
-# by node id
-ABSENCES = RecordKind("absences", Absences)
