@@ -164,7 +164,7 @@ HTTPS_LOG = Setting(SERVICE, "shoal.https.log", switch, "false", "--https-log",
     "Write the routes' requests to each node's access log", level=3, lazy=True)
 ERROR_SHARE = Setting(SERVICE, "shoal.https.error-share",
     number(r"(50|[1-4]\d|[1-9])%?", "a percentage from 1% to 50%"),
-    "5%", "--https-error-share number", "Share of failed requests that is a failure if it lasts", level=3, lazy=True)
+    "5%", "--https-error-share number", "Share of failed requests that is a failure if it lasts", level=6)
 HTTPS_TRAEFIK: Setting[bool | None] = Setting(SERVICE, "shoal.https.traefik", switch, "auto", "--https-traefik",
     "Make routes of its labels for Traefik", unset=None, level=3)
 HTTPS_PROTOCOL = Setting(SERVICE, "shoal.https.protocol", choice("http", "h2c", "https"), "http",
