@@ -144,3 +144,19 @@ def test_flags_of_create_end_at_the_image():
     assert given["detach"] is None
     assert given["env"] == ("A=--detach=1",)
     assert flags_of("update", "web", "--detach=true")[0]["detach"] is True
+
+
+@pytest.mark.parametrize(
+    ("labels", "said"),
+    [
+        ('shoal.autoscale: 10-2, shoal.autoscale.cpu: "1"', "shoal.autoscale"),
+        ('shoal.https: "two words"', "shoal.https"),
+        ("shoal.https: a.test, shoal.https.error-share: 80%", "from 1% to 50%"),
+        ("shoal.backup.schedule: soon", "shoal.backup.schedule"),
+        ("shoal.backup.shedule: soon", "did you mean shoal.backup.schedule?"),
+    ],
+)
+def test_stack_config_refuses_invalid_settings(capsys, tmp_path, labels, said):
+    (file := tmp_path / "compose.yaml").write_text(f"services: {{web: {{image: a, deploy: {{labels: {{{labels}}}}}}}}}")
+    code, _, err = run(capsys, "stack", "config", "-c", str(file))
+    assert (code, said in err, "compose.yaml:1" in err) == (1, True, True), err

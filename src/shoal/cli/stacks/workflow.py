@@ -218,6 +218,9 @@ def print_project(given: dict[str, Any], *, skip_interpolation: bool) -> None:
             click.echo(f"warning: {warning}", err=True)
     else:
         project, stack = load_stack("", *files, problems, builds=True)
-        _raise_any(problems, *split_invalid(stack))
+        from shoal.cli.stacks.feature_checks import feature_refusals
+
+        stack, invalid = split_invalid(stack)
+        _raise_any(problems, stack, invalid or list(feature_refusals(stack)))
     problems.raise_any()
     click.echo(project_text(project, escapes_variables=not skip_interpolation), nl=False)

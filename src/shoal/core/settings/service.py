@@ -218,10 +218,12 @@ def check_labels(labels: Labels) -> None:
     """Check the labels that a user submits; stored ones may be of a later release. Raises InvalidArgument."""
     for label in sorted(labels):
         if label.startswith(PREFIX) and SERVICE.find(label) is None:
-            known = ", ".join(sorted(each for each in SERVICE if each.startswith(PREFIX)))
+            from difflib import get_close_matches
+
+            near = get_close_matches(label, SERVICE, n=1, cutoff=0.8)
+            reserved = f'labels starting with "{PREFIX}" are reserved for Shoal\'s own settings; rename or remove it'
             raise InvalidArgument(
-                f'unknown service label "{label}": labels starting with "{PREFIX}" are reserved for Shoal\'s '
-                f"own settings, which are {known}; remove it"
+                f'unknown service label "{label}": {f"did you mean {near[0]}?" if near else reserved}'
             )
     SERVICE.check(labels)
     if STRATEGY.of(labels) == BLUE_GREEN and CANARY.of(labels) not in (None, values.Canary(percent=100)):

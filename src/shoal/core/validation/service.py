@@ -265,6 +265,12 @@ def warnings_of(spec: ServiceSpec) -> list[str]:
         ignored.append(
             f"service label {FAILOVER} is for shared storage: a task still waits for the node that has its local volume"
         )
+    container = spec.task_template.container_spec
+    ignored += (
+        f"the container label {label} has no effect: settings belong under deploy.labels, or after --label"
+        for label in sorted(container.labels if container is not None else ())
+        if label not in spec.labels and SERVICE.find(label) is not None
+    )
     return [*ignored, *filter(None, [overlap_warning(spec), quorum_warning(spec)])]
 
 
