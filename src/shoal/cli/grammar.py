@@ -226,18 +226,20 @@ def _write_aliases(ctx: click.Context, formatter: click.HelpFormatter) -> None:
 
 
 def _write_options(command: click.Command, formatter: click.HelpFormatter) -> None:
-    rows = []
+    from shoal.cli.flag_subjects import grouped
+
+    rows = {}
     for param in command.params:
         if isinstance(param, click.Option) and not param.hidden:
             long = max(param.opts, key=len)
             short = next((opt for opt in param.opts if not opt.startswith("--")), "")
             left = f"{short}, " if short else "    "
             word = "" if param.is_flag else f" {param.metavar or param.type.name}"
-            rows.append((long, f"  {left}{long}{word}", param.help or ""))
-    if rows:
-        formatter.write("\nOptions:\n")
-        width = max(len(left) for _, left, _ in rows) + HELP_COLUMN_GAP
-        for _, left, text in sorted(rows):
+            rows[long] = f"  {left}{long}{word}", param.help or ""
+    width = max((len(left) for left, _ in rows.values()), default=0) + HELP_COLUMN_GAP
+    for heading, names in grouped(list(rows)).items():
+        formatter.write(f"\n{heading}:\n")
+        for left, text in (rows[name] for name in names):
             formatter.write(f"{left.ljust(width)}{text}\n".rstrip() + "\n")
 
 
@@ -248,6 +250,7 @@ class LazyGroup(click.Group):
         lazy: name → ("module:attribute", one line of help).
         aliases: other name → name.
         sections: heading → names, for the help of a large group; the other commands come last.
+        daily: commands of its groups → their help. The help begins with them, and their last words lead to them.
     """
 
     def __init__(
@@ -256,9 +259,11 @@ class LazyGroup(click.Group):
         lazy: dict[str, tuple[str, str]],
         aliases: dict[str, str] | None = None,
         sections: Mapping[str, Collection[str]] | None = None,
+        daily: Mapping[str, str] | None = None,
         **keywords: Any,
     ) -> None:
         super().__init__(*arguments, **keywords)
+        self._daily = daily or {}
         self._lazy = lazy
         self.aliases = aliases or {}
         self._sections = sections or {}
@@ -291,7 +296,8 @@ class LazyGroup(click.Group):
         if command is None:
             import difflib
 
-            near = difflib.get_close_matches(name, [*self._lazy, *self.aliases])
+            near = [f"`{ctx.command_path} {words}`" for words in self._daily if words.endswith(f" {name}")]
+            near += difflib.get_close_matches(name, [*self._lazy, *self.aliases])
             hint = f" Did you mean {near[0]}?" if near else ""
             raise WrongWords(f"unknown command: {ctx.command_path} {name}.{hint}", ctx)
         return self.aliases.get(name, name), command, args[1:]
@@ -309,6 +315,11 @@ class LazyGroup(click.Group):
         """Write the help in Docker's layout."""
         words = "COMMAND" if ctx.parent is not None else "[OPTIONS] COMMAND"
         formatter.write(f"Usage:  {ctx.command_path} {words}\n\n{self.help or ''}\n")
+        if self._daily:
+            width = max(map(len, self._daily)) + HELP_COLUMN_GAP
+            formatter.write("\nDaily Work:\n")
+            for name, text in self._daily.items():
+                formatter.write(f"  {name.ljust(width)}{text}\n")
         width = max(len(name) for name in self._lazy) + HELP_COLUMN_GAP
         grouped = {name for names in self._sections.values() for name in names}
         for title, names in {**self._sections, "Commands": self._lazy.keys() - grouped}.items():

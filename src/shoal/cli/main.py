@@ -47,9 +47,17 @@ COMMANDS: dict[str, tuple[str, str]] = {
     "inspect": ("shoal.cli.commands.inspect:inspect", "Show details of objects of any kind"),
     **TOP,
 }
+DAILY = {
+    "stack deploy": "Deploy a Compose file, or its changes",
+    "status": "Show what needs a person; with --since 12h, also what has happened",
+    "stack logs": "Read the logs of a stack's services",
+    "stack rollback": "Undo the last deployment",
+    "service run": "Run a one-off command, such as a migration",
+    "volume backup": "Back up a volume now",
+    "volume restore": "Bring a volume back from a backup",
+}
 # headings of the help, as in docker's
 SECTIONS = {
-    "Common Commands": ("exec", "images", "info", "ps", "pull", "push", "version"),
     "Swarm Commands": (
         "audit",
         "config",
@@ -73,6 +81,7 @@ SECTIONS = {
     cls=LazyGroup,
     lazy=COMMANDS,
     sections=SECTIONS,
+    daily=DAILY,
     context_settings={"help_option_names": ["--help"]},
     help="Manage a swarm of containers.",
 )

@@ -1,6 +1,6 @@
 import pytest
 
-from shoal.cli.main import COMMANDS, main, shoal
+from shoal.cli.main import COMMANDS, DAILY, main, shoal
 from tests.unit.cli.command_line import flags_of
 
 
@@ -160,3 +160,11 @@ def test_stack_config_refuses_invalid_settings(capsys, tmp_path, labels, said):
     (file := tmp_path / "compose.yaml").write_text(f"services: {{web: {{image: a, deploy: {{labels: {{{labels}}}}}}}}}")
     code, _, err = run(capsys, "stack", "config", "-c", str(file))
     assert (code, said in err, "compose.yaml:1" in err) == (1, True, True), err
+
+
+def test_the_help_leads_to_daily_work(capsys):
+    for words in DAILY:
+        assert run(capsys, *words.split(), "--help")[0] == 0
+    for word, real in (("deploy", "stack"), ("backup", "volume"), ("rollback", "stack")):
+        assert f"Did you mean `shoal {real} {word}`?" in run(capsys, word)[2]
+    assert "\nData and backups:\n      --backup-check" in run(capsys, "service", "create", "--help")[1]
