@@ -173,3 +173,10 @@ def test_only_data_that_a_task_writes_is_stamped() -> None:
     propagated = replace(mount("/mnt/cloud"), bind_options=BindOptions(propagation="rshared"))
     spec = spec_of("db", "data", "/srv/db", "/var/log", mount("pages", read_only=True), propagated)
     assert list(stamped_mounts(spec, "id", 1)) == ["data", "/srv/db"]
+
+
+@pytest.mark.parametrize("host", ["volume"], indirect=True)
+def test_a_removed_volume_is_missing_and_not_unmounted(host) -> None:
+    host.run_task()
+    shutil.rmtree(host.path.parent)
+    assert host.damage() == Damage.MISSING

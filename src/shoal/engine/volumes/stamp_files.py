@@ -51,13 +51,13 @@ class StampFiles:
         await in_own_thread(self._file(source).unlink)
 
     def _inspect(self, source: str, mounted_at: Sequence[tuple[int, str]]) -> Directory:
-        if (path := self._path(source)) is None:
-            return Directory()
-        real = Path(os.path.realpath(path))
+        path, volumes_root = self._path(source), self._volumes.copies_root.parent
+        # the disk of a volume that was removed is still mounted
+        real = Path(os.path.realpath(path or volumes_root))
         found = Directory(mount_points=tuple(str(each) for each in (real, *real.parents) if os.path.ismount(each)))
-        if not path.is_dir():
+        if path is None or not path.is_dir():
             return found
-        status, volumes_root = path.stat(), self._volumes.copies_root.parent
+        status = path.stat()
         marked_by, marked_generation = _read_mark(path)
         has_entries, has_files = _read_entries(path)
         others = (each.st_ino for each in _marked_mounts(mounted_at) if not os.path.samestat(each, status))
