@@ -163,7 +163,8 @@ class PostgresRecipe:
             return mounts
         if not self._former_source():
             raise self._options.fields["import"].error(f"there is no volume to import; mount it at {DATA}, as before")
-        return [*mounts, f"{self._former_source()}:/imported:ro"]
+        # it is only read, but a task that couldn't write to it wouldn't stay on its node
+        return [*mounts, f"{self._former_source()}:/imported"]
 
     def _job(self, role: str, labels: Json) -> Json:
         task = self._task(role, labels)

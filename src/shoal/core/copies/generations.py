@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from shoal.core.settings.service import BACKUP_EXTERNAL, QUORUM
 from shoal.core.view import SwarmView
 from shoal.model.base import replace
 from shoal.model.volumes.records import DataCopy
@@ -16,7 +17,7 @@ def refused_damage(view: SwarmView, copy: DataCopy) -> tuple[Damage, ...]:
     """Return the kinds of damage that nobody can have intended for a copy."""
     if copy.is_accepted or not copy.generation:
         return ()
-    return (*_ACCIDENTS, *_RESETS) if copy.is_damaged or _has_service(view, copy) else _ACCIDENTS
+    return (*_ACCIDENTS, *_RESETS) if copy.is_damaged or _is_needed(view, copy) else _ACCIDENTS
 
 
 def accepted(copy: DataCopy, stamp: Stamp) -> DataCopy:
@@ -34,7 +35,7 @@ def with_stamp(view: SwarmView, source: str, copy: DataCopy, report: NodeStamps 
         if stamp.damage or stamp.generation in (0, copy.generation):
             return copy
     elif damage := _damage(copy, stamp):
-        counts = _has_service(view, copy) if damage == Damage.MISSING else damage in refused_damage(view, copy)
+        counts = _is_needed(view, copy) if damage == Damage.MISSING else damage in refused_damage(view, copy)
         return replace(copy, damage=damage) if counts else accepted(copy, stamp)
     return replace(
         copy,
@@ -62,5 +63,7 @@ def _damage(copy: DataCopy, stamp: Stamp) -> Damage:
     return Damage.NONE if is_far_ahead else Damage.OLDER
 
 
-def _has_service(view: SwarmView, copy: DataCopy) -> bool:
-    return any(map(view.service, copy.service_ids))
+def _is_needed(view: SwarmView, copy: DataCopy) -> bool:
+    """Whether a service can't do without it. A member that could restore itself must still not outvote the others."""
+    labels = (each.spec.labels for each in map(view.service, copy.service_ids) if each is not None)
+    return any(QUORUM.of(each) or not BACKUP_EXTERNAL.of(each) for each in labels)

@@ -68,7 +68,8 @@ class Archiving:
     def _resume(self) -> History:
         """Archive the segments that a former primary has sent to this member, but not to the archive."""
         stored = self._archive.history(self.history.id)
-        for name in sorted(each.stem for each in self._wal.glob(f"archive_status/{'?' * 24}.done")):
+        received = [each.stem for each in self._wal.glob(f"archive_status/{'?' * 24}.done")]
+        for name in sorted([*received, *(each.name for each in self._wal.glob("*.history"))]):
             if name > stored.saved_segment > "" and not self._archive.segments(self.history, name):
                 # the next base backup makes up for it
                 with contextlib.suppress(Failure):
