@@ -78,7 +78,7 @@ def test_every_kind_of_finding_is_kept_with_its_times_and_first_cause(night, kin
     night.record(25, [finding(kind, text="later cause")])
     assert night.spans(kind) == [None]
     night.record(30, [])
-    assert (night.spans(kind), night.lines(kind)[0].text) == ([50], "first cause")
+    assert (night.spans(kind), night.lines(kind)[0].text.removeprefix("backup: ")) == ([50], "first cause")
     assert not INCIDENTS.all(night.view)
     assert not night.lines(since_ns=night.now_ns)
 

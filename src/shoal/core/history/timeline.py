@@ -10,6 +10,7 @@ from shoal.lib.units import SECOND_NS
 from shoal.model.base import Struct, replace
 from shoal.model.events import BACKED_UP, INCIDENT, TASK_FAILED, Event, Successes
 from shoal.model.status.finding import FAILURE, RISK
+from shoal.model.status.kinds import BACKUP
 
 # what begins and ends within this time of each other is taken to have one cause
 TOGETHER_NS = 30 * SECOND_NS
@@ -18,7 +19,7 @@ _SENTENCES = {
     "created": "created with {image}",
     "released": "released as revision {revision}",
     "changed": "changed",
-    "edited": "changed",
+    "edited": "{kind} changed",
     "rolled-back": "rolled back to {image}",
     "paused": "update paused",
     "awaits-promotion": "canaries await promotion",
@@ -113,7 +114,7 @@ def _incident(entry: Event) -> Line:
         ended_ns=int(about["end"] or 0),
         kind=about["finding"],
         subject=about["name"],
-        text=about["text"],
+        text=_with_kind(about["finding"], about["text"].removeprefix(f"{about['name']}: ")),
         severity=entry.action,
         remedy=about["remedy"],
         services=tuple(about["services"].split()),
@@ -122,8 +123,13 @@ def _incident(entry: Event) -> Line:
     )
 
 
+def _with_kind(kind: str, text: str) -> str:
+    """The status of the present shows the kind beside the text, and the texts about backups rely on that."""
+    return f"{kind}: {text}" if kind == BACKUP else text
+
+
 def _change(entry: Event) -> Line:
-    about = defaultdict(str, entry.attributes)
+    about = defaultdict(str, entry.attributes, kind="settings" if entry.kind == "cluster" else entry.kind)
     sentence = "{count} tasks failed, the first on {node}" if about["count"] else _SENTENCES[entry.action]
     text = sentence.format_map(about)
     if by := entry.author or entry.actor:
