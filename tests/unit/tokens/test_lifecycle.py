@@ -97,6 +97,20 @@ async def test_the_trail_has_names_but_no_values_and_is_part_of_snapshots(team):
     assert other.audit.all() == team.store.audit.all()
 
 
+@with_team
+async def test_a_person_claims_a_name_but_a_token_has_its_own_and_sees_only_its_past(team):
+    client, claim = await team.token(), {"X-Shoal-Author": "zo%C3%AB@desk%1B"}
+    await team.root.call("POST", "/services/create", service(name="one"), headers=claim)
+    await client.call("POST", "/services/create", service(name="two"), headers=claim)
+    await team.root.call("DELETE", "/services/shop_one")
+    entries = (await client.get("/shoal/timeline"))["Entries"]
+    assert [(each["Subject"], each["By"]) for each in entries[-3:]] == [
+        ("shop_one", "zoë@desk\\x1b"), ("shop_two", "token:ci"), ("shop_one", ""),
+    ]  # fmt: skip
+    assert "bank" not in str(entries)
+    assert "bank" in str(await team.root.get("/shoal/timeline"))
+
+
 def test_the_trail_is_bounded_and_nobody_flushes_out_the_entries_of_another():
     first = AuditEntry(action="exec", subject="task", actor="uid:0")
     trail = AuditTrail(
