@@ -40,10 +40,13 @@ class DataRequests:
 
             await end.send(await handle(self._engine, self._parts, call))
             return
+        from shoal.agent.backups.archives import ArchiveCall, NodeArchives
         from shoal.agent.backups.saving import BackupCall, NodeBackups
 
         if isinstance(call, BackupCall):
             await NodeBackups(self._engine, self._parts, self._moves.places, self._private).handle(end, call)
+        elif isinstance(call, ArchiveCall):
+            await NodeArchives(self._engine, self._parts, self._moves.places, end, receive).handle(call)
         else:
             await self._moves.handle(end, receive, call)
 

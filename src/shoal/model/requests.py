@@ -99,6 +99,12 @@ class RunRequest(Spec):
     detach: bool = False
 
 
+class StackRunRequest(RunRequest):
+    """Body of `POST /shoal/stacks/{name}/run`. `spec`: a service of the stack, as its next deployment would have it."""
+
+    spec: ServiceSpec = ServiceSpec()
+
+
 class ExecRequest(Spec):
     """Request body for creating an exec."""
 

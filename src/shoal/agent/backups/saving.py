@@ -6,33 +6,28 @@ the writers never wait for a repository. Everything that can be checked is check
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import socket
-from collections.abc import AsyncIterator, Sequence
 from pathlib import Path
-
-import msgspec
 
 from shoal.agent.backups.commands import run_command
 from shoal.agent.backups.restores import NodeRestores
+from shoal.agent.backups.still_copies import StillCopies
 from shoal.agent.node_parts import NodeParts
 from shoal.agent.volumes.progress import ProgressMeter
 from shoal.agent.volumes.staging import StagedCopies
-from shoal.agent.volumes.users import plain_volume, refuse_strangers, running_writers, unwritten
+from shoal.agent.volumes.users import plain_volume
 from shoal.core.services.data_sources import is_folder
 from shoal.engine.backups import DUMP_FILE, STATE_FILE, STATE_KEY_FILE, Restic
 from shoal.engine.engine import RuncEngine
 from shoal.engine.volumes.copies.changes import usage_of
-from shoal.engine.volumes.copies.programs import require
 from shoal.engine.volumes.copies.rsync import Passes
-from shoal.engine.volumes.local_volumes import DATA, RECORD_FILE
-from shoal.errors import Conflict, NotFound, ShoalError
-from shoal.lib.supervise import cancel_and_wait
-from shoal.lib.threads import in_own_thread, uninterrupted, write_in_thread
-from shoal.model.backups import DUMP, FILES, LIVE, PAUSE, Snapshot
+from shoal.engine.volumes.local_volumes import DATA
+from shoal.errors import Conflict, ShoalError
+from shoal.lib.threads import in_own_thread, write_in_thread
+from shoal.model.backups import DUMP, FILES, LIVE, Snapshot
 from shoal.model.base import replace
-from shoal.model.containers.container import TASK_ID_LABEL, Container, RunStatus
+from shoal.model.containers.container import TASK_ID_LABEL, RunStatus
 from shoal.model.relay import Done
 from shoal.model.volumes import calls
 from shoal.model.volumes.stamps import Damage
@@ -47,10 +42,6 @@ BackupCall = (
     | calls.LoadDump
     | calls.RehearseRestore
 )
-# the longest that a backup keeps a service from working, besides the time that it takes to stop
-MAX_STILL_SECONDS = 300.0
-# The keeper ends a pause this long after the daemon last put that off.
-THAW_SECONDS = 10.0
 MAX_DUMP_SILENCE_SECONDS = 3600.0
 
 
@@ -63,6 +54,7 @@ class NodeBackups:
         self._places = places
         self._private = private
         self._meter = ProgressMeter()
+        self._copies = StillCopies(engine, parts, self._meter)
 
     async def handle(self, end: NodeEnd, call: BackupCall) -> None:
         """Answer the request. Raises ShoalError."""
@@ -132,10 +124,10 @@ class NodeBackups:
                 directories = [await self._live(*each) for each in zip(names, directories, strict=True)]
             elif kind == FILES:
                 self._meter.begin("looking for disk space")
-                size_bytes = await self._size_bytes(names)
+                size_bytes = await self._copies.size_bytes(names)
                 await space.enter_async_context(self._places.reserving(size_bytes, ", or back up a dump"))
                 self._meter.begin_filling("copying", self._places.staging_area.free_bytes, size_bytes)
-                await self._copy(end, call, names, directories)
+                await self._copies.make(end, call, names, directories)
             elif kind == DUMP:
                 await self._dump(call, directories[0] / DATA / DUMP_FILE)
             else:
@@ -156,15 +148,11 @@ class NodeBackups:
         if not is_folder(name):
             return path.parent
         passes = Passes(path)
-        async with self._places.reserving(await self._size_bytes([name]), ""):
+        async with self._places.reserving(await self._copies.size_bytes([name]), ""):
             flaws = [await passes.to_directory(spare / DATA, is_last=False) for _ in range(2)]
         if not passes.has_passed:
             raise ShoalError(f"rsync failed: {flaws[-1]}")
         return spare
-
-    async def _size_bytes(self, names: Sequence[str]) -> int:
-        paths = [Path(plain_volume(self._engine, name).mountpoint) for name in names]
-        return sum([(await in_own_thread(usage_of, path)).size_bytes for path in paths])
 
     async def _upload(
         self, restic: Restic, directory: Path, wanted: Snapshot, swarm_id: str, is_live: bool
@@ -176,74 +164,6 @@ class NodeBackups:
 
         show(0.0)
         return await restic.save(directory, wanted, swarm_id, is_live, show)
-
-    async def _copy(self, end: NodeEnd, call: calls.SaveSnapshots, names: list[str], directories: list[Path]) -> None:
-        """Fill the directories with the volumes' files as of one moment."""
-        require("rsync")
-        volumes = [plain_volume(self._engine, name) for name in names]
-        if call.consistency != PAUSE:
-            refuse_strangers(running_writers(self._engine, names))
-        copies = [(Passes(Path(each.mountpoint)), path / DATA) for each, path in zip(volumes, directories, strict=True)]
-        for volume, directory in zip(volumes, directories, strict=True):
-            (directory / RECORD_FILE).write_bytes(msgspec.json.encode(volume))
-        for passes, target in copies:
-            # the second pass takes what has changed during the first, which may have been long
-            flaws = [await passes.to_directory(target, is_last=False) for _ in range(2)]
-            if not passes.has_passed:
-                raise ShoalError(f"rsync failed: {flaws[-1]}")
-        self._meter.begin("copying the last changes")
-        still = self._paused(names) if call.consistency == PAUSE else self._stopped(end, names)
-        try:
-            async with asyncio.timeout(call.stop_seconds + MAX_STILL_SECONDS), still:
-                for passes, target in copies:
-                    await passes.to_directory(target, is_last=True)
-        except TimeoutError:
-            raise Conflict(
-                f"the service would have been away for more than {MAX_STILL_SECONDS:g} s, and goes on: "
-                "back up a dump instead of the files"
-            ) from None
-
-    @contextlib.asynccontextmanager
-    async def _stopped(self, end: NodeEnd, names: Sequence[str]) -> AsyncIterator[None]:
-        async with self._parts.gates.holding(names):
-            if running_writers(self._engine, names):
-                await end.send(calls.StopWanted())
-            while writers := running_writers(self._engine, names):
-                with contextlib.suppress(NotFound):
-                    await self._engine.wait(writers[0].id)
-            with unwritten(self._engine, names):
-                yield
-
-    @contextlib.asynccontextmanager
-    async def _paused(self, names: Sequence[str]) -> AsyncIterator[None]:
-        deadlines = self._engine.deadlines
-
-        async def put_off(container: Container) -> None:
-            await deadlines.thaw_at(container.id, self._parts.clock.boot_seconds() + THAW_SECONDS)
-
-        async def keep_putting_off(container: Container) -> None:
-            while True:
-                await asyncio.sleep(THAW_SECONDS / 4)
-                await put_off(container)
-
-        async with contextlib.AsyncExitStack() as stack:
-            await stack.enter_async_context(self._parts.gates.holding(names))
-            # one that a user has paused stays so
-            for container in (each for each in running_writers(self._engine, names) if not each.state.paused):
-                await put_off(container)
-                stack.push_async_callback(lambda each: uninterrupted(self._resume(each)), container)
-                stack.push_async_callback(cancel_and_wait, asyncio.create_task(keep_putting_off(container)))
-                await uninterrupted(self._engine.changes.pause(container.id))
-            paused = {each.id for each in running_writers(self._engine, names)}
-            yield
-            writers = {each.id for each in running_writers(self._engine, names)}
-            if writers != paused or not all(map(deadlines.is_frozen, writers)):
-                raise Conflict("a container has gone on while its volume had to be still")
-
-    async def _resume(self, container: Container) -> None:
-        with contextlib.suppress(Conflict, NotFound):
-            await self._engine.changes.unpause(container.id)
-        await self._engine.deadlines.thaw_at(container.id, None)
 
     async def _dump(self, call: calls.SaveSnapshots, path: Path) -> None:
         """Write the output of the command to a file; only its exit code tells whether that is complete."""

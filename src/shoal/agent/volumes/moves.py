@@ -21,7 +21,7 @@ from shoal.engine.volumes.copies.changes import flush, usage_of
 from shoal.engine.volumes.copies.folders import HostFolders, copy_name
 from shoal.engine.volumes.copies.programs import require
 from shoal.engine.volumes.local_volumes import DATA
-from shoal.errors import Conflict, ShoalError
+from shoal.errors import Conflict, NotFound, ShoalError
 from shoal.lib.locks import NamedLocks
 from shoal.lib.threads import in_own_thread, uninterrupted
 from shoal.model.relay import Done
@@ -75,10 +75,22 @@ class NodeMoves:
                 await uninterrupted(self._switch.adopt(call))
             case calls.DiscardCopies():
                 await uninterrupted(self._switch.discard(call))
+            case calls.RemoveVolumes():
+                await self._remove(call.volumes)
             case calls.RetireVolumes():
                 await uninterrupted(self._switch.retire(call.volumes))
                 self._passes = {name: each for name, each in self._passes.items() if name not in call.volumes}
         return None
+
+    async def _remove(self, names: tuple[str, ...]) -> None:
+        refuse_strangers(users(self._engine, names))
+        # the node may not have heard yet that their tasks are gone
+        for container in users(self._engine, names):
+            with contextlib.suppress(NotFound):
+                await self._engine.remove(container.id)
+        for name in names:
+            with contextlib.suppress(NotFound):
+                await self._engine.volumes.remove(name)
 
     def _survey(self, call: calls.SurveyVolumes) -> calls.VolumesFound:
         local = self._engine.volumes.local()
@@ -103,7 +115,8 @@ class NodeMoves:
         return calls.Measured(size_bytes=sum(sizes), labels={each.name: each.labels for each in volumes})
 
     async def _check_target(self, call: calls.CheckTarget) -> None:
-        require("restic" if call.is_restore else "rsync")
+        if not call.is_import:
+            require("restic" if call.is_restore else "rsync")
         for name in {each.name for each in self._engine.volumes.local()}.intersection(call.volumes):
             if not call.is_restore:
                 raise Conflict(f"{socket.gethostname()} has a volume {name} already: {removal_advice(name)}")

@@ -5,22 +5,24 @@ The leader answers all, since it has the nodes' streams and the progress. Handle
 
 from __future__ import annotations
 
+from contextlib import aclosing
 from urllib.parse import unquote
 
 from aiohttp import web
 
 from shoal.api.requests import actor_of, flag, read_body, read_view, require_manager
-from shoal.api.responses import empty_response, json_response
+from shoal.api.responses import empty_response, encode, json_response
 from shoal.api.routing import Route, Scope
+from shoal.api.streams import MULTIPLEXED, frame, run_until_gone
 from shoal.core.backups.origins import saving_id
 from shoal.core.tasks.reachability import is_down
-from shoal.errors import InvalidArgument, NotFound
+from shoal.errors import Conflict, InvalidArgument, NotFound, ShoalError
 from shoal.manager.lookup import find_node
 from shoal.manager.volumes.work import DataWork
-from shoal.model.backups import BACKUPS
+from shoal.model.backups import BACKUPS, LIVE, PAUSE, STOP
 from shoal.model.tokens import ADMIN, DEPLOY
 from shoal.model.volumes.moves import MOVES
-from shoal.model.volumes.requests import AcceptRequest, MoveRequest, RestoreVolumeRequest
+from shoal.model.volumes.requests import AcceptRequest, ImportRequest, MoveRequest, RestoreVolumeRequest
 
 
 async def _work(request: web.Request) -> DataWork:
@@ -60,6 +62,77 @@ async def restore(request: web.Request) -> web.Response:
 
     body = await read_body(request, RestoreVolumeRequest)
     return json_response({"ID": (await begin_restore(await _work(request), _name(request), body)).id}, 202)
+
+
+async def begin_import(request: web.Request) -> web.Response:
+    """Begin to import volumes; return the id of the move that awaits their archives, and those without a service."""
+    from shoal.core.backups.imports import services_with
+    from shoal.manager.volumes import archives
+
+    body, work = await read_body(request, ImportRequest), await _work(request)
+    begun = await archives.begin_import(work, body)
+    unused = [name for name in begun.volumes if not services_with(work.store.view, name)]
+    return json_response({"ID": begun.id, "Unused": unused}, 202)
+
+
+async def upload(request: web.Request) -> web.Response:
+    """Take the piece `number` of an import; with `last`, it ends an archive. Unless it is `Taken`, send it again."""
+    number, data = request.query.get("number", ""), await request.read()
+    if not (number.isdecimal() and len(number) < 20):
+        raise InvalidArgument("number: count the pieces of an import from 0")
+    found = require_manager(request).leader.data_work.uploads.get(request.match_info["id"])
+    if found is None:
+        raise Conflict("this import has ended")
+    return json_response({"Taken": await found.offer(int(number), data, flag(request, "last"))})
+
+
+async def export(request: web.Request) -> web.StreamResponse:
+    """Stream frames as for logs: a tar archive as standard output, and its progress in JSON as standard error."""
+    from shoal.api.views.swarm_volumes import progress_view
+    from shoal.manager.volumes import archives
+
+    work, name, consistency = await _work(request), _name(request), request.query.get("consistency", STOP)
+    if consistency not in (STOP, PAUSE, LIVE):
+        raise InvalidArgument(f'--consistency "{consistency}": use {STOP}, {PAUSE} or {LIVE}')
+    node_id = archives.node_to_export(work.store.view, name, request.query.get("node", ""), consistency)
+    response = web.StreamResponse(headers={"Content-Type": MULTIPLEXED})
+    await response.prepare(request)
+
+    async def send() -> None:
+        try:
+            async with aclosing(archives.export(work, name, node_id, consistency)) as items:
+                async for item in items:
+                    await response.write(
+                        frame("stdout", item)
+                        if isinstance(item, bytes)
+                        else frame("stderr", encode(progress_view(item)))
+                    )
+            # an empty frame says that the archive is complete
+            await response.write(frame("stdout", b""))
+        except ShoalError as error:
+            await response.write(frame("systemerr", error.message.encode()))
+
+    await run_until_gone(request, send())
+    return response
+
+
+async def list_stack_volumes(request: web.Request) -> web.Response:
+    """Return the volumes that would go with a stack, and those that would stay."""
+    from shoal.manager.volumes.stack_removal import find_volumes
+
+    work, containers = await _work(request), require_manager(request).remote_containers
+    return json_response(await find_volumes(work, containers, request.match_info["name"], actor_of(request)))
+
+
+async def remove_stack_volumes(request: web.Request) -> web.Response:
+    """Remove each `volume` of a stack that has no services any more, on all nodes; return what was removed."""
+    from shoal.manager.volumes.stack_removal import find_volumes, remove_volumes
+
+    work, stack = await _work(request), request.match_info["name"]
+    found = await find_volumes(work, require_manager(request).remote_containers, stack, actor_of(request))
+    chosen = [each for each in found if each.name in request.query.getall("volume", ()) and not each.kept_because]
+    await remove_volumes(work, stack, chosen)
+    return json_response(chosen)
 
 
 async def accept(request: web.Request) -> web.Response:
@@ -166,6 +239,11 @@ ROUTES = (
     Route("POST", "/shoal/volumes/{name}/cancel", cancel, ADMIN, Scope.LEADER),
     Route("POST", "/shoal/volumes/{name}/backup", back_up, DEPLOY, Scope.LEADER),
     Route("POST", "/shoal/volumes/{name}/rehearse", rehearse, ADMIN, Scope.LEADER),
+    Route("POST", "/shoal/volumes/{name}/export", export, ADMIN, Scope.LEADER),
+    Route("POST", "/shoal/volumes/import", begin_import, ADMIN, Scope.LEADER),
+    Route("POST", "/shoal/moves/{id}/pieces", upload, ADMIN, Scope.LEADER),
+    Route("GET", "/shoal/stacks/{name}/volumes", list_stack_volumes, DEPLOY, Scope.LEADER),
+    Route("DELETE", "/shoal/stacks/{name}/volumes", remove_stack_volumes, DEPLOY, Scope.LEADER),
     Route("GET", "/shoal/moves/{id}", inspect_move, ADMIN, Scope.LEADER),
     Route("GET", "/shoal/backups", list_backups, DEPLOY, Scope.LEADER),
     Route("GET", "/shoal/snapshots", list_snapshots, ADMIN, Scope.LEADER),

@@ -42,11 +42,11 @@ NOTE_SECONDS = 3.0
 MAX_REFUSALS_PER_MINUTE = 30
 # by their last word: requests that reveal keys or the files of a container
 _SENSITIVE_READS = ("swarm", "unlockkey", "archive", "export", "ws")
-_ERASES_HISTORY = ("DELETE", "/shoal/stacks/{name}/deployments")
+_ERASING = (("DELETE", "/shoal/stacks/{name}/deployments"), ("DELETE", "/shoal/stacks/{name}/volumes"))
 _NAMES_IMAGES = ("/build", "/images/{name:.+}/tag")
 # the store records what these change; the others change nothing or belong to an earlier request
 _UNNOTED = re.compile(
-    r"(/shoal)?/(services|secrets|configs|stacks|tokens|audit|exec)\b.*|/networks/(create|\{id\})|.*/(resize|wait)"
+    r"(/shoal)?/(services|secrets|configs|stacks|tokens|audit|exec)\b.*|/networks/(create|\{id\})|.*/(resize|wait|pieces)"
 )
 
 
@@ -54,7 +54,7 @@ async def note_request(request: web.Request, route: Route) -> None:
     """Record a request before it is carried out, if the trail wouldn't have it otherwise. Raises ShoalError."""
     if request.method == "GET":
         is_notable = route.path.rpartition("/")[2] in _SENSITIVE_READS
-    elif (request.method, route.path) == _ERASES_HISTORY:
+    elif (request.method, route.path) in _ERASING:
         is_notable = True
     else:
         is_notable = request.method not in ("HEAD", "OPTIONS") and not _UNNOTED.fullmatch(route.path)

@@ -23,7 +23,7 @@ from shoal.errors import InvalidArgument, NotFound
 from shoal.manager.lookup import find_container, find_object, find_service, find_task
 from shoal.model.deployments import DeploymentStart
 from shoal.model.objects import Config, Network, Secret, Service
-from shoal.model.requests import DeploymentRequest, ExecRequest, StackCheckRequest
+from shoal.model.requests import DeploymentRequest, ExecRequest, StackCheckRequest, StackRunRequest
 from shoal.model.specs import ConfigSpec, NetworkSpec, SecretSpec, ServiceSpec
 from shoal.model.tokens import DEPLOY
 from shoal.store.view import View
@@ -121,6 +121,8 @@ async def check_body(request: web.Request, route: Route, view: View, scope: Toke
         specs = [find_service(view, request.match_info["id"]).spec]
     elif route.path in ("/services/create", "/services/{id}/update"):
         specs = [await read_body(request, ServiceSpec)]
+    elif route.path == "/shoal/stacks/{name}/run":
+        specs = [(await read_body(request, StackRunRequest)).spec]
     elif route.path == "/shoal/stacks/plan":
         plan = await read_body(request, DeploymentRequest)
         specs, removed = [*plan.services, *plan.secrets, *plan.configs], plan.removed

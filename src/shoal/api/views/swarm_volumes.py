@@ -50,13 +50,14 @@ def move_view(view: View, move: Move, progress: Progress | None) -> Json:
         "Source": node_name(view.node(move.source_id), move.source_id),
         "Target": node_name(view.node(move.target_id), move.target_id),
         "Snapshots": move.snapshots,
+        "Imported": move.is_import,
         "Phase": str(move.phase),
         "Tidy": move.is_tidy,
         "SpareDown": is_down(view.node(move.spare_id)),
         "Error": move.error,
         "Starting": awaited_start(view, move),
         "StartError": restart_error(view, move),
-        "Progress": _progress_view(progress),
+        "Progress": progress_view(progress),
     }
 
 
@@ -82,14 +83,14 @@ def backup_view(key: str, state: BackupState, progress: Mapping[str, Progress]) 
     return {
         "Results": state.results,
         "Doing": progress.get(key, Progress()).text,
-        "Progress": _progress_view(progress.get(key)),
+        "Progress": progress_view(progress.get(key)),
         "Error": state.error,
         "Warning": state.warning,
         "LastSuccess": _time(state.succeeded_at_ns),
         "Snapshots": [snapshot_view(each) for each in state.snapshots],
         "Rehearsal": {
             "Results": state.rehearsal.results,
-            "Progress": _progress_view(progress.get(rehearsal_key(key))),
+            "Progress": progress_view(progress.get(rehearsal_key(key))),
             "Error": "it was cancelled" if state.rehearsal.is_cancelled else state.rehearsal.error,
             "Outcome": state.rehearsal.outcome,
             "LastSuccess": _time(state.proven_at_ns),
@@ -97,7 +98,7 @@ def backup_view(key: str, state: BackupState, progress: Mapping[str, Progress]) 
     }
 
 
-def _progress_view(progress: Progress | None) -> Json:
+def progress_view(progress: Progress | None) -> Json:
     progress = progress or Progress()
     return {"Text": progress.text, "Current": progress.done_bytes, "Total": progress.total_bytes}
 

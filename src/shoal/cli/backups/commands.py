@@ -11,7 +11,7 @@ from shoal.cli.grammar import command, flag
 from shoal.cli.node_lookup import resolve
 from shoal.cli.session import Column, connect, fail_with, print_list
 from shoal.cli.volumes.listing import ago
-from shoal.cli.volumes.progress import Display, answers, follow_move, full_name, volume_path
+from shoal.cli.volumes.progress import Display, answers, follow_move, full_name, print_replaced, volume_path
 from shoal.client.connection import Client
 from shoal.errors import InvalidArgument, ShoalError
 
@@ -20,21 +20,30 @@ SHORT_ID_CHARACTERS = 8
 _REPOSITORY = flag("--repository", "string", "Secret that describes the repository (default: that of the service)")
 
 
-@command("backup", "[OPTIONS] [VOLUME]", "Back up a volume now, as the labels of its service say")
+@command("backup", "[OPTIONS] [VOLUME...]", "Back up a volume now, as the labels of its service say")
 @flag("--detach", text="Don't wait for the end", short="-d")
 @flag("--new-repository", text="Start anew if the repository is gone or was replaced")
+@flag("--rehearse", text="Then prove that the backup restores")
 @flag("--swarm", text="Back up the swarm's own state instead")
-@click.argument("name", metavar="VOLUME", default="")
-def back_up(name: str, detach: bool | None, new_repository: bool | None, swarm: bool | None) -> None:
-    """Make a backup, and wait for it."""
-    if bool(name) == bool(swarm):
+@click.argument("names", metavar="VOLUME", nargs=-1)
+def back_up(names: tuple[str, ...], detach: bool | None, swarm: bool | None, **given: bool | None) -> None:
+    """Make backups one after the other, and wait for them."""
+    if any(names) == bool(swarm):
         raise InvalidArgument("name a volume, or use --swarm")
-    client, subject = connect(), name or "the swarm"
-    awaited = client.post(volume_path(name or SWARM, "backup"), query={"newRepository": bool(new_repository)})
-    if detach:
-        click.echo(name or SWARM)
-        return
-    fail_with([error for state in _results(client, name or "swarm", awaited) for error in _report(subject, state)])
+    if given["rehearse"] and (detach or swarm):
+        raise InvalidArgument("--rehearse can't be used with --detach or --swarm: leave one out")
+    client, errors = connect(), []
+    for name in (SWARM,) if swarm else names:
+        awaited = client.post(volume_path(name, "backup"), query={"newRepository": bool(given["new_repository"])})
+        if detach:
+            click.echo(name)
+            continue
+        states = _results(client, "swarm" if swarm else name, awaited)
+        failures = [error for state in states for error in _report("the swarm" if swarm else name, state)]
+        if given["rehearse"] and not failures:
+            failures = _await_rehearsals(client, name, client.post(volume_path(name, "rehearse")))
+        errors += failures
+    fail_with(errors)
 
 
 @command("rehearse", "[OPTIONS] VOLUME", "Prove that a volume's newest backup restores, without touching its service")
@@ -43,17 +52,23 @@ def back_up(name: str, detach: bool | None, new_repository: bool | None, swarm: 
 @click.argument("name", metavar="VOLUME")
 def rehearse(name: str, detach: bool | None, node: str | None) -> None:
     """Rehearse a restore, and wait for it."""
-    client, errors = connect(), []
+    client = connect()
     awaited = client.post(volume_path(name, "rehearse"), query={"node": resolve(client, node or "")})
     if detach:
         click.echo(name)
         return
+    fail_with(_await_rehearsals(client, name, awaited))
+
+
+def _await_rehearsals(client: Client, name: str, awaited: dict[str, int]) -> list[str]:
+    """Print the outcomes, and return the errors."""
+    errors = []
     for result in _results(client, name, awaited, "Rehearsal"):
         if result["Error"]:
             errors.append(f"the rehearsal of {name} failed: {result['Error']}")
         else:
             click.echo(f"Rehearsed {name}: {result['Outcome']}.")
-    fail_with(errors)
+    return errors
 
 
 def _results(client: Client, name: str, awaited: dict[str, int], part: str = "") -> Iterator[Any]:
@@ -134,10 +149,4 @@ def restore(name: str, detach: bool | None, **given: str | None) -> None:
     move = follow_move(client, move_id)
     for volume, snapshot_id in move["Snapshots"].items():
         click.echo(f"Restored {volume} on {move['Target']} from snapshot {snapshot_id[:SHORT_ID_CHARACTERS]}.")
-    folders = [each for each in move["Volumes"] if each.startswith("/")]
-    if folders:
-        click.echo("A folder that it has replaced stays beside the new one as NAME.old-TIME until you remove it.")
-    if move["Source"] == move["Target"] and folders != move["Volumes"]:
-        click.echo("The data that it has replaced is kept there for a day.")
-    elif move["Source"] not in ("", move["Target"]):
-        click.echo(f"The copy on {move['Source']} is outdated now, and stays until you remove it.")
+    print_replaced(move)

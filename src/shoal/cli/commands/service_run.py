@@ -8,7 +8,7 @@ import signal
 import sys
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 from typing import Any
 
@@ -32,44 +32,59 @@ REPORT_SECONDS = 5.0
 OUTAGE_SECONDS = 30.0
 
 
+def one_off_flags(function: Any) -> Any:
+    for add in (
+        flag("--workdir", "string", "Working directory in the container", short="-w"),
+        flag("--user", "string", "User to run as (USER[:GROUP])", short="-u"),
+        flag("--tty", text="Allocate a pseudo-terminal", short="-t"),
+        flag("--interactive", text="Keep standard input open", short="-i"),
+        flag("--env", "list", "Environment variables", short="-e", many=True),
+        flag("--entrypoint", "string", "Program that replaces the service's entrypoint"),
+        flag("--detach", text="Run it in the background, and print its name", short="-d"),
+    ):
+        function = add(function)
+    return function
+
+
 @command("run", "[OPTIONS] SERVICE COMMAND [ARG...]", "Run a command in a one-off task", flags_end_at_argument=True)
-@flag("--detach", text="Run it in the background, and print its name", short="-d")
-@flag("--entrypoint", "string", "Program that replaces the service's entrypoint")
-@flag("--env", "list", "Environment variables", short="-e", many=True)
-@flag("--interactive", text="Keep standard input open", short="-i")
-@flag("--tty", text="Allocate a pseudo-terminal", short="-t")
-@flag("--user", "string", "User to run as (USER[:GROUP])", short="-u")
+@one_off_flags
 @flag("--with-volumes", text="Also mount the volumes and folders that the service writes to")
-@flag("--workdir", "string", "Working directory in the container", short="-w")
 @click.argument("name", metavar="SERVICE")
 @click.argument("words", nargs=-1, required=True, metavar="COMMAND")
 def run(name: str, words: tuple[str, ...], **given: Any) -> None:
     """Run a command, and exit with its code."""
+    body = one_off_request(words, given) | {"WithVolumes": bool(given["with_volumes"])}
+    run_one_off(connect(), f"/shoal/services/{name}/run", body)
+
+
+def one_off_request(words: tuple[str, ...], given: Json) -> Json:
     has_terminal, sends_input = bool(given["tty"]), bool(given["interactive"])
     if has_terminal and sends_input and not sys.stdin.isatty():
         raise InvalidArgument("the input device is not a TTY")
-    body = {
-        "Args": words[1:] if words[0] == "--" else words,
+    return {
+        "Args": words[1:] if words[:1] == ("--",) else words,
         "Entrypoint": given["entrypoint"],
         "Env": [f"{each}={os.environ[each]}" if each in os.environ else each for each in given["env"]],
         "User": given["user"] or "",
         "Dir": given["workdir"] or "",
         "TTY": has_terminal,
         "OpenStdin": sends_input,
-        "WithVolumes": bool(given["with_volumes"]),
         "Detach": bool(given["detach"]),
     }
-    client = connect()
+
+
+def run_one_off(client: Client, path: str, body: Json, headers: Mapping[str, str] | None = None) -> None:
+    """Have the task created, and unless it is detached, exit with its code."""
     with needs_current_release():
-        made = client.post(f"/shoal/services/{name}/run", body)
+        made = client.post(path, body, headers=headers)
     print_warnings(made)
-    if given["detach"]:
+    if body["Detach"]:
         click.echo(made["Name"])
         return
     with _leased(client, made["ID"]):
         task = _wait_for_task(client, made["ID"], ("starting", "running", *ENDED), START_SECONDS)
         if task["Status"]["State"] not in ENDED:
-            _attach(client, task, has_terminal, sends_input)
+            _attach(client, task, body["TTY"], body["OpenStdin"])
         status = _wait_for_end(client, made["ID"])
     if status["State"] != "complete":
         code, reason = status.get("ContainerStatus", {}).get("ExitCode", 0), status.get("Err") or "the task was stopped"

@@ -11,7 +11,7 @@ import click
 
 from shoal.cli.commands.service import print_services, print_tasks
 from shoal.cli.grammar import LazyGroup, command, flag
-from shoal.cli.session import Column, connect, fail_with, filter_query, print_list
+from shoal.cli.session import Column, confirm, connect, fail_with, filter_query, needs_current_release, print_list
 from shoal.cli.stacks.objects import KINDS, found_by_stack, id_of
 from shoal.client.connection import Client, RemoteError
 from shoal.errors import ShoalError
@@ -23,6 +23,7 @@ POLL_SECONDS = 0.2
 stack = LazyGroup(
     "stack",
     lazy={
+        "build": (f"{_HERE}_deploy:build", "Build the images of a stack, and deploy nothing"),
         "config": (f"{_HERE}_deploy:config", "Show the files as one, with variables replaced"),
         "deploy": (f"{_HERE}_deploy:deploy", "Create or update a stack"),
         "history": (f"{_HERE}_history:history", "List the last deployments of a stack"),
@@ -32,6 +33,7 @@ stack = LazyGroup(
         "ps": (f"{_HERE}:list_tasks", "List the tasks of a stack"),
         "rm": (f"{_HERE}:remove", "Remove stacks"),
         "rollback": (f"{_HERE}_history:rollback", "Undo the last deployment of a stack"),
+        "run": (f"{_HERE}_deploy:run", "Run a one-off command with a service as the files describe it now"),
         "services": (f"{_HERE}:list_services", "List the services of a stack"),
     },
     aliases={"list": "ls", "remove": "rm", "down": "rm", "up": "deploy"},
@@ -90,14 +92,19 @@ def list_services(name: str, filter: tuple[str, ...], format: str | None, quiet:
 
 @command("rm", "[OPTIONS] STACK [STACK...]", "Remove stacks")
 @flag("--detach", text="Do not wait for their tasks (default)", short="-d")
+@flag("--force", text="Don't ask before removing volumes", short="-f")
+@flag("--volumes", text="Also remove their volumes with all data, on all nodes", short="-v")
 @flag("--wait", text="Wait until their tasks have gone")
 @click.argument("names", metavar="STACK", nargs=-1, required=True)
-def remove(names: tuple[str, ...], detach: bool | None, wait: bool | None) -> None:
+def remove(
+    names: tuple[str, ...], detach: bool | None, wait: bool | None, volumes: bool | None, force: bool | None
+) -> None:
     """Remove services, secrets, configs and networks of stacks; errors are reported at the end."""
     client, errors = connect(), []
+    doomed = _confirmed_volumes(client, names, force=bool(force)) if volumes else {}
     for name in names:
         found = {kind: found_by_stack(client, kind, name) for kind in KINDS}
-        if not any(found.values()):
+        if not any(found.values()) and name not in doomed:
             click.echo(f"Nothing found in stack: {name}", err=True)
         for kind in KINDS:
             for item_name, item in sorted(found[kind].items()):
@@ -109,11 +116,35 @@ def remove(names: tuple[str, ...], detach: bool | None, wait: bool | None) -> No
         # Docker and earlier releases keep no history
         with suppress(RemoteError):
             client.delete(f"/shoal/stacks/{name}/deployments")
-        if wait or detach is False:
+        if wait or detach is False or name in doomed:
             while _has_live_tasks(client, {id_of("service", item) for item in found["service"].values()}):
                 # EXCEPTION to waiting on conditions: the API has no call that waits for tasks
                 time.sleep(POLL_SECONDS)
+        if name in doomed and not (errors and found_by_stack(client, "service", name)):
+            for each in client.delete(f"/shoal/stacks/{name}/volumes", {"volume": tuple(doomed[name])}):
+                click.echo(f"Removed volume {each['Name']} on node {each['Node']}")
     fail_with(errors)
+
+
+def _confirmed_volumes(client: Client, stacks: tuple[str, ...], *, force: bool) -> dict[str, list[str]]:
+    """Return the volumes to remove by their stacks, before anything is removed."""
+    doomed: dict[str, list[str]] = {}
+    lines = ["WARNING! This will remove these volumes with all their data:"]
+    for name in stacks:
+        with needs_current_release():
+            volumes = client.get(f"/shoal/stacks/{name}/volumes")
+        for each in volumes:
+            if reason := each.get("KeptBecause"):
+                click.echo(f"Keeping {each['Name']}: {reason}")
+            else:
+                doomed.setdefault(name, []).append(each["Name"])
+                lines.append(f"  {each['Name']} on node {each['Node']}")
+    try:
+        confirm("\n".join(lines), force=force or not doomed)
+    except SystemExit:
+        # a job in CI has nobody to answer, and must not seem to have cleaned up
+        raise ShoalError("nothing was removed: answer y, or use --force") from None
+    return doomed
 
 
 def _has_live_tasks(client: Client, service_ids: set[str]) -> bool:

@@ -1,4 +1,4 @@
-"""`shoal stack deploy`, `plan` and `config`: Compose files on the swarm.
+"""`shoal stack deploy`, `plan`, `config`, `build` and `run`: Compose files on the swarm.
 
 Importing their code takes about as long as an SSH login, so the login begins first.
 """
@@ -9,6 +9,7 @@ from typing import Any
 
 import click
 
+from shoal.cli.commands.service_run import one_off_flags
 from shoal.cli.grammar import command, flag
 from shoal.cli.session import connect
 from shoal.language.values import parse_positive_duration
@@ -68,3 +69,38 @@ def config(skip_interpolation: bool | None, **given: Any) -> None:
     from shoal.cli.stacks.workflow import print_project
 
     print_project(given, skip_interpolation=bool(skip_interpolation))
+
+
+@command("build", "[OPTIONS] STACK [SERVICE...]", "Build the images of a stack, and deploy nothing")
+@_files
+@flag("--no-cache", text="Don't use the build cache")
+@flag("--pull", text="Look for newer base images")
+@click.argument("name", metavar="STACK")
+@click.argument("services", metavar="SERVICE", nargs=-1)
+def build(name: str, services: tuple[str, ...], **given: Any) -> None:
+    """Build images."""
+    connect().dialer.prepare()
+    from shoal.cli.stacks.before_release import build_stack
+
+    build_stack(given, name, services)
+
+
+@command(
+    "run",
+    "[OPTIONS] STACK SERVICE [COMMAND] [ARG...]",
+    "Run a one-off command with a service as the files describe it now",
+    flags_end_at_argument=True,
+)
+@_files
+@one_off_flags
+@flag("--build", text="Build the image first, even if the file names one (=false: never)")
+@flag("--with-registry-auth", text="Send registry credentials to the nodes")
+@click.argument("name", metavar="STACK")
+@click.argument("service", metavar="SERVICE")
+@click.argument("words", metavar="COMMAND", nargs=-1)
+def run(name: str, service: str, words: tuple[str, ...], **given: Any) -> None:
+    """Run a command, and exit with its code."""
+    connect().dialer.prepare()
+    from shoal.cli.stacks.before_release import run_from_files
+
+    run_from_files(given, name, service, words)

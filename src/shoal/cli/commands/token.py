@@ -37,7 +37,12 @@ def _days_or_duration(text: str) -> int:
 
 
 @command("create", "[OPTIONS] NAME", "Create a token, and write it as a context for docker")
-@flag("--allow", "list", "Access to hosts: bind:PATH, capability:NAME, label:NAME or field:NAME", many=True)
+@flag(
+    "--allow",
+    "list",
+    "Access to hosts: bind:PATH, capability:NAME, label:NAME, field:NAME or remove:volumes",
+    many=True,
+)
 @flag("--base64", text="Write one line for the variable SHOAL_TOKEN")
 @flag("--endpoint", "string", "Name or address by which its user reaches a manager")
 @flag("--expires", "duration", "How long it is valid", parse=_days_or_duration, default="90d")

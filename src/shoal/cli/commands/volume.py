@@ -23,6 +23,7 @@ from shoal.language.values import parse_pair
 
 _HERE = "shoal.cli.commands.volume"
 _BACKUPS = "shoal.cli.backups.commands"
+_ARCHIVES = "shoal.cli.volumes.archives"
 _MOVES = "shoal.cli.volumes.moves"
 PRUNE_WARNING = "WARNING! This will remove {what}local volumes not used by at least one container."
 
@@ -34,6 +35,8 @@ volume = LazyGroup(
         "accept": (f"{_MOVES}:accept", "Make a copy of a volume or folder the current one, as it is"),
         "cancel": (f"{_MOVES}:cancel", "Cancel the move, restore, backup or rehearsal of a volume"),
         "create": (f"{_HERE}:create", "Create a volume"),
+        "export": (f"{_ARCHIVES}:export", "Write the files of a volume or folder as a tar archive"),
+        "import": (f"{_ARCHIVES}:import_volumes", "Fill volumes or folders from directories or tar archives"),
         "inspect": (f"{_HERE}:inspect", "Show volume details"),
         "ls": (f"{_HERE}:list_volumes", "List this node's volumes, or those of the swarm"),
         "move": (f"{_MOVES}:move", "Move a volume and its tasks to another node"),

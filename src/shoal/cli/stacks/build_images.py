@@ -38,11 +38,16 @@ def build_images(client: Client, builds: Iterable[ImageBuild]) -> frozenset[str]
         try:
             with _docker_flags(client) as flags:
                 command = ["docker", *flags, "build", *map(local_path, each.arguments)]
+                # `stack run` keeps the standard streams for its command
                 done = subprocess.run(
-                    command, input=each.dockerfile.encode() if each.dockerfile else None, env=variables, check=False
+                    command,
+                    input=each.dockerfile.encode(),
+                    stdout=sys.stderr if sys.stdout is sys.stderr else None,
+                    env=variables,
+                    check=False,
                 )
         except FileNotFoundError:
-            raise NotFound("--build needs the docker command: install Docker's client, docker-cli") from None
+            raise NotFound("building needs the docker command: install Docker's client, docker-cli") from None
         if done.returncode:
             raise ShoalError(f"building {each.image} failed, so nothing was deployed")
         if _image_id(client, each.image) != before:

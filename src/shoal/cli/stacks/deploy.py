@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from functools import partial
 from typing import Any
 
@@ -83,9 +84,28 @@ def _spec_to_send(
     template["ContainerSpec"] = {**template["ContainerSpec"], "Image": image}
     if present is not None:
         # without a digest, the spec doesn't show that the image has changed
-        is_forced = (is_only_here and requested in current.renewed) or _needs_another_run(current, desired["Name"])
+        is_renewed = is_only_here and (
+            requested in current.renewed or _runs_other_image(current, desired["Name"], image)
+        )
+        is_forced = is_renewed or _needs_another_run(current, desired["Name"])
         template["ForceUpdate"] = present["TaskTemplate"].get("ForceUpdate", 0) + is_forced
     return {**desired, "TaskTemplate": template}
+
+
+def _runs_other_image(current: CurrentStack, name: str, image: str) -> bool:
+    """Whether an image was built after a service's last release, as by `stack build`."""
+    client, service = current.client, current.by_kind["service"][name]
+    tasks = client.get("/tasks", filter_query((f"service={service['ID']}",)))
+    started = sorted(
+        (each for each in tasks if "ContainerStatus" in each["Status"]), key=lambda each: each["CreatedAt"]
+    )
+    for task in reversed(started):
+        # its node may be down
+        with suppress(RemoteError):
+            return bool(
+                client.get(f"/containers/{task['ID']}/json")["Image"] != client.get(f"/images/{image}/json")["Id"]
+            )
+    return False
 
 
 def _needs_another_run(current: CurrentStack, name: str) -> bool:
@@ -189,12 +209,14 @@ def _write_payload(current: CurrentStack, change: PlannedChange, stack: Stack, u
         item = current.by_kind[kind][name]
         # these services get the new data with their own update, so that their old code never starts with it
         present = current.by_kind["service"]
-        users = tuple(each for each in stack.services if each in present and _uses(present[each]["Spec"], kind, name))
+        users = tuple(
+            each for each in stack.services if each in present and uses_payload(present[each]["Spec"], kind, name)
+        )
         current.client.change(f"/{kind}s/{item['ID']}", lambda _: body, {"deployedWith": users}, always=True)
         undo.add(f"Restoring {kind} {name}", lambda: _restore_payload(current.client, change, item))
 
 
-def _uses(spec: ReadOnlyJson, kind: str, name: str) -> bool:
+def uses_payload(spec: ReadOnlyJson, kind: str, name: str) -> bool:
     word = kind.capitalize()
     return any(each[f"{word}Name"] == name for each in spec["TaskTemplate"]["ContainerSpec"].get(f"{word}s", ()))
 
@@ -213,7 +235,7 @@ def _write_service(current: CurrentStack, desired: ReadOnlyJson, logins: Logins 
     if name in current.unchanged_at:
         click.echo(f"Keeping service {name}")
         return str(current.by_kind["service"][name]["ID"])
-    spec = _with_ids(current, desired)
+    spec = with_ids(current, desired)
     item = current.by_kind["service"].get(name)
     headers = logins.headers(spec["Labels"][IMAGE_LABEL]) if logins is not None else {}
     headers = {**headers, DEPLOYMENT_HEADER: current.deployment_id}
@@ -240,7 +262,7 @@ def _restore_service(client: Client, service_id: str, revision: int) -> None:
         client.change(f"/services/{service_id}", query={"to": revision}, endpoint="/shoal{}/rollback")
 
 
-def _with_ids(current: CurrentStack, spec: ReadOnlyJson) -> dict[str, Any]:
+def with_ids(current: CurrentStack, spec: ReadOnlyJson) -> dict[str, Any]:
     container = dict(spec["TaskTemplate"]["ContainerSpec"])
     for kind, field in (("secret", "Secrets"), ("config", "Configs")):
         if field in container:

@@ -123,8 +123,18 @@ def check_move(move: Mapping[str, Any]) -> None:
     names = ", ".join(move["Volumes"])
     if move["Phase"] == "failed" and (move["Tidy"] or move["SpareDown"]):
         stays = f"; the data is unchanged on node {move['Source']}" if move["Source"] else ""
-        raise ShoalError(
-            f"volume {names} was not {'restored' if move['Snapshots'] else 'moved'}: {move['Error']}{stays}"
-        )
+        done = "imported" if move.get("Imported") else "restored" if move["Snapshots"] else "moved"
+        raise ShoalError(f"volume {names} was not {done}: {move['Error']}{stays}")
     if move["Phase"] == "done" and move["StartError"]:
         raise ShoalError(f"volume {names} is on node {move['Target']}, but {move['StartError']}")
+
+
+def print_replaced(move: Mapping[str, Any]) -> None:
+    """Say where the data is that a restore or an import has replaced."""
+    folders = [each for each in move["Volumes"] if each.startswith("/")]
+    if folders:
+        click.echo("A folder that it has replaced stays beside the new one as NAME.old-TIME until you remove it.")
+    if move["Source"] == move["Target"] and folders != move["Volumes"]:
+        click.echo("The data that it has replaced is kept there for a day.")
+    elif move["Source"] not in ("", move["Target"]):
+        click.echo(f"The copy on {move['Source']} is outdated now, and stays until you remove it.")

@@ -76,8 +76,11 @@ def readiness(view: SwarmView, subject: Subject, service: Service, state: Backup
         return Readiness(waits_for=reason)
     if settings.consistency == PAUSE and (kept := reason_to_keep_any(view, _writers(view, volumes, node_id))):
         return Readiness(waits_for=kept)
-    stops_ns = (stop_duration_ns(view.revision_of(task).spec) for task in _writers(view, volumes, node_id))
-    return Readiness(node_id=node_id, stop_ns=max(stops_ns, default=0))
+    return Readiness(node_id=node_id, stop_ns=longest_stop_ns(view, volumes, node_id))
+
+
+def longest_stop_ns(view: SwarmView, volumes: tuple[str, ...], node_id: str) -> int:
+    return max((stop_duration_ns(view.revision_of(task).spec) for task in _writers(view, volumes, node_id)), default=0)
 
 
 def _refuse_outdated(view: SwarmView, homes: Homes, subject: Subject, service: Service, node_id: str) -> None:
@@ -126,10 +129,16 @@ def omissions_text(view: SwarmView, subject: Subject, unsuitable: Mapping[str, s
 
 def stopping_for_backup(view: SwarmView, subject: Subject, node_id: str, new_id: NewId, now_ns: int) -> list[Action]:
     """Replace the tasks that write to a slot's volumes. Raises Conflict if that has become a bad time."""
-    is_moving = rival(view, subject.volumes, ()) is not None
-    if reason := "its volume is being moved" if is_moving else reason_to_wait(view, subject.volumes, node_id):
+    return stopping_writers(view, subject.volumes, node_id, new_id, now_ns)
+
+
+def stopping_writers(
+    view: SwarmView, volumes: tuple[str, ...], node_id: str, new_id: NewId, now_ns: int
+) -> list[Action]:
+    is_moving = rival(view, volumes, ()) is not None
+    if reason := "its volume is being moved" if is_moving else reason_to_wait(view, volumes, node_id):
         raise Conflict(f"the service was not stopped for it, since {reason}")
-    return replacing(view, _writers(view, subject.volumes, node_id), new_id, now_ns)
+    return replacing(view, _writers(view, volumes, node_id), new_id, now_ns)
 
 
 def pausing_for_backup(view: SwarmView, subject: Subject, node_id: str, state: BackupState) -> list[Action]:

@@ -33,17 +33,22 @@ from shoal.model.volumes.calls import FoundFolder
 from shoal.model.volumes.moves import Move
 
 
+def check_replaceable(view: SwarmView, volume: str) -> None:
+    """Raises InvalidArgument."""
+    if not is_folder(volume):
+        check_volume(volume, {})
+    elif not is_data_folder(volume):
+        raise InvalidArgument(f"{volume} belongs to the system, so it isn't replaced: choose another folder")
+    check_swarm_has_level("restoring a volume", view.cluster(), view.nodes())
+
+
 def restore_nodes(view: SwarmView, volume: str, chosen: Node | None) -> tuple[Node | None, Node]:
     """Return the node whose volume a restore replaces, if any, and the one that gets the data.
 
     Raises:
         InvalidArgument, Conflict: the user has to choose a node, or another one.
     """
-    if not is_folder(volume):
-        check_volume(volume, {})
-    elif not is_data_folder(volume):
-        raise InvalidArgument(f"{volume} belongs to the system, so it isn't replaced: choose another folder with --to")
-    check_swarm_has_level("restoring a volume", view.cluster(), view.nodes())
+    check_replaceable(view, volume)
     # a volume that is missing belongs beside the others of its slots
     missed_on = {each.node_id for each in MissingData(view, Homes(view)).named(volume) if not each.found_on}
     lacking = [node for node in view.nodes() if node.id in missed_on]
@@ -137,7 +142,7 @@ def new_restore(
     if any(map(is_folder, ids)) and (obstacle := level_obstacle(view, (target,), "folders")):
         raise Conflict(f"cannot restore volume {volume}: {obstacle}")
     refuse_rival(view, group.volumes, (target.id,))
-    _refuse_strangers(view, draft, ids, target)
+    refuse_strangers(view, draft, ids, target)
     if draft.source_id != target.id and (
         obstacle := placement_obstacle(view, group, draft.source_id, target, draft.started_at_ns)
     ):
@@ -196,7 +201,7 @@ def _companions(
     return {name: run[name] for name in group.volumes if name in run and has_started_empty}
 
 
-def _refuse_strangers(view: SwarmView, draft: Move, volumes: Iterable[str], target: Node) -> None:
+def refuse_strangers(view: SwarmView, draft: Move, volumes: Iterable[str], target: Node) -> None:
     """Refuse before anything is stopped if the target's own volume of that name is in use."""
     tasks = tasks_using(view, volumes, target.id) if draft.source_id != target.id else []
     for name in (view.revision_of(task).spec.name for task in tasks if task.is_wanted):

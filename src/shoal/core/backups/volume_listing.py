@@ -125,7 +125,7 @@ def _note(view: SwarmView, catalog: Catalog, node: Node, volume: str, has_answer
     for move in MOVES.all(view).values():
         if volume in move.volumes and node.id == move.source_id and not move.has_ended:
             target = node_name(view.node(move.target_id), move.target_id)
-            return f"being restored on {target}" if move.is_restore else f"moving to {target}"
+            return f"being {move.participle} on {target}" if move.is_restore else f"moving to {target}"
     if (copy := catalog.copy_on(volume, node.id)) is not None and copy.is_damaged:
         return f"damaged ({copy.damage})"
     return "" if has_answered else "node is down" if is_down(node) else "node did not answer"

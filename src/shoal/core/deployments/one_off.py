@@ -6,12 +6,23 @@ import re
 
 from shoal.core.cluster.feature_levels import has_level
 from shoal.core.images.pins import images_that_ran, with_pins
-from shoal.core.services.data_sources import expanded_source, is_of_node, may_hold_data, planned_slots, sources_of
+from shoal.core.services.data_sources import (
+    expanded_source,
+    is_of_node,
+    may_hold_data,
+    mounted_data,
+    planned_slots,
+    runs_once,
+    sources_of,
+)
 from shoal.core.settings import service as settings
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
-from shoal.core.volumes.homes import Homes
-from shoal.errors import Conflict
+from shoal.core.volumes.companions import Companions
+from shoal.core.volumes.homes import Homes, labelled_home, may_run_on
+from shoal.core.volumes.moves.groups import holders
+from shoal.core.volumes.sharing import stack_label
+from shoal.errors import Conflict, InvalidArgument, NotFound
 from shoal.lib.units import SECOND_NS
 from shoal.model.actions import SITES_LEVEL
 from shoal.model.base import replace
@@ -30,6 +41,42 @@ _HOST_ACCESS = (settings.PRIVILEGED, settings.DEVICES, settings.SHM_SIZE, settin
 def one_off_spec(view: SwarmView, service: Service, request: RunRequest, suffix: str) -> tuple[ServiceSpec, list[str]]:
     """Return the spec of a one-off task, and warnings. Raises Conflict if the node with its data is unavailable."""
     spec = with_pins(service.spec, images_that_ran(service.spec, view.tasks_of_service(service.id), view.revision_of))
+    return _one_off(view, replace(service, spec=spec), request, suffix, _node_with_data(view, service))
+
+
+def origin_in_stack(view: SwarmView, stack: str, name: str) -> Service:
+    """Return the service through which a one-off task belongs to a stack: that of its name, or else any."""
+    services = [each for each in view.services() if stack_label(each.spec) == stack]
+    if not services:
+        raise NotFound(f"nothing found in stack: {stack}")
+    return min(services, key=lambda each: (each.spec.name != name, each.spec.name))
+
+
+def next_release_spec(
+    view: SwarmView, origin: Service, spec: ServiceSpec, request: RunRequest, suffix: str
+) -> tuple[ServiceSpec, list[str]]:
+    """Like `one_off_spec`, for a `spec` that is not deployed yet. Also raises InvalidArgument."""
+    container, is_deployed = spec.task_template.container_spec or ContainerSpec(), origin.spec.name == spec.name
+    if not request.args and request.entrypoint is None:
+        if is_deployed and not runs_once(spec):
+            raise InvalidArgument(f"name the command to run: without one, {spec.name} would run twice on the same data")
+        request = replace(request, args=container.args)
+    having = (node.id for name in mounted_data(spec, origin.id, 1) for node in holders(view, name))
+    home = labelled_home(spec, view)
+    of_stack = Companions(view, Homes(view)).data_nodes(stack_label(origin.spec))
+    node_ids = (
+        _node_with_data(view, origin) if is_deployed and sources_of(origin.spec, origin.id, 1) else "",
+        *having,
+        home.id if home else "",
+        *(each for each in of_stack if may_run_on(spec, view.node(each))),
+    )
+    return _one_off(view, replace(origin, spec=spec), request, suffix, next(filter(None, node_ids), ""))
+
+
+def _one_off(
+    view: SwarmView, service: Service, request: RunRequest, suffix: str, data_node_id: str
+) -> tuple[ServiceSpec, list[str]]:
+    spec = service.spec
     template, slot = spec.task_template, planned_slots(service)[0]
     container = template.container_spec or ContainerSpec()
     omitted = [each for each in container.mounts if may_hold_data(each) and not request.with_volumes]
@@ -43,7 +90,9 @@ def one_off_spec(view: SwarmView, service: Service, request: RunRequest, suffix:
         template,
         container_spec=replace(_container(service, container, request), mounts=mounts),
         restart_policy=RestartPolicy(condition="none"),
-        placement=replace(placement, constraints=(*placement.constraints, *_constraints(view, service, mounts))),
+        placement=replace(
+            placement, constraints=(*placement.constraints, *_constraints(view, service, mounts, data_node_id))
+        ),
         networks=tuple(NetworkAttachmentConfig(target=each.target) for each in template.networks),
         # beside a service that has reserved most of its node, it could never start
         resources=template.resources and replace(template.resources, reservations=_only_devices(spec)),
@@ -86,10 +135,10 @@ def _container(service: Service, container: ContainerSpec, request: RunRequest) 
     )
 
 
-def _constraints(view: SwarmView, service: Service, mounts: tuple[Mount, ...]) -> list[str]:
+def _constraints(view: SwarmView, service: Service, mounts: tuple[Mount, ...], node_id: str) -> list[str]:
     # an earlier release would start the command before its client is attached
     constraints = [f"node.id!={node.id}" for node in view.nodes() if not has_level(node, SITES_LEVEL)]
-    if not any(map(is_of_node, mounts)) or not (node_id := _node_with_data(view, service)):
+    if not any(map(is_of_node, mounts)) or not node_id:
         return constraints
     node = view.node(node_id)
     if node is None or is_down(node) or not has_level(node, SITES_LEVEL):

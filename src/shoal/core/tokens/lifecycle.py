@@ -14,7 +14,7 @@ from shoal.model.tokens import ADMIN, DEPLOY, TOKENS, Token, TokenRequest, Token
 DEFAULT_LIFETIME_NS, MAX_LIFETIME_NS = 90 * DAY_NS, 3650 * DAY_NS
 _NAME = r"[A-Za-z0-9][A-Za-z0-9_.-]{0,39}"
 _NAMED = "host|network|secret|config|volume|service|image|repository|middleware|capability|label|field"
-_GRANT = r"port:[0-9]{1,5}|bind:/[^{}]*|" + rf"({_NAMED}):\S+"
+_GRANT = r"remove:volumes|port:[0-9]{1,5}|bind:/[^{}]*|" + rf"({_NAMED}):\S+"
 
 
 def new_token(view: SwarmView, request: TokenRequest, now_ns: int) -> Token:

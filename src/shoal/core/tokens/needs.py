@@ -23,7 +23,7 @@ class Need(NamedTuple):
         subject = f"{self.field}, {self.reason}," if self.reason else self.field
         if not self.kind:
             return f"{subject.removesuffix(',')}: {self.name}"
-        flag = "--allow" if self.kind in ("bind", "capability", "label", "field") else "--use"
+        flag = "--allow" if self.kind in ("bind", "capability", "label", "field", "remove") else "--use"
         grant = (
             f"--{self.kind} {self.name}"
             if self.kind in ("host", "port", "stack")

@@ -18,6 +18,7 @@ from shoal.lib.supervise import gather
 from shoal.manager.control.service_plans import check_privileges, mode_word
 from shoal.manager.sessions.remote_containers import RemoteContainers
 from shoal.model.base import replace
+from shoal.model.containers.volume import Volume
 from shoal.model.objects import Node, Service
 from shoal.model.relay import PathsFound
 from shoal.model.specs import ServiceSpec
@@ -86,12 +87,19 @@ async def request_paths(
     return await _ask_nodes(nodes, lambda node_id: containers.find_paths(node_id, paths))
 
 
+async def request_volumes(
+    containers: RemoteContainers, nodes: Iterable[Node], patterns: Sequence[str]
+) -> dict[str, tuple[Volume, ...]]:
+    """Like `request_paths`, for the volumes whose names match."""
+    return await _ask_nodes(nodes, lambda node_id: containers.find_volumes(node_id, patterns))
+
+
 async def find_volume_conflicts(
     view: View, containers: RemoteContainers, specs: Sequence[ServiceSpec]
 ) -> list[VolumeConflict]:
     """Ask the nodes for the volumes of these services, and return the settings that would have no effect."""
     patterns = sorted({pattern for spec in specs for pattern in volume_patterns(spec)})
-    found = await _ask_nodes(view.all(Node) if patterns else (), lambda id_: containers.find_volumes(id_, patterns))
+    found = await request_volumes(containers, view.all(Node) if patterns else (), patterns)
     return list(dict.fromkeys(each for spec in specs for each in volume_conflicts(view, spec, found)))
 
 

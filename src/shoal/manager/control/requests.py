@@ -13,7 +13,7 @@ import structlog
 
 from shoal.core.backups.subjects import check_swarm_backups
 from shoal.core.cluster.feature_levels import check_may_manage, check_swarm_has_level, check_swarm_settings
-from shoal.core.deployments.one_off import one_off_spec
+from shoal.core.deployments.one_off import next_release_spec, one_off_spec, origin_in_stack
 from shoal.core.migrate.adoption import plan_adoption
 from shoal.core.networks.aliases import plan_late_aliases
 from shoal.core.networks.encryption import admit_setting
@@ -21,6 +21,7 @@ from shoal.core.networks.keys import order_rotation
 from shoal.core.scaling.specs import scaling_warnings
 from shoal.core.services.names import RANDOM_BYTES_NEEDED, make_service_name
 from shoal.core.validation.node import prepare_node
+from shoal.core.validation.service import prepare_service
 from shoal.core.validation.swarm import prepare_cluster
 from shoal.core.volumes.returning import returning_data
 from shoal.core.volumes.writers import as_deployed
@@ -30,6 +31,7 @@ from shoal.lib.ids import Ids
 from shoal.manager.control.networks import NetworkControl
 from shoal.manager.control.notify_checks import check_notify_labels
 from shoal.manager.control.payloads import PayloadControl
+from shoal.manager.control.service_images import auth_to_keep
 from shoal.manager.control.service_plans import (
     ROLLBACK_PREVIOUS,
     ServiceUpdate,
@@ -50,7 +52,7 @@ from shoal.model.actions import Action, Create, PatchNode, Remove, Replace
 from shoal.model.base import Struct, replace
 from shoal.model.migrate import Adoption
 from shoal.model.objects import Cluster, JoinTokens, ManagerStatus, Network, Node, RootCA, Service
-from shoal.model.requests import RunRequest
+from shoal.model.requests import RunRequest, StackRunRequest
 from shoal.model.specs import ClusterSpec, NodeSpec, ServiceSpec
 from shoal.model.states import NodeState, Role
 from shoal.store.store import Planned, Store
@@ -145,6 +147,22 @@ class Control:
             service = new_service(view, service_id, spec, "", self._clock.now_ns())
             # with the image and the secrets that the service has, which after a rollback are not the latest
             service = replace(service, spec=replace(service.spec, task_template=spec.task_template))
+            return Planned([Create(object=service)], (service, warnings))
+
+        return await self._store.update(plan, actor)
+
+    async def run_next_release(
+        self, stack: str, request: StackRunRequest, registry_auth: str, actor: str
+    ) -> tuple[Service, list[str]]:
+        """Like `run_one_off`, from a spec that is not deployed yet."""
+        service_id = self._ids.new()
+        prepared = prepare_service(request.spec)
+
+        def plan(view: View) -> Planned[tuple[Service, list[str]]]:
+            origin = origin_in_stack(view, stack, prepared.name)
+            spec, warnings = next_release_spec(view, origin, prepared, request, service_id)
+            kept_auth = auth_to_keep(origin.spec, spec) if origin.spec.name == prepared.name else ""
+            service = new_service(view, service_id, spec, registry_auth or kept_auth, self._clock.now_ns())
             return Planned([Create(object=service)], (service, warnings))
 
         return await self._store.update(plan, actor)

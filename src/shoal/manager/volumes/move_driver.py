@@ -20,6 +20,7 @@ from shoal.core.volumes.moves.obstacles import late_obstacle, reason_to_wait
 from shoal.errors import Conflict, NotLeader, OutOfSequence, ShoalError, Unavailable
 from shoal.lib.backoff import Backoff
 from shoal.lib.units import SECOND_NS
+from shoal.manager.volumes.archives import relay_upload
 from shoal.manager.volumes.nodes import (
     expect,
     find_shared_folders,
@@ -62,6 +63,7 @@ class MoveDriver:
         self._store = work.store
         self._id = move.id
         self._has_ended = move.has_ended
+        self._has_upload = False
 
     async def run(self) -> None:
         """Return when this driver's part is done. Raises NotLeader, and Unavailable if a failure can't be stored."""
@@ -85,6 +87,7 @@ class MoveDriver:
                         await self._fail(move, error.message)
         finally:
             self._work.progress.pop(self._id, None)
+            self._work.uploads.pop(self._id, None)
 
     async def _step(self, move: Move) -> None:
         _log.info("moving volumes", volumes=move.volumes, phase=str(move.phase), target=move.target_id)
@@ -114,6 +117,7 @@ class MoveDriver:
             size_bytes=measured.size_bytes,
             revisions=self._revisions(move) if move.source_id != move.target_id else (),
             is_restore=move.is_restore,
+            is_import=move.is_import,
         )
         await request_of_node(self._work, move.target_id, check, Done)
         checked = replace(checked, phase=Phase.COPYING, size_bytes=measured.size_bytes, labels=measured.labels)
@@ -128,7 +132,12 @@ class MoveDriver:
         def reason(view: View) -> str:
             return reason_to_wait(view, move.volumes, move.source_id)
 
-        await (self._fetch(move) if move.is_restore else self._make_passes(move))
+        if not move.is_import:
+            await (self._fetch(move) if move.is_restore else self._make_passes(move))
+        elif not self._has_upload:
+            self._report("unpacking")
+            await relay_upload(self._work, move)
+            self._has_upload = True
         untouched = await self._load_dump(move) if move.dump_id else ()
         # A restore doesn't wait: an update that hangs may be the very reason for it.
         if not move.is_restore and reason(self._store.view):

@@ -8,6 +8,7 @@ from typing import NamedTuple
 from shoal.lib.clock import Clock
 from shoal.lib.ids import Ids
 from shoal.manager.sessions.dispatcher import Dispatcher
+from shoal.manager.volumes.uploads import Upload
 from shoal.model.volumes.moves import Progress
 from shoal.store.store import Store
 
@@ -24,6 +25,7 @@ class DataWork:
 
     Attributes:
         progress: of moves by their ids, and of backups by the keys of their records.
+        uploads: of imports, by the ids of their moves.
         state_source: set by the manager; without it, the swarm's state can't be backed up.
     """
 
@@ -34,3 +36,4 @@ class DataWork:
         self.dispatcher = dispatcher
         self.progress: dict[str, Progress] = {}
         self.state_source: StateSource | None = None
+        self.uploads: dict[str, Upload] = {}

@@ -50,6 +50,7 @@ class CheckTarget(Struct, tag="check-target"):
     size_bytes: int
     revisions: tuple[Revision, ...] = ()
     is_restore: bool = False
+    is_import: bool = False
 
 
 class ReceiveCopy(Struct, tag="receive-copy"):
@@ -86,6 +87,27 @@ class FetchSnapshot(Struct, tag="fetch-snapshot"):
     volume: str
     repository: Repository
     snapshot_id: str
+
+
+class UnpackArchive(Struct, tag="unpack-archive"):
+    """Fills the copy of a volume from a tar archive. This and each `CopyPiece` after it are answered by `Done`."""
+
+    move_id: str
+    volume: str
+
+
+class PackArchive(Struct, tag="pack-archive"):
+    """Answered by `Working`, by `StopWanted` as in a backup, and by a tar archive in `CopyPiece`s, until `Done`."""
+
+    volume: str
+    consistency: str
+    stop_seconds: float
+
+
+class RemoveVolumes(Struct, tag="remove-volumes"):
+    """Answered by `Done`."""
+
+    volumes: tuple[str, ...]
 
 
 class AdoptCopies(Struct, tag="adopt-copies"):
@@ -198,7 +220,7 @@ class GrantLeases(Struct, tag="grant-leases"):
 
 
 class CopyPiece(Struct, tag="copy-piece"):
-    """Bytes from one rsync to the other; none at their end."""
+    """Bytes of an archive, or from one rsync to the other; none at their end."""
 
     data: bytes
 
@@ -317,6 +339,9 @@ DataCall = (
     | SendCopy
     | SealCopy
     | FetchSnapshot
+    | UnpackArchive
+    | PackArchive
+    | RemoveVolumes
     | AdoptCopies
     | DiscardCopies
     | RetireVolumes

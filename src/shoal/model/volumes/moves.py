@@ -7,6 +7,9 @@ from enum import StrEnum
 from shoal.model.base import Struct
 from shoal.model.records import RecordKind
 
+# In place of a snapshot's id: a client sends the data. Leaders of Shoal 0.4 find no repository, and end such a move.
+UPLOAD = "upload"
+
 
 class Phase(StrEnum):
     """The phases of a move, in order. From each of the first four it can turn to FAILED."""
@@ -56,6 +59,15 @@ class Move(Struct):
     @property
     def is_restore(self) -> bool:
         return bool(self.snapshots)
+
+    @property
+    def is_import(self) -> bool:
+        return UPLOAD in self.snapshots.values()
+
+    @property
+    def participle(self) -> str:
+        """What is done to the volumes, for messages."""
+        return "imported" if self.is_import else "restored" if self.is_restore else "moved"
 
     @property
     def named_volumes(self) -> tuple[str, ...]:

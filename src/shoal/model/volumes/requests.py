@@ -25,3 +25,10 @@ class AcceptRequest(Spec):
     """`node` is needed only if several copies could be meant."""
 
     node: str = ""
+
+
+class ImportRequest(Spec):
+    """The volumes and folders in the order in which their archives will be sent. `node` defaults to theirs."""
+
+    volumes: tuple[str, ...] = ()
+    node: str = ""

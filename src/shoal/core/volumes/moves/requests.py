@@ -82,8 +82,7 @@ def refuse_rival(view: SwarmView, volumes: tuple[str, ...], node_ids: tuple[str,
         spare = node_name(view.node(move.spare_id), move.spare_id)
         raise Conflict(f"node {spare} has yet to tidy up after the last move of volume {name}: try again when it has")
     raise Conflict(
-        f"volume {name} is being {'restored' if move.is_restore else 'moved'}: "
-        f"wait for that, or end it with shoal volume cancel {name}"
+        f"volume {name} is being {move.participle}: wait for that, or end it with shoal volume cancel {name}"
     )
 
 

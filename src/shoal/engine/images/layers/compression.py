@@ -6,6 +6,7 @@ The libraries for all but gzip are imported when an archive needs them.
 from __future__ import annotations
 
 import contextlib
+import io
 import re
 import shutil
 import sys
@@ -46,19 +47,26 @@ class _Decompressor(Protocol):
 def compression_of(path: Path) -> str:
     """Return gzip, zstd, xz, bzip2 or an empty string, depending on the first bytes of a file."""
     with path.open("rb") as file:
-        head = file.read(_MAGIC_BYTES)
+        return _compression_by(file.read(_MAGIC_BYTES))
+
+
+def _compression_by(head: bytes) -> str:
     return next((name for name, magic in _MAGIC.items() if magic.match(head)), "")
 
 
 @contextlib.contextmanager
 def open_plain(path: Path) -> Iterator[BinaryIO]:
     """Open a file that may be compressed, to be read once. Reading raises EOFError, zlib.error, InvalidArgument."""
-    compression = compression_of(path)
     with path.open("rb") as file:
-        if compression == "gzip":
-            yield cast("BinaryIO", GunzipReader(file))
-        else:
-            yield cast("BinaryIO", _StreamsReader(file, compression)) if compression else file
+        yield plain_reader(file)
+
+
+def plain_reader(file: io.BufferedReader) -> BinaryIO:
+    """Like `open_plain`, for a stream of which the first read returns at least a few bytes."""
+    compression = _compression_by(file.peek(_MAGIC_BYTES)[:_MAGIC_BYTES])
+    if compression == "gzip":
+        return cast("BinaryIO", GunzipReader(file))
+    return cast("BinaryIO", _StreamsReader(file, compression)) if compression else file
 
 
 def make_fit_for_manifest(path: Path) -> bool:

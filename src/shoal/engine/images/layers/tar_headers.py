@@ -105,6 +105,19 @@ class CheckedHeader(tarfile.TarInfo):
         return member
 
 
+class RequiredHeader(CheckedHeader):
+    """For archives that must have their end mark. `tarfile` takes one that breaks between two entries for complete."""
+
+    __slots__ = ()
+
+    @classmethod
+    def fromtarfile(cls, archive: Any) -> Self:
+        try:
+            return super().fromtarfile(archive)
+        except (tarfile.EmptyHeaderError, tarfile.TruncatedHeaderError):  # type: ignore[attr-defined]
+            raise tarfile.ReadError("unexpected end of data") from None
+
+
 def _check_size(member: tarfile.TarInfo) -> None:
     if member.size < 0:
         raise _invalid("a size is negative")

@@ -14,13 +14,13 @@ import os
 import stat
 import tarfile
 import zlib
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import IO, BinaryIO, Literal, NamedTuple, cast
 
 from shoal.engine.images.layers.compression import compression_of, open_plain
 from shoal.engine.images.layers.layer_paths import LayerPaths, split_name
-from shoal.engine.images.layers.tar_headers import CheckedHeader, members_of
+from shoal.engine.images.layers.tar_headers import CheckedHeader, RequiredHeader, members_of
 from shoal.errors import InvalidArgument
 from shoal.lib.disk import syscalls
 from shoal.lib.disk.trees import remove_tree
@@ -148,6 +148,14 @@ def unpack_files(
         raise InvalidArgument(f"the body is not a complete tar archive: {error}") from None
 
 
+def unpack_whole(stream: BinaryIO, directory: Path, on_member: Callable[[tarfile.TarInfo], None]) -> None:
+    """Like `unpack_files` for a plain stream, which must have the mark of its end and nothing but zeros after it."""
+    try:
+        _Unpacker(directory, is_layer=False).unpack_whole(stream, on_member)
+    except _BROKEN as error:
+        raise InvalidArgument(f"the source is not a complete tar archive: {error}") from None
+
+
 class _Unpacker:
     def __init__(
         self,
@@ -176,19 +184,31 @@ class _Unpacker:
         """
         mode: Literal["r:", "r|"] = "r:" if is_seekable else "r|"
         self._file = stream if is_seekable else None
+        with self._opened(stream, mode, CheckedHeader) as archive:
+            for member in members_of(archive, may_lack_padding=True):
+                self._member(archive, member)
+        return self._size, frozenset(self._paths.implied)
+
+    def unpack_whole(self, stream: BinaryIO, on_member: Callable[[tarfile.TarInfo], None]) -> None:
+        with self._opened(stream, "r|", RequiredHeader) as archive:
+            for member in members_of(archive):
+                on_member(member)
+                self._member(archive, member)
+            while rest := cast("IO[bytes]", archive.fileobj).read(_COPY_BYTES):
+                if rest.strip(b"\0"):
+                    raise tarfile.ReadError("data follows its end")
+
+    @contextlib.contextmanager
+    def _opened(
+        self, stream: BinaryIO, mode: Literal["r:", "r|"], header: type[CheckedHeader]
+    ) -> Iterator[tarfile.TarFile]:
         try:
-            with tarfile.open(
-                fileobj=stream, mode=mode, errorlevel=2, bufsize=_COPY_BYTES, tarinfo=CheckedHeader
-            ) as archive:
-                for member in members_of(archive, may_lack_padding=True):
-                    self._member(archive, member)
-                    if self._remembered_bytes > _MAX_REMEMBERED_BYTES:
-                        self._set_directory_times()
+            with tarfile.open(fileobj=stream, mode=mode, errorlevel=2, bufsize=_COPY_BYTES, tarinfo=header) as archive:
+                yield archive
             self._set_directory_times()
         finally:
             os.close(self._parent[1])
             self._paths.close()
-        return self._size, frozenset(self._paths.implied)
 
     def _set_directory_times(self) -> None:
         for parts, modified in reversed(self._directory_times):
@@ -217,6 +237,8 @@ class _Unpacker:
         return self._parent[1]
 
     def _member(self, archive: tarfile.TarFile, member: tarfile.TarInfo) -> None:
+        if self._remembered_bytes > _MAX_REMEMBERED_BYTES:
+            self._set_directory_times()
         if self._owner is not None:
             member.uid, member.gid = self._owner
         if "\0" in member.linkname or any("\0" in key for key in member.pax_headers) or math.isnan(member.mtime):

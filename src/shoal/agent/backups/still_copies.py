@@ -1,0 +1,112 @@
+"""Copies volumes as of one moment: with rsync, whose last pass is made while their writers are stopped or paused."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import AsyncIterator, Sequence
+from pathlib import Path
+
+import msgspec
+
+from shoal.agent.node_parts import NodeParts
+from shoal.agent.volumes.progress import ProgressMeter
+from shoal.agent.volumes.users import plain_volume, refuse_strangers, running_writers, unwritten
+from shoal.engine.engine import RuncEngine
+from shoal.engine.volumes.copies.changes import usage_of
+from shoal.engine.volumes.copies.programs import require
+from shoal.engine.volumes.copies.rsync import Passes
+from shoal.engine.volumes.local_volumes import DATA, RECORD_FILE
+from shoal.errors import Conflict, NotFound, ShoalError
+from shoal.lib.supervise import cancel_and_wait
+from shoal.lib.threads import in_own_thread, uninterrupted
+from shoal.model.backups import PAUSE
+from shoal.model.containers.container import Container
+from shoal.model.volumes import calls
+from shoal.rpc.relay import NodeEnd
+
+# the longest that a backup keeps a service from working, besides the time that it takes to stop
+MAX_STILL_SECONDS = 300.0
+# The keeper ends a pause this long after the daemon last put that off.
+THAW_SECONDS = 10.0
+
+
+class StillCopies:
+    def __init__(self, engine: RuncEngine, parts: NodeParts, meter: ProgressMeter) -> None:
+        self._engine = engine
+        self._parts = parts
+        self._meter = meter
+
+    async def size_bytes(self, names: Sequence[str]) -> int:
+        paths = [Path(plain_volume(self._engine, name).mountpoint) for name in names]
+        return sum([(await in_own_thread(usage_of, path)).size_bytes for path in paths])
+
+    async def make(
+        self, end: NodeEnd, call: calls.SaveSnapshots | calls.PackArchive, names: list[str], directories: list[Path]
+    ) -> None:
+        """Fill the directories with the volumes' files as of one moment."""
+        require("rsync")
+        volumes = [plain_volume(self._engine, name) for name in names]
+        if call.consistency != PAUSE:
+            refuse_strangers(running_writers(self._engine, names))
+        copies = [(Passes(Path(each.mountpoint)), path / DATA) for each, path in zip(volumes, directories, strict=True)]
+        for volume, directory in zip(volumes, directories, strict=True):
+            (directory / RECORD_FILE).write_bytes(msgspec.json.encode(volume))
+        for passes, target in copies:
+            # the second pass takes what has changed during the first, which may have been long
+            flaws = [await passes.to_directory(target, is_last=False) for _ in range(2)]
+            if not passes.has_passed:
+                raise ShoalError(f"rsync failed: {flaws[-1]}")
+        self._meter.begin("copying the last changes")
+        still = self._paused(names) if call.consistency == PAUSE else self._stopped(end, names)
+        try:
+            async with asyncio.timeout(call.stop_seconds + MAX_STILL_SECONDS), still:
+                for passes, target in copies:
+                    await passes.to_directory(target, is_last=True)
+        except TimeoutError:
+            raise Conflict(
+                f"the service would have been away for more than {MAX_STILL_SECONDS:g} s, and goes on: "
+                "back up a dump instead of the files"
+            ) from None
+
+    @contextlib.asynccontextmanager
+    async def _stopped(self, end: NodeEnd, names: Sequence[str]) -> AsyncIterator[None]:
+        async with self._parts.gates.holding(names):
+            if running_writers(self._engine, names):
+                await end.send(calls.StopWanted())
+            while writers := running_writers(self._engine, names):
+                with contextlib.suppress(NotFound):
+                    await self._engine.wait(writers[0].id)
+            with unwritten(self._engine, names):
+                yield
+
+    @contextlib.asynccontextmanager
+    async def _paused(self, names: Sequence[str]) -> AsyncIterator[None]:
+        deadlines = self._engine.deadlines
+
+        async def put_off(container: Container) -> None:
+            await deadlines.thaw_at(container.id, self._parts.clock.boot_seconds() + THAW_SECONDS)
+
+        async def keep_putting_off(container: Container) -> None:
+            while True:
+                await asyncio.sleep(THAW_SECONDS / 4)
+                await put_off(container)
+
+        async with contextlib.AsyncExitStack() as stack:
+            await stack.enter_async_context(self._parts.gates.holding(names))
+            # one that a user has paused stays so
+            for container in (each for each in running_writers(self._engine, names) if not each.state.paused):
+                await put_off(container)
+                stack.push_async_callback(lambda each: uninterrupted(self._resume(each)), container)
+                stack.push_async_callback(cancel_and_wait, asyncio.create_task(keep_putting_off(container)))
+                await uninterrupted(self._engine.changes.pause(container.id))
+            paused = {each.id for each in running_writers(self._engine, names)}
+            yield
+            writers = {each.id for each in running_writers(self._engine, names)}
+            if writers != paused or not all(map(deadlines.is_frozen, writers)):
+                raise Conflict("a container has gone on while its volume had to be still")
+
+    async def _resume(self, container: Container) -> None:
+        with contextlib.suppress(Conflict, NotFound):
+            await self._engine.changes.unpause(container.id)
+        await self._engine.deadlines.thaw_at(container.id, None)

@@ -1,0 +1,77 @@
+"""`stack build` and `stack run`: they use the next release, and leave the services as they are."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Sequence
+from contextlib import redirect_stdout
+
+import click
+
+from shoal.cli.commands.service_run import one_off_request, run_one_off
+from shoal.cli.session import connect
+from shoal.cli.stacks.build_images import build_images
+from shoal.cli.stacks.deploy import apply_changes, uses_payload, with_ids
+from shoal.cli.stacks.files import load_project
+from shoal.cli.stacks.workflow import PreparedDeployment, prepare_deployment
+from shoal.compose.builds import image_builds
+from shoal.compose.converting.aliases import scoped_name
+from shoal.compose.plan import CREATE, PlannedChange
+from shoal.errors import InvalidArgument
+from shoal.language.image_reference import has_registry
+from shoal.language.stack_labels import IMAGE_LABEL
+from shoal.lib.json_types import Json, ReadOnlyJson
+from shoal.model.base import replace
+
+
+def build_stack(given: Json, stack: str, services: Sequence[str]) -> None:
+    project = load_project(given["compose_file"], given["env_file"], given["profile"], name=stack)
+    for warning in project.warnings:
+        click.echo(f"warning: {warning}", err=True)
+    builds = {each.service: each for each in image_builds(project, stack)}
+    if unknown := [each for each in services if each not in builds]:
+        raise InvalidArgument(
+            f"the files have no active service {unknown[0]} with a build section: check its name and --profile"
+        )
+    if not builds:
+        click.echo("No service has a build section.")
+    options = [option for option, key in (("--no-cache", "no_cache"), ("--pull", "pull")) if given[key]]
+    chosen = (builds[name] for name in services or builds)
+    build_images(connect(), (replace(each, arguments=(*options, *each.arguments)) for each in chosen))
+    if any(has_registry(each.image) for each in builds.values()):
+        click.echo("Give `stack run` and `stack deploy` the flag --build, or they take the images in the registry.")
+
+
+def run_from_files(given: Json, stack: str, service: str, words: tuple[str, ...]) -> None:
+    body, name = one_off_request(words, given), scoped_name(stack, service)
+    # standard output is the command's, which may be a dump
+    with redirect_stdout(sys.stderr):
+        plan = prepare_deployment({**given, "resolve_image": None, "prune": False}, stack, will_deploy=True)
+        if name not in plan.specs:
+            raise InvalidArgument(f"the files have no active service {service}: check its name and --profile")
+        if not plan.current.by_kind["service"]:
+            raise InvalidArgument(f"stack {stack} isn't deployed: run `shoal stack deploy {stack}` first")
+        if obstacles := plan.lines(plan.findings.obstacles):
+            raise InvalidArgument("\n".join(["nothing was run, since the release would be refused:", *obstacles]))
+        spec = plan.specs[name]
+        _provide_objects(plan, spec)
+    headers = plan.logins.headers(spec["Labels"][IMAGE_LABEL]) if plan.logins is not None else {}
+    body |= {"Spec": with_ids(plan.current, spec), "WithVolumes": True}
+    run_one_off(plan.current.client, f"/shoal/stacks/{stack}/run", body, headers)
+
+
+def _provide_objects(plan: PreparedDeployment, spec: ReadOnlyJson) -> None:
+    """Create the networks, secrets and configs that are new. Changing one would restart the services that use it."""
+    needed = [each for each in plan.changes if _is_needed(each, spec)]
+    apply_changes(plan.current, plan.desired, {}, [each for each in needed if each.action == CREATE])
+    for each in needed:
+        if each.has_new_data:
+            click.echo(
+                f"warning: the command gets the data that {each.kind} {each.name} has before the release", err=True
+            )
+
+
+def _is_needed(change: PlannedChange, spec: ReadOnlyJson) -> bool:
+    if change.kind == "network":
+        return any(each["Target"] == change.name for each in spec["TaskTemplate"]["Networks"])
+    return change.kind != "service" and uses_payload(spec, change.kind, change.name)

@@ -1,0 +1,89 @@
+"""The leader's part in imports and exports: it passes tar archives between a client and a node."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncGenerator
+
+from shoal.core.backups.imports import new_import, present_node
+from shoal.core.backups.readiness import longest_stop_ns, stopping_writers
+from shoal.core.backups.restores import known_spelling
+from shoal.core.members.quorum import reason_to_keep_any
+from shoal.core.volumes.moves.groups import tasks_using
+from shoal.core.volumes.moves.requests import beginning, refuse_rival
+from shoal.errors import Conflict, NotFound, ShoalError, Unavailable
+from shoal.lib.units import SECOND_NS
+from shoal.manager.lookup import find_node
+from shoal.manager.volumes.nodes import expect, stream_to
+from shoal.manager.volumes.uploads import INTERRUPTED, Upload
+from shoal.manager.volumes.work import DataWork
+from shoal.model.backups import LIVE
+from shoal.model.relay import Done
+from shoal.model.volumes import calls
+from shoal.model.volumes.moves import Move, Progress
+from shoal.model.volumes.requests import ImportRequest
+from shoal.store.store import Planned
+from shoal.store.view import View
+
+FRAME_BYTES = 1 << 20
+
+
+async def begin_import(work: DataWork, request: ImportRequest) -> Move:
+    move_id = work.ids.new()
+
+    def plan(view: View) -> Planned[Move]:
+        volumes = tuple(known_spelling(view, each) for each in request.volumes)
+        chosen = find_node(view, request.node) if request.node else None
+        move = new_import(view, move_id, volumes, chosen, work.store.clock.now_ns())
+        return Planned(beginning(view, move), move)
+
+    work.uploads[move_id] = Upload()
+    try:
+        return await work.store.update(plan)
+    except ShoalError:
+        work.uploads.pop(move_id, None)
+        raise
+
+
+async def relay_upload(work: DataWork, move: Move) -> None:
+    """Have the node unpack what the client sends. That can't be repeated, so no failure is a passing one."""
+    if (upload := work.uploads.get(move.id)) is None:
+        raise Conflict(f"the swarm has a new leader, so {INTERRUPTED}")
+    try:
+        for volume in move.volumes:
+            async with stream_to(work, move.target_id) as end:
+                await end.request(calls.UnpackArchive(move_id=move.id, volume=volume), Done)
+                async for data in upload.next_archive():
+                    for start in range(0, len(data), FRAME_BYTES):
+                        await end.send(calls.CopyPiece(data=data[start : start + FRAME_BYTES]))
+                        expect(await end.receive(), Done)
+                await end.send(calls.CopyPiece(data=b""))
+                expect(await end.receive(), Done)
+    except Unavailable as error:
+        raise Conflict(f"{error.message}, so {INTERRUPTED}") from None
+
+
+def node_to_export(view: View, volume: str, node_reference: str, consistency: str) -> str:
+    node = find_node(view, node_reference) if node_reference else present_node(view, (volume,), None)
+    if node is None:
+        raise NotFound(f"no node has the data of {volume}: see shoal volume ls --swarm, or name one with --node")
+    refuse_rival(view, (volume,), ())
+    if consistency != LIVE and (reason := reason_to_keep_any(view, tasks_using(view, (volume,), node.id))):
+        raise Conflict(f"cannot export {volume} now: {reason}")
+    return node.id
+
+
+async def export(work: DataWork, volume: str, node_id: str, consistency: str) -> AsyncGenerator[bytes | Progress, None]:
+    def stop(view: View) -> Planned[None]:
+        return Planned(stopping_writers(view, (volume,), node_id, work.ids.new, work.store.clock.now_ns()), None)
+
+    stop_seconds = longest_stop_ns(work.store.view, (volume,), node_id) / SECOND_NS
+    async with stream_to(work, node_id) as end:
+        await end.send(calls.PackArchive(volume=volume, consistency=consistency, stop_seconds=stop_seconds))
+        while not isinstance(frame := await end.receive(), Done):
+            if isinstance(frame, calls.StopWanted):
+                await work.store.update_with_retries(stop)
+            elif isinstance(frame, calls.Working):
+                yield frame.progress
+            else:
+                yield expect(frame, calls.CopyPiece).data
+                await end.send(calls.CopyPieceTaken())

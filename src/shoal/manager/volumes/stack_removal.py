@@ -1,0 +1,44 @@
+"""Finds and removes the volumes of a stack on all nodes. Both raise ShoalError."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+from shoal.core.copies.catalog import Catalog
+from shoal.core.deployments.history import has_services
+from shoal.core.tokens.needs import Need, Refused
+from shoal.core.tokens.scope import scope_of_actor
+from shoal.core.volumes.stack_removal import StackVolume, stack_volumes
+from shoal.errors import Conflict
+from shoal.manager.control.previews import request_volumes
+from shoal.manager.sessions.remote_containers import RemoteContainers
+from shoal.manager.volumes.nodes import request_of_node
+from shoal.manager.volumes.work import DataWork
+from shoal.model.relay import Done
+from shoal.model.volumes import calls
+from shoal.store.store import Planned
+from shoal.store.view import View
+
+
+async def find_volumes(work: DataWork, containers: RemoteContainers, stack: str, actor: str) -> list[StackVolume]:
+    scope = scope_of_actor(work.store.view, actor, work.clock.now_ns())
+    if scope is not None and not scope.is_granted("remove", "volumes"):
+        raise Refused(f"stack {stack}", [Need("--volumes", "remove", "volumes")])
+    found = await request_volumes(containers, work.store.view.nodes(), ["*"])
+    return list(stack_volumes(work.store.view, stack, found))
+
+
+async def remove_volumes(work: DataWork, stack: str, volumes: Collection[StackVolume]) -> None:
+    if has_services(work.store.view, stack):
+        raise Conflict(f"stack {stack} still has services: remove them first")
+    for each in volumes:
+        await request_of_node(work, each.node_id, calls.RemoveVolumes(volumes=(each.name,)), Done)
+
+    def forget(view: View) -> Planned[None]:
+        # the next stack of this name must not miss the data
+        catalog = Catalog(view)
+        for each in volumes:
+            catalog.release(each.name, each.node_id)
+        return Planned(catalog.plan(), None)
+
+    await work.store.update_with_retries(forget)
