@@ -20,7 +20,7 @@ from shoal.agent.task_checks import TaskChecks
 from shoal.agent.task_sandbox import as_host_ports, mesh_of, sandbox_request, with_service_names
 from shoal.agent.volumes.expected import ExpectedData
 from shoal.core.containers.hosts import with_host_gateway
-from shoal.core.containers.volume import anonymous_volumes, data_of, with_inherited
+from shoal.core.containers.volume import accompanying_volumes, anonymous_volumes, data_of, with_inherited
 from shoal.core.copies.stamps import stamped_mounts
 from shoal.core.dispatch.routes import exposed_port
 from shoal.core.services.data_sources import exclusive_mounts, written_mounts
@@ -68,7 +68,6 @@ QUIET_LOOKS = 2
 MAX_PERMIT_SECONDS = 10.0
 UNHEALTHY_TEXT = "dockerexec: unhealthy container"
 SHUT_DOWN_TEXT = "task: stopped because its node was shut down"
-_JUDGED = frozenset({HealthStatus.HEALTHY, HealthStatus.UNHEALTHY})
 
 
 class _TaskStopped(Exception):
@@ -204,7 +203,8 @@ class TaskRunner:
             await self._refusable(self._start)
         elif next_instruction is Instruction.WAIT:
             watching = asyncio.create_task(self._ports.follow(), name=f"ports of {self.task.id}")
-            checking = self._checks.start(self.status.container.container_id) if self.status.container else []
+            container = self._find_container()
+            checking = self._checks.start(container) if container is not None else []
             try:
                 await self._wait()
             finally:
@@ -253,7 +253,9 @@ class TaskRunner:
             # created before the daemon was killed, possibly before the status was recorded
             host_ports = self._settled_host_ports(container)
         self._set(replace(self.status, warning="; ".join(parts.engine.volumes.warnings(container.config))))
-        self._set(replace(self.status, anonymous_volumes=anonymous_volumes(container.config)))
+        if anonymous := anonymous_volumes(container.config):
+            unused = tuple(sorted(accompanying_volumes(container.config)))
+            self._set(replace(self.status, anonymous_volumes=anonymous, unused_volumes=unused))
         if is_routed(self.revision.spec.labels):
             image = parts.engine.images.of_container(container.image_id)
             self._set(replace(self.status, exposed_port=exposed_port(image.exposed_ports)))
@@ -294,8 +296,7 @@ class TaskRunner:
         if container.state.health is None:
             await self._ports.wait(self._is_running)
             return self._is_running() and await self._checks.wait_until_ready(container.id)
-        health = await self._parts.engine.wait_for_health(container.id, _JUDGED)
-        is_healthy = health is not None and health.status == HealthStatus.HEALTHY
+        is_healthy = await self._checks.wait_until_healthy(self.task, container)
         return is_healthy and await self._checks.wait_until_ready(container.id)
 
     def _is_running(self) -> bool:

@@ -1,4 +1,4 @@
-"""Runs the commands of `shoal.ready`, `shoal.primary` and `shoal.backup.external` in a task's container."""
+"""Watches a task's health and volumes, and runs its `shoal.ready`, `shoal.primary` and `shoal.backup.external`."""
 
 from __future__ import annotations
 
@@ -9,11 +9,23 @@ from typing import Any
 
 from shoal.agent.backups.external import ask_saved_time
 from shoal.agent.node_parts import NodeParts
+from shoal.agent.volumes.unused import watch_unused
 from shoal.core.backups import external
+from shoal.core.containers.volume import accompanying_volumes
 from shoal.core.settings.service import PRIMARY, READY
 from shoal.core.tasks import checks
-from shoal.model.objects import TaskStatus
+from shoal.core.tasks.as_in_compose import start_patience_ns, trusts_early_check
+from shoal.core.tasks.waits import new_wait, wait_message
+from shoal.errors import NotFound
+from shoal.language.texts import duration_text
+from shoal.lib.units import SECOND_NS
+from shoal.model.base import replace
+from shoal.model.containers.container import Container, HealthStatus
+from shoal.model.objects import Task, TaskStatus
 from shoal.model.specs import ServiceSpec
+from shoal.model.status.waits import WaitKind
+
+_JUDGED = frozenset({HealthStatus.HEALTHY, HealthStatus.UNHEALTHY})
 
 
 class TaskChecks:
@@ -27,23 +39,61 @@ class TaskChecks:
         set_status: Callable[[TaskStatus], None],
     ) -> None:
         self._parts = parts
+        self._spec = spec
         self.ready_command, self._primary_command = READY.of(spec.labels), PRIMARY.of(spec.labels)
         self._saving_command = external.command_of(spec.labels)
         self._status = status
         self._set_status = set_status
 
+    async def wait_until_healthy(self, task: Task, container: Container) -> bool:
+        """Return whether the container passes its health check before it exits, or has failed it for too long."""
+        engine, patience_ns = self._parts.engine, start_patience_ns(task, self._spec)
+        health = await engine.wait_for_health(container.id, _JUDGED)
+        if health is not None and health.status == HealthStatus.UNHEALTHY and patience_ns:
+            wait = new_wait(WaitKind.HEALTH, self._spec.name, limit=duration_text(patience_ns))
+            self._set_status(replace(self._status(), wait=wait, err=wait_message(wait)))
+            age_ns = max(0, self._parts.clock.now_ns() - container.state.started_at_ns)
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout((patience_ns - age_ns) / SECOND_NS):
+                    health = await engine.wait_for_health(container.id, frozenset({HealthStatus.HEALTHY}))
+        if health is None or health.status != HealthStatus.HEALTHY:
+            return False
+        self._note(wait=None, err="", is_provisional=health.is_provisional and not trusts_early_check(task, self._spec))
+        return True
+
     async def wait_until_ready(self, container_id: str) -> bool:
         """Return whether the container becomes ready before it exits or turns unhealthy."""
         return not self.ready_command or await self._check_readiness(container_id, until_ready=True)
 
-    def start(self, container_id: str) -> list[asyncio.Task[Any]]:
+    def start(self, container: Container) -> list[asyncio.Task[Any]]:
         """Keep checking a running container, until the returned tasks are cancelled."""
         watches = (
             (self.ready_command, self._check_readiness),
             (self._primary_command, self._check_primary),
             (self._saving_command, self._check_saving),
+            (self._status().is_provisional, self._await_regular_check),
+            (container.config.mounts and accompanying_volumes(container.config), self._check_volumes),
         )
-        return [asyncio.create_task(watch(container_id), name="task check") for command, watch in watches if command]
+        return [asyncio.create_task(watch(container.id), name="task check") for reason, watch in watches if reason]
+
+    def _note(self, **changes: Any) -> None:
+        if (status := replace(self._status(), **changes)) != self._status():
+            # managers of earlier releases must see a change too, or they would count versions differently
+            self._set_status(replace(status, timestamp_ns=status.timestamp_ns + 1))
+
+    async def _await_regular_check(self, container_id: str) -> None:
+        with contextlib.suppress(NotFound):
+            while (health := self._parts.engine.get(container_id).state.health) is not None:
+                if health.status == HealthStatus.HEALTHY and not health.is_provisional:
+                    self._note(is_provisional=False)
+                    return
+                await asyncio.sleep(checks.PERIOD_SECONDS)
+
+    async def _check_volumes(self, container_id: str) -> None:
+        engine = self._parts.engine
+        with contextlib.suppress(NotFound):
+            async for targets in watch_unused(engine, accompanying_volumes(engine.get(container_id).config)):
+                self._note(unused_volumes=targets)
 
     async def _check_readiness(self, container_id: str, until_ready: bool = False) -> bool:
         failures = 0

@@ -366,6 +366,8 @@ class TaskStatus(Struct):
     image: ImagePin | None = None
     # the names of its volumes that the spec doesn't name, such as a VOLUME of its image, by mount point
     anonymous_volumes: dict[str, str] = {}
+    unused_volumes: tuple[str, ...] = ()  # the mount points of those that accompany another mount, and are empty
+    is_provisional: bool = False  # only an early health check has succeeded; an update awaits a regular one
     # why the check in `shoal.ready` keeps it out of the traffic
     unready_because: str = ""
     # while the check in `shoal.primary` passes: a value that differs from those of its earlier claims
@@ -421,8 +423,9 @@ class Task(Struct, tag="task"):
     attachments: tuple[NetworkAttachment, ...] = ()
     # when the task was first seen running, by the leader's clock; 0: never. Set when the entry is applied
     running_since_ns: int = 0
-    # likewise, when it last ceased to fail its readiness check; 0: never
+    # likewise, when it last ceased to fail its readiness check, and to be provisional; 0: never
     recovered_at_ns: int = 0
+    confirmed_at_ns: int = 0
     job_iteration: int | None = None
     # the node's generic resources that the scheduler assigned to it: names, or their number
     generic_resources: tuple[GenericResource, ...] = ()
@@ -471,6 +474,7 @@ class Task(Struct, tag="task"):
     is_leaving: bool = False
     # only as sent to its node: how long it may drain according to its service's current spec; None: unknown
     drain_ns: int | None = None
+    follows_compose: bool = False  # only as sent to its node: see core/tasks/as_in_compose.py
 
     @property
     def is_wanted(self) -> bool:
@@ -485,7 +489,7 @@ class Task(Struct, tag="task"):
     @property
     def ready_since_ns(self) -> int:
         """When it last became ready; 0: never."""
-        return max(self.running_since_ns, self.recovered_at_ns)
+        return max(self.running_since_ns, self.recovered_at_ns, self.confirmed_at_ns)
 
     @property
     def anonymous_volumes(self) -> dict[str, str]:

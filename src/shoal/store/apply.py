@@ -368,6 +368,8 @@ def _times_reached(task: Task, status: TaskStatus) -> Iterator[str]:
         yield "running_since_ns"
     if task.status.unready_because and not status.unready_because:
         yield "recovered_at_ns"
+    if task.status.is_provisional and not status.is_provisional:
+        yield "confirmed_at_ns"
 
 
 def _name_taken(value: Service | Network | Secret | Config) -> str:

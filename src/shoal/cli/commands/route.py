@@ -11,6 +11,7 @@ import click
 from shoal.cli.grammar import LazyGroup, command, flag
 from shoal.cli.session import Column, connect, print_list
 from shoal.errors import ShoalError
+from shoal.lib.json_types import Json
 
 _HERE = "shoal.cli.commands.route"
 
@@ -69,7 +70,7 @@ def plan(format: str | None) -> None:  # noqa: A002
     client = connect()
     cluster = Cluster(id="", spec=ClusterSpec(labels=client.get("/swarm")["Spec"].get("Labels") or {}))
     specs = [
-        msgspec.convert({key: spec[key] for key in ("Name", "Labels", "Mode") if spec.get(key)}, ServiceSpec)
+        msgspec.convert(_labels_and_mode(spec), ServiceSpec)
         for spec in sorted((each["Spec"] for each in client.get("/services")), key=itemgetter("Name"))
     ]
     rows = list(preview_routers(specs, settings_of(cluster)))
@@ -81,6 +82,13 @@ def plan(format: str | None) -> None:  # noqa: A002
             f"--traefik-labels would be refused because of {', '.join(refused)}: change those labels, "
             "or set shoal.https.traefik=false to give a service no route"
         )
+
+
+def _labels_and_mode(spec: Json) -> Json:
+    """Return what routes depend on. Docker's answer may have more than Shoal can read."""
+    container = {"Labels": spec["TaskTemplate"].get("ContainerSpec", {}).get("Labels") or {}}
+    own = {key: spec[key] for key in ("Name", "Labels", "Mode") if spec.get(key)}
+    return own | {"TaskTemplate": {"ContainerSpec": container}}
 
 
 @command("renew", "NAME", "Order the certificate of a host name now")

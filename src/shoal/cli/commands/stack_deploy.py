@@ -9,8 +9,8 @@ from typing import Any
 
 import click
 
-from shoal.cli.commands.service_run import one_off_flags
 from shoal.cli.grammar import command, flag
+from shoal.cli.services.one_off import one_off_flags
 from shoal.cli.session import connect
 from shoal.language.values import parse_positive_duration
 

@@ -24,10 +24,12 @@ from shoal.cli.services.progress import (
 )
 from shoal.cli.services.scheduled import awaits_next_run, has_scheduled_runs
 from shoal.client.connection import Client
+from shoal.core.tasks.waits import parse_wait
 from shoal.errors import ShoalError
 from shoal.language.texts import ellipsis
 from shoal.lib.json_types import Json
 from shoal.lib.safe_text import printable_line
+from shoal.model.status.waits import WaitKind
 
 POLL_SECONDS = 0.2
 WIDE_BAR = 50
@@ -141,6 +143,7 @@ class ServiceWatch:
         self._blocked_at: float | None = None
         self._failed_ids: set[str] = set()
         self._warnings: dict[str, None] = {}
+        self._announced: set[str] = set()
         self.lines: list[str] = []
         self.summary = ""
         self.must_complete = False
@@ -176,9 +179,7 @@ class ServiceWatch:
         progress = measure(service, tasks, nodes)
         if self.must_complete:
             progress = progress._replace(running=sum(slot.state == "complete" for slot in progress.slots), job=True)
-        for slot in progress.slots:
-            if slot.state == "running" and slot.error:
-                self._warnings[f"{service['Spec']['Name']}.{slot.name}: {slot.error}"] = None
+        self._note_errors(service["Spec"]["Name"], progress)
         if not progress.converged:
             # an update passes over tasks that wait for a node, so they may be outdated
             everything = self._all_tasks() if progress.waiting or len(progress.slots) < progress.wanted else tasks
@@ -190,6 +191,17 @@ class ServiceWatch:
             self._show([f"rollback: {service['UpdateStatus'].get('Message', '')}"])
             return False
         return self._verify(service, progress, now)
+
+    def _note_errors(self, service_name: str, progress: ServiceProgress) -> None:
+        for slot in (each for each in progress.slots if each.error):
+            text = f"{service_name}.{slot.name}: {slot.error}"
+            if slot.state == "running":
+                self._warnings[text] = None
+            elif slot.state == "starting" and text not in self._announced:
+                # at once and even with --quiet, since the wait may go on for minutes
+                self._announced.add(text)
+                if (wait := parse_wait(slot.error)) is not None and wait.kind == WaitKind.HEALTH:
+                    click.echo(f"warning: {text}", err=True)
 
     def _all_tasks(self) -> list[Json]:
         return list(self._client.get("/tasks", {"filters": {"service": [self._id]}}))

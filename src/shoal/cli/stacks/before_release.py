@@ -8,7 +8,7 @@ from contextlib import redirect_stdout
 
 import click
 
-from shoal.cli.commands.service_run import one_off_request, run_one_off
+from shoal.cli.services.one_off import one_off_request, run_one_off
 from shoal.cli.session import connect
 from shoal.cli.stacks.build_images import build_images
 from shoal.cli.stacks.deploy import apply_changes, uses_payload, with_ids

@@ -13,10 +13,12 @@ from shoal.client.connection import RemoteError
 from shoal.compose.plan import CREATE, KEEP, REMOVE, PlannedChange, forecast_change, payload_change, service_change
 from shoal.compose.stack import Stack
 from shoal.compose.wording import with_network_names
+from shoal.core.services.label_proxies import is_label_proxy
 from shoal.core.settings.service import DEPENDS_ON
 from shoal.language.stack_labels import IMAGE_LABEL
 from shoal.lib.json_types import ReadOnlyJson
 from shoal.model.deployments import Remark
+from shoal.model.specs import ServiceSpec
 
 STATUS_TOO_LARGE = 413
 
@@ -103,7 +105,10 @@ def _in_order(current: CurrentStack, stack: Stack) -> list[str]:
             first.add(name)
         if name in first or name in awaited:
             awaited.update(dict(DEPENDS_ON.of(spec["Labels"])))
-    return sorted(stack.services, key=lambda name: name not in first)
+    # sites are placed as soon as they are written, and can only join a proxy that exists
+    new = (name for name in stack.services if name not in current.by_kind["service"])
+    proxies = {name for name in new if is_label_proxy(msgspec.convert(stack.services[name], ServiceSpec))}
+    return sorted(stack.services, key=lambda name: (name not in first, name not in proxies))
 
 
 def _published(spec: ReadOnlyJson) -> set[tuple[str, int]]:

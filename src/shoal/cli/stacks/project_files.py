@@ -96,7 +96,13 @@ def _read_without_saying(project: Project, stack: Stack, current: CurrentStack) 
     }
     labels = (each["Spec"].get("Labels") or {} for each in current.by_kind["secret"].values())
     sent = found & {f"{project.directory}/{each.get(PROJECT_FILE_LABEL)}" for each in labels}
-    return sent if sent == found else sent | missing_on_nodes(current.client, stack, found)
+    sent |= missing_on_nodes(current.client, stack, found) if sent != found else set()
+    for source in sorted(found - sent):
+        click.echo(
+            f"warning: {source} is taken from a node, and counts as data there; if it is only read, add :ro to send it",
+            err=True,
+        )
+    return sent
 
 
 def _is_only_read(project: Project, source: str, mounts: list[Json]) -> bool:

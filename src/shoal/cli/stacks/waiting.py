@@ -78,7 +78,7 @@ class StackWait:
                 time.sleep(POLL_SECONDS)
             findings = self._findings_once_routes_answer(screen, min(deadline, time.monotonic() + listen_seconds))
             if not self._failures:
-                closed = (each for each in findings["Alerts"] if each.get("ClosedPort"))
+                closed = (each for each in _with_previews(findings) if each.get("ClosedPort"))
                 self._failures.update({each["Subject"]: each["Text"] for each in closed})
         except KeyboardInterrupt:
             hint = f"Use `shoal stack ps {self._stack}` to check progress."
@@ -101,7 +101,7 @@ class StackWait:
         while True:
             findings = findings_about(self._client, self._ids)
             starting = {
-                each["Subject"] for each in findings["Alerts"] if each["Kind"] == ROUTE and each.get("Expected")
+                each["Subject"] for each in _with_previews(findings) if each["Kind"] == ROUTE and each.get("Expected")
             }
             screen.show(
                 [f"{name}: {'not listening yet' if name in starting else self._summary(name)}" for name in self._ids]
@@ -181,6 +181,11 @@ class StackWait:
             for line in output.decode(errors="replace").splitlines():
                 click.echo(f"{name} | {printable_line(line)}", err=True)
         return str(task["Status"].get("Err", ""))
+
+
+def _with_previews(findings: Mapping[str, list[Json]]) -> list[Json]:
+    """The failure of a preview is only a risk, but it still fails its deployment."""
+    return [*findings["Alerts"], *findings["Risks"]]
 
 
 def _stable_seconds(service: Json, tasks: list[Json], until: str) -> float:

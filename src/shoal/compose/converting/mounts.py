@@ -40,8 +40,9 @@ def convert_mounts(conversion: Conversion, name: str, fields: Fields) -> list[Js
                 conversion.written_paths.add(mount["Source"])
             if mount["Type"] == "volume" and not mount.get("Source"):
                 warn(
-                    f"{each.where}: this volume has no name, so each new task starts with an empty one, "
-                    f"unlike with Compose; to keep its data, write NAME:{mount['Target']} and define the volume"
+                    f"{each.where}: this volume has no name, so a task with another image or node starts with an "
+                    f"empty one, unlike with Compose; to keep its data, "
+                    f"write NAME:{mount['Target']} and define the volume"
                 )
     if "tmpfs" in fields:
         for each in fields["tmpfs"].elements():

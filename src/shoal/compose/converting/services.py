@@ -80,6 +80,7 @@ def convert_service(conversion: Conversion, key: str, cursor: Cursor, fields: Fi
         deploy = fields["deploy"].fields(DEPLOY_KEYS, problems=conversion.problems) if "deploy" in fields else {}
         labels = deploy["labels"].labels() if "labels" in deploy else {}
     template: Json = {"ContainerSpec": _container(conversion, name, fields, image)}
+    labels = _with_traefik_labels(labels, template["ContainerSpec"]["Labels"])
     labels |= {IMAGE_LABEL: image, NAMESPACE_LABEL: conversion.stack}
     spec: Json = {"Name": name, "Labels": labels, "TaskTemplate": template, "EndpointSpec": {}}
     with caught():
@@ -94,6 +95,15 @@ def convert_service(conversion: Conversion, key: str, cursor: Cursor, fields: Fi
     with caught():
         _add_privilege_labels(conversion, spec, fields)
     return spec
+
+
+def _with_traefik_labels(labels: dict[str, str], of_container: Mapping[str, str]) -> dict[str, str]:
+    """Routes come from the labels of a service, where a file for Compose doesn't have Traefik's."""
+    if labels.get("shoal.https.traefik", "").lower() != "true" or any(
+        each.lower().startswith("traefik.") for each in labels
+    ):
+        return labels
+    return labels | {label: text for label, text in of_container.items() if label.lower().startswith("traefik.")}
 
 
 def _image(conversion: Conversion, key: str, cursor: Cursor, fields: Fields) -> str:

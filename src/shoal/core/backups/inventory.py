@@ -89,9 +89,13 @@ def inventory(view: SwarmView) -> list[DataItem]:
 def unprotected_findings(view: SwarmView) -> Iterator[Finding]:
     """Yield a risk for each service with data that no backup has. One that hasn't run yet reports that itself."""
     by_service: dict[str, list[DataItem]] = {}
-    for item in inventory(view):
+    # data that several services write to is reported for the first of them
+    writers: dict[tuple[str, str], list[str]] = {}
+    for item in sorted(inventory(view), key=lambda each: (each.gap == NOT_REPLICATED, each.service.spec.name)):
         if item.gap in _REMEDIES and (item.node_id or item.kind == REMOTE):
-            by_service.setdefault(item.service.id, []).append(item)
+            if (item.name, item.node_id) not in writers:
+                by_service.setdefault(item.service.id, []).append(item)
+            writers.setdefault((item.name, item.node_id), []).append(item.service.spec.name)
     for service_id, items in by_service.items():
         name = items[0].service.spec.name
         parts = ", ".join(sorted({f"{_item_text(each)} ({each.gap})" for each in items}))
@@ -106,7 +110,7 @@ def unprotected_findings(view: SwarmView) -> Iterator[Finding]:
             occurrence=zlib.crc32(parts.encode()),
             text=f"data of {name} is not protected by a backup: {parts}",
             remedy=f"{remedies}; if it needs no backup, list its mount point in the label {BACKUP_SKIP}",
-            services=(name,),
+            services=tuple(dict.fromkeys(each for item in items for each in writers[item.name, item.node_id])),
         )
 
 
@@ -156,6 +160,8 @@ def _mounted(view: SwarmView, homes: Homes, service: Service) -> Iterator[DataIt
 def _anonymous(view: SwarmView, service: Service) -> Iterator[DataItem]:
     for task in view.tasks_of_service(service.id):
         for target, name in task.status.anonymous_volumes.items() if may_be_running(task) else ():
+            if target in task.status.unused_volumes:
+                continue
             # a job isn't expected to keep anything
             gap = OPTED_OUT if is_skipped(service.spec, Mount(target=target)) or is_job(service.spec) else UNNAMED
             yield DataItem(

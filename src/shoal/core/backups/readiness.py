@@ -122,7 +122,8 @@ def omissions_text(view: SwarmView, subject: Subject, unsuitable: Mapping[str, s
         ):
             if (node := view.node(task.node_id)) is not None and not has_level(node, DATA_LEVEL):
                 reasons["any VOLUME of its image"] = "its node's release empties it with each stop, so upgrade that"
-            unnamed = (each for each in task.anonymous_volumes if not is_skipped(service.spec, Mount(target=each)))
+            used = (each for each in task.anonymous_volumes if each not in task.status.unused_volumes)
+            unnamed = (each for each in used if not is_skipped(service.spec, Mount(target=each)))
             reasons |= dict.fromkeys(unnamed, "it is an anonymous volume, so mount a named one exactly there")
     return "; ".join(f"{path} is not saved: {reason}" for path, reason in reasons.items())
 

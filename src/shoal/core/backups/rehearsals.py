@@ -10,7 +10,9 @@ from shoal.core.backups.subjects import Subject
 from shoal.core.cluster.feature_levels import has_level
 from shoal.core.orchestrate.plan import Plan
 from shoal.core.services.cron import counted_from_ns, due_runs
-from shoal.core.services.data_sources import is_folder
+from shoal.core.services.data_sources import is_folder, runs_once
+from shoal.core.services.stack import follows_compose
+from shoal.core.settings.service import BACKUP_CHECK, DEPENDS_ON
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
 from shoal.core.volumes.homes import Homes
@@ -107,3 +109,20 @@ def rehearsed(state: BackupState, outcome: str, error: str, now_ns: int) -> Back
 def rehearsal_key(key: str) -> str:
     """Return the key for the progress of a slot's rehearsal, which may run beside its backup."""
     return f"{key}/rehearsal"
+
+
+def needed_service(view: SwarmView, subject: Subject) -> str:
+    """Return a service without which a rehearsal shouldn't start this one, as it has no network; or nothing.
+
+    An application with uploads would otherwise fail each week for lack of its database.
+    """
+    if subject.service is None or subject.settings.command:
+        return ""
+    specs = [subject.service.spec]
+    if BACKUP_CHECK.is_set(specs[0].labels) or not follows_compose(view, specs[0]):
+        return ""
+    # also through a migration
+    for spec in specs:
+        others = filter(None, (view.service_named(each.service) for each in DEPENDS_ON.of(spec.labels)))
+        specs.extend([each.spec for each in others if each.spec not in specs])
+    return next((each.name for each in specs[1:] if not runs_once(each)), "")

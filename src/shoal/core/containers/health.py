@@ -11,6 +11,8 @@ DEFAULT_INTERVAL_NS = 30 * SECOND_NS
 DEFAULT_TIMEOUT_NS = 30 * SECOND_NS
 DEFAULT_START_INTERVAL_NS = 5 * SECOND_NS
 DEFAULT_RETRIES = 3
+# A task gets no traffic before its first success, so until then it is also checked between its regular checks.
+EARLY_INTERVAL_SECONDS = 2.0
 RESULTS_KEPT = 5
 MAX_OUTPUT_BYTES = 4096
 # Later checks vary by up to this fraction of the interval, so that thousands started together spread out.
@@ -88,6 +90,20 @@ def next_delay_seconds(check: Check, health: Health, age_ns: int, chance: float,
     return interval_ns * (1 + spread) / SECOND_NS
 
 
+def early_timeout_ns(check: Check, age_ns: int, seconds_to_regular: float) -> int:
+    """Return how long the next early check may take without delaying the regular one; 0 if there is no such check."""
+    left_ns = round((seconds_to_regular - EARLY_INTERVAL_SECONDS) * SECOND_NS)
+    # a start period has its own interval
+    return min(check.timeout_ns, left_ns) if left_ns >= SECOND_NS and age_ns >= check.start_period_ns else 0
+
+
+def after_early_result(health: Health, result: HealthResult) -> Health:
+    """Only a success counts. The streak stays, so that regular checks find a bad task as early as they would have."""
+    if result.exit_code != 0:
+        return health
+    return replace(health, status=HealthStatus.HEALTHY, log=(*health.log, result)[-RESULTS_KEPT:], is_provisional=True)
+
+
 def after_result(check: Check, health: Health, result: HealthResult, age_ns: int) -> Health:
     """Return a container's health after a check.
 
@@ -104,7 +120,7 @@ def after_result(check: Check, health: Health, result: HealthResult, age_ns: int
         return replace(health, log=log)
     streak = health.failing_streak + 1
     status = HealthStatus.UNHEALTHY if streak >= check.retries else health.status
-    return Health(status=status, failing_streak=streak, log=log)
+    return replace(health, status=status, failing_streak=streak, log=log)
 
 
 def shown_output(data: bytes) -> str:

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import posixpath
 import re
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 
 from shoal.errors import InvalidArgument, Unimplemented
-from shoal.language.host_paths import is_data_folder
+from shoal.language.host_paths import is_data_folder, is_within
 from shoal.model.base import replace
 from shoal.model.containers.container import ContainerConfig
 from shoal.model.containers.spec import Driver, Mount, VolumeOptions
@@ -103,6 +104,20 @@ def anonymous_volumes(config: ContainerConfig) -> dict[str, str]:
         if each.driver in ("", LOCAL_DRIVER) and not each.driver_opts
     }
     return {mount.target: mount.source for mount in config.mounts if is_anonymous(mount) and mount.source in plain}
+
+
+def accompanying_volumes(config: ContainerConfig) -> dict[str, str]:
+    """Return the `anonymous_volumes` that are likely to stay empty, since a mount inside or beside them has the data.
+
+    Examples are /var/lib/postgresql of PostgreSQL 18, and /data/configdb of MongoDB.
+    """
+    lasting = [each.target for each in config.mounts if each.source and not each.read_only and not is_anonymous(each)]
+
+    def accompanies(target: str) -> bool:
+        parent = posixpath.dirname(target.rstrip("/"))
+        return any(is_within(each, target) or posixpath.dirname(each.rstrip("/")) == parent != "/" for each in lasting)
+
+    return {target: name for target, name in anonymous_volumes(config).items() if accompanies(target)}
 
 
 def with_inherited(config: ContainerConfig, inherited: Mapping[str, str]) -> ContainerConfig:

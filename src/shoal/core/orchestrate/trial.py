@@ -20,7 +20,7 @@ def judge(task: Task, spec: ServiceSpec, node: Node | None, monitor_ns: int, now
     if has_ended_by_itself(task) and not has_lasted:
         return Verdict.FAILED
     node_state = NodeState.DOWN if node is None else node.status.state
-    if not task.is_ready or node_state == NodeState.DOWN:
+    if not task.is_ready or task.status.is_provisional or node_state == NodeState.DOWN:
         return Verdict.PENDING
     # until its node has reported to a new leader, the task may have crashed unseen
     return Verdict.PASSED if has_lasted and node_state != NodeState.UNKNOWN else Verdict.MONITORED
@@ -29,7 +29,8 @@ def judge(task: Task, spec: ServiceSpec, node: Node | None, monitor_ns: int, now
 def has_worked_for(task: Task, duration_ns: int, now_ns: int) -> bool:
     """Whether a task has been ready for so long without a break, up to now or to its end."""
     until_ns = task.status.applied_at_ns - 1 if task.status.state.is_terminal else now_ns
-    return not task.status.unready_because and 0 < task.ready_since_ns <= until_ns - duration_ns
+    is_in_doubt = task.status.unready_because or task.status.is_provisional
+    return not is_in_doubt and 0 < task.ready_since_ns <= until_ns - duration_ns
 
 
 def has_succeeded(task: Task, spec: ServiceSpec) -> bool:

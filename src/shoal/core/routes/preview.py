@@ -27,6 +27,25 @@ class RouterPreview(Struct):
 
 def preview_routers(specs: Sequence[ServiceSpec], settings: RouteSettings) -> Iterator[RouterPreview]:
     """Published ports are ignored, since Traefik still has 80 and 443."""
+    lifted = [_with_container_labels(each) for each in specs]
+    changed = {after.name for before, after in zip(specs, lifted, strict=True) if before != after}
+    yield from _previews(specs, settings)
+    for row in _previews(lifted, settings) if changed else ():
+        if row.service in changed:
+            # the swarm's setting doesn't read these labels, so they can't keep it from being switched on
+            note = f"{row.note}; these labels are its containers', so set {HTTPS_TRAEFIK}: true in deploy.labels"
+            yield replace(row, note=note, is_refused=False)
+
+
+def _with_container_labels(spec: ServiceSpec) -> ServiceSpec:
+    container = spec.task_template.container_spec
+    if container is None or any(label.lower().startswith(PREFIX) for label in spec.labels):
+        return spec
+    own = {label: text for label, text in container.labels.items() if label.lower().startswith(PREFIX)}
+    return replace(spec, labels=spec.labels | own)
+
+
+def _previews(specs: Sequence[ServiceSpec], settings: RouteSettings) -> Iterator[RouterPreview]:
     settings = replace(settings, reads_traefik_labels=True)
     marked = [replace(with_traefik_mark(spec, settings), endpoint_spec=None) for spec in specs]
     for before, spec in zip(specs, marked, strict=True):

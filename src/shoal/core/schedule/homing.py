@@ -17,6 +17,7 @@ from shoal.core.schedule.members import Rebuild, plan_rebuild, rebuilding
 from shoal.core.schedule.plan import ASSIGNED_MESSAGE, keep_pending, placement_patch
 from shoal.core.schedule.stranded_peers import STRANDED_PEER_DELAY_NS, stranded_peer
 from shoal.core.services.data_sources import DataSource, has_one_slot, read_volumes, sources_of
+from shoal.core.services.label_proxies import is_label_proxy
 from shoal.core.services.stateful import failover_delay_ns
 from shoal.core.settings.service import BACKUP_EXTERNAL, FAILOVER, HOME, STATEFUL
 from shoal.core.tasks import data_texts
@@ -99,6 +100,7 @@ class Homing:
             elif (
                 self._writers_for(task)
                 or self._companions.group_of(service)
+                or (is_label_proxy(service.spec) and has_one_slot(service.spec))
                 or (sources and (has_one_slot(service.spec) or self._homes.lost(task, service, sources)))
             ):
                 homeless.append((task, service, sources))

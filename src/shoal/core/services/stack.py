@@ -6,6 +6,7 @@ from shoal.core.settings.service import ONE_OFF
 from shoal.core.view import SwarmView
 from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.model.containers.container import ONE_OFF_SERVICE_LABEL
+from shoal.model.deployments import DEPLOYMENTS
 from shoal.model.specs import ConfigSpec, NetworkSpec, SecretSpec, ServiceSpec
 
 
@@ -18,3 +19,10 @@ def stack_of(view: SwarmView, spec: ServiceSpec | NetworkSpec | SecretSpec | Con
     )
     origin = view.service(container.labels.get(ONE_OFF_SERVICE_LABEL, "")) if container is not None else None
     return origin.spec.labels.get(NAMESPACE_LABEL, "") if origin else ""
+
+
+def follows_compose(view: SwarmView, spec: ServiceSpec) -> bool:
+    """Whether a service has the meaning that Compose gives its file. Only `shoal stack deploy` records a history."""
+    stack = spec.labels.get(NAMESPACE_LABEL)
+    records = view.records(DEPLOYMENTS.topic) if stack else ()
+    return any(DEPLOYMENTS.key_of(each).startswith(f"{stack}/") for each in records)

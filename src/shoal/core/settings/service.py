@@ -49,6 +49,8 @@ REBALANCE = Setting(SERVICE, "shoal.rebalance", choice("off", "auto"), "off", "-
     "Move tasks to nodes that run fewer (off, auto)")
 DEPENDS_ON = Setting(SERVICE, "shoal.depends-on", values.dependencies, "none", "--depends-on list",
     "Services to wait for (db,migrate:completed)", unset=())
+PREVIEW = Setting(SERVICE, "shoal.preview", switch, "false", "--preview",
+    "Its failures are only risks, and alarm nobody", unset=False, level=5)
 ONE_OFF = Setting(SERVICE, "shoal.one-off", choice("attached", "detached"), "no", "",
     "Set by `service run`: remove the service once its client is gone, or its task has ended", unset="", level=5)
 

@@ -14,6 +14,7 @@ from shoal.core.view import SwarmView
 from shoal.model.backups import BACKUPS
 from shoal.model.objects import Task
 from shoal.model.states import Availability, TaskState
+from shoal.model.status.waits import WaitKind
 from shoal.model.volumes.moves import MOVES
 
 
@@ -28,10 +29,15 @@ def awaits_service(task: Task) -> bool:
     return wait_of(task, *FOR_DEPENDENCY) is not None
 
 
+def fails_health_check(task: Task) -> bool:
+    """Whether Docker would have killed a task that is still starting."""
+    return wait_of(task, WaitKind.HEALTH) is not None
+
+
 def is_on_its_way(task: Task) -> bool:
     """Whether a task is being started, and nothing has gone wrong so far."""
     is_starting = task.is_wanted and task.status.state < TaskState.RUNNING
-    return is_starting and not task.failures_before and not is_unplaceable(task)
+    return is_starting and not task.failures_before and not is_unplaceable(task) and not fails_health_check(task)
 
 
 def is_maintained(view: SwarmView) -> bool:

@@ -6,7 +6,7 @@ from shoal.core.orchestrate.phase import awaits_promotion, is_rollback, is_under
 from shoal.core.orchestrate.trial import has_failed
 from shoal.core.status.causes import cause_of, last_changed, remedy_for
 from shoal.core.status.notifications.waits import Waits
-from shoal.core.status.planned import awaits_service, is_unplaceable
+from shoal.core.status.planned import awaits_service, fails_health_check, is_unplaceable
 from shoal.core.view import SwarmView
 from shoal.lib.units import SECOND_NS
 from shoal.model.objects import Service, Task
@@ -74,6 +74,7 @@ def update_finding(view: SwarmView, service: Service, tasks: list[Task], waits: 
         remedy = remedy_for(view, task, name)
     else:
         return None
+    unhealthy = next(filter(fails_health_check, tasks), None)
     return Finding(
         kind=UPDATE,
         subject_id=service.id,
@@ -84,7 +85,9 @@ def update_finding(view: SwarmView, service: Service, tasks: list[Task], waits: 
         remedy=f"{remedy}; to give it up, `shoal service rollback {name}`",
         over_text=f"the update of service {name} no longer stands still",
         services=(name,),
-        may_pass=True,
+        # as urgent as the failed release that it would be in Docker
+        may_pass=unhealthy is None,
+        task_id=unhealthy.id if unhealthy is not None else "",
     )
 
 
@@ -96,6 +99,6 @@ def _stuck_task(service: Service, tasks: list[Task], waits: Waits, now_ns: int) 
         allowed_ns = waits.overdue_ns if is_unplaceable(task) else waits.planned_ns + (start_ns or 0) + (stop_ns or 0)
         is_late = task.status.state < TaskState.RUNNING and now_ns - task.status.applied_at_ns >= allowed_ns
         # a migration may take as long as it likes, and has a finding of its own if it fails
-        if task.is_wanted and is_late and not awaits_service(task):
+        if fails_health_check(task) or (task.is_wanted and is_late and not awaits_service(task)):
             return task
     return None

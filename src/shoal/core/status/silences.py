@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from shoal.core.settings.service import PREVIEW
 from shoal.core.view import SwarmView
 from shoal.errors import InvalidArgument, NotFound
 from shoal.lib.units import SECOND_NS
@@ -11,11 +12,19 @@ from shoal.model.actions import Action
 from shoal.model.base import Struct, replace
 from shoal.model.objects import node_name
 from shoal.model.records import RecordKind
-from shoal.model.status.finding import FOREVER_NS, Finding, listed
+from shoal.model.status import kinds
+from shoal.model.status.finding import FAILURE, FOREVER_NS, RISK, Finding, listed
 from shoal.model.status.kinds import KINDS
 
 MAX_SILENCES = 1000
 MAX_SILENCE_NS = 365 * 24 * 3600 * SECOND_NS
+# a node that is down matters even if only previews run on it, and so does a backup that somebody has set up
+_OF_SERVICES = frozenset(
+    {
+        kinds.RELEASE, kinds.REPLICAS, kinds.CRASHES, kinds.UPDATE, kinds.JOB, kinds.REGISTRY, kinds.MEMBERS,
+        kinds.PRIMARY, kinds.ROUTE, kinds.CERTIFICATE, kinds.DATA,
+    }
+)  # fmt: skip
 
 
 class Silence(Struct):
@@ -36,6 +45,14 @@ def _silence_key(kind: str, subject: str) -> str:
 def _acceptance_key(finding: Finding) -> str:
     """Accepting a risk accepts no failure, and accepting one failed release doesn't accept the next."""
     return f"accepted/{finding.key}/{finding.severity}/{finding.occurrence}"
+
+
+def lowered_for_previews(view: SwarmView, finding: Finding) -> Finding:
+    """Return a failure as a risk if it affects only previews."""
+    if finding.severity != FAILURE or finding.kind not in _OF_SERVICES or not finding.services:
+        return finding
+    are_previews = all(each and PREVIEW.of(each.spec.labels) for each in map(view.service_named, finding.services))
+    return replace(finding, severity=RISK, fails_doctor=False) if are_previews else finding
 
 
 def with_silence(view: SwarmView, finding: Finding, now_ns: int) -> Finding:

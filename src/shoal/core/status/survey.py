@@ -9,7 +9,9 @@ from shoal.core.backups.findings import backup_findings, rehearsal_findings
 from shoal.core.backups.inventory import unprotected_findings
 from shoal.core.cluster.clones import clone_findings
 from shoal.core.confinement import UNCONFINED, Confinement, public_reason
+from shoal.core.deployments.hidden_sites import hidden_site_findings
 from shoal.core.routes.findings import CertificateStatus
+from shoal.core.services.public_ports import exposure_findings
 from shoal.core.settings.service import ONE_OFF
 from shoal.core.status.auto_update import tag_findings
 from shoal.core.status.explanations import explained
@@ -23,7 +25,7 @@ from shoal.core.status.notifications.waits import waits_of
 from shoal.core.status.reports import report_findings
 from shoal.core.status.routes import route_findings
 from shoal.core.status.services import service_findings
-from shoal.core.status.silences import with_silence
+from shoal.core.status.silences import lowered_for_previews, with_silence
 from shoal.core.status.subnets import subnet_findings
 from shoal.core.status.tokens import token_findings
 from shoal.core.view import SwarmView
@@ -60,6 +62,7 @@ def survey(
         "image tags": lambda: tag_findings(view),
         "subnets": lambda: subnet_findings(networks, view.nodes()),
         "routes": lambda: route_findings(view, certificates, seen_here, waits, wall_ns),
+        "proxies": lambda: hidden_site_findings(view),
         "tokens": lambda: token_findings(view, wall_ns),
         "volumes": lambda: data_findings(view),
         "data without backups": lambda: unprotected_findings(view),
@@ -82,6 +85,8 @@ def survey(
             if ONE_OFF.of(service.spec.labels) != "attached":
                 found += service_findings(view, service, waits, now_ns)
                 found += member_findings(view, service, waits)
+                found += exposure_findings(service)
+    found = [lowered_for_previews(view, each) for each in found]
     if confinement.errors:
         found = [*_about_unexamined(view, confinement.errors), *found]
     by_key = {each.key: with_silence(view, _with_start(view, each), now_ns) for each in found}

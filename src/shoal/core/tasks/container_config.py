@@ -112,6 +112,7 @@ def _config(
         oom_score_adj=spec.oom_score_adj,
         default_oom_score=_default_oom_score(service, spec),
         healthcheck=spec.healthcheck,
+        owns_new_folders=task.follows_compose,
         hosts=spec.hosts,
         dns_nameservers=spec.dns_config.nameservers if spec.dns_config else (),
         dns_search=spec.dns_config.search if spec.dns_config else (),

@@ -32,6 +32,10 @@ _MEANINGS: dict[str, _Meaning] = {
         f"to start elsewhere without that data: {_WAY_OUT}",
         needs_person=True,
     ),
+    WaitKind.HEALTH: _Meaning(
+        "keeps failing its health check, and has {limit} to finish starting",
+        "if a slow start is normal, give the check a start_period",
+    ),
     WaitKind.DATA_NODE_CONNECTING: _Meaning("waits for node {node} to connect, which has its {data}"),
     WaitKind.MISSING_DATA_WITH_COPIES: _Meaning(
         _MISSING,

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator
+from functools import cached_property
 
 from shoal.core.cluster.shutdown import shutdown_stage
 from shoal.core.services.data_sources import has_named_volumes, has_one_slot, runs_once, sources_of
+from shoal.core.services.label_proxies import is_label_proxy, is_site, proxies_and_sites
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
 from shoal.core.volumes.homes import Homes, may_run_on
@@ -30,7 +32,7 @@ class Companions:
     def group_of(self, service: Service) -> list[Service]:
         """Return the services whose tasks must all have one node, including this one; empty if there are none."""
         stack = stack_label(service.spec)
-        if not stack or not has_named_volumes(service.spec):
+        if not stack or not (has_named_volumes(service.spec) or is_site(service.spec) or is_label_proxy(service.spec)):
             return []
         if stack not in self._groups:
             self._groups[stack] = {each.id: group for group in self._find_groups(stack) for each in group}
@@ -47,13 +49,20 @@ class Companions:
     def preferred_nodes(self, service: Service) -> list[str]:
         """Return the nodes on which a service's data would add no way for its stack to fail, the best first."""
         stack = stack_label(service.spec)
-        if not stack or not any(map(self._has_single_copy, (service, *self.group_of(service)))):
+        # a proxy is created before its sites, and so can't know yet whether they have data
+        has_data = any(map(self._has_single_copy, (service, *self.group_of(service))))
+        if not stack or not (has_data or is_label_proxy(service.spec)):
             return []
         if node_ids := self.data_nodes(stack):
             return node_ids
         # the service for which the deployment has chosen a home may be created after this one
         deployments = (each for each in DEPLOYMENTS.all(self._view).values() if each.stack == stack and each.home_id)
         return [each.home_id for each in sorted(deployments, key=lambda each: -each.number)]
+
+    def proxy_nodes(self) -> list[str]:
+        """Return the nodes on which a proxy would find a new site."""
+        proxies = (each for each in self._view.services() if is_label_proxy(each.spec))
+        return [task.node_id for each in proxies for task in self._view.tasks_of_service(each.id) if task.is_wanted]
 
     def data_nodes(self, stack: str) -> list[str]:
         """Return the nodes that have unreplicated data of a stack, the one with the most services first."""
@@ -82,17 +91,29 @@ class Companions:
 
     def _find_groups(self, stack: str) -> Iterator[list[Service]]:
         view = self._view
-        services = {each.spec.name: each for each in self._services_of(stack)}
+        # a proxy ties its sites together, whatever stacks they are in
+        linked = {stack_label(spec) for pair in self._proxied for spec in pair}
+        stacks = sorted(linked) if stack in linked else [stack]
+        services = {each.spec.name: each for name in stacks for each in self._services_of(name)}
         specs = [each.spec for each in services.values() if keeps_one_copy(view, self._homes.catalog, each.spec)]
         written = {name for spec in specs for name, is_written in disk_volumes(view, spec).items() if is_written}
         in_memory = Counter(name for spec in specs for name in memory_volumes(spec))
 
+        names = {spec.name for spec in specs}
+        pairs = [(proxy.name, site.name) for proxy, site in self._proxied if {proxy.name, site.name} <= names]
+
         def ties(spec: ServiceSpec) -> set[str]:
             shared_in_memory = {name for name in memory_volumes(spec) if in_memory[name] > 1}
-            return shared_in_memory | written.intersection(disk_volumes(view, spec))
+            proxies = {f"proxy {proxy}" for proxy, site in pairs if spec.name in (proxy, site)}
+            return proxies | shared_in_memory | written.intersection(disk_volumes(view, spec))
 
         for group in sharing_groups(list(filter(ties, specs)), lambda _path: False, ties):
-            yield [services[spec.name] for spec in group]
+            # if they are apart, the proxy's node counts
+            yield [services[spec.name] for spec in sorted(group, key=lambda each: not is_label_proxy(each))]
+
+    @cached_property
+    def _proxied(self) -> list[tuple[ServiceSpec, ServiceSpec]]:
+        return proxies_and_sites([each.spec for each in self._view.services()])
 
     def _services_of(self, stack: str) -> list[Service]:
         return [each for each in self._view.services() if stack_label(each.spec) == stack]

@@ -12,6 +12,7 @@ from shoal.core.placement.filters import first_failure, takes_tasks
 from shoal.core.placement.nodes import NodeInfo
 from shoal.core.placement.requests import request_of
 from shoal.core.services.data_sources import has_one_slot, has_slots, is_volume_name, runs_once, sources_of
+from shoal.core.services.label_proxies import is_site
 from shoal.core.services.releases import earlier_manager
 from shoal.core.settings.service import DEPENDS_ON, HOME, STATEFUL
 from shoal.core.view import SwarmView
@@ -87,6 +88,7 @@ class Folders:
         self.obstacles: list[Remark] = []
         self.warnings: list[Remark] = []
         self._data_node_ids = Companions(view, self._homes).data_nodes(stack_label(specs[0])) if specs else []
+        self._proxy_node_ids = Companions(view, self._homes).proxy_nodes() if any(map(is_site, specs)) else []
         made = {path for spec in specs for path in self._created_so_far(spec)}
         together = [spec for spec in specs if not is_spread(spec)]
         for group in sharing_groups(
@@ -152,6 +154,7 @@ class Folders:
             is_new,
             lacking,
             failures,
+            node_id not in self._proxy_node_ids,
             node_id not in self._data_node_ids,
             node_id != self._near_node_id,
             info.tasks_total,

@@ -4,21 +4,18 @@ from __future__ import annotations
 
 from shoal.core.copies.catalog import Catalog
 from shoal.core.services.data_sources import DataSource, has_one_slot
+from shoal.core.services.stack import follows_compose
 from shoal.core.services.stateful import is_stateful, is_stateful_by_default
 from shoal.core.view import SwarmView
 from shoal.core.volumes.changes import requested_volumes
-from shoal.core.volumes.sharing import asks_for_copies, local_volumes, stack_label
+from shoal.core.volumes.sharing import asks_for_copies, local_volumes
 from shoal.language.stack_labels import NAMESPACE_LABEL
-from shoal.model.deployments import DEPLOYMENTS
 from shoal.model.specs import ServiceSpec
 from shoal.model.volumes.records import CopyState
 
 
 def keeps_one_copy(view: SwarmView, catalog: Catalog, spec: ServiceSpec) -> bool:
-    """Only `shoal stack deploy` gives a stack a history."""
-    prefix = f"{stack_label(spec)}/"
-    has_history = any(DEPLOYMENTS.key_of(each).startswith(prefix) for each in view.records(DEPLOYMENTS.topic))
-    return has_history and can_keep_one_copy(catalog, spec)
+    return follows_compose(view, spec) and can_keep_one_copy(catalog, spec)
 
 
 def can_keep_one_copy(catalog: Catalog, spec: ServiceSpec) -> bool:

@@ -12,7 +12,17 @@ from typing import Any
 
 import structlog
 
-from shoal.core.containers.health import NO_RESULT_CODE, Check, after_result, check_of, next_delay_seconds, shown_output
+from shoal.core.containers.health import (
+    EARLY_INTERVAL_SECONDS,
+    NO_RESULT_CODE,
+    Check,
+    after_early_result,
+    after_result,
+    check_of,
+    early_timeout_ns,
+    next_delay_seconds,
+    shown_output,
+)
 from shoal.core.tasks.checks import PERIOD_SECONDS, TIMEOUT_SECONDS
 from shoal.engine.events import NodeEvents
 from shoal.engine.health.probes import SHELL, ProbeRefused, Probes
@@ -25,7 +35,7 @@ from shoal.lib.clock import Clock
 from shoal.lib.ids import Ids
 from shoal.lib.supervise import cancel_and_wait
 from shoal.lib.units import SECOND_NS
-from shoal.model.containers.container import Container, Health, HealthResult, HealthStatus, RunStatus
+from shoal.model.containers.container import Container, ContainerKind, Health, HealthResult, HealthStatus, RunStatus
 
 _log = structlog.get_logger(__name__)
 
@@ -104,20 +114,25 @@ class HealthChecks:
 
     async def _watch(self, live: ContainerEntry, check: Check, is_adopted: bool) -> None:
         container_id = live.container.id
-        health, is_prepared = Health(), False
+        health, is_prepared, due_at = Health(), False, None
+        awaits_success = live.container.config.kind is ContainerKind.TASK
         # by clocks that nobody sets, or the start period would be another one
         started_at = self._clock.monotonic() - (age_seconds(live.container.state.pid) if is_adopted else 0.0)
         try:
             while live.container.state.status == RunStatus.RUNNING:
-                age_ns = self._age_ns(started_at)
-                chance = self._random.random()
-                await asyncio.sleep(next_delay_seconds(check, health, age_ns, chance, is_adopted))
+                age_ns, now = self._age_ns(started_at), self._clock.monotonic()
+                if due_at is None:
+                    due_at = now + next_delay_seconds(check, health, age_ns, self._random.random(), is_adopted)
+                awaits_success = awaits_success and health.status != HealthStatus.HEALTHY
+                early_ns = early_timeout_ns(check, age_ns, due_at - now) if awaits_success and not is_adopted else 0
+                await asyncio.sleep(EARLY_INTERVAL_SECONDS if early_ns else due_at - now)
+                due_at = due_at if early_ns else None
                 is_adopted = False
                 if live.container.state.status != RunStatus.RUNNING or live.container.state.paused:
                     continue
                 is_prepared = is_prepared or await self._prepare(live.container, check)
                 if is_prepared:
-                    health = await self._check(live, check, health, started_at)
+                    health = await self._check(live, check, health, started_at, early_ns)
         finally:
             self._probes.stop_prober(container_id)
             await asyncio.shield(self._in_thread(lambda: self._probes.forget(container_id)))
@@ -133,14 +148,17 @@ class HealthChecks:
     def _age_ns(self, started_at: float) -> int:
         return round((self._clock.monotonic() - started_at) * SECOND_NS)
 
-    async def _check(self, live: ContainerEntry, check: Check, health: Health, started_at: float) -> Health:
+    async def _check(
+        self, live: ContainerEntry, check: Check, health: Health, started_at: float, early_ns: int
+    ) -> Health:
+        """`early_ns`: the timeout of an early check; 0 for a regular one."""
         begun_ns, age_ns = self._clock.now_ns(), self._age_ns(started_at)
         # to clients, each check is an exec
         command, exec_id = " ".join(check.arguments), self._ids.new_hex()
         for action in ("exec_create", "exec_start"):
             self._events.emit(live.container, f"{action}: {command}", execID=exec_id)
         try:
-            ended = await self._probes.run(live.container, live.container.id, check.timeout_ns / 1e9)
+            ended = await self._probes.run(live.container, live.container.id, (early_ns or check.timeout_ns) / 1e9)
         except ProbeRefused as error:
             code, text = NO_RESULT_CODE, error.message
         except (Unavailable, OSError) as error:
@@ -160,7 +178,7 @@ class HealthChecks:
             # killed together with its container, whose exit the keeper hasn't reported yet
             return health
         result = HealthResult(started_at_ns=begun_ns, ended_at_ns=self._clock.now_ns(), exit_code=code, output=text)
-        changed = after_result(check, health, result, age_ns)
+        changed = after_early_result(health, result) if early_ns else after_result(check, health, result, age_ns)
         live.set_health(changed)
         if changed.status != health.status:
             _log.info("health status changed", container_id=live.container.id, status=changed.status.value, code=code)

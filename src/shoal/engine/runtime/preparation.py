@@ -25,7 +25,7 @@ from shoal.engine.runtime.limits import apply_limits, share_realtime
 from shoal.engine.runtime.log_options import LogSettings, log_settings
 from shoal.engine.runtime.oci import ContainerPaths, make_spec, with_init, with_security
 from shoal.engine.runtime.root import rootfs
-from shoal.engine.runtime.root.bind_sources import prepare_binds
+from shoal.engine.runtime.root.bind_sources import hand_over_new_folders, prepare_binds
 from shoal.engine.runtime.root.checks import check_spec, repair_mountpoints
 from shoal.engine.runtime.root.mount_sources import make_volumes, mount_image
 from shoal.engine.runtime.users import resolve
@@ -78,6 +78,8 @@ def prepare_run(
     repair_mountpoints(root)
     passwd, group = (syscalls.read_in_root(root, f"/etc/{name}") for name in ("passwd", "group"))
     identity = resolve(config.user or image.user, config.groups, passwd, group)
+    if config.owns_new_folders and identity.uid:
+        hand_over_new_folders(config, identity.uid, identity.gid)
     binds = rootfs.write_etc_files(layout, container_id, config) + rootfs.file_binds(layout, container_id, config)
     is_first = not container.state.started_at_ns
     directories = make_volumes(layout, volumes, container_id, config, image, root, fills=is_first)

@@ -70,6 +70,7 @@ class Rehearsals:
                 )
                 view = work.store.view
                 subject = subject_of(view, key)
+                needed = rehearsals.needed_service(view, subject)
                 call = calls.RehearseRestore(
                     repository=repository,
                     snapshots=rehearsals.newest_run(
@@ -77,10 +78,11 @@ class Rehearsals:
                     ),
                     volumes=subject.volumes,
                     service=None
-                    if subject.settings.check == CHECK_FILES
+                    if subject.settings.check == CHECK_FILES or needed
                     else trial_service(view, subject, work.ids.new()),
                 )
-                return (await follow_request(work, node_id, call, calls.Rehearsed, progress_key)).outcome
+                outcome = (await follow_request(work, node_id, call, calls.Rehearsed, progress_key)).outcome
+                return f"{outcome}; the service was not started, since it needs {needed}" if needed else outcome
 
     async def _await_node(self, key: str, wanted: Rehearsal) -> str:
         work = self._work

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
+from shoal.core.deployments.hidden_sites import proxy_remarks
 from shoal.core.networks.changes import Difference, network_changes
 from shoal.core.networks.encryption import with_encryption
 from shoal.core.networks.keys import is_encrypted
@@ -71,7 +72,7 @@ async def check_stack(
     if not paths:
         responses = {node.id: PathsFound(paths=()) for node in view.find(Node)} | responses
     check = _judge(view, replace(request, services=tuple(valid)), responses, near_node_id, now_ns)
-    warnings = [*check.warnings, *_replaced_volumes(view, valid)]
+    warnings = [*check.warnings, *_replaced_volumes(view, valid), *proxy_remarks(view, valid)]
     for name, difference in _changed_networks(view, request):
         remark = Remark(kind="network", name=name, text=difference.text)
         (obstacles if difference.is_refused else warnings).append(remark)

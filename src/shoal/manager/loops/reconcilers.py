@@ -161,6 +161,7 @@ def _matters_to_orchestrator(change: Change) -> bool:
         old.desired_state != new.desired_state
         or old.pulled != new.pulled
         or old.status.unready_because != new.status.unready_because
+        or old.status.is_provisional != new.status.is_provisional
         or old.status.primary_claim != new.status.primary_claim
         or old.status.state < TaskState.COMPLETE <= new.status.state
     )

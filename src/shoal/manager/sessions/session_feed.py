@@ -21,6 +21,7 @@ from shoal.core.dispatch.ingress import is_serving
 from shoal.core.dispatch.session_pace import manager_silence_seconds
 from shoal.core.networks.kinds import OVERLAY_DRIVER
 from shoal.core.settings.service import PRIMARY
+from shoal.core.tasks.as_in_compose import for_its_node
 from shoal.core.tasks.draining import has_drain_changed, with_current_drain
 from shoal.lib.supervise import cancel_and_wait
 from shoal.manager.reconciler import CRASH_RETRY_SECONDS
@@ -180,7 +181,7 @@ class SessionFeed:
         everything else plans with it. When the last node has acknowledged the network update without the task, the
         session is notified and sends the real state.
         """
-        task = with_current_drain(task, self._store.view.get(Service, task.service_id))
+        task = with_current_drain(for_its_node(self._store.view, task), self._store.view.get(Service, task.service_id))
         if is_rehearsal(self._store.view):
             task = replace(task, variables=(*task.variables, REHEARSAL_VARIABLE))
         if not task.is_wanted and self._removals.is_held(task.id):

@@ -249,6 +249,8 @@ class ContainerConfig(Struct):
     volume_driver: str = ""
     # the plugin of each volume that has one, by the volume's name; decided when the container is created
     volume_plugins: dict[str, str] = {}
+    # folders that are created for its bind mounts belong to its user instead of root
+    owns_new_folders: bool = False
 
     @property
     def kind(self) -> ContainerKind:
@@ -310,6 +312,8 @@ class Health(Struct):
     status: HealthStatus = HealthStatus.STARTING
     failing_streak: int = 0
     log: tuple[HealthResult, ...] = ()
+    # so far, only an early check has succeeded
+    is_provisional: bool = False
 
 
 class RunStatus(StrEnum):

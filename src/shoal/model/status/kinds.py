@@ -254,6 +254,13 @@ BACKUP_ENDED = _kind(
 
 # -- access
 
+EXPOSED = _kind(
+    "exposed",
+    title="A database is public",
+    meaning="A risk: a service publishes the port of a database on all addresses, or on a public one.",
+    advice="Remove the port, or limit it to an address such as 127.0.0.1. If a firewall in front of the hosts "
+    "closes it, run `shoal finding accept exposed NAME`.",
+)
 TOKEN = _kind(
     "token",
     title="A token expires",

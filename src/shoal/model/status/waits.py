@@ -21,6 +21,7 @@ class WaitKind(StrEnum):
     OTHER_WRITER = "other-writer"
     STOPPING_WRITER = "stopping-writer"
     # the subject is a service
+    HEALTH = "health"
     ADOPTION = "adoption"
     DEPENDENCY = "dependency"
     MISSING_DEPENDENCY = "missing-dependency"

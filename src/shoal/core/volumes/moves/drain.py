@@ -75,7 +75,11 @@ def _attempt(
 ) -> Move | None:
     """Return a move to the best node that can take a slot, or a failed one that says why none can; None: not yet."""
     tried = {move.target_id for move in earlier}
-    preferred = Companions(view, Homes(view)).preferred_nodes(service)
+    homes = Homes(view)
+    companions = Companions(view, homes)
+    # a proxy and its sites move one after the other, and may be in different stacks
+    gone_to = {homes.node_of(each) for each in companions.group_of(service)} - {"", node.id}
+    preferred = gone_to or companions.preferred_nodes(service)
 
     def rank(target: Node) -> tuple[bool, bool, bool, int, str]:
         load = sum(task.is_wanted for task in view.tasks_of_node(target.id))

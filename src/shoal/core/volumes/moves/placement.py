@@ -21,6 +21,7 @@ from shoal.core.tasks.waits import (
     new_wait,
 )
 from shoal.core.view import SwarmView
+from shoal.core.volumes.companions import Companions
 from shoal.core.volumes.homes import Home, Homes, may_run_on
 from shoal.core.volumes.moves.groups import has_volume
 from shoal.core.volumes.moves.obstacles import slot_obstacle
@@ -95,7 +96,7 @@ def leaves_by_move(view: SwarmView, service: Service, slot: int, node: Node) -> 
         return False
     sources = sources_of(spec, service.id, slot)
     if not sources:
-        return _reads_what_moves(view, service, slot, node)
+        return _reads_what_moves(view, service, slot, node) or _accompanies_what_moves(view, service, node)
     homes = Homes(view)
     if not _moves_unasked(view, service, slot) or not waits_for_data(view, homes.catalog, spec, sources):
         return False
@@ -147,6 +148,13 @@ def _reads_what_moves(view: SwarmView, service: Service, slot: int, node: Node) 
         and leaves_by_move(view, other, its_slot, node)
         for other, its_slot in tasks
     ) and not is_spread(service.spec)
+
+
+def _accompanies_what_moves(view: SwarmView, service: Service, node: Node) -> bool:
+    """Whether a service without data must stay beside one whose data has yet to move, as a site beside its proxy."""
+    here = {task.service_id for task in view.tasks_of_node(node.id) if task.is_wanted}
+    others = (each for each in Companions(view, Homes(view)).group_of(service) if each.id in here)
+    return any(sources_of(each.spec, each.id, 1) and leaves_by_move(view, each, 1, node) for each in others)
 
 
 def lingering_nodes(view: SwarmView, service: Service, drained: Iterable[Node]) -> dict[str, Node]:

@@ -14,6 +14,7 @@ from shoal.core.members.restored import plan_seed
 from shoal.core.orchestrate.plan import NewId, new_task
 from shoal.core.orchestrate.slots import age_key, is_dirty
 from shoal.core.services.data_sources import has_slots, is_folder, is_part_of, keeps_data, sources_of
+from shoal.core.services.label_proxies import is_label_proxy, is_site
 from shoal.core.settings.service import HOME
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
@@ -26,6 +27,7 @@ from shoal.model.actions import Action, Create, PatchTask
 from shoal.model.backups import BACKUPS, slot_key
 from shoal.model.base import replace
 from shoal.model.objects import DataHome, Node, Task, node_name
+from shoal.model.specs import ServiceSpec
 from shoal.model.states import TaskState
 from shoal.model.volumes.moves import MOVES, Move, Phase
 from shoal.model.volumes.records import CopyState
@@ -152,13 +154,17 @@ def _arriving(view: SwarmView, homes: Homes, move: Move, name: str, slot: int, v
 
 
 def _following(view: SwarmView, move: Move) -> list[Action]:
-    """Stop the tasks that share only a tmpfs volume with the slots that have moved. Their successors follow."""
+    """Stop the tasks that share only a tmpfs volume or a proxy with the moved slots. Their successors follow."""
     companions = Companions(view, Homes(view))
     moved = filter(None, (view.service_named(name) for name, _ in move.slots))
     services = (each for service in moved for each in companions.group_of(service))
-    ids = {each.id for each in services if memory_volumes(each.spec) and not keeps_data(each.spec)}
+    ids = {each.id for each in services if _has_other_tie(each.spec) and not keeps_data(each.spec)}
     tasks = view.tasks_of_node(move.source_id) if move.source_id not in ("", move.target_id) else ()
     return [PatchTask(id=each.id, desired_state=TaskState.SHUTDOWN) for each in tasks if each.service_id in ids]
+
+
+def _has_other_tie(spec: ServiceSpec) -> bool:
+    return bool(memory_volumes(spec)) or is_site(spec) or is_label_proxy(spec)
 
 
 def _slots_with_data(view: SwarmView, homes: Homes, move: Move) -> list[tuple[str, int, str]]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 from pathlib import Path
 
@@ -9,7 +10,8 @@ from shoal.core.containers.docker_paths import own_counterpart
 from shoal.engine.runtime.oci import overlaps
 from shoal.engine.runtime.root.rootfs import ContainerLayout
 from shoal.errors import InvalidArgument
-from shoal.language.host_paths import is_within
+from shoal.language.host_paths import is_data_folder, is_within
+from shoal.lib.rootless import mapped_owner
 from shoal.model.base import replace
 from shoal.model.containers.container import ContainerConfig
 from shoal.model.containers.spec import BindOptions, Mount
@@ -57,6 +59,17 @@ def prepare_binds(layout: ContainerLayout, config: ContainerConfig) -> Container
                 f"error while creating mount source path '{mount.source}': {error.strerror}"
             ) from None
     return config
+
+
+def hand_over_new_folders(config: ContainerConfig, uid: int, gid: int) -> None:
+    """Give a user the created folders that are still root's and have no files. A reader may have started first."""
+    for mount in (each for each in config.mounts if _is_created(each) and not each.read_only):
+        path = Path(mount.source).resolve()
+        is_unclaimed = path.is_dir() and path.stat().st_uid == 0 and is_data_folder(str(path))
+        if is_unclaimed and not any(files for _, _, files in os.walk(path)):
+            # network filesystems may not let root do that
+            with contextlib.suppress(OSError):
+                os.chown(path, *mapped_owner(uid, gid))
 
 
 def _is_created(mount: Mount) -> bool:

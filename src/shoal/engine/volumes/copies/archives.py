@@ -22,8 +22,10 @@ PIECE_BYTES = 1 << 20
 # more than the zeros with which an archive ends
 END_BYTES = 16 << 10
 # without the stamp, which is about this very copy
-_TAR = ("tar --create --format=posix --numeric-owner --sparse "
-    "--xattrs --xattrs-exclude=trusted.shoal.* --warning=none --file=- .")
+_TAR = (
+    "tar --create --format=posix --numeric-owner --sparse "
+    "--xattrs --xattrs-exclude=trusted.shoal.* --warning=none --file=- ."
+)
 
 
 def unpack_volume(

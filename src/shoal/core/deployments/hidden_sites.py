@@ -1,0 +1,64 @@
+"""Reports the sites that a proxy can't find by the labels of their containers."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from shoal.core.services.label_proxies import is_label_proxy, is_site, proxies_and_sites
+from shoal.core.settings.service import HTTPS, HTTPS_TRAEFIK
+from shoal.core.view import SwarmView
+from shoal.core.volumes.sharing import asks_for_copies
+from shoal.model.deployments import Remark
+from shoal.model.objects import node_name
+from shoal.model.specs import ServiceSpec
+from shoal.model.states import TaskState
+from shoal.model.status.finding import Finding, listed
+from shoal.model.status.kinds import ROUTE
+
+_USE_ROUTES = f"set {HTTPS}: HOST or {HTTPS_TRAEFIK}: true in deploy.labels"
+
+
+def proxy_remarks(view: SwarmView, specs: Sequence[ServiceSpec]) -> Iterator[Remark]:
+    """Yield a warning for each service that a deployment turns into such a site."""
+    proxies = [each for each in (*specs, *(service.spec for service in view.services())) if is_label_proxy(each)]
+    for spec in filter(is_site, specs):
+        stored = view.service_named(spec.name)
+        if is_label_proxy(spec) or (stored is not None and is_site(stored.spec)):
+            continue
+        if not proxies:
+            text = f"no service reads its labels for a proxy through docker.sock; for a route of Shoal, {_USE_ROUTES}"
+        elif asks_for_copies(spec) or all(map(asks_for_copies, proxies)):
+            text = f"docker.sock shows a proxy only the tasks on its own node; remove the proxy, and {_USE_ROUTES}"
+        else:
+            text = (
+                "it is kept on the node of its proxy, since docker.sock shows no other; "
+                f"to use all nodes, remove the proxy, and {_USE_ROUTES}"
+            )
+        yield Remark(name=spec.name, text=text)
+
+
+def hidden_site_findings(view: SwarmView) -> Iterator[Finding]:
+    ids = {each.spec.name: each.id for each in view.services()}
+
+    def nodes_of(name: str) -> set[str]:
+        tasks = (each for each in view.tasks_of_service(ids[name]) if each.status.state == TaskState.RUNNING)
+        return {node_name(view.node(each.node_id), each.node_id) for each in tasks if each.is_wanted}
+
+    proxies_by_site: dict[str, list[str]] = {}
+    for proxy, spec in proxies_and_sites([each.spec for each in view.services()]):
+        proxies_by_site.setdefault(spec.name, []).append(proxy.name)
+    for site, proxies in proxies_by_site.items():
+        # of several proxies, only one may be meant
+        if (own := nodes_of(site)) and all(nodes_of(each) - own for each in proxies):
+            yield Finding(
+                kind=ROUTE,
+                subject_id=f"{ids[site]}/proxy",
+                subject=site,
+                text=f"proxy {proxies[0]} on {listed(sorted(nodes_of(proxies[0]) - own))} can't find service {site} "
+                f"on {listed(sorted(own))}: docker.sock shows only the containers of one node",
+                remedy=f"bring both to one node, with `shoal service update --force {site}`, `shoal volume move` or a "
+                f"constraint; or remove the proxy, and {_USE_ROUTES}",
+                over_text=f"service {site} is no longer hidden from its proxy",
+                services=(site,),
+                may_pass=True,
+            )

@@ -1,0 +1,65 @@
+"""How the tasks of `shoal stack deploy` differ from Docker's, so that a file for Compose works. Pure.
+
+None of it is in their specs, since a change there would restart the stacks that earlier releases have deployed.
+"""
+
+from __future__ import annotations
+
+from shoal.core.services.data_sources import has_one_slot, runs_once
+from shoal.core.services.stack import follows_compose
+from shoal.core.services.update_order import may_overlap
+from shoal.core.settings.service import PROGRESS_DEADLINE
+from shoal.core.view import SwarmView
+from shoal.model.base import replace
+from shoal.model.containers.spec import ContainerSpec
+from shoal.model.objects import Task
+from shoal.model.specs import ServiceSpec
+from shoal.model.states import TaskState
+
+
+def for_its_node(view: SwarmView, task: Task) -> Task:
+    """Return a task with what its node must know to start it."""
+    is_starting = task.container is None and task.status.state < TaskState.RUNNING
+    if not is_starting or not follows_compose(view, view.revision_of(task).spec):
+        return task
+    before = volume_giver(view, task)
+    inherited = before.anonymous_volumes if before is not None and before.node_id == task.node_id else {}
+    return replace(task, follows_compose=True, inherited_volumes=task.inherited_volumes or inherited)
+
+
+def volume_giver(view: SwarmView, task: Task) -> Task | None:
+    """Return the earlier task whose anonymous volumes a task keeps if it gets the same node, as Redis needs.
+
+    Another image starts afresh, since the volumes would hide its files.
+    """
+    spec = view.revision_of(task).spec
+    if not follows_compose(view, spec) or not has_one_slot(spec) or runs_once(spec) or may_overlap(spec):
+        return None
+    earlier = (
+        each
+        for each in view.tasks_of_service(task.service_id)
+        if each.slot == task.slot and each.id != task.id and each.status.container is not None
+    )
+    before = max(earlier, key=lambda each: each.meta.created_version, default=None)
+    if before is None or not before.anonymous_volumes:
+        return None
+    return before if _image_and_mounts(view.revision_of(before).spec) == _image_and_mounts(spec) else None
+
+
+def _image_and_mounts(spec: ServiceSpec) -> tuple[object, ...]:
+    container = spec.task_template.container_spec or ContainerSpec()
+    images = container.pull_options.images if container.pull_options is not None else ()
+    # a forced update is how a tag without a digest gets another image
+    return container.image, images, spec.task_template.force_update, container.mounts, container.user
+
+
+def trusts_early_check(task: Task, spec: ServiceSpec) -> bool:
+    """Whether an update may count an early health check. Otherwise it watches a task for as long as Docker would."""
+    return task.follows_compose and spec.update_config is None
+
+
+def start_patience_ns(task: Task, spec: ServiceSpec) -> int:
+    """Return how long a task may fail its health check before its first success, as during a migration."""
+    check = (spec.task_template.container_spec or ContainerSpec()).healthcheck
+    has_start_period = check is not None and check.start_period > 0
+    return PROGRESS_DEADLINE.of(spec.labels) if trusts_early_check(task, spec) and not has_start_period else 0
