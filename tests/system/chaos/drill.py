@@ -14,6 +14,7 @@ from pathlib import Path
 from tests.system.chaos.clients import NAMES
 from tests.system.chaos.faults import KINDS, Faults
 from tests.system.chaos.operator import Operator
+from tests.system.chaos.project.steps import PROJECT_STEPS, open_project
 from tests.system.chaos.recovery import Recovery
 from tests.system.chaos.replicated import ReplicatedDrill
 from tests.system.chaos.result import Result
@@ -31,6 +32,7 @@ from tests.system.resource_use import sample
 # In a plan: a step that the seed chooses, and one that consists of faults of any kind.
 ANY, FAULTS = "any", "faults"
 STEP_NAMES = (ANY, FAULTS, *KINDS, *STEPS)
+PROJECT_STEP_NAMES = (ANY, FAULTS, *KINDS, *PROJECT_STEPS)
 FAULTS_WEIGHT = 7
 FAULTS_IN_A_ROW = (1, 1, 1, 1, 2, 3)
 SHARE_OF_DISTURBED_STEPS = 0.08
@@ -58,6 +60,9 @@ def run_drill(setup: Setup, plan: Sequence[str], records: Path, keeps_going: boo
 class Drill:
     def __init__(self, stage: Stage) -> None:
         self._stage = stage
+        self._open, self._steps = (
+            (open_project, PROJECT_STEPS) if stage.setup.variant == "project" else (open_shop, STEPS)
+        )
         self._evidence = Evidence()
         self._recovery = Recovery(stage, self._evidence)
         self._operator = Operator(stage, self._evidence, self._recovery)
@@ -67,10 +72,11 @@ class Drill:
         self.result = Result()
 
     def run(self, plan: Sequence[str], keeps_going: bool) -> None:
-        if set(plan) == {ANY} and random.Random(self._stage.setup.seed).random() < SHARE_OF_DISASTERS:
+        may_lose_everything = set(plan) == {ANY} and "lose_everything" in self._steps
+        if may_lose_everything and random.Random(self._stage.setup.seed).random() < SHARE_OF_DISASTERS:
             plan = [*plan[:-1], "lose_everything"]
         try:
-            open_shop(self._operator)
+            self._open(self._operator)
             self._recovery.wait()
             for number, name in enumerate(plan, 1):
                 self._take_step(number, name)
@@ -90,11 +96,11 @@ class Drill:
     def _take_step(self, number: int, planned: str) -> None:
         # its own numbers, so that a step which goes differently doesn't shift those of the others
         chance, began = random.Random(f"{self._stage.setup.seed} {number}"), time.monotonic()
-        weights = {name: step.weight for name, step in STEPS.items() if step.applies(self._operator)}
+        weights = {name: step.weight for name, step in self._steps.items() if step.applies(self._operator)}
         name = planned
-        if planned == ANY or planned in STEPS.keys() - weights.keys():
+        if planned == ANY or planned in self._steps.keys() - weights.keys():
             (name,) = chance.choices([FAULTS, *weights], [FAULTS_WEIGHT, *weights.values()])
-        step = STEPS.get(name)
+        step = self._steps.get(name)
         if step is None:
             count = chance.choice(FAULTS_IN_A_ROW)
         else:

@@ -23,6 +23,7 @@ POLL_SECONDS = 0.1
 CENSUS_INTERVAL_SECONDS = 0.5
 # with one of two tasks unreachable, a single round of requests can succeed by luck
 ROUNDS_AFTER_OUTAGE = 3
+LIST_INTACT_ORDERS = 'nsenter --net="$OUTSIDE" "$PYTHON" -m tests.system.chaos.witness.uploads "$NETWORK.1:8080"'
 
 
 class Recovery:
@@ -52,7 +53,8 @@ class Recovery:
         assert answers, "the site is down"
         for excuse in excuses:
             excuse.ended = time.monotonic()
-        asked_at, listed = time.monotonic(), self._shell.look(f"within 30 visit {SITE} /orders")
+        listing = LIST_INTACT_ORDERS if self._stage.setup.variant == "project" else f"visit {SITE} /orders"
+        asked_at, listed = time.monotonic(), self._shell.look(f"within 30 {listing}")
         assert listed.succeeded, str(listed)
         self._evidence.listing = Listing(asked_at, tuple(json.loads(listed.output)))
 

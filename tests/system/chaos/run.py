@@ -19,12 +19,14 @@ from concurrent.futures import ProcessPoolExecutor
 from functools import partial
 from pathlib import Path
 
-from tests.system.chaos.drill import ANY, STEP_NAMES, STEPS_PER_SAMPLE, Result, run_drill
+from tests.system.chaos.drill import ANY, PROJECT_STEP_NAMES, STEP_NAMES, STEPS_PER_SAMPLE, Result, run_drill
 from tests.system.chaos.replicated import REPLICATED_STEPS
 from tests.system.chaos.stage import Setup, running_stage
 from tests.system.chaos.witness.evidence import Evidence
 from tests.system.chaos.witness.visitor import read_news
 from tests.system.daemon import REPOSITORY
+
+STEPS_BY_VARIANT = {"single": STEP_NAMES, "replicated": (ANY, *REPLICATED_STEPS), "project": PROJECT_STEP_NAMES}
 
 
 def replay(setup: Setup, script: Path) -> None:
@@ -81,7 +83,7 @@ def _parse_arguments() -> argparse.Namespace:
     parser.add_argument("--only", default=ANY, help=f"take these steps in turn: {', '.join(STEP_NAMES)}")
     parser.add_argument("--keep-going", action="store_true", help="continue after a broken rule while the site answers")
     parser.add_argument("--revision", default="", help="run shoald and shoal of this commit")
-    parser.add_argument("--variant", choices=("single", "replicated"), default="single", help="of the shop's database")
+    parser.add_argument("--variant", choices=STEPS_BY_VARIANT, default="single", help="of the application")
     parser.add_argument("--managers", type=int, default=3)
     parser.add_argument("--workers", type=int, default=0)
     parser.add_argument("--etcd-members", type=int, default=0, help="keep the swarm's state in an etcd of this size")
@@ -89,7 +91,7 @@ def _parse_arguments() -> argparse.Namespace:
     parser.add_argument("--replay", type=Path, metavar="SCRIPT", help="run this script instead of drawing steps")
     given = parser.parse_args()
     given.only = given.only.split(",")
-    if unknown := set(given.only) - set(STEP_NAMES if given.variant == "single" else (ANY, *REPLICATED_STEPS)):
+    if unknown := set(given.only) - set(STEPS_BY_VARIANT[given.variant]):
         parser.error(f"--only: there is no step {', '.join(unknown)}; see --help")
     if "etcd" in given.only and not given.etcd_members:
         parser.error("--only etcd needs --etcd-members")

@@ -19,7 +19,9 @@ from typing import BinaryIO
 
 from shoal.lab import kernel
 from shoal.lab.lab import Lab
+from tests.doubles.buildkit import path_with_buildkitd
 from tests.system.chaos.clients import Client, Recorder, running_clients
+from tests.system.chaos.project.checkout import check_out
 from tests.system.chaos.shell import Shell
 from tests.system.chaos.witness import visitor
 from tests.system.daemon import REPOSITORY
@@ -76,12 +78,16 @@ def running_stage(setup: Setup) -> Iterator[Stage]:
         _write_files(directory, source)
         etcd = LabEtcd(setup.etcd_members) if setup.etcd_members else None
         variables = {"LD_PRELOAD": f"{directory}/clock.so", "TEST_CLOCK": "{root}/clock", "PYTHONPATH": str(source)}
+        of_project = {"DOCKER_BUILDKIT": "0", visitor.UPLOADS_VARIABLE: "1"} if setup.variant == "project" else {}
+        if of_project:
+            check_out(directory)
+            variables["PATH"] = path_with_buildkitd(directory / "bin")
         lab = stack.enter_context(
             running_lab(setup.managers, setup.workers, variables, etcd=etcd, prepare=_equip, has_disks=True)
         )
         if etcd is not None:
             stack.enter_context(_taking_orders(etcd, directory / "etcd-order"))
-        shell = Shell(directory, _environment(lab, directory))
+        shell = Shell(directory, _environment(lab, directory) | of_project)
         visits, recorder = directory / "visits.jsonl", Recorder()
         visiting = stack.enter_context(_start_visitor(lab, shell, visits, setup))
         managers = lab.nodes[: setup.managers]

@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 
 from tests.system.chaos.drill import FAULTS, Result, run_drill
+from tests.system.chaos.project.steps import PROJECT_STEPS
 from tests.system.chaos.replicated import REPLICATED_STEPS
 from tests.system.chaos.sickness import TRIALS
 from tests.system.chaos.stage import Setup
@@ -61,3 +62,9 @@ def test_the_script_repeats_the_steps(tmp_path: Path) -> None:
 @pytest.mark.long
 def test_the_replicated_shop_survives_the_loss_of_any_host(tmp_path: Path) -> None:
     passed_drill(Setup(variant="replicated"), [*REPLICATED_STEPS, "power"], tmp_path)
+
+
+@pytest.mark.long
+def test_a_compose_project_takes_each_of_its_steps(tmp_path: Path) -> None:
+    plan = sorted(PROJECT_STEPS, key=lambda name: name == "undo_release")
+    assert list(passed_drill(Setup(variant="project"), plan, tmp_path).steps) == plan

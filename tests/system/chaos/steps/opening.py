@@ -27,11 +27,8 @@ def run_plain_containers(operator: Operator) -> None:
         operator.do("docker run -d --init --restart always --name tool --network tools busybox sleep 9999999", node)
 
 
-def open_shop(operator: Operator) -> None:
-    import_images(operator)
-    run_plain_containers(operator)
-    operator.saves_files = operator.chance.random() < 0.4
-    operator.edit(f"cp backups.{'files' if operator.saves_files else 'dump'}.yaml backups.yaml")
+def set_up_swarm(operator: Operator) -> None:
+    """Provide backups, notifications and the heartbeat."""
     operator.edit("mkdir repository; echo first >db_password")
     operator.edit(r"printf 'RESTIC_REPOSITORY=%s\nRESTIC_PASSWORD=a long phrase\n' $PWD/repository >backups.env")
     operator.do("docker secret create backups backups.env")
@@ -43,6 +40,14 @@ def open_shop(operator: Operator) -> None:
     operator.do("shoal swarm update --backup-repository backups --backup-schedule '@every 24h'")
     if operator.chance.random() < 0.3:
         operator.do("docker swarm update --autolock && learn_keys")
+
+
+def open_shop(operator: Operator) -> None:
+    import_images(operator)
+    run_plain_containers(operator)
+    operator.saves_files = operator.chance.random() < 0.4
+    operator.edit(f"cp backups.{'files' if operator.saves_files else 'dump'}.yaml backups.yaml")
+    set_up_swarm(operator)
     operator.write_release(operator.release)
     operator.expect_release(operator.deploy(), operator.release)
     operator.excuse()

@@ -24,6 +24,7 @@ from socketserver import ThreadingTCPServer
 from typing import BinaryIO
 
 from tests.system.chaos.witness.evidence import Evidence, Request
+from tests.system.chaos.witness.uploads import is_intact, upload_of
 
 SITE = "shop.localhost"
 AUTHORITY = Path("shoal-root.crt")
@@ -33,6 +34,8 @@ INTERVAL_SECONDS = 0.125
 PATIENCE_SECONDS = 10.0
 # a prime, so that orders take each way into the swarm in turn
 REQUESTS_PER_ORDER = 7
+# if this variable is set, each order comes with a file, which is read back at once
+UPLOADS_VARIABLE = "WITH_UPLOADS"
 
 
 def requests_per_round(nodes: int) -> int:
@@ -58,14 +61,18 @@ def _print(entry: dict) -> None:
 
 def _visit(number: int, node: str, address: str, scheme: str, trust: ssl.SSLContext) -> None:
     is_order, began = number % REQUESTS_PER_ORDER == 0, time.monotonic()
+    upload = upload_of(number) if is_order and os.environ.get(UPLOADS_VARIABLE) else None
     try:
         with contextlib.closing(http.client.HTTPConnection(SITE)) as connection:
             connection.sock = socket.create_connection((address, PORTS[scheme]), PATIENCE_SECONDS)
             if scheme == "https":
                 connection.sock = trust.wrap_socket(connection.sock, server_hostname=SITE)
-            connection.request(*(("PUT", f"/orders/{number}") if is_order else ("GET", "/release")))
+            connection.request(*(("PUT", f"/orders/{number}") if is_order else ("GET", "/release")), upload)
             response = connection.getresponse()
             status, answer = response.status, response.read().decode(errors="replace").strip('"\n')
+            # after an answer that ends the connection, the library would look up the site's name
+            if upload and status == 200 and connection.sock is not None and not is_intact(connection, number):
+                status, answer = 404, "the upload can't be read back"
     except (OSError, http.client.HTTPException) as error:
         status, answer = 0, repr(error)
     _print(dataclasses.asdict(Request(number, node, scheme, is_order, began, time.monotonic(), status, answer)))

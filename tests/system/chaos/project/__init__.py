@@ -1,0 +1,1 @@
+"""The drill's second application: a project as people write it for Docker Compose on one server."""
