@@ -29,6 +29,7 @@ from shoal.manager.outside import Outside
 from shoal.manager.sessions.remote_containers import RemoteContainers
 from shoal.manager.sessions.streams import NodeStreams
 from shoal.manager.status.majority import MajorityWatch
+from shoal.manager.status.own_disk import OwnDiskAlarm
 from shoal.manager.status.task_output import read_output
 from shoal.manager.volumes.work import StateSource
 from shoal.model.messages import EndSession
@@ -108,6 +109,9 @@ class Manager:
             outside or Outside(), read_output=partial(read_output, self.remote_containers)
         )
         self.majority = MajorityWatch(self.store, hello.raft_id, lambda: self.has_quorum, self._outside.post)
+        self._own_disk = OwnDiskAlarm(
+            self.store, hello.raft_id, lambda: self.raft.leader_id not in (0, hello.raft_id), self._outside
+        )
         self.transport = RaftTransport(dialer, hello, self._known_address)
         # set by the daemon before the start
         self.state_source: StateSource | None = None
@@ -265,6 +269,7 @@ class Manager:
             asyncio.create_task(supervise("leadership", self._follow_leadership), name="leadership"),
             asyncio.create_task(supervise("raft settings", self._follow_settings), name="raft settings"),
             asyncio.create_task(supervise("majority", self.majority.run), name="majority"),
+            asyncio.create_task(supervise("own disk", self._own_disk.run), name="own disk"),
         ]
 
     async def stop(self) -> None:

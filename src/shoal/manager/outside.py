@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import dataclass
 
 from shoal.manager.images.auto_update import Registry
 from shoal.manager.status.heartbeat import Ping
 from shoal.manager.status.notifier import Post, ReadOutput
 from shoal.manager.status.webhook import ping, post
+from shoal.model.monitoring import DiskFault
 
 
 @dataclass(frozen=True)
@@ -18,3 +20,5 @@ class Outside:
     registry: Registry | None = None
     ping: Ping = ping
     read_output: ReadOutput | None = None
+    # of the node that this manager runs on
+    disk_fault: Callable[[], DiskFault | None] = lambda: None

@@ -8,6 +8,7 @@ from shoal.core.containers.oom_score import oom_score_of
 from shoal.core.containers.pressure import Owner
 from shoal.core.status.host_failures import host_failures
 from shoal.core.status.nodes import FULL_DISKS
+from shoal.core.status.own_disk import unrecorded_disk_notification
 from shoal.core.tasks.container_config import trial_config
 from shoal.core.tasks.payload_files import Payloads
 from shoal.model.actions import PatchTask
@@ -108,3 +109,16 @@ def test_a_manager_that_cannot_vote_counts_as_missing() -> None:
     assert swarm.watch(70) == ["quorum swarm raised"]
     assert "manager n3 can't vote" in swarm.shown()
     assert [each.costs_majority for each in host_failures(swarm.view, swarm.now_ns)] == [True, True, False]
+
+
+@pytest.mark.parametrize(
+    ("managers", "has_other_leader", "tells"), [(1, False, True), (2, True, True), (3, True, False)]
+)
+def test_a_manager_tells_about_its_disk_unless_the_swarm_does(managers, has_other_leader, tells) -> None:
+    swarm = WatchedSwarm()
+    swarm.promote(managers)
+    swarm.label({"shoal.notify": "json:hook"})
+    assert bool(unrecorded_disk_notification(swarm.view, 1, STALLED, has_other_leader, swarm.now_ns)) == tells
+    swarm.apply(DISK_FAULTS.put(swarm.view, "n1", STALLED))
+    swarm.watch(5)
+    assert not unrecorded_disk_notification(swarm.view, 1, STALLED, has_other_leader, swarm.now_ns)

@@ -52,7 +52,7 @@ class NodeMonitoring:
         self._engine = engine
         self._data_root = settings.data_root
         self.leader = LeaderLink()
-        self.outside = Outside(registry=TagLookup(engine.local_images.registries))
+        self.outside = Outside(registry=TagLookup(engine.local_images.registries), disk_fault=lambda: disks.fault)
         self._collector = ImageCollector(
             TaskImages(engine.local_images), lambda name: engine.images.get(name).id, clock, collection_policy(settings)
         )
