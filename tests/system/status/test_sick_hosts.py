@@ -22,11 +22,12 @@ PATIENCE_SECONDS = 120
 VOLUME = "--mount=src=data,dst=/data"
 
 
-def create(manager: LabNode, name: str, script: str, *flags: str) -> None:
-    manager.docker(
+def create(manager: LabNode, name: str, script: str, *flags: str) -> str:
+    made = manager.docker(
         "service", "create", "-d", "--no-resolve-image", "--name", name, *flags, "busybox", "sh", "-c", script
     )
-    wait_for(lambda: running(manager, name), f"{name} runs", PATIENCE_SECONDS)
+    wait_for(lambda: running(manager, made.stdout.strip()), f"{name} runs", PATIENCE_SECONDS)
+    return made.stdout.strip()
 
 
 def await_alert(manager: LabNode, words: str) -> dict:
@@ -78,7 +79,7 @@ def frozen(node: LabNode) -> Iterator[None]:
 def test_a_frozen_disk_and_a_folder_without_inodes() -> None:
     with running_lab(1, 1) as lab:
         manager, worker = lab.nodes
-        create(
+        database = create(
             manager,
             "db",
             "echo row >/data/row; while date; do sleep 1; done",
@@ -88,7 +89,7 @@ def test_a_frozen_disk_and_a_folder_without_inodes() -> None:
         )
         # its volume moves to the new disk, which must not look like a loss
         sickness.set_disk(worker, "healthy")
-        wait_for(lambda: running(manager, "db"), "it runs again", PATIENCE_SECONDS)
+        wait_for(lambda: running(manager, database), "it runs again", PATIENCE_SECONDS)
         with frozen(worker):
             assert await_alert(manager, "stalled or is frozen")["Services"] == ["db"]
         wait_for(lambda: not get(manager, "/shoal/status")["Alerts"], "all is well", PATIENCE_SECONDS)

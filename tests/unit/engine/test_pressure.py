@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 
+from shoal.core.containers.oom_score import choose_hog
 from shoal.engine.pressure import watch
 from shoal.engine.pressure.background import BackgroundPrograms
 from shoal.engine.pressure.watch import PressureWatch
@@ -88,3 +89,25 @@ def test_background_programs_are_killed_first_and_share_the_containers_memory(co
     with subprocess.Popen([*programs.prefix(), "cat", "/proc/self/oom_score_adj"], stdout=subprocess.PIPE) as process:
         assert process.stdout.read() == b"1000\n"
     assert int(Path(programs.cgroup, "cgroup.procs").read_text()) == process.pid
+
+
+def test_the_largest_stateless_container_goes_first_while_memory_is_short(common: Path) -> None:
+    watching = started(common)
+    with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as process:
+        score = Path(f"/proc/{process.pid}/oom_score_adj")
+        score.write_text("900")
+        (common / "app" / "cgroup.procs").write_text(str(process.pid))
+        for used_mib, expected in ((500, 990), (1, 900)):
+            for cgroup in (common, common / "app"):
+                (cgroup / "memory.current").write_text(str(used_mib * MIB))
+            watching.poll()
+            assert int(score.read_text()) == expected
+
+
+def test_no_hog_overtakes_a_larger_build_or_a_users_score() -> None:
+    configs = {
+        "app": APP.config,
+        "db": replace(APP.config, default_oom_score=0),
+        "own": replace(APP.config, oom_score_adj=950),
+    }
+    assert [choose_hog(configs, {"app": 30, larger: 60}, 100) for larger in ("db", "own", "build")] == ["app", "", ""]

@@ -5,7 +5,7 @@ The kernel kills the process with the largest sum of its score and its share of 
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 
 from shoal.language.host_paths import is_host_interface
 from shoal.model.containers.container import ContainerConfig
@@ -14,6 +14,8 @@ from shoal.model.containers.spec import Mount
 OWN_DATA_SCORE, SHARED_DATA_SCORE, STATELESS_SCORE = 0, 500, 900
 # builds, backups and copies of volumes, which can be repeated
 BACKGROUND_SCORE = 1000
+# while memory is short: of the largest stateless container, if it has this share
+HOG_SCORE, HOG_SHARE = 990, 0.2
 
 
 def data_mounts(mounts: Iterable[Mount]) -> list[Mount]:
@@ -33,3 +35,15 @@ def oom_score_of(config: ContainerConfig) -> int:
     if config.default_oom_score is not None:
         return config.default_oom_score
     return OWN_DATA_SCORE if data_mounts(config.mounts) else STATELESS_SCORE
+
+
+def choose_hog(configs: Mapping[str, ContainerConfig], used_bytes: Mapping[str, int], capacity_bytes: int) -> str:
+    """Return the container that should be killed before the other stateless ones; empty if none should.
+
+    The kernel compares processes, so one that leaks small workers would outlive all its neighbours. What uses memory
+    without being in `configs` is background work, which stays first while it is larger.
+    """
+    expendable = (name for name in used_bytes if name not in configs or oom_score_of(configs[name]) >= STATELESS_SCORE)
+    largest = max(expendable, key=lambda name: used_bytes[name], default="")
+    has_default_score = largest in configs and not configs[largest].oom_score_adj
+    return largest if has_default_score and used_bytes[largest] >= capacity_bytes * HOG_SHARE else ""

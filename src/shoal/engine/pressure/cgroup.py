@@ -7,6 +7,7 @@ from pathlib import Path
 
 from shoal.engine.runtime.host import Host
 from shoal.engine.usage import cgroup_reader, parse_pairs
+from shoal.lib.cgroups import pids_below
 
 MEMORY, PIDS = "memory", "pids"
 _NO_LIMIT_FROM = 1 << 62
@@ -66,6 +67,13 @@ class Cgroup:
         if self._is_v2:
             return parse_pairs(self._read(MEMORY, "memory.events")).get("oom", 0) > 0
         return 0 < self.limit(MEMORY) * _AT_LIMIT_SHARE <= self.peak_bytes()
+
+    def change_oom_scores(self, before: int, after: int) -> None:
+        """Change the score of its processes, except those that have chosen another."""
+        for pid in pids_below(self.directory(MEMORY)):
+            with contextlib.suppress(OSError):
+                if int((file := Path(f"/proc/{pid}/oom_score_adj")).read_text()) == before:
+                    file.write_text(str(after))
 
     def _number(self, controller: str, name: str) -> int:
         text = self._read(controller, name).strip()

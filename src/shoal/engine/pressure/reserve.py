@@ -17,7 +17,6 @@ from shoal.core.containers.pressure import (
 )
 from shoal.engine.pressure.cgroup import MEMORY, PIDS, Cgroup
 from shoal.engine.runtime.root.rootfs import ContainerLayout
-from shoal.lib.cgroups import pids_below
 from shoal.model.containers.container import Container
 
 
@@ -64,7 +63,4 @@ class HostReserve:
         ):
             cgroup.set_limit(PIDS, self.processes_per_container)
         if not is_new and not config.oom_score_adj and (score := oom_score_of(config)):
-            for pid in pids_below(cgroup.directory(PIDS)):
-                with contextlib.suppress(OSError):
-                    if not int((file := Path(f"/proc/{pid}/oom_score_adj")).read_text()):
-                        file.write_text(str(score))
+            cgroup.change_oom_scores(0, score)

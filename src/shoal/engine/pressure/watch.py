@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 
 from shoal.core.containers import pressure
-from shoal.core.containers.oom_score import OWN_DATA_SCORE, oom_score_of
+from shoal.core.containers.oom_score import HOG_SCORE, OWN_DATA_SCORE, STATELESS_SCORE, choose_hog, oom_score_of
 from shoal.core.containers.pressure import BACKGROUND_WORK, FAILURE_SECONDS, OF_NODE, REST_OF_HOST, RISK_SECONDS, Owner
 from shoal.engine.pressure.background import BACKGROUND
 from shoal.engine.pressure.cgroup import MEMORY, PIDS, Cgroup
@@ -26,7 +26,7 @@ from shoal.model.monitoring import Problem
 
 POLL_SECONDS = 2.0
 # from this share of the memory on, its users are noted, since after a kill it is too late
-TIGHT_SHARE = 0.7
+TIGHT_SHARE = 0.6
 
 
 class PressureWatch:
@@ -40,6 +40,7 @@ class PressureWatch:
         # by the names of cgroups: the kills that are known
         self._kills = {BACKGROUND_CGROUP: self._cgroup(BACKGROUND_CGROUP).kills()}
         self._uses: dict[Owner, int] = {}
+        self._hog_id = ""
         # those killed for the node's memory: since the last poll with their peaks, and in the present shortage
         self._new_victims: dict[Owner, int] = {}
         self._victims: set[Owner] = set()
@@ -63,6 +64,8 @@ class PressureWatch:
         """Look at a container's cgroup before that is removed. The end of a task at its own limit is a crash."""
         if container.state.oom_killed:
             self._count_kills(container.id, _owner_of(container))
+        if container.id == self._hog_id:
+            self._hog_id = ""
         self._kills.pop(container.id, None)
         self._incidents.pop(container.id, None)
 
@@ -78,7 +81,7 @@ class PressureWatch:
         }
         found = [replace(each, is_risk=age >= FAILURE_SECONDS) for each, age in latest.values() if age < RISK_SECONDS]
         if self._reserve.lacks_memory:
-            found.append(pressure.no_reserve(self._measure()))
+            found.append(pressure.no_reserve(self._by_owner(self._measure())))
         return [*found, *self._lack_of_processes()]
 
     def poll(self) -> None:
@@ -91,7 +94,10 @@ class PressureWatch:
         used_bytes, limit_bytes = common.used(MEMORY), common.limit(MEMORY) or host_bytes
         possible_bytes = used_bytes + (_kernel_counter("/proc/meminfo", "MemAvailable:") << 10)
         capacity_bytes = min(limit_bytes, possible_bytes)
-        uses = self._measure() if self._new_victims or used_bytes >= capacity_bytes * TIGHT_SHARE else {}
+        is_tight = self._new_victims or used_bytes >= capacity_bytes * TIGHT_SHARE
+        measured = self._measure() if is_tight else {}
+        self._put_hog_first(measured, capacity_bytes)
+        uses = self._by_owner(measured) if is_tight else {}
         if self._new_victims:
             at_kill = pressure.uses_at_kill(self._uses, uses, self._new_victims, capacity_bytes)
             # what the rest of the host has taken beyond its reserve
@@ -130,10 +136,21 @@ class PressureWatch:
                 counts[owner] += count
         yield from (pressure.out_of_processes(*each) for each in counts.most_common(1))
 
-    def _measure(self) -> dict[Owner, int]:
+    def _put_hog_first(self, measured: dict[str, int], capacity_bytes: int) -> None:
+        configs = {each.id: each.config for each in self._containers()} if measured else {}
+        before, self._hog_id = self._hog_id, choose_hog(configs, measured, capacity_bytes)
+        if before and before != self._hog_id:
+            self._cgroup(before).change_oom_scores(HOG_SCORE, STATELESS_SCORE)
+        if self._hog_id and before != self._hog_id:
+            self._cgroup(self._hog_id).change_oom_scores(STATELESS_SCORE, HOG_SCORE)
+
+    def _measure(self) -> dict[str, int]:
+        return {name: self._cgroup(name).used(MEMORY) for name, _ in self._owners()}
+
+    def _by_owner(self, measured: dict[str, int]) -> dict[Owner, int]:
         uses: Counter[Owner] = Counter()
         for name, owner in self._owners():
-            uses[owner] += self._cgroup(name).used(MEMORY)
+            uses[owner] += measured[name]
         return uses
 
     def _owners(self) -> Iterator[tuple[str, Owner]]:
