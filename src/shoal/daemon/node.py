@@ -46,6 +46,7 @@ from shoal.model.containers.runtimes import Runtimes
 from shoal.model.containers.spec import DNSConfig
 from shoal.model.containers.standalone import BRIDGE
 from shoal.model.network_defaults import NetworkDefaults
+from shoal.model.states import LocalNodeState
 from shoal.network.names.client import ResolverClient
 from shoal.network.node import NodeNetwork
 from shoal.network.settings import NetworkSettings, gateway_ranges
@@ -73,6 +74,7 @@ class SwarmNode:
         self._daemon_id = daemon_id
         self._service_manager = service_manager
         self._following: asyncio.Task[None] | None = None
+        self._has_resumed = False
         self._facts = survey_machine()
         self._engine = RuncEngine(
             data_root=settings.data_root,
@@ -124,7 +126,9 @@ class SwarmNode:
         self._local_networks = LocalNetworks(
             directory, self._engine, self._network, plugins, claims, self._clock, self._ids, defaults, bridge_id
         )
-        attachments = NodeAttachments(lambda: self.swarm.member, self._network, self._local_networks, daemon_id)
+        attachments = NodeAttachments(
+            lambda: self.swarm.member, self._network, self._local_networks, daemon_id, self._may_resume
+        )
         self._containers = StandaloneContainers(
             self._engine, ContainerNetwork(self._engine, self._network, attachments, defaults)
         )
@@ -177,7 +181,11 @@ class SwarmNode:
             supervise("name-servers", lambda: follow_name_servers(self._engine)), name="name-servers"
         )
         await self.swarm.resume()
+        self._has_resumed = True
         await self._containers.wait_for_starts()
+
+    def _may_resume(self) -> bool:
+        return not self._has_resumed or self.swarm.local_state() == LocalNodeState.LOCKED
 
     def _choose_runtimes(self, settings: Settings) -> Runtimes:
         is_v2 = self._facts.cgroup_version == "2"

@@ -131,3 +131,18 @@ def test_nodes_connect_to_a_leader_that_was_elected_on_slow_disks() -> None:
             return sorted(each["Status"]["State"] for each in nodes(second).values()) == ["down", "ready", "ready"]
 
         wait_for(has_settled, "the others go on", 2 * PATIENCE_SECONDS)
+
+
+@pytest.mark.long
+def test_a_container_on_an_overlay_waits_for_its_swarm_after_a_power_cut() -> None:
+    with running_lab(1, 0) as lab:
+        (node,) = lab.nodes
+        node.docker("network", "create", "-d", "overlay", "--attachable", "tools")
+        node.docker("run", "-d", "--restart=always", "--network=tools", "busybox", "sleep", "999")
+        # the lock holds the swarm back for certain, as a slow disk does by chance
+        node.docker("swarm", "update", "--autolock")
+        key = node.docker("swarm", "unlock-key", "-q").stdout
+        node.kill()
+        node.start()
+        node.docker("swarm", "unlock", input=key)
+        wait_for(lambda: node.docker("ps", "-qf", "status=running").stdout, "it runs again", PATIENCE_SECONDS)

@@ -32,11 +32,18 @@ class NodeAttachments:
         network: the node's network.
         local: this node's own networks, which take precedence over the swarm's.
         daemon_id: decides on the ids of the predefined networks.
+        may_resume: returns whether the node may yet return to a swarm, as its daemon is starting or locked.
     """
 
     def __init__(
-        self, member: Callable[[], SwarmMember | None], network: NodeNetwork, local: LocalNetworks, daemon_id: str
+        self,
+        member: Callable[[], SwarmMember | None],
+        network: NodeNetwork,
+        local: LocalNetworks,
+        daemon_id: str,
+        may_resume: Callable[[], bool],
     ) -> None:
+        self._may_resume = may_resume
         self._member = member
         self._predefined = {name: predefined_id(daemon_id, name) for name in (BRIDGE, HOST, NONE)}
         self._local = local
@@ -80,6 +87,8 @@ class NodeAttachments:
         if own is not None:
             return await self._local.attach(own, call)
         member = self._member()
+        if member is None and self._may_resume():
+            raise Unavailable(f"network {call.network} not found yet: this node is starting, or its swarm is locked")
         if member is None:
             raise NotFound(f"network {call.network} not found")
         node_id = member.membership.node_id
