@@ -103,6 +103,7 @@ def test_three_managers_can_spare_one_and_not_two():
         first, second, third, worker = lab.nodes
         # a host that is dead together with the leader is given up after three of these
         first.docker("swarm", "update", "--dispatcher-heartbeat", "1s")
+        first.shoal("swarm", "update", "--failover-delay", "0s")
         service = create(first, "web", "--replicas", "4")
         wait_for(lambda: len(running(first, service)) == 4, "they run")
         everywhere = create(first, "everywhere", "--mode", "global")

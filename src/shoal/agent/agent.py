@@ -12,6 +12,7 @@ import structlog
 from shoal.agent.monitoring import LeaderLink
 from shoal.agent.streams import StreamServer
 from shoal.agent.worker import Worker
+from shoal.core.cluster.shutdown import LEFT_MESSAGE
 from shoal.core.dispatch.overlay import changed_data_path, data_path_digest
 from shoal.core.dispatch.session_pace import MIN_OPENING_SECONDS, opening_seconds
 from shoal.errors import ShoalError
@@ -138,7 +139,7 @@ class Agent:
         """Tell the manager that this node leaves the swarm, or that its daemon restarts. Best effort."""
         ending = EndSession(reason="the daemon is stopping; its containers keep running", returns=True)
         if for_good:
-            ending = EndSession(reason="the node is leaving the swarm", removed=True)
+            ending = EndSession(reason=LEFT_MESSAGE, removed=True)
         elif self._stage:
             ending = EndSession(reason="the host is shutting down")
         await self._send_end(ending)

@@ -78,6 +78,7 @@ def test_the_page_follows_updates_and_failing_nodes(lab: Lab, page: Page, web: s
     page.wait(lambda: not before & {each.get_attribute("id") for each in page.all(".task")}, "all tasks are replaced")
     page.wait(lambda: len(page.all(".task.running")) == 4, "four new tasks run")
 
+    lab.node("m1").shoal("swarm", "update", "--failover-delay", "0s")
     # the dashboard was opened through m1: it goes on with another manager, which has the history too
     lab.node("m1").kill()
     page.find(".node.down", "m1")

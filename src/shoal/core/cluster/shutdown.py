@@ -16,11 +16,17 @@ MESSAGES = {
     ShutdownStage.DRAINING: "the host is shutting down: stopping its containers",
     ShutdownStage.STOPPED: "the host has shut down",
 }
+LEFT_MESSAGE = "the node is leaving the swarm"
 _STAGES = {message: stage for stage, message in MESSAGES.items()}
 
 
 def shutdown_stage(node: Node | None) -> ShutdownStage:
     return _STAGES.get(node.status.message, ShutdownStage.NONE) if node is not None else ShutdownStage.NONE
+
+
+def has_said_goodbye(node: Node) -> bool:
+    """Whether a node shuts down or has left the swarm, so that its absence is neither a pause nor a broken link."""
+    return bool(shutdown_stage(node)) or node.status.message == LEFT_MESSAGE
 
 
 def connected_status(stage: ShutdownStage, address: str) -> NodeStatus:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from shoal.core.cluster.shutdown import shutdown_stage
+from shoal.core.cluster.shutdown import has_said_goodbye, shutdown_stage
 from shoal.core.dispatch.ingress import is_serving
 from shoal.core.members.primary import primary_of
 from shoal.core.members.quorum import has_members
@@ -44,7 +44,7 @@ def tasks_for_traffic(view: SwarmView, service_id: str, *, is_internal: bool = F
         if _is_given_up(view, task, node, has_others):
             continue
         # the managers may have lost a node that its peers and clients still reach
-        is_last_resort = not has_others and not shutdown_stage(node)
+        is_last_resort = not has_others and not has_said_goodbye(node)
         is_needed = is_quorum or task is primary or is_last_resort
         if is_needed or (node.status.host != HostState.LOST if is_down(node) else is_internal):
             # a withheld task keeps its host name

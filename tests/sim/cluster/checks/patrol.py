@@ -6,7 +6,7 @@ import asyncio
 import math
 from typing import TYPE_CHECKING
 
-from shoal.core.cluster.shutdown import shutdown_stage
+from shoal.core.cluster.shutdown import has_said_goodbye
 from shoal.model.objects import Service
 from shoal.model.states import HostState
 from tests.sim.cluster.facts import TaskFacts
@@ -140,7 +140,7 @@ class Patrol:
         crashed_at = owners[task.node_id].crashed_at
         # without any other fault since, the leader has seen the link close
         is_crash = crashed_at is not None and self._connected_at[host.node_id] < crashed_at - TOLD_SECONDS
-        is_silent = is_lost and not shutdown_stage(self._world.judge.store.view.node(task.node_id))
+        is_silent = is_lost and not has_said_goodbye(self._world.judge.store.view.node(task.node_id))
         is_last = not any(each.confirmed_at < math.inf and each.unwanted_at > since for each in others)
         was_serving = known.serves and known.confirmed_at < since and not task.withheld
         is_client = known.app.port or any(network_id in kernel.overlays for network_id, _ in addresses_of(known))

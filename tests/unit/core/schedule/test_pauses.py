@@ -2,7 +2,7 @@
 
 import pytest
 
-from shoal.core.cluster.shutdown import MESSAGES
+from shoal.core.cluster.shutdown import LEFT_MESSAGE, MESSAGES
 from shoal.model.actions import PatchNode
 from shoal.model.base import replace
 from shoal.model.objects import NodeStatus
@@ -37,6 +37,7 @@ def test_a_replacement_waits_unless_the_host_has_shut_down(spec) -> None:
     assert not after_silence(spec, 14)
     assert after_silence(spec, 16)
     assert after_silence(spec, 1, MESSAGES[ShutdownStage.STOPPED])
+    assert after_silence(spec, 1, LEFT_MESSAGE)
 
 
 def test_a_service_that_is_out_does_not_wait() -> None:
