@@ -5,6 +5,9 @@ What this step leaves is placed by load.
 
 from __future__ import annotations
 
+from shoal.core.cluster.shutdown import has_said_goodbye
+from shoal.core.services.data_sources import runs_once
+from shoal.core.services.scheduled_runs import has_scheduled_runs
 from collections.abc import Iterable
 from copy import copy
 
@@ -328,7 +331,8 @@ class Homing:
         """Hold a task for the swarm's failover delay if a node is down; return whether it is held."""
         if not is_down(node) or node.spec.availability == Availability.DRAIN:
             return False
-        delay_ns = failover_delay_ns(self._view.cluster(), has_data=has_data)
+        can_wait = not has_said_goodbye(node) and self._can_wait(task)
+        delay_ns = failover_delay_ns(self._view.cluster(), has_data=has_data, can_wait=can_wait)
         if peer := stranded_peer(self._view, task, node):
             delay_ns = max(delay_ns, STRANDED_PEER_DELAY_NS)
         stranded = {other.id for other in self._slot_of(task) if other.is_wanted and other.node_id == node.id}
@@ -344,6 +348,16 @@ class Homing:
         )
         self.wake_at_ns = min(due_at_ns, self.wake_at_ns or due_at_ns)
         return True
+
+    def _can_wait(self, task: Task) -> bool:
+        """Whether a task would repeat the work of a job, or its service serves without it."""
+        spec = self._view.revision_of(task).spec
+        if runs_once(spec) or has_scheduled_runs(spec):
+            return True
+        return any(
+            other.is_ready and other.is_wanted and not other.withheld and not is_down(self._view.node(other.node_id))
+            for other in self._view.tasks_of_service(task.service_id)
+        )
 
     def _slot_of(self, task: Task) -> list[Task]:
         return self._homes.slots_of(task.service_id)[task.slot]
