@@ -45,9 +45,11 @@ EXAMPLES_PER_RULE = 3
 STEPS_PER_SAMPLE = 10
 
 
-def run_drill(setup: Setup, plan: Sequence[str], records: Path, keeps_going: bool = False) -> Result:
+def run_drill(
+    setup: Setup, plan: Sequence[str], records: Path, keeps_going: bool = False, disks_can_fail: bool = True
+) -> Result:
     """Take the steps that `plan` names, or others where they don't apply. Leave script and logs in `records`."""
-    with running_stage(setup) as stage:
+    with running_stage(setup, disks_can_fail) as stage:
         drill = ReplicatedDrill(stage) if setup.variant == "replicated" else Drill(stage)
         try:
             drill.run(plan, keeps_going)

@@ -14,6 +14,7 @@ import tempfile
 import threading
 from collections.abc import Iterator
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import BinaryIO
 
@@ -71,7 +72,9 @@ class Stage:
 
 
 @contextlib.contextmanager
-def running_stage(setup: Setup) -> Iterator[Stage]:
+def running_stage(setup: Setup, disks_can_fail: bool = True) -> Iterator[Stage]:
+    """Disks that needn't fail are in memory, which is much faster on a busy machine."""
+    equip = partial(_equip, has_memory_disks=not disks_can_fail)
     with contextlib.ExitStack() as stack:
         directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="shoal-drill-")))
         source = source_of(setup.revision, directory) if setup.revision else REPOSITORY / "src"
@@ -83,7 +86,7 @@ def running_stage(setup: Setup) -> Iterator[Stage]:
             check_out(directory)
             variables["PATH"] = path_with_buildkitd(directory / "bin")
         lab = stack.enter_context(
-            running_lab(setup.managers, setup.workers, variables, etcd=etcd, prepare=_equip, has_disks=True)
+            running_lab(setup.managers, setup.workers, variables, etcd=etcd, prepare=equip, has_disks=disks_can_fail)
         )
         if etcd is not None:
             stack.enter_context(_taking_orders(etcd, directory / "etcd-order"))
@@ -109,10 +112,13 @@ def _write_files(directory: Path, source: Path) -> None:
     program.chmod(0o755)
 
 
-def _equip(lab: Lab) -> None:
+def _equip(lab: Lab, has_memory_disks: bool) -> None:
     outside = kernel.enter(lab.name, kernel.BRIDGE_PART)
     # a bridge otherwise takes the lowest hardware address of its ports, which changes when nodes reboot
     kernel.run(*outside, "ip", "link", "set", kernel.BRIDGE, "address", "02:00:00:00:00:01")
+    for node in lab.nodes if has_memory_disks else ():
+        node.data_root.mkdir(parents=True)
+        kernel.run("mount", "-t", "tmpfs", "-o", "size=3g,mode=711", "disk", str(node.data_root))
 
 
 def _environment(lab: Lab, directory: Path) -> dict[str, str]:

@@ -15,8 +15,8 @@ from tests.system.etcd.server import needs_etcd
 pytestmark = pytest.mark.root
 
 
-def passed_drill(setup: Setup, plan: list[str], records: Path) -> Result:
-    result = run_drill(setup, plan, records)
+def passed_drill(setup: Setup, plan: list[str], records: Path, disks_can_fail: bool = True) -> Result:
+    result = run_drill(setup, plan, records, disks_can_fail=disks_can_fail)
     assert not result.broken, "\n".join([result.script, *result.broken])
     assert result.totals["acknowledged rows"] >= len(plan)
     return result
@@ -24,7 +24,7 @@ def passed_drill(setup: Setup, plan: list[str], records: Path) -> Result:
 
 def test_a_short_drill(tmp_path: Path) -> None:
     plan = ["release", "add_service", "roll_back", "release_bad", "kill", "drain", "prune", "reboot", "back_up"]
-    result = passed_drill(Setup(), plan, tmp_path)
+    result = passed_drill(Setup(), plan, tmp_path, disks_can_fail=False)
     assert list(result.steps) == plan
     assert result.totals["heartbeats"]
 

@@ -5,12 +5,10 @@ What this step leaves is placed by load.
 
 from __future__ import annotations
 
-from shoal.core.cluster.shutdown import has_said_goodbye
-from shoal.core.services.data_sources import runs_once
-from shoal.core.services.scheduled_runs import has_scheduled_runs
 from collections.abc import Iterable
 from copy import copy
 
+from shoal.core.cluster.shutdown import has_said_goodbye
 from shoal.core.members.quorum import has_members, nodes_of_other_members
 from shoal.core.placement.filters import first_failure, takes_tasks
 from shoal.core.placement.nodes import NodeInfo, survey
@@ -19,8 +17,9 @@ from shoal.core.placement.requests import avoided_nodes, request_for
 from shoal.core.schedule.members import Rebuild, plan_rebuild, rebuilding
 from shoal.core.schedule.plan import ASSIGNED_MESSAGE, keep_pending, placement_patch
 from shoal.core.schedule.stranded_peers import STRANDED_PEER_DELAY_NS, stranded_peer
-from shoal.core.services.data_sources import DataSource, has_one_slot, read_volumes, sources_of
+from shoal.core.services.data_sources import DataSource, has_one_slot, read_volumes, runs_once, sources_of
 from shoal.core.services.label_proxies import is_label_proxy
+from shoal.core.services.scheduled_runs import has_scheduled_runs
 from shoal.core.services.stateful import failover_delay_ns
 from shoal.core.settings.service import BACKUP_EXTERNAL, FAILOVER, HOME, STATEFUL
 from shoal.core.tasks import data_texts

@@ -44,14 +44,15 @@ class OwnDiskAlarm:
 
     async def _wait_for_fault(self) -> Notification:
         """Return the message about a fault that two looks in a row have found unrecorded."""
-        found = None
+        found: Notification | None = None
         while True:
             await asyncio.sleep(POLL_SECONDS)
-            before, found = found, None
+            was_found = found is not None
+            found = None
             if (fault := self._outside.disk_fault()) is not None:
                 view, now_ns = self._store.view, self._store.clock.now_ns()
                 found = unrecorded_disk_notification(view, self._raft_id, fault, self._has_other_leader(), now_ns)
-            if before is not None and found is not None:
+            if was_found and found is not None:
                 return found
 
     async def _send(self, notification: Notification) -> bool:

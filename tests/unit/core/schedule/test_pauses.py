@@ -26,7 +26,6 @@ def after_silence(spec, seconds: int, message: str = ""):
     swarm.apply(
         PatchNode(id=task.node_id, status=NodeStatus(state=NodeState.DOWN, host=HostState.LOST, message=message))
     )
-    swarm.settle()
     swarm.pass_seconds(seconds)
     others = (each for each in swarm.view.tasks_of_service(service_id) if each.slot == task.slot and each.id != task.id)
     return any(each.status.state >= TaskState.ASSIGNED for each in others)
