@@ -11,7 +11,7 @@ from shoal.agent.backups.external import ask_saved_time
 from shoal.agent.node_parts import NodeParts
 from shoal.agent.volumes.unused import watch_unused
 from shoal.core.backups import external
-from shoal.core.containers.volume import accompanying_volumes
+from shoal.core.containers.volume import accompanying_volumes, data_of
 from shoal.core.settings.service import PRIMARY, READY
 from shoal.core.tasks import checks
 from shoal.core.tasks.as_in_compose import start_patience_ns, trusts_early_check
@@ -58,7 +58,8 @@ class TaskChecks:
                     health = await engine.wait_for_health(container.id, frozenset({HealthStatus.HEALTHY}))
         if health is None or health.status != HealthStatus.HEALTHY:
             return False
-        self._note(wait=None, err="", is_provisional=health.is_provisional and not trusts_early_check(task, self._spec))
+        is_trusted = trusts_early_check(task, self._spec, writes_data=bool(data_of(container.config, written=True)))
+        self._note(wait=None, err="", is_provisional=health.is_provisional and not is_trusted)
         return True
 
     async def wait_until_ready(self, container_id: str) -> bool:

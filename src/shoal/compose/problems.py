@@ -9,7 +9,9 @@ from contextlib import contextmanager
 from shoal.errors import InvalidArgument
 
 MAX_PROBLEMS = 100
-_PLACED = re.compile(r"(?P<line>.+?:[0-9]+): (?P<key>\S+): (?P<text>.*)")
+# about a key of a file, and about an object of the swarm
+_OF_KEY = re.compile(r"\S+:[0-9]+: (?P<key>\S+): (?P<text>.*)")
+_OF_OBJECT = re.compile(r"(?P<key>\S+): (?P<text>.*) \(\S+:[0-9]+: \S+\)")
 
 
 class Problems:
@@ -54,7 +56,7 @@ def without_repeats(warnings: Iterable[str]) -> list[str]:
     first_lines: dict[str, str] = {}
     keys: dict[str, list[str]] = {}
     for warning in dict.fromkeys(warnings):
-        placed = _PLACED.fullmatch(warning)
+        placed = _OF_KEY.fullmatch(warning) or _OF_OBJECT.fullmatch(warning)
         text = placed["text"] if placed else warning
         if first_lines.setdefault(text, warning) != warning and placed:
             keys.setdefault(text, []).append(placed["key"])

@@ -15,7 +15,7 @@ from shoal.core.orchestrate.trial import judge
 from shoal.core.routes.preview import preview_routers
 from shoal.core.routes.settings import settings_of
 from shoal.core.status.survey import survey
-from shoal.core.tasks.as_in_compose import for_its_node, start_patience_ns
+from shoal.core.tasks.as_in_compose import for_its_node, start_patience_ns, trusts_early_check
 from shoal.core.tasks.waits import new_wait, wait_message
 from shoal.errors import InvalidArgument, NotFound
 from shoal.lib.units import SECOND_NS
@@ -221,3 +221,16 @@ def test_a_command_of_the_next_release_runs_beside_the_data() -> None:
         run("db")
     with pytest.raises(NotFound):
         run("db", stack="other")
+
+
+def test_a_dependent_does_not_meet_the_temporary_server_of_a_new_database() -> None:
+    swarm = deployed(spec := spec_of("db", DATA))
+    assert not trusts_early_check(as_sent(swarm), spec, writes_data=True)
+    task = report(swarm, swarm.running("s-db")[0], is_provisional=True)
+    deployed(replace(service_spec("app"), labels={"shoal.depends-on": "db"}), swarm=swarm)
+    assert not swarm.places("app")
+    report(swarm, task, is_provisional=False)
+    swarm.set_image("s-db", "next")
+    swarm.pass_seconds(60)
+    assert swarm.places("app")
+    assert trusts_early_check(as_sent(swarm), spec, writes_data=True)

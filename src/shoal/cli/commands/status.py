@@ -84,8 +84,13 @@ def _print(found: Json) -> None:
 
 def _loss_text(host: Json) -> str:
     lines = ["the managers lose their majority: nothing is repaired or changed"] if host["CostsMajority"] else []
-    lines += [f"service {each['Service']} stops: {each['Reason']}" for each in host["Stops"]]
-    for each in host["Loses"]:
+    stopping: dict[str, list[str]] = {}
+    for each in host["Stops"]:
+        stopping.setdefault(each["Reason"], []).append(each["Service"])
+    for reason, (first, *others) in stopping.items():
+        lines.append(f"service {first} stops: {reason}" + (f" (also {', '.join(others)})" if others else ""))
+    # several services may write to one volume
+    for each in {each["Data"]: each for each in host["Loses"]}.values():
         saved = (
             f"except for its backup of {time_text(each['LastBackup'])}" if each["LastBackup"] else "and has no backup"
         )

@@ -12,16 +12,20 @@ from shoal.client.connection import Client
 from shoal.errors import ShoalError
 from shoal.lib.json_types import Json
 from shoal.lib.safe_text import printable_line
+from shoal.model.status.finding import RISK
 
 HEADINGS = {"Unknown": "Unknown:", "Risks": "Risks:", "Silenced": "Silenced or accepted:"}
 
 
 def finding_lines(findings: Sequence[Json], *, is_red: bool = False) -> Iterator[str]:
     width = max((len(each["Kind"]) for each in findings), default=0)
-    for each in findings:
+    for each, following in zip(findings, [*findings[1:], {}], strict=False):
         kind = each["Kind"].ljust(width)
         yield f"{paint(kind, RED) if is_red else kind}  {printable_line(each['Text'])}"
         details = [f"-> {each['Remedy']}", *(f"| {line}" for line in each.get("Log", ()))]
+        if each.get("Severity") == RISK and following.get("Remedy") == each["Remedy"]:
+            # risks with one cause, such as a swarm without backups, share their remedy
+            del details[0]
         if "Since" in each:
             silence = f", {silence_text(each)}" if "Accepted" in each else ""
             details.append(f"({each['Kind']} {each['Subject']}, since {time_text(each['Since'])}{silence})")

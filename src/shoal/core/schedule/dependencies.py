@@ -206,7 +206,7 @@ def _has_started(task: Task) -> bool:
 
 
 def _runs(task: Task, service: Service, view: SwarmView) -> bool:
-    is_up = task.is_ready and not is_down(view.node(task.node_id))
+    is_up = task.is_ready and not task.status.is_provisional and not is_down(view.node(task.node_id))
     return is_up or has_succeeded(task, service.spec)
 
 

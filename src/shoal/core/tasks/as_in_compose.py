@@ -53,8 +53,16 @@ def _image_and_mounts(spec: ServiceSpec) -> tuple[object, ...]:
     return container.image, images, spec.task_template.force_update, container.mounts, container.user
 
 
-def trusts_early_check(task: Task, spec: ServiceSpec) -> bool:
-    """Whether an update may count an early health check. Otherwise it watches a task for as long as Docker would."""
+def trusts_early_check(task: Task, spec: ServiceSpec, *, writes_data: bool) -> bool:
+    """Whether updates and dependents may count an early health check, or must await a regular one as in Docker.
+
+    On new data, the images of PostgreSQL and MySQL run a temporary server, which passes the usual checks.
+    """
+    has_earlier_data = task.expected_data or task.refused_damage or task.inherited_volumes
+    return _has_default_updates(task, spec) and (bool(has_earlier_data) or not writes_data)
+
+
+def _has_default_updates(task: Task, spec: ServiceSpec) -> bool:
     return task.follows_compose and spec.update_config is None
 
 
@@ -62,4 +70,4 @@ def start_patience_ns(task: Task, spec: ServiceSpec) -> int:
     """Return how long a task may fail its health check before its first success, as during a migration."""
     check = (spec.task_template.container_spec or ContainerSpec()).healthcheck
     has_start_period = check is not None and check.start_period > 0
-    return PROGRESS_DEADLINE.of(spec.labels) if trusts_early_check(task, spec) and not has_start_period else 0
+    return PROGRESS_DEADLINE.of(spec.labels) if _has_default_updates(task, spec) and not has_start_period else 0
