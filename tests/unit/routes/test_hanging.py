@@ -66,5 +66,20 @@ def test_a_few_long_polls_at_one_task_are_not_reported() -> None:
         assert route.serve(5, (4, 4)) == [256, 256]
 
 
+def test_a_task_that_answers_again_is_not_blamed_for_an_outage_of_all() -> None:
+    route = Route()
+    route.serve(60, (4, 0), (4, 0))
+    assert route.serve(5, (2, 2), (6, 6)) == [256, 256]
+    assert not route.reported()
+
+
+def test_nobody_waits_for_a_refused_connection() -> None:
+    backlogs = {}
+    for count in range(0, 60, 5):
+        refusing = TaskTraffic(requests=count, failed_attempts=count)
+        backlogs = next_backlogs(backlogs, {"a": refusing, "b": TaskTraffic(requests=count, responses=count)}, count)
+    assert not backlogs["a"].is_hanging
+
+
 def test_the_limit_on_connections_follows_the_memory() -> None:
     assert [connection_limit(megabytes << 20) for megabytes in (200, 958, 1950, 64_000)] == [400, 1000, 2000, 8000]

@@ -1,6 +1,6 @@
 """Recognizes tasks that leave requests unanswered while others answer, and gives them next to none. Pure.
 
-Each gateway decides from its own counters, so this needs no leader, and also avoids a path that only it has lost.
+Each gateway decides from its own counters, so this needs no leader.
 A task is only compared with the others of its route: requests that take long everywhere, like long polls, are no fault.
 """
 
@@ -18,7 +18,7 @@ OWED_RATIO = 4
 MIN_ANSWERS_OF_OTHER = 3
 ANSWERS_TO_RECOVER = 5
 AVOID_AFTER_SECONDS, REPORT_AFTER_SECONDS = 9.0, 30.0
-# Only a request shows that it has recovered, so its weight doubles this often until one stays unanswered again.
+# Only a request shows a recovery, so its weight doubles this often, and with each answer, until it owes more.
 DOUBLING_SECONDS = 10.0
 
 
@@ -65,8 +65,9 @@ def _advanced(before: Backlog | None, task_id: str, counters: Mapping[str, TaskT
     # a new process counts from zero
     if before is None or own.requests < before.last.requests:
         return cleared
-    requests = own.requests - before.start[task_id].requests
-    answers = own.responses - before.start[task_id].responses
+    start = before.start[task_id]
+    requests = own.requests - start.requests - (own.failed_attempts - start.failed_attempts)
+    answers = own.responses - start.responses
     after = replace(before, last=own, owed=requests - answers)
     if after.owed > before.owed:
         after = replace(after, grown_at_seconds=now_seconds, answers_since_growth=0)
@@ -84,7 +85,7 @@ def _hangs(backlog: Backlog, all_backlogs: Mapping[str, Backlog], now_seconds: f
         answers = other.last.responses - backlog.start.get(task_id, TaskTraffic()).responses
         return answers >= MIN_ANSWERS_OF_OTHER and other.owed * OWED_RATIO <= backlog.owed
 
-    is_overdue = backlog.is_suspect_for(AVOID_AFTER_SECONDS, now_seconds)
+    is_overdue = backlog.is_suspect_for(AVOID_AFTER_SECONDS, now_seconds) and not backlog.answers_since_growth
     return is_overdue and any(does_better(*each) for each in all_backlogs.items())
 
 
@@ -92,7 +93,7 @@ def weight_limits(backlogs: Backlogs, now_seconds: float) -> dict[tuple[str, str
     """Return the highest weights of hanging tasks, by route and task. None is 0, so the last task gets all requests."""
 
     def limit(backlog: Backlog) -> int:
-        doublings = int((now_seconds - backlog.grown_at_seconds) / DOUBLING_SECONDS)
+        doublings = int((now_seconds - backlog.grown_at_seconds) / DOUBLING_SECONDS) + backlog.answers_since_growth
         return 1 << min(doublings, FULL_WEIGHT.bit_length())
 
     return {

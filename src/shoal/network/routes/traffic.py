@@ -10,9 +10,11 @@ from shoal.model.routes import RouteTiming, RouteTraffic, TaskTraffic
 from shoal.network.routes.layout import FILTERS, WEBSOCKETS, address_of
 
 STATUS_CLASSES = ("1xx", "2xx", "3xx", "4xx", "5xx")
+# attempts that were repeated at the same server, or at another; last ones that got no connection, or no response
+FAILURE_COLUMNS = ("wretr", "wredis", "econ", "eresp")
 # of about 200: keeping them all is a large part of what an idle node with many routes does
 COLUMNS = frozenset(
-    ("svname", "status", "stot", "scur", "rtime", "eresp", *(f"hrsp_{each}" for each in STATUS_CLASSES))
+    ("svname", "status", "stot", "scur", "rtime", *FAILURE_COLUMNS, *(f"hrsp_{each}" for each in STATUS_CLASSES))
 )
 
 Row = Mapping[str, str]
@@ -104,6 +106,7 @@ def _by_task(servers: Iterable[Row]) -> dict[str, TaskTraffic]:
             requests=before.requests + _number(row, "stot"),
             responses=before.responses + responses,
             errors=before.errors + _number(row, "hrsp_5xx") + _number(row, "eresp"),
+            failed_attempts=before.failed_attempts + sum(_number(row, each) for each in FAILURE_COLUMNS),
         )
     return tasks
 
