@@ -100,8 +100,8 @@ async def test_the_trail_has_names_but_no_values_and_is_part_of_snapshots(team):
 @with_team
 async def test_a_person_claims_a_name_but_a_token_has_its_own_and_sees_only_its_past(team):
     client, claim = await team.token(), {"X-Shoal-Author": "zo%C3%AB@desk%1B"}
-    await team.root.call("POST", "/services/create", service(name="one"), headers=claim)
-    await client.call("POST", "/services/create", service(name="two"), headers=claim)
+    await team.root.call("POST", "/services/create", service(name="one"), **claim)
+    await client.call("POST", "/services/create", service(name="two"), **claim)
     await team.root.call("DELETE", "/services/shop_one")
     entries = (await client.get("/shoal/timeline"))["Entries"]
     assert [(each["Subject"], each["By"]) for each in entries[-3:]] == [
