@@ -8,7 +8,7 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from shoal.core.cluster.clones import CLONES, RESTART_SECONDS, Clone, clone_findings
+from shoal.core.cluster.clones import CLONES, RESTART_SECONDS, Clone, clone_findings, move_wait_seconds
 from shoal.errors import Unavailable
 from shoal.lib.clock import SystemClock
 from shoal.manager.sessions.clones import CloneGuard
@@ -18,6 +18,7 @@ from shoal.model.objects import Node, NodeDescription, NodeStatus
 from shoal.model.states import HostState, NodeState
 from tests.doubles.consensus import make_store
 from tests.sim.virtual_loop import VirtualLoop
+from tests.unit.status.watched import WatchedSwarm
 
 HERE, THERE = "10.0.0.1", "10.0.0.9"
 READY = NodeStatus(state=NodeState.READY, address=HERE)
@@ -64,3 +65,10 @@ def test_a_host_asks_for_a_session(status, sessions, address, fields, expected):
 
     with asyncio.Runner(loop_factory=VirtualLoop) as runner:
         runner.run(check())
+
+
+def test_the_manager_of_a_restored_swarm_does_not_wait_for_its_former_host():
+    swarm, opening = WatchedSwarm(), OpenSession(node_id="n1", description=NodeDescription(), may_be_copy=True)
+    for manager_count, seconds in ((1, 0), (2, RESTART_SECONDS)):
+        swarm.promote(manager_count)
+        assert move_wait_seconds(swarm.view, Node(id="n1", status=AWAITED), opening, THERE) == seconds

@@ -39,6 +39,9 @@ def move_wait_seconds(view: SwarmView, node: Node, opening: OpenSession, address
     """Return how long the host at `address` must ask before it replaces the node's known host, which is silent."""
     if not opening.may_be_copy or node.status.address in ("", address):
         return 0.0
+    # The only manager asks itself, as in a swarm that was restored on a new host. No former host can return to it.
+    if [each.id for each in view.nodes() if each.manager_status is not None] == [node.id]:
+        return 0.0
     # managers may see one host at different addresses
     own_address = opening.description.data_path_address
     if own_address and own_address == node.description.data_path_address:
