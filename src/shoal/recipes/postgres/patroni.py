@@ -35,6 +35,8 @@ _SHARED_PARAMETERS = (
 )  # fmt: skip
 # There is no restore_command: a promotion would wait for an archive that doesn't answer.
 _REPLICATION = {"wal_sender_timeout": "5s", "wal_receiver_timeout": "5s", "wal_retrieve_retry_interval": "500ms"}
+# pg_rewind reads back to the checkpoint before a failover, and even an idle primary ends twelve segments between two
+_KEPT_WAL = {"wal_keep_size": "512MB"}
 _RULES = {
     # the shortest lock that Patroni allows
     "ttl": 20,
@@ -66,7 +68,7 @@ class Patroni:
         before = json.loads(text or "{}")
         settings = _RULES | {_STRICT: True} | before
         if is_strict is None:
-            given = self._task.settings.parameters
+            given = _KEPT_WAL | self._task.settings.parameters
             settings["postgresql"] = {"parameters": {name: given[name] for name in _SHARED_PARAMETERS if name in given}}
         else:
             settings[_STRICT] = is_strict
