@@ -33,6 +33,7 @@ def _files(function: Any) -> Any:
 @flag("--dry-run", text="Show what would change, and change nothing")
 @flag("--prune", text="Remove services of the stack that the files do not have")
 @flag("--quiet", text="Show no progress while waiting", short="-q")
+@flag("--renew-recipes", text="Build the images of providers again, with the latest fixes")
 @flag("--resolve-image", "string", 'When to ask the registry for digests ("always", "changed", "never")')
 @flag("--timeout", "duration", "How long to wait for the services", parse=parse_positive_duration, default="10m")
 @flag("--wait", text="Wait until the services have converged")
