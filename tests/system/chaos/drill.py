@@ -15,6 +15,7 @@ from tests.system.chaos.clients import NAMES
 from tests.system.chaos.faults import KINDS, Faults
 from tests.system.chaos.operator import Operator
 from tests.system.chaos.project.steps import PROJECT_STEPS, open_project
+from tests.system.chaos.recipe import RecipeDrill
 from tests.system.chaos.recovery import Recovery
 from tests.system.chaos.replicated import ReplicatedDrill
 from tests.system.chaos.result import Result
@@ -50,7 +51,7 @@ def run_drill(
 ) -> Result:
     """Take the steps that `plan` names, or others where they don't apply. Leave script and logs in `records`."""
     with running_stage(setup, disks_can_fail) as stage:
-        drill = ReplicatedDrill(stage) if setup.variant == "replicated" else Drill(stage)
+        drill = {"replicated": ReplicatedDrill, "recipe": RecipeDrill}.get(setup.variant, Drill)(stage)
         try:
             drill.run(plan, keeps_going)
         finally:

@@ -21,7 +21,7 @@ from tests.system.chaos.witness.evidence import Evidence, Request
 from tests.system.chaos.witness.rules import SICKNESS_RULES
 from tests.system.chaos.witness.visitor import AUTHORITY, PATIENCE_SECONDS, read_news
 from tests.system.debian_images import SEARCH_PATH, SETTINGS
-from tests.system.members.patroni_image import cluster_filesystem
+from tests.system.members.patroni_image import OLD_SHOP, cluster_filesystem
 
 DEPLOY = "shoal stack deploy --wait -c compose.yaml -c compose.cluster.yaml -c compose.replicated.yaml shop"
 # what begins and what ends each
@@ -41,13 +41,13 @@ PLANNED = {
 # These end by themselves. "sick" is any such fault of `faults.py`.
 SICKNESSES = ("sick", *TRIALS)
 REPLICATED_STEPS = (*FAULTS, *PLANNED, *SICKNESSES)
-DEADLINE_SECONDS = 240
 REQUESTS_IN_A_ROW = 24
 MAX_ELECTIONS = 8
 
 
 def prepare_shop(do: Callable[[str], str]) -> None:
     """Provide the images, the secrets and the address."""
+    do(f"cp -r {OLD_SHOP}/. .")
     do(f"docker import {cluster_filesystem()} debian && docker create --name base debian true")
     for image in (*IMAGES, "shop-cluster:17"):
         changes = shlex.join(f"--change={setting}" for setting in (SEARCH_PATH, *SETTINGS.get(image, ())))
@@ -58,6 +58,9 @@ def prepare_shop(do: Callable[[str], str]) -> None:
 
 
 class ReplicatedDrill:
+    lines, choices = FAULTS | PLANNED, [*FAULTS, "sick"] * 3 + [*PLANNED, *TRIALS]
+    deadline_seconds = 240
+
     def __init__(self, stage: Stage) -> None:
         self._stage, self._evidence, self._title = stage, Evidence(), "opening"
         self._chance = random.Random(stage.setup.seed)
@@ -67,13 +70,13 @@ class ReplicatedDrill:
         try:
             self._open()
             for number, name in enumerate(plan, 1):
-                drawn = self._chance.choice([*FAULTS, "sick"] * 3 + [*PLANNED, *TRIALS])
-                step = name if name in REPLICATED_STEPS else drawn
+                drawn = self._chance.choice(self.choices)
+                step = name if name in self.choices else drawn
                 (self._make_sick if step in SICKNESSES else self._take_step)(number, step)
         except AssertionError as error:
             self.result.broken.append(f"seed {self._stage.setup.seed}, {self._title}: {error}")
             for node in self._stage.nodes:
-                logs = "docker ps -q -f name=shop_postgres -f name=shop_etcd | xargs -n1 docker logs --tail 60"
+                logs = "docker ps -q -f name=shop_postgres -f name=etcd -f name=_db | xargs -n1 docker logs --tail 60"
                 seen = self._stage.shell.look(
                     f"on {node} timeout 20 sh -c 'docker stack ps --no-trunc shop; {logs}' 2>&1"
                 )
@@ -91,7 +94,7 @@ class ReplicatedDrill:
         node = self._choose_node(number, name)
         roles = [role for role, holder in self._roles().items() if holder == node]
         other = next(each for each in self._stage.nodes if each != node)
-        begin, end = (line.format(node=node, other=other) for line in (FAULTS | PLANNED)[name])
+        begin, end = (line.format(node=node, other=other) for line in self.lines[name])
         self._title = f"step {number}, {name} {node} ({', '.join(roles) or 'no role'})"
         began = time.monotonic()
         self._do(begin)
@@ -155,7 +158,7 @@ class ReplicatedDrill:
         }
 
     def _await_redundancy(self) -> None:
-        self._do(f"within {DEADLINE_SECONDS // 2} all_nodes_are_ready")
+        self._do(f"within {self.deadline_seconds // 2} all_nodes_are_ready")
         self._until(lambda: [each["Ready"] for each in self._get("/shoal/members")] == [3, 3], "all members are ready")
         self._await_answers()
         self._until(
@@ -195,10 +198,10 @@ class ReplicatedDrill:
         return command.output
 
     def _until(self, holds: Callable[[], bool], what: str) -> None:
-        deadline = time.monotonic() + DEADLINE_SECONDS
+        deadline = time.monotonic() + self.deadline_seconds
         while not holds():
             failed = [str(each) for each in self._requests(0)[-REQUESTS_IN_A_ROW:] if not each.succeeded]
-            assert time.monotonic() < deadline, f"not within {DEADLINE_SECONDS} s: {what}; {failed[-2:]}"
+            assert time.monotonic() < deadline, f"not within {self.deadline_seconds} s: {what}; {failed[-2:]}"
             time.sleep(0.5)
 
 

@@ -20,13 +20,19 @@ from functools import partial
 from pathlib import Path
 
 from tests.system.chaos.drill import ANY, PROJECT_STEP_NAMES, STEP_NAMES, STEPS_PER_SAMPLE, Result, run_drill
+from tests.system.chaos.recipe import RECIPE_STEPS
 from tests.system.chaos.replicated import REPLICATED_STEPS
 from tests.system.chaos.stage import Setup, running_stage
 from tests.system.chaos.witness.evidence import Evidence
 from tests.system.chaos.witness.visitor import read_news
 from tests.system.daemon import REPOSITORY
 
-STEPS_BY_VARIANT = {"single": STEP_NAMES, "replicated": (ANY, *REPLICATED_STEPS), "project": PROJECT_STEP_NAMES}
+STEPS_BY_VARIANT = {
+    "single": STEP_NAMES,
+    "replicated": (ANY, *REPLICATED_STEPS),
+    "project": PROJECT_STEP_NAMES,
+    "recipe": (ANY, *RECIPE_STEPS),
+}
 
 
 def replay(setup: Setup, script: Path) -> None:

@@ -20,7 +20,10 @@ COMMAND_SECONDS = 240
 class Shell:
     """Attributes: `script`, the lines that repeat the drill; `transcript`, the same with times and output."""
 
-    def __init__(self, directory: Path, environment: Mapping[str, str]) -> None:
+    def __init__(
+        self, directory: Path, environment: Mapping[str, str], command_seconds: float = COMMAND_SECONDS
+    ) -> None:
+        self.command_seconds = command_seconds
         self.directory = directory
         self.environment = environment
         self.script: list[str] = []
@@ -66,10 +69,10 @@ class Shell:
             start_new_session=True,
         ) as process:
             try:
-                output, errors = process.communicate(timeout=COMMAND_SECONDS)
+                output, errors = process.communicate(timeout=self.command_seconds)
             except subprocess.TimeoutExpired as error:
                 printed = (error.stdout or b"")[-400:]
-                raise AssertionError(f"`{line}` did not end within {COMMAND_SECONDS} s: {printed!r}") from None
+                raise AssertionError(f"`{line}` did not end within {self.command_seconds} s: {printed!r}") from None
             finally:
                 if process.returncode is None:
                     os.killpg(process.pid, signal.SIGKILL)

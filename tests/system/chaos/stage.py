@@ -90,7 +90,7 @@ def running_stage(setup: Setup, disks_can_fail: bool = True) -> Iterator[Stage]:
         )
         if etcd is not None:
             stack.enter_context(_taking_orders(etcd, directory / "etcd-order"))
-        shell = Shell(directory, _environment(lab, directory) | of_project)
+        shell = Shell(directory, shell_environment(lab, directory) | of_project)
         visits, recorder = directory / "visits.jsonl", Recorder()
         visiting = stack.enter_context(_start_visitor(lab, shell, visits, setup))
         managers = lab.nodes[: setup.managers]
@@ -121,7 +121,7 @@ def _equip(lab: Lab, has_memory_disks: bool) -> None:
         kernel.run("mount", "-t", "tmpfs", "-o", "size=3g,mode=711", "disk", str(node.data_root))
 
 
-def _environment(lab: Lab, directory: Path) -> dict[str, str]:
+def shell_environment(lab: Lab, directory: Path) -> dict[str, str]:
     network = lab.nodes[0].address.rpartition(".")[0]
     witness = f"{network}.{FIRST_ADDRESS - 1}"
     # nothing else is inherited: a variable such as SHOAL_HOST would aim the commands at another swarm
@@ -147,7 +147,7 @@ def _start_visitor(lab: Lab, shell: Shell, log: Path, setup: Setup) -> subproces
     outside, address = kernel.enter(lab.name, kernel.BRIDGE_PART), shell.environment["WITNESS"]
     kernel.run(*outside, "ip", "address", "add", f"{address}/{kernel.PREFIX_LENGTH}", "dev", kernel.BRIDGE)
     nodes = [f"{node.name}={node.address}" for node in lab.nodes]
-    if setup.variant == "replicated":
+    if setup.variant in ("replicated", "recipe"):
         nodes = [f"floating={shell.environment['FLOATING']}"]
     with log.open("ab") as file:
         command = [*outside, sys.executable, "-m", visitor.__name__, address, *nodes]

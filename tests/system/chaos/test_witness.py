@@ -26,6 +26,7 @@ from tests.system.chaos.witness.evidence import (
     Timeline,
     Wait,
 )
+from tests.system.chaos.witness.restores import restore_violations
 from tests.system.chaos.witness.rules import RULES, judge
 from tests.system.chaos.witness.visitor import read_news
 from tests.system.daemon import REPOSITORY
@@ -160,3 +161,9 @@ def test_half_a_line_is_left_for_the_next_reading() -> None:
 def test_the_witness_imports_nothing_of_shoal(module: str) -> None:
     # without site-packages and PYTHONPATH, there is no Shoal to import, not even through another module of the tests
     subprocess.run([sys.executable, "-ES", "-c", f"import {witness.__name__}.{module}"], cwd=REPOSITORY, check=True)
+
+
+def test_a_restore_has_exactly_the_rows_of_its_moment() -> None:
+    orders = [Request(number, "m1", "http", True, number, number + 0.5, 200, "") for number in (1, 2, 3)]
+    counts = [len(restore_violations(orders, rows, 2.2)) for rows in ({1}, {1, 2}, {2}, {1, 3}, {3})]
+    assert counts == [0, 0, 1, 1, 2]

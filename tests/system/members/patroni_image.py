@@ -1,4 +1,4 @@
-"""The root filesystem of a stand-in for the image of `examples/shop/cluster`, with the Patroni that it names."""
+"""The root filesystem of a stand-in for the image of `old_shop/cluster`, with the Patroni that it names."""
 
 from __future__ import annotations
 
@@ -11,7 +11,9 @@ from pathlib import Path
 
 from tests.system.debian_images import PACKAGES, root_filesystem
 
-DOCKERFILE = Path(__file__).parents[3] / "examples/shop/cluster/Dockerfile"
+# the replicated shop from before the recipe, whose files users have copied
+OLD_SHOP = Path(__file__).with_name("old_shop")
+DOCKERFILE = OLD_SHOP / "cluster/Dockerfile"
 LIBRARIES = "psycopg2 etcd yaml click prettytable dateutil psutil urllib3 dnspython"
 
 

@@ -1,4 +1,4 @@
-"""The README's stack, and the way from a single PostgreSQL to a replicated one, as they are printed."""
+"""The README's stack, as it is printed, and the replicated shop that users have copied."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ import pytest
 
 from tests.system.chaos.replicated import prepare_shop
 from tests.system.chaos.stage import Setup, running_stage
+from tests.system.members.patroni_image import OLD_SHOP
 from tests.system.test_docs import DOCS, blocks
 
 pytestmark = [pytest.mark.root, pytest.mark.long]
@@ -32,7 +33,7 @@ def test_the_stack_of_the_readme(do):
 
 
 def test_orders_survive_the_move_and_come_back_from_a_dump(do):
-    adding, moving, restoring = blocks(DOCS / "how-to" / "survive-a-host.md")
+    adding, moving, restoring = blocks(OLD_SHOP / "README.md")
     order = "within 60 shoal lab exec m1 -- curl -fsS -m 5 -X PUT 127.0.0.1:8080/orders/"
     do(f"shoal stack deploy --wait -c compose.yaml shop; {order}1")
     role = "-c \"create role author login password 'word'\" -c 'grant select on orders to author'"

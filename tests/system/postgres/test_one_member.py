@@ -1,0 +1,160 @@
+"""One member and its archive. Each test has a stack of its own."""
+
+from __future__ import annotations
+
+import time
+
+import pytest
+
+from shoal.recipes.postgres.records import time_text
+from tests.system.postgres.image import BUILT, needs_recipe_image, recipe_image
+from tests.system.postgres.site import S3_REFUSES, S3_RETURNS, running_site
+
+pytestmark = [pytest.mark.root, pytest.mark.long, needs_recipe_image]
+STARTED = "select pg_postmaster_start_time()"
+VERSION = "select left(current_setting('server_version'), 2)"
+
+
+@pytest.fixture(scope="module")
+def swarm(tmp_path_factory):
+    with running_site(tmp_path_factory.mktemp("site"), 1, 1) as site:
+        site.do("on w1 docker swarm leave; within 60 docker node rm --force w1")
+        site.equip("lost", "holed", "past", "look", "aged", "trial", "twin")
+        yield site
+
+
+@pytest.fixture
+def site(swarm):
+    yield swarm
+    print("\n".join(swarm.shell.transcript), swarm.logs(), sep="\n")
+    swarm.shell.transcript.clear()
+    swarm.shell.run(f"{S3_RETURNS}; docker stack ls --format '{{{{.Name}}}}' | xargs -rn1 shoal stack rm --wait")
+
+
+def lose_volume(site, stack):
+    """The member gets no time to archive anything."""
+    users = f"docker ps -aqf volume={stack}_db-1"
+    site.do(f"docker node update --availability pause m1; {users} | xargs docker rm -f; docker volume rm {stack}_db-1")
+    site.do("docker node update --availability active m1")
+
+
+def test_a_lost_volume_comes_back_and_never_empty(site):
+    site.deploy("lost", {})
+    site.sql("lost", "create table t as select 1")
+    site.await_archive("lost")
+    assert "backed up" in site.do("shoal volume ls --swarm | grep lost_db-1")
+    site.do(S3_REFUSES)
+    site.deploy("lost", {})
+    site.until("(shoal status || true) | grep 'lost_db: its data is only safe up to.*be reached'")
+    lose_volume(site, "lost")
+    assert "options.archive: the archive at" in site.refusal(site.deployment("lost", {}))
+    assert "no running task" in site.refusal("shoal exec lost_db psql -c 'select 1'")
+    site.do(S3_RETURNS)
+    site.until("shoal exec lost_db psql -Atc 'table t' | grep -x 1")
+    site.deploy("lost", {})
+    site.until("shoal status")
+
+
+def test_a_hole_fails_the_rehearsal_and_the_recovery(site):
+    site.deploy("holed", {})
+    site.sql("holed", "create table t as select 1")
+    before = time_text(time.time())
+    site.await_archive("holed")
+    segment = site.sql("holed", "insert into t values (2) returning pg_walfile_name(pg_current_wal_insert_lsn())")
+    site.sql("holed", "select pg_switch_wal()", "-U postgres")
+    site.await_archive("holed")
+    rehearse = "shoal service run holed_db-rehearsal rehearsal"
+    site.do(f"{rehearse}; rm s3/bucket/postgres/holed_db/archive/*/*/*/{segment}-*")
+    assert f"hole at the WAL segment {segment}" in site.refusal(rehearse)
+    lose_volume(site, "holed")
+    assert "has a hole: a restore ends at" in site.refusal(site.deployment("holed", {}))
+    site.deploy("holed", {"generation": 2, "at": before})
+    assert site.sql("holed", "table t") == "1"
+
+
+def test_settings_change_and_wrong_ones_change_nothing(site):
+    site.do("mkdir init; echo 'create table t as select 5' >init/1.sql")
+    service = {
+        "environment": {"POSTGRES_USER": "My User", "POSTGRES_DB": "my-site"},
+        "volumes": ["./init:/docker-entrypoint-initdb.d:ro"],
+    }
+    options = {"packages": ["pgvector"], "extensions": ["vector"]}
+    site.do(site.deployment("tuned", options, **service).rpartition(";")[0])
+    tag = site.do("shoal stack config -c tuned.yaml | sed -n 's/.*image: .*://p' | sort -u")
+    site.do(f"docker load -q -i {recipe_image('pgvector')}; docker tag {BUILT} tuned-db-postgres:{tag}")
+    site.deploy("tuned", options, **service)
+    assert site.sql("tuned", "select user, current_database(), '[1]'::vector, * from t") == "My User|my-site|[1]|5"
+    started = site.sql("tuned", STARTED)
+    for name, wrong in (("parameters", {"work_mem": "much"}), ("extensions", ["pg_tgrm"]), ("version", 16)):
+        refusal = site.refusal(site.deployment("tuned", options | {name: wrong}, **service))
+        assert f"services.db.provider.options.{name}: " in refusal
+    site.do(site.deployment("tuned", options, **service) + " --build")
+    site.do("COMPOSE_PROJECT_NAME=tuned shoal stack config -c tuned.yaml | shoal stack deploy --wait -c - tuned")
+    assert site.sql("tuned", STARTED) == started
+
+    site.do(r"""printf '%s\n' "it's \\ :new" >db_password""")
+    site.deploy("tuned", options | {"parameters": {"max_connections": 33}}, **service)
+    login = "shoal exec tuned_db env PGPASSWORD={} psql -h db -Atc 'show max_connections'"
+    assert site.do(login.format('"$(cat db_password)"')) == "33"
+    assert "authentication failed" in site.refusal(login.format("first"))
+
+
+def test_only_a_higher_generation_replaces_data(site):
+    site.deploy("past", {})
+    site.sql("past", "create table t as select 1")
+    before = time_text(time.time())
+    site.sql("past", "insert into t values (2)")
+    site.await_archive("past")
+    for outside in ("2020-01-01 00:00Z", "2999-01-01 00:00Z"):
+        assert "which reaches from 20" in site.refusal(site.deployment("past", {"generation": 2, "at": outside}))
+    site.deploy("past", {})
+    site.deploy("past", {"generation": 2, "at": before})
+    site.sql("past", "insert into t values (3)")
+    site.do("shoal stack rollback past")
+    assert "the file is outdated" in site.refusal(site.deployment("past", {}))
+    assert site.sql("past", "table t") == "1\n3"
+    site.deploy("look", {"from": "past_db-1"})
+    assert site.sql("look", "table t") == "1\n2"
+    site.deploy("look", {"from": "past_db", "generation": 2})
+    assert site.sql("look", "table t") == "1\n3"
+
+
+def test_neither_a_second_swarm_nor_a_rehearsal_writes_to_the_archive(site):
+    site.deploy("twin", {})
+    site.sql("twin", "create table t as select 1")
+    site.await_archive("twin")
+    folders = "ls s3/bucket/postgres/twin_db/*"
+    before = site.do(folders)
+    site.do("shoal swarm backup --passphrase-file db_password state")
+    there = "DOCKER_HOST=unix://$HOSTS/w1/run/shoal.sock; "
+    site.do(f"{there}docker load -q -i {recipe_image()}; docker tag {BUILT} twin-db-postgres:1")
+    address = "--advertise-addr eth0 --listen-addr 0.0.0.0:2377"
+    site.do(f"{there}docker swarm init {address}; docker secret create backups backups.env")
+    assert "another database named twin_db" in site.refusal(there + site.deployment("twin", {}))
+    site.do(f"{there}docker swarm leave --force")
+    site.do(f"{there}shoal swarm restore --rehearsal {address} --passphrase-file db_password state")
+    site.until(f"{there}docker node demote m1; docker node rm --force m1")
+    site.until(f"{there}shoal exec twin_db psql -c 'insert into t values (2)'")
+    site.await_archive("twin")
+    assert site.do(folders) == before
+    site.do(f"{there}docker swarm leave --force")
+
+
+def test_a_failed_upgrade_leaves_the_old_version_serving(site):
+    site.deploy("aged", {"version": 16})
+    site.sql("aged", "create table t as select 1; create table obstacle (p regproc)")
+    started = site.sql("aged", STARTED)
+    assert "obstacle" in site.refusal(site.deployment("aged", {"version": 18}))
+    assert site.sql("aged", f"drop table obstacle; {STARTED}") == started
+    # this column is gone since 17, which only shows after the old server has stopped
+    site.sql("aged", "create view obstacle as select checkpoints_timed from pg_stat_bgwriter")
+    assert "checkpoints_timed" in site.refusal(site.deployment("aged", {"version": 18}))
+    site.until("shoal exec aged_db psql -c 'drop view obstacle; insert into t values (2)'")
+    site.await_archive("aged")
+    site.do("shoal service run aged_db-rehearsal rehearsal")
+    site.deploy("trial", {"from": "aged_db"})
+    assert site.sql("trial", f"table t; {VERSION}") == "1\n2\n17"
+    site.deploy("aged", {"version": 18})
+    assert site.sql("aged", f"table t; {VERSION}") == "1\n2\n18"
+    site.await_archive("aged")
+    site.do("shoal service run aged_db-rehearsal rehearsal")
