@@ -110,7 +110,11 @@ class Manager:
         )
         self.majority = MajorityWatch(self.store, hello.raft_id, lambda: self.has_quorum, self._outside.post)
         self._own_disk = OwnDiskAlarm(
-            self.store, hello.raft_id, lambda: self.raft.leader_id not in (0, hello.raft_id), self._outside
+            self.store,
+            hello.raft_id,
+            lambda: self.raft.leader_id not in (0, hello.raft_id),
+            self._outside.disk_fault,
+            self._outside.post,
         )
         self.transport = RaftTransport(dialer, hello, self._known_address)
         # set by the daemon before the start

@@ -10,9 +10,9 @@ import structlog
 from shoal.core.status.notifications.ledger import RESOLVED, Notification
 from shoal.core.status.own_disk import unrecorded_disk_notification
 from shoal.errors import ShoalError
-from shoal.manager.outside import Outside
-from shoal.manager.status.notifier import send
+from shoal.manager.status.notifier import Post, send
 from shoal.model.base import replace
+from shoal.model.monitoring import DiskFault
 from shoal.store.store import Store
 
 _log = structlog.get_logger(__name__)
@@ -23,11 +23,19 @@ POLL_SECONDS = 10.0
 class OwnDiskAlarm:
     """`has_other_leader`: another manager leads, and so can record the fault."""
 
-    def __init__(self, store: Store, raft_id: int, has_other_leader: Callable[[], bool], outside: Outside) -> None:
+    def __init__(
+        self,
+        store: Store,
+        raft_id: int,
+        has_other_leader: Callable[[], bool],
+        disk_fault: Callable[[], DiskFault | None],
+        post: Post,
+    ) -> None:
         self._store = store
         self._raft_id = raft_id
         self._has_other_leader = has_other_leader
-        self._outside = outside
+        self._disk_fault = disk_fault
+        self._post = post
 
     async def run(self) -> None:
         while True:
@@ -38,7 +46,7 @@ class OwnDiskAlarm:
             resolved = replace(raised, id=f"{raised.id}-over", state=RESOLVED, text=text, remedy="")
             while True:
                 await asyncio.sleep(POLL_SECONDS)
-                fault, now_ns = self._outside.disk_fault(), self._store.clock.now_ns()
+                fault, now_ns = self._disk_fault(), self._store.clock.now_ns()
                 if (fault is None or fault.is_risk) and await self._send(replace(resolved, at_ns=now_ns)):
                     break
 
@@ -49,7 +57,7 @@ class OwnDiskAlarm:
             await asyncio.sleep(POLL_SECONDS)
             was_found = found is not None
             found = None
-            if (fault := self._outside.disk_fault()) is not None:
+            if (fault := self._disk_fault()) is not None:
                 view, now_ns = self._store.view, self._store.clock.now_ns()
                 found = unrecorded_disk_notification(view, self._raft_id, fault, self._has_other_leader(), now_ns)
             if was_found and found is not None:
@@ -57,7 +65,7 @@ class OwnDiskAlarm:
 
     async def _send(self, notification: Notification) -> bool:
         try:
-            await send(self._store.view, self._outside.post, notification)
+            await send(self._store.view, self._post, notification)
         except ShoalError as error:
             _log.warning("a notification could not be delivered, will retry", reason=error.message)
             return False
