@@ -9,6 +9,7 @@ import pytest
 
 from shoal.cli.volumes.sources import open_source
 from shoal.core.backups.imports import new_import
+from shoal.core.volumes.moves.outcome import MAX_EARLY_FAILURES, restart_error
 from shoal.core.volumes.moves.requests import beginning
 from shoal.core.volumes.stack_removal import stack_volumes
 from shoal.engine.volumes.copies.archives import unpack_volume
@@ -141,3 +142,17 @@ def test_only_what_a_stack_has_for_itself_goes_with_it():
     swarm.apply(COVERAGES.put(swarm.view, "shop_old", coverage))
     with pytest.raises(Conflict, match="shop_old has backups"):
         list(stack_volumes(swarm.view, "shop", found))
+
+
+def test_an_application_may_fail_a_few_times_until_its_imported_database_is_back():
+    swarm = DataSwarm(spec_of(), spec_of("app", "uploads", labels={"depends-on": "db", "home": "n1"}))
+    move = begin(swarm, "data", "uploads")
+    swarm.stop(move)
+    swarm.complete(move)
+    errors = []
+    for _ in range(MAX_EARLY_FAILURES + 1):
+        swarm.finish(swarm.running("s-app")[0])
+        swarm.pass_seconds(1)
+        errors.append(bool(restart_error(swarm.view, swarm.current(move))))
+        swarm.pass_seconds(5)
+    assert errors == [False] * MAX_EARLY_FAILURES + [True]

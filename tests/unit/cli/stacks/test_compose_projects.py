@@ -119,7 +119,7 @@ def test_a_plan_prints_no_password_that_comes_changes_or_goes(swarm, write, sett
     [
         (web(env_file=".env"), 1),
         (web(environment=["KEY"]), 1),
-        (web(command=["serve", "$KEY"]), 1),
+        (web(entrypoint=["env"], command=["serve", "$KEY"]), 1),
         (web({"secrets": {"key": {"environment": "KEY"}}}), 1),
         (web({"secrets": {"key": {"file": ".env"}}}), 0),
     ],

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from shoal.core.members.quorum import has_members
 from shoal.core.orchestrate.slots import age_key, has_ended_by_itself, has_run
 from shoal.core.placement.filters import takes_tasks
+from shoal.core.settings.service import DEPENDS_ON
 from shoal.core.tasks.reachability import is_down
 from shoal.core.tasks.waits import (
     FOR_MISSING_DATA,
@@ -20,6 +21,8 @@ from shoal.model.objects import Node, Task, node_name
 from shoal.model.states import TaskState
 from shoal.model.status.waits import WaitKind
 from shoal.model.volumes.moves import Move
+
+MAX_EARLY_FAILURES = 5
 
 
 def awaited_start(view: SwarmView, move: Move) -> str:
@@ -36,11 +39,17 @@ def restart_error(view: SwarmView, move: Move) -> str:
             lacks_more = wait is not None and wait.subject not in move.volumes
             if (
                 lacks_more
-                or has_ended_by_itself(task)
+                or (has_ended_by_itself(task) and not _may_be_early(view, move, task))
                 or (task.is_wanted and is_down(view.node(task.awaited_node_id or task.node_id)))
             ):
                 return f"{name} doesn't run: {task.status.err or 'its node is down'}"
     return ""
+
+
+def _may_be_early(view: SwarmView, move: Move, task: Task) -> bool:
+    """Whether a task may only have failed because its database, which the move has stopped too, wasn't back yet."""
+    needed = {each.service for each in DEPENDS_ON.of(view.revision_of(task).spec.labels)}
+    return task.failures_before < MAX_EARLY_FAILURES and not needed.isdisjoint(dict(move.slots))
 
 
 def _unstarted(view: SwarmView, move: Move) -> Iterator[tuple[str, list[Task]]]:
