@@ -40,7 +40,7 @@ def after_report(status: TaskStatus, output: str, error: str) -> TaskStatus:
 def saved_times(view: SwarmView) -> Iterator[tuple[Service, int]]:
     """Yield the services that save their own data, each with the time up to which it has; 0 if that is unknown."""
     for service in view.services():
-        if BACKUP_EXTERNAL.label in service.spec.labels and command_of(service.spec.labels):
+        if command_of(service.spec.labels):
             yield service, max((each.status.saved_until_ns for each in view.tasks_of_service(service.id)), default=0)
 
 
