@@ -44,6 +44,8 @@ async def ask(team, client, route, reference, stack="shop"):
     path = re.sub(r"\{[^}]*\}", "1", re.sub(r"\{[^}]*\}", reference, route.path, count=1))
     stored = team.objects().get(team.ids.get((stack, noun)))
     body = spec_of(noun, stack) if noun in KINDS and path.endswith(("update", "create")) else {}
+    if route.path == "/shoal/stacks/{name}/run":
+        body = {"Spec": spec_of("services", stack)}
     query = "" if noun == "build" else QUERY.format(stored.meta.version if stored else 1)
     return await client.call(route.method, path + query, body if route.method == "POST" else None)
 
