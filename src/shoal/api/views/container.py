@@ -86,7 +86,7 @@ def _host_summary(config: ContainerConfig) -> Json:
 
 
 def ports_view(container: Container) -> list[Json]:
-    """Return published ports, and for standalone containers also exposed ones."""
+    """Return published and exposed ports."""
     config = _visible_config(container)
     ports: list[Json] = [
         {
@@ -105,8 +105,8 @@ def ports_view(container: Container) -> list[Json]:
         if not port.published_port
     ]
     published = {f"{port.target_port}/{port.protocol}" for port in config.host_ports}
-    if config.kind is ContainerKind.STANDALONE and is_shown_running(container.state):
-        for text in config.standalone.exposed_ports:
+    if is_shown_running(container.state):
+        for text in config.exposed_ports:
             number, _, protocol = text.partition("/")
             if text not in published:
                 ports.append({"PrivatePort": int(number), "Type": protocol})

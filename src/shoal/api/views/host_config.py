@@ -237,8 +237,8 @@ def port_bindings(config: ContainerConfig, address: str) -> Json:
         for host_address in addresses_of(port) if address else (port.host_address,):
             binding = {"HostIp": host_address, "HostPort": str(port.published_port or "")}
             bindings.setdefault(f"{port.target_port}/{port.protocol}", []).append(binding)
-    if config.kind is ContainerKind.STANDALONE and address:
-        for text in config.standalone.exposed_ports:
+    if address:
+        for text in config.exposed_ports:
             bindings.setdefault(text, None)
     return bindings
 

@@ -17,7 +17,7 @@ from shoal.compose.converting.gpus import gpu_names
 from shoal.compose.converting.mounts import convert_mounts
 from shoal.compose.converting.ports import convert_ports
 from shoal.compose.loading.cursor import Cursor
-from shoal.language.stack_labels import IMAGE_LABEL, NAMESPACE_LABEL
+from shoal.language.stack_labels import EXPOSE_LABEL, IMAGE_LABEL, NAMESPACE_LABEL
 from shoal.language.values import parse_command, parse_positive_duration
 from shoal.lib.json_types import Json
 
@@ -80,6 +80,8 @@ def convert_service(conversion: Conversion, key: str, cursor: Cursor, fields: Fi
         deploy = fields["deploy"].fields(DEPLOY_KEYS, problems=conversion.problems) if "deploy" in fields else {}
         labels = deploy["labels"].labels() if "labels" in deploy else {}
     template: Json = {"ContainerSpec": _container(conversion, name, fields, image)}
+    with caught():
+        _add_exposed_ports(template["ContainerSpec"]["Labels"], fields)
     labels = _with_traefik_labels(labels, template["ContainerSpec"]["Labels"])
     labels |= {IMAGE_LABEL: image, NAMESPACE_LABEL: conversion.stack}
     spec: Json = {"Name": name, "Labels": labels, "TaskTemplate": template, "EndpointSpec": {}}
@@ -95,6 +97,12 @@ def convert_service(conversion: Conversion, key: str, cursor: Cursor, fields: Fi
     with caught():
         _add_privilege_labels(conversion, spec, fields)
     return spec
+
+
+def _add_exposed_ports(labels: dict[str, str], fields: Fields) -> None:
+    """Traefik takes a container's port from `expose`. Other services keep the spec that Docker gives them."""
+    if "expose" in fields and any(label.lower().startswith("traefik.") for label in labels):
+        labels[EXPOSE_LABEL] = ",".join(fields["expose"].texts())
 
 
 def _with_traefik_labels(labels: dict[str, str], of_container: Mapping[str, str]) -> dict[str, str]:

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import re
+
 from shoal.core.containers.health import merged
 from shoal.core.containers.names import SWARM_LABELS
+from shoal.language.stack_labels import EXPOSE_LABEL
 from shoal.model.base import replace
 from shoal.model.containers.container import ATTACHED_LABEL, ONE_OFF_SERVICE_LABEL, ContainerConfig, ImageRecord
 
@@ -37,4 +40,12 @@ def with_image_settings(config: ContainerConfig, image: ImageRecord) -> Containe
         stop_signal=config.stop_signal or image.stop_signal,
         healthcheck=merged(config.healthcheck, image.healthcheck),
         standalone_config=standalone,
+        task_ports=_task_ports(config, image) if standalone is None else (),
     )
+
+
+def _task_ports(config: ContainerConfig, image: ImageRecord) -> tuple[str, ...]:
+    """Of a range, only the first port counts: proxies take the lowest."""
+    texts = (*config.labels.get(EXPOSE_LABEL, "").split(","), *image.exposed_ports)
+    found = (re.fullmatch(r"([0-9]{1,5})(?:-[0-9]+)?(?:/(tcp|udp|sctp))?", text) for text in texts)
+    return tuple(dict.fromkeys(f"{port[1]}/{port[2] or 'tcp'}" for port in found if port))

@@ -251,6 +251,12 @@ class ContainerConfig(Struct):
     volume_plugins: dict[str, str] = {}
     # folders that are created for its bind mounts belong to its user instead of root
     owns_new_folders: bool = False
+    # what a task's container exposes, such as 80/tcp: proxies read it from inspect
+    task_ports: tuple[str, ...] = ()
+
+    @property
+    def exposed_ports(self) -> tuple[str, ...]:
+        return self.task_ports or self.standalone.exposed_ports
 
     @property
     def kind(self) -> ContainerKind:

@@ -196,3 +196,10 @@ def test_a_proxy_is_written_before_its_sites_which_share_one_warning(swarm, disk
     assert done.out.index("shop_traefik") < done.out.index("shop_a")
     assert (done.err.count("\n"), "(also shop_b)" in done.err) == (1, True), done.err
     assert len({swarm.running(each.id)[0].node_id for each in swarm.view.services()}) == 1
+
+
+@pytest.mark.parametrize(("labels", "expected"), [(["traefik.enable=true"], "8000,53/udp"), ([], None)])
+def test_expose_is_kept_for_traefik(swarm, write, labels, expected):
+    write({"compose.yaml": web(expose=[8000, "53/udp"], labels=labels)})
+    deploy(swarm)
+    assert container(swarm).labels.get("shoal.expose") == expected
