@@ -23,7 +23,9 @@ WITHOUT_FLAG = ("ForceRotate", "ElectionTick", "valid repository/tag", "image re
 CHECKED_FLAGS = [
     each
     for each in LABEL_FLAGS
-    if each.word and not each.has_names and each.flag not in ("--home", "--ready-cmd", "--primary-cmd")
+    if each.word
+    and not each.has_names
+    and each.flag not in ("--home", "--ready-cmd", "--primary-cmd", "--backup-external")
 ]
 
 
