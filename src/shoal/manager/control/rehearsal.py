@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Iterable, Iterator
+from functools import partial
 
 from shoal.core.orchestrate import global_, replicated
 from shoal.core.orchestrate.rollout_requests import present_tasks
 from shoal.core.orchestrate.slots import is_dirty
+from shoal.core.orchestrate.update_context import Lookups
 from shoal.core.services.data_sources import written_mounts
 from shoal.core.services.defaults import is_job, is_replicated
 from shoal.core.services.scheduled_runs import has_scheduled_runs
@@ -254,7 +256,8 @@ def _with_tasks(view: View, service: Service, forecast: ServiceForecast, now_ns:
     nodes = {node.id: node for node in view.find(Node)}
     tasks = view.tasks_of_service(service.id)
     module = replicated if is_replicated(service.spec) else global_
-    actions = module.plan(service, tasks, nodes, view.revision_of, now_ns, lambda: "").actions
+    lookups = Lookups(revision=partial(view.revision, service.id))
+    actions = module.plan(service, tasks, nodes, view.revision_of, now_ns, lambda: "", lookups).actions
     removed_ids = {
         each.id for each in actions if isinstance(each, PatchTask) and each.desired_state == TaskState.REMOVE
     }

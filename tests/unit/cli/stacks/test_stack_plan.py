@@ -92,7 +92,9 @@ def named(verb, plan):
     return {name for line in re.findall(rf"^ +{verb} (.*)", plan, re.MULTILINE) for name in line.split(", ")}
 
 
-@pytest.mark.parametrize("seed", [0, 1, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(2, 40))])
+@pytest.mark.parametrize(
+    "seed", [pytest.param(seed, marks=() if seed in (0, 1, 34) else pytest.mark.long) for seed in range(40)]
+)
 def test_the_plan_names_the_tasks_that_are_replaced_and_the_jobs_that_run(swarm, seed):
     chance = random.Random(seed)
     files = Files(chance)
