@@ -110,6 +110,9 @@ def _pruned(project: Project, stack: Stack, current: CurrentStack, wanted: bool 
     """Return the services to remove. As with Compose, one that only lacks its profile is no orphan."""
     prunes = is_switched_on(project.variables, "COMPOSE_REMOVE_ORPHANS") if wanted is None else wanted
     orphans = [each for each in current.by_kind["service"] if prunes and each not in stack.services]
+    if not stack.services:
+        # the deployment refuses that
+        return orphans
     inactive = {scoped_name(stack.name, each) for each in project.inactive_services}
     for name in sorted(inactive.intersection(orphans)):
         click.echo(f"Keeping service {name}, whose profile is inactive; `shoal service rm {name}` removes it")
