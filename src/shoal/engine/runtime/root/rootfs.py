@@ -122,7 +122,9 @@ class ContainerLayout:
     def remove_cgroups(self) -> None:
         """Remove the daemon's empty cgroups."""
         for mount in self.host.cgroup_mounts:
-            for name in (f"{self.cgroup_parent}/{BACKGROUND_CGROUP}", self.cgroup_parent, f"/{self.keeper_cgroup}"):
+            # a builder closes its socket some time before it exits
+            _remove_cgroup(Path(f"{mount}{self.cgroup_parent}/{BACKGROUND_CGROUP}"))
+            for name in (self.cgroup_parent, f"/{self.keeper_cgroup}"):
                 with contextlib.suppress(OSError):
                     Path(mount + name).rmdir()
 
