@@ -295,6 +295,8 @@ def test_the_root_is_rotated():
 def test_what_ran_on_a_dead_leader_is_replaced():
     with running_lab(3, 0) as lab:
         m2 = lab.node("m2")
+        # by default, a service that still serves would wait for a host that may only pause
+        m2.shoal("swarm", "update", "--failover-delay", "0s")
         service = create(m2, "web", ["sleep", "999"], replicas=3)
         wait_for(lambda: len({task["NodeID"] for task in running(m2, service)}) == 3, "one on each")
         own = {node_id(node): node for node in lab.nodes}
