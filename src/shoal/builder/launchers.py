@@ -4,16 +4,18 @@ from __future__ import annotations
 
 import asyncio
 import os
+import select
 import signal
 import socket
 import struct
 import subprocess
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from pathlib import Path
 
 from shoal.engine.pressure.background import BACKGROUND
 from shoal.errors import Unavailable
 from shoal.lib.files import make_private_directory
+from shoal.lib.system_calls import pidfd_open
 
 PROGRAM = "buildkitd"
 SOCKET_NAME = "buildkitd.sock"
@@ -86,10 +88,13 @@ class BuildkitProgram:
         pid = listener_of(self.socket)
         if not pid:
             return
-        with suppress(ProcessLookupError):
+        with suppress(ProcessLookupError), ExitStack() as stack:
+            # it closes its socket some time before it exits
+            stack.callback(os.close, pidfd := pidfd_open(pid))
+            (exit_watch := select.poll()).register(pidfd)
             os.kill(pid, signal.SIGTERM)
             for _ in range(int(STOP_SECONDS / _POLL_SECONDS)):
-                if not listener_of(self.socket):
+                if exit_watch.poll(0):
                     return
                 await asyncio.sleep(_POLL_SECONDS)
             os.kill(pid, signal.SIGKILL)

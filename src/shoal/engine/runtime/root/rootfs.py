@@ -122,7 +122,7 @@ class ContainerLayout:
     def remove_cgroups(self) -> None:
         """Remove the daemon's empty cgroups."""
         for mount in self.host.cgroup_mounts:
-            # a builder closes its socket some time before it exits
+            # a builder that had to be killed may still be in it
             _remove_cgroup(Path(f"{mount}{self.cgroup_parent}/{BACKGROUND_CGROUP}"))
             for name in (self.cgroup_parent, f"/{self.keeper_cgroup}"):
                 with contextlib.suppress(OSError):
