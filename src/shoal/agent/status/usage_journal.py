@@ -44,7 +44,8 @@ class UsageJournal:
     def _write(self) -> None:
         path = self._directory / str(self._period.at_seconds - self._period.at_seconds % self._file_seconds)
         if not path.exists():
-            self._directory.mkdir(0o700, parents=True, exist_ok=True)
+            for directory in (self._directory.parent, self._directory):
+                directory.mkdir(0o700, exist_ok=True)
             # by their number and not their age, so that a clock which jumps ahead erases little
             for start in self._starts()[: 1 - self._files_kept]:
                 (self._directory / str(start)).unlink()

@@ -11,7 +11,7 @@ import stat
 from pathlib import Path
 
 # By name, since a root may be shared with other programs. Earlier releases left some of these open.
-_IN_DATA_ROOT = ("swarm", "images", "containers", "volumes", "plugins", "networks", "buildkit")
+_IN_DATA_ROOT = ("swarm", "images", "containers", "volumes", "plugins", "networks", "buildkit", "usage")
 _IN_EXEC_ROOT = ("network", "netns", "resolver", "plugins", "buildkit", "bundles", "secrets")
 
 
