@@ -51,6 +51,7 @@ class HostReserve:
                 if is_full(self.common.used(controller), wanted):
                     return False
                 if self.common.set_limit(controller, wanted):
+                    mark.touch(0o600)
                     mark.write_text(str(wanted))
         return True
 
