@@ -42,6 +42,7 @@ CRASHES_UNTIL_REPAIR = 3
 # after the faults, a schedule is judged by the runs that are due this much later
 SCHEDULE_AFTER_SECONDS = 8.0
 FRESH_PLAN_SECONDS = 0.01
+PAUSED = (UpdateState.PAUSED, UpdateState.ROLLBACK_PAUSED)
 UNFAILED = (None, UpdateState.COMPLETED, UpdateState.ROLLBACK_COMPLETED)
 
 
@@ -81,7 +82,7 @@ class Rest:
         await self._remove_unused_network()
 
     def _judge_report(self, service: Service) -> None:
-        if state_of(service) == UpdateState.PAUSED and service.update_status.promotion != "awaited":
+        if state_of(service) in PAUSED and service.update_status.promotion != "awaited":
             finding = release_finding(self._view, service, list(self._view.tasks_of_service(service.id)))
             is_told = finding is not None and finding.needs_person
             self._world.judge.check("paused-update-is-reported", is_told, f"nobody learns of {service.update_status}")
@@ -92,15 +93,16 @@ class Rest:
         return max(self._began_at, self._facts.nodes_changed_at, *services)
 
     def _keeps_bad_release(self, service: Service) -> bool:
-        """Whether the update to a good release was paused, as for a node that was down, and the bad one still fails."""
+        """Whether an update or rollback was paused, as for a node that was down, and an earlier release still fails."""
         status, down = service.update_status, {id_ for id_, node in self._facts.nodes.items() if node.is_down}
         wanted = [each for each in self._wanted(service) if each.task.node_id not in down]
-        is_paused = status is not None and status.state == "paused" and not release_of(service.spec).flaw
-        return (
-            is_paused
-            and status.promotion != "awaited"
-            and any(each.release.flaw and each.task.failures_before > CRASHES_UNTIL_REPAIR for each in wanted)
+        if state_of(service) not in PAUSED or status.promotion == "awaited":
+            return False
+        earlier = [each for each in wanted if each.release.flaw and each.release != release_of(service.spec)]
+        never_listens = any(
+            each.release.flaw == "deaf" and each.task.status.state == TaskState.STARTING for each in earlier
         )
+        return never_listens or any(each.task.failures_before > CRASHES_UNTIL_REPAIR for each in earlier)
 
     def _is_hopeless(self, service: Service) -> bool:
         """Whether a service has a bad release, and a better one can't start: its dependency or a node is missing."""
@@ -109,7 +111,7 @@ class Rest:
             places = {known.place for known in self._wanted(service)} if self._repairs[service.id] else ()
             is_blocked = not any(node.suits(app) for node in self._facts.nodes.values())
             is_blocked = is_blocked or any(self._awaited_nodes(app, place) for place in places)
-            return is_blocked and self._world.operator.must_repair(service)
+            return is_blocked and (self._world.operator.must_repair(service) or self._keeps_bad_release(service))
         return any(known.release.flaw for known in self._wanted(service)) or bool(release_of(service.spec).flaw)
 
     def _is_met(self, app: App) -> bool:

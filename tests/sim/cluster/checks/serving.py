@@ -58,7 +58,7 @@ class Serving:
         if old is None:
             self._judge_revision(known, service)
             self._judge_staging(known, service)
-        elif old.is_wanted and task.desired_state == TaskState.SHUTDOWN and known.is_alive:
+        elif old.is_wanted and task.desired_state == TaskState.SHUTDOWN and known.is_alive and not old.withheld:
             self._judge_giving_way(known)
 
     def _others_in_slot(self, known: TaskFacts) -> list[TaskFacts]:
