@@ -125,14 +125,15 @@ class ContainerRuns:
             self._work.submit(functools.partial(leave_to_container, self._layout, live.container.id))
 
     def _on_exit(self, live: ContainerEntry, event: dict[str, Any]) -> None:
+        oom_killed = event["oom_killed"] or self._pressure.has_killed(live.container)
         live.status = ExitStatus(
             code=event["code"],
             finished_at_ns=event["finished_at_ns"],
-            oom_killed=event["oom_killed"],
-            was_below_limit=event["oom_killed"] and self._pressure.was_killed_below_limit(live.container),
+            oom_killed=oom_killed,
+            was_below_limit=oom_killed and self._pressure.was_killed_below_limit(live.container),
         )
         self._note_end(live, live.status, int(event["started_at_ns"]))
-        _log.info("container ended", container_id=live.container.id, code=event["code"], oom=event["oom_killed"])
+        _log.info("container ended", container_id=live.container.id, code=event["code"], oom=oom_killed)
         self.finish(live)
 
     def _note_end(self, live: ContainerEntry, status: ExitStatus, started_at_ns: int) -> None:

@@ -12,6 +12,7 @@ import pytest
 from shoal.lab import sickness
 from shoal.lab.node import LabNode
 from tests.system.daemon import wait_for
+from tests.system.debian_images import import_stand_in
 from tests.system.lab import managers_in, nodes, running_lab
 from tests.system.status.webhook_receiver import URL, Received
 from tests.system.swarm import get, running
@@ -20,6 +21,17 @@ pytestmark = pytest.mark.root
 
 PATIENCE_SECONDS = 120
 VOLUME = "--mount=src=data,dst=/data"
+# its mapped file stands for the pages of a program, which it needs all the time
+PAGING = (
+    "python3",
+    "-c",
+    """import mmap, os, random
+with open("/data/pages", "w+b") as file:
+    for _ in range(40): file.write(os.urandom(1 << 20))
+    os.fsync(file.fileno())
+    pages = mmap.mmap(file.fileno(), 0)
+while True: pages[random.randrange(len(pages))]""",
+)
 
 
 def create(manager: LabNode, name: str, script: str, *flags: str) -> str:
@@ -48,6 +60,22 @@ def test_a_leak_kills_its_own_workers_and_is_named() -> None:
         create(node, "app", f"for _ in $(seq 8); do {worker} & sleep 0.1; done; wait")
         alert = await_alert(node, "killed processes of service app;")
         assert "--limit-memory SIZE app" in alert["Remedy"]
+        assert len(node.docker("service", "ps", "-q", "db").stdout.split()) == 1
+
+
+@pytest.mark.long
+def test_a_leak_that_stops_short_of_a_kill_stalls_nobody_for_long() -> None:
+    with running_lab(1, 0) as lab:
+        (node,) = lab.nodes
+        node.shoal("swarm", "update", "--notify-after", "4s")
+        sickness.limit_memory(node, 200 << 20)
+        import_stand_in(node, "postgres:17")
+        node.docker("service", "create", "-d", "--no-resolve-image", "--name=db", VOLUME, "postgres:17", *PAGING)
+        holding = "sleep 5; mkfifo /f; exec dd if=/dev/zero bs=186M count=1 iflag=fullblock 1<>/f"
+        create(node, "app", holding, "--restart-condition=none")
+        alert = await_alert(node, "Shoal killed processes of service app;")
+        assert "--limit-memory SIZE app" in alert["Remedy"]
+        assert "OOM killed" in node.docker("service", "ps", "--no-trunc", "app").stdout
         assert len(node.docker("service", "ps", "-q", "db").stdout.split()) == 1
 
 

@@ -30,10 +30,10 @@ def common(tmp_path: Path) -> Path:
     return tmp_path / "shoal-d"
 
 
-def started(common: Path, host_mib: int = 960) -> PressureWatch:
+def started(common: Path, host_mib: int = 960, container: Container = APP) -> PressureWatch:
     root = common.parent
     host = replace(HOST, cgroup_v2=True, cgroup_mounts=(str(root),), memory_bytes=host_mib * MIB)
-    made = PressureWatch(ContainerLayout(root, root, root, "d", host), lambda: [APP])
+    made = PressureWatch(ContainerLayout(root, root, root, "d", host), lambda: [container])
     made.poll()
     return made
 
@@ -102,6 +102,45 @@ def test_the_largest_stateless_container_goes_first_while_memory_is_short(common
                 (cgroup / "memory.current").write_text(str(used_mib * MIB))
             watching.poll()
             assert int(score.read_text()) == expected
+
+
+@pytest.mark.parametrize(
+    ("used_mib", "app_mib", "cached_mib", "stalled_percent", "score", "is_killed"),
+    [
+        (640, 400, 10, 60, 0, True),
+        (640, 400, 10, 5, 0, False),
+        # a database reads more than its cache holds
+        (560, 400, 90, 60, 0, False),
+        # a container thrashes at its own limit
+        (450, 400, 10, 60, 0, False),
+        # the database has the memory
+        (640, 40, 10, 60, 0, False),
+        (640, 400, 10, 60, 800, False),
+    ],
+)
+def test_only_thrashing_that_a_stateless_container_explains_is_ended(
+    common: Path, used_mib, app_mib, cached_mib, stalled_percent, score, is_killed
+) -> None:
+    app = replace(APP, config=replace(APP.config, oom_score_adj=score))
+    watching = started(common, container=app)
+    (common / "memory.current").write_text(str((used_mib + cached_mib) * MIB))
+    (common / "memory.stat").write_text(f"active_file {cached_mib * MIB}")
+    (common / "memory.pressure").write_text(f"some avg10={stalled_percent}.00 avg60=1.00 avg300=0.10 total=7")
+    (common / "app" / "memory.current").write_text(str(app_mib * MIB))
+    with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as process:
+        (common / "app" / "cgroup.procs").write_text(str(process.pid))
+        watching.poll()
+    assert (process.returncode, watching.has_killed(app)) == (-9 * is_killed, is_killed)
+    watching.note_end(app)
+    assert [each.about for each in watching.problems()] == ["thrashing"] * is_killed
+    assert not watching.has_killed(app)
+
+
+def test_an_upgrade_kills_nothing_on_a_host_that_thrashes_already(common: Path) -> None:
+    for cgroup in (common, common / "app"):
+        (cgroup / "memory.current").write_text(str(950 * MIB))
+    (common / "memory.pressure").write_text("some avg10=90.00")
+    assert not started(common).has_killed(APP)
 
 
 def test_no_hog_overtakes_a_larger_build_or_a_users_score() -> None:

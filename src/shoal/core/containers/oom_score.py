@@ -37,13 +37,21 @@ def oom_score_of(config: ContainerConfig) -> int:
     return OWN_DATA_SCORE if data_mounts(config.mounts) else STATELESS_SCORE
 
 
+def expendable_uses(configs: Mapping[str, ContainerConfig], used_bytes: Mapping[str, int]) -> dict[str, int]:
+    """Keep the uses of stateless containers, and of background work, which is what isn't in `configs`."""
+    return {
+        name: used
+        for name, used in used_bytes.items()
+        if name not in configs or oom_score_of(configs[name]) >= STATELESS_SCORE
+    }
+
+
 def choose_hog(configs: Mapping[str, ContainerConfig], used_bytes: Mapping[str, int], capacity_bytes: int) -> str:
     """Return the container that should be killed before the other stateless ones; empty if none should.
 
-    The kernel compares processes, so one that leaks small workers would outlive all its neighbours. What uses memory
-    without being in `configs` is background work, which stays first while it is larger.
+    The kernel compares processes, so one that leaks small workers would outlive all its neighbours. Background work
+    stays first while it is larger.
     """
-    expendable = (name for name in used_bytes if name not in configs or oom_score_of(configs[name]) >= STATELESS_SCORE)
-    largest = max(expendable, key=lambda name: used_bytes[name], default="")
+    largest = max(expendable_uses(configs, used_bytes), key=lambda name: used_bytes[name], default="")
     has_default_score = largest in configs and not configs[largest].oom_score_adj
     return largest if has_default_score and used_bytes[largest] >= capacity_bytes * HOG_SHARE else ""

@@ -24,6 +24,8 @@ USERS_NAMED = 3
 SUSPECT_SHARE = 0.25
 # `Problem.about` if the whole node has run out of memory
 OF_NODE = "node"
+# and if the node has killed a container itself
+OF_THRASHING = "thrashing"
 
 
 class Owner(Struct):
@@ -65,6 +67,11 @@ def uses_at_kill(
 def node_out_of_memory(victims: Collection[Owner], uses: Mapping[Owner, int]) -> Problem:
     killed = listed(sorted(each.title for each in victims))
     return _about_users(OF_NODE, f"ran out of memory, so the kernel killed processes of {killed}", uses, is_risk=False)
+
+
+def killed_for_thrashing(victim: Owner, uses: Mapping[Owner, int]) -> Problem:
+    what = f"ran out of memory, so its containers stalled, and Shoal killed processes of {victim.title}"
+    return _about_users(OF_THRASHING, what, uses, is_risk=False)
 
 
 def starvation(owner: Owner, uses: Mapping[Owner, int], capacity_bytes: int) -> Problem | None:

@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 import contextlib
+import os
+import re
+import signal
 from pathlib import Path
 
 from shoal.engine.runtime.host import Host
@@ -10,6 +13,8 @@ from shoal.engine.usage import cgroup_reader, parse_pairs
 from shoal.lib.cgroups import pids_below
 
 MEMORY, PIDS = "memory", "pids"
+# where systemd mounts version 2 beside the controllers of version 1
+UNIFIED = "unified"
 _NO_LIMIT_FROM = 1 << 62
 # a charge of several pages fails a little below the limit
 _AT_LIMIT_SHARE = 0.98
@@ -52,6 +57,24 @@ class Cgroup:
             return stat.get("total_rss", 0) + stat.get("total_shmem", 0)
         cached = sum(stat.get(name, 0) for name in ("active_file", "inactive_file", "slab_reclaimable"))
         return max(0, self._number(MEMORY, "memory.current") - cached)
+
+    def cached_bytes(self) -> int:
+        stat, prefix = parse_pairs(self._read(MEMORY, "memory.stat")), "" if self._is_v2 else "total_"
+        return stat.get(f"{prefix}active_file", 0) + stat.get(f"{prefix}inactive_file", 0)
+
+    def stalled_share(self) -> float:
+        """Return for how much of the last ten seconds a task waited for memory.
+
+        Linux has that since 4.20, unless PSI is switched off, and only in the hierarchy of version 2.
+        """
+        text = self._read(UNIFIED, "memory.pressure")
+        return float(found[1]) / 100 if (found := re.match(r"some avg10=([\d.]+)", text)) else 0.0
+
+    def kill(self) -> None:
+        """Kill its processes."""
+        for pid in pids_below(self.directory(MEMORY)):
+            with contextlib.suppress(OSError):
+                os.kill(pid, signal.SIGKILL)
 
     def peak_bytes(self) -> int:
         """Version 2 has it since Linux 5.19."""

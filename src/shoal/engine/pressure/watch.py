@@ -1,4 +1,4 @@
-"""Notices when containers run out of memory or process ids, and remembers who had them.
+"""Notices when containers run out of memory or process ids, remembers who had them, and ends thrashing.
 
 It polls: a watch for each container would cost an inotify instance, of which a user has 128. While nothing is short,
 it reads a few files of the kernel, however many containers there are.
@@ -15,13 +15,14 @@ from pathlib import Path
 from shoal.core.containers import pressure
 from shoal.core.containers.oom_score import HOG_SCORE, OWN_DATA_SCORE, STATELESS_SCORE, choose_hog, oom_score_of
 from shoal.core.containers.pressure import BACKGROUND_WORK, FAILURE_SECONDS, OF_NODE, REST_OF_HOST, RISK_SECONDS, Owner
+from shoal.core.containers.thrashing import MemoryReading, choose_victim, is_thrashing
 from shoal.engine.pressure.background import BACKGROUND
 from shoal.engine.pressure.cgroup import MEMORY, PIDS, Cgroup
 from shoal.engine.pressure.reserve import HostReserve
 from shoal.engine.runtime.root.rootfs import BACKGROUND_CGROUP, ContainerLayout
 from shoal.lib.rootless import is_rootless
 from shoal.model.base import replace
-from shoal.model.containers.container import SERVICE_NAME_LABEL, Container, RunStatus
+from shoal.model.containers.container import SERVICE_NAME_LABEL, Container, ContainerConfig, RunStatus
 from shoal.model.monitoring import Problem
 
 POLL_SECONDS = 2.0
@@ -45,7 +46,9 @@ class PressureWatch:
         # those killed for the node's memory: since the last poll with their peaks, and in the present shortage
         self._new_victims: dict[Owner, int] = {}
         self._victims: set[Owner] = set()
-        # by container id, or `OF_NODE`: the last kill or starvation, and its time
+        # the cgroups that this watch has killed, until their containers end
+        self._killed: set[str] = set()
+        # by container id, `OF_NODE` or `OF_THRASHING`: the last kill or starvation, and its time
         self._incidents: dict[str, tuple[Problem, float]] = {}
 
     async def run(self) -> None:
@@ -67,8 +70,13 @@ class PressureWatch:
             self._count_kills(container.id, _owner_of(container))
         if container.id == self._hog_id:
             self._hog_id = ""
+        self._killed.discard(container.id)
         self._kills.pop(container.id, None)
         self._incidents.pop(container.id, None)
+
+    def has_killed(self, container: Container) -> bool:
+        """Whether this watch has ended a container's run, of which the kernel's counters know nothing."""
+        return container.id in self._killed
 
     def was_killed_below_limit(self, container: Container) -> bool:
         """Whether a container that has just been killed for memory hadn't reached its own limit."""
@@ -110,7 +118,23 @@ class PressureWatch:
             at_kill = pressure.uses_at_kill(self._uses, uses, self._new_victims, capacity_bytes)
             # what the rest of the host has taken beyond its reserve
             self._note_shortage(at_kill | {REST_OF_HOST: limit_bytes - capacity_bytes})
+        elif measured and not self._reserve.lacks_memory:
+            reading = MemoryReading(
+                capacity_bytes=capacity_bytes,
+                used_bytes=used_bytes,
+                cached_bytes=common.cached_bytes(),
+                stalled_share=common.stalled_share(),
+            )
+            if is_thrashing(reading):
+                self._end_thrashing(measured, capacity_bytes)
         self._uses, self._capacity_bytes = uses, capacity_bytes
+
+    def _end_thrashing(self, measured: dict[str, int], capacity_bytes: int) -> None:
+        if victim := choose_victim(self._configs(), measured, capacity_bytes):
+            self._killed.add(victim)
+            self._cgroup(victim).kill()
+            problem = pressure.killed_for_thrashing(dict(self._owners())[victim], self._by_owner(measured))
+            self._incidents[problem.about] = problem, time.monotonic()
 
     def _note_shortage(self, uses: dict[Owner, int]) -> None:
         now = time.monotonic()
@@ -145,12 +169,15 @@ class PressureWatch:
         yield from (pressure.out_of_processes(*each) for each in counts.most_common(1))
 
     def _put_hog_first(self, measured: dict[str, int], capacity_bytes: int) -> None:
-        configs = {each.id: each.config for each in self._containers()} if measured else {}
+        configs = self._configs() if measured else {}
         before, self._hog_id = self._hog_id, choose_hog(configs, measured, capacity_bytes)
         if before and before != self._hog_id:
             self._cgroup(before).change_oom_scores(HOG_SCORE, STATELESS_SCORE)
         if self._hog_id and before != self._hog_id:
             self._cgroup(self._hog_id).change_oom_scores(STATELESS_SCORE, HOG_SCORE)
+
+    def _configs(self) -> dict[str, ContainerConfig]:
+        return {each.id: each.config for each in self._containers()}
 
     def _measure(self) -> dict[str, int]:
         return {name: self._cgroup(name).used(MEMORY) for name, _ in self._owners()}

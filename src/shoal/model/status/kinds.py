@@ -160,7 +160,7 @@ DISK = _kind(
 MEMORY = _kind(
     "memory",
     title="Memory runs out",
-    meaning="The kernel has killed processes because a node ran out of memory, or a child process at its task's limit. "
+    meaning="Processes were killed because a node ran out of memory, or a child process at its task's limit. "
     "A failure for 5 minutes, then a risk for a day. Also a risk: containers leave their host no reserve.",
     advice="Give the service that the remedy names a `--limit-memory` that fits, or add memory.",
 )
