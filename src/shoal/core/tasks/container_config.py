@@ -92,7 +92,7 @@ def _config(
         user=spec.user,
         groups=spec.groups,
         hostname=expand(spec.hostname, context, "--hostname"),
-        labels=(replica_labels(service) if task.follows_compose else {}) | spec.labels | _labels(context),
+        labels=_container_labels(task, service, spec, context),
         mounts=tuple(_expand_mount(mount, context) for mount in spec.mounts),
         files=container_files(spec, payloads or Payloads(), context),
         tty=spec.tty,
@@ -144,7 +144,7 @@ def logged_config(task: Task, revision: Revision, description: NodeDescription) 
         name=context.task_name,
         image=spec.image,
         env=_variables(task, spec, context),
-        labels=spec.labels | _labels(context),
+        labels=_container_labels(task, revision.spec, spec, context),
     )
     return _with_limits_and_log(config, template)
 
@@ -157,6 +157,10 @@ def task_volumes(task: Task, revision: Revision, description: NodeDescription) -
         with contextlib.suppress(InvalidArgument):
             if mount.type == "volume" and mount.source:
                 yield expand(mount.source, context, "--mount")
+
+
+def _container_labels(task: Task, service: ServiceSpec, spec: ContainerSpec, context: Context) -> dict[str, str]:
+    return (replica_labels(service) if task.follows_compose else {}) | spec.labels | _labels(context)
 
 
 def _variables(task: Task, spec: ContainerSpec, context: Context) -> tuple[str, ...]:
