@@ -8,7 +8,7 @@ from shoal.core.cluster.feature_levels import no_return_warning
 from shoal.core.cluster.restarts import GRANT_NS, RESTART_GRANTS, is_excused, plan_grant
 from shoal.core.fleet.forming import ExistingSwarm
 from shoal.core.fleet.hosts import EarlierVersion, parse_package, parse_survey
-from shoal.core.fleet.moving import at_present_address
+from shoal.core.fleet.moving import are_present, at_present_address
 from shoal.core.fleet.rebooting import host_troubles, pauses, reboot_obstacles, swarm_troubles
 from shoal.core.fleet.undoing import NO_DAEMON, Levels, notes_on_undoing, plan_undo, state_obstacles
 from shoal.core.fleet.upgrading import with_own_heartbeat, with_raised_heartbeat
@@ -149,6 +149,12 @@ def test_a_rotation_waits_only_for_dead_nodes_with_the_old_root():
 def test_a_moved_node_stays_on_its_kind_of_network(former, present):
     moved = replace(member("a", former), addresses=("192.168.0.7", "10.0.1.15", "10.0.2.7", "198.51.100.7"))
     assert at_present_address(moved, [moved, member("b", "10.0.1.15")]).membership.address == present
+
+
+@pytest.mark.parametrize(("address", "is_present"), [("10.0.1.1", True), ("10.0.9.1", False)])
+def test_only_the_addresses_of_known_hosts_can_be_outdated(address, is_present):
+    host = member("a", "10.0.1.1")
+    assert are_present([(host.membership.node_id, address), ("other", "10.0.9.2")], [host]) == is_present
 
 
 def test_a_swarm_does_not_move_to_public_addresses_in_the_clear():

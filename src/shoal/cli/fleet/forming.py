@@ -16,7 +16,7 @@ from shoal.client.connection import RemoteError
 from shoal.client.waiting import wait_for
 from shoal.core.fleet.forming import ExistingSwarm, FleetPlan, HostPlan, Ports, Wish, plan_fleet
 from shoal.core.fleet.hosts import Host, is_private
-from shoal.core.fleet.moving import at_present_address
+from shoal.core.fleet.moving import are_present, at_present_address
 from shoal.core.fleet.upgrading import node_trouble
 from shoal.core.networks.kinds import ENCRYPTED_OPTION
 from shoal.core.settings.swarm import ENCRYPT_NETWORKS
@@ -83,11 +83,10 @@ class Forming:
         if not lost:
             return hosts
         present = [at_present_address(host, hosts) for host in hosts]
-        addresses = {host.membership.node_id: host.membership.address for host in present}
         # an only manager stores its new address by itself, and its workers never hear of it
         remembered = (each for remote in lost for each in remote.shoal.get("/info")["Swarm"]["RemoteManagers"] or ())
         believed = [*stored.items(), *((each["NodeID"], host_of(each["Addr"])) for each in remembered)]
-        if all(addresses.get(node_id, address) == address for node_id, address in believed):
+        if are_present(believed, present):
             return hosts
         self._moved = [host for host in present if host.is_member]
         return present
@@ -103,8 +102,7 @@ class Forming:
             wait_for(lambda: is_connected(remote), f"{host.name} to find the managers", JOIN_SECONDS)
 
         def are_stored() -> bool:
-            stored = _addresses_of_managers(first.shoal.get("/nodes"))
-            return all(addresses.get(node_id, address) == address for node_id, address in stored.items())
+            return are_present(_addresses_of_managers(first.shoal.get("/nodes")).items(), self._moved)
 
         on_each(tell, self._moved)
         wait_for(are_stored, "the swarm to store its managers' addresses", JOIN_SECONDS)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from ipaddress import IPv4Address
 
 from shoal.core.fleet.hosts import Host, is_private
@@ -25,3 +25,9 @@ def at_present_address(host: Host, hosts: Sequence[Host]) -> Host:
         return is_private(address) != is_private(former), int(IPv4Address(address)) ^ int(IPv4Address(former))
 
     return replace(host, membership=replace(host.membership, address=min(candidates, key=difference)))
+
+
+def are_present(believed: Iterable[tuple[str, str]], hosts: Iterable[Host]) -> bool:
+    """Whether pairs of a node's id and an address agree with these hosts. Other nodes may be anywhere."""
+    addresses = {host.membership.node_id: host.membership.address for host in hosts}
+    return all(addresses.get(node_id, address) == address for node_id, address in believed)
