@@ -5,10 +5,12 @@ import json
 from typing import Any
 from urllib.parse import quote
 
+import pytest
+
 from shoal.model.actions import Create, PatchNode, PatchTask
 from shoal.model.containers.container import ContainerConfig, LogLine, RemoteManifest, RemotePlatform
 from shoal.model.netstate import JoinedNetwork, Overlay
-from shoal.model.objects import NodeStatus, Task, TaskStatus
+from shoal.model.objects import ContainerStatus, NodeStatus, Task, TaskStatus
 from shoal.model.states import LocalNodeState, NodeState, TaskState
 from tests.doubles.http import Api, run_api
 
@@ -201,7 +203,14 @@ def test_up_to_date_tasks() -> None:
     run_api(test)
 
 
-def test_followed_logs_include_later_tasks() -> None:
+@pytest.mark.parametrize(
+    "status",
+    [
+        TaskStatus(state=TaskState.RUNNING),
+        TaskStatus(state=TaskState.STARTING, container=ContainerStatus(container_id="unhealthy", pid=7)),
+    ],
+)
+def test_followed_logs_include_later_tasks(status: TaskStatus) -> None:
     async def test(api: Api) -> None:
         id_ = await create(api)
         lines = (LogLine(stream="stdout", at_ns=5, data=b"out\n"), LogLine(stream="stderr", at_ns=6, data=b"err\n"))
@@ -210,14 +219,14 @@ def test_followed_logs_include_later_tasks() -> None:
             assert response.headers["Content-Type"] == "application/vnd.docker.multiplexed-stream"
             await add_task(api, id_, "later", TaskState.PREPARING)
             assert api.daemon.the_manager is not None
-            running = PatchTask(id="later", status=TaskStatus(state=TaskState.RUNNING))
+            running = PatchTask(id="later", status=status)
             await api.daemon.the_manager.store.update(lambda _view: [running])
             assert await response.content.readexactly(12) == b"\x01\0\0\0\0\0\0\x04out\n"
         reply = await api.call("GET", f"/services/{id_}/logs?stdout=1&stderr=1&timestamps=1&details=1")
         assert reply.body.count(b"com.docker.swarm.task.id=later") == 2
         assert b"1970-01-01T00:00:00.000000005Z " in reply.body
-        for query, status in (("", 500), ("?stdout=1&tail=x", 400), ("?stdout=1&since=x", 400)):
-            assert (await api.call("GET", f"/services/{id_}/logs{query}")).status == status
+        for query, code in (("", 500), ("?stdout=1&tail=x", 400), ("?stdout=1&since=x", 400)):
+            assert (await api.call("GET", f"/services/{id_}/logs{query}")).status == code
 
     run_api(test)
 

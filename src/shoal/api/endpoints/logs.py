@@ -28,6 +28,7 @@ from shoal.api.streams import (
     warning_line,
 )
 from shoal.api.views.shared import time_text
+from shoal.core.dispatch.ingress import awaits_health
 from shoal.core.tasks.container_config import logged_config
 from shoal.engine.runtime.log_options import log_details
 from shoal.errors import NotFound, ShoalError, Unavailable, Unimplemented
@@ -91,11 +92,12 @@ def _has_terminal(view: View, task: Task) -> bool:
 
 
 def _has_output(task: Task) -> bool:
-    """Return whether a task can have output: its container is running or has run.
+    """Return whether a task can have output: its container is running, healthy or not, or has run.
 
     Tasks that are about to start are excluded because following a container that isn't running ends at once.
     """
-    return bool(task.node_id) and task.status.state >= TaskState.RUNNING and task.status.state != TaskState.REJECTED
+    has_run = task.status.state >= TaskState.RUNNING and task.status.state != TaskState.REJECTED
+    return bool(task.node_id) and (has_run or awaits_health(task))
 
 
 async def _stream(
