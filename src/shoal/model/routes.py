@@ -101,7 +101,7 @@ class TaskTraffic(Struct):
     responses: int = 0
     # 5xx responses, and connections that ended without a valid one
     errors: int = 0
-    # those of `requests` whose connection was refused or broke, so that nobody waits for a response
+    # those of `requests` whose connection was refused, timed out or broke
     failed_attempts: int = 0
 
 

@@ -73,12 +73,24 @@ def test_a_task_that_answers_again_is_not_blamed_for_an_outage_of_all() -> None:
     assert not route.reported()
 
 
-def test_nobody_waits_for_a_refused_connection() -> None:
+def test_a_task_that_accepts_no_connections_hangs_while_another_serves() -> None:
     backlogs = {}
-    for count in range(0, 60, 5):
+    for count in range(0, 45, 5):
+        frozen = TaskTraffic(requests=count, failed_attempts=count)
+        backlogs = next_backlogs(backlogs, {"a": frozen, "b": TaskTraffic(requests=count, responses=count)}, count)
+    assert reported_task_ids({"route": backlogs}, 40) == {"a"}
+
+
+def test_the_last_task_to_return_is_not_blamed_for_the_connections_that_all_refused() -> None:
+    backlogs = {}
+    for count in range(0, 65, 5):
         refusing = TaskTraffic(requests=count, failed_attempts=count)
-        backlogs = next_backlogs(backlogs, {"a": refusing, "b": TaskTraffic(requests=count, responses=count)}, count)
-    assert not backlogs["a"].is_hanging
+        backlogs = next_backlogs(backlogs, {"a": refusing, "b": refusing}, count)
+    late, back = (
+        TaskTraffic(requests=65, failed_attempts=65),
+        TaskTraffic(requests=70, responses=10, failed_attempts=60),
+    )
+    assert not next_backlogs(backlogs, {"a": late, "b": back}, 65)["a"].is_hanging
 
 
 def test_the_limit_on_connections_follows_the_memory() -> None:

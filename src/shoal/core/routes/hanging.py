@@ -2,6 +2,7 @@
 
 Each gateway decides from its own counters, so this needs no leader.
 A task is only compared with the others of its route: requests that take long everywhere, like long polls, are no fault.
+Failed connections count too, because a frozen server accepts none once its queue is full.
 """
 
 from __future__ import annotations
@@ -28,6 +29,7 @@ class Backlog(Struct):
     Attributes:
         start: the counters of all tasks of the route when this one last kept up.
         last: its own, at the last reading.
+        excused: its failed connections at times when no other task served either.
         grown_at_seconds, answers_since_growth: when `owed` last rose, and what it has answered since.
         suspect_since_seconds: since when it owes too many; None if it doesn't.
     """
@@ -35,6 +37,7 @@ class Backlog(Struct):
     start: Mapping[str, TaskTraffic]
     last: TaskTraffic
     owed: int = 0
+    excused: int = 0
     grown_at_seconds: float = 0.0
     answers_since_growth: int = 0
     suspect_since_seconds: float | None = None
@@ -52,23 +55,34 @@ def next_backlogs(
     before: Mapping[str, Backlog], counters: Mapping[str, TaskTraffic], now_seconds: float
 ) -> dict[str, Backlog]:
     """Add a reading of the counters of one route's tasks."""
-    backlogs = {task_id: _advanced(before.get(task_id), task_id, counters, now_seconds) for task_id in counters}
+    serving = {task_id for task_id, each in before.items() if _has_served(each.last, counters.get(task_id, each.last))}
+    backlogs = {
+        task_id: _advanced(before.get(task_id), task_id, counters, now_seconds, is_outage=serving <= {task_id})
+        for task_id in counters
+    }
     return {
         task_id: replace(each, is_hanging=True) if _hangs(each, backlogs, now_seconds) else each
         for task_id, each in backlogs.items()
     }
 
 
-def _advanced(before: Backlog | None, task_id: str, counters: Mapping[str, TaskTraffic], now_seconds: float) -> Backlog:
+def _has_served(before: TaskTraffic, after: TaskTraffic) -> bool:
+    return after.responses > before.responses and after.failed_attempts == before.failed_attempts
+
+
+def _advanced(
+    before: Backlog | None, task_id: str, counters: Mapping[str, TaskTraffic], now_seconds: float, *, is_outage: bool
+) -> Backlog:
     own = counters[task_id]
     cleared = Backlog(start=counters, last=own)
     # a new process counts from zero
     if before is None or own.requests < before.last.requests:
         return cleared
     start = before.start[task_id]
-    requests = own.requests - start.requests - (own.failed_attempts - start.failed_attempts)
+    excused = before.excused + (own.failed_attempts - before.last.failed_attempts if is_outage else 0)
+    requests = own.requests - start.requests - excused
     answers = own.responses - start.responses
-    after = replace(before, last=own, owed=requests - answers)
+    after = replace(before, last=own, owed=requests - answers, excused=excused)
     if after.owed > before.owed:
         after = replace(after, grown_at_seconds=now_seconds, answers_since_growth=0)
     else:
