@@ -28,6 +28,7 @@ from shoal.store.apply import Change
 from shoal.store.feed import ChangeBatch, Follower, Selector
 from shoal.store.store import Store
 from shoal.store.view import View
+from shoal.store.write_locks import relies_on_others
 
 _log = structlog.get_logger(__name__)
 
@@ -44,6 +45,8 @@ REPLAN_REST_FACTOR = 100
 CRASH_RETRY_SECONDS = 10.0
 # the only key of loops that plan for everything at once
 ALL = "all"
+# A plan for more services would hold the event loop for a good part of an election's timeout on a slow host.
+MANY_SERVICES = 200
 
 
 class ReconcileResult(Struct):
@@ -89,6 +92,8 @@ class Reconciler:
         plan: returns a result for each of the given keys.
         prepare: is awaited with the time before each plan, for work that would hold up the event loop.
         parts_of_all: returns keys that together stand for `ALL`, which are planned instead if that fails.
+        services_planned: returns how many services a plan goes through. A plan for many is made in a thread, so
+            `plan` may only read its view, and other writes may come before its actions.
         is_atomic: a plan is written as one entry, however large it is.
         background: slow work, which is started and cancelled after each plan.
         rest_seconds: returns the pause after a plan that took some seconds.
@@ -103,6 +108,7 @@ class Reconciler:
     plan: PlanKeys = lambda _view, _keys, _now_ns: {}
     prepare: Callable[[int], Awaitable[None]] | None = None
     only: Selector | None = None
+    services_planned: Callable[[View], int] = lambda _view: 0
     is_atomic: bool = False
     background: BackgroundWork | None = None
     rest_seconds: Callable[[float], float] = _rest_after
@@ -233,9 +239,12 @@ class Reconciler:
         if self.prepare is not None:
             await self.prepare(now_ns)
 
+        is_large = self.services_planned(self.store.view) > MANY_SERVICES
+        from_thread = await self._plan_in_thread(keys, now_ns) if is_large else None
+
         def plan(view: View) -> Sequence[Action]:
             begun = self.clock.monotonic()
-            results = self.plan(view, keys, now_ns)
+            results = self.plan(view, keys, now_ns) if from_thread is None else from_thread
             self._planning_seconds += self.clock.monotonic() - begun
             reasons[:] = (reason for result in results.values() for reason in result.why)
             for key, result in results.items():
@@ -253,6 +262,13 @@ class Reconciler:
         await (self.store.update(plan) if self.is_atomic else self.store.batch(plan))
         if reasons:
             _log.debug("decided", loop=self.name, count=len(reasons), why=reasons[:REASONS_LOGGED])
+
+    async def _plan_in_thread(self, keys: tuple[str, ...], now_ns: int) -> dict[str, ReconcileResult] | None:
+        """Return None if the plan has actions that are only valid for the latest state."""
+        begun = self.clock.monotonic()
+        results = await self.store.view.examine(lambda view: self.plan(view, keys, now_ns))
+        self._planning_seconds += self.clock.monotonic() - begun
+        return None if any(relies_on_others(each.actions) for each in results.values()) else results
 
     def _seconds_to_wake(self) -> float:
         seconds = min(self._replan_at, self._retry_work_at, *self._wake_at.values()) - asyncio.get_running_loop().time()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import threading
 from collections.abc import Callable, Iterable
 
 import pytest
@@ -10,7 +11,7 @@ import pytest
 from shoal.errors import NotLeader, Unavailable
 from shoal.lib.clock import ManualClock
 from shoal.lib.supervise import cancel_and_wait
-from shoal.manager.reconciler import Reconciler, ReconcileResult
+from shoal.manager.reconciler import MANY_SERVICES, Reconciler, ReconcileResult
 from shoal.model.actions import Create, Replace
 from shoal.model.objects import Node, Service
 from shoal.model.specs import NodeSpec, ServiceSpec
@@ -72,6 +73,34 @@ def test_changes_trigger_a_plan() -> None:
         await store.update(lambda _view: [Create(object=Service(id="s", spec=ServiceSpec(name="web"), spec_version=1))])
         await until(lambda: store.view.get(Node, "s") is not None)
         await cancel_and_wait(running)
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize(
+    ("written", "on_event_loop"),
+    [
+        (Node(id="new", spec=NodeSpec(name="new")), [False]),
+        (Service(id="new", spec=ServiceSpec(name="new"), spec_version=1), [False, True]),
+    ],
+)
+def test_many_services_are_planned_in_a_thread_unless_the_plan_needs_the_latest_state(written, on_event_loop) -> None:
+    async def main() -> None:
+        store, places = make_store(), []
+        for name in map(str, range(MANY_SERVICES + 1)):
+            service = Service(id=name, spec=ServiceSpec(name=name), spec_version=1)
+            await store.update(lambda _view, service=service: [Create(object=service)])
+
+        def plan(_view: View, _keys: Iterable[str], _now_ns: int) -> dict[str, ReconcileResult]:
+            places.append(threading.current_thread() is threading.main_thread())
+            return {"all": ReconcileResult(actions=[Create(object=written)])}
+
+        loop = Reconciler("test", store, ManualClock(), ("secret",), plan=plan)
+        loop.services_planned = lambda view: view.count(Service)
+        running = asyncio.create_task(loop.run())
+        await until(lambda: store.view.get(type(written), "new") is not None)
+        await cancel_and_wait(running)
+        assert places == on_event_loop
 
     asyncio.run(main())
 

@@ -83,6 +83,7 @@ class Backups:
             ("record", "service", "cluster", "secret", "task"),
             only=lambda change: _matters(work.store.view, change),
             plan=all_at_once(_plan),
+            services_planned=lambda view: view.count(Service),
             background=BackgroundWork(self._wanted),
         )
 

@@ -460,6 +460,7 @@ def scheduler(store: Store, clock: Clock) -> Reconciler:
         only=lambda change: change.kind != "service" or any(store.view.unassigned_tasks(TaskState.PENDING)),
         keys_of_change=keys_of_change,
         plan=plan,
+        services_planned=lambda view: len({task.service_id for task in view.unassigned_tasks(TaskState.PENDING)}),
         parts_of_all=lambda view: {task.service_id: None for task in _pending_tasks(view)},
     )
 
