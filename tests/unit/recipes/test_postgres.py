@@ -9,6 +9,7 @@ import sys
 from dataclasses import replace
 from datetime import UTC, datetime
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from botocore.auth import S3SigV4Auth
@@ -19,6 +20,7 @@ from shoal.core.backups.variables import read_variables
 from shoal.recipes import postgres
 from shoal.recipes.postgres.archive import Archive
 from shoal.recipes.postgres.bucket import Bucket, read_secret
+from shoal.recipes.postgres.disk_watch import MAX_ROUNDS_WITHOUT_WRITE, DiskWatch
 from shoal.recipes.postgres.importing import loadable
 from shoal.recipes.postgres.jobs import member_obstacle
 from shoal.recipes.postgres.records import Failure, History, Report, Wish
@@ -156,3 +158,17 @@ def test_only_a_server_that_serves_keeps_trying_an_archive_that_is_away(tmp_path
     assert pushes("true")
     assert not pushes("false")
     assert pushes("touch", "tried") == (tmp_path / "tried").exists() == tries_again
+
+
+@pytest.mark.parametrize(("members", "times_given_way"), [(1, 0), (3, 1)])
+def test_a_member_gives_way_only_after_many_rounds_without_a_write(tmp_path, monkeypatch, members, times_given_way):
+    monkeypatch.setattr("shoal.recipes.postgres.volume.VOLUME", tmp_path)
+    given_way = []
+    watch = DiskWatch(SimpleNamespace(history=replace(SECOND, members=members), give_way=lambda: given_way.append(1)))
+    for _ in range(2):
+        watch.probe()
+        for _ in range(MAX_ROUNDS_WITHOUT_WRITE):
+            watch.judge()
+    assert not given_way
+    watch.judge()
+    assert len(given_way) == times_given_way

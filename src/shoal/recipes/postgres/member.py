@@ -18,6 +18,7 @@ from socketserver import ThreadingTCPServer
 from shoal.recipes.postgres import volume
 from shoal.recipes.postgres.archive import RivalWriter
 from shoal.recipes.postgres.changes import is_data_lost, take_step
+from shoal.recipes.postgres.disk_watch import ROUND_SECONDS, DiskWatch
 from shoal.recipes.postgres.peers import CONTROL_PORT, TIMEOUT_SECONDS, signed, verified
 from shoal.recipes.postgres.primary import PrimaryDuties
 from shoal.recipes.postgres.programs import say
@@ -52,6 +53,9 @@ class Member:
             _in_background(_control_server(self).serve_forever)
             _in_background(lambda: self._repeat(PrimaryDuties(self.task, self.serving).tend, DUTIES_PERIOD_SECONDS))
             _in_background(lambda: self._repeat(self._care, CARE_PERIOD_SECONDS))
+            disk = DiskWatch(self.serving)
+            _in_background(lambda: self._repeat(disk.probe, ROUND_SECONDS))
+            _in_background(lambda: self._repeat(disk.judge, ROUND_SECONDS))
             self._repeat(self.serving.reconcile, SERVER_PERIOD_SECONDS)
             self.serving.shut_down()
 

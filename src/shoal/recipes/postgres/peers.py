@@ -70,14 +70,20 @@ class Etcd:
 
     def write(self, key: str, value: str, revision: int) -> int:
         """Replace the value that has a revision, and return the new revision."""
-        unchanged = {"key": _encoded(key), "target": "MOD", "mod_revision": revision}
-        put = {"request_put": {"key": _encoded(key), "value": _encoded(value)}}
-        self._call("txn", {"compare": [unchanged], "success": [put]})
+        self._unless_changed(key, revision, {"request_put": {"key": _encoded(key), "value": _encoded(value)}})
         # an attempt that got no answer may have written it
         found, revision = self.read(key)
         if found != value:
             raise Failure("another member has changed the database meanwhile: deploy again")
         return revision
+
+    def delete(self, key: str, revision: int) -> None:
+        """Delete a key if its value still has this revision."""
+        self._unless_changed(key, revision, {"request_delete_range": {"key": _encoded(key)}})
+
+    def _unless_changed(self, key: str, revision: int, change: dict[str, Any]) -> None:
+        unchanged = {"key": _encoded(key), "target": "MOD", "mod_revision": revision}
+        self._call("txn", {"compare": [unchanged], "success": [change]})
 
     def _call(self, method: str, body: dict[str, Any]) -> Any:
         for host in sorted(self.hosts, key=lambda each: each != self._answering):

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
+import signal
 import subprocess
 import sys
 import time
@@ -39,6 +41,16 @@ def run(
     if done.returncode:
         raise Failure(f"{name} failed: {last_words(done.stderr or done.stdout)}")
     return done.stdout.strip()
+
+
+def kill_other_programs() -> None:
+    """Kill all of this container but this process and its init. One that waits for a disk never runs again."""
+    # with `pid: host`, the processes of other containers are listed too
+    own = Path("/proc/self/ns/mnt").readlink()
+    for process in Path("/proc").glob("[0-9]*"):
+        with contextlib.suppress(OSError):
+            if int(process.name) not in (os.getpid(), os.getppid()) and (process / "ns/mnt").readlink() == own:
+                os.kill(int(process.name), signal.SIGKILL)
 
 
 def last_words(output: str) -> str:

@@ -11,7 +11,7 @@ from dataclasses import replace
 
 from shoal.recipes.postgres import patroni, volume
 from shoal.recipes.postgres.peers import Etcd, reports
-from shoal.recipes.postgres.programs import comes_true, say
+from shoal.recipes.postgres.programs import comes_true, kill_other_programs, say
 from shoal.recipes.postgres.records import Failure, History, Report
 from shoal.recipes.postgres.server import accepts_clients, configure, parameters_of, programs_of
 from shoal.recipes.postgres.task import SLOTS, Task
@@ -138,6 +138,19 @@ class Serving:
     def shut_down(self) -> None:
         """A change that is under way just ends with the container."""
         self._stop()
+
+    def give_way(self) -> None:
+        """If this member is the primary and another is ready, kill its server, without the disk, and free the lock."""
+        with self._lock:
+            if self.history is None or not self.is_running:
+                return
+            key = f"/service/{self.history.id}/leader"
+            holder, revision = self._etcd.read(key)
+            if holder != self._task.host(self.slot) or not any(each.is_ready for each in self.others()):
+                return
+            kill_other_programs()
+            self._etcd.delete(key, revision)
+            say("this member's disk takes no writes: another member becomes the primary")
 
     def begin_change(self, members: int) -> None:
         """Note what `switch` replaces, so that of two members' changes only one takes effect."""
