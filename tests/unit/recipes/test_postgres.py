@@ -163,7 +163,9 @@ def test_only_a_server_that_serves_keeps_trying_an_archive_that_is_away(tmp_path
 @pytest.mark.parametrize(("members", "times_given_way"), [(1, 0), (3, 1)])
 def test_a_member_gives_way_only_after_many_rounds_without_a_write(tmp_path, monkeypatch, members, times_given_way):
     monkeypatch.setattr("shoal.recipes.postgres.volume.VOLUME", tmp_path)
-    given_way = []
+    monkeypatch.setattr("shoal.recipes.postgres.patroni.passes", lambda _check: roles.pop())
+    monkeypatch.setattr("signal.alarm", lambda seconds: alarms.append(bool(seconds)))
+    given_way, alarms, roles = [], [], [False, True]
     watch = DiskWatch(SimpleNamespace(history=replace(SECOND, members=members), give_way=lambda: given_way.append(1)))
     for _ in range(2):
         watch.probe()
@@ -171,4 +173,4 @@ def test_a_member_gives_way_only_after_many_rounds_without_a_write(tmp_path, mon
             watch.judge()
     assert not given_way
     watch.judge()
-    assert len(given_way) == times_given_way
+    assert (len(given_way), alarms) == (times_given_way, [True, False] * times_given_way)

@@ -54,7 +54,7 @@ class Member:
             _in_background(lambda: self._repeat(PrimaryDuties(self.task, self.serving).tend, DUTIES_PERIOD_SECONDS))
             _in_background(lambda: self._repeat(self._care, CARE_PERIOD_SECONDS))
             disk = DiskWatch(self.serving)
-            _in_background(lambda: self._repeat(disk.probe, ROUND_SECONDS))
+            _in_background(disk.keep_probing)
             _in_background(lambda: self._repeat(disk.judge, ROUND_SECONDS))
             self._repeat(self.serving.reconcile, SERVER_PERIOD_SECONDS)
             self.serving.shut_down()

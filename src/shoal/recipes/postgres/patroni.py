@@ -104,7 +104,8 @@ class Patroni:
             },
         }
         (RUN / "patroni.yaml").write_text(json.dumps(settings))
-        return [sys.executable, "-m", "patroni", str(RUN / "patroni.yaml")]
+        # it must not keep the lock when the member's main thread has gone (disk_watch.py)
+        return ["setpriv", "--pdeathsig", "KILL", sys.executable, "-m", "patroni", str(RUN / "patroni.yaml")]
 
     def _addresses(self, port: int) -> dict[str, str]:
         return {"listen": f"0.0.0.0:{port}", "connect_address": f"{self._name}:{port}"}
