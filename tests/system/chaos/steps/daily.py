@@ -25,7 +25,7 @@ def forward_port(operator: Operator) -> None:
 
 
 def use_token(operator: Operator) -> None:
-    """A job from outside restarts the proxy, and every manager knows who it was."""
+    """A job from outside restarts the proxy, and every manager knows who it was. Then it loses its access."""
     name = f"job{operator.number}"
     job = 'nsenter --net="$OUTSIDE" env SHOAL_TOKEN="$(cat token)" shoal'
     port = operator.read("docker service inspect -f '{{(index .Endpoint.Ports 0).PublishedPort}}' shop_proxy")
@@ -35,4 +35,5 @@ def use_token(operator: Operator) -> None:
     command = operator.do(f"{job} service update -q --force shop_proxy")
     for node in operator.managers:
         operator.expect(command, f"shoal audit --token {name} --format '{{{{.Subject}}}}'", "service shop_proxy", node)
-    operator.expect(operator.do(f"shoal token rm {name}"), f"{job} service ls -q 2>/dev/null; echo $?", 1)
+    revoke = operator.chance.choice([f"shoal token rm {name}", "shoal swarm ca --rotate --authority tokens --quiet"])
+    operator.expect(operator.do(revoke), f"{job} service ls -q 2>/dev/null; echo $?", 1)
