@@ -80,7 +80,8 @@ class Problem(Struct):
     """What a node's check of itself has found.
 
     `kind`: that of the finding. `about`: the name of the host's check, the number of the node at the other end of a
-    path, or the id of a task that doesn't listen. `since_ns` is set by the leader.
+    path, or the id of a task that doesn't listen. `lasted_ns`: for how long the node had seen it when it told the
+    leader, if it knows. `since_ns` is set by the leader.
     """
 
     kind: str
@@ -89,6 +90,7 @@ class Problem(Struct):
     remedy: str = ""
     is_risk: bool = False
     since_ns: int = 0
+    lasted_ns: int = 0
 
 
 class RouteCount(Struct):

@@ -30,6 +30,8 @@ await_status() {
   echo "$said"; return $code
 }
 
+no_task_hangs() { sleep 2; [[ $(shoal status) != *"prefers the other tasks"* ]]; }
+
 # memory_kills NODE SERVICE: prints its containers, and how many of their processes the kernel has killed
 memory_kills() {
   local id

@@ -12,6 +12,8 @@ CREATE = "docker service create --quiet --detach --no-resolve-image --init"
 PORT = 8071
 # a minute, and the time for two of the leader's checks
 REPORT_SECONDS = 90
+# the weight of a task that has hung doubles eight times
+RECOVERY_SECONDS = 150
 
 
 class Sickness:
@@ -60,6 +62,7 @@ class Sickness:
         self._do(f"on {node} docker pause $(on {node} docker ps -qf name=shop_app | sed -n 1p)")
         self._ask_status(node, "shop_app: requests to|shop_app runs [0-9]+ of")
         self._do(f"on {node} docker ps -qf name=shop_app -f status=paused | on {node} xargs -r docker unpause")
+        self._do(f"within {RECOVERY_SECONDS} no_task_hangs")
 
     def _ask_status(self, node: str, pattern: str) -> None:
         manager = node if node in self._stage.managers else self._stage.managers[0]

@@ -2,7 +2,7 @@
 
 import pytest
 
-from shoal.core.routes.hanging import next_backlogs, reported_task_ids, weight_limits, with_weight_limits
+from shoal.core.routes.hanging import next_backlogs, reported_tasks, weight_limits, with_weight_limits
 from shoal.model.routes import GatewayState, HttpRoute, RouteTarget, TaskTraffic
 from shoal.network.routes.configuration import connection_limit
 
@@ -29,7 +29,7 @@ class Route:
         return [each.weight for each in limited.routes["site"].targets]
 
     def reported(self) -> set[str]:
-        return reported_task_ids(self.backlogs, self.now)
+        return set(reported_tasks(self.backlogs, self.now))
 
 
 @pytest.mark.parametrize("hang", [(4, 0), (30, 20)], ids=["all requests", "a third"])
@@ -78,7 +78,7 @@ def test_a_task_that_accepts_no_connections_hangs_while_another_serves() -> None
     for count in range(0, 45, 5):
         frozen = TaskTraffic(requests=count, failed_attempts=count)
         backlogs = next_backlogs(backlogs, {"a": frozen, "b": TaskTraffic(requests=count, responses=count)}, count)
-    assert reported_task_ids({"route": backlogs}, 40) == {"a"}
+    assert reported_tasks({"route": backlogs}, 40) == {"a": 35}
 
 
 def test_the_last_task_to_return_is_not_blamed_for_the_connections_that_all_refused() -> None:

@@ -2,7 +2,10 @@
 
 import pytest
 
+from shoal.core.history.incidents import next_sightings, plan_incidents
+from shoal.core.history.records import INCIDENTS
 from shoal.core.status.notifications.ledger import ENTRIES
+from shoal.lib.units import SECOND_NS
 from shoal.model.monitoring import HANGING_TASK, Problem
 from shoal.model.states import NodeState
 from tests.doubles.releasing import forced
@@ -36,3 +39,14 @@ def test_a_hanging_task_is_one_finding_until_it_is_replaced() -> None:
     assert f"requests to web.{task.slot} on {task.node_id} get no answer" in swarm.shown()
     swarm.send("s-web", forced)
     assert swarm.watch(100) == ["route web resolved"]
+
+
+def test_the_incident_of_a_hanging_task_begins_when_the_first_gateway_noticed() -> None:
+    swarm = WatchedSwarm(site(replicas=3))
+    task, reported_at_ns = swarm.running("s-web")[0], swarm.now_ns
+    for node_id, seconds in (("n1", 50), ("n2", 35)):
+        swarm.report(node_id, Problem(kind=HANGING_TASK, about=task.id, lasted_ns=seconds * SECOND_NS))
+    sightings = next_sightings(swarm.view, {}, swarm.findings(), reported_at_ns)
+    swarm.apply(*plan_incidents(swarm.view, sightings, reported_at_ns + 10 * SECOND_NS))
+    began_ns = [each.began_ns for each in INCIDENTS.all(swarm.view).values() if each.kind == "route"]
+    assert began_ns == [reported_at_ns - 50 * SECOND_NS]

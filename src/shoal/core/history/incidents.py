@@ -106,7 +106,7 @@ def _begun(sighting: Sighting) -> Incident:
     return Incident(
         kind=finding.kind,
         subject=finding.subject,
-        began_ns=finding.since_ns if finding.last_ns else sighting.since_ns,
+        began_ns=finding.since_ns if finding.last_ns or finding.has_exact_start else sighting.since_ns,
         severity=finding.severity,
         text=ellipsis(without_passwords(finding.text), MAX_TEXT_CHARACTERS),
         remedy=ellipsis(finding.remedy, MAX_TEXT_CHARACTERS),

@@ -129,10 +129,10 @@ def with_weight_limits(state: GatewayState, limits: Mapping[tuple[str, str], int
     return replace(state, routes={key: limited(route) for key, route in state.routes.items()}) if limits else state
 
 
-def reported_task_ids(backlogs: Backlogs, now_seconds: float) -> set[str]:
-    """Return the tasks that have hung for long enough to tell the leader."""
+def reported_tasks(backlogs: Backlogs, now_seconds: float) -> dict[str, float]:
+    """Return the ids of the tasks that have hung for long enough to tell the leader, with those seconds."""
     return {
-        task_id
+        task_id: now_seconds - (each.suspect_since_seconds or 0.0)
         for of_route in backlogs.values()
         for task_id, each in of_route.items()
         if each.is_hanging and each.is_suspect_for(REPORT_AFTER_SECONDS, now_seconds)

@@ -60,7 +60,7 @@ def plan_report(
     for each in problems:
         # a kill is a fact, which needs no second look
         if (key := (each.kind, each.about)) in confirmed or each.kind == MEMORY:
-            old = known.get(key, replace(each, since_ns=now_ns))
+            old = known.get(key, replace(each, since_ns=now_ns - each.lasted_ns))
             # a text may contain a measurement, which is no reason to write
             is_same = (old.remedy, old.is_risk) == (each.remedy, each.is_risk)
             is_new_kill = each.kind == MEMORY and not each.is_risk and each.text != old.text

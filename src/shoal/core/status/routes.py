@@ -140,8 +140,11 @@ def _slow(view: SwarmView) -> Iterator[Finding]:
 def _hanging(view: SwarmView, closed: Mapping[str, Problem]) -> Iterator[Finding]:
     """Yield a finding for each service with tasks that gateways avoid, unless a closed port explains that."""
     reported = (each for node in view.nodes() if not is_down(node) for each in stored_problems(view, node.id))
+    # of several gateways, the first to notice counts
     since_ns = {
-        each.about: each.since_ns for each in reported if each.kind == HANGING_TASK and each.about not in closed
+        each.about: each.since_ns
+        for each in sorted(reported, key=lambda each: -each.since_ns)
+        if each.kind == HANGING_TASK and each.about not in closed
     }
     for service in view.services() if since_ns else ():
         tasks = all_as_reachable(view.tasks_of_service(service.id), view)
@@ -160,6 +163,7 @@ def _hanging(view: SwarmView, closed: Mapping[str, Problem]) -> Iterator[Finding
             subject_id=f"{service.id}/{HANGING_TASK}",
             over_text=f"no task of service {name} hangs any more",
             since_ns=min(since_ns[task.id] for task in hanging),
+            has_exact_start=True,
             task_id=hanging[0].id,
         )
 

@@ -34,6 +34,7 @@ class Finding(Struct):
         occurrence: another value means that it has happened again, even though it was never over.
         is_undecided: for the moment nobody can tell whether it holds, so whatever was said about it stands.
         last_ns: when it last happened, if it is only over after a quiet time. Its `since_ns` is exact then.
+        has_exact_start: `since_ns` is when it began, which may be long before anybody could tell.
         has_own_incident: the history gets it from the counts of requests, which have better times.
     """
 
@@ -59,6 +60,7 @@ class Finding(Struct):
     is_undecided: bool = False
     last_ns: int = 0
     has_own_incident: bool = False
+    has_exact_start: bool = False
 
     @property
     def key(self) -> str:

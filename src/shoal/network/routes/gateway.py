@@ -23,6 +23,7 @@ from shoal.errors import ShoalError, Unavailable
 from shoal.lib.backoff import Backoff
 from shoal.lib.files import make_private_directory
 from shoal.lib.supervise import cancel_and_wait, supervise
+from shoal.lib.units import SECOND_NS
 from shoal.model.monitoring import FULL_GATEWAY, HANGING_TASK, Problem
 from shoal.model.routes import GatewayState, RouteTraffic
 from shoal.network.routes.place import GatewayPlace
@@ -107,8 +108,10 @@ class Gateway:
 
     def problems(self) -> list[Problem]:
         """Return the tasks that hang, and whether new clients have to wait."""
-        task_ids = hanging.reported_task_ids(self._backlogs, time.monotonic())
-        found = [Problem(kind=HANGING_TASK, about=task_id) for task_id in sorted(task_ids)]
+        found = [
+            Problem(kind=HANGING_TASK, about=task_id, lasted_ns=round(seconds * SECOND_NS))
+            for task_id, seconds in sorted(hanging.reported_tasks(self._backlogs, time.monotonic()).items())
+        ]
         if limit := self._proxies.reached_connection_limit:
             text = f"new clients wait, because it has the {limit} connections that its host's memory allows"
             found.append(Problem(kind=FULL_GATEWAY, text=text))
