@@ -34,12 +34,16 @@ class ImagesCollected(Struct, tag="images-collected"):
 
 
 class DiskFault(Struct):
-    """Why a filesystem takes no writes, with the remedy. `is_risk`: it is only slow."""
+    """Why a filesystem takes no writes, with the remedy.
+
+    `is_risk`: it is only slow. `stalls_node`: it hangs, and has the node's images and logs, so any task may hang.
+    """
 
     text: str
     remedy: str = ""
     lacks_space: bool = False
     is_risk: bool = False
+    stalls_node: bool = False
 
 
 class DiskReport(Struct, tag="disk-report"):

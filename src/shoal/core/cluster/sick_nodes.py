@@ -26,3 +26,8 @@ def can_vote(view: SwarmView, manager: Node) -> bool:
 def unwritable_node_ids(view: SwarmView) -> set[str]:
     """Return the nodes with a disk that takes no writes."""
     return {node_id for node_id, fault in DISK_FAULTS.all(view).items() if not fault.is_risk}
+
+
+def stalled_node_ids(view: SwarmView) -> set[str]:
+    """Return the nodes whose tasks may hang, without any health check that could tell."""
+    return {node_id for node_id, fault in DISK_FAULTS.all(view).items() if fault.stalls_node}

@@ -1,10 +1,11 @@
-"""Which tasks get traffic, and which can be reached at all, while nodes are down or shutting down."""
+"""Which tasks get traffic, and which can be reached at all, while nodes are down, stalled or shutting down."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable
 
 from shoal.core.cluster.shutdown import has_said_goodbye, shutdown_stage
+from shoal.core.cluster.sick_nodes import stalled_node_ids
 from shoal.core.dispatch.ingress import is_serving
 from shoal.core.members.primary import primary_of
 from shoal.core.members.quorum import has_members
@@ -39,6 +40,8 @@ def tasks_for_traffic(view: SwarmView, service_id: str, *, is_internal: bool = F
             away.append((task, node))
         else:
             tasks.append(task)
+    if len(tasks) > 1 and (stalled := stalled_node_ids(view)):
+        tasks = _avoiding(stalled, tasks)
     has_others = bool(away) and any(map(is_serving, tasks))
     for task, node in away:
         if _is_given_up(view, task, node, has_others):
@@ -52,6 +55,13 @@ def tasks_for_traffic(view: SwarmView, service_id: str, *, is_internal: bool = F
         else:
             tasks.append(replace(task, desired_state=TaskState.SHUTDOWN))
     return tasks
+
+
+def _avoiding(node_ids: set[str], tasks: list[Task]) -> list[Task]:
+    """Withhold the tasks of these nodes if another task serves. They keep their connections."""
+    if not any(is_serving(task) for task in tasks if task.node_id not in node_ids):
+        return tasks
+    return [replace(task, withheld=True) if task.node_id in node_ids else task for task in tasks]
 
 
 def _with_one_primary(view: SwarmView, service: Service, primary: Task | None) -> Iterable[Task]:

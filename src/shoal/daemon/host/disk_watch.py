@@ -74,7 +74,8 @@ class DiskWatch:
     @property
     def fault(self) -> DiskFault | None:
         """The worst fault of any filesystem."""
-        return min(self._faults.values(), key=lambda each: (each.is_risk, each.lacks_space), default=None)
+        faults = self._faults.values()
+        return min(faults, key=lambda each: (each.is_risk, each.lacks_space, not each.stalls_node), default=None)
 
     def uses(self) -> dict[str, DiskUse]:
         """Return how full the filesystems of the node's data, images and volumes are, each by one directory."""

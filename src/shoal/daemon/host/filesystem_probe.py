@@ -43,7 +43,7 @@ class FilesystemProbe:
     def fault(self) -> DiskFault | None:
         if self._missed_checks >= STALLED_CHECKS:
             text = f"the filesystem of {self._place} has stalled or is frozen: a write doesn't end"
-            return DiskFault(text=text, remedy=_ASK_PROVIDER)
+            return DiskFault(text=text, remedy=_ASK_PROVIDER, stalls_node=self._is_own)
         if self._refusal is None and self._is_slow:
             text = f"the filesystem of {self._place} takes over {SLOW_SECONDS:g} s to flush a block"
             return DiskFault(text=text, remedy=_ASK_PROVIDER, is_risk=True)

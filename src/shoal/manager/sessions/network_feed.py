@@ -9,6 +9,7 @@ from collections.abc import Iterator
 
 from shoal.core.allocate.plan import requested_ingress_ports
 from shoal.core.cluster.shutdown import shutdown_stage
+from shoal.core.cluster.sick_nodes import DISK_FAULTS
 from shoal.core.confinement import Confinement
 from shoal.core.dispatch.ingress import Published, is_placed, mesh_ports, publish
 from shoal.core.dispatch.overlay import (
@@ -290,6 +291,8 @@ def _services_of(view: View, batch: ChangeBatch) -> Iterator[str]:
             yield value.id
         elif isinstance(value, Record) and value.topic == PRIMARIES.topic:
             yield PRIMARIES.key_of(value)
+        elif isinstance(value, Record) and value.topic == DISK_FAULTS.topic:
+            yield from (task.service_id for task in view.tasks_of_node(DISK_FAULTS.key_of(value)))
         elif isinstance(value, Node) and _seen_by_tasks(change.old) != _seen_by_tasks(change.new):
             yield from (task.service_id for task in view.tasks_of_node(value.id))
 

@@ -3,10 +3,12 @@
 import pytest
 
 from shoal.core.cluster.shutdown import connected_status
+from shoal.core.cluster.sick_nodes import DISK_FAULTS
 from shoal.core.dispatch.ingress import is_serving
 from shoal.core.dispatch.traffic import tasks_for_traffic
 from shoal.model.actions import PatchNode
 from shoal.model.base import replace
+from shoal.model.monitoring import DiskFault
 from shoal.model.objects import NodeStatus
 from shoal.model.states import HostState, NodeState, ShutdownStage
 from tests.doubles.releasing import ReleasingSwarm
@@ -61,3 +63,14 @@ def test_a_stateful_replica_keeps_its_connections_through_a_partition():
 
 def test_containers_reach_a_last_task_until_its_host_stops_it():
     assert fate(*with_first_node(DRAINING, service_spec()), is_internal=True) == "serves"
+
+
+@pytest.mark.parametrize(
+    ("stalls_node", "sick_count", "expected"), [(True, 1, "reachable"), (True, 2, "serves"), (False, 1, "serves")]
+)
+def test_a_node_whose_own_disk_hangs_gets_traffic_only_as_the_last_resort(stalls_node, sick_count, expected):
+    swarm = ReleasingSwarm(2)
+    tasks = swarm.running(swarm.launch(service_spec("web", replicas=2)))
+    for task in tasks[:sick_count]:
+        swarm.apply(DISK_FAULTS.put(swarm.view, task.node_id, DiskFault(text="", stalls_node=stalls_node)))
+    assert (fate(swarm, tasks[0]), fate(swarm, tasks[1])) == (expected, "serves")
