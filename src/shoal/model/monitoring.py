@@ -37,6 +37,7 @@ class DiskFault(Struct):
     """Why a filesystem takes no writes, with the remedy.
 
     `is_risk`: it is only slow. `stalls_node`: it hangs, and has the node's images and logs, so any task may hang.
+    `lasted_ns`: for how long it had hung when that became a fault.
     """
 
     text: str
@@ -44,6 +45,7 @@ class DiskFault(Struct):
     lacks_space: bool = False
     is_risk: bool = False
     stalls_node: bool = False
+    lasted_ns: int = 0
 
 
 class DiskReport(Struct, tag="disk-report"):

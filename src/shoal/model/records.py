@@ -47,6 +47,11 @@ class RecordKind(Generic[Value]):
         record = view.record(self._id(key))
         return 0 if record is None else record.meta.created_at_ns
 
+    def updated_at_ns(self, view: RecordView, key: str) -> int:
+        """Return when a record was last written; 0 if there is none."""
+        record = view.record(self._id(key))
+        return 0 if record is None else record.meta.updated_at_ns
+
     def put(self, view: RecordView, key: str, value: Value) -> Action:
         """Return the action that stores a value. It fails if the record has changed since `view`."""
         record = Record(id=self._id(key), topic=self.topic, data=msgspec.msgpack.encode(value))

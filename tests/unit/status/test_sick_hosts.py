@@ -93,6 +93,15 @@ def test_a_disk_that_takes_no_writes_is_told_at_once_and_its_node_comes_last() -
     assert {task.node_id for task in swarm.running("s-web")} == {"n2", "n3"}
 
 
+def test_a_stall_is_dated_from_its_beginning_even_on_a_disk_that_was_slow() -> None:
+    swarm = WatchedSwarm()
+    swarm.apply(DISK_FAULTS.put(swarm.view, "n1", replace(STALLED, is_risk=True)))
+    swarm.watch(100)
+    swarm.apply(DISK_FAULTS.put(swarm.view, "n1", replace(STALLED, lasted_ns=25)))
+    (finding,) = (each for each in swarm.findings() if each.kind == "disk")
+    assert (finding.since_ns, finding.has_exact_start) == (swarm.now_ns - 25, True)
+
+
 @pytest.mark.parametrize("lacks_space", [False, True])
 def test_a_nearly_full_disk_hides_no_other_fault(lacks_space) -> None:
     swarm = WatchedSwarm()

@@ -56,7 +56,9 @@ def node_findings(view: SwarmView, waits: Waits) -> Iterator[Finding]:
                 over_text=f"the disks of node {name} have space again",
             )
         if node.id in faults and not (faults[node.id].lacks_space and node.id in disks):
-            found = disk_fault_finding(view, node, faults[node.id], DISK_FAULTS.created_at_ns(view, node.id))
+            # a disk may have been slow before it stalled
+            stored_at_ns = DISK_FAULTS.updated_at_ns if faults[node.id].lasted_ns else DISK_FAULTS.created_at_ns
+            found = disk_fault_finding(view, node, faults[node.id], stored_at_ns(view, node.id))
             yield replace(found, is_undecided=is_down(node))
         if node.id in lost_votes and not is_down(node):
             yield _lost_vote(view, node)
@@ -97,7 +99,8 @@ def disk_fault_finding(view: SwarmView, node: Node, fault: DiskFault, since_ns: 
         subject_id=node.id if fault.lacks_space else f"{node.id}/writes",
         subject=name,
         severity=RISK if fault.is_risk else FAILURE,
-        since_ns=since_ns,
+        since_ns=since_ns - fault.lasted_ns,
+        has_exact_start=bool(fault.lasted_ns),
         text=f"a disk of node {name} {what}: {fault.text}{affecting(services)}",
         remedy=fault.remedy,
         over_text=f"the disks of node {name} take writes again",

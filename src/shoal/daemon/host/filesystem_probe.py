@@ -33,6 +33,8 @@ class FilesystemProbe:
         self._is_own = is_own
         self._test: asyncio.Task[None] | None = None
         self._missed_checks = 0
+        # since the test began; it stops growing with the fault, which would otherwise be stored again and again
+        self._tested_at_ns = self._hung_ns = 0
         self._written_at = -math.inf
         self._were_slow = deque([False], maxlen=FLUSHES_IN_A_ROW)
         self._is_slow = False
@@ -43,7 +45,7 @@ class FilesystemProbe:
     def fault(self) -> DiskFault | None:
         if self._missed_checks >= STALLED_CHECKS:
             text = f"the filesystem of {self._place} has stalled or is frozen: a write doesn't end"
-            return DiskFault(text=text, remedy=_ASK_PROVIDER, stalls_node=self._is_own)
+            return DiskFault(text=text, remedy=_ASK_PROVIDER, stalls_node=self._is_own, lasted_ns=self._hung_ns)
         if self._refusal is None and self._is_slow:
             text = f"the filesystem of {self._place} takes over {SLOW_SECONDS:g} s to flush a block"
             return DiskFault(text=text, remedy=_ASK_PROVIDER, is_risk=True)
@@ -53,8 +55,11 @@ class FilesystemProbe:
         """Begin a test unless the last one still hangs, and return it."""
         if self._test is None or self._test.done():
             self._test = asyncio.create_task(self._run(must_write), name="disk probe")
+            self._tested_at_ns = time.monotonic_ns()
         else:
             self._missed_checks += 1
+            if self._missed_checks == STALLED_CHECKS:
+                self._hung_ns = time.monotonic_ns() - self._tested_at_ns
         return self._test
 
     async def _run(self, must_write: bool) -> None:

@@ -25,13 +25,15 @@ OUTAGE_KINDS = (
     "no-leader",
     "shutdown",
 )
+# it explains an outage, but a disk counts as slow for a while after its last slow flush
+DISK = "disk"
 
 
 def read_timeline(output: str) -> Timeline:
     def moment(text: str | None) -> float:
         return datetime.fromisoformat(text).timestamp() - time.time() + time.monotonic() if text else math.inf
 
-    entries = (each for each in json.loads(output)["Timeline"]["Entries"] if each["Kind"] in OUTAGE_KINDS)
+    entries = (each for each in json.loads(output)["Timeline"]["Entries"] if each["Kind"] in (*OUTAGE_KINDS, DISK))
     listed = (ListedOutage(each["Kind"], each["Text"], moment(each["Time"]), moment(each["End"])) for each in entries)
     return Timeline(time.monotonic(), tuple(listed))
 
@@ -55,7 +57,7 @@ def untrue_timeline(evidence: Evidence) -> Iterator[str]:
             yield f"an outage of {spell[-1].began - spell[0].began:.0f} s is not listed, in which {unlisted[0]}"
     failed = [each for each in evidence.requests if not each.succeeded]
     opened_at = min((each.began for each in evidence.requests), default=math.inf)
-    for listed in (each for each in timeline.outages if each.began > opened_at):
+    for listed in (each for each in timeline.outages if each.began > opened_at and each.kind != DISK):
         # a node or a task can be missing without any request failing, but only through a fault
         causes = failed if listed.kind == "requests" else [*failed, *evidence.excuses, *evidence.troubles]
         for what, at in (("begins", listed.began), ("ends", min(listed.ended, timeline.asked_at))):
