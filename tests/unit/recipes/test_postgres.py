@@ -160,6 +160,19 @@ def test_only_a_server_that_serves_keeps_trying_an_archive_that_is_away(tmp_path
     assert pushes("touch", "tried") == (tmp_path / "tried").exists() == tries_again
 
 
+@pytest.mark.parametrize(
+    ("histories", "timeline", "code", "goes_on"),
+    [((9, 16), 10, 45, True), ((9, 16), 16, 45, False), ((9, 16), 10, 49, False), ((), 1, 45, False)],
+)
+def test_only_a_differing_segment_of_a_former_timeline_is_skipped(tmp_path, histories, timeline, code, goes_on):
+    (tmp_path / "pg_wal").mkdir()
+    for each in histories:
+        (tmp_path / f"pg_wal/{each:08X}.history").touch()
+    command = ["sh", PUSH_WAL, "sh", "-c", f"exit {code}", f"pg_wal/{segment(timeline, 57)}"]
+    done = subprocess.run(command, cwd=tmp_path, env={"PATH": os.defpath, "PGHOST": str(tmp_path)}, check=False)
+    assert (done.returncode == 0) == goes_on
+
+
 @pytest.mark.parametrize(("members", "times_given_way"), [(1, 0), (3, 1)])
 def test_a_member_gives_way_only_after_many_rounds_without_a_write(tmp_path, monkeypatch, members, times_given_way):
     monkeypatch.setattr("shoal.recipes.postgres.volume.VOLUME", tmp_path)
