@@ -45,9 +45,9 @@ def test_the_limit_waits_for_room_follows_the_host_and_yields_to_an_administrato
     assert not limit.exists()
     (common / "memory.stat").write_text(f"active_file {300 * MIB}")
     assert not started(common).problems()
-    assert limit.read_text() == str(656 * MIB)
+    assert limit.read_text() == str(560 * MIB)
     started(common, 2000)
-    assert limit.read_text() == str(1644 * MIB)
+    assert limit.read_text() == str(1548 * MIB)
     limit.write_text("123")
     started(common)
     assert limit.read_text() == "123"
@@ -107,15 +107,15 @@ def test_the_largest_stateless_container_goes_first_while_memory_is_short(common
 @pytest.mark.parametrize(
     ("used_mib", "app_mib", "cached_mib", "stalled_percent", "score", "is_killed"),
     [
-        (640, 400, 10, 60, 0, True),
-        (640, 400, 10, 5, 0, False),
+        (540, 400, 10, 60, 0, True),
+        (540, 400, 10, 5, 0, False),
         # a database reads more than its cache holds
-        (560, 400, 90, 60, 0, False),
+        (470, 400, 90, 60, 0, False),
         # a container thrashes at its own limit
-        (450, 400, 10, 60, 0, False),
+        (420, 400, 10, 60, 0, False),
         # the database has the memory
-        (640, 40, 10, 60, 0, False),
-        (640, 400, 10, 60, 800, False),
+        (540, 40, 10, 60, 0, False),
+        (540, 400, 10, 60, 800, False),
     ],
 )
 def test_only_thrashing_that_a_stateless_container_explains_is_ended(

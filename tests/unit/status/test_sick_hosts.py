@@ -50,7 +50,7 @@ def test_who_owns_data_is_killed_last_unless_the_user_says_otherwise(replicas, l
 
 
 def test_the_reserve_of_small_and_large_hosts() -> None:
-    assert [size - pressure.memory_for_containers(size * MIB) // MIB for size in (460, 960, 64_000)] == [230, 304, 1024]
+    assert [size - pressure.memory_for_containers(size * MIB) // MIB for size in (460, 960, 64_000)] == [230, 400, 1024]
     assert [pressure.is_full(95, limit) for limit in (0, 100, 200)] == [False, True, False]
 
 

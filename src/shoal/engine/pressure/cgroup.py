@@ -67,8 +67,7 @@ class Cgroup:
 
         Linux has that since 4.20, unless PSI is switched off, and only in the hierarchy of version 2.
         """
-        text = self._read(UNIFIED, "memory.pressure")
-        return float(found[1]) / 100 if (found := re.match(r"some avg10=([\d.]+)", text)) else 0.0
+        return _stalled_share(self._read(UNIFIED, "memory.pressure"))
 
     def kill(self) -> None:
         """Kill its processes."""
@@ -101,3 +100,15 @@ class Cgroup:
     def _number(self, controller: str, name: str) -> int:
         text = self._read(controller, name).strip()
         return int(text) if text.isdecimal() else 0
+
+
+def stalled_share_of_host() -> float:
+    """Like `Cgroup.stalled_share`, for all programs of the host."""
+    try:
+        return _stalled_share(Path("/proc/pressure/memory").read_text())
+    except OSError:
+        return 0.0
+
+
+def _stalled_share(text: str) -> float:
+    return float(found[1]) / 100 if (found := re.match(r"some avg10=([\d.]+)", text)) else 0.0

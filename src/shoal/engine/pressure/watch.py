@@ -17,7 +17,7 @@ from shoal.core.containers.oom_score import HOG_SCORE, OWN_DATA_SCORE, STATELESS
 from shoal.core.containers.pressure import BACKGROUND_WORK, FAILURE_SECONDS, OF_NODE, REST_OF_HOST, RISK_SECONDS, Owner
 from shoal.core.containers.thrashing import MemoryReading, choose_victim, is_thrashing
 from shoal.engine.pressure.background import BACKGROUND
-from shoal.engine.pressure.cgroup import MEMORY, PIDS, Cgroup
+from shoal.engine.pressure.cgroup import MEMORY, PIDS, Cgroup, stalled_share_of_host
 from shoal.engine.pressure.reserve import HostReserve
 from shoal.engine.runtime.root.rootfs import BACKGROUND_CGROUP, ContainerLayout
 from shoal.lib.rootless import is_rootless
@@ -123,7 +123,8 @@ class PressureWatch:
                 capacity_bytes=capacity_bytes,
                 used_bytes=used_bytes,
                 cached_bytes=common.cached_bytes(),
-                stalled_share=common.stalled_share(),
+                # if the host runs out before the containers' limit, its own programs stall first
+                stalled_share=stalled_share_of_host() if possible_bytes < limit_bytes else common.stalled_share(),
             )
             if is_thrashing(reading):
                 self._end_thrashing(measured, capacity_bytes)
