@@ -187,3 +187,9 @@ def test_a_member_gives_way_only_after_many_rounds_without_a_write(tmp_path, mon
     assert not given_way
     watch.judge()
     assert (len(given_way), alarms) == (times_given_way, [True, False] * times_given_way)
+
+
+@pytest.mark.parametrize(("first_of_next", "expected"), [(256, []), (257, [segment(1, 256)])])
+def test_what_a_former_primary_wrote_after_the_failover_makes_no_hole_and_fills_none(first_of_next, expected):
+    segments = [segment(1, 255), segment(1, 257), *(segment(2, number) for number in range(first_of_next, 260))]
+    assert holes(segments, [backup(1)]) == expected

@@ -112,12 +112,21 @@ def holes(segments: Iterable[str], backups: Sequence[Backup]) -> list[str]:
     """Return the first name of each run of WAL segments that is missing since the oldest backup."""
     needed = sorted({each for each in segments if each >= backups[0].first_segment})
     missing = {each.first_segment for each in backups} - set(needed)
-    for before, after in itertools.pairwise(needed):
+    for before, after in itertools.pairwise(_without_abandoned(needed)):
         # a new timeline repeats the number of the segment in which it began
         if _number(after) > _number(before) + 1:
             log, segment = divmod(_number(before) + 1, SEGMENTS_PER_LOG)
             missing.add(f"{before[:8]}{log:08X}{segment:08X}")
     return sorted(missing)
+
+
+def _without_abandoned(segments: Sequence[str]) -> list[str]:
+    """Leave out what a former primary has archived from the point on at which a later timeline begins."""
+    kept: list[str] = []
+    for segment in reversed(segments):
+        if not kept or _number(segment) < _number(kept[-1]):
+            kept.append(segment)
+    return kept[::-1]
 
 
 def _number(segment: str) -> int:
