@@ -10,8 +10,8 @@ from shoal.model.monitoring import Problem
 from shoal.model.status.finding import listed
 from shoal.model.status.kinds import HOST, MEMORY
 
-# On Debian 12, the kernel, SSH, the daemon and its helpers hold about 300 MiB of a host with 1 GB, and need the pages of
-# their programs beyond that. The share is for the gateway's connections.
+# On Debian 12, the kernel, SSH, the daemon and its helpers hold about 300 MiB of a host with 1 GB, and need the pages
+# of their programs beyond that. The share is for the gateway's connections.
 BASE_RESERVE_BYTES, RESERVE_SHARE, MAX_RESERVE_BYTES = 352 << 20, 0.05, 1 << 30
 # Of the host's process ids. Four containers that leak them still leave some to the database.
 ALL_PROCESSES_SHARE, CONTAINER_PROCESSES_SHARE = 0.85, 0.2
