@@ -117,10 +117,10 @@ def test_a_backup(shop: Machine) -> None:
 
 def test_a_build_that_leaks(shop: Machine) -> None:
     send_program(shop, "buildkitd")
-    kills = "grep -w oom_kill /proc/vmstat"
-    before = shop.run(f"systemctl restart shoald; {kills}")
+    shop.run("systemctl restart shoald")
     with taking_orders(shop):
-        shop.run(f"mkdir /root/context; cd /root/context; printf 'FROM box\\nRUN %s\\n' '{LEAK}' >Dockerfile")
+        shop.run(f"mkdir -p /root/context; cd /root/context; printf 'FROM box\\nRUN %s\\n' '{LEAK}' >Dockerfile")
         # the kernel may choose the builder itself
         print(shop.run("DOCKER_BUILDKIT=0 docker build /root/context || true"))
-    assert shop.run(kills) != before
+        shop.wait_for("shoal status | grep 'killed processes of.*builds'", "it is reported", PATIENCE_SECONDS)
+    assert int(shop.run("cat /sys/fs/cgroup/shoal-*/buildkit/memory.peak"))

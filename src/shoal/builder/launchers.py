@@ -57,12 +57,15 @@ class BuildkitProgram:
         self.root = root
         self.socket = directory / SOCKET_NAME
 
-    async def start(self, settings_file: Path | None = None) -> Path:
-        """Start it and wait until it answers; return its socket. Raises Unavailable."""
+    async def start(self, registry_settings: bytes | None = None) -> Path:
+        """Start it and wait until it answers; return its socket. Raises Unavailable.
+
+        Without `registry_settings`, it reads the host's own file of settings.
+        """
         make_private_directory(self.socket.parent)
         make_private_directory(self.root)
         address = f"unix://{self.socket}"
-        settings = ("--config", str(settings_file)) if settings_file is not None else ()
+        settings = ("--config", str(self._write_settings(registry_settings))) if registry_settings is not None else ()
         with self._log.open("wb") as log:
             process = await asyncio.create_subprocess_exec(
                 *BACKGROUND.prefix(),
@@ -82,6 +85,12 @@ class BuildkitProgram:
             process.kill()
         last = self._log.read_bytes()[-_LOG_BYTES:].decode("utf-8", "replace").strip()
         raise Unavailable(f"{self._program} did not start: {last or 'it wrote nothing'}")
+
+    def _write_settings(self, registry_settings: bytes) -> Path:
+        # the steps of builds would otherwise run outside the containers' limits, and take the host's reserve
+        worker = f'\n[worker.oci]\ndefaultCgroupParent = "{BACKGROUND.cgroup_parent}"\n'
+        (file := self.socket.with_name(SETTINGS_FILE)).write_bytes(registry_settings + worker.encode())
+        return file
 
     async def stop(self) -> None:
         """Stop it, also if an earlier daemon has started it."""

@@ -92,10 +92,10 @@ class NodeBuildkit:
         await asyncio.to_thread(access.write, self._access_directory)
         if socket == self._container_socket:
             await self._start_container(access)
-        elif SETTINGS_FILE in access.files and not (SETTINGS_DIRECTORY / SETTINGS_FILE).exists():
-            await self._program.start(self._access_directory / SETTINGS_FILE)
-        else:
+        elif (SETTINGS_DIRECTORY / SETTINGS_FILE).exists():
             await self._program.start()
+        else:
+            await self._program.start(access.files.get(SETTINGS_FILE, b""))
         self._access = access
         return socket
 

@@ -19,9 +19,12 @@ exec nice -n {NICENESS} "$@"
 
 
 class BackgroundPrograms:
-    """`cgroup`: the directory of their memory cgroup; empty until an engine has started, or if it has no cgroups."""
+    """`cgroup`: the directory of their memory cgroup. `cgroup_parent`: the name of the one that containers share.
 
-    cgroup = ""
+    Both are empty until an engine has started, or if it has no cgroups.
+    """
+
+    cgroup = cgroup_parent = ""
 
     def prefix(self) -> tuple[str, ...]:
         """Return the words to put before a command. The program has the process id that the caller gets."""

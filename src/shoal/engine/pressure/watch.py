@@ -19,7 +19,7 @@ from shoal.core.containers.thrashing import MemoryReading, choose_victim, is_thr
 from shoal.engine.pressure.background import BACKGROUND
 from shoal.engine.pressure.cgroup import MEMORY, PIDS, Cgroup, stalled_share_of_host
 from shoal.engine.pressure.reserve import HostReserve
-from shoal.engine.runtime.root.rootfs import BACKGROUND_CGROUP, ContainerLayout
+from shoal.engine.runtime.root.rootfs import BACKGROUND_CGROUP, BACKGROUND_CGROUPS, ContainerLayout
 from shoal.lib.rootless import is_rootless
 from shoal.model.base import replace
 from shoal.model.containers.container import SERVICE_NAME_LABEL, Container, ContainerConfig, RunStatus
@@ -39,7 +39,7 @@ class PressureWatch:
         self._reserve = HostReserve(layout)
         self._host_kills = _kernel_counter("/proc/vmstat", "oom_kill")
         # by the names of cgroups: the kills that are known
-        self._kills = {BACKGROUND_CGROUP: self._cgroup(BACKGROUND_CGROUP).kills()}
+        self._kills = {name: self._cgroup(name).kills() for name in BACKGROUND_CGROUPS}
         self._uses: dict[Owner, int] = {}
         self._capacity_bytes = layout.host.memory_bytes
         self._hog_id = ""
@@ -55,6 +55,7 @@ class PressureWatch:
         """Watch until cancelled."""
         if not is_rootless():
             BACKGROUND.cgroup = self._cgroup(BACKGROUND_CGROUP).directory(MEMORY)
+            BACKGROUND.cgroup_parent = self._layout.cgroup_parent
         while True:
             self.poll()
             await asyncio.sleep(POLL_SECONDS)
@@ -191,7 +192,7 @@ class PressureWatch:
 
     def _owners(self) -> Iterator[tuple[str, Owner]]:
         yield from ((each.id, _owner_of(each)) for each in self._containers() if each.state.status == RunStatus.RUNNING)
-        yield BACKGROUND_CGROUP, BACKGROUND_WORK
+        yield from ((name, BACKGROUND_WORK) for name in BACKGROUND_CGROUPS)
 
     def _cgroup(self, name: str) -> Cgroup:
         return Cgroup(self._layout.host, self._layout.cgroup(name))

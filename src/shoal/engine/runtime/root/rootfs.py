@@ -39,6 +39,8 @@ _CGROUP_FIRST_WAIT_SECONDS = 0.001
 SECRETS_BYTES = 256 << 20
 # of the programs for builds and backups, beside those of the containers
 BACKGROUND_CGROUP = "background"
+# BuildKit runs the steps of builds below this name, and not in its own cgroup
+BACKGROUND_CGROUPS = (BACKGROUND_CGROUP, "buildkit")
 # The lowest layer of every container, below its image's layers (numbered from 1), provides mount points. If an image
 # lacked them, runc would create them in the container's own layer: a copy of /etc and four files per start.
 MOUNTPOINTS = "0"
@@ -123,7 +125,8 @@ class ContainerLayout:
         """Remove the daemon's empty cgroups."""
         for mount in self.host.cgroup_mounts:
             # a builder that had to be killed may still be in it
-            _remove_cgroup(Path(f"{mount}{self.cgroup_parent}/{BACKGROUND_CGROUP}"))
+            for name in BACKGROUND_CGROUPS:
+                _remove_cgroup(Path(f"{mount}{self.cgroup_parent}/{name}"))
             for name in (self.cgroup_parent, f"/{self.keeper_cgroup}"):
                 with contextlib.suppress(OSError):
                     Path(mount + name).rmdir()
