@@ -27,8 +27,9 @@ PGBENCH = "/usr/lib/postgresql/17/bin/pgbench -U postgres"
 SERVICE = {"environment": {"POSTGRES_USER": "postgres"}}
 ON_M1 = SERVICE | {"deploy": {"placement": {"constraints": ["node.hostname==m1"]}}}
 PLAIN = (
-    "shoal service create -q --name plain_db --constraint node.hostname==m1 --user postgres "
-    f"--mount src=plain,dst=/var/lib/postgresql/data --entrypoint sh {BUILT} -c 'initdb -k && exec postgres'"
+    "shoal service create -q --name plain_db --constraint node.hostname==m1 --env PGUSER=postgres "
+    f"--mount src=plain,dst=/var/lib/postgresql/data --entrypoint sh {BUILT} "
+    "-c 'chown postgres $PGHOST $PGDATA && gosu postgres initdb -k && exec gosu postgres postgres'"
 )
 UNARCHIVED = "select count(*) from pg_ls_archive_statusdir() where name like '%.ready'"
 
