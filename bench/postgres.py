@@ -52,7 +52,7 @@ def compare(site: Site, title: str) -> tuple[str, str]:
 
 def memory(site: Site, service: str) -> str:
     """Return what the processes of a task hold, including the shared buffers and without cached files."""
-    sizes = site.do(f"shoal exec --privileged -u root {service} sh -c 'cat /proc/[0-9]*/smaps_rollup || true'")
+    sizes = site.do(f"shoal exec -u postgres {service} sh -c 'cat /proc/[0-9]*/smaps_rollup || true'")
     kibibytes = sum(map(int, re.findall(r"Pss_(?:Anon|Shmem): +(\d+)", sizes)))
     return f"{kibibytes / 1024:.0f} MiB"
 
