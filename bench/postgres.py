@@ -6,6 +6,7 @@ databases have the same programs and settings, and take turns. All nodes, the cl
 
 from __future__ import annotations
 
+import itertools
 import re
 import statistics
 import sys
@@ -42,12 +43,12 @@ def rate(site: Site, stack: str) -> float:
     return float(re.findall(r"tps = ([\d.]+)", output)[0])
 
 
-def compare(site: Site, title: str) -> tuple[str, str]:
+def compare(site: Site) -> tuple[str, str]:
     pairs = [(rate(site, "shop"), rate(site, "plain")) for _ in range(ROUNDS)]
     ratios = sorted(own / plain for own, plain in pairs)
     own, plain = map(statistics.median, zip(*pairs, strict=True))
     spread = f"{statistics.median(ratios):.2f} ({ratios[0]:.2f} to {ratios[-1]:.2f})"
-    return f"pgbench, {title}", f"{own:.0f} transactions a second beside {plain:.0f}: {spread}"
+    return "pgbench, one member", f"{own:.0f} transactions a second beside {plain:.0f}: {spread}"
 
 
 def memory(site: Site, service: str) -> str:
@@ -73,26 +74,32 @@ def measure(site: Site, scale: int) -> Iterator[tuple[str, str]]:
         site.sql(stack, "checkpoint")
     site.await_archive("shop")
     yield "data", site.sql("shop", "select pg_size_pretty(pg_database_size('postgres'))")
-    yield compare(site, "one member")
+    yield compare(site)
     yield "memory of the plain service", memory(site, "plain_db")
     yield "memory of one member", memory(site, "shop_db")
     copy = site.deployment("copy", {"from": "shop_db"}, **ON_M1)
     yield "deploying a copy, with all data replayed from WAL", duration(site, copy)
     yield "rehearsing a restore from a base backup", duration(site, "shoal service run copy_db-rehearsal rehearsal")
-    yield "deploying an upgrade from 17 to 18", duration(site, site.deployment("copy", {"version": 18}, **ON_M1))
-    assert site.sql("copy", "select count(*) from pgbench_accounts") == str(scale * 100_000)
-    site.do("shoal stack rm --wait copy")
-    yield "going to three members", duration(site, site.deployment("shop", {"members": 3}, **SERVICE))
-    yield compare(site, "three members")
-    yield "memory of the primary of three", memory(site, "shop_db")
-    yield "memory of each etcd", memory(site, "shop_db-etcd")
+    site.do("shoal stack rm --wait copy shop; shoal service rm plain_db")
+
+
+def measure_changes(site: Site, scale: int) -> Iterator[tuple[str, str]]:
+    """Both versions are Debian's: the stand-in's 18 is too old a minor version to load the data of its 17."""
+    site.tag_image("old")
+    site.deploy("old", {"version": 15}, **SERVICE)
+    site.do(f"shoal exec old_db {PGBENCH} -iq -s {scale}")
+    yield "deploying an upgrade from 15 to 17", duration(site, site.deployment("old", {}, **SERVICE))
+    assert site.sql("old", "select count(*) from pgbench_accounts") == str(scale * 100_000)
+    yield "going to three members", duration(site, site.deployment("old", {"members": 3}, **SERVICE))
+    yield "memory of the primary of three", memory(site, "old_db")
+    yield "memory of each etcd", memory(site, "old_db-etcd")
 
 
 def main() -> None:
     scale = int(sys.argv[1]) if sys.argv[1:] else DEFAULT_SCALE
     rows = []
     with tempfile.TemporaryDirectory(dir="/var/tmp") as directory, running_site(Path(directory), 1, 2) as site:
-        for row in measure(site, scale):
+        for row in itertools.chain(measure(site, scale), measure_changes(site, scale)):
             print(*row, sep=": ", file=sys.stderr)
             rows.append(row)
     print_table(["", "measured"], rows)
