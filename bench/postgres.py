@@ -51,9 +51,9 @@ def compare(site: Site) -> tuple[str, str]:
     return "pgbench, one member", f"{own:.0f} transactions a second beside {plain:.0f}: {spread}"
 
 
-def memory(site: Site, service: str) -> str:
+def memory(site: Site, service: str, user: str = "postgres") -> str:
     """Return what the processes of a task hold, including the shared buffers and without cached files."""
-    sizes = site.do(f"shoal exec -u postgres {service} sh -c 'cat /proc/[0-9]*/smaps_rollup || true'")
+    sizes = site.do(f"shoal exec -u {user} {service} sh -c 'cat /proc/[0-9]*/smaps_rollup || true'")
     kibibytes = sum(map(int, re.findall(r"Pss_(?:Anon|Shmem): +(\d+)", sizes)))
     return f"{kibibytes / 1024:.0f} MiB"
 
@@ -92,7 +92,7 @@ def measure_changes(site: Site, scale: int) -> Iterator[tuple[str, str]]:
     assert site.sql("old", "select count(*) from pgbench_accounts") == str(scale * 100_000)
     yield "going to three members", duration(site, site.deployment("old", {"members": 3}, **SERVICE))
     yield "memory of the primary of three", memory(site, "old_db")
-    yield "memory of each etcd", memory(site, "old_db-etcd")
+    yield "memory of each etcd", memory(site, "old_db-etcd", "root")
 
 
 def main() -> None:
