@@ -84,7 +84,7 @@ def measure(site: Site, scale: int) -> Iterator[tuple[str, str]]:
 
 
 def measure_changes(site: Site, scale: int) -> Iterator[tuple[str, str]]:
-    """Both versions are Debian's: the stand-in's 18 is too old a minor version to load the data of its 17."""
+    """Both versions are Debian's: the stand-in's 18, which is conda-forge's, refuses pgbench's tables of its 17."""
     site.tag_image("old")
     site.deploy("old", {"version": 15}, **SERVICE)
     site.do(f"shoal exec old_db {PGBENCH} -iq -s {scale}")
