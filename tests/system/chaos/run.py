@@ -4,12 +4,14 @@
     python -m tests.system.chaos.run --only release,roll_back,clock --steps 9
 
 A seed draws the steps and faults; their timing is the machine's. A failure prints a script that repeats the steps.
+The same command with the same --records continues a run: it counts the seeds that have passed, and runs the others.
 """
 
 from __future__ import annotations
 
 import argparse
 import itertools
+import pickle
 import subprocess
 import sys
 import tempfile
@@ -19,6 +21,7 @@ from concurrent.futures import ProcessPoolExecutor
 from functools import partial
 from pathlib import Path
 
+from shoal.lib.files import write_stream
 from tests.system.chaos.drill import ANY, PROJECT_STEP_NAMES, STEP_NAMES, STEPS_PER_SAMPLE, Result, run_drill
 from tests.system.chaos.recipe import RECIPE_STEPS
 from tests.system.chaos.replicated import REPLICATED_STEPS
@@ -51,6 +54,19 @@ def replay(setup: Setup, script: Path) -> None:
                     elif not request.is_order and request.answer != release:
                         release = request.answer
                         print(f"witness: release {release} answers", flush=True)
+
+
+def run_unless_passed(setup: Setup, plan: list[str], records: Path, keeps_going: bool) -> Result:
+    passed = records / "passed.pickle"
+    if passed.exists():
+        *asked, result = pickle.loads(passed.read_bytes())
+        if asked == [setup, plan]:
+            print(f"seed {setup.seed} has passed in an earlier run", flush=True)
+            return result
+    result = run_drill(setup, plan, records, keeps_going)
+    if not result.broken:
+        write_stream(passed, [pickle.dumps((setup, plan, result))], 0o644)
+    return result
 
 
 def summary(results: list[Result]) -> str:
@@ -123,7 +139,7 @@ def main() -> int:
         return 0
     records = given.records or Path(tempfile.mkdtemp(prefix="shoal-drill-records-"))
     plan = list(itertools.islice(itertools.cycle(given.only), given.steps))
-    drill = partial(run_drill, keeps_going=given.keep_going)
+    drill = partial(run_unless_passed, keeps_going=given.keep_going)
     with ProcessPoolExecutor(given.parallel) as pool:
         results = list(pool.map(drill, setups, itertools.repeat(plan), (records / str(seed) for seed in given.seed)))
     scripts = [result.script for result in results if result.broken]
