@@ -1,4 +1,4 @@
-"""What the path of a bind mount says about its source."""
+"""What the paths of a mount say: about its source, and about its place in the container."""
 
 from __future__ import annotations
 
@@ -30,3 +30,8 @@ def is_data_folder(path: str) -> bool:
 def is_within(path: str, folder: str) -> bool:
     """Whether an absolute path is a folder itself, or below it."""
     return f"{posixpath.normpath(path)}/".startswith(f"{posixpath.normpath(folder).rstrip('/')}/")
+
+
+def mount_point(target: str) -> str:
+    """Return the one spelling of a path in a container. Compare targets only in this form, or a mount hides another."""
+    return posixpath.normpath("/" + target.lstrip("/"))

@@ -6,12 +6,11 @@ would send now. Exceptions are settings for which Docker fills in a default, and
 
 from __future__ import annotations
 
-import posixpath
-
 from shoal.api.views.shared import as_json as docker_shape
 from shoal.core.containers.volume import is_anonymous
 from shoal.core.standalone.links import shown_links
 from shoal.engine.runtime.oci import MASKED_PATHS, READONLY_PATHS, SHM_BYTES, hidden_paths
+from shoal.language.host_paths import mount_point
 from shoal.lib.json_types import Json
 from shoal.model.containers.container import HOST_NETWORK, ContainerConfig, ContainerKind
 from shoal.model.containers.runtimes import RUNC
@@ -191,13 +190,13 @@ def mount_points(config: ContainerConfig, data_root: str) -> list[Json]:
     for bind in standalone.binds:
         _, _, rest = bind.partition(":")
         target, _, mode = rest.partition(":")
-        modes[target.rstrip("/")] = mode
+        modes[mount_point(target)] = mode
     sent = {key.lower(): value for key, value in standalone.host_config.items()}
     for mount in sent.get("mounts") or ():
         # as in Docker, volumes among the mounts may be shared, as far as SELinux is concerned
         of_mount = {key.lower(): value for key, value in mount.items()}
         if str(of_mount.get("type", "")).lower() == "volume":
-            modes.setdefault(str(of_mount.get("target", "")).rstrip("/"), "z")
+            modes.setdefault(mount_point(str(of_mount.get("target", ""))), "z")
     tmpfs = sent.get("tmpfs") or {}
     return [_mount_point(mount, config, data_root, modes) for mount in config.mounts if mount.target not in tmpfs]
 
@@ -211,13 +210,13 @@ def _mount_point(mount: Mount, config: ContainerConfig, data_root: str, modes: d
     elif mount.type == "image":
         view["Name"] = source
         source = config.mounted_images.get(mount.target, "")
-    view |= {"Source": source, "Destination": posixpath.normpath(mount.target)}
+    view |= {"Source": source, "Destination": mount_point(mount.target)}
     if mount.type == "volume":
         view["Driver"] = config.volume_plugins.get(mount.source, "local")
     propagation = mount.bind_options.propagation if mount.bind_options is not None else ""
     default_mode = "z" if mount.type == "volume" and not is_anonymous(mount) else ""
     return view | {
-        "Mode": modes.get(mount.target.rstrip("/")) or default_mode,
+        "Mode": modes.get(mount_point(mount.target)) or default_mode,
         "RW": not mount.read_only and mount.type != "image",
         "Propagation": (propagation or "rprivate") if mount.type in ("bind", "image") else "",
     }

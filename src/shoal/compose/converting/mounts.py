@@ -9,6 +9,7 @@ from shoal.compose.converting.folders import looks_like_folder
 from shoal.compose.loading.cursor import Cursor
 from shoal.compose.loading.paths import check_is_linux_path, split_mount
 from shoal.compose.places import detail_of
+from shoal.language.host_paths import mount_point
 from shoal.language.mounts import PROPAGATIONS, RECURSIVE
 from shoal.language.values import parse_bytes
 from shoal.lib.json_types import Json
@@ -66,7 +67,7 @@ def _may_create(cursor: Cursor) -> bool:
 
 
 def _add(found: dict[str, Json], mount: Json, cursor: Cursor, warn: Callable[[str], None]) -> None:
-    target = mount["Target"].rstrip("/")
+    target = mount_point(mount["Target"])
     earlier = found.get(target)
     if earlier is not None and earlier != mount:
         warn(f"{cursor.where}: replaces the earlier mount of {earlier.get('Source') or earlier['Type']} at {target}")

@@ -13,6 +13,7 @@ from typing import Any
 from shoal.compose.loading.documents import Map, Position, Reset, Seq
 from shoal.compose.loading.paths import split_mount
 from shoal.compose.loading.scalars import scalar_text
+from shoal.language.host_paths import mount_point
 
 # lists of a service that are short for mappings
 _PAIRS = ("environment", "labels", "sysctls", "annotations")
@@ -34,8 +35,8 @@ def _port(value: Any) -> Hashable:
 
 def _mount(value: Any) -> Hashable:
     if isinstance(value, Map):
-        return str(value.get("target", "")).rstrip("/")
-    return ["", *split_mount(str(value))[:2]][-1].rstrip("/")
+        return mount_point(str(value.get("target", "")))
+    return mount_point(["", *split_mount(str(value))[:2]][-1])
 
 
 def _device(value: Any) -> Hashable:

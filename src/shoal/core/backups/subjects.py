@@ -35,6 +35,7 @@ from shoal.core.volumes.homes import Homes
 from shoal.core.volumes.moves.groups import current_node
 from shoal.core.volumes.one_copy import keeps_one_copy
 from shoal.errors import InvalidArgument, NotFound
+from shoal.language.host_paths import mount_point
 from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.model.backups import BACKUPS, DUMP, FILES, STATE, Repository, Snapshot, slot_key
 from shoal.model.base import Struct, replace
@@ -169,7 +170,8 @@ def is_skipped(spec: ServiceSpec, mount: Mount) -> bool:
     """Whether a service says that a mount needs no backup: by its mount point, its source, or its name in the file."""
     words = set(map(normpath, BACKUP_SKIP.of(spec.labels)))
     in_file = mount.source.removeprefix(f"{spec.labels.get(NAMESPACE_LABEL)}_")
-    return not words.isdisjoint(normpath(each) for each in ("all", mount.target, mount.source, in_file) if each)
+    names = ("all", mount_point(mount.target), mount.source, in_file)
+    return not words.isdisjoint(normpath(each) for each in names if each)
 
 
 def _has_own_settings(spec: ServiceSpec) -> bool:

@@ -11,6 +11,7 @@ from collections.abc import Sequence
 
 from shoal.core.containers.tmpfs import check_tmpfs_options
 from shoal.errors import InvalidArgument, Unimplemented
+from shoal.language.host_paths import mount_point
 from shoal.language.image_reference import is_image_reference
 from shoal.model.base import replace
 from shoal.model.containers.spec import (
@@ -136,7 +137,7 @@ def validate_container(spec: ContainerSpec) -> None:
 
 def check_mount(mount: Mount) -> None:
     """Reject mounts that every node would refuse when it creates the container. Raises InvalidArgument."""
-    if not mount.target.startswith("/") or mount.target == "/":
+    if not mount.target.startswith("/") or mount_point(mount.target) == "/":
         raise InvalidArgument(f'invalid mount target, must be an absolute path below the root: "{mount.target}"')
     if mount.type == "bind" and not mount.source.startswith("/"):
         raise InvalidArgument(f"invalid bind mount source, must be an absolute path: {mount.source}")

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 
 from shoal.errors import InvalidArgument, Unimplemented
-from shoal.language.host_paths import is_data_folder, is_within
+from shoal.language.host_paths import is_data_folder, is_within, mount_point
 from shoal.model.base import replace
 from shoal.model.containers.container import ContainerConfig
 from shoal.model.containers.spec import Driver, Mount, VolumeOptions
@@ -91,8 +91,8 @@ def with_names(config: ContainerConfig, of_image: Iterable[str], make_name: Call
         of_image: mount points of the image's volumes.
         make_name: returns a new name on each call.
     """
-    covered = {mount.target.rstrip("/") for mount in config.mounts}
-    requested = [Mount(type="volume", target=target) for target in of_image if target.rstrip("/") not in covered]
+    covered = {mount_point(mount.target) for mount in config.mounts}
+    requested = [Mount(type="volume", target=target) for target in of_image if mount_point(target) not in covered]
     return replace(config, mounts=tuple(_with_name(mount, make_name) for mount in (*config.mounts, *requested)))
 
 
@@ -114,8 +114,8 @@ def accompanying_volumes(config: ContainerConfig) -> dict[str, str]:
     lasting = [each.target for each in config.mounts if each.source and not each.read_only and not is_anonymous(each)]
 
     def accompanies(target: str) -> bool:
-        parent = posixpath.dirname(target.rstrip("/"))
-        return any(is_within(each, target) or posixpath.dirname(each.rstrip("/")) == parent != "/" for each in lasting)
+        parent = posixpath.dirname(mount_point(target))
+        return any(is_within(each, target) or posixpath.dirname(mount_point(each)) == parent != "/" for each in lasting)
 
     return {target: name for target, name in anonymous_volumes(config).items() if accompanies(target)}
 

@@ -9,6 +9,7 @@ from collections.abc import Iterable
 from shoal.core.containers.tmpfs import check_tmpfs_options
 from shoal.core.containers.validate import MOUNT_TYPES, PROPAGATIONS, check_subpath
 from shoal.errors import InvalidArgument
+from shoal.language.host_paths import mount_point
 from shoal.model.base import replace
 from shoal.model.containers.requests import HostConfig
 from shoal.model.containers.spec import BindOptions, ImageOptions, Mount, TmpfsOptions, VolumeOptions
@@ -43,12 +44,12 @@ def requested_mounts(host: HostConfig, volumes: Iterable[str]) -> tuple[Mount, .
     taken: set[str] = set()
     for mount in mounts:
         _check_mount(mount)
-        target = mount.target.rstrip("/")
+        target = mount_point(mount.target)
         if target in taken:
             raise InvalidArgument(f"Duplicate mount point: {mount.target}")
         taken.add(target)
     # another mount on the same target replaces the anonymous volume: `-v name:/data` with an image that declares /data
-    bare = [Mount(type="volume", target=target) for target in volumes if target.rstrip("/") not in taken]
+    bare = [Mount(type="volume", target=target) for target in volumes if mount_point(target) not in taken]
     for mount in bare:
         _check_mount(mount)
     return (*mounts, *bare)
@@ -129,14 +130,14 @@ def mounts_with(mounts: tuple[Mount, ...], others: Iterable[tuple[Iterable[Mount
     On the same target, the last of the other containers wins. Its mount gives way to a requested one, but replaces an
     anonymous volume, which would hide its data.
     """
-    taken = {mount.target.rstrip("/") for mount in mounts if not _is_anonymous(mount)}
+    taken = {mount_point(mount.target) for mount in mounts if not _is_anonymous(mount)}
     found = {
-        mount.target.rstrip("/"): _shared(mount, read_only)
+        mount_point(mount.target): _shared(mount, read_only)
         for each, read_only in others
         for mount in each
-        if mount.type in ("volume", "bind") and mount.target.rstrip("/") not in taken
+        if mount.type in ("volume", "bind") and mount_point(mount.target) not in taken
     }
-    kept = (mount for mount in mounts if not (_is_anonymous(mount) and mount.target.rstrip("/") in found))
+    kept = (mount for mount in mounts if not (_is_anonymous(mount) and mount_point(mount.target) in found))
     return (*kept, *found.values())
 
 

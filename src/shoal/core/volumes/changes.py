@@ -11,6 +11,7 @@ from shoal.core.containers.volume import LOCAL_DRIVER, options_text
 from shoal.core.services.data_sources import may_hold_data
 from shoal.core.tasks.data_texts import source_text
 from shoal.core.view import SwarmView
+from shoal.language.host_paths import mount_point
 from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.model.containers.spec import Driver, Mount
 from shoal.model.containers.volume import Volume
@@ -116,7 +117,7 @@ def replaced_volumes(before: ServiceSpec, after: ServiceSpec) -> list[str]:
 def _data_by_target(spec: ServiceSpec) -> dict[str, str]:
     container = spec.task_template.container_spec
     written = filter(may_hold_data, container.mounts if container else ())
-    return {mount.target: mount.source for mount in (*_named_mounts(spec), *written)}
+    return {mount_point(mount.target): mount.source for mount in (*_named_mounts(spec), *written)}
 
 
 def ignored_volume_options(before: ServiceSpec, after: ServiceSpec) -> list[str]:

@@ -8,6 +8,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from shoal.core.copies.catalog import Catalog
 from shoal.core.view import SwarmView
 from shoal.core.volumes.sharing import mounts_of, stack_label
+from shoal.language.host_paths import mount_point
 from shoal.model.actions import Action
 from shoal.model.base import Spec
 from shoal.model.deployments import STACK_FOLDERS, RelativeFolder, StackFolders
@@ -55,8 +56,9 @@ def _earlier_paths(view: SwarmView, catalog: Catalog, folder: RelativeFolder) ->
     """Yield the paths that a deployment without a record may have given a folder, the latest first."""
     ending = "".join(f"/{part}" for part in folder.name.split("/") if part not in (".", ".."))
     if (service := view.service_named(folder.service)) is not None:
-        mounts = sorted(mounts_of(service.spec, "bind"), key=lambda each: each.target != folder.target)
-        paths = [each.source for each in mounts if each.target == folder.target or each.source == folder.path]
+        mounts = list(mounts_of(service.spec, "bind"))
+        paths = [each.source for each in mounts if mount_point(each.target) == mount_point(folder.target)]
+        paths += [each.source for each in mounts if each.source == folder.path]
     else:
         users = sorted((user for _, user in catalog.used_by(folder.service)), key=lambda each: -each.generation)
         paths = [user.source for user in users if ending]

@@ -34,6 +34,7 @@ from shoal.core.volumes.homes import may_run_on
 from shoal.core.volumes.moves.groups import may_be_running
 from shoal.core.volumes.one_copy import keeps_one_copy
 from shoal.core.volumes.sharing import stack_label
+from shoal.language.host_paths import mount_point
 from shoal.model.base import Struct, replace
 from shoal.model.containers.spec import ContainerSpec, Mount
 from shoal.model.deployments import Remark
@@ -214,8 +215,12 @@ def _new_predecessors(view: SwarmView, service: Service) -> Iterator[str]:
     gained = {source: mount for source, mount in _written(service).items() if source not in before}
     for other in view.services() if gained else ():
         for source, mount in exclusive_mounts(other.spec, other.id, 1).items():
-            if source in gained and _is_similar(service.spec, other.spec, gained[source].target == mount.target):
+            if source in gained and _is_similar(service.spec, other.spec, _has_same_place(gained[source], mount)):
                 yield other.id
+
+
+def _has_same_place(one: Mount, other: Mount) -> bool:
+    return mount_point(one.target) == mount_point(other.target)
 
 
 def _is_similar(new: ServiceSpec, old: ServiceSpec, has_same_target: bool) -> bool:

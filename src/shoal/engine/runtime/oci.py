@@ -20,6 +20,7 @@ from shoal.engine.runtime.rootless import without_root
 from shoal.engine.runtime.seccomp import custom_profile, default_profile
 from shoal.engine.runtime.users import ProcessUser
 from shoal.errors import InvalidArgument, ShoalError, Unimplemented
+from shoal.language.host_paths import mount_point
 from shoal.lib.rootless import id_count, is_rootless
 from shoal.model.base import Struct, replace
 from shoal.model.containers.container import (
@@ -219,7 +220,7 @@ def _unsigned(limit: int) -> int:
 
 
 def _check_mount(mount: Mount, host: Host) -> None:
-    if not mount.target.startswith("/") or mount.target.rstrip("/") == "":
+    if not mount.target.startswith("/") or mount_point(mount.target) == "/":
         raise InvalidArgument(f'invalid mount target "{mount.target}": must be an absolute path other than /')
     if mount.type in {"npipe", "cluster"}:
         raise Unimplemented(f"mounts of type {mount.type} are not supported by this node")
@@ -448,7 +449,7 @@ def _shared_memory(config: ContainerConfig, shared: str) -> list[dict[str, Any]]
 
 def _requested_mount(mount: Mount, places: ContainerPaths, host: Host) -> dict[str, Any]:
     access = "ro" if mount.read_only or mount.type == "image" else "rw"
-    target = "/" + "/".join(part for part in mount.target.split("/") if part and part != ".")
+    target = mount_point(mount.target)
     if mount.type == "tmpfs":
         options = ["nosuid", "nodev", "noexec", access]
         if mount.tmpfs_options is not None:

@@ -57,6 +57,18 @@ def test_anonymous_volumes_get_names_unless_a_mount_covers_them() -> None:
     assert list(volume_requests(config)) == ["first", "db", "second"]
 
 
+SPELLINGS = ("/var/db", "/var/db/", "/var//db", "//var/db", "/var/db/.", "/var/lib/../db")
+
+
+@pytest.mark.parametrize("of_image", SPELLINGS)
+@pytest.mark.parametrize("mounted", SPELLINGS)
+def test_no_spelling_of_a_path_lets_one_mount_hide_another(of_image: str, mounted: str) -> None:
+    config = with_names(asked({"Binds": [f"db:{mounted}"]}), (of_image,), lambda: "anonymous")
+    assert [each.source for each in config.mounts] == ["db"]
+    with pytest.raises(InvalidArgument, match="Duplicate mount point"):
+        asked({"Binds": [f"db:{mounted}", f"other:{of_image}"]})
+
+
 def test_a_volume_name_must_fit_a_directory_name() -> None:
     with pytest.raises(InvalidArgument, match="too long"):
         check_volume("v" * 256, {})

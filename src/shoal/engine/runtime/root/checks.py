@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any
 
 from shoal.errors import InvalidArgument
+from shoal.language.host_paths import mount_point
 from shoal.lib.disk import syscalls
 
 SYSTEM_DIRECTORIES = ("dev", "proc", "sys")
@@ -50,10 +51,10 @@ def check_spec(root: Path, spec: Mapping[str, Any], image_volumes: Iterable[str]
     Raises:
         InvalidArgument: names the path, and where it leads.
     """
-    of_image = {_clean(target) for target in image_volumes}
+    of_image = {mount_point(target) for target in image_volumes}
     mounted: dict[str, Path | None] = {"/": root}
     for mount in spec["mounts"]:
-        requested = _clean(mount["destination"])
+        requested = mount_point(mount["destination"])
         found = _resolve(mounted, requested)
         # a user may mount something on /dev on purpose
         is_meant = found == requested and requested not in of_image
@@ -89,15 +90,11 @@ def _is_below(path: str, directory: str) -> bool:
     return f"{path}/".startswith(f"{directory.rstrip('/')}/")
 
 
-def _clean(path: str) -> str:
-    return posixpath.normpath(f"/{path}").replace("//", "/")
-
-
 def _resolve(mounted: Mapping[str, Path | None], path: str) -> str:
     """Return a path without symbolic links, as it will be once `mounted` is; None stands for a new filesystem."""
     left, found, links = path.split("/")[::-1], "/", 0
     while left:
-        step = _clean(f"{found}/{left.pop()}")
+        step = mount_point(f"{found}/{left.pop()}")
         if step.startswith("/proc/"):
             # only the kernel knows where links lead from here, and so where `..` does
             return "/".join([step, *reversed(left)])

@@ -11,6 +11,7 @@ from pathlib import Path
 from shoal.engine.runtime.root.rootfs import MOUNT_SOURCES, ContainerLayout, layer_paths
 from shoal.engine.runtime.root.volume_filling import fill_if_empty, settle_filling
 from shoal.errors import InvalidArgument, NotFound, ShoalError
+from shoal.language.host_paths import mount_point
 from shoal.lib.disk import syscalls
 from shoal.lib.rootless import overlay_options
 from shoal.model.containers.container import ContainerConfig, ImageRecord
@@ -32,8 +33,8 @@ def make_volumes(
     `fills`: fill empty ones from the image, which happens only until the first start: a container may delete its data.
     """
     wanted = {mount.target: mount for mount in config.mounts if mount.type == "volume"}
-    covered = {mount.target.rstrip("/") for mount in config.mounts}
-    anonymous = [target for target in image.volumes if target.rstrip("/") not in covered]
+    covered = {mount_point(mount.target) for mount in config.mounts}
+    anonymous = [target for target in image.volumes if mount_point(target) not in covered]
     result: dict[str, str] = {}
     for number, target in enumerate([*wanted, *anonymous]):
         mount = wanted.get(target, Mount(type="volume", target=target))
