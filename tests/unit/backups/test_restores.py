@@ -44,6 +44,16 @@ def test_the_choice_of_a_snapshot() -> None:
             restores.choose_snapshot(snapshots, "data", wanted, False, "own")
 
 
+def test_a_restore_names_what_the_same_backup_has_besides() -> None:
+    def warnings(*volumes: str) -> list[str]:
+        move = Move(id="move", volumes=volumes, source_id="a", target_id="a", started_at_ns=0)
+        return restores.partial_restore_warnings(move, SNAPSHOTS[0], (*SNAPSHOTS, snapshot("o1", "other", slot=2)))
+
+    (warning,) = warnings("data")
+    assert warning.endswith("shoal volume restore --snapshot w1 wal")
+    assert warnings("data", "wal") == []
+
+
 def test_the_data_of_a_swarm_that_shares_the_repository_is_never_taken_by_accident() -> None:
     own, staging = snapshot("d1", swarm_id="own"), snapshot("d2", swarm_id="staging")
     assert restores.choose_snapshot((own, staging), "data", "", False, "own") == own

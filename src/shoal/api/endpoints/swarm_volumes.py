@@ -57,11 +57,12 @@ async def move(request: web.Request) -> web.Response:
 
 
 async def restore(request: web.Request) -> web.Response:
-    """Begin to restore a volume; return the id of the move that does it."""
+    """Begin to restore a volume; return the id of the move that does it, and warnings."""
     from shoal.manager.volumes.requests import begin_restore
 
     body = await read_body(request, RestoreVolumeRequest)
-    return json_response({"ID": (await begin_restore(await _work(request), _name(request), body)).id}, 202)
+    move, warnings = await begin_restore(await _work(request), _name(request), body)
+    return json_response({"ID": move.id, "Warnings": warnings}, 202)
 
 
 async def begin_import(request: web.Request) -> web.Response:

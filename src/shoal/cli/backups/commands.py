@@ -9,6 +9,7 @@ import click
 
 from shoal.cli.grammar import command, flag
 from shoal.cli.node_lookup import resolve
+from shoal.cli.services.sending import print_warnings
 from shoal.cli.session import Column, connect, fail_with, print_list
 from shoal.cli.volumes.listing import ago
 from shoal.cli.volumes.progress import Display, answers, follow_move, full_name, print_replaced, volume_path
@@ -142,11 +143,12 @@ def restore(name: str, detach: bool | None, **given: str | None) -> None:
     client = connect()
     body = {field.capitalize(): value or "" for field, value in given.items()}
     body["To"] = full_name(body["To"])
-    move_id = client.post(volume_path(name, "restore"), {**body, "Node": resolve(client, body["Node"])})["ID"]
+    begun = client.post(volume_path(name, "restore"), {**body, "Node": resolve(client, body["Node"])})
+    print_warnings(begun)
     if detach:
         click.echo(name)
         return
-    move = follow_move(client, move_id)
+    move = follow_move(client, begun["ID"])
     for volume, snapshot_id in move["Snapshots"].items():
         click.echo(f"Restored {volume} on {move['Target']} from snapshot {snapshot_id[:SHORT_ID_CHARACTERS]}.")
     print_replaced(move)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Collection, Iterable, Sequence
 from posixpath import normpath
 
@@ -149,6 +150,16 @@ def new_restore(
     ):
         raise Conflict(f"cannot restore volume {volume}: {obstacle}")
     return replace(draft, volumes=tuple(sorted(ids)), snapshots=ids, slots=group.slots)
+
+
+def partial_restore_warnings(move: Move, chosen: Snapshot, snapshots: Iterable[Snapshot]) -> list[str]:
+    """Name what was saved together with the chosen snapshot, and stays as it is. The service may need both to match."""
+    return [
+        f"warning: {each.volume} was saved together with {chosen.volume}, but keeps its present data; "
+        f"to restore it too: shoal volume restore --snapshot {each.id[:8]} {shlex.quote(each.volume)}"
+        for each in snapshots
+        if (each.run, each.slot, each.kind) == (chosen.run, chosen.slot, FILES) and each.volume not in move.volumes
+    ]
 
 
 def _check_can_load(view: SwarmView, loader: Subject, volume: str, target: Node) -> None:

@@ -72,8 +72,8 @@ async def begin_move(work: DataWork, volume: str, request: MoveRequest) -> Move:
     return await work.store.update(plan)
 
 
-async def begin_restore(work: DataWork, volume: str, request: RestoreVolumeRequest) -> Move:
-    """Store a restore, once its node has opened the repository and found the snapshot."""
+async def begin_restore(work: DataWork, volume: str, request: RestoreVolumeRequest) -> tuple[Move, list[str]]:
+    """Store a restore, once its node has opened the repository and found the snapshot. Also return warnings."""
     view, move_id = work.store.view, work.ids.new()
     volume, replaced = saved_and_restored_names(view, volume)
     name = restores.known_spelling(view, request.to) or replaced
@@ -100,7 +100,8 @@ async def begin_restore(work: DataWork, volume: str, request: RestoreVolumeReque
         move = restores.new_restore(view, draft, chosen, snapshots, node, found.folders)
         return Planned(requests.beginning(view, move), move)
 
-    return await work.store.update(plan)
+    move = await work.store.update(plan)
+    return move, restores.partial_restore_warnings(move, chosen, snapshots) if name == replaced else []
 
 
 async def accept_copy(work: DataWork, volume: str, node_reference: str, actor: str) -> None:
