@@ -108,11 +108,16 @@ def prepare_deployment(given: dict[str, Any], name: str, *, will_deploy: bool = 
 def _pruned(project: Project, stack: Stack, current: CurrentStack, wanted: bool | None) -> list[str]:
     """Return the services to remove. As with Compose, one that only lacks its profile is no orphan."""
     prunes = is_switched_on(project.variables, "COMPOSE_REMOVE_ORPHANS") if wanted is None else wanted
-    orphans = [each for each in current.by_kind["service"] if prunes and each not in stack.services]
+    orphans = [each for each in current.by_kind["service"] if each not in stack.services]
+    inactive = {scoped_name(stack.name, each) for each in project.inactive_services}
+    if not prunes:
+        if left := [each for each in orphans if each not in inactive]:
+            warning = f"not in the files, but left as they are: {', '.join(left)}; --prune removes such services"
+            click.echo(f"warning: {warning}", err=True)
+        return []
     if not stack.services:
         # the deployment refuses that
         return orphans
-    inactive = {scoped_name(stack.name, each) for each in project.inactive_services}
     for name in sorted(inactive.intersection(orphans)):
         click.echo(f"Keeping service {name}, whose profile is inactive; `shoal service rm {name}` removes it")
     return [each for each in orphans if each not in inactive]

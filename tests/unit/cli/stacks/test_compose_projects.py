@@ -76,7 +76,9 @@ def test_a_service_of_an_inactive_profile_is_no_orphan(swarm, write):
     write({"compose.yaml": text + "  c: {image: good}", ".env": "COMPOSE_REMOVE_ORPHANS=true"})
     deploy(swarm, "--profile", "tools")
     write({"compose.yaml": text})
-    assert "Removing" not in deploy(swarm, "--prune=false").out
+    done = deploy(swarm, "--prune=false")
+    assert "Removing" not in done.out
+    assert "left as they are: shop_c; --prune removes" in done.err
     deploy(swarm)
     assert sorted(each.spec.name for each in swarm.view.services()) == ["shop_a", "shop_b"]
 
