@@ -86,6 +86,22 @@ def test_a_check_that_takes_too_long_is_killed_and_counts(daemon, docker):
     assert "dockerexec: unhealthy container" in str(states(docker, "hangs"))
 
 
+def test_a_killed_check_leaves_no_orphan_to_the_main_process(daemon, docker):
+    """PostgreSQL would take one for a crash. `sleep` collects none, so each would stay as a zombie."""
+    late, running = (
+        docker("run", "-d", "--health-cmd", "sleep 700 | cat; true", "--health-interval", "100ms", "--health-timeout",
+               timeout, *SLEEP).strip()
+        for timeout in ("300ms", "90s")
+    )  # fmt: skip
+    wait_for(lambda: len(shown(docker, "inspect", late)["State"]["Health"]["Log"] or ()) > 2, "checks have timed out")
+    wait_for(lambda: "sleep 700" in docker("top", running), "a check runs")
+    daemon.stop()
+    daemon.start()
+    for container in (late, running):
+        assert "1" not in docker("exec", container, "ps", "-o", "ppid").split()
+    docker("rm", "--force", late, running)
+
+
 def test_a_check_that_ends_with_its_container_counts_for_nothing(daemon, docker):
     containers = [
         docker("run", "-d", "--health-cmd", "sleep 700", "--health-interval", "100ms", "--health-timeout", "90s",

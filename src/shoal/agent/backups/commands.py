@@ -4,14 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import os
-import signal
 from collections.abc import Awaitable, Callable
-from pathlib import Path
 from typing import IO
 
 from shoal.core.backups.dump import dump_arguments
 from shoal.engine.protocol import ContainerStream, Engine
+from shoal.engine.streams.process_tree import kill_tree
 from shoal.errors import Conflict, NotFound
 from shoal.lib.supervise import cancel_and_wait
 from shoal.lib.threads import STREAM_THREADS, uninterrupted
@@ -20,7 +18,6 @@ from shoal.model.containers.streams import ExecConfig
 MAX_COMMAND_SECONDS = 6 * 3600.0
 MAX_COMPLAINT_BYTES = 500
 INPUT_CHUNK_BYTES = 256 << 10
-MAX_KILL_ROUNDS = 25
 EXIT_PERIOD_SECONDS = 0.02
 
 
@@ -96,37 +93,7 @@ async def _end(
     stream = await starting
     with contextlib.suppress(NotFound):
         if (record := engine.execs.get(exec_id)).running and record.pid:
-            await _kill_tree(record.pid)
+            await kill_tree(record.pid)
     await cancel_and_wait(feeding)
     if stream is not None:
         await stream.close()
-
-
-async def _kill_tree(root_pid: int) -> None:
-    """Kill a process with its descendants.
-
-    Children go first, so that their parents collect them. An orphan would go to the container's main process, and
-    PostgreSQL takes any child that was killed for a crash, and drops all connections.
-    """
-    for rounds_left in reversed(range(MAX_KILL_ROUNDS)):
-        parents = await asyncio.to_thread(_process_tree, root_pid)
-        if not parents:
-            return
-        # a loop may keep starting new children
-        for pid in parents.keys() - set(parents.values() if rounds_left else ()):
-            with contextlib.suppress(ProcessLookupError):
-                os.kill(pid, signal.SIGKILL)
-        await asyncio.sleep(EXIT_PERIOD_SECONDS)
-
-
-def _process_tree(root_pid: int) -> dict[int, int]:
-    """Return a process, its descendants and the rest of its session, each with its parent. Blocking."""
-    relatives: dict[int, tuple[int, int]] = {}
-    for path in Path("/proc").glob("[0-9]*"):
-        with contextlib.suppress(OSError, ValueError):
-            _state, parent, _group, session = (path / "stat").read_bytes().rpartition(b")")[2].split()[:4]
-            relatives[int(path.name)] = int(parent), int(session)
-    tree = {root_pid}
-    while more := {pid for pid, others in relatives.items() if tree.intersection(others)} - tree:
-        tree |= more
-    return {pid: relatives[pid][0] for pid in tree if pid in relatives}

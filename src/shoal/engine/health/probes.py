@@ -13,7 +13,6 @@ import asyncio
 import contextlib
 import json
 import os
-import signal
 from pathlib import Path
 
 from shoal.engine.health.probe_pipes import ProbePipes
@@ -23,9 +22,11 @@ from shoal.engine.runtime.root.checks import check_command
 from shoal.engine.runtime.root.rootfs import ContainerLayout
 from shoal.engine.runtime.start_errors import exec_error_text
 from shoal.engine.streams.execs import make_process
+from shoal.engine.streams.process_tree import kill_tree
 from shoal.errors import InvalidArgument, ShoalError, Unavailable
 from shoal.lib.disk.trees import remove_tree
 from shoal.lib.ids import Ids
+from shoal.lib.threads import uninterrupted
 from shoal.model.base import Struct
 from shoal.model.containers.container import Container
 from shoal.model.containers.streams import ExecConfig
@@ -58,12 +59,10 @@ class _Process:
         self.born = 0
         self.ended: asyncio.Future[int] = asyncio.get_running_loop().create_future()
 
-    def kill(self) -> None:
-        """Kill the process and its process group."""
-        if not self.ended.done() and self.born and start_time(self.pid) == self.born:
-            for send in (os.killpg, os.kill):
-                with contextlib.suppress(ProcessLookupError):
-                    send(self.pid, signal.SIGKILL)
+    async def kill(self) -> None:
+        """Kill the process and what it has started."""
+        if self.born and start_time(self.pid) == self.born:
+            await uninterrupted(kill_tree(self.pid))
 
 
 class Probes:
@@ -103,11 +102,10 @@ class Probes:
         remove_tree(self._directory / key)
 
     def stop_prober(self, key: str) -> None:
-        """Stop the prober of a container that is no longer checked."""
+        """Stop the prober of a container that is no longer checked. It is idle, and exits at the end of its input."""
         self._without_prober.discard(key)
         prober = self._probers.pop(key, None)
         if prober is not None:
-            prober.kill()
             prober.pipes.close()
 
     async def run(self, container: Container, key: str, timeout_seconds: float) -> ProbeResult:
@@ -128,14 +126,18 @@ class Probes:
             code = answered.result() if answered.done() else prober.ended.result()
             return ProbeResult(code=code, output=prober.pipes.pop_output())
         except TimeoutError:
-            prober.kill()
+            # what the shell says about its killed children is not the command's output
+            output = prober.pipes.pop_output()
+            await prober.kill()
             await asyncio.shield(prober.ended)
-            return ProbeResult(code=None, output=prober.pipes.pop_output())
+            return ProbeResult(code=None, output=output)
         finally:
-            if not answered.done():
-                # killed, exited or abandoned half-way: start a new one
-                self.stop_prober(key)
+            is_usable = answered.done() and not prober.ended.done()
             answered.cancel()
+            if not is_usable:
+                # killed, exited or abandoned half-way: start a new one
+                await prober.kill()
+                self.stop_prober(key)
 
     async def _prober(self, container: Container, key: str) -> _Process | None:
         """Return the container's prober, starting it if necessary; None if it can't have one."""
@@ -161,13 +163,13 @@ class Probes:
                 code = await asyncio.shield(process.ended)
             return ProbeResult(code=code, output=process.pipes.pop_output())
         except TimeoutError:
-            process.kill()
+            await process.kill()
             # the next probe must not add to a hanging one
             await asyncio.shield(process.ended)
             return ProbeResult(code=None, output=process.pipes.pop_output())
         finally:
-            process.kill()
-            process.pipes.close()
+            with contextlib.closing(process.pipes):
+                await process.kill()
 
     async def _start(self, container: Container, key: str, name: str) -> _Process:
         directory = self._directory / key / name
@@ -211,7 +213,6 @@ class Probes:
         """Reconcile with a new keeper: the results of running probes are lost, and probers are started again."""
         for process_id, process in list(self._processes.items()):
             if process_id not in known and not process.ended.done():
-                process.kill()
                 process.ended.set_exception(Unavailable("the keeper died during the probe"))
                 # the request itself may have reported this already
                 process.ended.exception()

@@ -1,0 +1,42 @@
+"""Ends a command that runs in a container, without disturbing the container's main process."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import signal
+from pathlib import Path
+
+MAX_KILL_ROUNDS = 25
+ROUND_SECONDS = 0.02
+
+
+async def kill_tree(root_pid: int) -> None:
+    """Kill a process with its descendants.
+
+    Children go first, so that their parents collect them. An orphan would go to the container's main process, and
+    PostgreSQL takes any child that was killed for a crash, and drops all connections.
+    """
+    for rounds_left in reversed(range(MAX_KILL_ROUNDS)):
+        parents = await asyncio.to_thread(_process_tree, root_pid)
+        if not parents:
+            return
+        # a loop may keep starting new children
+        for pid in parents.keys() - set(parents.values() if rounds_left else ()):
+            with contextlib.suppress(ProcessLookupError):
+                os.kill(pid, signal.SIGKILL)
+        await asyncio.sleep(ROUND_SECONDS)
+
+
+def _process_tree(root_pid: int) -> dict[int, int]:
+    """Return a process, its descendants and the rest of its session, each with its parent. Blocking."""
+    relatives: dict[int, tuple[int, int]] = {}
+    for path in Path("/proc").glob("[0-9]*"):
+        with contextlib.suppress(OSError, ValueError):
+            _state, parent, _group, session = (path / "stat").read_bytes().rpartition(b")")[2].split()[:4]
+            relatives[int(path.name)] = int(parent), int(session)
+    tree = {root_pid}
+    while more := {pid for pid, others in relatives.items() if tree.intersection(others)} - tree:
+        tree |= more
+    return {pid: relatives[pid][0] for pid in tree if pid in relatives}
