@@ -1,0 +1,155 @@
+"""A swarm of the previous release with every kind of data is upgraded under the witness, with default settings."""
+
+from __future__ import annotations
+
+import json
+import time
+from collections import Counter
+
+import pytest
+
+from tests.system.chaos.replicated import DEPLOY, prepare_shop
+from tests.system.chaos.stage import Setup, Stage, running_stage
+from tests.system.chaos.witness.evidence import Evidence, Period, Request
+from tests.system.chaos.witness.visitor import AUTHORITY, read_news
+from tests.system.daemon import wait_for, write_shoal_program
+from tests.system.releases import PREVIOUS, upgrade
+from tests.system.test_upgrade import leader_of
+
+pytestmark = [pytest.mark.root, pytest.mark.long]
+
+WITH_TOKEN = 'nsenter --net="$OUTSIDE" env SHOAL_TOKEN="$(cat token)"'
+DEPLOY_FILES = "shoal stack deploy --wait --resolve-image never -c files.yaml files"
+DEPLOY_BLOG = f"{WITH_TOKEN} shoal stack deploy --resolve-image never -c blog.yaml blog"
+TASKS = "docker service ls -q | xargs docker service ps --format '{{.Name}} {{.ID}} {{.Node}} {{.CurrentState}}'"
+IN_EACH_CONTAINER = "for n in $MANAGERS; do on $n docker ps -q -f name=%s | on $n xargs -rI@ docker exec @ %s; done"
+UPDATE_STATE = "docker service inspect -f '{{.UpdateStatus.State}}' blog_web"
+BOX = {"image": "busybox", "init": True, "command": ["sleep", "9999999"]}
+BACKED_UP = {"labels": {"shoal.backup.repository": "backups"}}
+FILES = {
+    "services": {
+        "folder": {**BOX, "volumes": ["./uploads:/data"], "deploy": BACKED_UP},
+        "volume": {**BOX, "volumes": ["notes:/data"], "deploy": BACKED_UP},
+        "copies": {**BOX, "volumes": ["own:/data"], "deploy": {"replicas": 3}},
+    },
+    "volumes": {"notes": {}, "own": {}},
+}
+
+
+def blog(*command: str) -> str:
+    deploy = {"replicas": 3, "labels": {"shoal.https": "blog.localhost", "shoal.https.port": "80"}}
+    return json.dumps({"services": {"web": {**BOX, "command": command, "deploy": deploy}}})
+
+
+class Swarm:
+    def __init__(self, stage: Stage) -> None:
+        self._stage, self._evidence = stage, Evidence()
+        self._handovers: list[Period] = []
+
+    def do(self, line: str) -> str:
+        command = self._stage.shell.run(line)
+        assert command.succeeded, str(command)
+        return command.output
+
+    def requests(self, since: float = 0) -> list[Request]:
+        read_news(self._stage.visits, self._evidence)
+        return [each for each in self._evidence.requests if each.began >= since]
+
+    def await_orders(self) -> None:
+        since = time.monotonic()
+        wait_for(lambda: sum(each.is_order and each.succeeded for each in self.requests(since)) > 5, "orders", 120)
+
+    def prepare_restart(self, node: str) -> None:
+        """As `fleet upgrade` does. If that moves the floating address, connections that are open break."""
+        began = time.monotonic()
+        line = f"api {node} /shoal/nodes/{node}/prepare-restart -X POST"
+        wait_for(lambda: not json.loads(self.do(line))["WaitsFor"], f"{node} may restart", 120)
+        self._handovers.append(Period(began, time.monotonic()))
+
+    def unexcused_failures(self, since: float) -> list[Request]:
+        failed = (each for each in self.requests(since) if not each.succeeded)
+        return [
+            each
+            for each in failed
+            if not any(it.began < each.ended and each.began < it.ended for it in self._handovers)
+        ]
+
+    def running_tasks(self) -> set[str]:
+        return {row.partition(" Running ")[0] for row in self.do(TASKS).splitlines() if " Running " in row}
+
+    def rows(self, service: str) -> list[str]:
+        return self.do(IN_EACH_CONTAINER % (service, "cat /data/rows")).split()
+
+    def write(self, service: str, row: str) -> None:
+        self.do(IN_EACH_CONTAINER % (service, f'sh -c "echo {row} >>/data/rows"'))
+
+
+def fill(swarm: Swarm) -> None:
+    prepare_shop(swarm.do)
+    swarm.do(DEPLOY)
+    swarm.do(f"shoal route authority >root.new && mv root.new {AUTHORITY}")
+    # with one to a node, the replicas get three volumes; the file then leaves them free to move
+    swarm.do(f"echo '{json.dumps(FILES)}' >files.yaml")
+    swarm.do("echo 'services: {copies: {deploy: {placement: {max_replicas_per_node: 1}}}}' >spread.yaml")
+    swarm.do(DEPLOY_FILES.replace("files.yaml", "files.yaml -c spread.yaml"))
+    swarm.do(DEPLOY_FILES)
+    swarm.write("files_", "$n")
+    assert swarm.rows("files_copies") == ["m1", "m2", "m3"]
+    swarm.await_orders()
+    swarm.do("for name in $PWD/uploads files_notes shop_postgres-1; do shoal volume backup $name || exit; done")
+    swarm.do("shoal swarm update --api-port 2376")
+    swarm.do("shoal token create ci --role deploy --stack blog --host blog.localhost --base64 >token")
+    swarm.do(f"echo '{blog('httpd', '-f', '-h', '/www')}' >blog.yaml; within 30 {DEPLOY_BLOG} --wait")
+    swarm.do(f"echo '{blog('false')}' >blog.yaml; ! {DEPLOY_BLOG} --wait")
+    assert swarm.do(UPDATE_STATE) == "paused"
+
+
+def restore_earlier_backups(swarm: Swarm) -> None:
+    for service, name in (("files_folder", "$PWD/uploads"), ("files_volume", "files_notes")):
+        saved = swarm.rows(service)
+        swarm.write(service, "later")
+        swarm.do(f"shoal volume restore {name}")
+        wait_for(lambda service=service, saved=saved: swarm.rows(service) == saved, f"{name} is restored", 60)
+    # it loads the dump, and looks for an order
+    swarm.do("shoal volume rehearse shop_postgres-1")
+
+
+def test_no_row_is_lost_and_no_task_is_replaced() -> None:
+    with running_stage(Setup(revision=PREVIOUS, variant="replicated"), disks_can_fail=False) as stage:
+        swarm = Swarm(stage)
+        fill(swarm)
+        swarm.await_orders()
+        began, rows = time.monotonic(), swarm.rows("files_")
+        # the bad release's task ends again and again
+        tasks = {each for each in swarm.running_tasks() if not each.startswith("blog_")}
+        good_tasks = swarm.do("docker service ps blog_web | awk '/Running +Running/ {print $1}'").split()
+
+        def check_nothing_has_changed() -> None:
+            swarm.await_orders()
+            now = swarm.running_tasks()
+            assert {each for each in now if not each.startswith("blog_")} == tasks
+            assert sum(each.split()[1] in good_tasks for each in now) >= 2
+            assert (swarm.rows("files_"), swarm.do(UPDATE_STATE)) == (rows, "paused")
+            swarm.do(f"visit blog.localhost / && within 20 {WITH_TOKEN} shoal service ls")
+
+        leader = leader_of(list(stage.lab.nodes))
+        for node in sorted(stage.lab.nodes, key=lambda each: each.name == leader.name):
+            swarm.prepare_restart(node.name)
+            upgrade(stage.lab, node)
+            swarm.do("within 60 all_nodes_are_ready")
+            check_nothing_has_changed()
+        # the team's scripts run with the command that they have, and later with today's
+        for _ in range(2):
+            swarm.do(f"{DEPLOY} && {DEPLOY_FILES}")
+            check_nothing_has_changed()
+            write_shoal_program(stage.shell.directory / "bin")
+
+        restore_earlier_backups(swarm)
+        swarm.do(f"echo '{blog('httpd', '-f', '-v', '-h', '/www')}' >blog.yaml; {DEPLOY_BLOG} --wait")
+        assert swarm.do(UPDATE_STATE) == "completed"
+        stage.end_visits()
+        acknowledged = {each.number for each in swarm.requests() if each.is_order and each.succeeded}
+        assert acknowledged <= set(json.loads(swarm.do("list_orders")))
+        print(Counter(each.status for each in swarm.requests(began)), f"{len(acknowledged)} rows")
+        failed = [str(each) for each in swarm.unexcused_failures(began)]
+        assert not failed, "\n".join([*stage.shell.transcript, *failed])
