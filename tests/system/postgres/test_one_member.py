@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import os
 import shutil
+import subprocess
 import time
 
 import pytest
 
 from shoal.recipes.postgres.records import time_text
+from tests.system.daemon import REPOSITORY
 from tests.system.postgres.image import BUILT, needs_recipe_image, recipe_image
 from tests.system.postgres.site import S3_REFUSES, S3_RETURNS, running_site
 
@@ -163,9 +166,11 @@ def test_a_failed_upgrade_leaves_the_old_version_serving(site):
 
 
 @pytest.mark.skipif(not shutil.which("buildkitd"), reason="buildkitd is not installed")
-def test_the_first_deployment_builds_the_image(site):
+def test_an_installation_from_a_git_url_builds_the_image_and_deploys(site, tmp_path):
+    places = {"PIPX_HOME": str(tmp_path / "pipx"), "PIPX_BIN_DIR": str(tmp_path), "PYTHONPATH": ""}
+    subprocess.run(["pipx", "install", f"git+file://localhost{REPOSITORY}"], env=os.environ | places, check=True)
     # a lab has no way to a mirror, so this base image has all packages already
     site.do(f"docker run --name base --network none --entrypoint sh {BUILT} -c 'rm -r /etc/apt/sources.* /opt/recipe'")
     site.do("docker commit base postgres:17-trixie")
-    site.deploy("built", {})
+    site.do(f"unset PYTHONPATH; PATH={tmp_path}:$PATH; {site.deployment('built', {})}")
     assert site.sql("built", VERSION) == "17"
