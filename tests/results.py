@@ -1,6 +1,7 @@
-"""`pytest --results FILE` lets a long run finish in parts: it leaves out the tests that have passed in earlier ones.
+"""`pytest --results=FILE` lets a long run finish in parts: it leaves out the modules that have passed in earlier ones.
 
-Each line of the file has the commit and the id of a test that has passed, teardown included.
+A module runs whole or not at all, since its tests may share a lab and build on each other. Each line of the file has
+the commit and the id of a test that has passed, teardown included.
 """
 
 from __future__ import annotations
@@ -12,7 +13,7 @@ import pytest
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    parser.addoption("--results", type=Path, help="note each test that passes in this file, and skip those it has")
+    parser.addoption("--results", type=Path, help="note each test that passes in this file, and skip finished modules")
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -32,9 +33,11 @@ class Results:
         words = ["git", "-C", Path(__file__).parent, "describe", "--always", "--dirty"]
         self._commit = subprocess.run(words, capture_output=True, text=True, check=False).stdout.strip() or "unknown"
 
+    @pytest.hookimpl(trylast=True)
     def pytest_collection_modifyitems(self, config: pytest.Config, items: list[pytest.Item]) -> None:
-        config.hook.pytest_deselected(items=[item for item in items if item.nodeid in self._passed_earlier])
-        items[:] = [item for item in items if item.nodeid not in self._passed_earlier]
+        unfinished = {item.path for item in items if item.nodeid not in self._passed_earlier}
+        config.hook.pytest_deselected(items=[item for item in items if item.path not in unfinished])
+        items[:] = [item for item in items if item.path in unfinished]
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
         if self._is_worker or not report.passed:

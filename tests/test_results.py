@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 REPOSITORY = Path(__file__).resolve().parents[1]
-TESTS = """
+HEAD = """
 import os, pytest
 
 @pytest.fixture
@@ -19,21 +19,18 @@ def lab():
     assert not os.path.exists("fault")
 
 @pytest.mark.parametrize("name", ["a b"])
-def test_good(name): ...
-
-def test_call():
-    assert not os.path.exists("fault")
-
-def test_teardown(lab): ...
-
-def test_skip():
-    if os.path.exists("fault"):
-        pytest.skip("no etcd")
+def test_first(name): ...
 """
+MODULES = {
+    "good": "",
+    "call": "def test_it(): assert not os.path.exists('fault')",
+    "teardown": "def test_it(lab): ...",
+    "skip": "def test_it(): os.path.exists('fault') and pytest.skip('no etcd')",
+}
 
 
 @pytest.mark.parametrize("flags", [(), ("-p", "xdist", "-n", "2")])
-def test_only_what_has_passed_is_left_out(tmp_path, flags):
+def test_only_modules_that_have_passed_are_left_out(tmp_path, flags):
     def run():
         return subprocess.run(
             [sys.executable, "-m", "pytest", "-p", "tests.results", "--results=parts/long.txt", *flags],
@@ -44,11 +41,12 @@ def test_only_what_has_passed_is_left_out(tmp_path, flags):
             check=False,
         )
 
-    (tmp_path / "test_some.py").write_text(TESTS)
+    for name, text in MODULES.items():
+        (tmp_path / f"test_{name}.py").write_text(HEAD + text)
     (tmp_path / "fault").touch()
-    assert "1 failed, 2 passed, 1 skipped, 1 error" in run().stdout
+    assert "1 failed, 5 passed, 1 skipped, 1 error" in run().stdout
     (tmp_path / "fault").unlink()
-    assert " 3 passed" in run().stdout
+    assert " 6 passed" in run().stdout
     last = run()
-    assert (last.returncode, "4 tests have passed in earlier parts" in last.stdout) == (0, True)
-    assert len((tmp_path / "parts/long.txt").read_text().splitlines()) == 4
+    assert (last.returncode, "7 tests have passed in earlier parts" in last.stdout) == (0, True)
+    assert " passed in" not in last.stdout.splitlines()[-1]
