@@ -1,7 +1,8 @@
 """`pytest --results=FILE` lets a long run finish in parts: it leaves out the modules that have passed in earlier ones.
 
 A module runs whole or not at all, since its tests may share a lab and build on each other. Each line of the file has
-the commit and the id of a test that has passed, teardown included.
+the commit and the id of a test that has passed, teardown included. Failures go to a `.failures` file beside it at
+once, where pytest itself would only print them at the end.
 """
 
 from __future__ import annotations
@@ -40,9 +41,12 @@ class Results:
         items[:] = [item for item in items if item.path in unfinished]
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
-        if self._is_worker or not report.passed:
+        if self._is_worker or report.skipped:
             return
-        if report.when == "call":
+        if report.failed:
+            with self._path.with_suffix(".failures").open("a") as file:
+                print(f"== {self._commit} {report.nodeid}", report.longreprtext, report.capstdout, sep="\n", file=file)
+        elif report.when == "call":
             self._awaiting_teardown.add(report.nodeid)
         elif report.when == "teardown" and report.nodeid in self._awaiting_teardown:
             with self._path.open("a") as file:

@@ -45,6 +45,7 @@ def test_only_modules_that_have_passed_are_left_out(tmp_path, flags):
         (tmp_path / f"test_{name}.py").write_text(HEAD + text)
     (tmp_path / "fault").touch()
     assert "1 failed, 5 passed, 1 skipped, 1 error" in run().stdout
+    assert (tmp_path / "parts/long.failures").read_text().count("::test_it\n") == 2
     (tmp_path / "fault").unlink()
     assert " 6 passed" in run().stdout
     last = run()
