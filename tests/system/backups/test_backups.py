@@ -11,7 +11,6 @@ from pathlib import Path
 import pytest
 
 from shoal.lab.lab import Lab
-from shoal.lab.node import LabNode
 from tests.system.backups.storage import Storage, needs_storage
 from tests.system.daemon import wait_for
 from tests.system.lab import running_lab
@@ -30,12 +29,9 @@ from tests.system.volumes.ledger import (
 
 pytestmark = [pytest.mark.root, pytest.mark.long]
 ON_W1 = ("--constraint", "node.hostname==w1")
-# the real rsync, except that while the file `gate` exists, a third and later run waits or fails
+# The real rsync, after the lines of the file `gate`. It runs in the volume, and a change gives the next pass work.
 RSYNC = """#!/bin/sh
-if [ -e {gate} ]; then
-  echo >>{gate}
-  while [ "$(wc -l <{gate})" -gt 3 ]; do grep -q fail {gate} && exit 11; sleep 0.1; done 2>/dev/null
-fi
+if [ -e {gate} ]; then echo >>changed; . {gate}; fi
 exec {rsync} "$@"
 """
 
@@ -70,12 +66,16 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
         yield Site(lab, programs)
 
 
-def is_frozen(node: LabNode, task: dict) -> bool:
+def freezer_of(task: dict) -> Path:
     pid = task["Status"]["ContainerStatus"]["PID"]
     for _, controllers, path in (line.split(":", 2) for line in Path(f"/proc/{pid}/cgroup").read_text().splitlines()):
         if controllers == "freezer":
-            return Path(f"/sys/fs/cgroup/freezer{path}/freezer.state").read_text().strip() == "FROZEN"
-    return "frozen 1" in Path(f"/sys/fs/cgroup{path}/cgroup.events").read_text()
+            return Path(f"/sys/fs/cgroup/freezer{path}/freezer.state")
+    return Path(f"/sys/fs/cgroup{path}/cgroup.events")
+
+
+def is_frozen(task: dict) -> bool:
+    return not {"FROZEN", "frozen 1"}.isdisjoint(freezer_of(task).read_text().splitlines())
 
 
 @needs_storage
@@ -197,7 +197,7 @@ def test_what_is_wrong_is_said_before_anything_stops(site: Site, tmp_path: Path)
 
 def test_a_backup_that_fails_while_the_service_is_stopped_starts_it_again(site: Site, tmp_path: Path) -> None:
     site.create("stopped", tmp_path, "--restart-condition", "none")
-    site.gate.write_text("fail")
+    site.gate.write_text("if grep -q end log; then exit 11; fi")
     try:
         assert "rsync failed" in refusal(site.m1, "volume", "backup", "stopped")
     finally:
@@ -209,12 +209,13 @@ def test_a_backup_that_fails_while_the_service_is_stopped_starts_it_again(site: 
 def test_a_pause_ends_without_the_daemon(site: Site, tmp_path: Path, fault: str) -> None:
     m1, w1, name = site.m1, site.w1, fault.replace("_", "-")
     task = site.create(name, tmp_path, "--backup-consistency", "pause")
-    site.gate.touch()
+    wait = f"while [ -e {site.gate} ]; do sleep 0.1; done"
+    site.gate.write_text(f"if grep -Eq 'FREEZING|FROZEN|frozen 1' {freezer_of(task)}; then {wait}; fi")
     try:
         assert m1.request("POST", f"/shoal/volumes/{name}/backup")[0] == 202
-        wait_for(lambda: is_frozen(w1, task), "the task is paused", 60)
+        wait_for(lambda: is_frozen(task), "the task is paused", 60)
         getattr(w1, fault)()
-        wait_for(lambda: not is_frozen(w1, task), "the keeper ends the pause", 60)
+        wait_for(lambda: not is_frozen(task), "the keeper ends the pause", 60)
     finally:
         site.gate.unlink()
         w1.thaw() if w1.daemon is not None else w1.start()
