@@ -26,7 +26,7 @@ PROGRAMS = {
     "apt-get": """
 for word; do case $word in *.deb) package=$word;; esac; done
 [ -n "$package" ] && [ -d "$(sed -n 2p "$package")" ] || {{ echo "E: the package is broken"; exit 100; }}
-cp "$package" {root}/installed
+cp "$package" {root}/unpacked; mv {root}/unpacked {root}/installed
 cp {root}/bin/shoal.packaged {root}/bin/shoal
 exec {root}/bin/restart-shoald TERM
 """,
