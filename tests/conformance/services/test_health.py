@@ -88,18 +88,25 @@ def test_a_check_that_takes_too_long_is_killed_and_counts(daemon, docker):
 
 def test_a_killed_check_leaves_no_orphan_to_the_main_process(daemon, docker):
     """PostgreSQL would take one for a crash. `sleep` collects none, so each would stay as a zombie."""
-    late, running = (
+    late, running, paused = (
         docker("run", "-d", "--health-cmd", "sleep 700 | cat; true", "--health-interval", "100ms", "--health-timeout",
                timeout, *SLEEP).strip()
-        for timeout in ("300ms", "90s")
+        for timeout in ("300ms", "90s", "4s")
     )  # fmt: skip
-    wait_for(lambda: len(shown(docker, "inspect", late)["State"]["Health"]["Log"] or ()) > 2, "checks have timed out")
-    wait_for(lambda: "sleep 700" in docker("top", running), "a check runs")
+
+    def timeouts():
+        return shown(docker, "inspect", late)["State"]["Health"]["FailingStreak"]
+
+    wait_for(lambda: "sleep 700" in docker("top", running) and "sleep 700" in docker("top", paused), "checks run")
+    docker("pause", paused)
+    before = timeouts()
+    wait_for(lambda: timeouts() > before + 11, "the pause outlasts the timeout", 60)
+    docker("unpause", paused)
     daemon.stop()
     daemon.start()
-    for container in (late, running):
+    for container in (late, paused, running):
         assert "1" not in docker("exec", container, "ps", "-o", "ppid").split()
-    docker("rm", "--force", late, running)
+    docker("rm", "--force", late, paused, running)
 
 
 def test_a_check_that_ends_with_its_container_counts_for_nothing(daemon, docker):

@@ -110,7 +110,7 @@ class HealthChecks:
                         await self._in_thread(lambda: self._probes.prepare(live.container, (SHELL, "-c", command), key))
                         is_prepared = True
                     if not state.paused:
-                        ended = await self._probes.run(live.container, key, TIMEOUT_SECONDS)
+                        ended = await self._probes.run(live, key, TIMEOUT_SECONDS)
                         if not live.container.state.paused:
                             yield ended.code
                 except ProbeRefused:
@@ -168,7 +168,7 @@ class HealthChecks:
         for action in ("exec_create", "exec_start"):
             self._events.emit(live.container, f"{action}: {command}", execID=exec_id)
         try:
-            ended = await self._probes.run(live.container, live.container.id, (early_ns or check.timeout_ns) / 1e9)
+            ended = await self._probes.run(live, live.container.id, (early_ns or check.timeout_ns) / 1e9)
         except ProbeRefused as error:
             code, text = NO_RESULT_CODE, error.message
         except (Unavailable, OSError) as error:

@@ -18,6 +18,7 @@ from pathlib import Path
 from shoal.engine.health.probe_pipes import ProbePipes
 from shoal.engine.keeper.processes import start_time
 from shoal.engine.keeper_client import KeeperClient
+from shoal.engine.live import ContainerEntry
 from shoal.engine.runtime.root.checks import check_command
 from shoal.engine.runtime.root.rootfs import ContainerLayout
 from shoal.engine.runtime.start_errors import exec_error_text
@@ -64,6 +65,14 @@ class _Process:
         if self.born and start_time(self.pid) == self.born:
             await uninterrupted(kill_tree(self.pid))
 
+    async def time_out(self) -> ProbeResult:
+        # what a shell says about its killed children is not the command's output
+        output = self.pipes.pop_output()
+        await self.kill()
+        # the next probe must not add to a hanging one
+        await asyncio.shield(self.ended)
+        return ProbeResult(code=None, output=output)
+
 
 class Probes:
     """Runs probes. `keeper` starts the processes, `ids` names them."""
@@ -108,29 +117,23 @@ class Probes:
         if prober is not None:
             prober.pipes.close()
 
-    async def run(self, container: Container, key: str, timeout_seconds: float) -> ProbeResult:
+    async def run(self, live: ContainerEntry, key: str, timeout_seconds: float) -> ProbeResult:
         """Run a container's probe.
 
         Raises:
             ProbeRefused: it could not be started.
             Unavailable: the keeper died meanwhile, so the result is unknown.
         """
-        prober = await self._prober(container, key)
+        prober = await self._prober(live.container, key)
         if prober is None:
-            return await self._run_single(container, key, timeout_seconds)
+            return await self._run_single(live, key, timeout_seconds)
         prober.pipes.request()
         answered = asyncio.ensure_future(prober.pipes.exit_code())
         try:
-            async with asyncio.timeout(timeout_seconds):
-                await asyncio.wait({answered, prober.ended}, return_when=asyncio.FIRST_COMPLETED)
+            if not await _ends_in_time(live, timeout_seconds, answered, prober.ended):
+                return await prober.time_out()
             code = answered.result() if answered.done() else prober.ended.result()
             return ProbeResult(code=code, output=prober.pipes.pop_output())
-        except TimeoutError:
-            # what the shell says about its killed children is not the command's output
-            output = prober.pipes.pop_output()
-            await prober.kill()
-            await asyncio.shield(prober.ended)
-            return ProbeResult(code=None, output=output)
         finally:
             is_usable = answered.done() and not prober.ended.done()
             answered.cancel()
@@ -156,17 +159,12 @@ class Probes:
             return None
         return prober
 
-    async def _run_single(self, container: Container, key: str, timeout_seconds: float) -> ProbeResult:
-        process = await self._start(container, key, "single")
+    async def _run_single(self, live: ContainerEntry, key: str, timeout_seconds: float) -> ProbeResult:
+        process = await self._start(live.container, key, "single")
         try:
-            async with asyncio.timeout(timeout_seconds):
-                code = await asyncio.shield(process.ended)
-            return ProbeResult(code=code, output=process.pipes.pop_output())
-        except TimeoutError:
-            await process.kill()
-            # the next probe must not add to a hanging one
-            await asyncio.shield(process.ended)
-            return ProbeResult(code=None, output=process.pipes.pop_output())
+            if not await _ends_in_time(live, timeout_seconds, process.ended):
+                return await process.time_out()
+            return ProbeResult(code=process.ended.result(), output=process.pipes.pop_output())
         finally:
             with contextlib.closing(process.pipes):
                 await process.kill()
@@ -216,6 +214,14 @@ class Probes:
                 process.ended.set_exception(Unavailable("the keeper died during the probe"))
                 # the request itself may have reported this already
                 process.ended.exception()
+
+
+async def _ends_in_time(live: ContainerEntry, timeout_seconds: float, *ends: asyncio.Future[int]) -> bool:
+    """A paused container gets more time, since no shell in it could collect a child that is killed."""
+    while True:
+        done, _ = await asyncio.wait(ends, timeout=timeout_seconds, return_when=asyncio.FIRST_COMPLETED)
+        if done or not live.container.state.paused:
+            return bool(done)
 
 
 def _check(container: Container, directory: Path) -> None:

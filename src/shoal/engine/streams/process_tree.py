@@ -8,8 +8,8 @@ import os
 import signal
 from pathlib import Path
 
-MAX_KILL_ROUNDS = 25
-ROUND_SECONDS = 0.02
+# after each round; they grow to 2 s in all, since a parent on a busy host is slow to collect a child
+PAUSES_SECONDS = tuple(0.02 * 1.1**number for number in range(25))
 
 
 async def kill_tree(root_pid: int) -> None:
@@ -18,15 +18,15 @@ async def kill_tree(root_pid: int) -> None:
     Children go first, so that their parents collect them. An orphan would go to the container's main process, and
     PostgreSQL takes any child that was killed for a crash, and drops all connections.
     """
-    for rounds_left in reversed(range(MAX_KILL_ROUNDS)):
+    for pause_seconds in (*PAUSES_SECONDS, 0):
         parents = await asyncio.to_thread(_process_tree, root_pid)
         if not parents:
             return
         # a loop may keep starting new children
-        for pid in parents.keys() - set(parents.values() if rounds_left else ()):
+        for pid in parents.keys() - set(parents.values() if pause_seconds else ()):
             with contextlib.suppress(ProcessLookupError):
                 os.kill(pid, signal.SIGKILL)
-        await asyncio.sleep(ROUND_SECONDS)
+        await asyncio.sleep(pause_seconds)
 
 
 def _process_tree(root_pid: int) -> dict[int, int]:
