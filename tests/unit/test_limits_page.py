@@ -12,7 +12,8 @@ FACTORS = {"": 1, "Ki": 1 << 10, "Mi": 1 << 20}
 
 
 def test_each_row_has_the_value_of_its_constant() -> None:
-    rows = [line for line in PAGE.read_text().splitlines() if line.startswith("| ") and not line.startswith("| what")]
+    limits = PAGE.read_text().partition("## Known faults")[0]
+    rows = [line for line in limits.splitlines() if line.startswith("| ") and not line.startswith("| what")]
     assert rows
     for row in rows:
         match = ROW.search(row)
