@@ -27,8 +27,12 @@ def do():
 
 def test_the_stack_of_the_readme(do):
     stack = (DOCS.parent / "README.md").read_text().partition("```yaml")[2].partition("```")[0]
-    do("docker tag nginx:1.28 nginx; docker secret create password db_password")
+    # unlike the public image, the stand-in has no default site
+    do("echo 'server { return 200 Welcome; }' >default.conf; docker create --name nginx nginx:1.28")
+    do("docker cp default.conf nginx:/etc/nginx/conf.d/; docker commit nginx nginx")
+    do("docker secret create password db_password")
     do(f"shoal stack deploy --wait -c - first <<'END'{stack}END")
+    assert do("shoal route authority >first.crt; visit shop.localhost / --cacert first.crt") == "Welcome"
     do("shoal volume backup first_data; shoal volume rehearse first_data; shoal stack rm --wait first")
 
 
