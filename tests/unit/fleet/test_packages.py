@@ -23,7 +23,8 @@ def install(directory: Path, programs: dict[str, str]) -> tuple[bytes, list[str]
     for name, text in programs.items():
         (directory / name).write_text(f"#!/bin/sh\n{text}\n")
         (directory / name).chmod(0o755)
-    command = ["sh", "-ec", INSTALL.read_text(), "sh", "deb", "1", hashlib.sha256(b"deb").hexdigest()]
+    script = INSTALL.read_text().replace("NOTES=/var/opt/", f"NOTES={directory}/")
+    command = ["sh", "-ec", script, "sh", "deb", "1", hashlib.sha256(b"deb").hexdigest()]
     command += ["absent:restic:restic", "absent:rsync:rsync", "sh:dash:dash"]
     environment = {"PATH": f"{directory}:{os.environ['PATH']}"}
     printed = subprocess.run(command, input=b"deb", env=environment, capture_output=True, check=True).stdout
