@@ -194,7 +194,7 @@ def test_mounts_are_undone_from_the_innermost() -> None:
 
 @pytest.mark.root
 def test_data_is_deleted_but_not_what_is_mounted_below_it(tmp_path: Path) -> None:
-    """Run in a mount namespace whose /var/lib and /etc are folders of this test."""
+    """Run in a mount namespace whose /var/lib, /var/opt and /etc belong to this test."""
     precious = tmp_path / "precious"
     precious.mkdir()
     (precious / "file").touch()
@@ -205,6 +205,7 @@ def test_data_is_deleted_but_not_what_is_mounted_below_it(tmp_path: Path) -> Non
         mount --make-rprivate /
         mount --bind {tmp_path}/var /var/lib
         mount --bind {tmp_path}/etc /etc
+        mount -t tmpfs tmpfs /var/opt
         mount --bind {precious} '/var/lib/shoal/volumes/a b/_data'
         . {ERASE_DATA}
     """
