@@ -36,6 +36,8 @@ def test_they_pass(tmp_path):
         file.write_text(file.read_text().replace(wrong, right))
     for name in FROM_TODAY:
         shutil.copy(REPOSITORY / "tests" / "conformance" / name, tmp_path / "tests" / "conformance" / name)
+    # the earlier stand-in lacks an option of the real BuildKit that Shoal now uses
+    shutil.copy(REPOSITORY / "tests" / "doubles" / "buildkit.py", tmp_path / "tests" / "doubles")
     environment = {name: value for name, value in os.environ.items() if not name.startswith("PYTEST_")}
     if (replies := find_replies()) is not None:
         environment["SHOAL_VECTORS"] = str(replies.parent)
