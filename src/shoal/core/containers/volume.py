@@ -83,6 +83,12 @@ def is_anonymous(mount: Mount) -> bool:
     return mount.type == "volume" and mount.volume_options is not None and ANONYMOUS in mount.volume_options.labels
 
 
+def uncovered(targets: Iterable[str], mounts: Iterable[Mount]) -> list[str]:
+    """Return the targets of declared volumes at which there is no mount. Each gets an anonymous volume."""
+    covered = {mount_point(mount.target) for mount in mounts}
+    return [target for target in targets if mount_point(target) not in covered]
+
+
 def with_names(config: ContainerConfig, of_image: Iterable[str], make_name: Callable[[], str]) -> ContainerConfig:
     """Return a container's config with a name for each anonymous volume, including those its image declares.
 
@@ -91,8 +97,7 @@ def with_names(config: ContainerConfig, of_image: Iterable[str], make_name: Call
         of_image: mount points of the image's volumes.
         make_name: returns a new name on each call.
     """
-    covered = {mount_point(mount.target) for mount in config.mounts}
-    requested = [Mount(type="volume", target=target) for target in of_image if mount_point(target) not in covered]
+    requested = [Mount(type="volume", target=target) for target in uncovered(of_image, config.mounts)]
     return replace(config, mounts=tuple(_with_name(mount, make_name) for mount in (*config.mounts, *requested)))
 
 

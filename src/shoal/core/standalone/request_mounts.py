@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import posixpath
 import re
 from collections.abc import Iterable
 
 from shoal.core.containers.tmpfs import check_tmpfs_options
 from shoal.core.containers.validate import MOUNT_TYPES, PROPAGATIONS, check_subpath
+from shoal.core.containers.volume import uncovered
 from shoal.errors import InvalidArgument
 from shoal.language.host_paths import mount_point
 from shoal.model.base import replace
@@ -49,7 +49,7 @@ def requested_mounts(host: HostConfig, volumes: Iterable[str]) -> tuple[Mount, .
             raise InvalidArgument(f"Duplicate mount point: {mount.target}")
         taken.add(target)
     # another mount on the same target replaces the anonymous volume: `-v name:/data` with an image that declares /data
-    bare = [Mount(type="volume", target=target) for target in volumes if mount_point(target) not in taken]
+    bare = [Mount(type="volume", target=target) for target in uncovered(volumes, mounts)]
     for mount in bare:
         _check_mount(mount)
     return (*mounts, *bare)
@@ -106,7 +106,7 @@ def _check_options(mount: Mount) -> None:
 
 
 def _check_target(target: str) -> None:
-    if posixpath.normpath(target).strip("/") == "" and target.startswith("/"):
+    if target.startswith("/") and mount_point(target) == "/":
         raise InvalidArgument("invalid specification: destination can't be '/'")
     if not target.startswith("/"):
         raise InvalidArgument(f"invalid mount path: '{target}' mount path must be absolute")

@@ -8,10 +8,10 @@ import stat
 from collections.abc import Mapping
 from pathlib import Path
 
+from shoal.core.containers.volume import uncovered
 from shoal.engine.runtime.root.rootfs import MOUNT_SOURCES, ContainerLayout, layer_paths
 from shoal.engine.runtime.root.volume_filling import fill_if_empty, settle_filling
 from shoal.errors import InvalidArgument, NotFound, ShoalError
-from shoal.language.host_paths import mount_point
 from shoal.lib.disk import syscalls
 from shoal.lib.rootless import overlay_options
 from shoal.model.containers.container import ContainerConfig, ImageRecord
@@ -33,8 +33,7 @@ def make_volumes(
     `fills`: fill empty ones from the image, which happens only until the first start: a container may delete its data.
     """
     wanted = {mount.target: mount for mount in config.mounts if mount.type == "volume"}
-    covered = {mount_point(mount.target) for mount in config.mounts}
-    anonymous = [target for target in image.volumes if mount_point(target) not in covered]
+    anonymous = uncovered(image.volumes, config.mounts)
     result: dict[str, str] = {}
     for number, target in enumerate([*wanted, *anonymous]):
         mount = wanted.get(target, Mount(type="volume", target=target))
