@@ -1,6 +1,6 @@
 """Run the benchmarks that docs/reference/measurements.md names, and write their tables into it.
 
-Run as root on a machine that does nothing else: python bench/report.py [PATTERN]. It takes about 100 minutes; a pattern
+Run as root on a machine that does nothing else: python bench/report.py [PATTERN]. It takes over an hour; a pattern
 selects commands. CONTRIBUTING.md says what it needs. The daemon that is measured alone is that of the Debian package.
 
 In the page, a comment `<!-- run: COMMAND -->` begins a part that this program replaces, up to `<!-- end -->`. With
