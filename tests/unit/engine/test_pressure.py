@@ -53,6 +53,15 @@ def test_the_limit_waits_for_room_follows_the_host_and_yields_to_an_administrato
     assert limit.read_text() == "123"
 
 
+def test_the_first_container_is_limited_before_the_next_poll(tmp_path: Path) -> None:
+    common = tmp_path / "shoal-d"
+    watching = started(common)
+    (common / "app").mkdir(parents=True)
+    watching.note_start(APP, is_new=True)
+    assert (common / "memory.max").read_text() == str(560 * MIB)
+    assert (common / "pids.max").exists()
+
+
 @pytest.mark.parametrize(("own_limit_hits", "about", "outlasts_task"), [(0, "node", True), (1, "service/app", False)])
 def test_a_killed_child_is_reported(common: Path, monkeypatch, own_limit_hits, about, outlasts_task) -> None:
     counters = {"oom_kill": 0, "MemAvailable:": 900_000}

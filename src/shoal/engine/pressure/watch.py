@@ -61,6 +61,8 @@ class PressureWatch:
             await asyncio.sleep(POLL_SECONDS)
 
     def note_start(self, container: Container, is_new: bool) -> None:
+        # the first container creates the common cgroup, and could take all memory before the next poll
+        self._reserve.keep()
         self._reserve.confine(container, is_new)
         if not is_new:
             self._kills[container.id] = self._cgroup(container.id).kills()
