@@ -181,7 +181,6 @@ def state_of(daemon: RunningDaemon, daemon_id: str) -> dict[str, int]:
     """Count what the daemon has of the machine, without its files: its log and its history grow."""
     keepers = [int(line.split(":")[0]) for line in processes_with(str(daemon.root)) if "engine.keeper" in line]
     found = kept(daemon, keepers[0], daemon_id) | {"keepers": len(keepers)}
-    del found["files"]
     found["threads of the daemon"] = len(list(Path(f"/proc/{daemon.pid}/task").iterdir()))
     found["containers"] = len(daemon.request("GET", "/containers/json?all=1")[1])
     return found

@@ -56,7 +56,7 @@ def nft_objects(daemon: RunningDaemon) -> int:
 
 
 def kept(daemon: RunningDaemon, keeper: int, daemon_id: str) -> dict[str, int]:
-    """Everything there is of a daemon that could grow."""
+    """Everything there is of a daemon that could grow, except its files."""
     mounts = Path("/proc/self/mountinfo").read_text().splitlines()
     cgroups = [parent for parent, _, _ in os.walk("/sys/fs/cgroup") if daemon_id in parent]
     return {
@@ -69,10 +69,20 @@ def kept(daemon: RunningDaemon, keeper: int, daemon_id: str) -> dict[str, int]:
         "descriptors of the daemon": len(list(Path(f"/proc/{daemon.pid}/fd").iterdir())),
         "descriptors of the keeper": len(list(Path(f"/proc/{keeper}/fd").iterdir())),
         "threads of the keeper": len(list(Path(f"/proc/{keeper}/task").iterdir())),
-        # the logs of removed tasks stay on purpose, within limits of their own
-        "files": sum("task-logs" not in each.parts for each in daemon.data_root.rglob("*"))
-        + sum(1 for _ in daemon.exec_root.rglob("*")),
     }
+
+
+def files_of(daemon: RunningDaemon) -> dict[str, int]:
+    """Every file of a daemon, by its name and in the shape of `kept`, so that a failure says which one is left."""
+    # walked, not globbed: folders may go meanwhile
+    paths = (
+        Path(parent, name).relative_to(daemon.root)
+        for root in (daemon.data_root, daemon.exec_root)
+        for parent, folders, files in os.walk(root)
+        for name in (*folders, *files)
+    )
+    # the logs of removed tasks stay on purpose, within limits of their own
+    return {str(path): 1 for path in paths if "task-logs" not in path.parts}
 
 
 def twice_the_same(look: Callable[[], dict[str, int]]) -> dict[str, int] | None:

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
 from tests.system.daemon import RunningDaemon, running_daemon, wait_for
-from tests.system.left import kept, memory_kilobytes, processes_with, twice_the_same
+from tests.system.left import files_of, kept, memory_kilobytes, processes_with, twice_the_same
 
 pytestmark = pytest.mark.root
 
@@ -50,15 +51,18 @@ def run_and_compare(count: int) -> None:
         daemon_id = daemon.request("GET", "/info")[1]["ID"]
         run_containers(daemon, WARM_UP)
         (keeper,) = (int(line.split(":")[0]) for line in processes_with(str(daemon.root)) if "engine.keeper" in line)
+
+        def look() -> dict[str, int]:
+            return kept(daemon, keeper, daemon_id) | files_of(daemon)
+
         # what ends is cleaned up after behind its answer
-        before = wait_for(lambda: twice_the_same(lambda: kept(daemon, keeper, daemon_id)), "it has come to rest")
+        before = Counter(wait_for(lambda: twice_the_same(look), "it has come to rest"))
         memory = {pid: memory_kilobytes(pid) for pid in (daemon.pid, keeper)}
         run_containers(daemon, count)
 
         def growth() -> dict[str, int]:
             # less is no leak: the first count may include a file that the daemon's check of its disk had open
-            now = kept(daemon, keeper, daemon_id)
-            return {name: now[name] - count for name, count in before.items() if now[name] > count}
+            return dict(Counter(look()) - before)
 
         try:
             wait_for(lambda: not growth(), "nothing has grown")
