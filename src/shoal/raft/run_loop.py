@@ -270,7 +270,8 @@ class RunLoop:
                 if loop.time() >= ticked_at + self._tick_seconds():
                     ticked_at = loop.time()
                     self._note_tick()
-                self._handle_proposals()
+                if self._proposals:
+                    self._handle_proposals()
                 context = self._reads.begin_round(self._tick)
                 if context is not None:
                     self.node.read_index(context)

@@ -81,7 +81,7 @@ class Feed:
         for waiter, follower in list(self._waiters.items()):
             if (not follower._kinds or kinds & follower._kinds) and follower.is_concerned(changes):
                 self._wake(waiter)
-            elif not waiter.done():
+            else:
                 # it has read everything else, so it would otherwise fall behind and get a gap
                 follower._position = self._written
         if self._written - self._trimmed_at >= CHANGES_BETWEEN_TRIMS:

@@ -103,9 +103,10 @@ def _view(view: View, service: Service, with_defaults: bool, status: Json | None
 async def create(request: web.Request) -> web.Response:
     """Create a service and return its id."""
     spec = await read_body(request, ServiceSpec)
-    control = require_manager(request).control
+    manager = require_manager(request)
+    control, view = manager.control, manager.store.view
     service_id = await control.create_service(spec, registry_auth(request), actor_of(request), deployment_of(request))
-    view, warnings = require_manager(request).store.view, _warnings(request, spec)
+    warnings = _warnings(view, spec)
     if (service := view.service(service_id)) is not None:
         warnings += scaling_warnings(spec, None, service) + ended_backups(view, None, service)
         if not service.deployment_id.startswith(CHECKED_DEPLOYMENT):
@@ -113,8 +114,7 @@ async def create(request: web.Request) -> web.Response:
     return json_response({"ID": service_id, "Warnings": warnings or None}, status=201)
 
 
-def _warnings(request: web.Request, spec: ServiceSpec) -> list[str]:
-    view = require_manager(request).store.view
+def _warnings(view: View, spec: ServiceSpec) -> list[str]:
     # not a refusal, since the plugin may be installed afterwards
     missing = missing_drivers(view.find(Node), (spec,))
     return [
@@ -152,7 +152,7 @@ async def update(request: web.Request) -> web.Response:
         else await check_volume_changes(manager.store.view, manager.remote_containers, spec)
     )
     warnings += await control.update_service(request.match_info["id"], change, actor_of(request))
-    return json_response({"Warnings": _warnings(request, spec) + warnings or None})
+    return json_response({"Warnings": _warnings(manager.store.view, spec) + warnings or None})
 
 
 async def remove(request: web.Request) -> web.Response:
