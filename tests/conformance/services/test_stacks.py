@@ -236,10 +236,13 @@ def test_waiting_ends_when_the_time_is_up(daemon, tmp_path):
         "services: {a: {image: busybox, command: 'false', networks: [n]}}\nnetworks: {n: {driver: bridge}}"
     )
     words = ("stack", "deploy", "--resolve-image", "never", "--wait", "--timeout", "1s")
-    ended = daemon.shoal(*words, "-c", str(tmp_path / "stack.yml"), "shop", check=False)
+    words += ("-c", str(tmp_path / "stack.yml"), "shop")
+    ended = daemon.shoal(*words, check=False)
     assert ended.returncode == 1
-    assert "the stack has not converged within 1s (" in ended.stderr
+    assert "the stack has not converged within 1s" in ended.stderr
     assert "networks.n.driver: the network becomes an overlay network" in ended.stderr
+    wait_for(lambda: "non-zero exit" in daemon.shoal("service", "ps", "--no-trunc", "shop_a").stdout, "a task fails")
+    assert "has not converged within 1s (task: non-zero exit (1))" in daemon.shoal(*words, check=False).stderr
     daemon.shoal("stack", "rm", "--wait", "shop")
 
 
