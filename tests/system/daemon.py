@@ -97,7 +97,11 @@ class RunningDaemon:
     def start(self) -> None:
         """Start it and wait until its API answers."""
         self.spawn()
-        wait_for(self._answers, f"an answer of shoald, see\n{self.log()}", START_SECONDS)
+        try:
+            wait_for(self._answers, "an answer of shoald", START_SECONDS)
+        except AssertionError as error:
+            error.add_note(self.log())
+            raise
 
     def spawn(self) -> None:
         """Start it and wait for nothing."""
@@ -111,7 +115,7 @@ class RunningDaemon:
 
     def _answers(self) -> bool:
         assert self._process is not None, "it was started"
-        assert self._process.poll() is None, f"shoald ended with {self._process.returncode}:\n{self.log()}"
+        assert self._process.poll() is None, f"shoald ended with {self._process.returncode}"
         with contextlib.suppress(OSError):
             return self.request("GET", "/_ping")[0] == 200
         return False
