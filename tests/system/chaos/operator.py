@@ -73,8 +73,12 @@ class Operator:
         `busy`: part of a refusal that asks to wait, as for a scheduled backup.
         """
         is_disturbed = bool(self.fault)
+        excuses = [each for each in self._evidence.excuses if each.ended > time.monotonic()]
         command = self.attempt(line, node)
         if is_disturbed and not command.succeeded:
+            # they have ended with the fault, but the command interrupts the site again
+            for each in excuses:
+                self.excuse(each.only_orders, each.only_node)
             command = self.attempt(line, node)
         deadline = time.monotonic() + BUSY_SECONDS
         while busy and not command.succeeded and busy in str(command) and time.monotonic() < deadline:
