@@ -76,10 +76,18 @@ def fail_an_upgrade_and_change_the_password(site):
     assert (orders(site), site.sql("shop", "show max_connections")) == ({"1", "2", "3"}, "120")
 
 
+def lower_a_limit(site):
+    site.do(deployment(parameters={"max_connections": 60}))
+    assert site.sql("shop", "show max_connections") == "60"
+    # a standby that kept its limit would bring it back in a failover
+    assert [site.do(f"shoal exec shop_db.{slot} psql -Atc 'show max_connections'") for slot in (1, 2, 3)] == ["60"] * 3
+    site.until(f"{ORDER}4")
+
+
 def go_back_in_time(site):
     expected, before = orders(site), time_text(time.time())
     site.sql("shop", "delete from orders")
-    site.do(deployment(parameters={"max_connections": 120}, generation=2, at=before))
+    site.do(deployment(parameters={"max_connections": 60}, generation=2, at=before))
     assert (orders(site), site.sql("shop", "table posts", "-U author blog")) == (expected, "7")
 
 
@@ -100,5 +108,6 @@ def test_the_life_of_three_members(tmp_path):
         move_from_the_old_example(site)
         return_after_the_wal_is_gone(site)
         fail_an_upgrade_and_change_the_password(site)
+        lower_a_limit(site)
         go_back_in_time(site)
         lose_all_disks(site)

@@ -32,6 +32,8 @@ def take_step(task: Task, serving: Serving, wish: Wish) -> None:
         accounts.check_accounts(task, PORT)
         accounts.set_passwords(task, PORT)
         accounts.create_extensions(wish.extensions, task.settings.database, PORT)
+        if wish.members > 1:
+            serving.patroni.lower_limits()
     elif step == Step.GROW and served is not None:
         serving.begin_change(wish.members)
         # until a second member has copied the data, rows are acknowledged as before

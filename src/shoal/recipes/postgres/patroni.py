@@ -8,12 +8,14 @@ import json
 import re
 import sys
 import time
+from functools import partial
 from http import HTTPStatus
 from pathlib import Path
+from typing import Any
 
 from shoal.recipes.postgres.peers import ETCD_PORT, PATRONI_PORT, Etcd, reports, request
-from shoal.recipes.postgres.programs import say
-from shoal.recipes.postgres.records import History
+from shoal.recipes.postgres.programs import comes_true, say
+from shoal.recipes.postgres.records import Failure, History
 from shoal.recipes.postgres.server import (
     ACCESS,
     DEFAULTS,
@@ -24,10 +26,11 @@ from shoal.recipes.postgres.server import (
     programs_of,
     query,
 )
-from shoal.recipes.postgres.task import Task
+from shoal.recipes.postgres.task import SLOTS, Task
 from shoal.recipes.postgres.volume import RUN, directory_of
 
 STUCK_SECONDS = 30
+RESTART_SECONDS, RESTART_POLL_SECONDS = 180, 2
 # Patroni takes these only from etcd
 _SHARED_PARAMETERS = (
     "max_connections", "max_locks_per_transaction", "max_prepared_transactions", "max_replication_slots",
@@ -52,6 +55,11 @@ _STRICT = "synchronous_mode_strict"
 
 def passes(check: str) -> bool:
     return request("127.0.0.1", PATRONI_PORT, f"/{check}")[0] == HTTPStatus.OK
+
+
+def _state_of(host: str) -> dict[str, Any]:
+    """Return what a member's Patroni says of its server; nothing if it doesn't answer."""
+    return dict(json.loads(request(host, PATRONI_PORT, "/patroni")[1] or b"{}"))
 
 
 class Patroni:
@@ -127,8 +135,34 @@ class Patroni:
         elif now - self._moved_at > STUCK_SECONDS and not self._receives_from(primary.slot):
             say("this member can't catch up by the primary's WAL: copying the primary's data")
             self._position = ""
-            login = base64.b64encode(f"{MEMBER_ROLE}:{self._task.member_password}".encode()).decode()
-            request("127.0.0.1", PATRONI_PORT, "/reinitialize", b'{"force": true}', Authorization=f"Basic {login}")
+            self._order("127.0.0.1", "/reinitialize", {"force": True})
+
+    def lower_limits(self) -> None:
+        """Restart this primary and then its standbys, if a limit such as `max_connections` is higher than it should be.
+
+        A standby can't start with less than its primary has, so the restarts of a deployment never lower a limit.
+        """
+        if not _state_of(self._name).get("pending_restart"):
+            return
+        standbys = [host for host in map(self._task.host, SLOTS) if host != self._name and _state_of(host)]
+        for host in (self._name, *standbys):
+            say(f"restarting PostgreSQL in {host}, for the lower limits")
+            if not comes_true(partial(self._restart_if_pending, host), RESTART_SECONDS, RESTART_POLL_SECONDS):
+                raise Failure(f"{host} doesn't run with the lower limits: deploy again", "parameters")
+
+    def _restart_if_pending(self, host: str) -> bool:
+        """Return whether it is done. A standby needs another restart if it hadn't replayed the primary's change."""
+        state = _state_of(host)
+        if state.get("state") != "running":
+            return False
+        if state.get("pending_restart"):
+            self._order(host, "/restart", {"restart_pending": True})
+            return False
+        return request(host, PATRONI_PORT, "/readiness")[0] == HTTPStatus.OK
+
+    def _order(self, host: str, path: str, body: dict[str, bool]) -> None:
+        login = base64.b64encode(f"{MEMBER_ROLE}:{self._task.member_password}".encode()).decode()
+        request(host, PATRONI_PORT, path, json.dumps(body).encode(), Authorization=f"Basic {login}")
 
     def _receives_from(self, slot: int) -> bool:
         login = {"PGHOST": self._task.host(slot), "PGUSER": MEMBER_ROLE, "PGPASSWORD": self._task.member_password}
