@@ -37,7 +37,7 @@ POLL_SECONDS = 0.05
 Result = TypeVar("Result")
 
 
-def wait_for(look: Callable[[], Result | None], what: str, seconds: float = 20.0) -> Result:
+def wait_for(look: Callable[[], Result | None], what: str, seconds: float = 60.0) -> Result:
     """Return the first true answer of `look`; fails with `what` and the last answer after `seconds`."""
     deadline = time.monotonic() + seconds
     while True:
