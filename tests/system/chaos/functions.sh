@@ -93,10 +93,13 @@ free_disk() { rm "$1.full"; wait "$filler"; rm "$HOSTS/$1/data/filling"; }
 # leak_memory NODE: leaves its containers 200 MB more than they need, and runs one whose workers want twice that
 leak_memory() {
   local cgroup=shoal-$(cat "$HOSTS/$1/data/daemon-id") used
+  # a host that was replaced has lost the lab's image
+  on "$1" timeout 60 docker image inspect busybox >/dev/null ||
+    "$PYTHON" -c 'import sys, shoal.lab.image as image; sys.stdout.buffer.write(image.saved_busybox())' | on "$1" timeout 60 docker load -q
   used=$(cat /sys/fs/cgroup/{memory/,}"$cgroup/memory.stat" 2>/dev/null | awk '$1 ~ /^(total_rss|total_shmem|anon|shmem)$/ {sum += $2} END {print int(sum / 2^20)}')
   shoal lab memory "$1" $((used + 200))M || return
-  on "$1" timeout 60 docker run --rm --network none busybox sh -c \
-    'for _ in $(seq 40); do dd if=/dev/zero bs=10M count=1 iflag=fullblock | sleep 99 & sleep 0.1; done; sleep 1' 2>/dev/null
+  on "$1" timeout 60 docker run --rm --pull never --network none busybox sh -c \
+    'for _ in $(seq 40); do dd if=/dev/zero bs=10M count=1 iflag=fullblock | sleep 99 & sleep 0.1; done; sleep 1'
   shoal lab memory "$1" unlimited
 }
 
