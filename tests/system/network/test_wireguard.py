@@ -211,7 +211,8 @@ def test_new_keys_by_order_and_traffic_goes_on(hosts):
     # it begins to agree on keys with one that does not know it yet, and would wait five seconds before it tries again
     send(paths[0], "10.0.6.12", 53)
     hosts[2].driver.call("change", change)
-    assert shown_keys(hosts[1]) == announced == shown_keys(hosts[2])
+    # a peer is removed for a moment when its handshake is started anew
+    wait_for(lambda: shown_keys(hosts[1]) == announced == shown_keys(hosts[2]), "both have the new keys")
     assert answers(hosts, paths[0]) == {MARKER}
     assert [len((host.exec_root / "wireguard.key").read_text().splitlines()) for host in hosts.hosts] == [1, 1]
 
