@@ -11,7 +11,6 @@ import time
 from functools import partial
 from http import HTTPStatus
 from pathlib import Path
-from typing import Any
 
 from shoal.recipes.postgres.peers import ETCD_PORT, PATRONI_PORT, Etcd, reports, request
 from shoal.recipes.postgres.programs import comes_true, say
@@ -26,7 +25,7 @@ from shoal.recipes.postgres.server import (
     programs_of,
     query,
 )
-from shoal.recipes.postgres.task import SLOTS, Task
+from shoal.recipes.postgres.task import Task
 from shoal.recipes.postgres.volume import RUN, directory_of
 
 STUCK_SECONDS = 30
@@ -36,6 +35,11 @@ _SHARED_PARAMETERS = (
     "max_connections", "max_locks_per_transaction", "max_prepared_transactions", "max_replication_slots",
     "max_wal_senders", "max_worker_processes", "track_commit_timestamp", "wal_keep_size", "wal_level",
 )  # fmt: skip
+# Patroni's, for those that a standby may not have lower than its primary
+_DEFAULT_LIMITS = {
+    "max_connections": "100", "max_locks_per_transaction": "64", "max_prepared_transactions": "0",
+    "max_wal_senders": "10", "max_worker_processes": "8",
+}  # fmt: skip
 # There is no restore_command: a promotion would wait for an archive that doesn't answer.
 _REPLICATION = {"wal_sender_timeout": "5s", "wal_receiver_timeout": "5s", "wal_retrieve_retry_interval": "500ms"}
 # pg_rewind reads back to the checkpoint before a failover, and even an idle primary ends twelve segments between two
@@ -50,16 +54,12 @@ _RULES = {
     # the primary keeps all WAL for a member that is away for this long
     "member_slots_ttl": "10min",
 }
+_START_TIME = "select pg_postmaster_start_time()"
 _STRICT = "synchronous_mode_strict"
 
 
 def passes(check: str) -> bool:
     return request("127.0.0.1", PATRONI_PORT, f"/{check}")[0] == HTTPStatus.OK
-
-
-def _state_of(host: str) -> dict[str, Any]:
-    """Return what a member's Patroni says of its server; nothing if it doesn't answer."""
-    return dict(json.loads(request(host, PATRONI_PORT, "/patroni")[1] or b"{}"))
 
 
 class Patroni:
@@ -142,32 +142,46 @@ class Patroni:
 
         A standby can't start with less than its primary has, so the restarts of a deployment never lower a limit.
         """
-        if not _state_of(self._name).get("pending_restart"):
+        if not self._exceeds_limits(self._name):
             return
-        standbys = [host for host in map(self._task.host, SLOTS) if host != self._name and _state_of(host)]
-        for host in (self._name, *standbys):
-            say(f"restarting PostgreSQL in {host}, for the lower limits")
-            if not comes_true(partial(self._restart_if_pending, host), RESTART_SECONDS, RESTART_POLL_SECONDS):
-                raise Failure(f"{host} doesn't run with the lower limits: deploy again", "parameters")
+        say("restarting the primary and then the standbys, for the lower limits")
+        started = self._query(self._name, _START_TIME)
+        standbys = [self._task.host(each.slot) for each in reports(self._task) if each.has_data]
+        for host in dict.fromkeys((self._name, *standbys)):
+            if not comes_true(partial(self._has_settled, host, started), RESTART_SECONDS, RESTART_POLL_SECONDS):
+                raise Failure(f"{host} doesn't run with the lower limits: raise them, or deploy again", "parameters")
 
-    def _restart_if_pending(self, host: str) -> bool:
-        """Return whether it is done. A standby needs another restart if it hadn't replayed the primary's change."""
-        state = _state_of(host)
-        if state.get("state") != "running":
-            return False
-        if state.get("pending_restart"):
-            self._order(host, "/restart", {"restart_pending": True})
-            return False
-        return request(host, PATRONI_PORT, "/readiness")[0] == HTTPStatus.OK
+    def _has_settled(self, host: str, primary_started: str) -> bool:
+        """Restart the primary once, and a standby until it has the limits.
+
+        Patroni refuses a restart during a promotion, and a standby must first replay the primary's change.
+        """
+        with contextlib.suppress(Failure):
+            if not self._exceeds_limits(host):
+                return request(host, PATRONI_PORT, "/readiness")[0] == HTTPStatus.OK
+            if host != self._name or self._query(host, _START_TIME) == primary_started:
+                self._order(host, "/restart", {})
+        return False
+
+    def _exceeds_limits(self, host: str) -> bool:
+        """Ask the server, since Patroni forgets its `pending_restart` when it reloads its settings."""
+        given = self._task.settings.parameters
+        conditions = (
+            f"current_setting({literal(name)})::int > {literal(given.get(name, default))}::numeric"
+            for name, default in _DEFAULT_LIMITS.items()
+        )
+        return bool(self._query(host, f"select 1 where {' or '.join(conditions)}"))
+
+    def _query(self, host: str, statement: str) -> str:
+        return query(statement, PORT, PGHOST=host, PGUSER=MEMBER_ROLE, PGPASSWORD=self._task.member_password)
 
     def _order(self, host: str, path: str, body: dict[str, bool]) -> None:
         login = base64.b64encode(f"{MEMBER_ROLE}:{self._task.member_password}".encode()).decode()
         request(host, PATRONI_PORT, path, json.dumps(body).encode(), Authorization=f"Basic {login}")
 
     def _receives_from(self, slot: int) -> bool:
-        login = {"PGHOST": self._task.host(slot), "PGUSER": MEMBER_ROLE, "PGPASSWORD": self._task.member_password}
         own = f"application_name = {literal(self._name)} and state <> 'startup'"
-        return bool(query(f"select 1 from pg_stat_replication where {own}", PORT, **login))
+        return bool(self._query(self._task.host(slot), f"select 1 from pg_stat_replication where {own}"))
 
 
 def _replayed_segment() -> str:
