@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import shutil
 import subprocess
 from functools import partial
@@ -121,6 +122,17 @@ def test_folders_and_anonymous_volumes(tmp_path: Path) -> None:
         wait_for_reason(m1, "shop_db", "waits for node w1")
         m1.shoal("volume", "restore", "--node", "m1", "shop_data")
         assert inside("cat /data/row /uploads/row /shared/row") == ["one"] * 3
+
+
+def test_the_files_of_an_anonymous_volume_reach_the_named_one_as_the_warning_says(tmp_path: Path) -> None:
+    with running_lab(1, 0) as lab:
+        m1 = lab.node("m1")
+        m1.shoal(*stack_file(tmp_path, "db", volumes=("/data",)))
+        run_in_database(lab, "echo one >/data/row; chown -R 70 /data; chmod 700 /data")
+        warning = m1.shoal(*stack_file(tmp_path, "db"), "--wait").stderr
+        remedy = warning.split("`")[1].replace("VOLUME", "shop_data")
+        subprocess.run(["bash", "-o", "pipefail", "-c", remedy], env=os.environ | {"DOCKER_HOST": m1.host}, check=True)
+        assert run_in_database(lab, "cat /data/row; stat -c %u:%a /data /data/row") == ["one", "70:700", "70:644"]
 
 
 @pytest.fixture

@@ -20,6 +20,7 @@ from shoal.core.tasks.container_config import container_config
 from shoal.core.tasks.waits import new_wait, wait_message
 from shoal.errors import InvalidArgument, NotFound
 from shoal.lib.units import SECOND_NS
+from shoal.manager.control.service_plans import ended_protections
 from shoal.model.actions import PatchTask
 from shoal.model.base import replace
 from shoal.model.containers.container import ContainerConfig, Health, HealthResult, HealthStatus
@@ -165,6 +166,39 @@ def test_an_anonymous_volume_lasts_as_long_as_its_image(change, is_kept) -> None
     swarm.update("s-db", change)
     swarm.pass_seconds(60)
     assert as_sent(swarm).inherited_volumes == ({"/data": "abc"} if is_kept else {})
+
+
+@pytest.mark.parametrize("by_docker", [False, True])
+@pytest.mark.parametrize(
+    "change",
+    [
+        container(env=("A=1",)),
+        container(image="next"),
+        container(mounts=(Mount(type="volume", source="named", target="/data"),)),
+        lambda spec: replace(spec, task_template=replace(spec.task_template, force_update=1)),
+        lambda spec: replace(container(env=("A=1",))(spec), update_config=UpdateConfig(order="start-first")),
+        lambda spec: replace(spec, labels=spec.labels | {"a": "b"}),
+    ],
+)
+def test_a_change_warns_exactly_if_it_leaves_an_anonymous_volume_behind(change, by_docker) -> None:
+    swarm = (DataSwarm if by_docker else deployed)(service_spec("db"))
+    old = report(swarm, swarm.running("s-db")[0], anonymous_volumes={"/data": "abc"}, container=ContainerStatus())
+    before = swarm.service("s-db")
+    warnings = ended_protections(swarm.view, before, replace(before, spec=change(before.spec), spec_version=99))
+    swarm.update("s-db", change)
+    swarm.pass_seconds(60)
+    new = as_sent(swarm)
+    is_kept = new.id == old.id or new.inherited_volumes
+    assert [f"shoal cp {old.id}:/data/. -" in each for each in warnings] == ([] if is_kept else [True])
+
+
+@pytest.mark.parametrize(("labels", "unused"), [({"shoal.backup.skip": "/data"}, ()), ({}, ("/data",))])
+def test_a_dispensable_or_empty_anonymous_volume_is_left_without_a_warning(labels, unused) -> None:
+    swarm = deployed(replace(service_spec("db"), labels=labels))
+    report(swarm, swarm.running("s-db")[0], anonymous_volumes={"/data": "abc"}, unused_volumes=unused)
+    before = swarm.service("s-db")
+    after = replace(before, spec=container(image="next")(before.spec), spec_version=99)
+    assert ended_protections(swarm.view, before, after) == []
 
 
 @pytest.mark.parametrize(

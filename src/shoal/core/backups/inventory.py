@@ -5,6 +5,7 @@ from __future__ import annotations
 import zlib
 from collections.abc import Iterator
 
+from shoal.core.backups.anonymous_data import NAMING
 from shoal.core.backups.external import saved_times
 from shoal.core.backups.subjects import Subject, is_skipped, subjects
 from shoal.core.services.data_sources import (
@@ -43,7 +44,7 @@ _REMEDIES = {
     NO_BACKUP: "shoal swarm update --backup-repository SECRET --backup-all",
     LEFT_OUT: "run shoal volume backup, which saves it or says why not",
     ONLY_DUMP: "back up the files instead, unless the dump has this data",
-    UNNAMED: "mount a named volume exactly there",
+    UNNAMED: NAMING,
     NOT_REPLICATED: "mount it in a replicated service that is backed up",
     NOT_PORTABLE: "mount a volume without options or a folder instead, or back it up by other means",
 }

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from shoal.core.backups.anonymous_data import NAMING, anonymous_targets
 from shoal.core.backups.losses import refuse_after_loss
-from shoal.core.backups.subjects import Subject, is_skipped
+from shoal.core.backups.subjects import Subject
 from shoal.core.cluster.feature_levels import has_level
 from shoal.core.copies.damage import damage_obstacle
 from shoal.core.members.quorum import has_members, interrupting, reason_to_keep_any
@@ -28,7 +29,6 @@ from shoal.errors import Conflict, OutOfSequence
 from shoal.model.actions import DATA_LEVEL, Action
 from shoal.model.backups import PAUSE, STOP, BackupState
 from shoal.model.base import Struct
-from shoal.model.containers.spec import Mount
 from shoal.model.objects import Service, Task
 from shoal.model.states import NodeState, TaskState
 from shoal.model.status.waits import WaitKind
@@ -122,9 +122,7 @@ def omissions_text(view: SwarmView, subject: Subject, unsuitable: Mapping[str, s
         ):
             if (node := view.node(task.node_id)) is not None and not has_level(node, DATA_LEVEL):
                 reasons["any VOLUME of its image"] = "its node's version empties it with each stop, so upgrade that"
-            used = (each for each in task.anonymous_volumes if each not in task.status.unused_volumes)
-            unnamed = (each for each in used if not is_skipped(service.spec, Mount(target=each)))
-            reasons |= dict.fromkeys(unnamed, "it is an anonymous volume, so mount a named one exactly there")
+            reasons |= dict.fromkeys(anonymous_targets(task, service.spec), f"it is an anonymous volume, so {NAMING}")
     return "; ".join(f"{path} is not saved: {reason}" for path, reason in reasons.items())
 
 

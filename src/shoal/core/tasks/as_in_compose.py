@@ -33,7 +33,7 @@ def volume_giver(view: SwarmView, task: Task) -> Task | None:
     Another image starts afresh, since the volumes would hide its files.
     """
     spec = view.revision_of(task).spec
-    if not follows_compose(view, spec) or not has_one_slot(spec) or runs_once(spec) or may_overlap(spec):
+    if not _may_inherit(view, spec):
         return None
     earlier = (
         each
@@ -43,7 +43,16 @@ def volume_giver(view: SwarmView, task: Task) -> Task | None:
     before = max(earlier, key=lambda each: each.meta.created_version, default=None)
     if before is None or not before.anonymous_volumes:
         return None
-    return before if _image_and_mounts(view.revision_of(before).spec) == _image_and_mounts(spec) else None
+    return before if keeps_anonymous_volumes(view, before, spec) else None
+
+
+def keeps_anonymous_volumes(view: SwarmView, before: Task, spec: ServiceSpec) -> bool:
+    """Whether a task's successor on the same node gets its anonymous volumes, if it has this spec."""
+    return _may_inherit(view, spec) and _image_and_mounts(view.revision_of(before).spec) == _image_and_mounts(spec)
+
+
+def _may_inherit(view: SwarmView, spec: ServiceSpec) -> bool:
+    return follows_compose(view, spec) and has_one_slot(spec) and not runs_once(spec) and not may_overlap(spec)
 
 
 def _image_and_mounts(spec: ServiceSpec) -> tuple[object, ...]:

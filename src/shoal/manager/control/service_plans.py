@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from shoal.core.allocate.plan import Claims
 from shoal.core.allocate.ports import complete
+from shoal.core.backups.anonymous_data import abandoned_data
 from shoal.core.backups.coverage import ended_backups
 from shoal.core.backups.subjects import check_service_backups
 from shoal.core.images.auto_update import check_following
@@ -238,9 +239,9 @@ def warnings_of_update(view: View, service: Service, changed: Service) -> list[s
 
 
 def ended_protections(view: View, service: Service, changed: Service) -> list[str]:
-    """Return a warning for each backup, login and allow list that an update or a rollback removes."""
+    """Return a warning for each backup, anonymous volume, login and allow list that an update or a rollback ends."""
     guards = ended_guards(service.spec.name, service.spec.labels, changed.spec.labels)
-    return [*ended_backups(view, service, changed), *guards]
+    return [*ended_backups(view, service, changed), *abandoned_data(view, service, changed), *guards]
 
 
 def _undone_by_restart(view: View, service: Service, changed: Service) -> list[str]:
