@@ -15,6 +15,7 @@ from shoal.cli.services.progress import (
     describe,
     failure_of,
     final_failure,
+    has_other_containers,
     indefinite_wait_reason,
     measure,
     monitor_ns,
@@ -146,13 +147,14 @@ class ServiceWatch:
         self._failed_ids: set[str] = set()
         self._warnings: dict[str, None] = {}
         self._announced: set[str] = set()
+        self._first_seen: Json | None = None
         self.lines: list[str] = []
         self.summary = ""
         self.must_complete = False
         self.stable_seconds: float | None = None
 
     def print_warnings(self) -> None:
-        """Print what its running tasks have reported, such as that they lack their data."""
+        """Print what its running tasks have reported, such as that they lack their data, and any later change."""
         for warning in self._warnings:
             click.echo(f"warning: {warning}", err=True)
 
@@ -164,6 +166,10 @@ class ServiceWatch:
         state = update_state(service)
         is_rolling_back = state.startswith("rollback_") and not self.is_rollback
         is_unchanged = self.stable_seconds is not None
+        self._first_seen = self._first_seen or service
+        if not is_rolling_back and has_other_containers(self._first_seen, service):
+            name = service["Spec"]["Name"]
+            self._warnings[f"{name} was changed again during the wait; see `shoal service history {name}`"] = None
         if awaits_next_run(service) or (is_unchanged and has_scheduled_runs(service)):
             self._show(["ready for its next run"])
             return True

@@ -72,6 +72,12 @@ def update_state(service: ReadOnlyJson) -> str:
     return str((service.get("UpdateStatus") or {}).get("State", ""))
 
 
+def has_other_containers(before: ReadOnlyJson, after: ReadOnlyJson) -> bool:
+    """Whether a service got another release, which neither scaling nor a scheduled run brings."""
+    one, other = (each["Spec"]["TaskTemplate"].get("ContainerSpec") for each in (before, after))
+    return bool(one != other)
+
+
 def continues_rollback(before: ReadOnlyJson, after: ReadOnlyJson) -> bool:
     """Whether a change, such as scaling, has let the rollback go on that was under way."""
     started = [(each.get("UpdateStatus") or {}).get("StartedAt") for each in (before, after)]

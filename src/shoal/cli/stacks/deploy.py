@@ -11,7 +11,7 @@ from typing import Any
 import click
 
 from shoal.cli.registry_logins import Logins
-from shoal.cli.services.progress import has_unfinished_run, is_job, may_stop_restarting
+from shoal.cli.services.progress import has_other_containers, has_unfinished_run, is_job, may_stop_restarting
 from shoal.cli.services.sending import ResolvedImage, print_warnings, resolve_image, with_platforms
 from shoal.cli.services.spec import familiar_image
 from shoal.cli.session import filter_query
@@ -245,7 +245,11 @@ def _write_service(current: CurrentStack, desired: ReadOnlyJson, logins: Logins 
         return str(made["ID"])
     click.echo(f"Updating service {name} (id: {item['ID']})")
     revision = _current_revision(client, item["ID"])
-    print_warnings(client.change(f"/services/{item['ID']}", lambda _: spec, headers=headers, always=True))
+    replaced = client.change(f"/services/{item['ID']}", lambda _: spec, headers=headers, always=True)
+    print_warnings(replaced)
+    if has_other_containers(item, replaced):
+        warning = f"this overwrites a change to {name} that was made meanwhile; see `shoal service history {name}`"
+        click.echo(f"warning: {warning}", err=True)
     undo.add(f"Restoring service {name}", lambda: _restore_service(client, item["ID"], revision))
     return str(item["ID"])
 

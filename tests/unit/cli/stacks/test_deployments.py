@@ -2,10 +2,12 @@
 
 import pytest
 
+from shoal.cli.stacks.deploy import apply_changes
 from shoal.model.actions import PatchTask
 from shoal.model.base import replace
 from shoal.model.objects import Config, Secret
 from shoal.model.states import Availability, NodeState, TaskState
+from tests.doubles.releasing import container
 
 CREATE = ("service", "create", "--no-resolve-image", "--name", "web")
 UPDATE = ("service", "update", "--no-resolve-image")
@@ -64,6 +66,33 @@ def test_scaling_reports_the_rollback_of_the_update_under_way(swarm):
     scaled = swarm.shoal("service", "scale", "web=3")
     assert (scaled.code, "web: service update rolled back" in scaled.err) == (1, True)
     assert swarm.images(swarm.id_of("web")) == ["good:latest"] * 3
+
+
+@pytest.mark.parametrize("is_stack", [True, False])
+@pytest.mark.parametrize(
+    ("change", "warns"),
+    [(container(image="theirs"), True), (lambda spec: replace(spec, labels=spec.labels | {"a": "b"}), False)],
+)
+def test_a_wait_says_that_it_has_followed_another_release(swarm, is_stack, change, warns):
+    def colleague():
+        swarm.meanwhile = lambda: None
+        swarm.send(swarm.id_of("shop_web"), change)
+
+    deploy(swarm, file(), "--wait")
+    swarm.meanwhile = colleague
+    done = deploy(swarm, file("ours"), "--wait") if is_stack else swarm.shoal(*UPDATE, "--image", "ours", "shop_web")
+    assert (done.code, "shop_web was changed again" in done.err) == (0, warns)
+
+
+def test_a_deployment_says_that_it_overwrites_a_simultaneous_one(swarm, monkeypatch):
+    def after_a_colleague(*arguments):
+        swarm.send(swarm.id_of("shop_web"), container(image="theirs"))
+        return apply_changes(*arguments)
+
+    deploy(swarm, file(), "--wait")
+    assert "service history" not in deploy(swarm, file("next", "2"), "--wait").err
+    monkeypatch.setattr("shoal.cli.stacks.workflow.apply_changes", after_a_colleague)
+    assert "overwrites a change to shop_web" in deploy(swarm, file("ours", "2")).err
 
 
 def test_a_stack_reports_a_rollback_that_was_over_before_it_looked(swarm):
