@@ -9,6 +9,7 @@ from subprocess import PIPE, STDOUT, Popen
 
 import pytest
 
+from shoal.core.routes.request_counts import MAX_WAIT_SECONDS
 from tests.system.daemon import wait_for
 from tests.system.lab import running_lab
 from tests.system.status.test_notifications import ROOMY, alerts
@@ -18,7 +19,7 @@ pytestmark = [pytest.mark.root, pytest.mark.long]
 
 SERVER = """mkdir -p /w/cgi-bin; echo hello >/w/index.html; cd /w/cgi-bin
 printf '#!/bin/sh\nprintf "HTTP/1.0 500 Broken\\\\r\\\\n\\\\r\\\\n"' >broken
-printf '#!/bin/sh\nsleep 100' >hanging
+printf '#!/bin/sh\nsleep 1000' >hanging
 chmod +x *; httpd -h /w; exec sleep 1000"""
 CREATE = ("service", "create", "--quiet", "--no-resolve-image", "--stop-signal=KILL")
 
@@ -37,7 +38,7 @@ def test_errors_hanging_requests_and_a_closed_port(tmp_path: Path) -> None:
                 node.execute(*curl, f"https://shop.test/{path}", check=False)
                 return received.told()[-1:] == [f"route shop {state}"]
 
-            wait_for(is_told, f"/{path} is {state}", 60)
+            wait_for(is_told, f"/{path} is {state}", MAX_WAIT_SECONDS + 60)
 
         for path in ("cgi-bin/broken", "cgi-bin/hanging"):
             visit_until(path, "raised")
