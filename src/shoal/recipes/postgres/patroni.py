@@ -58,8 +58,8 @@ _START_TIME = "select pg_postmaster_start_time()"
 _STRICT = "synchronous_mode_strict"
 
 
-def passes(check: str) -> bool:
-    return request("127.0.0.1", PATRONI_PORT, f"/{check}")[0] == HTTPStatus.OK
+def passes(check: str, host: str = "127.0.0.1") -> bool:
+    return request(host, PATRONI_PORT, f"/{check}")[0] == HTTPStatus.OK
 
 
 class Patroni:
@@ -146,8 +146,8 @@ class Patroni:
             return
         say("restarting the primary and then the standbys, for the lower limits")
         started = self._query(self._name, _START_TIME)
-        standbys = [self._task.host(each.slot) for each in reports(self._task) if each.has_data]
-        for host in dict.fromkeys((self._name, *standbys)):
+        members = [self._task.host(each.slot) for each in reports(self._task) if each.has_data]
+        for host in dict.fromkeys((self._name, *members)):
             if not comes_true(partial(self._has_settled, host, started), RESTART_SECONDS, RESTART_POLL_SECONDS):
                 raise Failure(f"{host} doesn't run with the lower limits: raise them, or deploy again", "parameters")
 
@@ -158,7 +158,7 @@ class Patroni:
         """
         with contextlib.suppress(Failure):
             if not self._exceeds_limits(host):
-                return request(host, PATRONI_PORT, "/readiness")[0] == HTTPStatus.OK
+                return passes("readiness", host)
             if host != self._name or self._query(host, _START_TIME) == primary_started:
                 self._order(host, "/restart", {})
         return False
