@@ -112,6 +112,7 @@ def test_the_former_volume_is_mounted_for_the_import(mount):
         ({"packages": ["a; b"]}, {}, "pgvector"),
         ({"parameters": {"Archive_Mode": "off"}}, {}, "own value of archive_mode"),
         ({"parameters": {"work_mem": "1\nfsync=off"}}, {}, "one line"),
+        ({"parameters": {"max_connections": 24}, "members": 3}, {}, "max_connections: 25 or more"),
         ({}, {"command": "postgres -c x=1"}, "option parameters"),
         ({}, {"deploy": {"replicas": 3}}, "option members"),
         ({}, {"environment": {"POSTGRES_INITDB_ARGS": "--locale=C"}}, "remove it"),

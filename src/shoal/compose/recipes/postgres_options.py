@@ -27,6 +27,10 @@ _RESERVED_PARAMETERS = re.compile(
     r"|wal_log_hints|max_wal_senders|fsync|full_page_writes|port|listen_addresses|unix_socket_.*|data_directory"
     r"|(config|hba|ident|external_pid)_file|include.*|cluster_name|update_process_title"
 )
+# Patroni replaces a lower value by its default, and says so only in its log
+_MINIMUMS_OF_PATRONI = {
+    "max_connections": 25, "max_locks_per_transaction": 32, "max_replication_slots": 4, "max_worker_processes": 2,
+}  # fmt: skip
 
 
 class Options(NamedTuple):
@@ -92,7 +96,7 @@ def _settings(service: Cursor, fields: Mapping[str, Cursor], wish: Wish) -> Sett
         user=user,
         database=_text(variables.get("POSTGRES_DB"), pattern, expected) or user,
         is_superuser=is_official,
-        parameters=_parameters(fields["parameters"]) if "parameters" in fields else {},
+        parameters=_parameters(fields["parameters"], wish.members) if "parameters" in fields else {},
         packages=sorted(set(_names(fields.get("packages"), "pgvector"))),
         keep_days=int(keep.removesuffix("d")),
         volume_import=wish.generation if wish.imported == FROM_VOLUME else 0,
@@ -120,11 +124,14 @@ def _moment(cursor: Cursor) -> float:
         raise cursor.error(f'"{text}" is not valid; write {expected}') from None
 
 
-def _parameters(cursor: Cursor) -> dict[str, str]:
+def _parameters(cursor: Cursor, members: int) -> dict[str, str]:
     found = {name.lower(): value for name, value in cursor.labels().items()}
     for name, value in found.items():
         if not re.fullmatch(r"[a-z_][a-z0-9_.]*", name) or not value.isprintable():
             raise cursor.error(f'"{name}" is not valid; write a name and one line, such as work_mem: 16MB')
         if _RESERVED_PARAMETERS.fullmatch(name):
             raise cursor.error(f"the recipe depends on its own value of {name}; remove it")
+        minimum = _MINIMUMS_OF_PATRONI.get(name, 0) if members > 1 else 0
+        if value.isdecimal() and float(value) < minimum:
+            raise cursor.error(f"three members need {name}: {minimum} or more")
     return found
