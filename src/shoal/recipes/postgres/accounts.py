@@ -2,6 +2,10 @@
 
 from __future__ import annotations
 
+import hashlib
+import hmac
+import re
+from base64 import b64decode
 from collections.abc import Iterable
 from pathlib import Path
 
@@ -34,15 +38,28 @@ def check_accounts(task: Task, port: int) -> None:
 
 
 def set_passwords(task: Task, port: int) -> None:
+    """An unchanged password keeps its verifier, of which a PgBouncer may have a copy."""
+    verifier = query(f"select rolpassword from pg_authid where rolname = {literal(task.settings.user)}", port)
+    is_changed = not is_verifier_of(verifier, task.password)
     query(
         # a new primary and a deployment may do this at the same time
         "begin; lock pg_authid in share row exclusive mode;\n"
         f"select 'create role {MEMBER_ROLE}' where to_regrole('{MEMBER_ROLE}') is null \\gexec\n"
         f"alter role {MEMBER_ROLE} login superuser replication password {literal(task.member_password)};\n"
         f"select format('alter role %I password %L', rolname, {literal(task.password)}) "
-        f"from pg_roles where rolname = {literal(task.settings.user)} \\gexec\ncommit;",
+        f"from pg_roles where rolname = {literal(task.settings.user)} and {is_changed} \\gexec\ncommit;",
         port,
     )
+
+
+def is_verifier_of(verifier: str, password: str) -> bool:
+    """Whether a stored password is the SCRAM verifier (RFC 5802, 5803) of this one, taken without normalization."""
+    parts = re.fullmatch(r"SCRAM-SHA-256\$(\d+):(.+)\$.+:(.+)", verifier)
+    if parts is None:
+        return False
+    iterations, salt, server_key = parts.groups()
+    salted = hashlib.pbkdf2_hmac("sha256", password.encode(), b64decode(salt), int(iterations))
+    return hmac.digest(salted, b"Server Key", "sha256") == b64decode(server_key)
 
 
 def create_extensions(names: Iterable[str], database: str, port: int) -> None:
