@@ -11,6 +11,7 @@ from pathlib import Path
 from shoal.recipes.postgres.bucket import Bucket
 from shoal.recipes.postgres.programs import comes_true, last_words, run, say
 from shoal.recipes.postgres.records import Failure, History, Wish
+from shoal.recipes.postgres.sessions import session_variables
 from shoal.recipes.postgres.steps import DAY_SECONDS, Backup, check_version, choose_backup
 from shoal.recipes.postgres.volume import RUN, directory_of
 
@@ -110,8 +111,10 @@ class Archive:
     def back_up(self, history: History, port: int, kind: str, keep_days: int) -> None:
         server = (f"--pg1-path={directory_of(history)}", f"--pg1-port={port}")
         retention = ("--repo1-retention-full-type=time", f"--repo1-retention-full={keep_days}")
-        run(*self._words("stanza-create", history), *server)
-        run(*self._words("backup", history), *server, *retention, f"--type={kind}", "--start-fast")
+        # its session is idle while it copies the files
+        variables = session_variables(history.version)
+        run(*self._words("stanza-create", history), *server, variables=variables)
+        run(*self._words("backup", history), *server, *retention, f"--type={kind}", "--start-fast", variables=variables)
 
     def restore(self, history: History, backup: Backup, directory: Path) -> None:
         """Fetch a base backup, without settings for its recovery."""

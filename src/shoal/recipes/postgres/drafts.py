@@ -22,14 +22,14 @@ from shoal.recipes.postgres.server import (
     programs_of,
     query,
 )
+from shoal.recipes.postgres.sessions import exemptions, session_variables
 from shoal.recipes.postgres.steps import Backup
 from shoal.recipes.postgres.task import Task
 from shoal.recipes.postgres.volume import RUN, directory_of
 
 
 def _draft_server(task: Task, directory: Path, version: int, **more: str) -> contextlib.AbstractContextManager[None]:
-    patient = dict.fromkeys(("statement_timeout", "lock_timeout"), "0")
-    return private_server(directory, version, task.settings.parameters | more | patient | DRAFT_PARAMETERS)
+    return private_server(directory, version, task.settings.parameters | more | exemptions(version) | DRAFT_PARAMETERS)
 
 
 def create(task: Task, wish: Wish, directory: Path) -> None:
@@ -75,6 +75,7 @@ class Upgrade:
         initialize(self._new, new.version)
         configure(self._new, task.settings.parameters | DRAFT_PARAMETERS)
         shutil.copy(old_directory / "postgresql.auto.conf", self._new)
+        self._variables = session_variables(old_version)
         self._words = (
             str(programs_of(new.version) / "pg_upgrade"),
             f"--old-bindir={programs_of(old_version)}",
@@ -95,7 +96,7 @@ class Upgrade:
 
     def _run(self, *flags: str) -> None:
         try:
-            run(*self._words, *flags)
+            run(*self._words, *flags, variables=self._variables)
         except Failure as failure:
             # it names these files, which are about to be removed
             details = [each.read_text(errors="replace") for each in self._new.glob("pg_upgrade_output.d/*/*.txt")]
@@ -115,4 +116,5 @@ def seal(task: Task, history: History) -> None:
 
 
 def _analyze(version: int) -> None:
-    run(programs_of(version) / "vacuumdb", "--all", "--analyze-only", f"--port={DRAFT_PORT}", "--username=postgres")
+    flags = ("--all", "--analyze-only", f"--port={DRAFT_PORT}", "--username=postgres")
+    run(programs_of(version) / "vacuumdb", *flags, variables=session_variables(version))

@@ -22,6 +22,7 @@ from shoal.recipes.postgres.server import (
     psql,
     query,
 )
+from shoal.recipes.postgres.sessions import session_variables
 from shoal.recipes.postgres.task import Task
 from shoal.recipes.postgres.volume import VOLUME, remove
 
@@ -98,11 +99,13 @@ def _transfer(version: int, port: int, variables: dict[str, str]) -> None:
     # only --clean includes the settings and the encoding of the databases postgres and template1
     dumping = [str(programs_of(version) / "pg_dumpall"), "--no-password", "--clean", "--if-exists", f"--port={port}"]
     loading = [*psql(DRAFT_PORT), "--username=postgres", "--dbname=postgres", "--output=/dev/null"]
+    # the source may be of any version
+    of_dump, of_loader = os.environ | session_variables(0) | variables, os.environ | session_variables(version)
     with tempfile.TemporaryFile("a+", errors="replace") as log:
         with (
             contextlib.suppress(BrokenPipeError),
-            subprocess.Popen(dumping, env=os.environ | variables, stdout=subprocess.PIPE, stderr=log) as dump,
-            subprocess.Popen(loading, stdin=subprocess.PIPE, stderr=log) as loader,
+            subprocess.Popen(dumping, env=of_dump, stdout=subprocess.PIPE, stderr=log) as dump,
+            subprocess.Popen(loading, env=of_loader, stdin=subprocess.PIPE, stderr=log) as loader,
         ):
             assert dump.stdout is not None
             assert loader.stdin is not None
