@@ -6,6 +6,7 @@ import os
 import shutil
 import subprocess
 import time
+from functools import partial
 
 import pytest
 
@@ -23,7 +24,7 @@ VERSION = "select left(current_setting('server_version'), 2)"
 def swarm(tmp_path_factory):
     with running_site(tmp_path_factory.mktemp("site"), 1, 1) as site:
         site.do("on w1 docker swarm leave; within 60 docker node rm --force w1")
-        site.equip("lost", "holed", "past", "look", "aged", "trial", "twin")
+        site.equip("lost", "holed", "past", "look", "aged", "trial", "twin", "strict", "altered")
         yield site
 
 
@@ -103,6 +104,30 @@ def test_settings_change_and_wrong_ones_change_nothing(site):
     login = "shoal exec tuned_db env PGPASSWORD={} psql -h db -Atc 'show max_connections'"
     assert site.do(login.format('"$(cat db_password)"')) == "33"
     assert "authentication failed" in site.refusal(login.format("first"))
+
+
+def test_limits_for_the_application_stop_neither_a_backup_nor_an_upgrade(site):
+    limits = {"idle_session_timeout": "500ms", "statement_timeout": "100ms"}
+    site.deploy("strict", {"version": 15, "parameters": limits})
+    patient = "-U postgres -c 'set statement_timeout = 0'"
+    site.sql("strict", "create table t as select 1", patient)
+    # these win over the server's flags, and go with the data
+    site.sql("strict", "alter database postgres set idle_session_timeout = '500ms'", patient)
+    site.sql("strict", "alter database postgres set default_transaction_read_only = on", patient)
+    site.deploy("strict", {"parameters": limits})
+    assert site.sql("strict", f"table t; {VERSION}; show idle_session_timeout", patient) == "1\n17\n500ms"
+
+
+def test_the_file_wins_over_alter_system_and_a_restart_keeps_the_verifier(site):
+    site.deploy("altered", {})
+    sql = partial(site.sql, "altered", flags="-U postgres")
+    verifier = "select rolpassword from pg_authid where rolname = 'app'"
+    before = sql(verifier)
+    for setting in ("TimeZone = 'Asia/Tokyo'", "work_mem = '5MB'", "shared_preload_libraries = 'missing'"):
+        sql(f"alter system set {setting}")
+    site.refusal("shoal service update --quiet --force altered_db")
+    site.deploy("altered", {"parameters": {"timezone": "Europe/Berlin", "shared_preload_libraries": ""}})
+    assert sql(f"show timezone; show work_mem; {verifier}").split() == ["Europe/Berlin", "5MB", before]
 
 
 def test_only_a_higher_generation_replaces_data(site):

@@ -9,11 +9,12 @@ import signal
 import subprocess
 import tempfile
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from pathlib import Path
 
-from shoal.recipes.postgres.programs import POLL_SECONDS, last_words, run
+from shoal.recipes.postgres.programs import POLL_SECONDS, last_words, run, say
 from shoal.recipes.postgres.records import Failure, History
+from shoal.recipes.postgres.sessions import session_options
 from shoal.recipes.postgres.task import Task
 from shoal.recipes.postgres.volume import RUN, write_file
 
@@ -58,7 +59,7 @@ def query(statements: str, port: int = PORT, **variables: str) -> str:
     """Run statements as the superuser, without waiting for a standby. Raises Failure."""
     # a statement that fails may hold a password
     options = "-c synchronous_commit=local -c log_statement=none -c log_min_error_statement=panic"
-    options += " -c log_min_duration_statement=-1 -c default_transaction_read_only=off -c statement_timeout=0"
+    options += f" -c log_min_duration_statement=-1 {session_options()}"
     usual = {"PGUSER": "postgres", "PGDATABASE": "postgres", "PGOPTIONS": options, "PGCONNECT_TIMEOUT": "10"}
     return run(*psql(port), text=statements, variables=usual | variables, timeout_seconds=QUERY_SECONDS)
 
@@ -75,6 +76,21 @@ def configure(directory: Path, parameters: Mapping[str, str]) -> None:
     lines = (f"{name} = {_quoted(value)}\n" for name, value in {**DEFAULTS, **parameters}.items())
     write_file(directory / "postgresql.conf", "".join(lines))
     write_file(directory / "pg_hba.conf", "\n".join(ACCESS) + "\n")
+
+
+def reset_altered(directory: Path, names: Collection[str]) -> None:
+    """Undo ALTER SYSTEM for these parameters, before a start: it would win over the stack's file."""
+    path = directory / "postgresql.auto.conf"
+    if not path.exists():
+        return
+    kept = []
+    for line in path.read_text().splitlines(keepends=True):
+        name = line.partition("=")[0].strip().lower()
+        if name in names:
+            say(f"undoing ALTER SYSTEM for {name}, which the recipe or its option parameters sets")
+        else:
+            kept.append(line)
+    write_file(path, "".join(kept))
 
 
 def initialize(directory: Path, version: int) -> None:

@@ -13,7 +13,7 @@ from shoal.recipes.postgres import patroni, volume
 from shoal.recipes.postgres.peers import Etcd, reports
 from shoal.recipes.postgres.programs import comes_true, kill_other_programs, say
 from shoal.recipes.postgres.records import Failure, History, Report
-from shoal.recipes.postgres.server import accepts_clients, configure, parameters_of, programs_of
+from shoal.recipes.postgres.server import accepts_clients, configure, parameters_of, programs_of, reset_altered
 from shoal.recipes.postgres.task import SLOTS, Task
 
 HISTORY_KEY = "/shoal/history"
@@ -116,10 +116,12 @@ class Serving:
         (directory / "postmaster.pid").unlink(missing_ok=True)
         (volume.RUN / "bin").unlink(missing_ok=True)
         (volume.RUN / "bin").symlink_to(programs)
+        parameters = parameters_of(self._task, history)
+        reset_altered(directory, parameters)
         if history.members > 1:
             self._process = subprocess.Popen(self.patroni.command(history))
         else:
-            configure(directory, parameters_of(self._task, history) | {"listen_addresses": "*"})
+            configure(directory, parameters | {"listen_addresses": "*"})
             self._process = subprocess.Popen([programs / "postgres", "-D", directory])
 
     def _stop(self) -> None:
