@@ -93,9 +93,6 @@ free_disk() { rm "$1.full"; wait "$filler"; rm "$HOSTS/$1/data/filling"; }
 # leak_memory NODE: leaves its containers 200 MB more than they need, and runs one whose workers want twice that
 leak_memory() {
   local cgroup=shoal-$(cat "$HOSTS/$1/data/daemon-id") used
-  # a host that was replaced has lost the lab's image
-  on "$1" timeout 60 docker image inspect busybox >/dev/null ||
-    "$PYTHON" -c 'import sys, shoal.lab.image as image; sys.stdout.buffer.write(image.saved_busybox())' | on "$1" timeout 60 docker load -q
   used=$(cat /sys/fs/cgroup/{memory/,}"$cgroup/memory.stat" 2>/dev/null | awk '$1 ~ /^(total_rss|total_shmem|anon|shmem)$/ {sum += $2} END {print int(sum / 2^20)}')
   shoal lab memory "$1" $((used + 200))M || return
   on "$1" timeout 60 docker run --rm --pull never --network none busybox sh -c \
@@ -147,8 +144,15 @@ replace_hosts() {
   local node
   for node in $(ls "$HOSTS"); do shoal lab kill "$node" || return; done
   for node in $(ls "$HOSTS"); do
-    erase_host "$node" && set_clock "$node" 0 && shoal lab reboot "$node" || return
+    erase_host "$node" && set_clock "$node" 0 && boot_new_host "$node" || return
   done
+}
+
+# boot_new_host NODE: it gets the lab's image, which a real host would pull
+boot_new_host() {
+  shoal lab reboot "$1" &&
+    "$PYTHON" -c 'import sys, shoal.lab.image as image; sys.stdout.buffer.write(image.saved_busybox())' |
+    on "$1" timeout 60 docker load -q >/dev/null
 }
 
 join_hosts() {
@@ -166,7 +170,7 @@ list_orders() { nsenter --net="$OUTSIDE" curl -fsS -m 10 --noproxy '*' "http://$
 
 # replace_host DEAD MANAGER: what `shoal fleet replace` does over SSH
 replace_host() {
-  erase_host "$1" && shoal lab reboot "$1" &&
+  erase_host "$1" && boot_new_host "$1" &&
     on "$2" docker node demote "$1" && within 60 on "$2" docker node rm --force "$1" &&
     on "$1" docker swarm join --token "$(on "$2" docker swarm join-token -q manager)" "$NETWORK.${2#m}:2377"
 }
