@@ -24,7 +24,7 @@ from shoal.recipes.postgres.disk_watch import MAX_ROUNDS_WITHOUT_WRITE, DiskWatc
 from shoal.recipes.postgres.importing import loadable
 from shoal.recipes.postgres.jobs import member_obstacle
 from shoal.recipes.postgres.records import Failure, History, Report, Wish
-from shoal.recipes.postgres.server import PUSH_WAL
+from shoal.recipes.postgres.server import PUSH_WAL, reset_altered
 from shoal.recipes.postgres.steps import DAY_SECONDS, Backup, Step, choose_backup, due_backup, holes, next_step
 
 SECOND = History("2", generation=2, version=17, members=1, origin="from: a", began_at=200, saved_until=300)
@@ -193,3 +193,12 @@ def test_a_member_gives_way_only_after_many_rounds_without_a_write(tmp_path, mon
 def test_what_a_former_primary_wrote_after_the_failover_makes_no_hole_and_fills_none(first_of_next, expected):
     segments = [segment(1, 255), segment(1, 257), *(segment(2, number) for number in range(first_of_next, 260))]
     assert holes(segments, [backup(1)]) == expected
+
+
+def test_undoing_alter_system_leaves_other_settings_in_any_encoding(tmp_path):
+    reset_altered(tmp_path, {"timezone"})
+    assert not list(tmp_path.iterdir())
+    others = "# timezone\nlog_timezone = 'UTC'\nsearch_path = 'bücher'\n".encode("latin-1")
+    (path := tmp_path / "postgresql.auto.conf").write_bytes(b"TimeZone = 'Asia/Tokyo'\n" + others)
+    reset_altered(tmp_path, {"timezone"})
+    assert path.read_bytes() == others

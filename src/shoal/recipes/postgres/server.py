@@ -16,7 +16,7 @@ from shoal.recipes.postgres.programs import POLL_SECONDS, last_words, run, say
 from shoal.recipes.postgres.records import Failure, History
 from shoal.recipes.postgres.sessions import session_options
 from shoal.recipes.postgres.task import Task
-from shoal.recipes.postgres.volume import RUN, write_file
+from shoal.recipes.postgres.volume import RUN, read_file, write_file
 
 PORT, DRAFT_PORT, SOURCE_PORT = 5432, 5433, 5434
 QUERY_SECONDS = 60
@@ -84,7 +84,7 @@ def reset_altered(directory: Path, names: Collection[str]) -> None:
     if not path.exists():
         return
     kept = []
-    for line in path.read_text().splitlines(keepends=True):
+    for line in read_file(path).splitlines(keepends=True):
         name = line.partition("=")[0].strip().lower()
         if name in names:
             say(f"undoing ALTER SYSTEM for {name}, which the recipe or its option parameters sets")

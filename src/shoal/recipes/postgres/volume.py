@@ -33,12 +33,17 @@ def store_history(history: History) -> None:
     write_file(_PRESENT, history.encode())
 
 
+def read_file(path: Path) -> str:
+    """Return a text that `write_file` stores unchanged: ALTER SYSTEM writes in the encoding of its database."""
+    return path.read_text(errors="surrogateescape")
+
+
 def write_file(path: Path, text: str) -> None:
     """Replace a file completely or not at all, even in a power cut."""
-    if path.exists() and path.read_text() == text:
+    if path.exists() and read_file(path) == text:
         return  # so a full disk doesn't prevent a start
     draft = path.with_suffix(".draft")
-    with draft.open("w") as file:
+    with draft.open("w", errors="surrogateescape") as file:
         file.write(text)
         file.flush()
         os.fsync(file.fileno())
