@@ -157,6 +157,7 @@ def test_an_etcd_that_was_restored_from_its_own_backup(tmp_path: Path) -> None:
         member.start()
         wait_for(lambda: managers_in(m1), "the managers answer")
         create(m1, "late", ["sleep", "99999"], replicas=0)
+        wait_for(lambda: len(get(m2, "/services")) == 2, "both managers have the newer data")
         member.kill()
         shutil.rmtree(data)
         shutil.copytree(tmp_path / "backup", data)
