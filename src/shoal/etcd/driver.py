@@ -464,7 +464,8 @@ class EtcdDriver:
         # this manager may write more while etcd answers
         known_index, known_revision = self.applied_index, self._revision
         seen = await self._log.observe()
-        if seen.head and (seen.head < known_index or seen.revision < known_revision):
+        is_behind = seen.head < known_index or seen.revision < known_revision
+        if seen.head and (is_behind or await self._has_other_history()):
             raise RuntimeError("etcd was restored from a backup: the swarm continues from there after a restart")
         self._revision = revision = seen.revision
         while self.applied_index < seen.head:
@@ -481,6 +482,12 @@ class EtcdDriver:
             _log.info("read a snapshot from etcd", index=seen.snapshot.index)
         self._settle()
         return revision
+
+    async def _has_other_history(self) -> bool:
+        """Whether others have written past this manager's position since a restore of etcd, which it has missed."""
+        index, proposal = self._position.index, self._position.proposal
+        stored = dict(await self._log.read(index)).get(index) if proposal else None
+        return stored is not None and stored.proposal != proposal
 
     def _handle(self, response: WatchResponse) -> bool:
         """Apply reported changes; return False if this needs a new start."""

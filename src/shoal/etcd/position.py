@@ -32,12 +32,13 @@ class Position:
 
     Attributes:
         index: of the last entry applied.
+        proposal: the id of that entry; empty if it came in a snapshot.
         members: the managers at that point.
     """
 
     def __init__(self, machine: StateMachine) -> None:
         self._machine = machine
-        self.index = 0
+        self.index, self.proposal = 0, b""
         self.members: frozenset[int] = frozenset()
         self._waiting: dict[bytes, asyncio.Future[object]] = {}
 
@@ -62,7 +63,7 @@ class Position:
             # If its data is rejected, nobody changes the group, so that group and store always agree.
             self.members = changed_members(self.members, record.change, record.member)
             _log.info("managers changed", index=index, members=len(self.members))
-        self.index = index
+        self.index, self.proposal = index, record.proposal
         waiting = self._waiting.pop(record.proposal, None)
         if waiting is not None and not waiting.done():
             waiting.set_result(result)
@@ -71,7 +72,7 @@ class Position:
     def restore(self, snapshot: Snapshot, chunks: Iterable[bytes]) -> None:
         """Continue from a snapshot."""
         self._machine.restore(chunks)
-        self.index, self.members = snapshot.index, frozenset(snapshot.members)
+        self.index, self.proposal, self.members = snapshot.index, b"", frozenset(snapshot.members)
 
     def fail(self, records: Iterable[Record], error: ShoalError) -> None:
         """Answer the proposers of some entries with an error."""

@@ -4,14 +4,17 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import shutil
 import signal
 from collections.abc import AsyncIterator, Callable, Iterator
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 import pytest
 
 from shoal.errors import NotLeader, Unavailable
+from shoal.etcd.client import EtcdUnavailable
 from shoal.etcd.driver import EtcdDriver
 from shoal.etcd.settings import EtcdAccess, EtcdSettings
 from tests.doubles.raft_group import Journal
@@ -321,4 +324,33 @@ def test_a_user_who_may_only_use_the_prefix(tmp_path: Path) -> None:
             ("auth", "enable"),
         ):
             etcd.members[0].control(*command)
+        asyncio.run(scenario(etcd))
+
+
+@pytest.mark.long
+def test_a_manager_that_has_missed_a_restore_of_etcd_does_not_keep_what_was_undone(tmp_path: Path) -> None:
+    async def scenario(etcd: Etcd) -> None:
+        (member,) = etcd.members
+        data, backup = member.folder / member.name, tmp_path / "backup"
+        async with group(etcd, tmp_path, 2) as managers:
+            absent = managers.drivers[2]
+            member.kill()
+            shutil.copytree(data, backup)
+            etcd.start()
+            await managers.stop(1)
+            await (await managers.leader()).propose(b"undone")
+            away = mock.Mock(side_effect=EtcdUnavailable("cut off"))
+            with mock.patch.object(absent._client, "_call", away):
+                member.kill()
+                shutil.rmtree(data)
+                backup.rename(data)
+                etcd.start()
+                await managers.start(1)
+                leader = await managers.leader(other_than=absent)
+                for _ in range(20):
+                    await leader.propose(b"later")
+            await until(absent.failure.done, "it ends")
+            assert "restored from a backup" in str(absent.failure.result())
+
+    with running_etcd() as etcd:
         asyncio.run(scenario(etcd))
