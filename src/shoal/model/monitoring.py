@@ -127,7 +127,12 @@ class NodeChecked(Struct, tag="node-checked"):
 
 
 class CheckNode(Struct, tag="check-node"):
-    """Answered by `NodeChecked`. Only sent to nodes that have `DATA_LEVEL`."""
+    """Answered by `NodeChecked`. Only sent to nodes that have `DATA_LEVEL`.
+
+    `served_elsewhere`: the addresses of routes whose requests only reach other gateways, which now judge their tasks.
+    """
+
+    served_elsewhere: tuple[str, ...] = ()
 
 
 class NeededImages(Struct, tag="needed-images"):

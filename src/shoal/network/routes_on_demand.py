@@ -108,6 +108,10 @@ class GatewayOnDemand:
     def problems(self) -> list[Problem]:
         return self._gateway.problems() if self._gateway is not None else []
 
+    def forget_backlogs(self, addresses: Collection[str]) -> None:
+        if self._gateway is not None:
+            self._gateway.forget_backlogs(addresses)
+
     async def read_log(self, call: ReadRouteLog) -> RouteLogRead:
         """The logs outlast the routes. Raises Unavailable."""
         from shoal.network.routes.log_reader import read_route_log

@@ -20,6 +20,7 @@ pytestmark = [pytest.mark.root, pytest.mark.long]
 SERVER = """mkdir -p /w/cgi-bin; echo hello >/w/index.html; cd /w/cgi-bin
 printf '#!/bin/sh\nprintf "HTTP/1.0 500 Broken\\\\r\\\\n\\\\r\\\\n"' >broken
 printf '#!/bin/sh\nsleep 1000' >hanging
+printf '#!/bin/sh\n[ ! -e /stuck ] || sleep 1000; printf "Content-Type: text/plain\\\\r\\\\n\\\\r\\\\n"' >page
 chmod +x *; httpd -h /w; exec sleep 1000"""
 CREATE = ("service", "create", "--quiet", "--no-resolve-image", "--stop-signal=KILL")
 
@@ -47,6 +48,24 @@ def test_errors_hanging_requests_and_a_closed_port(tmp_path: Path) -> None:
         container = node.docker("ps", "--quiet", "--filter=name=plain").stdout.strip()
         node.docker("exec", container, "sh", "-c", "kill $(pidof httpd)")
         wait_for(lambda: "route plain raised" in received.told(), "the closed port is told", 60)
+
+
+def test_the_alert_of_a_hanging_task_ends_although_its_visitors_have_moved_to_another_node() -> None:
+    with running_lab(1, 1, flags=[ROOMY]) as lab:
+        first, second = lab.node("m1"), lab.node("w1")
+        first.shoal(*CREATE, "--name=shop", "--https=shop.test", "--mode=global", "busybox", "sh", "-c", SERVER)
+        container = first.docker("ps", "--quiet", "--filter=name=shop").stdout.strip()
+
+        def hangs_after_visiting(node) -> bool:
+            curl = ("curl", "-k", "--noproxy", "*", "--max-time", "1", "--connect-to", "::127.0.0.1:")
+            node.execute(*curl, "https://shop.test/cgi-bin/page?[1-4]", check=False)
+            return "prefers the other tasks" in first.shoal("status", check=False).stdout
+
+        first.docker("exec", container, "touch", "/stuck")
+        wait_for(lambda: hangs_after_visiting(first), "the task is reported", 180)
+        # the earlier requests stay unanswered, so the first gateway sees no recovery
+        first.docker("exec", container, "rm", "/stuck")
+        wait_for(lambda: not hangs_after_visiting(second), "the alert has ended", 180)
 
 
 def test_a_first_deployment_waits_for_the_server_behind_its_route(tmp_path: Path) -> None:

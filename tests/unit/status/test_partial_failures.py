@@ -4,9 +4,10 @@ import pytest
 
 from shoal.core.history.incidents import next_sightings, plan_incidents
 from shoal.core.history.records import INCIDENTS
+from shoal.core.status.bypassed_gateways import next_bypasses, routes_served_elsewhere
 from shoal.core.status.notifications.ledger import ENTRIES
 from shoal.lib.units import SECOND_NS
-from shoal.model.monitoring import HANGING_TASK, Problem
+from shoal.model.monitoring import HANGING_TASK, Problem, RouteCount
 from shoal.model.states import NodeState
 from tests.doubles.releasing import forced
 from tests.doubles.swarm import service_spec
@@ -50,3 +51,18 @@ def test_the_incident_of_a_hanging_task_begins_when_the_first_gateway_noticed() 
     swarm.apply(*plan_incidents(swarm.view, sightings, reported_at_ns + 10 * SECOND_NS))
     began_ns = [each.began_ns for each in INCIDENTS.all(swarm.view).values() if each.kind == "route"]
     assert began_ns == [reported_at_ns - 50 * SECOND_NS]
+
+
+@pytest.mark.parametrize(
+    ("answers", "forgotten_after_seconds"),
+    [({"n2": 30}, 60), ({"n2": 1, "n3": 2}, 150), ({"n1": 1, "n2": 30}, None), ({}, None)],
+    ids=["visitors have moved", "few visitors have moved", "the gateway has its own", "no visitors"],
+)
+def test_a_gateway_forgets_a_hanging_task_once_others_can_judge_it(answers, forgotten_after_seconds) -> None:
+    swarm, bypasses, told = WatchedSwarm(site(replicas=3)), {}, {}
+    swarm.report("n1", Problem(kind=HANGING_TASK, about=swarm.running("s-web")[0].id))
+    counts = {node: [RouteCount(service_id="s-web", address="site", answered=each)] for node, each in answers.items()}
+    for seconds in range(0, 600, 10):
+        bypasses = next_bypasses(swarm.view, bypasses, counts, seconds)
+        told.setdefault(routes_served_elsewhere(bypasses, "n1", seconds), seconds)
+    assert told.get(("site",)) == forgotten_after_seconds

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Collection, Iterable
 
 import structlog
 
@@ -30,6 +30,7 @@ class SelfCheck:
         find_problems: checks the host, the paths to other nodes and the ports of tasks.
         traffic: returns the counters of the gateway. Raises ShoalError.
         absences: returns the last times in which the node was away.
+        forget_backlogs: makes the gateway forget which tasks of these routes hang.
     """
 
     def __init__(
@@ -38,7 +39,9 @@ class SelfCheck:
         find_problems: Callable[[], Awaitable[Iterable[Problem]]],
         traffic: Callable[[], Awaitable[Iterable[RouteTraffic]]],
         absences: Callable[[], tuple[Absence, ...]] = tuple,
+        forget_backlogs: Callable[[Collection[str]], None] = lambda _addresses: None,
     ) -> None:
+        self._forget_backlogs = forget_backlogs
         self._absences = absences
         self._leader = leader
         self._find_problems = find_problems
@@ -56,6 +59,7 @@ class SelfCheck:
     async def handle(self, message: FromLeader) -> None:
         if not isinstance(message, CheckNode) or self._is_checking:
             return
+        self._forget_backlogs(message.served_elsewhere)
         self._is_checking = True
         try:
             await self._leader.send(replace(await self._check(), absences=self._absences()))

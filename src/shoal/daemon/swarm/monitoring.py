@@ -63,7 +63,9 @@ class NodeMonitoring:
         gateway.on_waiting.add(meter.note_waiting)
         problems = OwnProblems(network, settings, self.leader, engine.pressure.problems)
         self.presence = Presence(settings.data_root, settings.exec_root, clock)
-        check = SelfCheck(self.leader, problems.find, gateway.traffic, lambda: self.presence.absences)
+        check = SelfCheck(
+            self.leader, problems.find, gateway.traffic, lambda: self.presence.absences, gateway.forget_backlogs
+        )
         self.leader.parts += [self._disks, meter, self.presence, check]
         self.leader.parts.append(AddressHolder(self.leader, KernelAddresses(), clock))
         self._route_counters: Counters = {}

@@ -12,6 +12,7 @@ from shoal.core.confinement import Confinement
 from shoal.core.history.absences import plan_absences
 from shoal.core.history.failed_requests import plan_request_incidents
 from shoal.core.history.records import ABSENCES
+from shoal.core.status.bypassed_gateways import Bypasses, next_bypasses, routes_served_elsewhere
 from shoal.core.status.notifications.waits import waits_of
 from shoal.core.status.reports import NODE_PROBLEMS, meaningful, plan_report, stored_problems
 from shoal.core.status.requests import (
@@ -63,7 +64,8 @@ class NodeChecks:
         self._store = store
         self._links = links
         self._answers: dict[str, _Answers] = {}
-        self._counts: list[RouteCount] = []
+        self._counts: dict[str, list[RouteCount]] = {}
+        self._bypasses: Bypasses = {}
         self._streaks = stored_streaks(store.view, store.clock.now_ns())
         self._slow_streaks = stored_streaks(store.view, store.clock.now_ns(), SLOW_ROUTES)
         self._awaited: set[str] = set()
@@ -84,7 +86,7 @@ class NodeChecks:
             self._answers[node_id] = _Answers(
                 meaningful(self._store.view, message.problems), answers.last or (), absences=message.absences
             )
-            self._counts += message.routes
+            self._counts.setdefault(node_id, []).extend(message.routes)
             self._awaited.discard(node_id)
             if not self._awaited:
                 self._all_answered.set()
@@ -93,13 +95,15 @@ class NodeChecks:
         store = self._store
         if self._answers:
             await self._ask()
-            counts, self._counts = self._counts, []
+            counts_by_node, self._counts = self._counts, {}
+            counts = [each for of_node in counts_by_node.values() for each in of_node]
             confinement, clock = Confinement(), store.clock
             with confinement.to("routes"):
                 self._streaks = next_streaks(store.view, self._streaks, counts, clock.now_ns(), clock.speed())
                 self._slow_streaks = next_streaks(
                     store.view, self._slow_streaks, slow_counts(counts), clock.now_ns(), clock.speed(), SLOW_SHARE
                 )
+                self._bypasses = next_bypasses(store.view, self._bypasses, counts_by_node, clock.monotonic())
             self.loop.failures.set_confined("streaks", confinement.errors)
         if can_store_records(store.view):
             await store.update(self._plan)
@@ -121,9 +125,11 @@ class NodeChecks:
             self._all_answered.clear()
             for node_id in node_ids[start : start + MAX_ASKED_AT_ONCE]:
                 if (answers := self._answers.get(node_id)) is not None:
-                    answers.asked_at = answers.asked_at or self._store.clock.monotonic()
+                    now_seconds = self._store.clock.monotonic()
+                    answers.asked_at = answers.asked_at or now_seconds
+                    question = CheckNode(served_elsewhere=routes_served_elsewhere(self._bypasses, node_id, now_seconds))
                     self._awaited.add(node_id)
-                    self._links.begin(node_id, partial(self._links.send, node_id, CheckNode()))
+                    self._links.begin(node_id, partial(self._links.send, node_id, question))
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(ROUND_SECONDS):
                     await self._all_answered.wait()

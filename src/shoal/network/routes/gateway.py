@@ -117,6 +117,10 @@ class Gateway:
             found.append(Problem(kind=FULL_GATEWAY, text=text))
         return found
 
+    def forget_backlogs(self, addresses: Collection[str]) -> None:
+        """Judge the tasks of these routes anew, from the next reading on."""
+        self._backlogs = {address: each for address, each in self._backlogs.items() if address not in addresses}
+
     async def close(self, remove: bool) -> None:
         """Stop. `remove`: end the processes, too."""
         await cancel_and_wait(self._work, self._watching)
