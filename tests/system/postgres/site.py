@@ -37,6 +37,8 @@ def running_storage(shell: Shell) -> Iterator[None]:
         f"RESTIC_REPOSITORY=s3:https://{address}:{S3_PORT}/bucket\nRESTIC_PASSWORD='a long phrase'\n"
         "AWS_ACCESS_KEY_ID=shop\nAWS_SECRET_ACCESS_KEY=public\n"
     )
+    # the authority is made with the image, which trusts it
+    recipe_image()
     signing = shell.look(
         f"openssl req -newkey rsa:2048 -nodes -keyout s3.key -out s3.crt -CA {CERTIFICATE} -CAkey {KEY} -subj /CN=s3 "
         f"-addext subjectAltName=IP:{address}"
