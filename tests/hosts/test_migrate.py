@@ -177,5 +177,7 @@ def test_the_shop_moves_returns_and_moves_for_good_with_every_order(pair: Pair, 
             laptop.shoal("migrate", *words, "shop")
             wait_for_writes(acknowledged)
         laptop.shoal("migrate", "finish", "-f")
+    # Docker has given one of the shop's networks this subnet, from which qemu's clients come
+    assert "10.0.2.0/24" not in one.run("docker network inspect shop_front shop_back")
     orders = json.loads(two.wait_for("curl -sf -m 60 192.0.2.1:8080/orders", "the shop lists its orders"))
     assert set(acknowledged) <= set(orders)

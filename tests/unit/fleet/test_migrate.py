@@ -33,6 +33,8 @@ from shoal.core.migrate.translation import (
     is_readable,
     network_differences,
     network_request,
+    overlapping_routes,
+    reason_for_another_subnet,
 )
 from shoal.core.settings.swarm import EXPECTED_NODES
 from shoal.errors import InvalidArgument
@@ -234,6 +236,24 @@ def test_other_objects() -> None:
 )
 def test_only_a_subnet_such_as_docker_chooses_may_change(subnets: list, swarm: dict, expected: bool) -> None:
     assert has_chosen_subnet({"IPAM": {"Config": [{"Subnet": each} for each in subnets]}}, swarm) is expected
+
+
+@pytest.mark.parametrize(
+    ("subnet", "route", "overlaps", "changes"),
+    [
+        ("10.0.2.0/24", "10.0.2.0/24", True, True),
+        ("10.0.2.0/24", "10.0.0.0/16", True, True),
+        ("10.0.2.0/24", "10.0.2.16/28", True, True),
+        ("10.0.2.0/24", "10.0.0.0/8", True, False),
+        ("10.0.2.0/24", "10.0.3.0/24", False, False),
+        ("172.30.0.0/24", "172.30.0.0/16", True, False),
+        ("fd00::/64", "10.0.0.0/8", False, False),
+    ],
+)
+def test_a_copy_of_a_network_avoids_the_routes_of_hosts_if_it_can(subnet, route, overlaps, changes) -> None:
+    network = {"IPAM": {"Config": [{"Subnet": subnet}]}}
+    assert bool(overlapping_routes(network, [route])) is overlaps
+    assert (route in reason_for_another_subnet(network, {}, (), [route])) is changes
 
 
 def test_a_copy_of_a_network_may_only_differ_by_being_encrypted() -> None:

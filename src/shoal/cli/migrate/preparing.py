@@ -18,7 +18,7 @@ from shoal.client.waiting import wait_for
 from shoal.core.fleet.forming import FleetPlan, Ports, Wish
 from shoal.core.fleet.hosts import Package
 from shoal.core.migrate.inventory import READER, Group
-from shoal.core.migrate.translation import has_chosen_subnet, is_readable, network_request
+from shoal.core.migrate.translation import is_readable, network_request, overlapping_routes, reason_for_another_subnet
 from shoal.core.settings.swarm import EXPECTED_NODES
 from shoal.errors import ShoalError
 from shoal.lib.json_types import Json
@@ -86,22 +86,26 @@ def copy_objects(swarms: Swarms) -> None:
 
 
 def _copy_networks(swarms: Swarms) -> None:
-    """Both swarms choose subnets from one pool, so Shoal may have given one of Docker's to another network."""
+    """Docker has chosen its subnets without regard to Shoal's networks, or to the hosts' routes."""
     ours, swarm = swarms.shoal.get("/networks"), swarms.docker.get("/swarm")
     have = {network["Name"] for network in ours}
     taken = {config.get("Subnet") for network in ours for config in network["IPAM"].get("Config") or ()}
-    displaced = []
+    routes, displaced = swarms.routed_networks(), []
     for network in swarms.docker.get("/networks", {"filters": {"scope": ["swarm"]}}):
         if network["Name"] in have or network["Driver"] != "overlay" or network.get("Ingress"):
             continue
-        if has_chosen_subnet(network, swarm) and network["IPAM"]["Config"][0]["Subnet"] in taken:
-            displaced.append(network)
-        else:
-            _create(swarms, "networks", network_request(network))
+        if reason := reason_for_another_subnet(network, swarm, taken, routes):
+            displaced.append((network, reason))
+            continue
+        for route in overlapping_routes(network, routes):
+            click.echo(
+                f"Note: the network {network['Name']} overlaps a host's route to {route}, and a client there that has "
+                "a task's address gets no answer: remove Shoal's copy, and create it with another --subnet"
+            )
+        _create(swarms, "networks", network_request(network))
     # last, or they would take the subnets of the others
-    for network in displaced:
-        subnet = network["IPAM"]["Config"][0]["Subnet"]
-        click.echo(f"Note: the network {network['Name']} gets another subnet, since Shoal uses {subnet} already")
+    for network, reason in displaced:
+        click.echo(f"Note: the network {network['Name']} gets another subnet, since {reason}")
         _create(swarms, "networks", {**network_request(network), "IPAM": {}})
 
 

@@ -9,6 +9,7 @@ from shoal.cli.fleet.survey import membership_of
 from shoal.cli.migrate import journal
 from shoal.core.fleet.upgrading import node_trouble
 from shoal.core.migrate.obstacles import DockerHost
+from shoal.daemon.host.routes import MAX_READ_BYTES, ROUTES, parse_routes
 from shoal.errors import InvalidArgument
 from shoal.lib.json_types import Json
 
@@ -74,6 +75,12 @@ class Swarms:
         """Return what is wrong with Docker's nodes."""
         troubles = ((name, node_trouble(self.nodes[node_id])) for name, node_id in self.node_ids.items())
         return [f"{name}: Docker's node {trouble}: bring it back first" for name, trouble in troubles if trouble]
+
+    def routed_networks(self) -> set[str]:
+        """Return the networks to which any host has a route."""
+        tables = on_each(lambda each: each.script(f"head -c {MAX_READ_BYTES} {ROUTES}"), self.remotes)
+        # a login may print something before the table's header
+        return {route for table in tables for route in parse_routes(table.rpartition("Iface")[2])}
 
     def hosts(self) -> list[DockerHost]:
         """Return the containers and volumes of every host."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import copy
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from ipaddress import IPv4Network, ip_network
 
 from shoal.core.bootstrap import DEFAULT_ADDRESS_POOL, DEFAULT_SUBNET_SIZE
@@ -43,13 +43,41 @@ def network_request(network: ReadOnlyJson) -> Json:
 
 def has_chosen_subnet(network: ReadOnlyJson, swarm: ReadOnlyJson) -> bool:
     """Whether a network's subnet is such as its swarm chooses. Docker doesn't tell whether somebody asked for it."""
-    pools = [IPv4Network(pool, strict=False) for pool in swarm.get("DefaultAddrPool") or (DEFAULT_ADDRESS_POOL,)]
     configs = network["IPAM"].get("Config") or []
     if len(configs) != 1 or configs[0].get("IPRange"):
         return False
     subnet = ip_network(configs[0]["Subnet"], strict=False)
     size = swarm.get("SubnetSize") or DEFAULT_SUBNET_SIZE
-    return subnet.prefixlen == size and any(subnet[0] in pool for pool in pools)
+    return subnet.prefixlen == size and any(subnet[0] in pool for pool in _pools_of(swarm))
+
+
+def _pools_of(swarm: ReadOnlyJson) -> list[IPv4Network]:
+    return [IPv4Network(pool, strict=False) for pool in swarm.get("DefaultAddrPool") or (DEFAULT_ADDRESS_POOL,)]
+
+
+def overlapping_routes(network: ReadOnlyJson, routes: Collection[str]) -> list[IPv4Network]:
+    """Return the hosts' routes that overlap a network.
+
+    Docker's mesh hides a client's address. Shoal's doesn't, so a task can't answer a client that has its own address.
+    """
+    subnets = [ip_network(config["Subnet"], strict=False) for config in network["IPAM"].get("Config") or ()]
+    return [route for route in map(IPv4Network, sorted(routes)) if any(each.overlaps(route) for each in subnets)]
+
+
+def reason_for_another_subnet(
+    network: ReadOnlyJson, swarm: ReadOnlyJson, taken: Collection[str], routes: Collection[str]
+) -> str:
+    """Return why the copy of a network gets another subnet; empty if it keeps its own. `taken`: by Shoal's networks."""
+    if not has_chosen_subnet(network, swarm):
+        return ""
+    subnet = network["IPAM"]["Config"][0]["Subnet"]
+    if subnet in taken:
+        return f"Shoal uses {subnet} already"
+    for route in overlapping_routes(network, routes):
+        is_avoidable = not all(pool.subnet_of(route) for pool in _pools_of(swarm))
+        if is_avoidable:
+            return f"{subnet} overlaps a host's route to {route}"
+    return ""
 
 
 def network_differences(theirs: ReadOnlyJson, ours: ReadOnlyJson) -> list[str]:
