@@ -41,6 +41,12 @@ echo $QUERY_STRING | dd of=/data/ledger oflag=append conv=notrunc,fsync && print
 END
 chmod +x /tmp/cgi-bin/add; exec httpd -f -p 80 -h /tmp'
 """
+DESCRIBE_SHOP = """set +e
+curl -sS -m 30 -X PUT 192.0.2.1:8080/orders/0; shoal doctor
+for each in $(docker ps -q); do
+  docker inspect -f '{{.Name}} {{json .NetworkSettings.Networks}}' $each; docker logs --tail 20 $each
+done; true
+"""
 SWITCH, BACK = ("switch", "-f", *PATIENTLY), ("back", *PATIENTLY)
 MOVED = "moved the volumes"
 Pair = tuple[Machine, Machine, Laptop]
@@ -175,7 +181,11 @@ def test_the_shop_moves_returns_and_moves_for_good_with_every_order(pair: Pair, 
     with writing(two, 8080, "PUT", "/orders/{}") as acknowledged:
         for words in (SWITCH, BACK, SWITCH):
             laptop.shoal("migrate", *words, "shop")
-            wait_for_writes(acknowledged)
+            try:
+                wait_for_writes(acknowledged)
+            except AssertionError:
+                on_both((one, two), lambda machine: print(machine.run(DESCRIBE_SHOP)))
+                raise
         laptop.shoal("migrate", "finish", "-f")
     # Docker has given one of the shop's networks this subnet, from which qemu's clients come
     assert "10.0.2.0/24" not in one.run("docker network inspect shop_front shop_back")

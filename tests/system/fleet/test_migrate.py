@@ -231,6 +231,17 @@ def test_networks_that_either_swarm_gets_after_the_preparation(hosts: Hosts) -> 
     assert one.client.get("/networks/fixed")["IPAM"]["Config"][0]["Subnet"] == "172.30.0.0/24"
 
 
+def test_a_copied_network_avoids_the_subnet_of_a_hosts_clients(hosts: Hosts) -> None:
+    hosts["p2"].run("ip route add 10.0.77.0/24 dev lo; ip route add 172.29.0.0/16 dev lo")
+    create = "docker network create -d overlay --subnet"
+    hosts["p1"].run(f"{create} 10.0.77.0/24 pooled; {create} 172.29.1.0/24 requested")
+    said = migrate(hosts, "prepare", *hosts.package())
+    assert "pooled gets another subnet, since 10.0.77.0/24 overlaps" in said
+    assert "requested overlaps a host's route to 172.29.0.0/16" in said
+    assert "10.0.77." not in hosts["p1"].run("shoal network inspect pooled")
+    assert "172.29.1.0/24" in hosts["p1"].run("shoal network inspect requested")
+
+
 def start_ledger(hosts: Hosts) -> None:
     """Run the ledger on the worker, without a constraint, while the manager has a stale volume of the same name."""
     hosts["p1"].run("docker run --rm -v ledger:/data busybox sh -c 'echo stale >/data/ledger'")
