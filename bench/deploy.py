@@ -21,6 +21,7 @@ from pathlib import Path
 
 from engines import Engine, engines
 from tables import print_table, spread
+from versions import versions
 
 SERVICES = 12
 MONITOR_SECONDS = 5
@@ -40,6 +41,8 @@ for due, data in iter(pieces.get, None):
 def prepare_ssh(folder: Path, engine: Engine) -> dict[str, str]:
     """Return the environment of a laptop whose ssh leads to the engine."""
     programs = Path(os.environ.get("SHOAL_COMMAND", sys.executable)).parent
+    if len(compared := versions()) > 1:
+        programs = compared.get(engine.name, programs)
     path, delay = f"{folder}:{programs}:{os.environ['PATH']}", f"{sys.executable} -IS {folder}/delay.py"
     subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", folder / "key"], check=True)
     Path("/run/sshd").mkdir(exist_ok=True)
@@ -65,13 +68,12 @@ def deploy(engine: Engine, folder: Path, environment: dict[str, str], release: i
     services["s0"]["environment"] = {"RELEASE": str(release)}
     (folder / "compose.yaml").write_text(json.dumps({"services": services}))
     (folder / "logins").write_text("")
-    versions = {each["Version"]["Index"] for each in engine.call("GET", "/services")}
+    indexes = {each["Version"]["Index"] for each in engine.call("GET", "/services")}
     known = {each["ID"] for each in engine.call("GET", "/tasks")}
+    program = "docker" if engine.name == "Docker" else "shoal"
     words = ["stack", "deploy", "-c", "compose.yaml", "--resolve-image", "never", "--detach=false", "bench"]
     begun = time.monotonic()
-    subprocess.run(
-        [engine.name.lower(), *words], cwd=folder, env=environment, stdout=subprocess.DEVNULL, check=True, timeout=600
-    )
+    subprocess.run([program, *words], cwd=folder, env=environment, stdout=subprocess.DEVNULL, check=True, timeout=600)
     seconds = time.monotonic() - begun
     tasks = [each for each in engine.call("GET", "/tasks") if each["ID"] not in known]
     starts = (datetime.fromisoformat(each["UpdatedAt"]) - datetime.fromisoformat(each["CreatedAt"]) for each in tasks)
@@ -80,7 +82,7 @@ def deploy(engine: Engine, folder: Path, environment: dict[str, str], release: i
         "seconds": seconds,
         "seconds beyond the slowest task's stop, start and monitoring": seconds - own_seconds,
         "SSH logins": len((folder / "logins").read_text()),
-        "services written": sum(each["Version"]["Index"] not in versions for each in engine.call("GET", "/services")),
+        "services written": sum(each["Version"]["Index"] not in indexes for each in engine.call("GET", "/services")),
     }
 
 

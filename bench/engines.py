@@ -18,6 +18,8 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import quote
 
+from versions import versions
+
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 READY_SECONDS = 120.0
@@ -185,15 +187,23 @@ def engines(*flags: str, etcd_members: int = 0) -> Iterator[list[Engine]]:
         flags: more flags of shoald.
         etcd_members: also measure a Shoal that keeps its state in an etcd of this size; 0: don't.
 
-    The last one is a real Docker Swarm, if DOCKER_PEER_SOCKET names its socket.
+    The second is that of EARLIER_SHOAL, if that is set. The last one is a real Docker Swarm, if DOCKER_PEER_SOCKET
+    names its socket.
     """
     with contextlib.ExitStack() as stack:
-        found = [stack.enter_context(shoal(*flags))]
+        if len(compared := versions()) > 1:
+            # both run from source, since the package has another Python
+            found = [
+                stack.enter_context(shoal(*flags, name=name, port=PORT + number, program=str(programs / "shoald")))
+                for number, (name, programs) in enumerate(compared.items())
+            ]
+        else:
+            found = [stack.enter_context(shoal(*flags))]
         if etcd_members:
             from tests.system.etcd.server import running_etcd
 
             store = stack.enter_context(running_etcd(etcd_members)).url
-            found.append(stack.enter_context(shoal(*flags, "--store", store, name="Shoal (etcd)", port=PORT + 1)))
+            found.append(stack.enter_context(shoal(*flags, "--store", store, name="Shoal (etcd)", port=PORT + 2)))
         if peer := os.environ.get("DOCKER_PEER_SOCKET"):
             found.append(Engine("Docker", peer))
         yield found

@@ -1,22 +1,17 @@
 """Measure the creation and removal of services beside an earlier revision and Docker, and `/metrics` with many tasks.
 
-Run as root in a clone: python bench/writes.py [--revision REVISION] [--rounds 7] [--tasks 300], optionally with
-DOCKER_PEER_SOCKET set. Both revisions run from source, with this Python.
+Run as root in a clone: python bench/writes.py [--rounds 7] [--tasks 300], optionally with
+EARLIER_SHOAL and DOCKER_PEER_SOCKET set.
 """
 
 from __future__ import annotations
 
 import argparse
-import contextlib
-import os
-import tempfile
 import time
 from collections import defaultdict
-from pathlib import Path
-from unittest import mock
 
 from api import PARALLEL_CLIENTS, PARALLEL_COUNT, service
-from engines import PORT, Engine, engines, shoal
+from engines import Engine, engines
 from prepared import prepare, rate_of
 from tables import print_table, spread
 
@@ -51,25 +46,18 @@ def measure_metrics(engine: Engine, tasks: int, rows: Rows) -> None:
 
 
 def main() -> None:
-    from tests.system.releases import BEFORE_BACKUPS, source_of
-
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--revision", default=BEFORE_BACKUPS)
     parser.add_argument("--rounds", type=int, default=7)
     parser.add_argument("--tasks", type=int, default=300)
     given = parser.parse_args()
-    os.environ.pop("SHOALD_COMMAND", None)
     rows: Rows = defaultdict(lambda: defaultdict(list))
-    with contextlib.ExitStack() as stack:
-        found = stack.enter_context(engines())
-        source = source_of(given.revision, Path(stack.enter_context(tempfile.TemporaryDirectory())))
-        with mock.patch.dict(os.environ, PYTHONPATH=str(source)):
-            found.insert(1, stack.enter_context(shoal(name=given.revision, port=PORT + 1)))
+    with engines() as found:
         for _ in range(given.rounds):
             for engine in found:
                 measure_writes(engine, rows)
-        if given.tasks:
-            measure_metrics(found[0], given.tasks, rows)
+        for engine in found:
+            if given.tasks and engine.pid:
+                measure_metrics(engine, given.tasks, rows)
     names = [engine.name for engine in found]
     print_table(
         ("", *names),
