@@ -10,7 +10,7 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 
 from shoal.core.routes.hanging import MIN_OWED_BESIDE_ANSWERS, REPORT_AFTER_SECONDS
-from shoal.core.status.reports import NODE_PROBLEMS, stored_problems
+from shoal.core.status.reports import NODE_PROBLEMS
 from shoal.core.view import SwarmView
 from shoal.model.base import Struct
 from shoal.model.monitoring import HANGING_TASK, RouteCount
@@ -35,6 +35,13 @@ def next_bypasses(
     view: SwarmView, before: Bypasses, counts: Mapping[str, Sequence[RouteCount]], now_seconds: float
 ) -> Bypasses:
     """Add a round of the nodes' counts."""
+    reporting = [
+        node_id
+        for node_id, report in NODE_PROBLEMS.all(view).items()
+        if any(each.kind == HANGING_TASK for each in report.problems)
+    ]
+    if not reporting:
+        return {}
     answers: Counter[tuple[str, str]] = Counter()
     for count in (each for of_node in counts.values() for each in of_node):
         answers[count.service_id, count.address] += count.answered
@@ -50,11 +57,7 @@ def next_bypasses(
         visited = {each.address for each in counts.get(node_id, ())}
         return {address: bypass for address, bypass in bypasses.items() if address not in visited}
 
-    return {
-        node_id: advanced(node_id)
-        for node_id in map(NODE_PROBLEMS.key_of, view.records(NODE_PROBLEMS.topic))
-        if any(each.kind == HANGING_TASK for each in stored_problems(view, node_id))
-    }
+    return {node_id: advanced(node_id) for node_id in reporting}
 
 
 def routes_served_elsewhere(bypasses: Bypasses, node_id: str, now_seconds: float) -> tuple[str, ...]:
