@@ -10,14 +10,18 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from pathlib import Path
+from typing import TYPE_CHECKING
 
-from shoal.lab.lab import Lab
+if TYPE_CHECKING:
+    from shoal.lab.lab import Lab
+
+EARLIER = "earlier Shoal"
 
 
 def versions() -> dict[str, Path]:
     """Return the folders that have `shoal`, `shoald` and their `python`, by the name of their column."""
     earlier = os.environ.get("EARLIER_SHOAL")
-    return {"Shoal": Path(sys.executable).parent} | ({"earlier Shoal": Path(earlier)} if earlier else {})
+    return {"Shoal": Path(sys.executable).parent} | ({EARLIER: Path(earlier)} if earlier else {})
 
 
 def children_cpu_seconds() -> float:
@@ -29,6 +33,9 @@ def children_cpu_seconds() -> float:
 @contextlib.contextmanager
 def lab_of(programs: Path, managers: int, workers: int) -> Iterator[Lab]:
     """Run a lab whose daemons are of one version."""
+    # `start.py` also runs with a Python that has no Shoal, to measure the package
+    from shoal.lab.lab import Lab
+
     name = f"bench{secrets.token_hex(2)}"
     try:
         sizes = (f"--managers={managers}", f"--workers={workers}")
