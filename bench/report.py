@@ -7,6 +7,9 @@ In the page, a comment `<!-- run: COMMAND -->` begins a part that this program r
 `run beside Docker:`, the command gets a real Docker Swarm of one node in DOCKER_PEER_SOCKET; with `run with Docker
 hosts:`, it gets DOCKER_PEER to start its own. `run on Debian 13:` puts the command in DEBIAN_13 in front, which is not
 needed on such a host.
+
+With EARLIER_SHOAL, a benchmark that has no column for that checkout is also run there, right afterwards. Those tables
+are only printed.
 """
 
 from __future__ import annotations
@@ -25,6 +28,8 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
+from versions import EARLIER, versions
+
 REPOSITORY = Path(__file__).resolve().parents[1]
 PAGE = REPOSITORY / "docs" / "reference" / "measurements.md"
 PART = re.compile(r"(<!-- run(?P<needs>[\w ]*): (?P<command>.+?) -->\n).*?(<!-- end -->)", re.DOTALL)
@@ -36,9 +41,10 @@ def tables_of(output: str) -> str:
     return "\n".join(re.findall(r"(?m)(?:^\|.*\n)+", output))
 
 
-def unpack_package(folder: Path) -> dict[str, str]:
+def unpack_package(checkout: Path, folder: Path) -> dict[str, str]:
     """Build the Debian package and unpack it; return the variables that make benchmarks use it."""
-    subprocess.run([REPOSITORY / "scripts" / "package", folder], check=True)
+    folder.mkdir()
+    subprocess.run([checkout / "scripts" / "package", folder], check=True)
     subprocess.run(["dpkg-deb", "--extract", next(folder.glob("*.deb")), folder], check=True)
     home = folder / "usr" / "lib" / "shoal"
     subprocess.run([home / "bin" / "python3", "-I", "-m", "shoal.cli.install.bytecode", home], check=True)
@@ -62,18 +68,24 @@ def docker_for(needs: str, tool: str) -> Iterator[dict[str, str]]:
         subprocess.run(["bash", tool, "down"], check=True)
 
 
-def run(command: str, variables: dict[str, str]) -> str:
+def run(command: str, checkout: Path, variables: dict[str, str]) -> str:
     """Return the tables that a command prints; empty if it fails."""
-    words = [sys.executable if word == "python" else word for word in shlex.split(command)]
+    python = checkout / ".venv" / "bin" / "python"
+    words = [str(python) if word == "python" else word for word in shlex.split(command)]
     inherited = {name: value for name, value in os.environ.items() if not name.startswith("DOCKER_PEER")}
+    environment = inherited | variables | {"PATH": f"{python.parent}:{os.environ['PATH']}"}
     # what the last command left to the disk would weigh on this one
     os.sync()
     begun = time.monotonic()
-    done = subprocess.run(
-        words, cwd=REPOSITORY, env=inherited | variables, stdout=subprocess.PIPE, text=True, check=False
-    )
-    print(f"$ {command}\n{done.stdout}{time.monotonic() - begun:.0f} s, exit code {done.returncode}", flush=True)
+    done = subprocess.run(words, cwd=checkout, env=environment, stdout=subprocess.PIPE, text=True, check=False)
+    print(f"{checkout}$ {command}\n{done.stdout}", end="")
+    print(f"{time.monotonic() - begun:.0f} s, exit code {done.returncode}", flush=True)
     return tables_of(done.stdout) if done.returncode == 0 else ""
+
+
+def commands_of(checkout: Path) -> set[str]:
+    """Return the commands that a checkout's page names."""
+    return {part["command"] for part in PART.finditer((checkout / PAGE.relative_to(REPOSITORY)).read_text())}
 
 
 def describe_run() -> str:
@@ -91,14 +103,21 @@ def main() -> None:
         parser.error("set DOCKER_PEER to the script that manages real Docker hosts: see CONTRIBUTING.md")
     failed = []
     with tempfile.TemporaryDirectory(prefix="shoal-report-") as scratch:
-        package = unpack_package(Path(scratch))
+        package = unpack_package(REPOSITORY, Path(scratch, "this"))
+        earlier = programs.parents[1] if (programs := versions().get(EARLIER)) else None
+        earlier_package = unpack_package(earlier, Path(scratch, "earlier")) if earlier else {}
         for part in list(PART.finditer(PAGE.read_text())):
             command = part["command"]
             if not re.search(pattern, command):
                 continue
             with docker_for(part["needs"], os.environ["DOCKER_PEER"]) as docker:
-                before = os.environ.get("DEBIAN_13", "") if part["needs"] == " on Debian 13" else ""
-                tables = run(f"{before} {command}", package | docker)
+                # only the packages run there: a checkout needs this machine's Python
+                on_debian_13 = f"{os.environ.get('DEBIAN_13', '')} env -u EARLIER_SHOAL {command}"
+                line = on_debian_13 if part["needs"] == " on Debian 13" else command
+                tables = run(line, REPOSITORY, package | docker)
+                is_repeated = earlier and EARLIER not in tables and command in commands_of(earlier)
+                if earlier and is_repeated and not run(line, earlier, earlier_package | docker):
+                    failed.append(f"{command} in {earlier}")
             if not tables:
                 failed.append(command)
             # the figures of an earlier run must not pass for those of this one
