@@ -5,10 +5,13 @@ from __future__ import annotations
 import asyncio
 import os
 import shutil
+import sqlite3
 import tempfile
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 from shoal.ca.root import make_request
 from shoal.daemon.host.layout import SwarmMembership
@@ -30,6 +33,13 @@ CATCHING_UP_SECONDS = 10.0
 CLIENTS = 4
 
 
+class KillableConnection(sqlite3.Connection):
+    """A killed daemon closes no database, which Python 3.13 and later would warn of."""
+
+    def __del__(self) -> None:
+        self.close()
+
+
 class FullWorld(World):
     has_disks = True
 
@@ -49,7 +59,8 @@ class FullWorld(World):
 
     def run(self) -> World:
         try:
-            return super().run()
+            with mock.patch("sqlite3.connect", partial(sqlite3.connect, factory=KillableConnection)):
+                return super().run()
         finally:
             shutil.rmtree(self.directory, ignore_errors=True)
 
