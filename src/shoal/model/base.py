@@ -81,7 +81,10 @@ class Done(Struct, tag="done"):
     """The response to a call that has no result, and the end of a series of responses."""
 
 
-def replace(value: T, /, **changes: object) -> T:
-    """Return a copy of `value` with some fields changed."""
-    copy: T = msgspec.structs.replace(value, **changes)  # type: ignore[type-var]
-    return copy
+if TYPE_CHECKING:
+
+    def replace(value: T, /, **changes: object) -> T:
+        """Return a copy of `value` with some fields changed."""
+
+else:
+    replace = msgspec.structs.replace

@@ -27,6 +27,7 @@ MAX_FIELDS = 30
 MAX_NAME_CHARACTERS = 100
 # so that one entry doesn't stand for the releases of many days
 MAX_REPEATS_NS = 3600 * SECOND_NS
+_AUDITED = (Service, Node, Network, Secret, Config, Cluster)
 _CHANGES = ("create", "update", "remove")
 # fields that change even if the caller has changed nothing
 _BOOKKEEPING = ("meta", "feature_level", "deployment_id", "predecessor_ids", "partner_ids")
@@ -91,7 +92,7 @@ def _entry_of(change: Change, view: SwarmView) -> AuditEntry | None:
     value, action = new or old, "create" if old is None else "remove" if new is None else "update"
     if isinstance(value, Record):
         return _entry_of_record(value, action)
-    if not isinstance(value, Service | Node | Network | Secret | Config | Cluster):
+    if not isinstance(value, _AUDITED):
         return None
     fields: tuple[str, ...] = ()
     if old and new:

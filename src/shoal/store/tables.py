@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from bisect import bisect_left, insort
 from collections.abc import Callable, Iterator
-from typing import Generic, TypeVar, cast
+from typing import Any, Generic, TypeVar, cast
 
 from shoal.core.routes.labels import routing_of
 from shoal.model.objects import (
@@ -258,7 +258,8 @@ class Tables:
 
     def of_type(self, type_: type[T]) -> Table[T]:
         """Return a table by the class of its objects."""
-        return cast("Table[T]", self._by_kind[KIND_BY_TYPE[type_]])
+        table: Table[Any] = self._by_kind[KIND_BY_TYPE[type_]]
+        return table
 
     def everything(self) -> Iterator[StoreObject]:
         """Iterate over all objects, kind by kind."""
