@@ -188,6 +188,7 @@ def _parse_version(text: str) -> tuple[int, int] | None:
     return (int(match[1]), int(match[2])) if match is not None and len(text) < 12 else None
 
 
+@cache
 def _known(text: str) -> tuple[int, int]:
     parsed = _parse_version(text)
     assert parsed is not None, "our own version is well formed"
