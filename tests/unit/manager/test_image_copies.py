@@ -5,7 +5,9 @@ from __future__ import annotations
 import asyncio
 from types import SimpleNamespace
 from typing import Any, cast
+from unittest.mock import AsyncMock
 
+from shoal.errors import Unavailable
 from shoal.lib.supervise import cancel_and_wait
 from shoal.manager.images.copies import ImageCopies
 from shoal.model.actions import Create
@@ -21,6 +23,12 @@ WAIT_SECONDS = 10
 
 def digest(number: int) -> str:
     return f"sha256:{number:064x}"
+
+
+async def create_manager(store: Store) -> None:
+    manager = ManagerStatus(raft_id=1, address="10.0.0.1:2377")
+    node = Node(id="n", number=1, status=NodeStatus(state=NodeState.READY), manager_status=manager)
+    await store.update(lambda _view: [Create(object=node)])
 
 
 async def create_service(store: Store, name: str, number: int) -> None:
@@ -42,9 +50,7 @@ def test_each_image_is_copied_when_the_first_service_uses_it() -> None:
             copied.put_nowait(reference)
             return "id"
 
-        manager = ManagerStatus(raft_id=1, address="10.0.0.1:2377")
-        node = Node(id="n", number=1, status=NodeStatus(state=NodeState.READY), manager_status=manager)
-        await store.update(lambda _view: [Create(object=node)])
+        await create_manager(store)
         copies = ImageCopies(store, cast("Any", SimpleNamespace(keep=keep)), "n", obtain)
         running = asyncio.create_task(copies.run())
         async with asyncio.timeout(WAIT_SECONDS):
@@ -55,6 +61,23 @@ def test_each_image_is_copied_when_the_first_service_uses_it() -> None:
             found = [await copied.get()]
             while found[-1] != f"docker.io/library/app@{digest(2)}":
                 found.append(await copied.get())
+        await cancel_and_wait(running)
+
+    asyncio.run(main())
+
+
+def test_other_changes_do_not_postpone_the_retry_of_a_failed_copy(monkeypatch) -> None:
+    monkeypatch.setattr("shoal.manager.images.copies.RETRY_SECONDS", 0.2)
+
+    async def main() -> None:
+        store, obtain = make_store(), AsyncMock(side_effect=[Unavailable("its node is busy"), "id"])
+        await create_manager(store)
+        await create_service(store, "first", 1)
+        running = asyncio.create_task(ImageCopies(store, AsyncMock(), "n", obtain).run())
+        async with asyncio.timeout(WAIT_SECONDS):
+            while obtain.await_count < 2:
+                await create_service(store, f"s{store.view.count(Service)}", 1)
+                await asyncio.sleep(0)
         await cancel_and_wait(running)
 
     asyncio.run(main())

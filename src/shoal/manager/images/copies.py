@@ -13,7 +13,6 @@ from shoal.manager.control.service_plans import previous_spec
 from shoal.model.objects import Node, Service
 from shoal.model.specs import ServiceSpec
 from shoal.store.apply import Change
-from shoal.store.feed import of_services
 from shoal.store.store import Store
 from shoal.store.view import View
 
@@ -40,15 +39,12 @@ class ImageCopies:
 
     async def run(self) -> None:
         """Act on every change that matters, forever."""
-        follower = self._store.follow("service", "node", only=of_services(lambda service: images_of(service.spec)))
+        needed: dict[str, str] = {}
+        follower = self._store.follow("service", "node", only=lambda change: _matters(change, needed))
         while True:
             needed = needed_images(specs_in_use(self._store.view))
             has_failed = not await self._fetch_missing(needed)
-            while True:
-                batch = await follower.wait(RETRY_SECONDS if has_failed else None)
-                matters = any(_matters(change, needed) for change in batch.changes)
-                if batch.gap or matters or (has_failed and not batch.changes):
-                    break
+            await follower.wait(RETRY_SECONDS if has_failed else None)
 
     async def _fetch_missing(self, needed: dict[str, str]) -> bool:
         view = self._store.view
