@@ -185,9 +185,19 @@ class FullWorld(World):
                     seen = await self._clients[0].read(name, host, LAST_READ_SECONDS)
                     self.judge.check("managers-recover", seen != "failed", f"{host.name} does not answer")
         await self.settle("one-log", self._different_stores, CATCHING_UP_SECONDS)
+        await self.settle("log-is-on-disk", self._unwritten_logs, CATCHING_UP_SECONDS)
         wrong = self.history.judge()
         self.judge.check("linearizable", not wrong, wrong)
         await super()._judge_end()
+
+    def _unwritten_logs(self) -> str:
+        """Read the files. A manager that restarts would get lost entries from the others, and hide the fault."""
+        rafts = {host.name: host.manager.raft for host in self.hosts if host.manager is not None}
+        return ", ".join(
+            f"the disk of {name} lacks entry {raft.applied_index}"
+            for name, raft in rafts.items()
+            if raft._loop.database.load().last_index() < raft.applied_index
+        )
 
     def _different_stores(self) -> str:
         """Return whose store differs from the one derived from the log, if any; one member may still lag briefly."""

@@ -223,7 +223,7 @@ MUTATIONS = {
         is_light=False,
     ),
     "writes_that_are_not_durable": Mutation(
-        "managers-recover", "raft.disk:LogDatabase.write", "return", max_seeds=30, is_light=False
+        "log-is-on-disk", "raft.disk:LogDatabase.write", "return", max_seeds=30, is_light=False
     ),
     "reads_without_a_barrier": Mutation(
         "linearizable", "raft.driver:RaftDriver.read_barrier", "return self.applied_index", max_seeds=30, is_light=False

@@ -71,6 +71,7 @@ RULES = {
     "gateways-let-go-first": "in a sound swarm, a task is told to stop only after no gateway sends it requests",
     # the store and its consensus
     "one-log": "a term has one leader, and all managers apply the same entries and have the same store",
+    "log-is-on-disk": "each manager's disk has the entries that the manager has applied",
     "linearizable": "what clients read and write is linearizable",
     "tasks-go-forward": "the states of a task never go back, and it never changes its node",
     "claims-are-unique": "every address and port has a single owner",
