@@ -210,6 +210,13 @@ class PureSwarm:
             asked = ServiceUpdate(version=service.meta.version, spec=service.spec, rollback=ROLLBACK_PREVIOUS)
             self.apply(Replace(object=updated_service(self.view, service, asked, self.now_ns)))
 
+    def request_replicas(self, id_: str, replicas: int) -> None:
+        """Scale as the API does, which keeps the phase of an update."""
+        service = self.service(id_)
+        spec = replace(service.spec, mode=ServiceMode(replicated=ReplicatedService(replicas=replicas)))
+        asked = ServiceUpdate(version=service.meta.version, spec=spec)
+        self.apply(Replace(object=updated_service(self.view, service, asked, self.now_ns)))
+
     def scale(self, id_: str, replicas: int) -> None:
         mode = ServiceMode(replicated=ReplicatedService(replicas=replicas))
         self.update(id_, lambda spec: replace(spec, mode=mode))

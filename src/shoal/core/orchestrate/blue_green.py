@@ -10,12 +10,12 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from shoal.core.orchestrate.phase import withholds
+from shoal.core.orchestrate.phase import PAUSED, withholds
 from shoal.core.orchestrate.plan import NewId, Plan
-from shoal.core.orchestrate.slots import Slot, age_key
+from shoal.core.orchestrate.slots import Slot, age_key, suits
 from shoal.core.orchestrate.update_context import UpdateContext
 from shoal.model.actions import SwitchTraffic
-from shoal.model.objects import Task
+from shoal.model.objects import SlotKey, Task
 from shoal.model.states import TaskState
 
 
@@ -55,11 +55,30 @@ def tidy(plan: Plan, context: UpdateContext) -> None:
         plan.add(action, f"{len(released)} tasks receive traffic: the service is now updated slot by slot")
 
 
-def give_up(plan: Plan, context: UpdateContext) -> None:
-    """Remove the new tasks of a failed update; the old ones keep the traffic."""
-    for slot in context.all_slots:
+def remaining_version(context: UpdateContext, place: SlotKey) -> int | None:
+    """Return the revision that keeps the traffic because a switch was given up, if a slot can run it."""
+    if context.rollout.phase not in PAUSED or not withholds(context.service):
+        return None
+    tasks = (task for slot in context.all_slots for task in slot.active)
+    old = next((task for task in tasks if not task.withheld and context.is_dirty(task)), None)
+    if old is None or not suits(context.revision_of(old).spec, context.nodes.get(str(place))):
+        return None
+    return old.spec_version
+
+
+def give_up(plan: Plan, context: UpdateContext, new_id: NewId) -> None:
+    """Remove the new tasks of a failed update. The old release keeps the traffic, and gets the slots that lack it."""
+    why = f"the {context.word} is paused"
+    for slot in filter(_withheld, context.all_slots):
+        is_free = slot.place in context.slots and slot.place not in plan.created_places
         if any(not task.withheld for task in slot.active):
-            plan.stop(_withheld(slot), f"the {context.word} is paused")
+            plan.stop(_withheld(slot), why)
+        elif is_free and (version := remaining_version(context, slot.place)):
+            plan.stop(_withheld(slot), why)
+            number, node_id = slot.number_and_node
+            plan.create(
+                context.service, new_id, context.now_ns, TaskState.RUNNING, why, number, node_id, spec_version=version
+            )
 
 
 def switch(plan: Plan, context: UpdateContext) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from shoal.core.orchestrate.blue_green import is_ahead
+from shoal.core.orchestrate.blue_green import is_ahead, remaining_version
 from shoal.core.orchestrate.comparison import is_same_release
 from shoal.core.orchestrate.phase import IN_DOUBT, withholds
 from shoal.core.orchestrate.slots import Slot, suits
@@ -43,7 +43,7 @@ def _kept_revision(context: UpdateContext, outdated: Task) -> Revision | None:
 def fields_of_new_slots(context: UpdateContext, places: list[SlotKey]) -> dict[SlotKey, dict[str, Any]]:
     """Return the fields for `Plan.create` of the first task in each of some new slots."""
     candidate = context.service.spec_version
-    versions = {place: version_for(context, place) for place in places}
+    versions = {place: remaining_version(context, place) or version_for(context, place) for place in places}
     if context.rollout.phase == Phase.AWAITING_PROMOTION and not withholds(context.service):
         # only canaries that were all scaled away come back
         is_missing = all(map(context.has_outdated, context.all_slots))

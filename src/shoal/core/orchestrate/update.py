@@ -36,7 +36,7 @@ def plan_replacements(plan: Plan, context: UpdateContext, progress: UpdateProgre
     blue_green.tidy(plan, context)
     if withholds(context.service):
         if phase in PAUSED:
-            blue_green.give_up(plan, context)
+            blue_green.give_up(plan, context, new_id)
         elif phase not in HALTED:
             blue_green.start(plan, context, _unplanned(plan, progress.outdated), new_id)
     elif phase not in HALTED:

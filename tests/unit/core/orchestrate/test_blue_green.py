@@ -139,6 +139,43 @@ def test_a_new_task_that_fails_leaves_the_old_ones_untouched(action: str, state:
     assert all(swarm.plan(name) == ([], []) for name in ("orchestrator", "scheduler"))
 
 
+@pytest.mark.parametrize("replicas", [3, None])
+@pytest.mark.parametrize("state", [UpdateState.PAUSED, UpdateState.ROLLBACK_PAUSED])
+@pytest.mark.parametrize("grows", ["with the release", "during it", "after its failure"])
+def test_every_slot_serves_after_a_switch_was_given_up(replicas: int | None, state: UpdateState, grows: str) -> None:
+    swarm, id_ = started(BLUE_GREEN, replicas)
+
+    def grow_if(moment: str) -> None:
+        if moment == grows and replicas:
+            swarm.request_replicas(id_, 4)
+        elif moment == grows:
+            swarm.add_node("n4", 4)
+
+    # the API fills in defaults, which would otherwise count as a change of the update's settings
+    swarm.update(id_, prepare_service)
+    swarm.settle()
+    swarm.set_image(id_, "blue")
+    swarm.settle()
+    if state == UpdateState.PAUSED:
+        swarm.set_image(id_, "green")
+    else:
+        swarm.roll_back(id_)
+    grow_if("with the release")
+    swarm.decide()
+    grow_if("during it")
+    while green(swarm, id_)[0].status.state != TaskState.RUNNING:
+        assert swarm.round()
+    swarm.finish(green(swarm, id_)[0])
+    swarm.settle()
+    grow_if("after its failure")
+    swarm.settle()
+    assert swarm.update_state(id_) == state
+    assert serving(swarm, id_) == images(swarm, id_) == ["blue"] * 4
+    swarm.set_image(id_, "mended")
+    swarm.settle()
+    assert serving(swarm, id_) == images(swarm, id_) == ["mended"] * 4
+
+
 def test_an_update_that_takes_the_place_of_another_drops_its_tasks() -> None:
     swarm, id_ = started(AWAITED)
     before = {task.id for task in swarm.running(id_)}
