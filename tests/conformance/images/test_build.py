@@ -124,7 +124,8 @@ def test_a_builder_of_a_killed_daemon_is_stopped(daemon: RunningDaemon, director
     assert socket.exists()
     daemon.kill()
     daemon.start()
-    wait_for(lambda: "Connection refused" in _connect(socket), "the end of the builder")
+    # since Python 3.13, the stand-in removes its socket when it ends
+    wait_for(lambda: not socket.exists() or "Connection refused" in _connect(socket), "the end of the builder")
     build(daemon, "-t", "again", str(directory))
 
 
