@@ -79,7 +79,7 @@ class Launcher:
     async def stop(self) -> None:
         if self._server is not None:
             self._server.close()
-            self.path.unlink()
+            self.path.unlink(missing_ok=True)
             self.stopped.set()
             self._server = None
 
