@@ -88,7 +88,9 @@ def _tls_context(files: TlsFiles | None) -> ssl.SSLContext:
     """Return the client's TLS settings. Raises InvalidArgument, naming the unusable file."""
     import ssl
 
-    context = ssl.create_default_context()
+    from shoal.lib.host_trust import verifying_context
+
+    context = verifying_context()
     if files is None:
         return context
     if files.verifies:
@@ -96,7 +98,7 @@ def _tls_context(files: TlsFiles | None) -> ssl.SSLContext:
             raise InvalidArgument(
                 f"--tlscacert: {files.authority} does not exist: name the CA certificate of the daemon"
             )
-        context = ssl.create_default_context(cafile=str(files.authority))
+        context = verifying_context(cafile=str(files.authority))
     else:
         context.check_hostname = False
         context.verify_mode = ssl.CERT_NONE

@@ -18,6 +18,7 @@ import structlog
 
 from shoal.errors import Unavailable
 from shoal.etcd.settings import EtcdAccess
+from shoal.lib.host_trust import verifying_context
 
 _log = structlog.get_logger(__name__)
 
@@ -327,7 +328,7 @@ class EtcdClient:
     def _tls_context(self) -> ssl.SSLContext:
         """Return a context with the files as they are now. Raises OSError."""
         access = self._access
-        context = ssl.create_default_context(cafile=access.ca_certificate)
+        context = verifying_context(cafile=access.ca_certificate)
         if access.certificate is not None:
             context.load_cert_chain(access.certificate, access.key)
         return context

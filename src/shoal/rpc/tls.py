@@ -14,6 +14,7 @@ from functools import lru_cache
 from pathlib import Path
 from typing import Any
 
+from shoal.lib.host_trust import verifying_context
 from shoal.model.node_port import Identity
 from shoal.model.states import Role
 
@@ -61,7 +62,7 @@ def client_context(files: CertificateFiles, password: str | None = None, curve: 
 
 def external_context(files: CertificateFiles, roots: str, password: str | None = None) -> ssl.SSLContext:
     """Return a manager's context for connections to an external CA, which is verified by its own `roots`."""
-    context = ssl.create_default_context(cadata=roots)
+    context = verifying_context(cadata=roots)
     context.load_cert_chain(files.certificate, files.key, password)
     return context
 

@@ -9,6 +9,7 @@ from pathlib import Path
 from shoal.engine.plugins.client import SURVEY_SECONDS, PluginClient, PluginResponse
 from shoal.errors import InvalidArgument, ShoalError
 from shoal.language.golang_json import decode_body
+from shoal.lib.host_trust import verifying_context
 from shoal.model.base import Spec
 
 DIRECTORIES = {
@@ -74,7 +75,7 @@ async def activate(client: PluginClient) -> frozenset[str]:
 
 
 def _context(tls: _Tls) -> ssl.SSLContext:
-    context = ssl.create_default_context(cafile=tls.ca_file or None)
+    context = verifying_context(cafile=tls.ca_file or None)
     if tls.cert_file:
         context.load_cert_chain(tls.cert_file, tls.key_file or None, password="")
     if tls.insecure_skip_verify:
