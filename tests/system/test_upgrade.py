@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import sys
 import threading
 from typing import Self
@@ -145,6 +146,7 @@ def contents(manager: LabNode) -> dict[str, dict[str, object]]:
     return found
 
 
+@pytest.mark.skipif(not hasattr(os, "pidfd_open"), reason="that version can't run on a Python built for an old libc")
 def test_the_oldest_supported_version_shares_a_swarm(tmp_path):
     """Old and new nodes work together, and everything the old version has stored opens."""
     old = source_of(OLDEST, tmp_path)
