@@ -10,6 +10,7 @@ import msgspec
 
 from shoal.api.views.task import TaskViews
 from shoal.core.services.defaults import restart_policy
+from shoal.core.volumes.findings import data_findings
 from shoal.lib.units import parse_duration_ns
 from shoal.model.actions import LogEntry
 from shoal.model.objects import Node, Secret, Service, Task
@@ -241,7 +242,19 @@ class Promises:
         events = [each for each in self._view.events() if each.id == known.task.service_id]
         has_event = any(home in each.attributes.get("data", "") for each in events)
         what = f"{known.name} runs without its data on {home}, and has the status {status}; an event: {has_event}"
-        self._check("lost-data-is-reported", home in status.get("Err", "") and has_event, what)
+        is_told = home in status.get("Err", "")
+        if not is_told and self._follows_a_displaced_task(known):
+            # only the task that began the new copy has a notice
+            findings = (each for each in data_findings(self._view) if known.app.name in each.services)
+            is_told = any(f"its earlier data is on node {home}" in each.text for each in findings)
+        self._check("lost-data-is-reported", is_told and has_event, what)
+
+    def _follows_a_displaced_task(self, known: TaskFacts) -> bool:
+        return any(
+            other.task.id in self._displaced and other.task.node_id == known.task.node_id
+            for other in self._facts.slot_of(known)
+            if other.run is not None and other.run.started_at < known.assigned_at
+        )
 
     def _judge_failover(self, known: TaskFacts, service: Service) -> None:
         delay = self._facts.settings.failover_seconds
