@@ -115,9 +115,10 @@ def main() -> None:
                 on_debian_13 = f"{os.environ.get('DEBIAN_13', '')} env -u EARLIER_SHOAL {command}"
                 line = on_debian_13 if part["needs"] == " on Debian 13" else command
                 tables = run(line, REPOSITORY, package | docker)
-                is_repeated = earlier and EARLIER not in tables and command in commands_of(earlier)
-                if earlier and is_repeated and not run(line, earlier, earlier_package | docker):
-                    failed.append(f"{command} in {earlier}")
+                if earlier and EARLIER not in tables and command in commands_of(earlier):
+                    earlier_tables = run(line, earlier, earlier_package | docker)
+                    if not earlier_tables:
+                        failed.append(f"{command} in {earlier}")
             if not tables:
                 failed.append(command)
             # the figures of an earlier run must not pass for those of this one
