@@ -15,7 +15,7 @@ def host_context() -> ssl.SSLContext:
 
 def verifying_context(cafile: Path | str | None = None, cadata: str | None = None) -> ssl.SSLContext:
     """Return a client's context that trusts the given authorities, or else the host's."""
-    context = ssl.create_default_context(cafile=cafile, cadata=cadata)
+    context = ssl.create_default_context(cafile=cafile, cadata=cadata)  # noqa: TID251
     # Python 3.13 began to demand extensions that private authorities often omit; a new Python must not cut a node off
     context.verify_flags &= ~ssl.VERIFY_X509_STRICT
     return context

@@ -100,7 +100,7 @@ def _has_ended(connection: socket.socket, timeout_seconds: float) -> bool:
 def _secure(connection: socket.socket, host: str, tls: dict[str, Any]) -> socket.socket:
     import ssl  # several megabytes, which most keepers never need
 
-    context = ssl.create_default_context()
+    context = ssl.create_default_context()  # noqa: TID251 (an upgrade may have replaced the other modules by now)
     # Python 3.13 began to refuse home-made certificates that Docker accepts
     context.verify_flags &= ~ssl.VERIFY_X509_STRICT
     if tls.get("ca"):

@@ -81,7 +81,7 @@ class Bucket:
 
     @cached_property
     def _tls(self) -> ssl.SSLContext:
-        context = ssl.create_default_context()
+        context = ssl.create_default_context()  # noqa: TID251 (runs in an image without Shoal)
         # accept the same private authorities as pgBackRest
         context.verify_flags &= ~ssl.VERIFY_X509_STRICT
         return context

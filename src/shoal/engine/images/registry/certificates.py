@@ -11,6 +11,7 @@ import ssl
 from pathlib import Path
 
 from shoal.errors import InvalidArgument
+from shoal.lib.host_trust import verifying_context
 
 # the second directory is that of podman and skopeo
 ROOTS = (Path("/etc/docker/certs.d"), Path("/etc/containers/certs.d"))
@@ -56,9 +57,8 @@ def _usual_context(verifies: bool) -> ssl.SSLContext:
 
 
 def _make_context(verifies: bool) -> ssl.SSLContext:
-    context = ssl.create_default_context()
-    # like Docker, accept certificates without some extensions, and a server's own certificate as an authority
-    context.verify_flags &= ~ssl.VERIFY_X509_STRICT
+    context = verifying_context()
+    # like Docker, accept a server's own certificate as an authority
     context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
     if not verifies:
         context.check_hostname = False
