@@ -17,7 +17,7 @@ from shoal.core.orchestrate.phase import (
 from shoal.core.orchestrate.rollout_adoption import rollout_from_status, rollout_of
 from shoal.core.orchestrate.slots import RevisionOf, group, is_dirty
 from shoal.core.orchestrate.trial import has_succeeded, judge
-from shoal.core.services.data_sources import has_slots, keeps_data, runs_once
+from shoal.core.services.data_sources import has_slots, runs_once, writes_data
 from shoal.core.services.defaults import is_asleep, is_job, update_config
 from shoal.core.services.scheduled_runs import has_scheduled_runs
 from shoal.core.settings.service import CANARY, PROGRESS_DEADLINE, STRATEGY
@@ -99,7 +99,7 @@ class CurrentRelease:
         if is_target:
             rollout = replace(rollout, stable_version=self._working_version())
         else:
-            committed = self._rollout.committed if keeps_data(after) else ()
+            committed = self._rollout.committed if writes_data(after) else ()
             rollout = replace(rollout, stable_version=self._rollout.stable_version, committed=committed)
         # tasks of an earlier attempt aren't outdated, but have yet to pass
         is_back = any(not replaces_all_tasks(self._revision_of(task).spec, after) for task in wanted)

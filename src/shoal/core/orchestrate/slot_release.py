@@ -48,7 +48,10 @@ def fields_of_new_slots(context: UpdateContext, places: list[SlotKey]) -> dict[S
         # only canaries that were all scaled away come back
         is_missing = all(map(context.has_outdated, context.all_slots))
         count = trial_size(context, len(context.all_slots) + len(places)) if is_missing else 0
-        versions |= dict.fromkeys(places[:count], candidate)
+        # these slots get the candidate whenever they return, so they count even while they are away
+        committed = context.rollout.committed
+        others = [place for place in places if place not in committed]
+        versions |= dict.fromkeys(others[: max(count - len(committed), 0)], candidate)
     withheld_version = candidate if is_ahead(context) else None
     return {
         place: {"spec_version": version, "withheld": version == withheld_version} for place, version in versions.items()

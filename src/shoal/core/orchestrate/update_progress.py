@@ -217,11 +217,13 @@ def _recorded(context: UpdateContext, progress: UpdateProgress) -> Rollout:
     if not updates_start_first(spec):
         committed.update(each.trial.place for each in progress.slots if has_started(each.task))
     places = {*context.slots, *context.unavailable}
+    # data outlives its slot, and the slot of a global service outlives a drain
+    if not keeps_data(spec):
+        committed = {place for place in committed if place in places or place in context.nodes}
     return replace(
         rollout,
         trials=tuple(trials[:MAX_STORED_TRIALS]),
         passed=tuple(sorted(places & {*rollout.passed, *(passing & tried)})),
         failed=tuple(sorted(places & {*rollout.failed, *places_of(progress.judged(Verdict.FAILED))})),
-        # data outlives its slot
-        committed=tuple(sorted(committed if keeps_data(spec) else places & committed)),
+        committed=tuple(sorted(committed)),
     )

@@ -160,6 +160,11 @@ def keeps_data(spec: ServiceSpec) -> bool:
     return bool(sources_of(spec, "", 1))
 
 
+def writes_data(spec: ServiceSpec) -> bool:
+    """Whether a release may change what later tasks find on a node. Unlike `keeps_data`, also for global services."""
+    return keeps_data(spec) or bool(mounted_data(spec, "", 1, written=True))
+
+
 def has_named_volumes(spec: ServiceSpec) -> bool:
     """Whether creating a container for a service would create, mount or fill a volume that has a name."""
     container = spec.task_template.container_spec

@@ -19,6 +19,7 @@ from tests.unit.manager.test_releases import launched, message_of
 from tests.unit.members.swarm import DB, MemberSwarm
 
 CANARY = labelled(**{"shoal.update.canary": "1", "shoal.update.canary.promote-after": "60s"})
+WITH_DATA = container(mounts=(Mount(type="volume", source="data-{{.Task.Slot}}", target="/data"),))
 
 
 def task_of(swarm, id_, image):
@@ -125,12 +126,47 @@ def test_a_paused_update_stays_paused_through_scaling_until_it_is_sent_again(few
 
 @pytest.mark.parametrize("replicas", [1, 2])
 def test_scaling_never_gives_data_back_to_the_release_before(replicas):
-    volume = Mount(type="volume", source="data-{{.Task.Slot}}", target="/data")
-    swarm, id_ = paused(replicas, container(mounts=(volume,)))
+    swarm, id_ = paused(replicas, WITH_DATA)
     send(swarm, id_, scaled(replicas - 1))
     assert "new" not in swarm.images(id_)
     send(swarm, id_, scaled(replicas))
     assert task_of(swarm, id_, "new").slot == replicas
+
+
+@pytest.mark.parametrize("sizes", [(1, 3), (0, 3), (1, 2, 3)])
+def test_scaling_gives_no_other_slots_data_to_a_canary(sizes):
+    swarm, id_ = launched(3, CANARY, WITH_DATA)
+    release(swarm, id_, "new", 10)
+    for size in sizes:
+        send(swarm, id_, scaled(size), 5)
+    assert {task.slot: swarm.image_of(task) for task in swarm.running(id_)} == {1: "good", 2: "good", 3: "new"}
+
+
+def set_availability(swarm, node_id, availability):
+    swarm.set_availability(node_id, availability)
+    swarm.pass_seconds(5)
+
+
+@pytest.mark.parametrize("latest", ["new", "newer"])
+def test_a_drain_never_gives_a_global_services_data_back_to_the_release_before(latest):
+    swarm, id_ = launched(None, WITH_DATA, monitor=60 * SECOND)
+    release(swarm, id_, "new", 1)
+    node_id = task_of(swarm, id_, "new").node_id
+    set_availability(swarm, node_id, Availability.DRAIN)
+    release(swarm, id_, latest, 1)
+    set_availability(swarm, node_id, Availability.ACTIVE)
+    assert [swarm.image_of(task) for task in swarm.running(id_) if task.node_id == node_id] == [latest]
+
+
+@pytest.mark.parametrize("change", [unchanged, WITH_DATA])
+def test_the_canary_of_a_global_service_keeps_its_node_through_drains(change):
+    swarm, id_ = launched(None, CANARY, change)
+    release(swarm, id_, "new", 10)
+    node_ids = [task_of(swarm, id_, image).node_id for image in ("good", "new")]
+    for availability in (Availability.DRAIN, Availability.ACTIVE):
+        for node_id in node_ids:
+            set_availability(swarm, node_id, availability)
+    assert [task.node_id for task in swarm.running(id_) if swarm.image_of(task) == "new"] == node_ids[1:]
 
 
 def test_a_release_that_keeps_losing_its_readiness_is_undone():
