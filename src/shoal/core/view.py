@@ -21,6 +21,9 @@ class SwarmView(RecordView, Protocol):
     def nodes(self) -> Iterable[Node]:
         """Return all nodes."""
 
+    def nodes_named(self, name: str) -> tuple[Node, ...]:
+        """Return the nodes with a host name, ignoring case."""
+
     def service(self, service_id: str) -> Service | None:
         """Return a service by its id."""
 

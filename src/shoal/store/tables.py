@@ -205,7 +205,13 @@ class Tables:
 
     def __init__(self) -> None:
         self.clusters: Table[Cluster] = Table({})
-        self.nodes: Table[Node] = Table({"manager": _manager_keys, "number": lambda n: (str(n.number),)})
+        self.nodes: Table[Node] = Table(
+            {
+                "manager": _manager_keys,
+                "number": lambda n: (str(n.number),),
+                "hostname": lambda n: (n.description.hostname.lower(),),
+            }
+        )
         self.services: Table[Service] = Table(
             {
                 "name": _lower_name,

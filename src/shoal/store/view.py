@@ -93,6 +93,10 @@ class View:
         """Return all nodes."""
         return self._tables.nodes.rows.values()
 
+    def nodes_named(self, name: str) -> tuple[Node, ...]:
+        """Return the nodes with a host name, ignoring case."""
+        return self._tables.nodes.lookup("hostname", name.lower())
+
     def managers(self) -> tuple[Node, ...]:
         """Return the nodes that are managers, or are becoming or ceasing to be one."""
         return self._tables.nodes.lookup("manager", "yes")

@@ -9,5 +9,4 @@ from shoal.model.objects import Node, node_name
 def node_reference(view: SwarmView, node: Node) -> str:
     """Return its name, or its id if that would be refused as ambiguous, as after the reinstallation of a host."""
     name = node_name(node, node.id)
-    namesakes = [each for each in view.nodes() if node_name(each, each.id).lower() == name.lower()]
-    return name if len(namesakes) == 1 else node.id
+    return name if len(view.nodes_named(name)) == 1 else node.id

@@ -25,13 +25,14 @@ FULL_DISKS = RecordKind("full-disk", DiskReport)
 
 def node_findings(view: SwarmView, waits: Waits) -> Iterator[Finding]:
     disks, faults, lost_votes = FULL_DISKS.all(view), DISK_FAULTS.all(view), LOST_VOTES.all(view)
+    waiting = _tasks_by_awaited_node(view) if any(map(is_down, view.nodes())) else {}
     for node in view.nodes():
         name = node_name(node, node.id)
         if node.status.state == NodeState.UNKNOWN:
             yield undecided(NODE, node.id)
         # a node is drained before it is switched off on purpose
         elif is_down(node) and node.spec.availability != Availability.DRAIN:
-            services = services_of(view, _tasks_that_need(view, node))
+            services = services_of(view, (*view.tasks_of_node(node.id), *waiting.get(node.id, ())))
             yield Finding(
                 kind=NODE,
                 subject_id=node.id,
@@ -123,12 +124,13 @@ def _lost_vote(view: SwarmView, node: Node) -> Finding:
     )
 
 
-def _tasks_that_need(view: SwarmView, node: Node) -> Iterator[Task]:
-    yield from view.tasks_of_node(node.id)
+def _tasks_by_awaited_node(view: SwarmView) -> dict[str, list[Task]]:
+    waiting: dict[str, list[Task]] = {}
     for service in view.services():
-        yield from (
-            task for task in view.tasks_of_service(service.id) if task.awaited_node_id == node.id and task.is_wanted
-        )
+        for task in view.tasks_of_service(service.id):
+            if task.awaited_node_id and task.is_wanted:
+                waiting.setdefault(task.awaited_node_id, []).append(task)
+    return waiting
 
 
 def _quorum(view: SwarmView, waits: Waits) -> Iterator[Finding]:

@@ -1,0 +1,23 @@
+"""The survey grows with the swarm and no faster, above all when many nodes fail and the leader is busy."""
+
+import pytest
+
+from shoal.core.status.survey import survey
+from shoal.model.states import NodeState
+from tests.doubles.swarm import PureSwarm, service_spec
+from tests.unit.cli.stacks.test_large_stacks import calls_of
+
+
+@pytest.mark.parametrize("kind", ["replicated", "global"])
+def test_eight_times_the_failed_nodes_take_eight_times_the_calls(kind):
+    def calls(node_count):
+        swarm = PureSwarm(node_count)
+        swarm.create(service_spec("web", None if kind == "global" else node_count))
+        swarm.settle()
+        for node in list(swarm.view.nodes())[::2]:
+            swarm.set_state(node.id, NodeState.DOWN)
+        swarm.pass_seconds(1)
+        assert [each.kind for each in survey(swarm.view, swarm.now_ns)].count("node") == node_count // 2
+        return calls_of(survey, swarm.view, swarm.now_ns)
+
+    assert calls(160) < 9 * calls(20)
