@@ -85,6 +85,7 @@ def run(count: int, constraints: tuple[str, ...], already: int) -> float:
         tasks_of_node=lambda node_id: running.get(node_id, ()),
         revision_of=lambda _task: revision,
         service=lambda _id: service,
+        records=lambda _topic: (),
     )
     begun = time.perf_counter()
     infos = survey(nodes, view, NOW_NS)
