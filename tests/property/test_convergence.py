@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from hypothesis import HealthCheck, given, settings
+from hypothesis import HealthCheck, example, given, settings
 from hypothesis import strategies as st
 
 from shoal.core.orchestrate.phase import awaits_promotion
@@ -140,6 +140,7 @@ def check_rest(swarm: PureSwarm, id_: str) -> None:
     room=st.sampled_from(["plenty", "plenty", "resources", "max replicas", "host port"]),
     steps=st.lists(disturbances, max_size=40),
 )
+@example(None, None, RestartPolicy(delay=0), False, {}, "plenty", [("image", "nosuch"), ("rounds", 1)])
 def test_what_is_wanted_runs_in_the_end(
     replicas: int | None,
     config: UpdateConfig | None,
@@ -173,7 +174,10 @@ def test_what_is_wanted_runs_in_the_end(
         disturb(swarm, id_, "scale", 1)  # to what the nodes have room for
     swarm.update(id_, lambda spec: replace(spec, labels={}))
     swarm.set_image(id_, "final")
-    swarm.settle()
+    for number in swarm.rounds():
+        # the clock otherwise moves only at rest, which never comes while old tasks restart without a delay
+        if number % 20 == 19:
+            swarm.now_ns += SECOND
     check_rest(swarm, id_)
     current = swarm.service(id_)
     assert not any(task.withheld for task in swarm.running(id_))
