@@ -1,9 +1,12 @@
-"""The survey grows with the swarm and no faster, above all when many nodes fail and the leader is busy."""
+"""When many nodes fail, the work of the leader grows with the swarm and no faster."""
+
+from unittest import mock
 
 import pytest
 
 from shoal.core.status.survey import survey
 from shoal.model.states import NodeState
+from shoal.store.view import View
 from tests.doubles.swarm import PureSwarm, service_spec
 from tests.unit.cli.stacks.test_large_stacks import calls_of
 
@@ -21,3 +24,17 @@ def test_eight_times_the_failed_nodes_take_eight_times_the_calls(kind):
         return calls_of(survey, swarm.view, swarm.now_ns)
 
     assert calls(160) < 9 * calls(20)
+
+
+def test_the_scheduler_does_not_read_all_tasks_for_each_stranded_one():
+    def reads(replicas):
+        swarm = PureSwarm(2)
+        swarm.create(service_spec("web", replicas))
+        swarm.settle()
+        swarm.set_state("n1", NodeState.DOWN)
+        swarm.pass_seconds(1)
+        with mock.patch.object(View, "tasks_of_service", autospec=True, side_effect=View.tasks_of_service) as read:
+            swarm.plan("scheduler")
+        return read.call_count
+
+    assert 0 < reads(4) == reads(40)

@@ -73,6 +73,7 @@ class Homing:
         self.rebuilds: list[Action] = []
         # service and node of the members that this round has placed
         self._placed_members: set[tuple[str, str]] = set()
+        self._is_serving: dict[str, bool] = {}  # by service id
         self.others: list[Task] = []
         self.crowded: list[Task] = []
         self.wake_at_ns: int | None = None
@@ -353,10 +354,12 @@ class Homing:
         spec = self._view.revision_of(task).spec
         if runs_once(spec) or has_scheduled_runs(spec):
             return True
-        return any(
-            other.is_ready and other.is_wanted and not other.withheld and not is_down(self._view.node(other.node_id))
-            for other in self._view.tasks_of_service(task.service_id)
-        )
+        if task.service_id not in self._is_serving:
+            self._is_serving[task.service_id] = any(
+                each.is_ready and each.is_wanted and not each.withheld and not is_down(self._view.node(each.node_id))
+                for each in self._view.tasks_of_service(task.service_id)
+            )
+        return self._is_serving[task.service_id]
 
     def _slot_of(self, task: Task) -> list[Task]:
         return self._homes.slots_of(task.service_id)[task.slot]
