@@ -120,7 +120,7 @@ def answers(web: Web, context: ssl.SSLContext, host: str) -> bool:
 
 def seconds_for_new_route(web: Web, host: str) -> float:
     """Give the running service another name."""
-    context, service = ssl.create_default_context(cafile=web.roots), get(web.manager, "/services/shop")
+    context, service = ssl.create_default_context(cafile=web.roots), get(web.manager, "/services/shop")  # noqa: TID251
     service["Spec"]["Labels"]["shoal.https"] = f"{HOST},{host}"
     begun = time.monotonic()
     status, said = web.manager.request(

@@ -33,7 +33,7 @@ def spec(name: str) -> dict[str, object]:
 
 def connect(port: int, authority: str, own: str, folder: Path) -> http.client.HTTPSConnection:
     (folder / "client.pem").write_text(own)
-    context = ssl.create_default_context(cadata=authority)
+    context = ssl.create_default_context(cadata=authority)  # noqa: TID251
     context.load_cert_chain(folder / "client.pem")
     return http.client.HTTPSConnection("localhost", port, context=context)
 
