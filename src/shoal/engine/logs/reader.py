@@ -8,12 +8,13 @@ import threading
 import time
 from collections import deque
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
-from contextlib import aclosing
+from contextlib import aclosing, closing
 from pathlib import Path
 from typing import TypeVar
 
 import msgspec
 
+from shoal.engine.logs.rotated_files import NO_FILE, open_oldest, open_successor, walk_to_oldest
 from shoal.engine.logs.seeking import end_of_later_lines, offset_since
 from shoal.lib.threads import STREAM_THREADS
 from shoal.lib.units import parse_time_ns
@@ -80,8 +81,7 @@ class _Cursor:
     def __init__(self, path: Path, options: LogOptions) -> None:
         self._path = path
         self._options = options
-        self._file = -1
-        self._inode = 0
+        self._file = NO_FILE
         self._rest = b""
         self._in_use = threading.Lock()
         self._is_released = False
@@ -104,19 +104,10 @@ class _Cursor:
             finally:
                 self._in_use.release()
 
-    def _existing(self) -> list[Path]:
-        """Return the existing files, newest first."""
-        found = [self._path] if self._path.exists() else []
-        number = 1
-        while (older := self._path.with_name(f"{self._path.name}.{number}")).exists():
-            found.append(older)
-            number += 1
-        return found
-
-    def _open(self, path: Path) -> None:
+    def _move_to(self, descriptor: int) -> None:
+        """Go to the first requested line of an open file, which the cursor then owns."""
         self._close()
-        self._file = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
-        self._inode = os.fstat(self._file).st_ino
+        self._file = descriptor
         self._seek(offset_since(self._file, self._options.since_ns))
 
     def _seek(self, offset: int) -> None:
@@ -128,64 +119,53 @@ class _Cursor:
         return os.lseek(self._file, 0, os.SEEK_CUR) - len(self._rest)
 
     def _close(self) -> None:
-        if self._file >= 0:
+        if self._file != NO_FILE:
             os.close(self._file)
-            self._file = -1
+            self._file = NO_FILE
 
     def go_back(self, count: int) -> bool:
-        """Move to the start of the last `count` lines; return whether no requested line is before them."""
-        files = self._existing()
-        for path in files:
-            self._open(path)
-            offset, count = _offset_of_last(self._file, count, self._offset())
-            if count == 0:
-                self._seek(offset)
-                return offset == 0 and path == files[-1]
+        """Move back by `count` lines from the end, or fewer during a rotation; return whether the log ran out first."""
+        with closing(walk_to_oldest(self._path)) as files:
+            for each in files:
+                self._move_to(os.dup(each))
+                offset, count = _offset_of_last(self._file, count, self._offset())
+                if count == 0:
+                    self._seek(offset)
+                    return False
         return True
 
     def read(self) -> list[LogLine]:
         """Return the next lines, or an empty list if there are none yet."""
-        while True:
-            if self._file < 0:
-                files = self._existing()
-                if not files:
-                    return []
-                self._open(files[-1])
-            # checked before reading: a file gets its last lines before it is rotated
-            newer = self._newer()
-            data = os.read(self._file, _READ_BYTES)
-            if data:
-                whole, newline, rest = data.rpartition(b"\n")
-                if not newline:
-                    self._rest += data
-                    continue
-                lines = decode_lines(self._rest + whole)
-                self._rest = rest
-                if lines and 0 < self._options.until_ns < lines[-1].at_ns:
-                    self._seek(end_of_later_lines(self._file, self._offset()))
-                if lines:
-                    return lines
-            elif newer is None:
+        if self._file == NO_FILE:
+            if (oldest := open_oldest(self._path)) == NO_FILE:
                 return []
-            else:
-                self._open(newer)
-
-    def _newer(self) -> Path | None:
-        files = self._existing()
-        for position, path in enumerate(files):
+            self._move_to(oldest)
+        while not (lines := self._read_file()):
+            if (successor := open_successor(self._path, self._file)) == NO_FILE:
+                return []
             try:
-                if path.stat().st_ino == self._inode:
-                    return files[position - 1] if position else None
-            except FileNotFoundError:
-                return None  # being rotated right now: try again
-        # Our file was deleted by rotation: continue with the oldest file that was written after it. If there is none,
-        # the remaining files are older and have been read, so the whole log is being removed.
-        ours_ns = os.fstat(self._file).st_mtime_ns
-        try:
-            newer = [path for path in files if path.stat().st_mtime_ns >= ours_ns]
-        except FileNotFoundError:
-            return None
-        return newer[-1] if newer else None
+                # the file may have got its last lines since it was read
+                if lines := self._read_file():
+                    break
+                self._move_to(os.dup(successor))
+            finally:
+                os.close(successor)
+        return lines
+
+    def _read_file(self) -> list[LogLine]:
+        """Return the next lines of the open file, or an empty list at its end."""
+        while data := os.read(self._file, _READ_BYTES):
+            whole, newline, rest = data.rpartition(b"\n")
+            if not newline:
+                self._rest += data
+                continue
+            lines = decode_lines(self._rest + whole)
+            self._rest = rest
+            if lines and 0 < self._options.until_ns < lines[-1].at_ns:
+                self._seek(end_of_later_lines(self._file, self._offset()))
+            if lines:
+                return lines
+        return []
 
 
 def last_lines(path: Path, options: LogOptions, count: int) -> deque[LogLine]:
