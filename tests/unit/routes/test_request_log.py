@@ -38,6 +38,21 @@ def test_a_flood_is_counted_and_spares_other_services(tmp_path):
     assert [total(service_names=("blog",)), total(service_names=()), total(since_ns=61 * 10**9)] == [1, 0, 0]
 
 
+def test_a_log_that_is_rotated_while_it_is_read_loses_no_request(tmp_path, monkeypatch):
+    log, older = tmp_path / FAILED_LOG, tmp_path / f"{FAILED_LOG}.1"
+    older.write_bytes(line(path="/older"))
+    log.write_bytes(line(path="/newer"))
+
+    def rotate(_request, _call) -> bool:
+        if log.exists():
+            log.replace(older)
+        return True
+
+    monkeypatch.setattr("shoal.network.routes.log_reader._is_wanted", rotate)
+    read = read_route_log(tmp_path / "access.log", ReadRouteLog(tail=9, only_failed=True))
+    assert [each.path for each in read.requests] == ["/older", "/newer"]
+
+
 def test_a_logged_failure_is_shown_once_and_as_text(tmp_path):
     for name in ("access.log", FAILED_LOG):
         (tmp_path / name).write_bytes(line(client="192.0.2.1", path="/\x1b[2J\n\u202e{Host}"))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import heapq
+import os
 from collections import Counter, deque
 from collections.abc import Iterator
 from pathlib import Path
@@ -48,11 +49,21 @@ def read_route_log(access_log: Path, call: ReadRouteLog) -> RouteLogRead:
 def _requests_in(log: Path, call: ReadRouteLog) -> Iterator[LoggedRequest]:
     # lines begin with their time, so most needn't be decoded
     first = b'{"time":"' + format_time(call.since_ns // SECOND_NS * SECOND_NS).encode()
-    for path in (log.with_name(f"{log.name}.1"), log):
-        with contextlib.suppress(FileNotFoundError), path.open("rb") as file:
-            for line in file:
-                if line >= first and (request := _decoded(line)) is not None and _is_wanted(request, call):
-                    yield request
+    for line in _lines_of(log):
+        if line >= first and (request := _decoded(line)) is not None and _is_wanted(request, call):
+            yield request
+
+
+def _lines_of(log: Path) -> Iterator[bytes]:
+    # Both files are opened before either is read, the newer first. A rotation then hides none, but may show one twice.
+    with contextlib.ExitStack() as stack:
+        by_inode = {}
+        for path in (log, log.with_name(f"{log.name}.1")):
+            with contextlib.suppress(FileNotFoundError):
+                file = stack.enter_context(path.open("rb"))
+                by_inode[os.fstat(file.fileno()).st_ino] = file
+        for file in reversed(by_inode.values()):
+            yield from file
 
 
 def _decoded(line: bytes) -> LoggedRequest | None:
