@@ -134,6 +134,16 @@ def test_the_keeper_dies_during_an_exec(ground: Ground) -> None:
     ground.run(work)
 
 
+def test_a_size_that_overtakes_the_start_of_an_exec_is_applied(ground: Ground) -> None:
+    async def work(engine: RuncEngine) -> None:
+        record = await engine.execs.create(await started(engine), shell("read line; stty size", tty=True, **ALL))
+        _, stream = await asyncio.gather(engine.execs.resize(record.id, 11, 77), engine.execs.start(record.id))
+        await stream.write(b"\n")
+        assert b"11 77" in (await read_all(stream))["stdout"]
+
+    ground.run(work)
+
+
 def test_the_container_ends_during_execs(ground: Ground) -> None:
     async def work(engine: RuncEngine) -> None:
         container = await started(engine)

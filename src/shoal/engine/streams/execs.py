@@ -47,7 +47,10 @@ _CONSOLE_NAME_LENGTH = 16
 
 
 class RunningExec:
-    """A command in memory. `started` is set once the start has succeeded or failed, `ended` after the exit."""
+    """A command in memory.
+
+    `started` is set once `record` and `stream` show the result of the start, `ended` after the exit.
+    """
 
     def __init__(self, record: ExecRecord) -> None:
         self.record = record
@@ -179,13 +182,12 @@ class Execs:
             await stream.abort()
             self._fail(command, error)
             raise
+        else:
+            command.record = replace(command.record, pid=pid, running=not command.ended.is_set())
+            command.stream = stream
         finally:
             command.started.set()
             await asyncio.shield(asyncio.to_thread(_clean, directory, console))
-        command.record = replace(
-            command.record, pid=pid, running=not command.ended.is_set(), exit_code=command.record.exit_code
-        )
-        command.stream = stream
         _log.info("command started in container", container_id=container.id, exec_id=exec_id, pid=pid)
         stream.begin()
         if detach:
@@ -255,7 +257,8 @@ class Execs:
     async def resize(self, exec_id: str, height: int, width: int) -> None:
         """Resize a command's terminal, waiting briefly for the command to start. Raises NotFound."""
         command = self._find(exec_id)
-        if command.is_requested:
+        # the client is answered before the start arrives here, so its first size may come earlier
+        if command.record.config.tty:
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(TERMINAL_WAIT_SECONDS):
                     await command.started.wait()
