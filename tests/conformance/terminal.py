@@ -9,7 +9,7 @@ import select
 import signal
 import termios
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 
 TIMEOUT_SECONDS = 20.0
@@ -27,10 +27,15 @@ class Terminal:
         """Press keys."""
         os.write(self._master, text.encode())
 
-    def resize(self, height: int, width: int) -> None:
-        """Give the terminal another size, and tell the program."""
+    def resize_shell(self, height: int, width: int) -> None:
+        """Give the terminal another size, and wait until the shell behind the program reports it."""
         termios.tcsetwinsize(self._master, (height, width))
+        # `docker` ignores the signal until its first size has been answered, and a shell can be quicker than that
+        self._repeat_until(f"{height} {width}", self._signal_and_ask_size)
+
+    def _signal_and_ask_size(self) -> None:
         os.kill(self.pid, signal.SIGWINCH)
+        self.type("stty size\n")
 
     def wait_for(self, text: str) -> None:
         """Wait until it says `text`, after what was waited for last."""
@@ -41,10 +46,13 @@ class Terminal:
 
     def type_until(self, text: str, wanted: str) -> None:
         """Type `text` again and again until it says `wanted`: what it reacts to may need a moment."""
+        self._repeat_until(wanted, lambda: self.type(text))
+
+    def _repeat_until(self, wanted: str, act: Callable[[], None]) -> None:
         start, deadline = len(self.said), time.monotonic() + TIMEOUT_SECONDS
         while wanted not in self.said[start:]:
             assert time.monotonic() < deadline, f"never said: {wanted!r}; said: {self.said!r}"
-            self.type(text)
+            act()
             self._read(0.3)
 
     def _read(self, seconds: float = 1.0) -> bool:
@@ -104,7 +112,6 @@ def check_shell(terminal: Terminal) -> None:
     terminal.wait_for("# ")
     terminal.type("stty size\n")
     terminal.wait_for("30 100")
-    terminal.resize(11, 77)
-    terminal.type_until("stty size\n", "11 77")
+    terminal.resize_shell(11, 77)
     terminal.type("exit 5\n")
     assert terminal.wait() == 5

@@ -252,8 +252,7 @@ def test_attach_to_a_terminal(daemon):
             terminal.type("echo a$((1+1))b\n")
             terminal.wait_for("a2b")
             terminal.type_until("stty size\n", "30 100")
-            terminal.resize(13, 57)
-            terminal.type_until("stty size\n", "13 57")
+            terminal.resize_shell(13, 57)
             terminal.type("\x10\x11")
             assert terminal.wait() == 1
             assert "read escape sequence" in terminal.said

@@ -170,8 +170,7 @@ def test_attach(place: Place, manager: LabNode) -> None:
         with on_terminal("docker", "attach", "typed.1", environment=environment(manager)) as terminal:
             terminal.type_until("\n", "# ")
             terminal.type_until("stty size\n", "30 100")
-            terminal.resize(13, 57)
-            terminal.type_until("stty size\n", "13 57")
+            terminal.resize_shell(13, 57)
             terminal.type("exit 6\n")
             assert terminal.wait() == 6
         assert "stty size" in manager.docker("logs", "typed.1").stdout
