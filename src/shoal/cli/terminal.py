@@ -78,7 +78,11 @@ def following_window(resize: Resize | None) -> Iterator[None]:
         return
 
     def emit(_signal: int = 0, _frame: FrameType | None = None) -> None:
-        resize(*window_size())
+        # a signal can interrupt a report, whose older size then arrives last
+        reported = None
+        while (size := window_size()) != reported:
+            resize(*size)
+            reported = size
 
     if IS_WINDOWS:
         # no signal tells of changes
