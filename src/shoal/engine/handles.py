@@ -10,6 +10,7 @@ from shoal.engine.streams.execs import check_runs
 from shoal.engine.streams.port_stream import connect_port
 from shoal.model.containers.container import (
     Container,
+    ContainerSize,
     ExitStatus,
     FileChange,
     LogLine,
@@ -26,6 +27,13 @@ class ContainerHandle(Protocol):
     @property
     def container(self) -> Container:
         """The container as it was when it was looked up."""
+
+    @property
+    def exec_ids(self) -> tuple[str, ...]:
+        """The ids of its exec instances that have not exited."""
+
+    async def size(self) -> ContainerSize | None:
+        """Return its disk space, or None if the version of its node doesn't say."""
 
     def log_batches(self, options: LogOptions) -> AsyncGenerator[Sequence[LogLine], None]:
         """Yield log lines, oldest first, in batches; with `follow`, until the container exits."""
@@ -94,6 +102,15 @@ class LocalContainer:
         self._engine = engine
         self._reference = container
         self.container = engine.get(container)
+
+    @property
+    def exec_ids(self) -> tuple[str, ...]:
+        """See `ContainerHandle`."""
+        return self._engine.execs.unfinished(self.container.id)
+
+    async def size(self) -> ContainerSize:
+        """See `ContainerHandle`."""
+        return await self._engine.files.size(self.container.id)
 
     def log_batches(self, options: LogOptions) -> AsyncGenerator[Sequence[LogLine], None]:
         """See `ContainerHandle`."""

@@ -15,6 +15,7 @@ from shoal.model.base import Call, Done, Struct
 from shoal.model.containers.container import (
     ArchivedLine,
     Container,
+    ContainerSize,
     ExitStatus,
     FileChange,
     LogLine,
@@ -46,9 +47,11 @@ class KeepAlive(Struct, tag="still-there"):
 
 
 class ContainerFound(Struct, tag="container-found"):
-    """The current state of a container, without the contents of its files."""
+    """The current state of a container, without the contents of its files. Nodes of 0.4 send only `container`."""
 
     container: Container
+    exec_ids: tuple[str, ...] = ()
+    size: ContainerSize | None = None
 
 
 class ExecFound(Struct, tag="exec-found"):
@@ -143,6 +146,7 @@ class InspectContainer(Struct, Call[ContainerFound], tag="inspect-container"):
     """Asks for the state of a task's container."""
 
     task_id: str
+    with_size: bool = False
 
 
 class ReadLogs(Struct, Call[LogBatchReply], tag="read-logs"):

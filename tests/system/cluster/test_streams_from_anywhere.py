@@ -159,6 +159,21 @@ def test_inspect_stats_top_and_kill(place: Place, manager: LabNode) -> None:
     assert place.container not in docker("ps", "-aq", "--no-trunc").stdout
 
 
+def test_inspect_shows_the_commands_and_sizes_of_another_node(place: Place, manager: LabNode) -> None:
+    def inspected(host: LabNode) -> dict[str, object]:
+        return get(host, f"/containers/{place.container}/json?size=1")
+
+    exec_id = manager.request("POST", f"/containers/{place.container}/exec", {"Cmd": ["true"]})[1]["Id"]
+    try:
+        shown = inspected(manager)
+        assert shown == inspected(place.worker)
+        assert exec_id in shown["ExecIDs"]
+        assert shown["SizeRootFs"] > 0
+    finally:
+        manager.request("POST", f"/exec/{exec_id}/start", {"Detach": True})
+        wait_for(lambda: not get(manager, f"/exec/{exec_id}/json")["Running"], "the command has ended")
+
+
 def test_attach(place: Place, manager: LabNode) -> None:
     container = {"Image": "busybox", "Command": ["sh"], "TTY": True, "OpenStdin": True, "StopGracePeriod": 0}
     placement = {"Constraints": [f"node.id=={node_id(place.worker)}"]}

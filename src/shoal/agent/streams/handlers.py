@@ -83,7 +83,9 @@ def _responding(function: Callable[[Stream, Any], Awaitable[relay.Response | Non
 
 
 async def _inspect_container(stream: Stream, call: relay.InspectContainer) -> relay.ContainerFound:
-    return relay.ContainerFound(container=_without_files(stream.container(call.task_id).container))
+    found = stream.container(call.task_id)
+    size = await found.size() if call.with_size else None
+    return relay.ContainerFound(container=_without_files(found.container), exec_ids=found.exec_ids, size=size)
 
 
 async def _read_logs(stream: Stream, call: relay.ReadLogs) -> None:

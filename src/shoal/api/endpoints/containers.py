@@ -116,10 +116,9 @@ async def inspect(request: web.Request) -> web.Response:
     """Return a container; if requested by task id, the task's fields are included."""
     async with open_container(request) as found:
         view = container_view(found.container, request.app[CONTEXT].report.host().data_root)
-        if flag(request, "size") and isinstance(found, LocalContainer):
-            view |= size_view(await _engine(request).files.size(found.container.id))
-        if isinstance(found, LocalContainer):
-            view["ExecIDs"] = list(_engine(request).execs.unfinished(found.container.id)) or None
+        if flag(request, "size"):
+            view |= size_view(await found.size())
+        view["ExecIDs"] = list(found.exec_ids) or None
     return json_response(await _with_task(request, found.container, inspect_reply(view, api_version(request))))
 
 

@@ -12,7 +12,7 @@ from shoal.errors import NotFound, ShoalError
 from shoal.model.base import Call, Done
 from shoal.model.containers.container import (
     ArchivedLine,
-    Container,
+    ContainerSize,
     ExitStatus,
     FileChange,
     LogLine,
@@ -27,6 +27,7 @@ from shoal.model.relay import (
     AttachContainer,
     AwaitExit,
     ConnectPort,
+    ContainerFound,
     CreateExec,
     DescribePath,
     ExecFound,
@@ -108,12 +109,16 @@ class RemoteContainer:
     """A `ContainerHandle` that sends calls over one stream, one at a time."""
 
     def __init__(
-        self, end: ManagerEnd, task_id: str, container: Container, note_exec: Callable[[ExecRecord], None]
+        self, end: ManagerEnd, task_id: str, found: ContainerFound, note_exec: Callable[[ExecRecord], None]
     ) -> None:
         self._end = end
         self._task_id = task_id
-        self.container = container
+        self.container = found.container
+        self.exec_ids = found.exec_ids
         self._note_exec = note_exec
+
+    async def size(self) -> ContainerSize | None:
+        return (await self._end.request(InspectContainer(task_id=self._task_id, with_size=True))).size
 
     async def log_batches(self, options: LogOptions) -> AsyncGenerator[Sequence[LogLine], None]:
         """Yield log lines, oldest first, in batches; with `follow` until the container stops."""
@@ -226,7 +231,7 @@ class RemoteContainers:
         """Open the container of a task on a node. Raises Unavailable (the node does not respond), NotFound."""
         async with self._open_end(node_id) as end:
             found = await end.request(InspectContainer(task_id=task_id))
-            yield RemoteContainer(end, task_id, found.container, lambda record: self._note_exec(record.id, node_id))
+            yield RemoteContainer(end, task_id, found, lambda record: self._note_exec(record.id, node_id))
 
     @asynccontextmanager
     async def command(self, exec_id: str) -> AsyncIterator[RemoteExec]:
