@@ -49,7 +49,7 @@ def _by_name(view: View, kind: type[T], name: str) -> tuple[T, ...]:
     if not name:
         return ()
     if issubclass(kind, Node):
-        return tuple(node for node in view.find(kind) if node.description.hostname == name)
+        return tuple(node for node in view.nodes_named(name) if node.description.hostname == name)
     if issubclass(kind, Task):
         return ()
     found = view.by_name(kind, name)
