@@ -90,9 +90,8 @@ def _tls_context(files: TlsFiles | None) -> ssl.SSLContext:
 
     from shoal.lib.host_trust import verifying_context
 
-    context = verifying_context()
     if files is None:
-        return context
+        return verifying_context()
     if files.verifies:
         if not files.authority.is_file():
             raise InvalidArgument(
@@ -100,6 +99,7 @@ def _tls_context(files: TlsFiles | None) -> ssl.SSLContext:
             )
         context = verifying_context(cafile=str(files.authority))
     else:
+        context = verifying_context()
         context.check_hostname = False
         context.verify_mode = ssl.CERT_NONE
     if files.certificate.is_file():
