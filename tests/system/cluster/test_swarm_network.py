@@ -448,6 +448,8 @@ def test_an_encrypted_mesh_between_nodes_shows_nothing_on_the_wire(lab: Lab) -> 
     service = create(lab, "hidden", 1, "-p", "8085:80", "--constraint", "node.hostname==w2")
     with service.served() as served, packets_of(worker) as seen:
         wait_for(lambda: answers(worker, 8085), "w1 leads to the task on w2")
+        # each pair of nodes has its own handshake
+        wait_for(lambda: answers(manager, 8085), "m1 leads to the task on w2")
         assert names(from_host(worker, "tcp", "127.0.0.1", 8085, 4)) == set(served)
         assert names(from_host(manager, "tcp", manager.address, 8085, 4)) == set(served)
         packets = seen()
@@ -491,8 +493,9 @@ def assert_only_published_port_is_open(lab: Lab, service: str, port: int) -> Non
 
 
 def answers(node: LabNode, port: int) -> bool:
-    """Whether a port of the mesh leads to somebody who answers."""
-    return node.execute("curl", "-s", "--max-time", "2", f"http://127.0.0.1:{port}/", check=False).returncode != 7
+    """Whether a port of the mesh leads to a task that `Service.served` answers in."""
+    # a task says its name and the client's address, and a failure is one word
+    return len(from_host(node, "tcp", "127.0.0.1", port)[0].split()) == 2
 
 
 def test_standalone_containers_of_workers_on_an_attachable_network(lab: Lab) -> None:
