@@ -31,10 +31,10 @@ from shoal.model.status.finding import Finding
 from shoal.model.volumes.moves import MOVES
 from shoal.model.volumes.requests import MoveRequest
 from tests.doubles.releasing import container
-from tests.sim.cluster.engine import Run
-from tests.sim.cluster.light_world import MemoryDatabase, Term
-from tests.sim.cluster.volumes import DataWorld, slot_of, spec_of
-from tests.sim.cluster.volumes_host import DataHost
+from tests.sim.cluster.engine import Run, slot_of
+from tests.sim.cluster.light.host import MemoryDatabase
+from tests.sim.cluster.light.leadership import Term
+from tests.sim.cluster.volumes import DataHost, DataWorld, spec_of
 from tests.sim.hash_seed import fix_hash_seed
 
 RULES = {
@@ -66,7 +66,13 @@ def random_stack(chance: random.Random) -> list[ServiceSpec]:
 
 
 def disk_of(host: DataHost) -> tuple[dict[str, Any], ...]:
-    return host.engine.volumes._records, host.rows, host.origins, host.stamps.stored, host.stamps.marks
+    return (
+        host.engine.volumes._records,
+        host.volumes.rows,
+        host.volumes.origins,
+        host.volumes.stamps.stored,
+        host.volumes.stamps.marks,
+    )
 
 
 class StackWorld(DataWorld):
@@ -77,9 +83,6 @@ class StackWorld(DataWorld):
         self._count, self._managers_at_first = 4, 1
         self._acknowledged = defaultdict(set)
         self._specs = random_stack(self.chance)
-
-    def can_lead(self, host: Any) -> bool:
-        return host is self.hosts[0] and host.is_well
 
     # -- what really happens
 
@@ -95,7 +98,7 @@ class StackWorld(DataWorld):
         self.loop.call_later(REPORT_SECONDS / 2, judge, context=self.loop.neutral)
 
     def _lacking(self, host: DataHost, names: Any) -> list[str]:
-        return [name for name in sorted(names) if not self._acknowledged[name] <= set(host.rows.get(name, ()))]
+        return [name for name in sorted(names) if not self._acknowledged[name] <= set(host.volumes.rows.get(name, ()))]
 
     def _alarms(self) -> list[Finding]:
         return [each for each in data_findings(self.judge.store.view) if each.needs_person]
@@ -105,7 +108,7 @@ class StackWorld(DataWorld):
             await self.pass_time(2.0)
             for host in self.hosts:
                 for name in sorted(self._written_on(host)):
-                    host.rows.setdefault(name, []).append(number := next(self._numbers))
+                    host.volumes.rows.setdefault(name, []).append(number := next(self._numbers))
                     self._acknowledged[name].add(number)
 
     def _written_on(self, host: DataHost) -> set[str]:
@@ -119,7 +122,7 @@ class StackWorld(DataWorld):
     async def _live(self) -> None:
         await self._found()
         await self.pass_time(3.0)
-        self.chance.choice(self.hosts).rows[FOLDER] = []
+        self.chance.choice(self.hosts).volumes.rows[FOLDER] = []
         writing = asyncio.ensure_future(self._write())
         await self._insist(self._deploy)
         await self._rest()
@@ -139,7 +142,7 @@ class StackWorld(DataWorld):
     async def _deploy(self, term: Term) -> None:
         """Do what `shoal stack deploy` does."""
         view, now_ns = term.store.view, term.store.clock.now_ns()
-        found = {host.node_id: frozenset(host.rows) for host in self.hosts if view.node(host.node_id)}
+        found = {host.node_id: frozenset(host.volumes.rows) for host in self.hosts if view.node(host.node_id)}
         folders = Folders(view, self._specs, PathSurvey(found=found), survey(view.nodes(), view, now_ns)).services
         record = history.begun(view, "shop", folders, "", now_ns)
         home_id = next((each.labels["shoal.home"] for each in folders.values() if each.labels), "")
@@ -202,7 +205,7 @@ class StackWorld(DataWorld):
         # these hosts can't copy folders
         if FOLDER not in (names := self._written_on(self._data_host())):
             name, request = self.chance.choice(sorted(names)), MoveRequest(node=self.chance.choice(self.hosts).node_id)
-            await self.call(lambda term: requests.begin_move(term._leader.data_work, name, request))
+            await self.call(lambda term: requests.begin_move(term.leader.data_work, name, request))
 
     async def _drain(self) -> None:
         if FOLDER not in self._written_on(host := self._data_host()):
@@ -250,8 +253,8 @@ class StackWorld(DataWorld):
             self._boot_with(host, tuple(repaired))
             return
         for name in lacking:
-            self._acknowledged[name] = set(host.rows.get(name, ()))
-            await self._insist(lambda term, name=name: requests.accept_copy(term._leader.data_work, name, "", ""))
+            self._acknowledged[name] = set(host.volumes.rows.get(name, ()))
+            await self._insist(lambda term, name=name: requests.accept_copy(term.leader.data_work, name, "", ""))
 
     async def _join(self, host: DataHost, disk: tuple[dict[str, Any], ...]) -> None:
         number = 100 + next(self._numbers)
@@ -275,11 +278,11 @@ class StackWorld(DataWorld):
 
     async def _clone(self) -> None:
         """A snapshot of a host joins as a further node, and then the original fails for a while."""
-        if FOLDER in (original := self._data_host()).rows:
+        if FOLDER in (original := self._data_host()).volumes.rows:
             return  # a folder that several nodes have counts as shared storage
         snapshot = await self._old_snapshot(original)
         self.hosts.append(clone := DataHost(self, len(self.hosts) + 1))
-        clone.stamps.daemon_id = original.stamps.daemon_id
+        clone.volumes.stamps.daemon_id = original.volumes.stamps.daemon_id
         await self._join(clone, snapshot)
         await self._fault(original, 5.0)
 

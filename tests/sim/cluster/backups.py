@@ -9,8 +9,6 @@ import asyncio
 import sys
 from collections.abc import Callable
 
-from shoal.agent.agent import Agent
-from shoal.agent.streams.handlers import handler_table
 from shoal.agent.volumes.pieces import Receive
 from shoal.core.backups.coverage import coverage_findings
 from shoal.errors import Conflict, NotFound
@@ -22,9 +20,9 @@ from shoal.model.base import replace
 from shoal.model.volumes import calls
 from shoal.model.volumes.requests import RestoreVolumeRequest
 from shoal.rpc.relay import NodeEnd
-from tests.sim.cluster.light_world import Term
+from tests.sim.cluster.light.leadership import Term
+from tests.sim.cluster.light.volumes import Daemon
 from tests.sim.cluster.volumes import BACKED_UP, REST_SECONDS, DataWorld
-from tests.sim.cluster.volumes_host import Daemon, DataHost
 from tests.sim.hash_seed import fix_hash_seed
 
 RULES = {
@@ -58,26 +56,20 @@ class BackupDaemon(Daemon):
                 await asyncio.Event().wait()
             finally:
                 world.is_hanging = False
-        if not host.writers(wanted.volume):
+        if not host.volumes.writers(wanted.volume):
             raise Conflict("the task isn't running")
         saved = replace(wanted, id=host.ids.new(), at_ns=host.clock.now_ns())
-        world.repository.append((saved, list(host.rows.get(wanted.volume, ()))))
+        world.repository.append((saved, list(host.volumes.rows.get(wanted.volume, ()))))
         return calls.SnapshotsFound(snapshots=(saved,))
 
     async def _load_dump(self, call: calls.LoadDump, *_: object) -> calls.DumpLoaded:
         await self._work(5.0)
-        self._copies[call.move_id] = {name: self._world.rows_of(call.snapshot_id) for name in call.volumes}
+        self._copies[call.move_id] = {name: self._world.repository.rows_of(call.snapshot_id) for name in call.volumes}
         return calls.DumpLoaded(written=call.volumes)
 
 
-class BackupHost(DataHost):
-    def _equip(self, agent: Agent) -> None:
-        super()._equip(agent)
-        agent._streams._handlers = handler_table(handle_data=BackupDaemon(self, agent).handle)
-
-
 class BackupWorld(DataWorld):
-    host_type = BackupHost
+    daemon_type = BackupDaemon
     is_mounted, hanging_volume, is_hanging = True, "", False
 
     async def _live(self) -> None:
@@ -112,7 +104,7 @@ class BackupWorld(DataWorld):
         }
         kind = self.chance.choice(list(works))
         self.say(f"-- asked: {kind} {volume} {node_id}")
-        await self.call(lambda term: works[kind](term._leader.data_work))
+        await self.call(lambda term: works[kind](term.leader.data_work))
         await super()._operate()
 
     async def _label_members(self, labels: dict[str, str]) -> None:
@@ -140,7 +132,7 @@ class BackupWorld(DataWorld):
         await self.until(lambda: self.is_hanging, REST_SECONDS, lambda: "a dump hangs")
         await self.pass_time(10.0)
         await self._expect("hung-dump-blocks-nothing", self._changes("db/1", lambda state: state.succeeded_at_ns))
-        await self.call(lambda term: backup_requests.cancel_work(term._leader.data_work, "member-1"))
+        await self.call(lambda term: backup_requests.cancel_work(term.leader.data_work, "member-1"))
         await self._expect("cancel-ends-the-dump", lambda: not self.is_hanging)
 
     async def _unmount(self) -> None:

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import random
-from collections.abc import Callable
+from collections.abc import AsyncIterator, Callable
 from dataclasses import dataclass
 from typing import Protocol
 
+from shoal.core.tasks.container_config import TASK_NAME_LABEL
 from shoal.lib.clock import Clock
 from shoal.lib.ids import Ids
 from shoal.model.containers.container import Container, ContainerConfig, Health, HealthStatus
@@ -51,7 +52,14 @@ class Run:
         return self.config.labels[TASK_LABEL]
 
 
+def slot_of(run: Run) -> str:
+    return run.config.labels[TASK_NAME_LABEL].rpartition(".")[0]
+
+
 class Witness(Protocol):
+    # by node id: since when its session has been sound; only a patrol fills it
+    connected_at: dict[str, float]
+
     def started(self, run: Run) -> None: ...
 
     def told_to_stop(self, run: Run) -> None: ...
@@ -74,6 +82,8 @@ class SimulatedEngine(FakeEngine):
         self.runs: dict[str, Run] = {}
         # like the keeper's check, it comes just before the process, however long the daemon has hung until then
         self.check_start: Callable[[str], None] = lambda _container_id: None
+        # whether a command that checks readiness or the primary succeeds in a container
+        self.passes: Callable[[Run, str], bool] = lambda _run, _command: True
 
     async def _take(self, max_seconds: float) -> None:
         await asyncio.sleep(self._chance.random() * max_seconds)
@@ -112,6 +122,11 @@ class SimulatedEngine(FakeEngine):
             seconds = SICK_SECONDS if flaw == "sick" else self._chance.choice([0.7, 0.7, 1.5, 7.0])
             self._later(seconds, run, lambda: self._check_health(run, is_sick=flaw == "sick"))
         return record
+
+    async def check_repeatedly(self, container: str, command: str) -> AsyncIterator[int]:
+        while (run := self.runs.get(container)) is not None:
+            yield int(not self.passes(run, command))
+            await asyncio.sleep(1.0)
 
     def _check_health(self, run: Run, is_sick: bool) -> None:
         run.is_sick = is_sick

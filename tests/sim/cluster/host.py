@@ -55,7 +55,7 @@ class Host(ABC):
         self.chance = random.Random(f"host {world.seed} {number}")
         self.clock = VirtualClock(self.loop, self.chance.uniform(-0.3, 0.3))
         self.ids = Ids(self.chance.randbytes)
-        self.engine = SimulatedEngine(self.name, self.loop, self.clock, self.ids, self.chance, world.promises)
+        self.engine = SimulatedEngine(self.name, self.loop, self.clock, self.ids, self.chance, world.witness)
         self.kernel = Kernel(self.loop, self.engine)
         self.process: Process | None = None
         self.part: Any = None
@@ -154,7 +154,7 @@ class Host(ABC):
     def kill(self) -> None:
         """Kill the daemon (SIGKILL); containers continue."""
         if self.process is not None:
-            if self.node_id in self._world.promises.connected_at and self.is_well:
+            if self.node_id in self._world.witness.connected_at and self.is_well:
                 self.crashed_at = self.loop.now
             self._exit(self.process)
 

@@ -5,11 +5,16 @@ The judge applies the entries of all managers, in the order of the log, to a sto
 
 from __future__ import annotations
 
+import sqlite3
+import sys
 import traceback
 from collections import Counter
 from collections.abc import Callable
 from typing import Any
 
+import structlog
+
+from shoal.errors import ShoalError
 from shoal.manager.manager import Manager
 from shoal.model.objects import Service, Task
 from shoal.raft.core.messages import MessageType
@@ -17,7 +22,7 @@ from shoal.store.apply import Change
 from shoal.store.store import Store
 from tests.sim.cluster.host import Host, VirtualClock
 from tests.sim.cluster.rules import RULES
-from tests.sim.virtual_loop import VirtualLoop
+from tests.sim.virtual_loop import PROCESS, VirtualLoop
 
 LEADERS_MESSAGES = {MessageType.APPEND, MessageType.HEARTBEAT, MessageType.SNAPSHOT}
 CLAIMS_PERIOD_ENTRIES = 10
@@ -57,6 +62,26 @@ class Judge:
 
     def unexpected(self, what: str) -> None:
         self.check("no-unexpected-errors", False, what)
+
+    def note_unhandled(self, _loop: Any, context: dict[str, Any]) -> None:
+        error = context.get("exception")
+        if not isinstance(error, sqlite3.OperationalError):
+            details = "".join(traceback.format_exception(error)[-3:]) if error is not None else ""
+            self.unexpected(f"{context.get('message')}: {details}")
+
+    def note_log_line(self, _logger: Any, method: str, event: dict[str, Any]) -> Any:
+        error = event.get("exc_info")
+        shown = sys.exc_info()[1] if error is True or method == "exception" else error
+        process = PROCESS.get()
+        is_bad = method in ("exception", "critical") or (method == "error" and error)
+        if is_bad and not isinstance(shown, ShoalError | sqlite3.OperationalError):
+            self.unexpected(f"{process.name if process else ''} {event.get('event')}: {shown!r}")
+        if self.is_verbose:
+            if shown is not None:
+                self.say("".join(traceback.format_exception(shown)))
+            rest = " ".join(f"{key}={value}" for key, value in event.items() if key not in ("event", "exc_info"))
+            self.say(f"{process.name if process else '':6} {method}: {event.get('event')} {rest}")
+        raise structlog.DropEvent
 
     # -- the log
 

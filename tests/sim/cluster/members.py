@@ -10,9 +10,6 @@ import sys
 from collections.abc import Callable
 from functools import partial
 
-from shoal.agent.agent import Agent
-from shoal.agent.floating_address import AddressHolder
-from shoal.agent.monitoring import LeaderLink
 from shoal.core.orchestrate.phase import is_under_way
 from shoal.core.tasks.reachability import is_down
 from shoal.manager.control.service_plans import ServiceUpdate
@@ -26,10 +23,10 @@ from shoal.model.volumes.requests import MoveRequest
 from shoal.store.apply import Change
 from tests.doubles.releasing import container
 from tests.doubles.swarm import job_spec
-from tests.sim.cluster.engine import Run
-from tests.sim.cluster.light_world import Term
-from tests.sim.cluster.volumes import BACKED_UP, DataWorld, slot_of, spec_of
-from tests.sim.cluster.volumes_host import DataHost
+from tests.sim.cluster.engine import Run, slot_of
+from tests.sim.cluster.light.floating_address import FloatingAddress
+from tests.sim.cluster.light.leadership import Term
+from tests.sim.cluster.volumes import BACKED_UP, DataHost, DataWorld, spec_of
 from tests.sim.hash_seed import fix_hash_seed
 
 RULES = {
@@ -47,41 +44,15 @@ LABELS = {
     "shoal.ready": "ready",
     "shoal.primary": "primary",
 }
-EPOCHS, REST_SECONDS, KERNEL_DELAY_SECONDS = 2, 100.0, 1.25
+EPOCHS, REST_SECONDS = 2, 100.0
 
 
 class MemberHost(DataHost):
-    """Its kernel's timers run up to 2 % slow, and remove an address late."""
-
     def __init__(self, world: MembersWorld, number: int) -> None:
         super().__init__(world, number)
-        self.holds_until = 0.0
-        self.engine.check_repeatedly = self._check_repeatedly
-
-    async def _check_repeatedly(self, container_id: str, command: str):
-        while (run := self.engine.runs.get(container_id)) is not None:
-            yield int(not self._world.passes(run, command))
-            await asyncio.sleep(1.0)
-
-    def _equip(self, agent: Agent) -> None:
-        super()._equip(agent)
-        link = LeaderLink()
-        link.parts.append(AddressHolder(link, self, self.clock))
-        agent.carry(link)
-
-    def fixed(self) -> tuple[str, ...]:
-        return (self.address,)
-
-    def is_on_link(self, _address: str) -> bool:
-        return True
-
-    def hold(self, _address: str, seconds_left: Callable[[], float]) -> None:
-        if (seconds := int(seconds_left())) > 0:
-            self.holds_until = self.loop.now + 1.02 * seconds + self.chance.uniform(0, KERNEL_DELAY_SECONDS)
-            self._world.check("one-holder", self._world.holders() == [self.name], f"{self._world.holders()} have it")
-
-    def release(self) -> None:
-        self.holds_until = 0.0
+        self.engine.passes = world.passes
+        self.floating_address = FloatingAddress(self, world.check_holders)
+        self.equipment.append(self.floating_address)
 
 
 class MembersWorld(DataWorld):
@@ -98,7 +69,10 @@ class MembersWorld(DataWorld):
         self._has_run: set[int] = set()
 
     def holders(self) -> list[str]:
-        return [host.name for host in self.hosts if host.holds_until > self.loop.now]
+        return [host.name for host in self.hosts if host.floating_address.is_held]
+
+    def check_holders(self) -> None:
+        self.check("one-holder", len(self.holders()) == 1, f"{self.holders()} have it")
 
     def passes(self, run: Run, command: str) -> bool:
         if command == "primary":
@@ -225,7 +199,7 @@ class MembersWorld(DataWorld):
             )
 
         works = {
-            "move": lambda term: requests.begin_move(term._leader.data_work, volume, MoveRequest(node=node_id)),
+            "move": lambda term: requests.begin_move(term.leader.data_work, volume, MoveRequest(node=node_id)),
             "drain": lambda term: self._set_availability(term, node_id, Availability.DRAIN),
             "update": update,
             "roll back": partial(update, rollback="previous"),

@@ -75,10 +75,9 @@ class MonitoringWorld(LightWorld):
     def __init__(self, seed: int, says: Callable[[str], None] | None = None) -> None:
         super().__init__(seed, says)
         self._count, self._managers_at_first = self.chance.choice([3, 4]), 3
-        self.promises, self.judge.on_changes = self, self._see
-        # as in `Promises`; no patrol fills it here
+        self.witness, self.judge.on_changes = self, self._see
         self.connected_at: dict[str, float] = {}
-        self.outside = Outside(post=self._post, registry=self, ping=self._ping)
+        self.leadership.outside = Outside(post=self._post, registry=self, ping=self._ping)
         self._beat_at, self._site_status, self._fault_kind = 0.0, "2xx", ""
         # the subjects of the alarms that were raised in this epoch
         self._alarms: set[str] = set()
@@ -102,13 +101,6 @@ class MonitoringWorld(LightWorld):
 
     def service(self, name: str) -> Service:
         return self.judge.store.view.service_named(name)
-
-    def can_lead(self, host: Any) -> bool:
-        well = [each for each in self.hosts[:3] if each.is_well]
-        return host in well and len(well) >= 2
-
-    def _next_change_of_members(self) -> None:
-        """The managers stay the same."""
 
     def started(self, _run: Any) -> None:
         """The other worlds judge containers."""

@@ -22,7 +22,7 @@ from shoal.model.containers.container import ImageRecord
 from shoal.model.monitoring import Problem
 from shoal.model.routes import RouteTraffic
 from tests.doubles.monitoring import FakeDisk
-from tests.sim.cluster.light_world import LightHost
+from tests.sim.cluster.light.host import LightHost
 
 if TYPE_CHECKING:
     from tests.sim.cluster.monitoring import MonitoringWorld

@@ -15,18 +15,16 @@ from typing import Any
 
 from shoal.core.backups.volume_listing import list_volumes
 from shoal.core.containers.volume import volumes_of
-from shoal.core.tasks.container_config import TASK_NAME_LABEL
 from shoal.core.volumes import needs
 from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.manager.backups.requests import begin_backups
 from shoal.manager.control.service_plans import ServiceUpdate
 from shoal.manager.volumes import requests
-from shoal.model.backups import BACKUPS, Snapshot
+from shoal.model.backups import BACKUPS
 from shoal.model.base import replace
 from shoal.model.containers.spec import Mount
 from shoal.model.containers.volume import VolumeRequest
 from shoal.model.migrate import Adoption, GivenSlot
-from shoal.model.node_port import Identity
 from shoal.model.objects import Record
 from shoal.model.specs import SecretSpec, ServiceSpec, UpdateConfig
 from shoal.model.states import Availability
@@ -35,10 +33,12 @@ from shoal.model.volumes.requests import MoveRequest, RestoreVolumeRequest
 from shoal.store.apply import Change
 from tests.doubles.releasing import container
 from tests.doubles.swarm import service_spec
-from tests.sim.cluster.engine import Run
-from tests.sim.cluster.light_world import LightWorld, Term
-from tests.sim.cluster.network import Connection, Listener, Refused, Serve
-from tests.sim.cluster.volumes_host import Daemon, DataHost
+from tests.sim.cluster.engine import Run, slot_of
+from tests.sim.cluster.light.host import LightHost
+from tests.sim.cluster.light.leadership import Term
+from tests.sim.cluster.light.leases import LeaseKeeper
+from tests.sim.cluster.light.volumes import Daemon, Repository, Volumes
+from tests.sim.cluster.light_world import LightWorld
 from tests.sim.hash_seed import fix_hash_seed
 
 RULES = {
@@ -71,30 +71,32 @@ VOLUMES = ("data", "wal", "member-1", "member-2")
 SLOTS = sorted(f"{name}.{slot + 1}" for name, replicas, _, _ in SERVICES for slot in range(replicas))
 
 
-def slot_of(run: Run) -> str:
-    return run.config.labels[TASK_NAME_LABEL].rpartition(".")[0]
-
-
 def spec_of(name: str, replicas: int, labels: dict[str, str], volumes: tuple[str, ...]) -> ServiceSpec:
     mounts = tuple(Mount(type="volume", source=each, target=f"/{each[:3]}") for each in volumes)
     quickly = UpdateConfig(parallelism=1, monitor=10**9, failure_action="continue")
     return replace(container(mounts=mounts)(service_spec(name, replicas)), labels=labels, update_config=quickly)
 
 
+class DataHost(LightHost):
+    def __init__(self, world: DataWorld, number: int) -> None:
+        super().__init__(world, number)
+        self.volumes, self.keeper = Volumes(self, world.daemon_type), LeaseKeeper(self, world.judge.seen)
+        self.equipment.append(self.volumes)
+
+
 class DataWorld(LightWorld):
     """`broken`: the first violation of each rule. `judged`: how often each had something to decide."""
 
-    host_type = DataHost
+    host_type, daemon_type = DataHost, Daemon
 
     def __init__(self, seed: int, says: Callable[[str], None] | None = None) -> None:
         super().__init__(seed, says)
         self._count, self._managers_at_first = self.chance.choice([3, 4]), 3
-        self.promises, self.judge.on_changes = self, self._see
-        # as in `Promises`; no patrol fills it here
+        self.witness, self.judge.on_changes = self, self._see
         self.connected_at: dict[str, float] = {}
         self.broken: dict[str, str] = {}
         self.judged: Counter[str] = Counter()
-        self.repository: list[tuple[Snapshot, list[int]]] = []
+        self.repository = Repository()
         self.has_errors = False
         self._acknowledged: dict[str, set[int]] = {name: set() for name in VOLUMES}
         self._restored_at = dict.fromkeys(VOLUMES, -1.0)
@@ -111,43 +113,9 @@ class DataWorld(LightWorld):
             self.broken.setdefault(rule, f"at {self.loop.now:.1f} s: {what}")
             self.say(f"!! {rule}: {what}")
 
-    def rows_of(self, snapshot_id: str) -> list[int]:
-        return next(list(rows) for snapshot, rows in self.repository if snapshot.id == snapshot_id)
-
     def with_settings(self, actions: Any) -> Any:
         """Those of a new swarm."""
         return list(actions)
-
-    def can_lead(self, host: Any) -> bool:
-        reached = [m for m in self.hosts[:3] if m.is_well and self.network.carries_both_ways(host.machine, m.machine)]
-        return host in reached and len(reached) >= 2
-
-    def _next_change_of_members(self) -> None:
-        """The managers stay the same."""
-
-    def _elect(self) -> None:
-        before = self.term
-        super()._elect()
-        if (term := self.term) is not None and term is not before:
-            term.host.machine.listener = Listener(term.process, lambda *asked: self._admit(term, *asked))
-
-    def _admit(self, term: Term, path: str, identity: Identity) -> Serve:
-        if not path.startswith("/streams/"):
-            return term._admit(path, identity)
-        stream_id = path.rpartition("/")[2]
-
-        async def check() -> None:
-            if term._leader.dispatcher.session_of(identity.node_id) is None:
-                raise Refused("it has no session with the leader")
-
-        async def serve(connection: Connection) -> None:
-            session = term._leader.dispatcher.session_of(identity.node_id)
-            if session is None or (awaited := session.streams._awaited.get(stream_id)) is None or awaited.done():
-                connection.close()
-                return
-            await session.streams.take(stream_id, connection).wait_closed()
-
-        return Serve(check, serve)
 
     # -- what really happens
 
@@ -162,12 +130,12 @@ class DataWorld(LightWorld):
             twins = [each.host_name for each in others if slot_of(each) == slot_of(run)]
             self.check("never-two-on-shared-storage", not twins, f"{slot_of(run)} runs on {twins} and {host.name}")
         for name in sorted(volumes_of(run.config)):
-            lacking = self._acknowledged[name] - set(host.rows.get(name, ()))
+            lacking = self._acknowledged[name] - set(host.volumes.rows.get(name, ()))
             if slot_of(run) == "reader.1":
                 self.check("readers-see-the-data", not lacking, f"{name} on {host.name} lacks {len(lacking)} rows")
             elif self._counts(run):
                 if name.startswith("member-"):
-                    services = {slot_of(each) for each in (run, *host.writers(name))}
+                    services = {slot_of(each) for each in (run, *host.volumes.writers(name))}
                     self.check("one-writer-through-renames", len(services) == 1, f"{services} write to {name}")
                 self.check("no-row-is-lost", not lacking, f"{name} on {host.name} lacks {len(lacking)} rows")
                 writing = {each.host_name for each in others if name in volumes_of(each.config) and self._counts(each)}
@@ -185,8 +153,8 @@ class DataWorld(LightWorld):
         while True:
             await self.pass_time(WRITE_PERIOD_SECONDS)
             for host, name in itertools.product(self.hosts, VOLUMES):
-                for run in host.writers(name):
-                    host.rows.setdefault(name, []).append(number := next(self._numbers))
+                for run in host.volumes.writers(name):
+                    host.volumes.rows.setdefault(name, []).append(number := next(self._numbers))
                     self._acknowledged[name] |= {number} if self._counts(run) else set()
 
     def _see(self, changes: tuple[Change, ...]) -> None:
@@ -207,7 +175,10 @@ class DataWorld(LightWorld):
             left = (task for task in view.tasks_of_node(move.source_id) if not task.is_wanted)
             self._given_up |= {task.id for task in left if (view.revision_of(task).spec.name, task.slot) in move.slots}
             for name, snapshot_id in move.snapshots.items():
-                self._acknowledged[name], self._restored_at[name] = set(self.rows_of(snapshot_id)), self.loop.now
+                self._acknowledged[name], self._restored_at[name] = (
+                    set(self.repository.rows_of(snapshot_id)),
+                    self.loop.now,
+                )
         if self.has_errors and self.chance.random() < AIMED_SHARE:
             hosts = [host for host in self.hosts if host.node_id in (move.source_id, move.target_id)]
             victim = self.chance.choice([*hosts, self.leader() or hosts[0]])
@@ -269,10 +240,10 @@ class DataWorld(LightWorld):
             await term.control.update_service(name, asked)
 
         works = {
-            "move": lambda term: requests.begin_move(term._leader.data_work, volume, MoveRequest(node=node_id)),
-            "cancel": lambda term: requests.cancel_move(term._leader.data_work, volume),
+            "move": lambda term: requests.begin_move(term.leader.data_work, volume, MoveRequest(node=node_id)),
+            "cancel": lambda term: requests.cancel_move(term.leader.data_work, volume),
             "restore": lambda term: requests.begin_restore(
-                term._leader.data_work, "data", RestoreVolumeRequest(node=where)
+                term.leader.data_work, "data", RestoreVolumeRequest(node=where)
             ),
             "drain": lambda term: self._set_availability(term, node_id, Availability.DRAIN),
             "pause": lambda term: self._set_availability(term, node_id, Availability.PAUSE),
@@ -345,7 +316,7 @@ class DataWorld(LightWorld):
         while (unrest() or left() or not is_backed_up()) and self.loop.now < deadline:
             if left() and not unrest():
                 await self._remove_outdated_copies()
-                await self.call(lambda term: requests.drain(term._leader.data_work, drained[0], ""))
+                await self.call(lambda term: requests.drain(term.leader.data_work, drained[0], ""))
             await self.pass_time(1.0)
         self.check("everything-ends", not unrest(), unrest())
         self.check("backups-are-made", is_backed_up(), str(BACKUPS.get(view, "db/1")))
@@ -359,7 +330,7 @@ class DataWorld(LightWorld):
         """As a user does after a restore on another node, guided by the list of volumes."""
         for listed in list_volumes(self.judge.store.view, {}):
             host = next(each for each in self.hosts if each.node_id == listed.node_id)
-            is_removable = listed.name in host.engine.volumes._records and not host.writers(listed.name)
+            is_removable = listed.name in host.engine.volumes._records and not host.volumes.writers(listed.name)
             if listed.is_outdated and self._restored_at[listed.name] >= 0 and is_removable:
                 await Daemon(host, host.agent).remove(listed.name)
 
@@ -404,13 +375,13 @@ class DataWorld(LightWorld):
         self.check("adopted-service-waits", not left() and not made, f"{left()} exist, and the volumes {made}")
         for name, host in places.items():
             await host.engine.volumes.create(VolumeRequest(name=name))
-            host.rows[name] = sorted(self._acknowledged[name])
+            host.volumes.rows[name] = sorted(self._acknowledged[name])
             host.agent.report_description()
         leaders = len(self.judge.leaders)
         await with_faults(start)
         if len(self.judge.leaders) > leaders and BACKUPS.get(view, "db/1").lost_at_ns:
             # The report of the volume was lost with the leader, so it seemed missing. Do what the failed backup says.
-            await self._insist(lambda term: begin_backups(term._leader.data_work, "data"))
+            await self._insist(lambda term: begin_backups(term.leader.data_work, "data"))
         await self._rest()
 
     async def _await_slots(self, rule: str, present: set[str], absent: Iterable[str] = ()) -> None:
@@ -437,17 +408,17 @@ class DataWorld(LightWorld):
         users = {"db.1", "archiver.1", "reader.1"}
         await self._await_slots("everything-ends", users)
         await self.pass_time(self.chance.uniform(0.0, 5.0))
-        host = max(self.hosts, key=lambda each: len(each.rows.get("data", ())))
+        host = max(self.hosts, key=lambda each: len(each.volumes.rows.get("data", ())))
         self.say(f"-- {host.name} loses its disk")
         host.power_off()
-        host.lose_volumes("data", "wal")
+        host.volumes.lose("data", "wal")
         host.power_on()
         host.boot()
         await self.pass_time(20.0)
         started = users.intersection(map(slot_of, self._runs()))
         self.check("nothing-starts-on-lost-data", not started, f"{started} run")
         request = RestoreVolumeRequest(node=self.chance.choice(["", self.chance.choice(self.hosts).node_id]))
-        await self._insist(lambda term: requests.begin_restore(term._leader.data_work, "data", request))
+        await self._insist(lambda term: requests.begin_restore(term.leader.data_work, "data", request))
         await self._await_slots("nothing-starts-on-lost-data", users)
 
     async def _rename(self) -> None:
@@ -481,7 +452,7 @@ class DataWorld(LightWorld):
         await self._insist(stop)
         await self._await_slots("everything-ends", set(), slots)
         for host in self.hosts:
-            self._judge_prune(host.node_id, (name for name in host.rows if name.startswith("member-")))
+            self._judge_prune(host.node_id, (name for name in host.volumes.rows if name.startswith("member-")))
 
     async def _lose_a_node(self) -> None:
         assert not await self.call(lambda term: self._set_availability(term, "", Availability.ACTIVE))

@@ -11,9 +11,6 @@ import contextlib
 import gc
 import os
 import random
-import sqlite3
-import sys
-import traceback
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Iterable
 from typing import Any
@@ -41,7 +38,7 @@ from tests.sim.cluster.judge import Judge
 from tests.sim.cluster.network import Network
 from tests.sim.cluster.operator import Operator
 from tests.sim.cluster.plain_containers import attach_plain_containers, is_of_plain_container
-from tests.sim.virtual_loop import PROCESS, VirtualLoop
+from tests.sim.virtual_loop import VirtualLoop
 
 RECOVERY_SECONDS = 150.0
 REQUEST_SECONDS = 25.0
@@ -72,13 +69,13 @@ class World(ABC):
         self._replans = self.chance.random() < REPLANNING_SHARE
         self.judge = Judge(self.loop)
         self.facts = Facts(self.loop, self.settings, self.apps)
-        self.promises = Promises(self.loop, self.judge, self.facts)
+        self.witness = self.promises = Promises(self.loop, self.judge, self.facts)
         self._serving = Serving(self)
         self.judge.on_changes, self.judge.say = self._see, self.say
         self.judge.is_verbose = says is not None
         self.operator = Operator(self, self.apps, random.Random(f"operator {seed}"))
         self.plan = f"{self.apps}, {self.settings}"
-        self.loop.set_exception_handler(self._unhandled)
+        self.loop.set_exception_handler(self.judge.note_unhandled)
 
     @abstractmethod
     def leader(self) -> Host | None:
@@ -96,12 +93,6 @@ class World(ABC):
         changes = tuple(each for each in changes if not is_of_plain_container(each))
         self.promises.see(changes)
         self._serving.see(changes)
-
-    def _unhandled(self, _loop: Any, context: dict[str, Any]) -> None:
-        error = context.get("exception")
-        if not isinstance(error, sqlite3.OperationalError):
-            details = "".join(traceback.format_exception(error)[-3:]) if error is not None else ""
-            self.judge.unexpected(f"{context.get('message')}: {details}")
 
     async def pass_time(self, seconds: float) -> None:
         await asyncio.sleep(seconds)
@@ -155,7 +146,7 @@ class World(ABC):
             if not self._replans:
                 stack.enter_context(mock.patch("shoal.manager.reconciler.REPLAN_SECONDS", NEVER_SECONDS))
             logger = structlog.make_filtering_bound_logger("debug" if self.says else "error")
-            structlog.configure(processors=[self._log_line], wrapper_class=logger)
+            structlog.configure(processors=[self.judge.note_log_line], wrapper_class=logger)
             stack.callback(structlog.reset_defaults)
             stack.callback(self._close)
             self.loop.run_until_complete(self._live())
@@ -169,20 +160,6 @@ class World(ABC):
         self.loop.bury()
         self.loop.close()
         self.judge.broken = broken
-
-    def _log_line(self, _logger: Any, method: str, event: dict[str, Any]) -> Any:
-        error = event.get("exc_info")
-        shown = sys.exc_info()[1] if error is True or method == "exception" else error
-        process = PROCESS.get()
-        is_bad = method in ("exception", "critical") or (method == "error" and error)
-        if is_bad and not isinstance(shown, ShoalError | sqlite3.OperationalError):
-            self.judge.unexpected(f"{process.name if process else ''} {event.get('event')}: {shown!r}")
-        if self.says is not None:
-            if shown is not None:
-                self.say("".join(traceback.format_exception(shown)))
-            rest = " ".join(f"{key}={value}" for key, value in event.items() if key not in ("event", "exc_info"))
-            self.say(f"{process.name if process else '':6} {method}: {event.get('event')} {rest}")
-        raise structlog.DropEvent
 
     async def _live(self) -> None:
         await self._found()

@@ -1,13 +1,63 @@
-from collections.abc import Iterator
+"""The fixture `reader`: somebody who reads what Shoal advises, and does it."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Callable
+from typing import Any
 
 import pytest
 
-from tests.sim.remedies.swarm import Swarm, running_swarm
+from shoal.core.tasks.waits import wait_of, wait_remedy
+from shoal.model.objects import Task
+from shoal.model.status.finding import Finding
+from tests.sim.remedies.commands import commands_in, parse
+from tests.sim.swarm.swarm import Swarm
+
+
+class Reader:
+    """`remedy`: of the finding or wait that the reader has last waited for."""
+
+    def __init__(self, swarm: Swarm) -> None:
+        self._swarm, self.remedy = swarm, ""
+        self._holds: Callable[[], object] = bool
+
+    def finds(self, kind: str, text: str = "") -> None:
+        """Wait for a finding, and check that the commands of all present remedies parse."""
+
+        def look() -> list[Finding]:
+            return [each for each in self._swarm.findings() if each.kind == kind and each.text and text in each.text]
+
+        found = self._swarm.until(look)[0]
+        self._note(found.remedy, lambda: any(each.key == found.key for each in self._swarm.findings()))
+
+    def waits(self, kind: str) -> None:
+        """Like `finds`, for a task's wait."""
+
+        def look() -> list[Any]:
+            return [wait for task in self._swarm.store.view.find(Task) if (wait := wait_of(task, kind))]
+
+        self._note(wait_remedy(self._swarm.until(look)[0]), look)
+
+    def _note(self, remedy: str, holds: Callable[[], object]) -> None:
+        self.remedy, self._holds = remedy, holds
+        print("remedy:", remedy)
+        for text in (remedy, *(each.remedy for each in self._swarm.findings())):
+            for command in commands_in(text):
+                parse(command)
+
+    def follow(self, words: str, content: str = "", **placeholders: str) -> None:
+        """Run the command of the remedy that has these words."""
+        (command,) = (each for each in commands_in(self.remedy) if words in each)
+        self._swarm.shoal(shlex.join(placeholders.get(word, word) for word in shlex.split(command)[1:]), content)
+
+    def ends(self) -> None:
+        """Wait until the finding or wait is over, and see that it stays away."""
+        self._swarm.until(lambda: not self._holds())
+        self._swarm.pass_seconds(20)
+        assert not self._holds()
 
 
 @pytest.fixture
-def swarm(monkeypatch, tmp_path) -> Iterator[Swarm]:
-    monkeypatch.chdir(tmp_path)
-    monkeypatch.setenv("DOCKER_CONFIG", str(tmp_path))
-    with running_swarm(monkeypatch) as running:
-        yield running
+def reader(swarm: Swarm) -> Reader:
+    return Reader(swarm)

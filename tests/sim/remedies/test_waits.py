@@ -13,10 +13,8 @@ from shoal.model.backups import RECOVERIES, Recovery
 from shoal.model.containers.volume import VolumeRequest
 from shoal.model.objects import NodeStatus
 from shoal.model.states import NodeState
-from tests.sim.remedies.swarm import DATA, ROWS
 from tests.sim.remedies.test_findings import QUORUM
-
-pytestmark = pytest.mark.long
+from tests.sim.swarm.swarm import DATA, ROWS
 
 STACK = "--label com.docker.stack.namespace=shop"
 WITH_SOCKET = """
@@ -32,14 +30,14 @@ def other_worker(swarm, host):
 
 
 def give_volume(swarm, host, name="data"):
-    swarm.run(host.engine.volumes.create(VolumeRequest(name=name)))
-    host.rows[name] = list(ROWS)
+    swarm.world.run(host.engine.volumes.create(VolumeRequest(name=name)))
+    host.volumes.rows[name] = list(ROWS)
     swarm.pass_seconds(10)
 
 
 def lose_volume(swarm, host):
     host.power_off()
-    host.lose_volumes("data")
+    host.volumes.lose("data")
     swarm.switch_on(host)
 
 
@@ -48,57 +46,57 @@ def expect(swarm, host):
     swarm.apply(PatchNode(id=host.node_id, status=NodeStatus(state=NodeState.UNKNOWN)))
 
 
-def test_data_node(swarm):
+def test_data_node(swarm, reader):
     (host := swarm.database()).power_off()
-    swarm.waits("data-node")
-    swarm.follow("stateful=false")
-    swarm.ends()
+    reader.waits("data-node")
+    reader.follow("stateful=false")
+    reader.ends()
     assert swarm.places("db")
-    assert host.rows["data"] == ROWS
+    assert host.volumes.rows["data"] == ROWS
 
 
-def test_data_node_connecting(swarm):
+def test_data_node_connecting(swarm, reader):
     expect(swarm, host := swarm.database())
     host.engine.exit(*host.engine.runs.values(), 1)
-    swarm.waits("data-node-connecting")
+    reader.waits("data-node-connecting")
     swarm.reboot(host)
-    swarm.ends()
+    reader.ends()
     swarm.has_rows()
 
 
-def test_missing_data(swarm):
+def test_missing_data(swarm, reader):
     lose_volume(swarm, swarm.database(is_backed_up=True))
-    swarm.waits("missing-data")
-    swarm.follow("restore")
-    swarm.ends()
+    reader.waits("missing-data")
+    reader.follow("restore")
+    reader.ends()
     swarm.has_rows()
 
 
 @pytest.mark.parametrize("command", ["restore", "stateful=false"])
-def test_missing_data_with_copies(swarm, command):
+def test_missing_data_with_copies(swarm, reader, command):
     host = swarm.database(is_backed_up=True)
     # a single copy would be taken without a question
     for other in (each for each in swarm.world.hosts[1:] if each is not host):
         give_volume(swarm, other)
     lose_volume(swarm, host)
-    swarm.waits("missing-data-with-copies")
+    reader.waits("missing-data-with-copies")
     if command != "restore":
         swarm.shoal(f"service update -d --constraint-add node.hostname=={other.name} db")
-    swarm.follow(command)
-    swarm.ends()
+    reader.follow(command)
+    reader.ends()
     swarm.has_rows()
 
 
 @pytest.mark.parametrize(("command", "rows"), [("restore", ROWS), ("accept", [])])
-def test_damaged_data(swarm, command, rows):
+def test_damaged_data(swarm, reader, command, rows):
     host = swarm.database(is_backed_up=True)
     swarm.pass_seconds(70)
-    host.rows["data"] = []
+    host.volumes.rows["data"] = []
     swarm.reboot(host)
-    swarm.waits("damaged-data")
-    swarm.follow(command)
-    swarm.ends()
-    assert [each.rows["data"] for each in swarm.places("db")] == [rows]
+    reader.waits("damaged-data")
+    reader.follow(command)
+    reader.ends()
+    assert [each.volumes.rows["data"] for each in swarm.places("db")] == [rows]
 
 
 def restored_state(swarm):
@@ -107,141 +105,141 @@ def restored_state(swarm):
     return host, other_worker(swarm, host)
 
 
-def test_volume_report(swarm):
+def test_volume_report(swarm, reader):
     host, other = restored_state(swarm)
     expect(swarm, other)
     swarm.reboot(host)
-    swarm.waits("volume-report")
+    reader.waits("volume-report")
     swarm.reboot(other)
-    swarm.ends()
+    reader.ends()
     swarm.has_rows()
 
 
-def test_choice_of_copy(swarm):
+def test_choice_of_copy(swarm, reader):
     host, other = restored_state(swarm)
     give_volume(swarm, other)
     swarm.reboot(host)
-    swarm.waits("choice-of-copy")
+    reader.waits("choice-of-copy")
     lose_volume(swarm, host)
-    swarm.ends()
+    reader.ends()
     swarm.has_rows()
 
 
-def test_move(swarm):
+def test_move(swarm, reader):
     swarm.shoal(f"volume move --detach data {other_worker(swarm, swarm.database()).name}")
-    swarm.waits("move")
-    swarm.ends()
+    reader.waits("move")
+    reader.ends()
     swarm.has_rows()
 
 
-def test_restore(swarm):
-    swarm.database("--env STOPS_IN=5", is_backed_up=True).rows["data"].append(4)
+def test_restore(swarm, reader):
+    swarm.database("--env STOPS_IN=5", is_backed_up=True).volumes.rows["data"].append(4)
     swarm.shoal("volume restore --detach data")
-    swarm.waits("restore")
-    swarm.ends()
+    reader.waits("restore")
+    reader.ends()
     swarm.has_rows()
 
 
-def test_other_writer(swarm):
+def test_other_writer(swarm, reader):
     swarm.database(STACK)
     swarm.create("renamed", f"{DATA} {STACK}-new")
-    swarm.waits("other-writer")
-    swarm.follow("service rm")
-    swarm.ends()
+    reader.waits("other-writer")
+    reader.follow("service rm")
+    reader.ends()
     swarm.has_rows("renamed")
 
 
-def test_stopping_writer(swarm):
+def test_stopping_writer(swarm, reader):
     swarm.database("--env STOPS_IN=8")
     swarm.shoal("service rm db")
     swarm.create("renamed", DATA)
-    swarm.waits("stopping-writer")
-    swarm.ends()
+    reader.waits("stopping-writer")
+    reader.ends()
     swarm.has_rows("renamed")
 
 
-def test_health(swarm):
+def test_health(swarm, reader):
     Path("compose.yaml").write_text(
         "services: {db: {image: busybox, environment: [FLAW=sick], healthcheck: {test: x}}}"
     )
     swarm.shoal("stack deploy --detach --resolve-image never shop")
-    swarm.waits("health")
+    reader.waits("health")
     (host,) = swarm.places("shop_db")
     host.engine._check_health(*host.engine.runs.values(), is_sick=False)
-    swarm.ends()
+    reader.ends()
 
 
-def test_adoption(swarm):
+def test_adoption(swarm, reader):
     container = {"Image": "busybox", "Mounts": [{"Type": "volume", "Source": "data", "Target": "/data"}]}
     spec = {"Name": "db", "TaskTemplate": {"ContainerSpec": container}}
     Client().post("/shoal/services/adopt", {"Spec": spec, "AwaitStart": True})
-    swarm.waits("adoption")
+    reader.waits("adoption")
     Client().post("/shoal/services/db/start")
-    swarm.ends()
+    reader.ends()
     assert swarm.places("db")
 
 
-def test_dependency(swarm):
+def test_dependency(swarm, reader):
     swarm.create("db", "--constraint node.labels.fast==yes")
     swarm.create("web", "--depends-on db")
-    swarm.waits("dependency")
+    reader.waits("dependency")
     swarm.shoal("node update --label-add fast=yes h2")
-    swarm.ends()
+    reader.ends()
     assert swarm.places("web")
 
 
-def test_missing_dependency(swarm):
+def test_missing_dependency(swarm, reader):
     swarm.create("web", "--depends-on db")
-    swarm.waits("missing-dependency")
+    reader.waits("missing-dependency")
     swarm.create("db")
-    swarm.ends()
+    reader.ends()
     assert swarm.places("web")
 
 
-def test_undone_dependency(swarm):
+def test_undone_dependency(swarm, reader):
     swarm.create("schema", "--restart-condition none --env EXITS=yes --update-failure-action rollback")
     swarm.start("web", "--depends-on schema:completed")
     swarm.shoal("service update -d --env-add FLAW=crash:1 schema")
     swarm.shoal("service update -d --env-add RELEASE=2 web")
-    swarm.waits("undone-dependency")
+    reader.waits("undone-dependency")
     swarm.shoal("service update -d --env-add RELEASE=2 schema")
-    swarm.ends()
+    reader.ends()
     assert swarm.places("web")
 
 
-def test_companion_node(swarm):
+def test_companion_node(swarm, reader):
     Path("compose.yaml").write_text(WITH_SOCKET)
     swarm.shoal("node update --availability pause h1")
     swarm.shoal("stack deploy --detach --resolve-image never shop")
     swarm.pass_seconds(20)
     swarm.places("shop_db")[0].power_off()
-    swarm.waits("companion-node")
-    swarm.follow("stateful=false")
-    swarm.ends()
+    reader.waits("companion-node")
+    reader.follow("stateful=false")
+    reader.ends()
     assert swarm.places("shop_web")
     assert not swarm.places("shop_db"), "it still waits for its data"
 
 
-def test_lower_slot(swarm):
+def test_lower_slot(swarm, reader):
     swarm.create("db", "--replicas 2 --stateful --health-cmd true --mount src=data-{{.Task.Slot}},dst=/data")
-    swarm.waits("lower-slot")
-    swarm.ends()
+    reader.waits("lower-slot")
+    reader.ends()
     assert len(swarm.places("db")) == 2
 
 
-def test_unreachable_writer(swarm):
+def test_unreachable_writer(swarm, reader):
     swarm.start("db", "--stateful").power_off()
-    swarm.waits("unreachable-writer")
-    swarm.follow("stateful=false")
-    swarm.ends()
+    reader.waits("unreachable-writer")
+    reader.follow("stateful=false")
+    reader.ends()
     assert swarm.places("db")
 
 
-def test_node_return(swarm):
+def test_node_return(swarm, reader):
     (host := swarm.database("--stateful=false")).power_off()
-    swarm.waits("node-return")
+    reader.waits("node-return")
     swarm.switch_on(host)
-    swarm.ends()
+    reader.ends()
     swarm.has_rows()
 
 
@@ -259,50 +257,53 @@ def lose_for_good(swarm, *hosts):
     swarm.shoal(f"node rm --force {' '.join(host.name for host in hosts)}")
 
 
-def ends_with_a_further_node(swarm):
+def ends_with_a_further_node(swarm, reader):
     swarm.shoal("node update --availability active h1")
-    swarm.ends()
+    reader.ends()
     assert swarm.hosts["h1"] in swarm.places("db")
 
 
-def test_member_node(swarm):
+def test_member_node(swarm, reader):
     """tests/system/fleet runs `fleet replace` itself."""
     (host := quorum(swarm)[0]).power_off()
-    swarm.waits("member-node")
+    reader.waits("member-node")
     swarm.shoal(f"node rm {host.name}")
-    ends_with_a_further_node(swarm)
+    ends_with_a_further_node(swarm, reader)
 
 
-def test_majority(swarm):
+def test_majority(swarm, reader):
     lose_for_good(swarm, *quorum(swarm)[:2])
     swarm.pass_seconds(10)
-    swarm.waits("majority")
-    give_volume(swarm, swarm.hosts["h1"], swarm.remedy.partition("the volume ")[2].split()[0])
-    ends_with_a_further_node(swarm)
+    reader.waits("majority")
+    give_volume(swarm, swarm.hosts["h1"], reader.remedy.partition("the volume ")[2].split()[0])
+    ends_with_a_further_node(swarm, reader)
 
 
-def test_rebuild(swarm):
+def test_rebuild(swarm, reader):
     for _ in range(3):
         swarm.add_host()
     swarm.start("db", QUORUM, replicas=5)
     lost, spare = swarm.places("db")[:2], swarm.add_host()
-    swarm.world.failing |= {("ready", host.name) for host in swarm.hosts.values() if host not in swarm.places("db")}
+    free = [host for host in swarm.hosts.values() if host not in swarm.places("db")]
+    for host in free:
+        host.failing.add("ready")
     lose_for_good(swarm, *lost)
-    swarm.waits("rebuild")
-    swarm.world.failing.clear()
-    swarm.ends()
+    reader.waits("rebuild")
+    for host in free:
+        host.failing.clear()
+    reader.ends()
     assert spare in swarm.places("db")
     assert len(swarm.places("db")) == 5
 
 
-def test_free_node(swarm):
+def test_free_node(swarm, reader):
     quorum(swarm)
     swarm.shoal("service scale -d db=4")
-    swarm.waits("free-node")
-    ends_with_a_further_node(swarm)
+    reader.waits("free-node")
+    ends_with_a_further_node(swarm, reader)
 
 
-def test_empty_node(swarm):
+def test_empty_node(swarm, reader):
     lose_for_good(swarm, quorum(swarm)[0])
-    swarm.waits("empty-node")
-    ends_with_a_further_node(swarm)
+    reader.waits("empty-node")
+    ends_with_a_further_node(swarm, reader)

@@ -65,7 +65,7 @@ class Patrol:
         world = self._world
         is_sound = leader is not None and leader.is_well and not world.failing_writes and not world.network.cut
         for host in world.hosts:
-            session = leader.manager._leader.dispatcher.session_of(host.node_id) if is_sound else None
+            session = leader.manager.leader.dispatcher.session_of(host.node_id) if is_sound else None
             if session is None or not host.is_well or host.agent is None or host.agent.session_id != session.id:
                 self._connected_at.pop(host.node_id, None)
             elif self._sessions.get(host.node_id) != session.id or host.node_id not in self._connected_at:
@@ -95,7 +95,7 @@ class Patrol:
             self._check("host-leaves-traffic-first", not using, f"{known.name} stops while {using} send it requests")
 
     def _judge_loops(self, leader: Host) -> None:
-        loops = [task for task in leader.manager._leader._tasks if task.get_name().startswith("leader loop")]
+        loops = [task for task in leader.manager.leader._tasks if task.get_name().startswith("leader loop")]
         ended = [task for task in loops if task.done()]
         names = [task.get_name() for task in ended if task in self._ended_loops]
         self._check("leader-loops-last", loops and not names, f"{leader.name} leads without {names}")

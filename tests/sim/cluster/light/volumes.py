@@ -1,4 +1,4 @@
-"""A simulated host whose volumes have rows, and whose keeper enforces leases.
+"""The volumes of a simulated host, which have rows.
 
 The leader's side of moves, backups and leases is the real one, and so are the node's gates. rsync, restic and the disk
 are lists.
@@ -8,87 +8,61 @@ from __future__ import annotations
 
 import asyncio
 import json
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from shoal.agent.agent import Agent
 from shoal.agent.data_requests import handle_leases
+from shoal.agent.monitoring import LeaderLink
 from shoal.agent.streams.handlers import handler_table
 from shoal.agent.volumes.pieces import Receive
 from shoal.core.containers.volume import data_of
-from shoal.errors import Conflict, InvalidArgument, NotFound, Unavailable
+from shoal.errors import Conflict, NotFound, Unavailable
+from shoal.model.backups import Snapshot
 from shoal.model.base import Done, replace
 from shoal.model.containers.volume import VolumeRequest
-from shoal.model.node_port import Identity
-from shoal.model.states import Role
 from shoal.model.volumes import calls
 from shoal.rpc.relay import NodeEnd
-from tests.sim.cluster.light_world import CLUSTER_ID, LightHost
-from tests.sim.cluster.network import Connection
-from tests.sim.cluster.wires import MessageLink
-
-if TYPE_CHECKING:
-    from tests.sim.cluster.volumes import DataWorld
+from tests.sim.cluster.engine import Run
+from tests.sim.cluster.host import Host
 
 ERROR_SHARE = 0.03
 
 
-class DataHost(LightHost):
+class Repository(list[tuple[Snapshot, list[int]]]):
+    """The backups of all hosts, each with its rows."""
+
+    def rows_of(self, snapshot_id: str) -> list[int]:
+        return next(list(rows) for snapshot, rows in self if snapshot.id == snapshot_id)
+
+
+class Volumes:
     """`rows`: of each volume. `origins`: the move that has brought it."""
 
-    def __init__(self, world: DataWorld, number: int) -> None:
-        super().__init__(world, number)
+    def __init__(self, host: Host, daemon_type: type[Daemon] | None = None) -> None:
+        self._host, self._daemon_type = host, daemon_type or Daemon
         self.rows: dict[str, list[int]] = {}
         self.origins: dict[str, str] = {}
-        self._kills: dict[str, float] = {}
-        self._leader_address = ""
-        self.engine.deadlines = self
-        self.engine.check_start = self._check_lease
-        stamps = self.stamps = self.engine.volumes.stamps
-        stamps.daemon_id = self.name
-        stamps.exists = lambda name: name in self.engine.volumes._records or name in self.rows
+        stamps = self.stamps = host.engine.volumes.stamps
+        stamps.daemon_id = host.name
+        stamps.exists = lambda name: name in host.engine.volumes._records or name in self.rows
         stamps.has_files = lambda name: bool(self.rows.get(name))
 
-    def writers(self, volume: str) -> list[Any]:
-        return [run for run in self.engine.runs.values() if volume in data_of(run.config, written=True)]
+    def writers(self, volume: str) -> list[Run]:
+        return [run for run in self._host.engine.runs.values() if volume in data_of(run.config, written=True)]
 
-    def lose_volumes(self, *names: str) -> None:
+    def lose(self, *names: str) -> None:
         for name in names:
-            for table in (self.engine.volumes._records, self.rows, self.origins, self.stamps.marks):
+            for table in (self._host.engine.volumes._records, self.rows, self.origins, self.stamps.marks):
                 table.pop(name, None)
 
-    # -- the keeper
-
-    async def kill_at(self, container_id: str, at_seconds: float) -> None:
-        self._kills[container_id] = max(at_seconds, self._kills.get(container_id, 0.0))
-        self.loop.call_at(at_seconds, self._enforce, container_id, context=self.loop.neutral)
-
-    def _enforce(self, container_id: str) -> None:
-        if container_id in self.engine.runs and self._kills[container_id] <= self.loop.now + 1e-6:
-            self._world.judge.seen["tasks killed by their lease"] += 1
-            self.engine.finish(container_id, 137)
-
-    def _check_lease(self, container_id: str) -> None:
-        if self._kills.get(container_id, float("inf")) <= self.loop.now:
-            raise InvalidArgument("its lease ran out before it could start")
-
-    # -- streams
-
-    async def dial(self) -> MessageLink:
-        self._leader_address = self._world.term.host.address if self._world.term is not None else ""
-        return await super().dial()
-
-    async def dial_stream(self, stream_id: str) -> Connection:
-        identity = Identity(node_id=self.node_id, role=Role.WORKER, cluster_id=CLUSTER_ID)
-        return await self._world.network.connect(self.machine, identity, self._leader_address, f"/streams/{stream_id}")
-
-    def _equip(self, agent: Agent) -> None:
-        agent._streams._handlers = handler_table(handle_data=Daemon(self, agent).handle)
+    def equip(self, agent: Agent, _link: LeaderLink) -> None:
+        agent._streams._handlers = handler_table(handle_data=self._daemon_type(self._host, agent).handle)
 
 
 class Daemon:
     """What ends with the daemon: the unfinished copies, and which of them it has filled."""
 
-    def __init__(self, host: DataHost, agent: Agent) -> None:
+    def __init__(self, host: Any, agent: Agent) -> None:
         self._host, self._world, self._agent = host, host._world, agent
         self._parts = agent._worker._parts
         self._copies: dict[str, dict[str, list[int]]] = {}
@@ -102,7 +76,7 @@ class Daemon:
         may_fail = not isinstance(call, calls.DiscardCopies | calls.RetireVolumes)
         if may_fail and self._world.has_errors and self._host.chance.random() < ERROR_SHARE:
             # as in `VolumeSwitch`, which refuses only if the data is as it was
-            is_adopted = isinstance(call, calls.AdoptCopies) and call.move_id in self._host.origins.values()
+            is_adopted = isinstance(call, calls.AdoptCopies) and call.move_id in self._host.volumes.origins.values()
             raise (Unavailable if is_adopted else Conflict)("the disk has failed")
         answer = await getattr(self, f"_{call.__struct_config__.tag.replace('-', '_')}")(call, end, receive)
         await end.send(answer or Done())
@@ -114,7 +88,7 @@ class Daemon:
         return volume in self._host.engine.volumes._records
 
     def _refuse_writers(self, volume: str) -> None:
-        if self._host.writers(volume):
+        if self._host.volumes.writers(volume):
             raise Conflict(f"a container is writing to {volume}")
 
     async def _check_source(self, _call: calls.CheckSource, *_: object) -> calls.Measured:
@@ -124,7 +98,7 @@ class Daemon:
         pass
 
     async def _seal_copy(self, call: calls.SealCopy, *_: object) -> calls.Receiving:
-        if self._host.origins.get(call.volume) == call.move_id:
+        if self._host.volumes.origins.get(call.volume) == call.move_id:
             return calls.Receiving(is_adopted=True)
         self._copies.setdefault(call.move_id, {}).setdefault(call.volume, [])
         return calls.Receiving(copy_id=f"{call.move_id} {self._host.lives}")
@@ -135,7 +109,7 @@ class Daemon:
         if not self._has(call.volume):
             raise NotFound(call.volume)
         # no check for writers: the leader alone must see to it that there are none
-        rows = list(self._host.rows.get(call.volume, ()))
+        rows = list(self._host.volumes.rows.get(call.volume, ()))
         await end.send(calls.RunWanted())
         await self._work(2.0)
         await exchange(end, receive, json.dumps(rows).encode())
@@ -152,18 +126,20 @@ class Daemon:
 
     async def _replace_with(self, call: calls.AdoptCopies) -> None:
         host = self._host
-        for name in (each for each in call.volumes if not (self._has(each) and host.origins.get(each) == call.move_id)):
+        for name in (
+            each for each in call.volumes if not (self._has(each) and host.volumes.origins.get(each) == call.move_id)
+        ):
             if call.move_id not in self._copies or (self._has(name) and not call.replaces):
                 raise Conflict("the copy is gone, or its name is taken")
             self._refuse_writers(name)
             await host.engine.volumes.create(VolumeRequest(name=name))
-            host.rows[name], host.origins[name] = self._copies[call.move_id][name], call.move_id
+            host.volumes.rows[name], host.volumes.origins[name] = self._copies[call.move_id][name], call.move_id
             self._agent.report_description()
         self._copies.pop(call.move_id, None)
 
     async def _discard_copies(self, call: calls.DiscardCopies, *_: object) -> None:
         self._copies.pop(call.move_id, None)
-        adopted = tuple(name for name in call.adopted if self._host.origins.get(name) == call.move_id)
+        adopted = tuple(name for name in call.adopted if self._host.volumes.origins.get(name) == call.move_id)
         await self._retire_volumes(calls.RetireVolumes(volumes=adopted))
 
     async def _retire_volumes(self, call: calls.RetireVolumes, *_: object) -> None:
@@ -173,7 +149,7 @@ class Daemon:
 
     async def remove(self, name: str) -> None:
         await self._host.engine.volumes.remove(name)
-        self._host.lose_volumes(name)
+        self._host.volumes.lose(name)
         self._agent.report_description()
 
     async def _open_repository(self, _call: calls.OpenRepository, *_: object) -> calls.RepositoryOpened:
@@ -190,13 +166,13 @@ class Daemon:
             await end.send(calls.StopWanted())
             try:
                 async with asyncio.timeout(call.stop_seconds + 20):
-                    while writers := [run for name in names for run in host.writers(name)]:
+                    while writers := [run for name in names for run in host.volumes.writers(name)]:
                         await host.engine.wait(writers[0].container_id)
             except TimeoutError:
                 raise Conflict("the tasks have not stopped") from None
-            rows = {name: list(host.rows.get(name, ())) for name in names}
+            rows = {name: list(host.volumes.rows.get(name, ())) for name in names}
             await self._work(2.0)
-            is_still = all(rows[name] == host.rows.get(name, []) for name in names)
+            is_still = all(rows[name] == host.volumes.rows.get(name, []) for name in names)
             self._world.check("backup-is-of-one-moment", is_still, f"{names} are written to on {host.name}")
         await self._work(3.0)
         saved = tuple(replace(each, id=host.ids.new(), at_ns=host.clock.now_ns()) for each in call.wanted)
@@ -211,7 +187,7 @@ class Daemon:
 
     async def _fetch_snapshot(self, call: calls.FetchSnapshot, *_: object) -> None:
         await self._work(3.0)
-        self._copies.setdefault(call.move_id, {})[call.volume] = self._world.rows_of(call.snapshot_id)
+        self._copies.setdefault(call.move_id, {})[call.volume] = self._world.repository.rows_of(call.snapshot_id)
 
 
 async def exchange(end: NodeEnd, receive: Receive, data: bytes) -> bytes:

@@ -1,0 +1,21 @@
+"""The fixture `swarm`: the real `shoal` command, API, leader and agents, on four hosts in simulated time.
+
+    def test_a_database_waits_for_its_host(swarm):
+        swarm.deploy("shop", "{services: {db: {image: postgres, volumes: [data:/data]}}, volumes: {data: {}}}")
+        swarm.promote("h2", "h3")
+        (home,) = swarm.places("shop_db")
+        home.power_off()
+        swarm.pass_seconds(120)
+        swarm.change_leader()
+        assert swarm.places("shop_db") == []
+        assert f"waits for node {home.name}" in swarm.shoal("status", fails=True)
+        swarm.switch_on(home)
+        swarm.until(lambda: swarm.places("shop_db") == [home])
+
+h1 is the only manager at first. Time passes only while a command or the test waits, so keep the default timeouts.
+A test fails if a daemon logs an unexpected exception.
+
+Containers run no program. They do what their variables say: `FLAW=crash:5` exits with 1 after five seconds, `FLAW=sick`
+fails its health check, `EXITS=yes` completes, `PORT=80` listens, and `STOPS_IN=8` takes that long to stop. A volume is
+a list in `host.volumes.rows`. There is no Raft, kernel or HAProxy: test those in `tests/system`.
+"""

@@ -1,0 +1,88 @@
+"""A host of the simulated swarm, and what it reports about itself."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+
+from shoal.agent.agent import Agent
+from shoal.agent.image_pruning import ImageCollector
+from shoal.agent.monitoring import LeaderLink
+from shoal.agent.status.checks import SelfCheck
+from shoal.agent.status.disks import DiskReporter
+from shoal.core.pruning.images import CollectionPolicy
+from shoal.errors import Unavailable
+from shoal.lib.clock import Clock
+from shoal.model.base import replace
+from shoal.model.monitoring import Problem
+from shoal.model.objects import NodeDescription, Service
+from shoal.model.routes import RouteTiming, RouteTraffic
+from tests.doubles.monitoring import FakeDisk
+from tests.sim.cluster.light.floating_address import FloatingAddress
+from tests.sim.cluster.light.host import LightHost
+from tests.sim.cluster.light.leases import LeaseKeeper
+from tests.sim.cluster.light.volumes import Volumes
+
+if TYPE_CHECKING:
+    from tests.sim.swarm.world import World
+
+
+class Reports:
+    """`problems`: what the host's checks of itself find; None if they fail. `slow_service`: answers its route late."""
+
+    def __init__(self, clock: Clock) -> None:
+        self.disk = FakeDisk(clock, 100)
+        self.problems: list[Problem] | None = []
+        self.slow_service: Service | None = None
+        self._clock, self._requests = clock, 0
+
+    def equip(self, _agent: Agent, link: LeaderLink) -> None:
+        async def no_users() -> dict[str, int]:
+            return {}
+
+        collector = ImageCollector(self.disk, self.disk.id_of, self._clock, CollectionPolicy())
+        disks = DiskReporter(link, collector, lambda: {"/data": self.disk.disk_use()}, no_users)
+        link.parts += [disks, SelfCheck(link, self._check, self._traffic)]
+
+    async def _check(self) -> list[Problem]:
+        if self.problems is None:
+            raise Unavailable("a check hangs")
+        return self.problems
+
+    async def _traffic(self) -> list[RouteTraffic]:
+        if (service := self.slow_service) is None:
+            return []
+        self._requests += 20
+        traffic = RouteTraffic(
+            address=service.spec.labels["shoal.https"],
+            service_id=service.id,
+            service_name=service.spec.name,
+            requests=self._requests,
+            responses={"2xx": self._requests},
+            timing=RouteTiming(responses=self._requests, slow_responses=self._requests),
+        )
+        return [traffic]
+
+
+class Host(LightHost):
+    """`power_off`, `kill` and `terminate` end the host or its daemon.
+
+    `described`: fields of its description, from the daemon's next start on. `failing`: the commands for readiness and
+    primaries that fail in its containers.
+    """
+
+    def __init__(self, world: World, number: int) -> None:
+        super().__init__(world, number)
+        self.described: dict[str, Any] = {"has_haproxy": True}
+        self.failing: set[str] = set()
+        self.engine.passes = lambda _run, command: command not in self.failing
+        self.keeper = LeaseKeeper(self, world.judge.seen)
+        self.volumes = Volumes(self)
+        self.reports = Reports(self.clock)
+        self.floating_address = FloatingAddress(self, world.check_holders)
+        self.equipment += [self.volumes, self.reports, self.floating_address]
+
+    def __repr__(self) -> str:
+        return self.name
+
+    def describe(self, trust: NodeDescription) -> NodeDescription:
+        return replace(super().describe(trust), **self.described)

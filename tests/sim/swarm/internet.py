@@ -1,0 +1,41 @@
+"""The webhooks and the registry that a simulated leader calls."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Collection
+from typing import Any
+
+from shoal.errors import Unavailable
+
+
+class Webhooks:
+    """An address with `broken` in it never answers, and none does while `are_down`."""
+
+    def __init__(self) -> None:
+        self.are_down = False
+        self._bodies: list[bytes] = []
+
+    def told(self) -> list[str]:
+        """Return the notifications that have arrived, such as `node h2 raised`."""
+        return [f"{each['kind']} {each['subject']} {each['state']}" for each in map(json.loads, self._bodies)]
+
+    async def ping(self, address: str) -> None:
+        if self.are_down or "broken" in address:
+            raise Unavailable("the receiver did not answer")
+
+    async def post(self, address: str, request: Any) -> None:
+        await self.ping(address)
+        self._bodies.append(request.body)
+
+
+class Registry:
+    """Has every image, for those who log in."""
+
+    async def digest(self, _name: str, registry_auth: str) -> str:
+        if not registry_auth:
+            raise Unavailable("unauthorized")
+        return f"sha256:{'1' * 64}"
+
+    async def manifests(self, name: str, _registry_auth: str, machines: Collection[str]) -> dict[str, str]:
+        return dict.fromkeys(machines, name)
