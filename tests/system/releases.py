@@ -13,7 +13,9 @@ from shoal.model.base import replace
 from tests.system.daemon import REPOSITORY
 from tests.system.lab import nodes
 
-PREVIOUS = "35c98a59"
+PREVIOUS = "526ead6d"
+# the last without stamps on data, stored rollouts and archives
+BEFORE_STAMPS = "35c98a59"
 # the first with routes, backups and scaling
 WITH_BACKUPS = "6c2896be"
 BEFORE_BACKUPS = "eba292a1"

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import shutil
 import subprocess
 import sys
 
@@ -17,9 +16,7 @@ from tests.system.releases import PREVIOUS, extract
 pytestmark = [pytest.mark.root, pytest.mark.long]
 
 # wrong results that those tests expect: the file, what it says, and what is right
-CORRECTIONS = (("test_shoal_reach.py", '"-l ann -p 2222', '"-oConnectTimeout=10 -l ann -p 2222'),)
-# where Shoal's answers differ from Docker's on purpose
-FROM_TODAY = ("differential/shoal.txt", "differential/test_transcript.py")
+CORRECTIONS: tuple[tuple[str, str, str], ...] = ()
 
 
 def test_they_pass(tmp_path):
@@ -34,10 +31,6 @@ def test_they_pass(tmp_path):
         file = tmp_path / "tests" / "conformance" / name
         assert wrong in file.read_text()
         file.write_text(file.read_text().replace(wrong, right))
-    for name in FROM_TODAY:
-        shutil.copy(REPOSITORY / "tests" / "conformance" / name, tmp_path / "tests" / "conformance" / name)
-    # the earlier stand-in lacks an option of the real BuildKit that Shoal now uses
-    shutil.copy(REPOSITORY / "tests" / "doubles" / "buildkit.py", tmp_path / "tests" / "doubles")
     environment = {name: value for name, value in os.environ.items() if not name.startswith("PYTEST_")}
     if (replies := find_replies()) is not None:
         environment["SHOAL_VECTORS"] = str(replies.parent)

@@ -14,7 +14,7 @@ from shoal.lab.node import LabNode
 from tests.system.asking import asking
 from tests.system.daemon import REPOSITORY, wait_for
 from tests.system.lab import node_id, nodes, running_lab
-from tests.system.releases import BEFORE_BACKUPS, OLDEST, PREVIOUS, all_are_well, source_of, upgrade
+from tests.system.releases import BEFORE_BACKUPS, BEFORE_STAMPS, OLDEST, PREVIOUS, all_are_well, source_of, upgrade
 from tests.system.swarm import create, get, running
 
 pytestmark = pytest.mark.root
@@ -65,6 +65,7 @@ class Writer:
     [
         pytest.param(PREVIOUS, False, id="old leader"),
         pytest.param(PREVIOUS, True, id="new leader", marks=pytest.mark.long),
+        pytest.param(BEFORE_STAMPS, False, id="0.4, old leader", marks=pytest.mark.long),
         pytest.param(BEFORE_BACKUPS, False, id="early release, old leader", marks=pytest.mark.long),
         pytest.param(BEFORE_BACKUPS, True, id="early release, new leader", marks=pytest.mark.long),
     ],

@@ -13,7 +13,7 @@ from tests.system.chaos.stage import Setup, Stage, running_stage
 from tests.system.chaos.witness.evidence import Evidence, Period, Request
 from tests.system.chaos.witness.visitor import AUTHORITY, read_news
 from tests.system.daemon import wait_for, write_shoal_program
-from tests.system.releases import PREVIOUS, upgrade
+from tests.system.releases import BEFORE_STAMPS, PREVIOUS, upgrade
 from tests.system.test_upgrade import leader_of
 
 pytestmark = [pytest.mark.root, pytest.mark.long]
@@ -114,8 +114,9 @@ def restore_earlier_backups(swarm: Swarm) -> None:
     swarm.do("shoal volume rehearse shop_postgres-1")
 
 
-def test_no_row_is_lost_and_no_task_is_replaced() -> None:
-    with running_stage(Setup(revision=PREVIOUS, variant="replicated"), disks_can_fail=False) as stage:
+@pytest.mark.parametrize("release", [PREVIOUS, BEFORE_STAMPS])
+def test_no_row_is_lost_and_no_task_is_replaced(release: str) -> None:
+    with running_stage(Setup(revision=release, variant="replicated"), disks_can_fail=False) as stage:
         swarm = Swarm(stage)
         fill(swarm)
         swarm.await_orders()

@@ -16,7 +16,7 @@ from shoal.lab.image import busybox_archive
 from tests.system.daemon import wait_for, write_shoal_program
 from tests.system.fleet.hosts import Host, Hosts, routed, running_hosts
 from tests.system.fleet.test_fleet import PRIVATE, SERVE, answering, serve_everywhere
-from tests.system.releases import PREVIOUS, WITH_BACKUPS, source_of
+from tests.system.releases import BEFORE_STAMPS, WITH_BACKUPS, source_of
 from tests.system.test_docs import DOCS
 
 pytestmark = [pytest.mark.root, pytest.mark.long]
@@ -226,7 +226,7 @@ def one_host_of(revision: str, folder: Path) -> Iterator[Hosts]:
     ("revision", "feature", "command"),
     [
         (
-            PREVIOUS,
+            BEFORE_STAMPS,
             "error-share",
             "service update -d --no-resolve-image --https a.test --https-port 80 --https-error-share 9% db",
         ),

@@ -9,10 +9,9 @@ import pytest
 
 from tests.system.daemon import wait_for
 from tests.system.lab import managers_in, running_lab
-from tests.system.releases import all_are_well, source_of, upgrade
+from tests.system.releases import BEFORE_STAMPS, all_are_well, source_of, upgrade
 
 pytestmark = [pytest.mark.root, pytest.mark.long]
-WITHOUT_ROLLOUTS = "35c98a59"
 MAX_ELECTIONS = 30
 SERVER = "trap 'exit 0' TERM; [ $RELEASE != bad ] || exit 1; sleep 100000 & wait"
 # by service: its flags, the release that it is sent, and the state and the releases with which that update stays
@@ -67,7 +66,7 @@ def elect(lab, wanted, upgraded):
 
 
 def test_updates_go_on_under_leaders_of_both_versions(tmp_path: Path) -> None:
-    with running_lab(3, 0, environment={"PYTHONPATH": str(source_of(WITHOUT_ROLLOUTS, tmp_path))}) as lab:
+    with running_lab(3, 0, environment={"PYTHONPATH": str(source_of(BEFORE_STAMPS, tmp_path))}) as lab:
         node, prefixes = lab.node("m1"), ("earlier", "later")
         names = [f"{prefix}-{kind}" for prefix in prefixes for kind in UPDATES]
         begin_updates(node, "earlier")

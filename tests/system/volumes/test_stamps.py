@@ -11,12 +11,11 @@ import pytest
 from shoal.lab.node import LabNode
 from tests.system.daemon import wait_for
 from tests.system.lab import running_lab
-from tests.system.releases import all_are_well, source_of, upgrade
+from tests.system.releases import BEFORE_STAMPS, all_are_well, source_of, upgrade
 from tests.system.swarm import get
 from tests.system.volumes.ledger import create_db, create_repository, files_of, refusal, task_of, wait_for_log
 
 pytestmark = pytest.mark.root
-WITHOUT_STAMPS = "35c98a59"
 
 
 def alarms(manager: LabNode) -> str:
@@ -59,7 +58,7 @@ def test_a_task_waits_for_older_or_emptied_data_until_it_is_back_or_accepted() -
 @pytest.mark.long
 def test_an_upgrade_restarts_nothing_and_alarms_nobody(tmp_path: Path) -> None:
     (repository := tmp_path / "repository").mkdir()
-    with running_lab(3, 1, environment={"PYTHONPATH": str(source_of(WITHOUT_STAMPS, tmp_path))}) as lab:
+    with running_lab(3, 1, environment={"PYTHONPATH": str(source_of(BEFORE_STAMPS, tmp_path))}) as lab:
         m1, m2, m3, w1 = map(lab.node, ("m1", "m2", "m3", "w1"))
         create_repository(m1, "backups", repository)
         create_db(m1, "--home", "w1", "--backup-repository", "backups")
