@@ -14,7 +14,7 @@ import pytest
 import structlog
 from hypothesis import HealthCheck, is_hypothesis_test, settings
 
-pytest_plugins = ["tests.branches", "tests.results", "tests.skips", "tests.tiers"]
+pytest_plugins = ["tests.suite.branches", "tests.suite.results", "tests.suite.skips", "tests.suite.tiers"]
 
 # no deadlines: how long an example takes depends on what else the machine does
 settings.register_profile("fixed", deadline=None, derandomize=True, database=None)

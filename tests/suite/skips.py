@@ -43,7 +43,7 @@ def fail_if_unexpected(report: pytest.TestReport | pytest.CollectReport) -> None
     if not any(re.search(expected, reason) for expected in EXPECTED_REASONS):
         report.outcome = "failed"
         report.longrepr = (
-            f"{reason}\nCI doesn't expect this skip: provide what is missing, or list it in tests/skips.py"
+            f"{reason}\nCI doesn't expect this skip: provide what is missing, or list it in tests/suite/skips.py"
         )
 
 

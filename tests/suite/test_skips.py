@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-REPOSITORY = Path(__file__).resolve().parents[1]
+REPOSITORY = Path(__file__).resolve().parents[2]
 TESTS = """
 import pytest
 
@@ -38,7 +38,7 @@ def test_only_ci_fails_unexpected_skips(tmp_path, ci, summary):
     (tmp_path / "test_some.py").write_text(TESTS)
     (tmp_path / "test_whole_file.py").write_text("import pytest\npytest.importorskip('no_such_module')\n")
     done = subprocess.run(
-        [sys.executable, "-m", "pytest", "-p", "tests.skips", "--continue-on-collection-errors"],
+        [sys.executable, "-m", "pytest", "-p", "tests.suite.skips", "--continue-on-collection-errors"],
         cwd=tmp_path,
         env=os.environ | {"CI": ci, "PYTHONPATH": str(REPOSITORY), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"},
         capture_output=True,

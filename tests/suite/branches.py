@@ -1,6 +1,6 @@
 """Measures which branches of the pure decisions the unit and property tests take, and enforces the level.
 
-As a plugin of pytest it records into the directory SHOAL_BRANCHES; `python -m tests.branches` then judges the records.
+As a plugin of pytest it records into the directory SHOAL_BRANCHES; `python -m tests.suite.branches` then judges the records.
 Other tests aren't measured: a branch that only a daemon or a simulation happens to take has no test of its own.
 """
 
@@ -14,7 +14,7 @@ from pathlib import Path
 import coverage
 import pytest
 
-SOURCE = Path(__file__).resolve().parents[1] / "src" / "shoal"
+SOURCE = Path(__file__).resolve().parents[2] / "src" / "shoal"
 MEASURED_TESTS = ("tests/unit/", "tests/property/")
 REQUIRED_PERCENT = {"core": 99.0, "compose": 98.0}
 

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-REPOSITORY = Path(__file__).resolve().parents[1]
+REPOSITORY = Path(__file__).resolve().parents[2]
 HEAD = """
 import os, pytest
 
@@ -33,7 +33,7 @@ MODULES = {
 def test_only_modules_that_have_passed_are_left_out(tmp_path, flags):
     def run():
         return subprocess.run(
-            [sys.executable, "-m", "pytest", "-p", "tests.results", "--results=parts/long.txt", *flags],
+            [sys.executable, "-m", "pytest", "-p", "tests.suite.results", "--results=parts/long.txt", *flags],
             cwd=tmp_path,
             env=os.environ | {"PYTHONPATH": str(REPOSITORY), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"},
             capture_output=True,
