@@ -12,6 +12,7 @@ import structlog
 
 from shoal.ca.tokens import make_join_token, make_unlock_key
 from shoal.core.dispatch.session_pace import tick_factor
+from shoal.core.tasks.reachability import is_down
 from shoal.core.validation.swarm import LOG_ENTRIES_FOR_SLOW_FOLLOWERS, SNAPSHOT_INTERVAL_ENTRIES
 from shoal.errors import NotFound, NotLeader, ShoalError, Unavailable, Unimplemented
 from shoal.lib.clock import Clock
@@ -202,7 +203,16 @@ class Manager:
         node = self.store.view.get(Node, node_id)
         if node is None or node.manager_status is None:
             return "unknown"
-        return "reachable" if self.raft.is_reachable(node.manager_status.raft_id) else "unreachable"
+        return "reachable" if self._is_reachable(node.manager_status.raft_id) else "unreachable"
+
+    def _is_reachable(self, raft_id: int) -> bool:
+        """A follower doesn't hear from other followers, so it also believes the leader that one's node is down."""
+        if not self.raft.is_reachable(raft_id):
+            return False
+        if self.is_leader or raft_id in (self.raft.raft_id, self.raft.leader_id):
+            return True
+        lost = (node.manager_status for node in self.store.view.nodes() if is_down(node))
+        return all(status.raft_id != raft_id for status in lost if status is not None)
 
     def consensus_status(self) -> ConsensusStatus:
         """Return this manager's status in the Raft group."""
@@ -213,7 +223,7 @@ class Manager:
             term=self.raft.term,
             applied_index=self.raft.applied_index,
             members=len(members),
-            members_reachable=sum(member.is_reachable for member in members),
+            members_reachable=sum(self._is_reachable(member.raft_id) for member in members),
         )
 
     async def wait_for_other_leader(self, address: str, timeout_seconds: float | None = None) -> None:
