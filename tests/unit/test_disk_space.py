@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import errno
 import os
+import shutil
 import sqlite3
 import subprocess
 from collections.abc import Iterator
@@ -20,6 +21,7 @@ from shoal.lib.disk.trees import remove_tree
 from shoal.lib.disk_space import (
     SPARE_BYTES,
     SPARE_DIRECTORY,
+    free_spares,
     lacks_space,
     make_spares,
     refusal,
@@ -150,9 +152,7 @@ def test_reused_blocks_do_not_restore_old_changes(tmp_path: Path) -> None:
     path = tmp_path / "some.sqlite"
 
     def connect() -> sqlite3.Connection:
-        database_space.before_opening(path)
-        connection = sqlite3.connect(path, isolation_level=None)
-        connection.execute("PRAGMA journal_mode=WAL")
+        connection = database_space.connect(path)
         connection.execute("CREATE TABLE IF NOT EXISTS t (x)")
         database_space.after_opening(path)
         return connection
@@ -165,6 +165,32 @@ def test_reused_blocks_do_not_restore_old_changes(tmp_path: Path) -> None:
         connection.close()
         assert not path.with_name("some.sqlite-wal").exists()
         assert path.with_name("some.sqlite-room").stat().st_blocks * 512 >= database_space.LOG_BYTES
+
+
+@pytest.mark.parametrize("is_killed", [False, True])
+def test_a_database_opens_although_others_take_the_freed_space(disk: Path, monkeypatch, is_killed: bool) -> None:
+    def free_for_others(root: str, size: int) -> None:
+        free_spares(root, size)
+        if next(is_taken, False):
+            fill(disk)
+
+    make_spares(str(disk))
+    with contextlib.closing(database_space.connect(path := disk / "some.sqlite")) as connection:
+        connection.execute("CREATE TABLE t AS SELECT 1 AS x")
+        database_space.after_opening(path)
+        database_space.before_closing(path)
+        if is_killed:
+            # the row is only in the log
+            for suffix in ("", "-wal"):
+                shutil.copy(f"{path}{suffix}", disk / f"killed.sqlite{suffix}")
+            path = disk / "killed.sqlite"
+    fill(disk)
+    is_taken = iter([True] * 3)
+    monkeypatch.setattr(database_space, "free_spares", free_for_others)
+    with contextlib.closing(database_space.connect(path)) as connection:
+        fill(disk)
+        connection.execute("INSERT INTO t VALUES (2)")
+        assert connection.execute("SELECT x FROM t").fetchall() == [(1,), (2,)]
 
 
 def test_a_read_only_filesystem_is_reported(disk: Path) -> None:

@@ -7,12 +7,12 @@ assignments again. The file contains no secrets.
 from __future__ import annotations
 
 import asyncio
-import sqlite3
 import threading
 from pathlib import Path
 
 import msgspec
 
+from shoal.lib.disk import database_space
 from shoal.lib.files import make_private_directory
 from shoal.lib.threads import TASK_DATABASE_THREADS
 from shoal.model.base import Struct
@@ -36,8 +36,7 @@ class TaskDatabase:
 
     def __init__(self, path: Path) -> None:
         make_private_directory(path.parent)
-        self._connection = sqlite3.connect(path, check_same_thread=False, isolation_level=None)
-        self._connection.execute("PRAGMA journal_mode=WAL")
+        self._connection = database_space.connect(path)
         self._connection.execute("PRAGMA synchronous=NORMAL")
         self._connection.executescript(SCHEMA)
         self._lock = threading.Lock()

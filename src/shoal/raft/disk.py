@@ -42,9 +42,7 @@ class LogDatabase:
         self._sealer = sealer
         self._path = path
         self._lock = threading.Lock()
-        database_space.before_opening(path)
-        self._connection = sqlite3.connect(path, check_same_thread=False, isolation_level=None)
-        self._connection.execute("PRAGMA journal_mode=WAL")
+        self._connection = database_space.connect(path)
         self._connection.execute("PRAGMA synchronous=FULL")
         version = self._connection.execute("PRAGMA user_version").fetchone()[0]
         if version > SCHEMA_VERSION:

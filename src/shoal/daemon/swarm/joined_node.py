@@ -147,7 +147,6 @@ class JoinedNode:
     def _open_database(self) -> None:
         """The database keeps space in reserve, so it can be written on a full disk. Blocking."""
         path = self._runtime.layout.worker_database
-        database_space.before_opening(path)
         self._database = TaskDatabase(path)
         database_space.after_opening(path)
 

@@ -76,11 +76,7 @@ class Index:
         self._door = path.with_name(f"{path.name}.lock")
         self._path = path
         with _one_at_a_time(self._door):
-            database_space.before_opening(path)
-            self._connection = sqlite3.connect(
-                path, timeout=_BUSY_SECONDS, isolation_level=None, check_same_thread=False
-            )
-            self._connection.execute("PRAGMA journal_mode=WAL")
+            self._connection = database_space.connect(path, _BUSY_SECONDS)
             self._connection.execute("PRAGMA synchronous=FULL")
             self._connection.executescript(_SCHEMA)
             if self._connection.execute("PRAGMA user_version").fetchone()[0] != FORMAT:

@@ -21,6 +21,8 @@ LOG_BYTES = 4608 << 10
 # SQLite creates a new index of the log at each start: 32 KiB, plus half as much for anything else it needs
 INDEX_BYTES = 48 << 10
 _HEADER_BYTES = 32
+# the spare files last for this many with each of the three databases of a manager
+MAX_OPENING_ATTEMPTS = 6
 
 
 # a write to the log or its index failed: SQLite reports a full disk with its own code, but not an exceeded quota
@@ -40,11 +42,33 @@ def is_full(error: BaseException, path: Path | None = None) -> bool:
     return bool(code == sqlite3.SQLITE_FULL)
 
 
-def before_opening(path: Path) -> None:
+def connect(path: Path, busy_seconds: float = 5.0) -> sqlite3.Connection:
+    """Open a database in WAL mode, for any thread and without implicit transactions. Raises sqlite3.Error.
+
+    On a full disk, spare files make room for the index of the log. Whatever has filled the disk may take it first.
+    """
+    _restore_log(path)
+    attempts = 0
+    while True:
+        attempts += 1
+        spare_root = spare_root_of(path)
+        if spare_root is not None and shortage(str(spare_root)):
+            free_spares(str(spare_root), INDEX_BYTES)
+        connection = sqlite3.connect(path, timeout=busy_seconds, check_same_thread=False, isolation_level=None)
+        try:
+            connection.execute("PRAGMA journal_mode=WAL")
+        except sqlite3.Error as error:
+            before_closing(path)
+            connection.close()
+            _restore_log(path)
+            if attempts == MAX_OPENING_ATTEMPTS or not is_full(error, path):
+                raise
+        else:
+            return connection
+
+
+def _restore_log(path: Path) -> None:
     """Restore the write-ahead log's blocks that `before_closing` kept."""
-    spare_root = spare_root_of(path)
-    if spare_root is not None and shortage(str(spare_root)):
-        free_spares(str(spare_root), INDEX_BYTES)
     log, kept = _names(path)
     if log.exists():
         kept.unlink(missing_ok=True)  # the process was killed while closing
