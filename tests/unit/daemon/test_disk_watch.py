@@ -74,3 +74,18 @@ def test_a_users_folder_shows_no_trace_of_the_test(tmp_path):
     before = tmp_path.stat()
     assert write_error(tmp_path, is_own=False) == write_error(tmp_path / "gone", is_own=False) == 0
     assert (tmp_path.stat().st_mtime_ns, list(tmp_path.iterdir())) == (before.st_mtime_ns, [])
+
+
+@pytest.mark.parametrize(
+    ("is_own", "size_kib", "free_kib", "is_full"),
+    [(False, 1024, 1000, False), (False, 1024, 4, True), (False, 1 << 20, 1000, True), (True, 1024, 1000, True)],
+)
+def test_a_small_volume_is_only_full_when_it_is_used_up(tmp_path, monkeypatch, is_own, size_kib, free_kib, is_full):
+    async def check():
+        await probe.check(must_write=True)
+
+    found = os.statvfs_result((1024, 1024, size_kib, free_kib, free_kib, 9, 9, 9, 0, 255))
+    monkeypatch.setattr(os, "statvfs", lambda _place: found)
+    probe = filesystem_probe.FilesystemProbe(tmp_path, is_own)
+    asyncio.run(check())
+    assert (probe.fault is not None) is is_full

@@ -12,7 +12,7 @@ from collections import deque
 from pathlib import Path
 
 from shoal.lib.disk.write_probe import write_error
-from shoal.lib.disk_space import cause_and_remedy, shortage
+from shoal.lib.disk_space import MIN_FREE_BYTES, cause_and_remedy, shortage
 from shoal.lib.threads import in_own_thread
 from shoal.model.monitoring import DiskFault
 
@@ -22,6 +22,7 @@ STALLED_CHECKS = 5
 SLOW_SECONDS = 1.0
 # so many flushes in a row make a disk slow, or quick again
 FLUSHES_IN_A_ROW = 3
+MIN_FREE_SHARE = 0.02
 _ASK_PROVIDER = "see the kernel's log and what else uses the disk, or ask the host's provider"
 
 
@@ -70,7 +71,8 @@ class FilesystemProbe:
         number, lacks_inodes = 0, False
         # if this fails, the write says why
         with contextlib.suppress(OSError):
-            number, found = shortage(str(self._place)), os.statvfs(self._place)
+            found = os.statvfs(self._place)
+            number = shortage(str(self._place), self._min_free_bytes(found.f_blocks * found.f_frsize))
             lacks_inodes = found.f_files > 0 and not found.f_ffree
         # users also mount what was never meant to be written to
         self._should_be_writable = self._should_be_writable or number != errno.EROFS
@@ -81,6 +83,10 @@ class FilesystemProbe:
         text, remedy = cause_and_remedy(str(self._place), number)
         text += " (it has no inodes left)" if lacks_inodes else ""
         return DiskFault(text=text, remedy=remedy, lacks_space=number in (errno.ENOSPC, errno.EDQUOT))
+
+    def _min_free_bytes(self, size_bytes: int) -> int:
+        """A user's filesystem, such as a tmpfs for sockets, may be smaller than the reserve that Shoal's own need."""
+        return MIN_FREE_BYTES if self._is_own else min(MIN_FREE_BYTES, int(size_bytes * MIN_FREE_SHARE))
 
     def _write(self) -> int:
         self._written_at = time.monotonic()
