@@ -369,7 +369,7 @@ class LabNode:
 
     def shoal(self, *arguments: str, check: bool = True, **keywords: Any) -> subprocess.CompletedProcess[str]:
         """Run the shoal command on this node. Raises like `execute`."""
-        return self.execute(sys.executable, "-m", "shoal.cli.main", *arguments, check=check, **keywords)
+        return self.execute(sys.executable, "-m", "shoal.cli.start", *arguments, check=check, **keywords)
 
     def ask(
         self, method: str, target: str, body: object = None, timeout_seconds: float = REQUEST_SECONDS
