@@ -156,3 +156,12 @@ def test_an_application_may_fail_a_few_times_until_its_imported_database_is_back
         errors.append(bool(restart_error(swarm.view, swarm.current(move))))
         swarm.pass_seconds(5)
     assert errors == [False] * MAX_EARLY_FAILURES + [True]
+
+
+def test_an_import_does_not_replace_a_volume_of_that_name_which_another_service_uses():
+    swarm = DataSwarm(spec_of("agent", replicas=None))
+    # the node hasn't listed its volume yet, and global services have no slots that would expect it there
+    for node in ("n2", "n3"):
+        swarm.change_node(node, volumes=(), data_homes=())
+    with pytest.raises(Conflict, match="service agent uses another one of that name on node n2"):
+        begin(swarm, "data", node="n2")

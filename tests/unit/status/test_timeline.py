@@ -223,3 +223,24 @@ def test_a_node_knows_how_it_has_ended(tmp_path):
         asyncio.run(live(boot, is_killed=is_killed))
     assert asyncio.run(live("b", is_killed=False)) == ["shutdown", "daemon-crash", "host-crash"]
     assert asyncio.run(live("b", is_killed=False, node_id="in another swarm")) == []
+
+
+@pytest.mark.parametrize(
+    ("seconds", "severity", "continues"), [(19, "failure", True), (20, "failure", False), (1, "risk", False)]
+)
+def test_only_the_same_finding_continues_an_incident_and_only_soon(night, seconds, severity, continues):
+    night.record(20, [finding(severity="failure")])
+    night.record(5, [])
+    ((key, incident),) = INCIDENTS.all(night.view).items()
+    # no survey has removed the record meanwhile, as when there is no leader
+    now_ns = incident.ended_ns + seconds * SECOND
+    sightings = next_sightings(night.view, {}, [finding(severity=severity)], now_ns)
+    night.apply(*plan_incidents(night.view, sightings, now_ns))
+    assert (INCIDENTS.get(night.view, key) == replace(incident, ended_ns=0)) is continues
+
+
+def test_an_incident_keeps_no_password(night):
+    night.record(20, [finding(text="cannot reach postgres://shop:s3cret@db/orders")])
+    (incident,) = INCIDENTS.all(night.view).values()
+    assert "db/orders" in incident.text
+    assert "s3cret" not in incident.text

@@ -230,3 +230,12 @@ def test_an_upgrade_builds_the_record_and_a_leader_of_the_earlier_release_is_fol
     swarm.change_node("n1", data_homes=(), volumes=())
     swarm.change_node("n2", data_homes=(replace(home, generation=swarm.index),), volumes=("data",))
     assert [copy.node_id for copy in Catalog(swarm.view).copies("data")] == ["n2"]
+
+
+@pytest.mark.parametrize(("daemon_id", "generations"), [("another", (10,)), ("d1", ())])
+def test_another_host_does_not_pass_for_a_removed_node(daemon_id, generations) -> None:
+    swarm = stamped()
+    swarm.remove_node("n1")
+    swarm.list_volumes("n3", add=["data"])
+    report(swarm, *generations, node_id="n3", daemon_id=daemon_id)
+    assert not any("n1" in copy.former_node_ids for copy in Catalog(swarm.view).copies("data"))
