@@ -29,7 +29,14 @@ LISTS = {"src/shoal/api/endpoints", "src/shoal/cli/commands"}
 VAGUE_NAMES = {"utils", "util", "helpers", "helper", "common", "misc"}
 # folders and files that may sleep: they poll other processes or the kernel up to a deadline, or kill at chosen moments;
 # in the simulation of the cluster the clock is virtual
-SLEEPERS = ("tests/system/", "tests/conformance/", "tests/hosts/", "tests/sim/cluster/")
+SLEEPERS = (
+    "tests/system/",
+    "tests/conformance/",
+    "tests/hosts/",
+    "tests/waiting.py",
+    "tests/sim/cluster/",
+    "tests/sim/swarm/",
+)
 UNFINISHED = re.compile(r"\b(TO[D]O|FIX[M]E|XX[X])\b")
 WORKSPACE = "/" + "work/"
 # names of Markdown files, the targets of Markdown links that are paths, and sections of notes cited by number

@@ -82,7 +82,7 @@ class CostWorld(FullWorld):
         self.count = self.managers_at_first = 1
         self._replans = False
         self.judge.on_changes = lambda _changes: None
-        self.promises = Mock()
+        self.witness = self.promises = Mock()
         self._others = others
         self.calls: dict[str, dict[str, int]] = {}
 

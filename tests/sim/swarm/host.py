@@ -2,17 +2,21 @@
 
 from __future__ import annotations
 
+from collections.abc import AsyncIterator
 from typing import TYPE_CHECKING, Any
 
 from shoal.agent.agent import Agent
 from shoal.agent.image_pruning import ImageCollector
+from shoal.agent.images import ImageSource
 from shoal.agent.monitoring import LeaderLink
 from shoal.agent.status.checks import SelfCheck
 from shoal.agent.status.disks import DiskReporter
 from shoal.core.pruning.images import CollectionPolicy
-from shoal.errors import Unavailable
+from shoal.engine.protocol import PullProgress
+from shoal.errors import NotFound, Unavailable
 from shoal.lib.clock import Clock
 from shoal.model.base import replace
+from shoal.model.containers.container import ImageRecord
 from shoal.model.monitoring import Problem
 from shoal.model.objects import NodeDescription, Service
 from shoal.model.routes import RouteTiming, RouteTraffic
@@ -86,3 +90,12 @@ class Host(LightHost):
 
     def describe(self, trust: NodeDescription) -> NodeDescription:
         return replace(super().describe(trust), **self.described)
+
+    def _image_source(self) -> ImageSource:
+        return ImageSource(self.engine, True, pull=self._pull)
+
+    async def _pull(self, name: str, _credentials: object) -> AsyncIterator[PullProgress]:
+        if "missing" in name:
+            raise NotFound(f"manifest for {name} not found")
+        self.engine.images._records[name] = ImageRecord(id=name, tags=(name,))
+        yield PullProgress(status="done")

@@ -6,6 +6,7 @@ import contextlib
 import io
 import random
 import shlex
+import sys
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -188,7 +189,9 @@ def running_swarm() -> Iterator[Swarm]:
     world = World()
     # for the jitter of backoffs
     random.seed(world.seed)
-    world.judge.say = lambda text: print(f"{world.loop.now:.0f} s: {text}")
+    # not into the output of a command that runs meanwhile
+    log = sys.stdout
+    world.judge.say = lambda text: print(f"{world.loop.now:.0f} s: {text}", file=log)
     world.judge.is_verbose = True
     logger = structlog.make_filtering_bound_logger("warning")
     structlog.configure(processors=[world.judge.note_log_line], wrapper_class=logger)

@@ -1,0 +1,41 @@
+"""People hear of each failure once, and never of planned work."""
+
+from tests.sim.swarm.swarm import DATA
+
+
+def notify(swarm, flags=""):
+    swarm.promote("h2", "h3")
+    swarm.shoal("secret create hook -", "https://hook.test/")
+    swarm.shoal(f"swarm update --notify json:hook {flags}")
+
+
+def test_a_release_a_reboot_and_a_drain_send_nothing(swarm):
+    swarm.start("shop", "--https shop.test --https-port 80 --env PORT=80", replicas=2)
+    swarm.create("db", f"{DATA} --constraint node.hostname==h1")
+    (first,) = swarm.until(lambda: swarm.places("db"))
+    notify(swarm, "--notify-after 5s")
+    swarm.shoal("service update --force shop")
+    first.shut_down()
+    swarm.until(lambda: not first.is_up)
+    first.power_off()
+    swarm.pass_seconds(40)
+    swarm.switch_on(first)
+    swarm.until(lambda: swarm.places("db") and not swarm.get("/shoal/status")["Alerts"])
+    swarm.shoal("service update --constraint-rm node.hostname==h1 db")
+    swarm.shoal("node drain --wait h1")
+    # messages arrive in order, so this one shows that no other is on its way
+    swarm.shoal("service scale -d shop=0")
+    assert swarm.until(swarm.webhooks.told) == ["route shop raised"]
+
+
+def test_what_one_leader_could_not_deliver_is_told_once_by_the_next(swarm):
+    notify(swarm)
+    swarm.webhooks.are_down = True
+    swarm.hosts["h4"].power_off()
+    swarm.until(lambda: "notify" in {each.kind for each in swarm.findings()})
+    assert swarm.change_leader().name == "h2"
+    swarm.webhooks.are_down = False
+    swarm.until(swarm.webhooks.told)
+    swarm.switch_on(swarm.hosts["h4"])
+    swarm.pass_seconds(200)
+    assert swarm.webhooks.told() == ["node h4 raised", "node h4 resolved"]
