@@ -21,11 +21,11 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
-from tests.system.daemon import wait_for
 from tests.system.lab import running_lab
 from tests.system.routes.loopback import running
 from tests.system.routes.web import HERE, MOUNTED, SETTLE_SECONDS, Web, generations, haproxy_pid
 from tests.system.swarm import get
+from tests.waiting import wait_for
 
 from shoal.ca.web_certificates import create_authority, issue
 from shoal.network.kernel import namespace

@@ -15,9 +15,9 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).parents[1]))
 
-from tests.system.daemon import wait_for
 from tests.system.lab import node_id, running_lab
 from tests.system.swarm import get, running
+from tests.waiting import wait_for
 
 from shoal.lab.lab import Lab
 

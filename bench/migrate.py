@@ -21,9 +21,9 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
-from tests.system.daemon import wait_for
 from tests.system.debian_images import root_filesystem
 from tests.system.fleet.docker_hosts import docker_hosts, import_commands
+from tests.waiting import wait_for
 
 from shoal.network.kernel import namespace
 from tables import print_table, spread

@@ -14,12 +14,12 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).parents[1]))
 
-from tests.system.daemon import wait_for
 from tests.system.lab import running_lab
 from tests.system.left import processes_with
 from tests.system.scaling.rising_load import rise_and_fall
 from tests.system.scaling.sleepers import create_sleeper, is_asleep, timed_request
 from tests.system.swarm import get
+from tests.waiting import wait_for
 
 from shoal.lab.node import LabNode
 from tables import print_table, spread

@@ -19,8 +19,8 @@ from tables import print_table
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
-from tests.system.daemon import wait_for
 from tests.system.lab import running_lab
+from tests.waiting import wait_for
 
 PAUSE, BROKEN_LINK, DEAD_HOST = "pause of 6 s", "no link to the leader", "dead host"
 SERVICES = {"only": "the only task", "pair": "one of two replicas"}

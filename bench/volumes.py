@@ -23,10 +23,10 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
-from tests.system.daemon import wait_for
 from tests.system.lab import running_lab
 from tests.system.swarm import get
 from tests.system.volumes.ledger import create_db, files_of, node_of
+from tests.waiting import wait_for
 
 from shoal.engine.volumes.transfer.changes import MARGIN_NS, flush
 from shoal.lab.lab import Lab

@@ -19,9 +19,9 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
-from tests.system.daemon import wait_for
 from tests.system.lab import running_lab
 from tests.system.resource_use import sample
+from tests.waiting import wait_for
 
 from shoal.lab.node import LabNode
 

@@ -14,7 +14,9 @@ import pytest
 import structlog
 from hypothesis import HealthCheck, is_hypothesis_test, settings
 
-pytest_plugins = ["tests.suite.branches", "tests.suite.results", "tests.suite.skips", "tests.suite.tiers"]
+pytest_plugins = [
+    f"tests.suite.{name}" for name in ("tiers", "durations", "order", "branches", "evidence", "results", "skips")
+]
 
 # no deadlines: how long an example takes depends on what else the machine does
 settings.register_profile("fixed", deadline=None, derandomize=True, database=None)
@@ -31,6 +33,8 @@ def pytest_collection_finish() -> None:
     """Spare each later garbage collection the thousands of tests and their modules."""
     gc.collect()
     gc.freeze()
+    # as in the daemon
+    gc.set_threshold(50_000, 20, 50)
 
 
 @pytest.fixture(scope="session", autouse=True)

@@ -20,8 +20,9 @@ from typing import Any
 
 from shoal.lab.image import busybox_archive
 from tests.conformance.replies.vectors import find_replies
-from tests.system.daemon import RunningDaemon, running_daemon, wait_for
+from tests.system.daemon import RunningDaemon, running_daemon
 from tests.system.left import kept, memory_kilobytes, processes_with, twice_the_same
+from tests.waiting import wait_for
 
 PORT = 2375
 USUAL_MINUTES = 10.0

@@ -56,7 +56,11 @@ def last_look(look: Callable[[], Result | None], complaint: str) -> Result:
         if frame.f_back is here:
             variables = ((name, each) for name, each in frame.f_locals.items() if _is_telling(each))
             sights.extend(f"{name} = {_shown(each)}" for name, each in variables)
-        elif not _is_comprehension(frame) and _is_telling(value) and _is_called_by_condition(frame, here):
+        elif (
+            not frame.f_code.co_name.startswith(("<", "__"))
+            and _is_telling(value)
+            and _is_called_by_condition(frame, here)
+        ):
             sights.append(f"{frame.f_code.co_name}() returned {_shown(value)}")
 
     earlier = sys.getprofile()
@@ -68,10 +72,6 @@ def last_look(look: Callable[[], Result | None], complaint: str) -> Result:
     if not found:
         raise AssertionError("\n  ".join([f"{complaint}; last seen: {found!r}", *sights]))
     return found
-
-
-def _is_comprehension(frame: FrameType) -> bool:
-    return frame.f_code.co_name in ("<genexpr>", "<listcomp>", "<setcomp>", "<dictcomp>")
 
 
 def _is_called_by_condition(frame: FrameType, top: FrameType) -> bool:

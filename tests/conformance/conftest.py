@@ -33,3 +33,13 @@ def docker(daemon):
     services = command("service", "ls", "-q").split()
     if services:
         command("service", "rm", *services)
+
+
+@pytest.fixture
+def without_leftovers(daemon):
+    """Remove all containers and networks after a test."""
+    yield
+    if containers := daemon.docker("ps", "-aq").stdout.split():
+        daemon.docker("rm", "-f", *containers)
+    if networks := daemon.docker("network", "ls", "-q", "--filter", "type=custom").stdout.split():
+        daemon.docker("network", "rm", *networks)

@@ -14,9 +14,10 @@ from urllib.parse import quote
 
 import pytest
 
-from tests.system.daemon import _UnixConnection, running_daemon, wait_for
+from tests.system.daemon import _UnixConnection, running_daemon
 from tests.system.left import left_on_machine
 from tests.system.registry import USERS, ImageDirectory, layer_tar, registry
+from tests.waiting import wait_for
 
 pytestmark = pytest.mark.root
 

@@ -11,7 +11,8 @@ from pathlib import Path
 import pytest
 
 from tests.conformance.conftest import SERVE_HOSTNAME
-from tests.system.daemon import running_daemon, wait_for
+from tests.system.daemon import running_daemon
+from tests.waiting import wait_for
 
 pytestmark = pytest.mark.root
 

@@ -24,7 +24,7 @@ from docker.types import (
 from shoal.lab.image import busybox_archive
 from tests.conformance.conftest import SERVE_HOSTNAME
 from tests.conformance.replies.vectors import frames
-from tests.system.daemon import wait_for
+from tests.waiting import wait_for
 
 pytestmark = [
     pytest.mark.root,

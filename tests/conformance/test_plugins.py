@@ -12,8 +12,8 @@ import pytest
 
 from shoal.core.build.protobuf import Message
 from tests.doubles import plugin as program
-from tests.system.daemon import wait_for
 from tests.system.registry import registry
+from tests.waiting import wait_for
 
 pytestmark = pytest.mark.root
 

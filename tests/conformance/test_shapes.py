@@ -9,7 +9,7 @@ import pytest
 import yaml
 
 from tests.conformance.replies.vectors import find_replies
-from tests.system.daemon import wait_for
+from tests.waiting import wait_for
 
 replies = find_replies()
 description = replies.parent / "docker-api" / "v1.55.yaml" if replies is not None else None

@@ -11,7 +11,8 @@ import pytest
 
 from shoal import __version__
 from shoal.lab.image import busybox_archive
-from tests.system.daemon import running_daemon, wait_for
+from tests.system.daemon import running_daemon
+from tests.waiting import wait_for
 
 pytestmark = pytest.mark.root
 

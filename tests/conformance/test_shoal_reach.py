@@ -10,11 +10,12 @@ from pathlib import Path
 import pytest
 
 from tests.conformance.terminal import check_shell, on_terminal
-from tests.system.daemon import REPOSITORY, running_daemon, wait_for, write_shoal_program
+from tests.system.daemon import REPOSITORY, running_daemon, write_shoal_program
+from tests.waiting import wait_for
 
 pytestmark = pytest.mark.root
 
-SHOAL = (sys.executable, "-m", "shoal.cli.main")
+SHOAL = (sys.executable, "-m", "shoal.cli.start")
 
 
 @pytest.fixture(scope="module")
@@ -22,6 +23,8 @@ def daemon():
     with running_daemon() as daemon:
         daemon.import_busybox()
         daemon.shoal("swarm", "init", "--advertise-addr", "127.0.0.1")
+        # so that the tasks of one test's updates aren't in the next one's tables
+        daemon.docker("swarm", "update", "--task-history-limit", "1")
         daemon.shoal(
             "service", "create", "--quiet", "--name", "web", "--env", "COLOUR=red", "--stop-grace-period", "0s",
             "--no-resolve-image", "--update-monitor", "100ms", "busybox", "sleep", "1000",

@@ -12,8 +12,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.system.daemon import REPOSITORY, running_daemon, wait_for
+from tests.system.daemon import REPOSITORY, running_daemon
 from tests.system.swarm import create, init_swarm, running
+from tests.waiting import wait_for
 
 HERE = Path(__file__).parent
 TOLERANCE = 0.02

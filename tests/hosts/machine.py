@@ -22,6 +22,7 @@ from pathlib import Path
 
 from tests.hosts.image import Image
 from tests.system.free_ports import free_ports
+from tests.waiting import last_look
 
 BOOT_SECONDS = 900.0
 COMMAND_SECONDS = 1800.0
@@ -233,7 +234,8 @@ def wait_for(look: Callable[[], str], what: str, seconds: float) -> str:
     while True:
         if found := look():
             return found
-        assert time.monotonic() < deadline, f"not in {seconds:.0f} s: {what}"
+        if time.monotonic() > deadline:
+            return last_look(look, f"not in {seconds:.0f} s: {what}")
         time.sleep(POLL_SECONDS)
 
 

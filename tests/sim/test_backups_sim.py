@@ -18,7 +18,7 @@ MUTATIONS = {
 }
 
 
-@pytest.mark.parametrize("seed", [0, *(pytest.param(each, marks=pytest.mark.long) for each in range(1, LONG_SEEDS))])
+@pytest.mark.parametrize("seed", [0, *(pytest.param(each, marks=pytest.mark.search) for each in range(1, LONG_SEEDS))])
 def test_histories_obey_the_rules(seed: int) -> None:
     world = run(seed)
     assert not world.broken, f"python -m tests.sim.cluster.backups {seed}"

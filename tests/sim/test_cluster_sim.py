@@ -60,7 +60,7 @@ def test_mutation_is_caught(name: str) -> None:
     assert done.returncode == 0, done.stdout + done.stderr
 
 
-@pytest.mark.long
+@pytest.mark.search
 @pytest.mark.parametrize("block", range(LONG_BLOCKS))
 def test_more_seeds(block: int) -> None:
     outcomes = run_seeds(CI_FULL_SEEDS + block * LONG_FULL_SEEDS, LONG_FULL_SEEDS, is_light=False)

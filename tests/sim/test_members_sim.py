@@ -21,7 +21,7 @@ MUTATIONS = {
 }
 
 
-@pytest.mark.parametrize("seeds", [range(SEEDS), pytest.param(range(SEEDS, LONG_SEEDS), marks=pytest.mark.long)])
+@pytest.mark.parametrize("seeds", [range(SEEDS), pytest.param(range(SEEDS, LONG_SEEDS), marks=pytest.mark.search)])
 def test_histories_obey_the_rules(seeds) -> None:
     judged = set()
     # any change of the product can change what a seed brings about, so further seeds run until each rule was judged

@@ -35,7 +35,7 @@ def test_histories_obey_the_rules() -> None:
     assert check_seeds(range(SEEDS)) == set(RULES), "no rule is vacuous"
 
 
-@pytest.mark.long
+@pytest.mark.search
 def test_more_histories() -> None:
     check_seeds(range(SEEDS, LONG_SEEDS))
 

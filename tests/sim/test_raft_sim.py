@@ -67,7 +67,7 @@ def test_mutation_is_caught_in_time(name: str) -> None:
     assert first_seed_to_catch(name, MUTATIONS[name].max_seeds), f"{name} was not caught"
 
 
-@pytest.mark.long
+@pytest.mark.search
 @pytest.mark.parametrize("block", range(LONG_BLOCKS))
 def test_more_seeds(block: int) -> None:
     count = LONG_SEEDS // LONG_BLOCKS

@@ -105,7 +105,7 @@ def test_one_disturbance_breaks_no_rule(configuration):
     assert_sound(configuration, 1)
 
 
-@pytest.mark.long
+@pytest.mark.search
 @pytest.mark.parametrize("action", ACTIONS)
 @pytest.mark.parametrize("strategy", STRATEGIES)
 def test_the_published_bounds(strategy, action):

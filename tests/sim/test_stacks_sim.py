@@ -18,7 +18,7 @@ MUTATIONS = {
 }
 
 
-@pytest.mark.parametrize("seeds", [range(SEEDS), pytest.param(range(SEEDS, LONG_SEEDS), marks=pytest.mark.long)])
+@pytest.mark.parametrize("seeds", [range(SEEDS), pytest.param(range(SEEDS, LONG_SEEDS), marks=pytest.mark.search)])
 def test_histories_obey_the_rules(seeds: range) -> None:
     judged: set[str] = set()
     for seed in seeds:

@@ -1,6 +1,6 @@
 """Measures which branches of the pure decisions the unit and property tests take, and enforces the level.
 
-As a plugin of pytest it records into the directory SHOAL_BRANCHES; `python -m tests.suite.branches` then judges the records.
+As a plugin of pytest it records into the directory SHOAL_BRANCHES; `python -m tests.suite.branches` judges them.
 Other tests aren't measured: a branch that only a daemon or a simulation happens to take has no test of its own.
 """
 

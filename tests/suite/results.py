@@ -1,60 +1,79 @@
-"""`pytest --results=FILE` lets a long run finish in parts: it leaves out the modules that have passed in earlier ones.
+"""`pytest --results=DIRECTORY` lets a long run finish in parts: it leaves out the tests that have passed before.
 
-A module runs whole or not at all, since its tests may share a lab and build on each other. Each line of the file has
-the commit and the id of a test that has passed, teardown included. Failures go to a `.failures` file beside it at
-once, where pytest itself would only print them at the end.
+Each source tree has its own files there. `TREE.passed` lists the tests that have passed, teardown included.
+`TREE.failures` gets each failure at once, where pytest itself would only print it at the end. A test that has failed
+fails again without being run, until the tree changes: a second try must not hide a race.
 """
 
 from __future__ import annotations
 
-import subprocess
 from pathlib import Path
 
 import pytest
 
+from tests.suite.source_tree import tree_id
+
+HEADING = "== failed: "
+
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    parser.addoption("--results", type=Path, help="note each test that passes in this file, and skip finished modules")
+    parser.addoption("--results", type=Path, help="note results in this directory, and leave out tests that have one")
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    if path := config.getoption("results"):
-        config.pluginmanager.register(Results(path, is_worker=hasattr(config, "workerinput")))
+    if directory := config.getoption("results"):
+        config.pluginmanager.register(Results(directory.resolve(), config.rootpath, hasattr(config, "workerinput")))
 
 
 class Results:
     """With several processes, the workers leave tests out, and only their controller writes."""
 
-    def __init__(self, path: Path, is_worker: bool) -> None:
-        path.parent.mkdir(parents=True, exist_ok=True)
-        path.touch()
-        self._path, self._is_worker = path, is_worker
-        self._passed_earlier = {line.partition(" ")[2] for line in path.read_text().splitlines()}
+    def __init__(self, directory: Path, root: Path, is_worker: bool) -> None:
+        directory.mkdir(parents=True, exist_ok=True)
+        self._directory, self._root, self._is_worker = directory, root, is_worker
+        self._tree = tree_id(root, without=directory)
+        self._passed, self._failures = directory / f"{self._tree}.passed", directory / f"{self._tree}.failures"
+        self._passed_earlier = set(_lines(self._passed))
+        self._failed_earlier = {
+            each.removeprefix(HEADING) for each in _lines(self._failures) if each.startswith(HEADING)
+        }
         self._awaiting_teardown: set[str] = set()
-        words = ["git", "-C", Path(__file__).parent, "describe", "--always", "--dirty"]
-        self._commit = subprocess.run(words, capture_output=True, text=True, check=False).stdout.strip() or "unknown"
 
-    @pytest.hookimpl(trylast=True)
-    def pytest_collection_modifyitems(self, config: pytest.Config, items: list[pytest.Item]) -> None:
-        unfinished = {item.path for item in items if item.nodeid not in self._passed_earlier}
-        config.hook.pytest_deselected(items=[item for item in items if item.path not in unfinished])
-        items[:] = [item for item in items if item.path in unfinished]
+    @pytest.hookimpl(wrapper=True)
+    def pytest_collection_modifyitems(self, config: pytest.Config, items: list[pytest.Item]):
+        # after all other plugins, so that shards stay the same while results come in
+        yield
+        config.hook.pytest_deselected(items=[item for item in items if item.nodeid in self._passed_earlier])
+        items[:] = [item for item in items if item.nodeid not in self._passed_earlier]
+
+    @pytest.hookimpl(tryfirst=True)
+    def pytest_runtest_setup(self, item: pytest.Item) -> None:
+        if item.nodeid in self._failed_earlier:
+            pytest.fail(f"it has already failed with this source tree: see {self._failures}", pytrace=False)
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
-        if self._is_worker or report.skipped:
+        if self._is_worker or report.skipped or report.nodeid in self._failed_earlier:
             return
         if report.failed:
-            with self._path.with_suffix(".failures").open("a") as file:
-                print(f"== {self._commit} {report.nodeid}", report.longreprtext, report.capstdout, sep="\n", file=file)
+            with self._failures.open("a") as file:
+                sections = (text for _, text in report.sections)
+                print(HEADING + report.nodeid, report.longreprtext, *sections, sep="\n", file=file)
         elif report.when == "call":
             self._awaiting_teardown.add(report.nodeid)
         elif report.when == "teardown" and report.nodeid in self._awaiting_teardown:
-            with self._path.open("a") as file:
-                print(self._commit, report.nodeid, file=file)
+            with self._passed.open("a") as file:
+                file.write(f"{report.nodeid}\n")
 
     def pytest_sessionfinish(self, session: pytest.Session) -> None:
         if session.exitstatus == pytest.ExitCode.NO_TESTS_COLLECTED and self._passed_earlier:
             session.exitstatus = pytest.ExitCode.OK
 
     def pytest_terminal_summary(self, terminalreporter: pytest.TerminalReporter) -> None:
-        terminalreporter.write_line(f"{len(self._passed_earlier)} tests have passed in earlier parts: {self._path}")
+        terminalreporter.write_line(f"{len(self._passed_earlier)} tests have passed in earlier parts: {self._passed}")
+        if tree_id(self._root, without=self._directory) != self._tree:
+            self._passed.write_text("".join(f"{name}\n" for name in sorted(self._passed_earlier)))
+            terminalreporter.write_line("files have changed during this part, so its results don't count")
+
+
+def _lines(path: Path) -> list[str]:
+    return path.read_text().splitlines() if path.exists() else []

@@ -1,53 +1,49 @@
-"""A run with `--results` continues where an earlier one has stopped."""
+"""A run with `--results` continues an earlier one of the same source tree, and gives no test a second try."""
 
-from __future__ import annotations
-
-import os
 import subprocess
-import sys
-from pathlib import Path
 
 import pytest
 
-REPOSITORY = Path(__file__).resolve().parents[2]
-HEAD = """
+TESTS = """
 import os, pytest
 
 @pytest.fixture
 def lab():
     yield
-    assert not os.path.exists("fault")
+    assert not os.environ["FAULT"]
 
 @pytest.mark.parametrize("name", ["a b"])
-def test_first(name): ...
+def test_good(name): ...
+def test_call(): assert not os.environ["FAULT"]
+def test_teardown(lab): ...
+def test_skip(): os.environ["FAULT"] and pytest.skip("no etcd")
 """
-MODULES = {
-    "good": "",
-    "call": "def test_it(): assert not os.path.exists('fault')",
-    "teardown": "def test_it(lab): ...",
-    "skip": "def test_it(): os.path.exists('fault') and pytest.skip('no etcd')",
-}
 
 
-@pytest.mark.parametrize("flags", [(), ("-p", "xdist", "-n", "2")])
-def test_only_modules_that_have_passed_are_left_out(tmp_path, flags):
-    def run():
-        return subprocess.run(
-            [sys.executable, "-m", "pytest", "-p", "tests.suite.results", "--results=parts/long.txt", *flags],
-            cwd=tmp_path,
-            env=os.environ | {"PYTHONPATH": str(REPOSITORY), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"},
-            capture_output=True,
-            text=True,
-            check=False,
-        )
+@pytest.fixture(autouse=True)
+def checkout(tmp_path):
+    subprocess.run(["git", "init", "-q", tmp_path], check=True)
+    (tmp_path / ".gitignore").write_text("__pycache__\n.pytest_cache\n")
 
-    for name, text in MODULES.items():
-        (tmp_path / f"test_{name}.py").write_text(HEAD + text)
-    (tmp_path / "fault").touch()
-    assert "1 failed, 5 passed, 1 skipped, 1 error" in run().stdout
-    assert (tmp_path / "parts/long.failures").read_text().count("::test_it\n") == 2
-    (tmp_path / "fault").unlink()
-    assert " 6 passed" in run().stdout
+
+@pytest.mark.parametrize("flags", [(), ("-p", "xdist", "-n", "1")])
+def test_results_count_until_a_file_changes(tmp_path, run_pytest, flags):
+    def run(fault=""):
+        return run_pytest("results", "--results=parts", *flags, FAULT=fault)
+
+    (tmp_path / "test_some.py").write_text(TESTS)
+    assert "1 failed, 2 passed, 1 skipped, 1 error" in run("yes")
+    again = run()
+    assert all(text in again for text in (" 1 passed", " 2 errors", "has already failed", "exit code 1"))
+    (tmp_path / "uncommitted").touch()
+    assert " 4 passed" in run()
     last = run()
-    assert (last.returncode, "7 tests have passed in earlier parts" in last.stdout) == (0, True)
-    assert " passed in" not in last.stdout.splitlines()[-1]
+    assert all(text in last for text in ("4 tests have passed in earlier parts", "exit code 0"))
+    assert " 4 passed" not in last
+
+
+def test_nothing_counts_that_has_passed_while_files_changed(tmp_path, run_pytest):
+    (tmp_path / "test_some.py").write_text("def test_it(): open('edited', 'w').close()")
+    for _ in range(2):
+        assert " 1 passed" in run_pytest("results", "--results=parts")
+        (tmp_path / "edited").unlink()

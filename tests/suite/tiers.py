@@ -1,10 +1,18 @@
-"""Marks the tests that `scripts/test --quick` and `scripts/test` run. CI also runs all others that aren't `long`."""
+"""Sorts the tests into tiers. CI runs `default`, which is `scripts/test`, and `rest`; the others have marks."""
 
 from __future__ import annotations
 
+import os
+from pathlib import Path
+
 import pytest
 
-# One test with real daemons and containers for each feature that the README names, the slowest first.
+TIERS = ("default", "rest", "long", "search", "hosts")
+REAL_FOLDERS = ("tests/system/", "tests/conformance/", "tests/hosts/")
+QUICK_FOLDERS = ("unit/", "sim/decisions/", "sim/remedies/")
+_MODULES = pytest.StashKey[set[Path]]()
+
+# One test with real daemons and containers for each feature that the README names.
 FEATURES = {
     "no lost row in releases, rollbacks, drains and reboots": "system/chaos/test_drill.py::test_a_short_drill",
     "HTTPS": "system/routes/test_routes.py",
@@ -37,14 +45,42 @@ SLOW_UNITS = (
 )
 
 
+def is_quick(module: str) -> bool:
+    name = module.removeprefix("tests/")
+    return name.startswith(QUICK_FOLDERS) and not name.startswith(SLOW_UNITS)
+
+
+def may_be_default(module: str) -> bool:
+    return is_quick(module) or any(f"tests/{test}".startswith(module) for test in FEATURES.values())
+
+
+def tier_of(item: pytest.Item) -> str:
+    marks = {mark.name for mark in item.iter_markers()}
+    if marks & {"feature", "quick"}:
+        return "default"
+    return next((tier for tier in ("hosts", "search", "long") if tier in marks), "rest")
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    """`run.py` names the modules in a variable: as arguments, each would make pytest read its folder again."""
+    names = os.environ.get("SHOAL_TEST_MODULES", "").split()
+    # taken out of the environment only where tests run, so that a pytest which they start collects as usual
+    if not config.getoption("numprocesses", 0):
+        os.environ.pop("SHOAL_TEST_MODULES", None)
+    modules = [config.rootpath / name for name in names]
+    config.stash[_MODULES] = {path for module in modules for path in (module, *module.parents)}
+
+
+def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
+    wanted = config.stash[_MODULES]
+    return True if wanted and collection_path not in wanted else None
+
+
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    prefixes, ranks = tuple(FEATURES.values()), {}
+    features = tuple(f"tests/{test}" for test in FEATURES.values())
     for item in items:
-        name = item.nodeid.removeprefix("tests/")
-        if name.startswith(prefixes):
+        if item.nodeid.startswith(features):
             item.add_marker("feature")
-            ranks[item.path] = next(rank for rank, prefix in enumerate(prefixes) if name.startswith(prefix))
-        elif name.startswith("unit/") and not name.startswith(SLOW_UNITS) and not item.get_closest_marker("root"):
+        elif is_quick(item.nodeid) and not any(mark.name in ("root", "long") for mark in item.iter_markers()):
             item.add_marker("quick")
-    items.sort(key=lambda item: ranks.get(item.path, len(prefixes)))

@@ -18,35 +18,22 @@ import socket
 import subprocess
 import sys
 import tempfile
-import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from pathlib import Path
-from typing import IO, Any, TypeVar
+from typing import IO, Any
 
 from shoal.lab.image import busybox_archive
 from shoal.lib.disk.trees import remove_tree
+from tests.suite.admission import admitted
+from tests.suite.evidence import watched
 from tests.system.etcd.lab_etcd import etcd_on_loopback
 from tests.system.stores import current
+from tests.waiting import wait_for
 
 REPOSITORY = Path(__file__).resolve().parents[2]
 START_SECONDS = 30.0
 STOP_SECONDS = 30.0
 COMMAND_SECONDS = 90.0
-POLL_SECONDS = 0.05
-
-Result = TypeVar("Result")
-
-
-def wait_for(look: Callable[[], Result | None], what: str, seconds: float = 60.0) -> Result:
-    """Return the first true answer of `look`; fails with `what` and the last answer after `seconds`."""
-    deadline = time.monotonic() + seconds
-    while True:
-        found = look()
-        if found:
-            return found
-        if time.monotonic() > deadline:
-            raise AssertionError(f"not in {seconds:.0f} s: {what}; last seen: {found!r}")
-        time.sleep(POLL_SECONDS)
 
 
 class _UnixConnection(http.client.HTTPConnection):
@@ -63,7 +50,7 @@ class _UnixConnection(http.client.HTTPConnection):
 def write_shoal_program(directory: Path) -> Path:
     """Write a program `shoal` that runs this checkout's command; for the PATH of what a user would type."""
     program = directory / "shoal"
-    program.write_text(f'#!/bin/sh\nexec {sys.executable} -m shoal.cli.main "$@"\n')
+    program.write_text(f'#!/bin/sh\nexec {sys.executable} -m shoal.cli.start "$@"\n')
     program.chmod(0o755)
     return program
 
@@ -160,7 +147,7 @@ class RunningDaemon:
             env={**environment, "PYTHONPATH": str(REPOSITORY / "src")}, **keywords,
         )  # fmt: skip
         if check and done.returncode:
-            raise AssertionError(f"{command} ended with {done.returncode}:\n{done.stdout}{done.stderr}\n{self.log()}")
+            raise AssertionError(f"{command} ended with {done.returncode}:\n{done.stdout}{done.stderr}")
         return done
 
     def docker(self, *arguments: str, check: bool = True, **keywords: Any) -> subprocess.CompletedProcess[str]:
@@ -169,7 +156,7 @@ class RunningDaemon:
 
     def shoal(self, *arguments: str, check: bool = True, **keywords: Any) -> subprocess.CompletedProcess[str]:
         """Run the shoal command."""
-        return self.execute(sys.executable, "-m", "shoal.cli.main", *arguments, check=check, **keywords)
+        return self.execute(sys.executable, "-m", "shoal.cli.start", *arguments, check=check, **keywords)
 
     def request(self, method: str, path: str, body: Any = None, timeout: float = 30.0) -> tuple[int, Any]:
         """Ask the API; bytes are sent as a tar, all else as JSON. Returns status and decoded answer."""
@@ -229,7 +216,11 @@ def running_daemon(*flags: str, environment: Mapping[str, str] | None = None) ->
     subprocess.run(["ip", "netns", "add", netns], check=True)
     try:
         subprocess.run(["ip", "-n", netns, "link", "set", "lo", "up"], check=True)
-        with etcd_on_loopback(current().etcd_members, ["nsenter", f"--net=/run/netns/{netns}"]) as store_flags:
+        with (
+            etcd_on_loopback(current().etcd_members, ["nsenter", f"--net=/run/netns/{netns}"]) as store_flags,
+            admitted(1),
+            watched(root),
+        ):
             daemon = RunningDaemon(root, netns, (*flags, *store_flags), environment or {})
             try:
                 daemon.start()

@@ -17,12 +17,13 @@ from typing import Any
 
 from shoal.lab.lab import Lab, take_down
 from shoal.lab.node import LabNode
+from shoal.lab.state import DEFAULT_SCRATCH
 from shoal.model.base import replace
+from tests.suite.admission import admitted
+from tests.suite.evidence import watched
 from tests.system.etcd.lab_etcd import LabEtcd
 from tests.system.stores import current
 from tests.system.swarm import get
-
-LAST_LINES = 25
 
 
 @contextlib.contextmanager
@@ -58,8 +59,14 @@ def running_lab(
         if prepare is not None:
             prepare(Lab(name))
 
-    try:
-        lab = Lab.up(
+    with contextlib.ExitStack() as stack:
+        stack.callback(shutil.rmtree, scratch)
+        stack.enter_context(admitted(managers + workers))
+        stack.callback(take_down, name)
+        if etcd is not None:
+            stack.callback(etcd.stop)
+        stack.enter_context(watched(scratch))
+        yield Lab.up(
             managers=managers,
             workers=workers,
             name=name,
@@ -69,17 +76,18 @@ def running_lab(
             prepare=before_nodes,
             has_disks=has_disks,
         )
-        yield lab
-    except BaseException:
-        for log in sorted(scratch.glob("*/shoald.log")):
-            lines = log.read_text(errors="replace").splitlines()[-LAST_LINES:]
-            print(f"--- {log.parent.name}", *lines, sep="\n")
-        raise
-    finally:
-        if etcd is not None:
-            etcd.stop()
-        take_down(name)
-        shutil.rmtree(scratch)
+
+
+@contextlib.contextmanager
+def name_for_lab(nodes: int, scratch: Path | None = None) -> Iterator[str]:
+    """Make room for a lab that the test starts itself, and take away what is left of it."""
+    name = f"t{secrets.token_hex(4)}"
+    with admitted(nodes):
+        try:
+            with watched(scratch or DEFAULT_SCRATCH / f"shoal-lab-{name}"):
+                yield name
+        finally:
+            take_down(name)
 
 
 def node_id(node: LabNode) -> str:

@@ -24,6 +24,10 @@ def left_on_machine(daemon_id, root):
     return [*cgroups, *mounts, *processes_with(str(root))]
 
 
+def cgroups_named(name):
+    return [Path(parent, name) for parent, names, _ in os.walk("/sys/fs/cgroup") if name in names]
+
+
 def processes_with(text):
     """Return the processes that have `text` on their command line."""
     found = []

@@ -13,7 +13,7 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
-from tests.system.daemon import wait_for
+from tests.waiting import wait_for
 from tests.zstd import zstd
 
 # bcrypt of the password "secret"

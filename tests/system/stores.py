@@ -33,7 +33,6 @@ EVERY_STORE: dict[str, bool] = {
     "test_long_off.py::test_it_elects_a_leader_and_takes_its_workers_back": False,
     "test_many_nodes.py::test_three_managers_and_a_worker": False,
     "test_many_nodes.py::test_promotion_demotion_and_leaving": True,
-    "test_many_nodes.py::test_a_dead_worker_is_replaced": False,
     "test_many_nodes.py::test_autolock": False,
     "test_many_nodes.py::test_a_manager_that_was_down_while_the_unlock_key_was_rotated": False,
     "test_many_nodes.py::test_what_is_refused": False,

@@ -7,7 +7,6 @@ and clean up, is in comments that begin with `<!-- test`.
 import json
 import os
 import re
-import secrets
 import shlex
 import shutil
 import subprocess
@@ -15,10 +14,9 @@ from pathlib import Path
 
 import pytest
 
-from shoal.lab.lab import take_down
 from tests.doubles.buildkit import path_with_buildkitd
 from tests.system.daemon import REPOSITORY, running_daemon, write_shoal_program
-from tests.system.lab import running_lab
+from tests.system.lab import name_for_lab, running_lab
 
 pytestmark = pytest.mark.root
 
@@ -78,11 +76,8 @@ def run_page(tmp_path):
 
 
 def test_the_tutorial(run_page):
-    name = f"d{secrets.token_hex(4)}"
-    try:
+    with name_for_lab(nodes=5) as name:
         run_page(DOCS / "tutorial" / "swarm.md", SHOAL_LAB=name)
-    finally:
-        take_down(name)
 
 
 @pytest.mark.long
@@ -92,11 +87,8 @@ def test_the_lab_tutorial(run_page):
     lines = ["set -o pipefail", STEP]
     for command, output in re.findall(r"^\$ (.*)\n(?=(.*))", page.read_text(), re.MULTILINE):
         lines.append(f"step {int('Error response' in output)} {shlex.quote(command)}")
-    name = f"d{secrets.token_hex(4)}"
-    try:
+    with name_for_lab(nodes=5) as name:
         run_page(page, "\n".join(lines), SHOAL_LAB=name)
-    finally:
-        take_down(name)
 
 
 def test_autolock(run_page):
@@ -159,12 +151,12 @@ def test_how_to(name, run_page, lab):
     run_page(DOCS / "how-to" / f"{name}.md", DOCKER_HOST=lab.node("m1").host, SHOAL_LAB=lab.name)
 
 
-def test_how_to_lose_a_majority_and_all(run_page, lab, tmp_path):
-    """The last two: what they leave of the lab is one manager of a restored swarm."""
-    place = {"DOCKER_HOST": lab.node("m1").host, "SHOAL_LAB": lab.name}
-    run_page(DOCS / "how-to" / "recover-from-lost-quorum.md", **place)
-    shutil.rmtree(tmp_path / "work")
-    run_page(DOCS / "how-to" / "back-up-and-restore.md", **place)
+def test_how_to_lose_a_majority_and_all(run_page, tmp_path):
+    with running_lab(managers=3, workers=0) as lab:
+        place = {"DOCKER_HOST": lab.node("m1").host, "SHOAL_LAB": lab.name}
+        run_page(DOCS / "how-to" / "recover-from-lost-quorum.md", **place)
+        shutil.rmtree(tmp_path / "work")
+        run_page(DOCS / "how-to" / "back-up-and-restore.md", **place)
 
 
 def test_the_chinese_tutorial_runs_the_same_commands():

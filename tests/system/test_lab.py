@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import os
-import secrets
-import shutil
 import signal
 import subprocess
 import sys
@@ -16,14 +14,14 @@ import pytest
 
 from shoal.errors import Conflict, NotFound
 from shoal.lab.kernel import cgroups_of
-from shoal.lab.lab import Lab, take_down
+from shoal.lab.lab import Lab
 from shoal.lab.node import LabNode, python_environment
 from shoal.lab.processes import identify, is_running
 from shoal.lab.state import ROOT
-from tests.system.daemon import wait_for
-from tests.system.lab import node_id, nodes, running_lab
+from tests.system.lab import name_for_lab, node_id, nodes, running_lab
 from tests.system.left import processes_with
 from tests.system.swarm import create, get, running
+from tests.waiting import wait_for
 
 pytestmark = pytest.mark.root
 
@@ -83,12 +81,8 @@ def left_of(name: str, scratch: Path) -> list[str]:
 @pytest.fixture
 def place() -> Iterator[tuple[str, Path]]:
     """A name and a directory for a lab, which is taken away at the end if the test has not done so."""
-    name, scratch = f"t{secrets.token_hex(4)}", Path(tempfile.mkdtemp(prefix="shoal-lab-"))
-    try:
-        yield name, scratch
-    finally:
-        take_down(name)
-        shutil.rmtree(scratch)
+    with tempfile.TemporaryDirectory(prefix="shoal-lab-") as scratch, name_for_lab(5, Path(scratch)) as name:
+        yield name, Path(scratch)
 
 
 def test_a_lab_is_made_completed_grown_and_taken_away(place):

@@ -14,9 +14,9 @@ from pathlib import Path
 import pytest
 
 from shoal.lab.node import LabNode
-from tests.system.daemon import wait_for
 from tests.system.lab import node_id, nodes, running_lab
 from tests.system.swarm import get, running
+from tests.waiting import wait_for
 
 pytestmark = pytest.mark.root
 

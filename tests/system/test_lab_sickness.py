@@ -12,8 +12,8 @@ import pytest
 
 from shoal.lab import kernel
 from shoal.lab.lab import Lab
-from tests.system.daemon import wait_for
 from tests.system.lab import running_lab
+from tests.waiting import wait_for
 
 pytestmark = pytest.mark.root
 

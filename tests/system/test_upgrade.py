@@ -12,10 +12,11 @@ import pytest
 from shoal import __version__
 from shoal.lab.node import LabNode
 from tests.system.asking import asking
-from tests.system.daemon import REPOSITORY, wait_for
+from tests.system.daemon import REPOSITORY
 from tests.system.lab import node_id, nodes, running_lab
 from tests.system.releases import BEFORE_BACKUPS, BEFORE_STAMPS, OLDEST, PREVIOUS, all_are_well, source_of, upgrade
 from tests.system.swarm import create, get, running
+from tests.waiting import wait_for
 
 pytestmark = pytest.mark.root
 

@@ -14,7 +14,7 @@ import pytest
 from shoal.network.namespace_files import BOUND
 from tests.conformance.conftest import SERVE_HOSTNAME
 from tests.conformance.terminal import on_terminal
-from tests.system.daemon import wait_for
+from tests.waiting import wait_for
 
 pytestmark = pytest.mark.root
 

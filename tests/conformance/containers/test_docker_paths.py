@@ -5,7 +5,8 @@ import json
 import pytest
 
 from tests.conformance.test_plugins import plugin_pid, write_plugin
-from tests.system.daemon import running_daemon, wait_for
+from tests.system.daemon import running_daemon
+from tests.waiting import wait_for
 
 pytestmark = pytest.mark.root
 

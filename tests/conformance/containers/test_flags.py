@@ -5,11 +5,11 @@ from __future__ import annotations
 import json
 import os
 import signal
-from pathlib import Path
 
 import pytest
 
-from tests.system.daemon import wait_for
+from tests.system.left import cgroups_named
+from tests.waiting import wait_for
 
 pytestmark = pytest.mark.root
 
@@ -133,7 +133,7 @@ def test_cgroup_flags(daemon):
         assert f":{parent}/" in output(daemon, "--cgroup-parent", parent, *group)
     finally:
         # as with Docker, it stays
-        for left in Path("/sys/fs/cgroup").glob(f"**{parent}"):
+        for left in cgroups_named(parent[1:]):
             left.rmdir()
     assert "/shoal-" not in output(daemon, "--cgroupns", "private", *group)
     write = ("busybox", "sh", "-c", "touch /sys/fs/cgroup/*/x 2>&1; mkdir /sys/fs/cgroup/pids/mine && echo made")

@@ -14,7 +14,7 @@ import msgspec
 import pytest
 
 from shoal.network.kernel import namespace
-from tests.system.daemon import wait_for
+from tests.waiting import wait_for
 
 pytestmark = pytest.mark.root
 

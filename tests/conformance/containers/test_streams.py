@@ -22,7 +22,7 @@ from docker.types import RestartPolicy
 from docker.utils.socket import frames_iter
 
 from tests.conformance.terminal import check_shell, on_terminal
-from tests.system.daemon import wait_for
+from tests.waiting import wait_for
 
 pytestmark = pytest.mark.root
 
@@ -442,6 +442,8 @@ def test_the_daemon_starts_anew_while_streams_are_open(daemon, sleeper):
     assert "sleep 5432" in table
     assert "cat" not in table
     assert daemon.docker("exec", sleeper, "echo", "on").stdout == "on\n"
+    (pid,) = (row.split()[0] for row in table.splitlines() if "sleep 5432" in row)
+    os.kill(int(pid), 9)
 
 
 def test_a_program_that_ends_no_line_is_not_held_up(daemon):

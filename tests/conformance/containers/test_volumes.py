@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.system.daemon import wait_for
+from tests.waiting import wait_for
 
 pytestmark = pytest.mark.root
 

@@ -25,8 +25,9 @@ from shoal.builder.http2 import Connection
 from shoal.core.build.control import SERVICE
 from shoal.lib.supervise import cancel_and_wait
 from tests.doubles.buildkit import path_with_buildkitd
-from tests.system.daemon import RunningDaemon, running_daemon, wait_for
+from tests.system.daemon import RunningDaemon, running_daemon
 from tests.system.left import left_on_machine
+from tests.waiting import wait_for
 
 pytestmark = pytest.mark.root
 

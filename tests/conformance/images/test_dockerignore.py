@@ -14,7 +14,7 @@ import threading
 import pytest
 
 from shoal.cli.stacks.build_context import included, read_rules
-from tests.system.daemon import wait_for
+from tests.waiting import wait_for
 
 pytestmark = pytest.mark.root
 NAMES = ["a", "b", "ab", "a.js", ".env", "a b", "ü", "a+", "[a]", "#a", "A"]

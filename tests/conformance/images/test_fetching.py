@@ -9,7 +9,7 @@ import sys
 import pytest
 
 from shoal.lab.image import busybox_archive
-from tests.system.daemon import wait_for
+from tests.waiting import wait_for
 
 pytestmark = pytest.mark.root
 

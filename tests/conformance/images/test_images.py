@@ -11,8 +11,8 @@ import docker as docker_py
 import pytest
 
 from shoal.lab.image import busybox_archive
-from tests.system.daemon import wait_for
 from tests.system.registry import USERS, ImageDirectory, layer_tar, registry
+from tests.waiting import wait_for
 
 pytestmark = pytest.mark.root
 
@@ -66,6 +66,7 @@ def test_credentials(daemon, docker, place, busybox):
     descriptor = place.image([(busybox, "gzip")])
     place.send(descriptor, "private:1")
     name = f"{place.address}/private"
+    docker("logout", place.address)
     assert "no basic auth credentials" in docker("pull", f"{name}:1", check=False)
     refused = log_in(daemon, place, "wrong")
     assert (refused.returncode, "401 Unauthorized" in refused.stderr) == (1, True), refused.stderr

@@ -11,8 +11,9 @@ import sys
 import pytest
 
 from shoal.lab.image import busybox_archive
-from tests.system.daemon import running_daemon, wait_for
+from tests.system.daemon import running_daemon
 from tests.system.registry import ImageDirectory, layer_tar, registry
+from tests.waiting import wait_for
 
 pytestmark = pytest.mark.root
 

@@ -7,8 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.system.daemon import running_daemon, wait_for
+from tests.system.daemon import running_daemon
 from tests.system.left import left_on_machine
+from tests.waiting import wait_for
 
 pytestmark = pytest.mark.root
 

@@ -4,10 +4,11 @@ import json
 
 import pytest
 
-from tests.system.daemon import running_daemon, wait_for
+from tests.system.daemon import running_daemon
 from tests.system.left import left_on_machine
+from tests.waiting import wait_for
 
-pytestmark = pytest.mark.root
+pytestmark = [pytest.mark.root, pytest.mark.usefixtures("without_leftovers")]
 
 
 @pytest.fixture(scope="module")
@@ -185,6 +186,8 @@ def test_ipv6_works_at_once_on_every_interface(daemon):
 
 def test_options_of_one_link(daemon):
     docker, option = daemon.docker, "com.docker.network.endpoint"
+    docker("network", "create", "back")
+    docker("network", "create", "--subnet", "10.77.0.0/24", "--internal", "sealed")
     sysctls = f"driver-opt={option}.sysctls=net.ipv4.conf.IFNAME.log_martians=1"
     network = f'name=sealed,driver-opt={option}.ifname=inner,"{sysctls}"'
     run(daemon, "named", "--network", network, "busybox", "sleep", "1000")
@@ -204,6 +207,11 @@ def test_options_of_one_link(daemon):
 
 
 def test_they_outlive_the_daemon_and_a_swarm(daemon):
+    daemon.docker("network", "create", "back")
+    daemon.docker("network", "create", "--internal", "sealed")
+    run(daemon, "web", "--network", "back", "-p", "8099:80", "busybox", "httpd", "-f")
+    run(daemon, "client", "--network", "back", "busybox", "sleep", "1000")
+    run(daemon, "vault", "--network", "sealed", "busybox", "sleep", "1000")
     address = daemon.docker("inspect", "-f", "{{.NetworkSettings.Networks.back.IPAddress}}", "web").stdout
     daemon.kill()
     daemon.start()

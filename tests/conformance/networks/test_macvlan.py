@@ -5,10 +5,11 @@ import subprocess
 
 import pytest
 
-from tests.system.daemon import running_daemon, wait_for
+from tests.system.daemon import running_daemon
 from tests.system.left import left_on_machine
+from tests.waiting import wait_for
 
-pytestmark = pytest.mark.root
+pytestmark = [pytest.mark.root, pytest.mark.usefixtures("without_leftovers")]
 
 RANGE = ("--subnet", "10.88.0.0/24", "--ip-range", "10.88.0.128/25")
 SUBNET = (*RANGE, "--gateway", "10.88.0.1", "--aux-address", "printer=10.88.0.9")
@@ -77,6 +78,7 @@ def test_a_container_is_on_the_link_itself(daemon):
 
 def test_a_container_on_a_bridge_as_well_answers_on_both(daemon):
     docker = daemon.docker
+    docker("network", "create", "-d", "macvlan", *SUBNET, *SUBNET_6, "-o", "parent=lan0", "lan")
     docker("network", "create", "back")
     serve = ("busybox", "httpd", "-f", "-p", "80", "-h", "/www")
     docker("run", "-d", "--stop-timeout", "0", "--network", "lan", "-p", "8088:80", "--name", "both", *serve)
@@ -101,6 +103,7 @@ def test_a_container_on_a_bridge_as_well_answers_on_both(daemon):
 def test_one_without_a_parent_leads_nowhere(daemon):
     docker = daemon.docker
     docker("network", "create", "-d", "macvlan", "island")
+    docker("network", "create", "back")
     for name in ("robin", "friday"):
         docker("run", "-d", "--stop-timeout", "0", "--network", "island", "--name", name, "busybox", "sleep", "1000")
     assert reaches(daemon, "robin", "friday")
@@ -110,8 +113,6 @@ def test_one_without_a_parent_leads_nowhere(daemon):
     assert "default via 172." in docker("exec", "robin", "ip", "route").stdout
     docker("network", "disconnect", "back", "robin")
     assert "default" not in docker("exec", "robin", "ip", "route").stdout
-    docker("rm", "-f", "robin", "friday", "one", "two", "both")
-    docker("network", "rm", "island", "lan", "back")
 
 
 def test_a_network_of_the_swarm_that_each_node_makes(daemon):

@@ -10,7 +10,7 @@ import pytest
 
 from tests.conformance.test_plugins import plugin_pid, write_plugin
 from tests.doubles import network_plugin
-from tests.system.daemon import wait_for
+from tests.waiting import wait_for
 
 pytestmark = pytest.mark.root
 

@@ -33,10 +33,13 @@ def daemon(tmp_path_factory):
         assert left_on_machine(daemon_id, daemon.root) == []
 
 
-def test_subnets_and_ports(daemon):
+@pytest.fixture
+def server(daemon, without_leftovers):
+    daemon.docker("run", "-d", "--name", "server", "-p", "8095:80", "busybox", "httpd", "-f")
+
+
+def test_subnets_and_ports(daemon, server):
     docker = daemon.docker
-    serve = ("run", "-d", "--stop-timeout", "0", "busybox", "httpd", "-f")
-    docker(*serve[:2], "--name", "server", "-p", "8095:80", *serve[2:])
     assert docker("port", "server").stdout == "80/tcp -> 127.0.0.1:8095\n"
     link = docker("exec", "server", "ip", "addr", "show", "eth0").stdout
     assert "inet 10.71.7." in link
@@ -49,13 +52,12 @@ def test_subnets_and_ports(daemon):
     docker("network", "rm", "small")
 
 
-def test_containers_reach_each_other_by_links_only(daemon):
+def test_containers_reach_each_other_by_links_only(daemon, server):
     docker = daemon.docker
     address = docker("inspect", "-f", "{{.NetworkSettings.Networks.bridge.IPAddress}}", "server").stdout.strip()
     ask = ("busybox", "sh", "-c", f"printf 'GET / HTTP/1.0\\r\\n\\r\\n' | timeout 2 nc {address} 80")
     assert docker("run", "--rm", *ask, check=False).stdout == ""
     assert docker("run", "--rm", "--link", "server", *ask, check=False).stdout.startswith("HTTP/1")
-    docker("rm", "-f", "server")
 
 
 @pytest.fixture

@@ -16,7 +16,7 @@ import pytest
 from shoal.lab.image import busybox_archive
 from shoal.lib.units import parse_time_ns
 from tests.conformance.test_docker_command import LOCAL, REPLICAS, container_of, create, shown, states
-from tests.system.daemon import wait_for
+from tests.waiting import wait_for
 
 pytestmark = pytest.mark.root
 

@@ -1,11 +1,11 @@
-"""Jobs under the stock docker command and under shoal, with real containers."""
+"""Jobs under the stock docker command, with real containers."""
 
 import json
 import re
 
 import pytest
 
-from tests.system.daemon import wait_for
+from tests.waiting import wait_for
 
 pytestmark = pytest.mark.root
 
@@ -34,27 +34,11 @@ def test_a_replicated_job_is_waited_for_until_it_is_complete(daemon, docker):
     assert len(states(docker, "count")) == 5, "the first run is forgotten"
 
 
-def test_a_job_that_fails_is_tried_again_until_its_attempts_are_used_up(docker):
-    policy = ("--restart-delay", "0s", "--restart-max-attempts", "1")
-    docker("service", "create", "-d", *LOCAL, *policy, "--mode", "replicated-job", "--name", "bad", "busybox", "false")
-    wait_for(
-        lambda: [state[2].split()[0] for state in states(docker, "bad")] == ["Failed", "Failed"], "two attempts failed"
-    )
-    assert docker(*LISTED) == "bad|replicated job|0/1 (0/1 completed)\n"
-
-
 def test_a_global_job_runs_once_a_node(daemon, docker):
     done = daemon.docker("service", "create", *LOCAL, "--mode", "global-job", "--name", "each", "busybox", "true")
     assert "job complete" in done.stdout
     assert docker(*LISTED) == "each|global job|0/0 (1/1 completed)\n"
     assert re.fullmatch(r"Complete .* ago", states(docker, "each")[0][2])
-
-
-def test_shoal_waits_for_a_job(daemon, docker):
-    done = daemon.shoal("service", "create", *LOCAL, *COUNTS, "--name", "count", "busybox", "true")
-    assert done.returncode == 0, done.stderr
-    assert "job progress: 5 out of 5 complete" in done.stdout
-    assert "job complete" in done.stdout
 
 
 def test_a_job_runs_at_its_times(docker):

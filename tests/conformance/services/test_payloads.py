@@ -9,7 +9,8 @@ import subprocess
 import pytest
 
 from tests.conformance.test_docker_command import LOCAL, container_of, create, states, wait_until_updated
-from tests.system.daemon import running_daemon, wait_for
+from tests.system.daemon import running_daemon
+from tests.waiting import wait_for
 
 pytestmark = pytest.mark.root
 

@@ -6,7 +6,8 @@ from pathlib import Path
 import pytest
 
 from tests.conformance.test_docker_command import LOCAL
-from tests.system.daemon import running_daemon, wait_for
+from tests.system.daemon import running_daemon
+from tests.waiting import wait_for
 
 pytestmark = pytest.mark.root
 

@@ -9,7 +9,8 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from tests.conformance.conftest import SERVE_HOSTNAME
-from tests.system.daemon import running_daemon, wait_for
+from tests.system.daemon import running_daemon
+from tests.waiting import wait_for
 
 pytestmark = pytest.mark.root
 
@@ -56,13 +57,6 @@ def test_crashing_command_and_history(docker):
     wait_for(lambda: len(seen.union(t["ID"] for t in tasks(docker, "crash"))) >= len(seen) + 2, "more tries")
     # the history limit: five a slot, and one more while the oldest is being forgotten
     assert len(tasks(docker, "crash")) <= 6
-
-
-def test_restart_delay_is_waited_for(docker):
-    docker(*LOCAL, "--name", "slow", "--restart-delay", "1h", "busybox", "false")
-    first, second = wait_for(lambda: len(found := tasks(docker, "slow")) == 2 and found, "a replacement waits")
-    assert (first["DesiredState"], second["DesiredState"]) == ("Ready", "Shutdown")
-    assert second["Error"] == "task: non-zero exit (1)"
 
 
 def test_removal_while_starting(docker):

@@ -5,7 +5,7 @@ import json
 import pytest
 
 from tests.system.asking import asking
-from tests.system.daemon import wait_for
+from tests.waiting import wait_for
 
 pytestmark = pytest.mark.root
 

@@ -11,7 +11,7 @@ calls = itertools.count()
 
 
 def count(frame, event, _argument):
-    if event == "call" and frame.f_globals.get("__name__", "").startswith("shoal."):
+    if event == "call" and (frame.f_globals.get("__name__") or "").startswith("shoal."):
         next(calls)
 
 

@@ -21,6 +21,7 @@ from tests.sim.rollouts import rules
 from tests.sim.rollouts.configurations import Configuration, all_configurations
 from tests.sim.rollouts.events import Events
 from tests.sim.rollouts.world import World
+from tests.suite.source_tree import tree_id
 
 
 @dataclass
@@ -106,10 +107,11 @@ def main() -> int:
     parser.add_argument("--results", type=Path)
     given = parser.parse_args()
     passed = given.results.read_text().splitlines() if given.results and given.results.exists() else []
+    tree = f"{tree_id(without=given.results)} " if given.results else ""
     state_count = broken_count = 0
     for configuration in all_configurations():
         disturbances = configuration.max_disturbances if given.disturbances is None else given.disturbances
-        name = f"{configuration} with {disturbances}:"
+        name = f"{tree}{configuration} with {disturbances}:"
         is_chosen = any(fnmatch.fnmatch(str(configuration), pattern) for pattern in given.patterns)
         if not is_chosen or any(line.startswith(name) for line in passed):
             continue

@@ -15,7 +15,8 @@ import pytest
 
 from shoal.lab.lab import Lab
 from shoal.lab.node import LabNode
-from tests.system.daemon import REPOSITORY, wait_for
+from tests.system.daemon import REPOSITORY
+from tests.waiting import wait_for
 
 # the same in every lab, like the name of a real server
 ADDRESS = "203.0.113.9"

@@ -13,7 +13,6 @@ from unittest import mock
 import pytest
 
 from shoal.lab.node import LabNode
-from tests.system.daemon import wait_for
 from tests.system.lab import running_lab
 from tests.system.volumes.ledger import (
     QUICK,
@@ -25,6 +24,7 @@ from tests.system.volumes.ledger import (
     task_of,
     wait_for_log,
 )
+from tests.waiting import wait_for
 
 pytestmark = [pytest.mark.root, pytest.mark.long]
 

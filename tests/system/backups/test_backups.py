@@ -12,7 +12,6 @@ import pytest
 
 from shoal.lab.lab import Lab
 from tests.system.backups.storage import Storage, needs_storage
-from tests.system.daemon import wait_for
 from tests.system.lab import running_lab
 from tests.system.releases import all_are_well
 from tests.system.swarm import get
@@ -26,6 +25,7 @@ from tests.system.volumes.ledger import (
     task_of,
     wait_for_log,
 )
+from tests.waiting import wait_for
 
 pytestmark = [pytest.mark.root, pytest.mark.long]
 ON_W1 = ("--constraint", "node.hostname==w1")

@@ -6,11 +6,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.system.daemon import wait_for
 from tests.system.lab import running_lab
 from tests.system.releases import WITH_BACKUPS, all_are_well, source_of, upgrade
 from tests.system.test_upgrade import shoal_of_today
 from tests.system.volumes.ledger import create_db, create_repository, files_of, task_of
+from tests.waiting import wait_for
 
 pytestmark = [pytest.mark.root, pytest.mark.long]
 

@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.system.daemon import wait_for
 from tests.system.lab import running_lab
 from tests.system.releases import all_are_well, source_of, upgrade
 from tests.system.volumes.ledger import create_db, create_repository, files_of, refusal
+from tests.waiting import wait_for
 
 pytestmark = [pytest.mark.root, pytest.mark.long]
 WITHOUT_REHEARSALS = "6c2896be"

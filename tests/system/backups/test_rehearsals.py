@@ -13,10 +13,10 @@ import pytest
 from shoal.agent.backups.scratch_containers import UNDECLARED_LISTEN_SECONDS
 from shoal.lab.lab import Lab
 from shoal.lab.node import LabNode
-from tests.system.daemon import wait_for
 from tests.system.lab import running_lab
 from tests.system.swarm import get
 from tests.system.volumes.ledger import create_db, create_repository, files_of, findings, refusal, task_of
+from tests.waiting import wait_for
 
 pytestmark = [pytest.mark.root, pytest.mark.long]
 HEALTHY = ("--health-cmd", "test -e /data/log", "--health-interval", "500ms")

@@ -15,7 +15,7 @@ from tests.system.chaos.witness.outages import OUTAGE_SECONDS, Outage, outages
 from tests.system.chaos.witness.rules import is_back
 from tests.system.chaos.witness.timeline import TOLERANCE_SECONDS, read_timeline, untrue_timeline
 from tests.system.chaos.witness.visitor import SITE, read_news, requests_per_round
-from tests.system.daemon import wait_for
+from tests.waiting import wait_for
 
 REST_SECONDS = 120.0
 SITE_SECONDS = 60.0

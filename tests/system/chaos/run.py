@@ -22,6 +22,7 @@ from functools import partial
 from pathlib import Path
 
 from shoal.lib.files import write_stream
+from tests.suite.source_tree import tree_id
 from tests.system.chaos.drill import ANY, PROJECT_STEP_NAMES, STEP_NAMES, STEPS_PER_SAMPLE, Result, run_drill
 from tests.system.chaos.recipe import RECIPE_STEPS
 from tests.system.chaos.replicated import REPLICATED_STEPS
@@ -57,7 +58,7 @@ def replay(setup: Setup, script: Path) -> None:
 
 
 def run_unless_passed(setup: Setup, plan: list[str], records: Path, keeps_going: bool) -> Result:
-    passed = records / "passed.pickle"
+    passed = records / f"passed-{tree_id(without=records.parent)}.pickle"
     if passed.exists():
         *asked, result = pickle.loads(passed.read_bytes())
         if asked == [setup, plan]:

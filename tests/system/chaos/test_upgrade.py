@@ -14,9 +14,10 @@ from tests.system.chaos.steps.opening import import_images, run_plain_containers
 from tests.system.chaos.witness.evidence import Evidence, Period
 from tests.system.chaos.witness.rules import judge
 from tests.system.chaos.witness.visitor import AUTHORITY, read_news
-from tests.system.daemon import wait_for, write_shoal_program
+from tests.system.daemon import write_shoal_program
 from tests.system.releases import PREVIOUS, upgrade
 from tests.system.test_upgrade import leader_of
+from tests.waiting import wait_for
 
 pytestmark = [pytest.mark.root, pytest.mark.long]
 

@@ -12,9 +12,10 @@ from tests.system.chaos.replicated import DEPLOY, prepare_shop
 from tests.system.chaos.stage import Setup, Stage, running_stage
 from tests.system.chaos.witness.evidence import Evidence, Period, Request
 from tests.system.chaos.witness.visitor import AUTHORITY, read_news
-from tests.system.daemon import wait_for, write_shoal_program
+from tests.system.daemon import write_shoal_program
 from tests.system.releases import BEFORE_STAMPS, PREVIOUS, upgrade
 from tests.system.test_upgrade import leader_of
+from tests.waiting import wait_for
 
 pytestmark = [pytest.mark.root, pytest.mark.long]
 

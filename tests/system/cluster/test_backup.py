@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from tests.system.cluster.test_many_nodes import running_swarm
-from tests.system.daemon import wait_for
 from tests.system.lab import node_id, nodes
 from tests.system.swarm import create, get, running
+from tests.waiting import wait_for
 
 pytestmark = pytest.mark.root
 

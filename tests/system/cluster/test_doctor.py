@@ -18,9 +18,9 @@ from shoal.lab.lab import Lab
 from shoal.lab.node import LabNode
 from shoal.network.settings import NetworkSettings
 from shoal.network.wireguard.link import find_implementation
-from tests.system.daemon import wait_for
 from tests.system.lab import running_lab
 from tests.system.swarm import get, running
+from tests.waiting import wait_for
 
 pytestmark = pytest.mark.root
 

@@ -14,9 +14,10 @@ import pytest
 
 from shoal.engine.images.task_images import disk_use_of
 from shoal.lab.image import busybox_archive
-from tests.system.daemon import RunningDaemon, running_daemon, wait_for
+from tests.system.daemon import RunningDaemon, running_daemon
 from tests.system.registry import ImageDirectory, layer_tar, registry
 from tests.system.swarm import get, init_swarm, running
+from tests.waiting import wait_for
 
 pytestmark = pytest.mark.root
 

@@ -6,7 +6,8 @@ import subprocess
 
 import pytest
 
-from tests.system.daemon import RunningDaemon, running_daemon, wait_for
+from tests.system.daemon import RunningDaemon, running_daemon
+from tests.waiting import wait_for
 
 pytestmark = pytest.mark.root
 

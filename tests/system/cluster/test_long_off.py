@@ -6,9 +6,9 @@ import pytest
 
 from shoal.ca.root import Subject, create_root, make_request, sign_request
 from shoal.model.states import Role
-from tests.system.daemon import wait_for
 from tests.system.lab import running_lab
 from tests.system.swarm import create, get, running
+from tests.waiting import wait_for
 
 pytestmark = pytest.mark.root
 

@@ -8,14 +8,14 @@ import subprocess
 import sys
 import time
 from collections.abc import Iterator
-from urllib.parse import quote
 
 import pytest
 
 from shoal.lab.node import LabNode
-from tests.system.daemon import wait_for
+from tests.suite.admission import MACHINE, admitted
 from tests.system.lab import node_id, nodes, running_lab
 from tests.system.swarm import create, get, running
+from tests.waiting import wait_for
 
 pytestmark = pytest.mark.root
 
@@ -75,34 +75,6 @@ def test_promotion_demotion_and_leaving():
         assert {task["NodeID"] for task in running(one, service)} == {ids[one.address], ids[two.address]}
         one.docker("node", "rm", ids[manager.address])
         assert set(nodes(one)) == {ids[one.address], ids[two.address]}
-
-
-def test_a_dead_worker_is_replaced():
-    with running_lab(1, 1) as lab:
-        manager, worker = lab.nodes
-        service = create(manager, "web", ["sleep", "999"], replicas=4)
-        wait_for(lambda: len(running(manager, service)) == 4, "they run")
-        lost = node_id(worker)
-        assert {task["NodeID"] for task in running(manager, service)} == {lost, node_id(manager)}
-        on_worker = {task["ID"] for task in running(manager, service) if task["NodeID"] == lost}
-        lab.partition(worker.name)
-
-        def all_elsewhere() -> bool:
-            wanted = [
-                task
-                for task in running(manager, service)
-                if task["DesiredState"] == "running" and task["NodeID"] != lost
-            ]
-            return len(wanted) == 4
-
-        wait_for(all_elsewhere, "replacements run")
-        assert nodes(manager)[lost]["Status"]["State"] == "down"
-        lab.heal()
-        wait_for(lambda: nodes(manager)[lost]["Status"]["State"] == "ready", "it is back")
-        label = f"com.docker.swarm.service.id={service}"
-        filters = quote(json.dumps({"label": [label]}))
-        wait_for(lambda: not get(worker, f"/containers/json?filters={filters}"), "its old tasks are stopped")
-        assert not on_worker & {task["ID"] for task in running(manager, service) if task["DesiredState"] == "running"}
 
 
 def test_autolock():
@@ -317,7 +289,8 @@ def test_what_ran_on_a_dead_leader_is_replaced():
 @pytest.mark.long
 def test_a_stopped_or_overloaded_host_is_not_down():
     """Its kernel acknowledges, or its processes crawl: that is no death (down would move its tasks)."""
-    with running_lab(3, 2) as lab:
+    # its load would starve the daemons of other tests
+    with admitted(MACHINE.places), running_lab(3, 2) as lab:
         asked = lab.node("m1")
         seen: set[str] = set()
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from shoal.lab.node import LabNode
-from tests.system.daemon import wait_for
 from tests.system.lab import node_id, nodes, running_lab
 from tests.system.swarm import create, running
+from tests.waiting import wait_for
 
 pytestmark = pytest.mark.root
 TIMEOUT_SECONDS = 60.0

@@ -8,11 +8,11 @@ import pytest
 
 from shoal.lab.lab import Lab
 from shoal.lab.node import LabNode
-from tests.system.daemon import wait_for
 from tests.system.etcd.lab_etcd import LabEtcd
 from tests.system.lab import nodes, running_lab
 from tests.system.stores import current
 from tests.system.swarm import create, get, running
+from tests.waiting import wait_for
 
 pytestmark = pytest.mark.root
 

@@ -2,9 +2,9 @@
 
 import pytest
 
-from tests.system.daemon import wait_for
 from tests.system.lab import managers_in, running_lab
 from tests.system.swarm import get
+from tests.waiting import wait_for
 
 pytestmark = pytest.mark.root
 

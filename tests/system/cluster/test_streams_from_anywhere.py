@@ -18,9 +18,9 @@ from shoal.lab.lab import Lab
 from shoal.lab.node import LabNode
 from shoal.rpc.websocket import SILENCE_SECONDS
 from tests.conformance.terminal import check_shell, on_terminal
-from tests.system.daemon import wait_for
 from tests.system.lab import node_id, nodes, running_lab
 from tests.system.swarm import create, get, running, tasks_of
+from tests.waiting import wait_for
 
 TIMEOUT_SECONDS = 20.0
 

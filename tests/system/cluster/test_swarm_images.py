@@ -12,9 +12,10 @@ import pytest
 
 from shoal.lab import image
 from shoal.lab.swarm import import_image
-from tests.system.daemon import running_daemon, wait_for
+from tests.system.daemon import running_daemon
 from tests.system.lab import running_lab
 from tests.system.swarm import get, running, tasks_of
+from tests.waiting import wait_for
 
 pytestmark = pytest.mark.root
 

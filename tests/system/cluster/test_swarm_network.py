@@ -21,17 +21,15 @@ from shoal.lab.lab import Lab
 from shoal.lab.node import LabNode
 from shoal.network.settings import NetworkSettings, kernel_names_of
 from shoal.network.wireguard.link import find_implementation
-from tests.system.daemon import wait_for
 from tests.system.lab import node_id, running_lab
 from tests.system.network.test_isolation import answering, both
 from tests.system.swarm import get, running
+from tests.waiting import wait_for
 
 pytestmark = pytest.mark.root
 
 PEER = str(Path(__file__).parents[1] / "network" / "peer.py")
 FLOOD = str(Path(__file__).parents[1] / "network" / "names_flood.py")
-# a machine with other work may hold up a leader for a second once
-ATTEMPTS = 3
 WIREGUARD_PORTS = [51820, 51820]
 LOCAL = ("--no-resolve-image", "--stop-grace-period", "0s", "-d")
 
@@ -406,26 +404,22 @@ def test_a_container_that_floods_its_resolver_harms_nobody(lab: Lab) -> None:
     lab.node("m1").docker("network", "create", "-d", "overlay", "asked")
     words = ("--network", "asked", "--replicas", "2", "--constraint", f"node.hostname=={leader}")
     service = create(lab, "asking", 2, *words)
-    for _ in range(ATTEMPTS):
-        before = raft_terms(lab)
-        assert len(before) == 3
-        programs = [("flood", "asking", "3", "50000"), ("ask", "asking", "20", "0.1")]
-        running_now = [
-            subprocess.Popen(
-                ["nsenter", f"--net=/proc/{pid}/ns/net", sys.executable, FLOOD, *words],
-                stdout=subprocess.PIPE,
-                text=True,
-            )
-            for (_, _, pid), words in zip(service.tasks(), programs, strict=True)
-        ]
-        sent, answered = (each.communicate()[0].split() for each in running_now)
-        print("queries sent in 3 s:", *sent, "- answers elsewhere and their median in ms:", *answered)
-        assert int(sent[0]) > 0
-        assert answered[0] == "20"
-        if raft_terms(lab) == before:
-            break
-    else:
-        pytest.fail("an election each time")
+    before = raft_terms(lab)
+    assert len(before) == 3
+    programs = [("flood", "asking", "3", "50000"), ("ask", "asking", "20", "0.1")]
+    running_now = [
+        subprocess.Popen(
+            ["nsenter", f"--net=/proc/{pid}/ns/net", sys.executable, FLOOD, *words],
+            stdout=subprocess.PIPE,
+            text=True,
+        )
+        for (_, _, pid), words in zip(service.tasks(), programs, strict=True)
+    ]
+    sent, answered = (each.communicate()[0].split() for each in running_now)
+    print("queries sent in 3 s:", *sent, "- answers elsewhere and their median in ms:", *answered)
+    assert int(sent[0]) > 0
+    assert answered[0] == "20"
+    assert raft_terms(lab) == before, "there was an election"
     lab.node("m1").docker("service", "rm", "asking")
     lab.node("m1").docker("network", "rm", "asked")
 
@@ -526,6 +520,8 @@ def test_standalone_containers_of_workers_on_an_attachable_network(lab: Lab) -> 
     one.docker("rm", "-f", "first")
     manager.docker("service", "rm", "svc")
     manager.docker("network", "rm", "open")
+    two.erase()
+    Lab.up(name=lab.name)
 
 
 def node_id_of(lab: Lab, node: LabNode) -> str:

@@ -11,10 +11,10 @@ import pytest
 
 from shoal.lab.node import LabNode
 from tests.system.asking import asking
-from tests.system.daemon import wait_for
 from tests.system.lab import running_lab
 from tests.system.releases import all_are_well, source_of, upgrade
 from tests.system.routes.web import SETTLE_SECONDS, Web
+from tests.waiting import wait_for
 
 pytestmark = pytest.mark.root
 

@@ -277,3 +277,5 @@ def test_roles_and_faults_of_a_node(lab: Lab, page: Page) -> None:
     page.ask("remove-node")
     page.confirm()
     page.find("h1", "no longer exists")
+    lab.node("w1").erase()
+    Lab.up(name=lab.name)

@@ -9,7 +9,6 @@ from pathlib import Path
 
 import pytest
 
-from tests.system.daemon import wait_for
 from tests.system.dashboard.browser import Page, environment, open_browser, running_dashboard
 from tests.system.dashboard.troubled_shop import TroubledShop, running_shop
 from tests.system.lab import node_id, running_lab
@@ -17,6 +16,7 @@ from tests.system.releases import BEFORE_BACKUPS, all_are_well, source_of, upgra
 from tests.system.services.shop_witnesses import ask
 from tests.system.services.test_shop import SETTLE_SECONDS
 from tests.system.swarm import get
+from tests.waiting import wait_for
 
 pytestmark = [pytest.mark.root, pytest.mark.long]
 

@@ -9,12 +9,12 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from shoal.lab.lab import Lab
-from tests.system.daemon import wait_for
 from tests.system.debian_images import import_stand_in
 from tests.system.lab import running_lab
 from tests.system.services.test_shop import SETTLE_SECONDS, Shop
 from tests.system.status.test_notifications import ROOMY
 from tests.system.swarm import get
+from tests.waiting import wait_for
 
 IMAGES = ("nginx:1.28", "python:3.13", "postgres:17")
 ORDER_APART_SECONDS = 0.5

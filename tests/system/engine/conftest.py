@@ -15,6 +15,7 @@ import pytest
 
 from shoal.engine.engine import RuncEngine
 from shoal.model.containers.runtimes import Runtimes
+from tests.suite.evidence import watched
 
 PROGRAMS = (
     *("sh", "echo", "sleep", "cat", "id", "env", "ls", "mount", "seq", "date", "head", "yes", "true", "false"),
@@ -97,7 +98,8 @@ class Ground:
 def ground() -> Iterator[Ground]:
     directory = Path(tempfile.mkdtemp(prefix="shoal-e-"))
     ground = Ground(directory)
-    yield ground
+    with watched(directory):
+        yield ground
     left = ground.leftovers()
     if left:
         asyncio.run(_clean(ground))
@@ -112,13 +114,6 @@ async def _clean(ground: Ground) -> None:
     for container in engine.list():
         await engine.remove(container.id, force=True)
     await engine.close(stop_keeper=True)
-
-
-async def until(condition: Callable[[], bool], seconds: float = 20.0) -> None:
-    """Wait until `condition` holds; fail after `seconds`."""
-    async with asyncio.timeout(seconds):
-        while not condition():  # noqa: ASYNC110 - what is waited for happens outside of this loop
-            await asyncio.sleep(0.01)
 
 
 def kill_hard(pid: int) -> None:

@@ -10,7 +10,8 @@ from shoal.errors import Conflict, InvalidArgument, NameConflict, NotFound
 from shoal.model.containers.container import Container, ContainerConfig, FileInContainer, LogOptions
 from shoal.model.containers.runtimes import Runtime, Runtimes
 from shoal.model.containers.spec import BindOptions, Mount, TmpfsOptions, Ulimit
-from tests.system.engine.conftest import Ground, run_program, until
+from tests.system.engine.conftest import Ground, run_program
+from tests.waiting import until
 
 pytestmark = pytest.mark.root
 

@@ -16,7 +16,8 @@ from shoal.lib.disk import syscalls
 from shoal.model.containers.container import ContainerConfig
 from shoal.model.containers.spec import BindOptions, Mount
 from shoal.model.containers.streams import ExecConfig
-from tests.system.engine.conftest import Ground, until
+from tests.system.engine.conftest import Ground
+from tests.waiting import until
 
 pytestmark = pytest.mark.root
 

@@ -14,7 +14,8 @@ from shoal.errors import Conflict, Unavailable
 from shoal.model.containers.container import ContainerConfig
 from shoal.model.containers.standalone import StandaloneConfig
 from shoal.model.containers.streams import AttachOptions, ExecConfig
-from tests.system.engine.conftest import Ground, kill_hard, run_program, until
+from tests.system.engine.conftest import Ground, kill_hard, run_program
+from tests.waiting import until
 
 pytestmark = pytest.mark.root
 

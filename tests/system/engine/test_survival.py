@@ -19,7 +19,8 @@ from shoal.errors import Conflict
 from shoal.model.base import replace
 from shoal.model.containers.container import ContainerConfig, LogOptions
 from shoal.model.containers.spec import Mount
-from tests.system.engine.conftest import Ground, until
+from tests.system.engine.conftest import Ground
+from tests.waiting import until
 
 pytestmark = pytest.mark.root
 

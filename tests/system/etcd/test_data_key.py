@@ -13,12 +13,12 @@ from shoal.ca.tokens import parse_unlock_key
 from shoal.etcd.records import Codec, Keys
 from shoal.lab.node import LabNode
 from shoal.raft.sealing import DecryptionFailed, KeyFile, Sealer
-from tests.system.daemon import wait_for
 from tests.system.etcd.lab_etcd import LabEtcd
 from tests.system.etcd.server import needs_etcd
 from tests.system.lab import managers_in, running_lab
 from tests.system.releases import BEFORE_BACKUPS, source_of, upgrade
 from tests.system.swarm import get
+from tests.waiting import wait_for
 
 pytestmark = [pytest.mark.root, needs_etcd]
 

@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 import shutil
 import signal
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
 from typing import Any
 from unittest import mock
@@ -19,6 +19,7 @@ from shoal.etcd.driver import EtcdDriver
 from shoal.etcd.settings import EtcdAccess, EtcdSettings
 from tests.doubles.raft_group import Journal
 from tests.system.etcd.server import Etcd, needs_etcd, running_etcd
+from tests.waiting import until
 
 pytestmark = needs_etcd
 SECONDS = 30.0
@@ -93,17 +94,6 @@ async def group(etcd: Etcd, folder: Path, count: int, **credentials: Any) -> Asy
     finally:
         for driver in made.drivers.values():
             await driver.stop()
-
-
-async def until(holds: Callable[[], bool], what: str) -> None:
-    async def wait() -> None:
-        while not holds():  # noqa: ASYNC110 - there is no one event for every condition
-            await asyncio.sleep(0.01)
-
-    try:
-        await asyncio.wait_for(wait(), SECONDS)
-    except TimeoutError:
-        raise AssertionError(f"not in {SECONDS} s: {what}") from None
 
 
 def test_acknowledged_entries_survive_a_restart(shared: Etcd, tmp_path: Path) -> None:

@@ -11,11 +11,11 @@ import pytest
 from shoal.errors import ShoalError
 from shoal.lab.lab import Lab
 from shoal.lab.node import LabNode
-from tests.system.daemon import wait_for
 from tests.system.etcd.lab_etcd import LabEtcd
 from tests.system.etcd.server import Security, needs_etcd
 from tests.system.lab import managers_in, nodes, restart_with, running_lab
 from tests.system.swarm import create, get, running
+from tests.waiting import wait_for
 
 pytestmark = [pytest.mark.root, needs_etcd]
 

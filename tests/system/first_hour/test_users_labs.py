@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 
 from tests.readme import lab_block
-from tests.system.daemon import wait_for
 from tests.system.debian_images import SEARCH_PATH, root_filesystem
 from tests.system.first_hour.user import User, ordinary_user
+from tests.waiting import wait_for
 
 pytestmark = pytest.mark.root
 

@@ -14,10 +14,14 @@ import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 
+from shoal.lab.plan import DEFAULT_NAME
+from tests.suite.admission import admitted
+from tests.suite.evidence import watched
 from tests.system.daemon import REPOSITORY, write_shoal_program
 
 COMMAND_SECONDS = 1800
 SUBORDINATE_IDS = 65536
+DEFAULT_LAB_NODES = 5
 
 
 class User:
@@ -58,7 +62,9 @@ def ordinary_user(*, has_ids: bool = True, netns: str = "", hosts: str = "") -> 
     """`has_ids`: in /etc/subuid. `netns`: by default one with only loopback. `hosts`: more lines of /etc/hosts."""
     uid = 40000 + secrets.randbelow(20000)
     with contextlib.ExitStack() as stack:
-        stack.callback(shutil.rmtree, f"/var/tmp/shoal-labs-{uid}", ignore_errors=True)
+        stack.enter_context(admitted(DEFAULT_LAB_NODES))
+        labs = Path(f"/var/tmp/shoal-labs-{uid}")
+        stack.callback(shutil.rmtree, labs, ignore_errors=True)
         home = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="shoal-user-", dir="/var/tmp")))
         os.chown(home, uid, uid)
         (home / "bin").mkdir()
@@ -80,4 +86,5 @@ def ordinary_user(*, has_ids: bool = True, netns: str = "", hosts: str = "") -> 
         assert outer.stdout.readline(), "the user's namespaces could not be made"
         first_pid = int(Path(f"/proc/{outer.pid}/task/{outer.pid}/children").read_text())
         stack.callback(os.kill, first_pid, signal.SIGKILL)
+        stack.enter_context(watched(labs / f"shoal-lab-{DEFAULT_NAME}"))
         yield User(uid, home, first_pid)

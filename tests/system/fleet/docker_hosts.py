@@ -17,10 +17,10 @@ from pathlib import Path
 import pytest
 import yaml
 
-from tests.system.daemon import wait_for
 from tests.system.debian_images import SEARCH_PATH, SETTINGS, root_filesystem
 from tests.system.fleet.hosts import Hosts, running_hosts
 from tests.system.services.test_shop import copy_example
+from tests.waiting import wait_for
 
 PEER = Path("/var/tmp/docker-peer")
 SHOP_IMAGES = ("nginx:1.28", "python:3.13", "postgres:17")

@@ -19,8 +19,11 @@ from pathlib import Path
 
 from shoal.client.connection import Client
 from shoal.lab import kernel
-from tests.system.daemon import REPOSITORY, wait_for
+from tests.suite.admission import admitted
+from tests.suite.evidence import watched
+from tests.system.daemon import REPOSITORY
 from tests.system.fleet.laptop import Laptop
+from tests.waiting import wait_for
 
 PROGRAMS = {
     "apt-get": """
@@ -38,7 +41,8 @@ if [ -e /run/pid ]; then kill -$1 $(cat /run/pid); while kill -0 $(cat /run/pid)
 [ ! -e {root}/before-start ] || . {root}/before-start
 export PYTHONPATH=$(sed -n 2p {root}/installed) DOCKER_SERVICE_PREFER_OFFLINE_IMAGE=1
 cd {root}
-setsid {python} -m shoal.daemon.main --data-root $PWD/data --config-file $PWD/daemon.json >>{root}/log 2>&1 </dev/null &
+setsid {python} -m shoal.daemon.main --data-root $PWD/data --config-file $PWD/daemon.json \
+  >>{root}/shoald.log 2>&1 </dev/null &
 echo $! >/run/pid
 """,
 }
@@ -91,7 +95,7 @@ case "$*" in
   *) exit 0 ;;
 esac
 daemon=$(sed -n s/^ExecStart=//p /etc/systemd/system/multi-user.target.wants/shoald.service)
-DOCKER_SERVICE_PREFER_OFFLINE_IMAGE=1 setsid $daemon </dev/null >>{root}/log 2>&1 9<&- &
+DOCKER_SERVICE_PREFER_OFFLINE_IMAGE=1 setsid $daemon </dev/null >>{root}/shoald.log 2>&1 9<&- &
 echo $! >/run/pid
 until curl -s --unix-socket /run/shoal/shoal.sock http://shoal/_ping; do kill -0 $!; sleep 0.2; done
 """
@@ -178,6 +182,7 @@ def running_hosts(
 ) -> Iterator[Hosts]:
     """Boot a host in each network namespace. `addresses`: those by which the laptop knows them."""
     with contextlib.ExitStack() as stack:
+        stack.enter_context(admitted(len(namespaces)))
         directory = Path(tempfile.mkdtemp(prefix="shoal-hosts-", dir="/var/tmp"))
         stack.callback(shutil.rmtree, directory)
         subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", directory / "key"], check=True)
@@ -185,12 +190,8 @@ def running_hosts(
         for name, netns in namespaces.items():
             hosts[name] = Host(directory, name, netns, (more or {}).get(name, ""))
             stack.callback(hosts[name].close)
-        try:
+        with watched(directory):
             yield Hosts(directory, hosts, addresses or {})
-        except BaseException:
-            for log in sorted(directory.glob("*/log")):
-                print(f"--- {log.parent.name}", *log.read_text(errors="replace").splitlines()[-15:], sep="\n")
-            raise
 
 
 @contextlib.contextmanager

@@ -29,7 +29,7 @@ class Laptop:
 
     def __init__(self, directory: Path, hosts: str, *, shares_kernel: bool = False) -> None:
         self._shares_kernel = shares_kernel
-        self._command = [sys.executable, "-m", "shoal.cli.main"]
+        self._command = [sys.executable, "-m", "shoal.cli.start"]
         self.directory = directory / "laptop"
         self.directory.mkdir()
         (self.directory / "config").write_text(hosts + DEFAULTS)

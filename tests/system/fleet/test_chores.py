@@ -13,11 +13,12 @@ from pathlib import Path
 import pytest
 
 from shoal.lab.image import busybox_archive
-from tests.system.daemon import wait_for, write_shoal_program
+from tests.system.daemon import write_shoal_program
 from tests.system.fleet.hosts import Host, Hosts, routed, running_hosts
 from tests.system.fleet.test_fleet import PRIVATE, SERVE, answering, serve_everywhere
 from tests.system.releases import BEFORE_STAMPS, WITH_BACKUPS, source_of
 from tests.system.test_docs import DOCS
+from tests.waiting import wait_for
 
 pytestmark = [pytest.mark.root, pytest.mark.long]
 
@@ -169,7 +170,7 @@ def test_moving_to_a_bigger_disk(hosts: Hosts) -> None:
     def run(script: str) -> str:
         if script.startswith("mount "):
             host.run("restart-shoald TERM; timeout 120 tail --pid $(cat /run/pid) -f /dev/null")
-            assert "data lacks this node's data: mount its disk" in (host.root / "log").read_text()
+            assert "data lacks this node's data: mount its disk" in (host.root / "shoald.log").read_text()
             assert not list((host.root / "data").iterdir())
         return host.run(f"{script}\nwhile [ -e /run/stopping ]; do sleep 0.5; done")
 

@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 
 from shoal.lab.image import busybox_archive
-from tests.system.daemon import wait_for
 from tests.system.fleet.hosts import Host, Hosts, routed, running_hosts
 from tests.system.releases import BEFORE_BACKUPS, source_of
+from tests.waiting import wait_for
 
 pytestmark = pytest.mark.root
 

@@ -13,9 +13,9 @@ from functools import partial
 import pytest
 
 from shoal.cli.commands.migrate import FINISHED
-from tests.system.daemon import wait_for
 from tests.system.fleet.docker_hosts import PEER, customer, deploy_shop, docker_hosts, peer
 from tests.system.fleet.hosts import Hosts
+from tests.waiting import wait_for
 
 pytestmark = [pytest.mark.root, pytest.mark.long]
 

@@ -10,9 +10,9 @@ import pytest
 
 from shoal.lab import kernel
 from tests.system.cluster.test_traffic import WAITER, start_client, virtual_ip
-from tests.system.daemon import wait_for
 from tests.system.debian_images import DATABASE_PACKAGES, root_filesystem
 from tests.system.lab import running_lab
+from tests.waiting import wait_for
 
 pytestmark = pytest.mark.root
 

@@ -1,5 +1,6 @@
 import pytest
 
+from tests.suite.evidence import watched
 from tests.system.network.testbed import Place
 from tests.system.network.three_hosts import ThreeHosts
 
@@ -8,7 +9,8 @@ from tests.system.network.three_hosts import ThreeHosts
 def place():
     made = Place()
     try:
-        yield made
+        with watched(made.root):
+            yield made
     finally:
         made.close()
 
@@ -17,6 +19,7 @@ def place():
 def hosts():
     made = ThreeHosts()
     try:
-        yield made
+        with watched(made.root):
+            yield made
     finally:
         made.close()

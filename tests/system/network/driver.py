@@ -6,14 +6,14 @@ import sys
 from pathlib import Path
 
 import msgspec
-import structlog
 
+from shoal.daemon.host.logs import configure_logging
 from shoal.errors import ShoalError
 from shoal.model.netstate import DataPath, IngressState, NetworkChange, OverlayUpdate, SandboxRequest
 from shoal.network.node import NodeNetwork
 from shoal.network.settings import NetworkSettings
 
-structlog.configure(logger_factory=structlog.PrintLoggerFactory(sys.stderr))
+configure_logging("debug")
 
 
 async def obey(network, call, argument):

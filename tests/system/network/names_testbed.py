@@ -8,10 +8,11 @@ import signal
 import subprocess
 import sys
 import tempfile
-import time
 from pathlib import Path
 
+from tests.system.left import cgroups_named
 from tests.system.network.testbed import RESPONSE_SECONDS, SOURCE, run
+from tests.waiting import wait_for
 
 HERE = Path(__file__).parent
 ROOT = HERE.parents[2]
@@ -130,14 +131,11 @@ class NamesPlace:
             os.kill(pid, signal.SIGKILL)
 
     def until(self, condition):
-        deadline = time.monotonic() + RESPONSE_SECONDS
-        while not condition():
-            assert time.monotonic() < deadline, "it does not come"
-            time.sleep(POLL_SECONDS)
+        wait_for(condition, "the resolver", RESPONSE_SECONDS)
 
     def _cgroups_are_gone(self):
         """Remove what is empty: a killed process leaves its group a moment after its command line is gone."""
-        left = list(Path("/sys/fs/cgroup").glob(f"**/{self.cgroup}"))
+        left = cgroups_named(self.cgroup)
         for group in left:
             with contextlib.suppress(OSError):
                 group.rmdir()

@@ -7,8 +7,8 @@ import pytest
 
 from shoal.network.firewall.entry_table import file_error
 from shoal.network.settings import NetworkSettings
-from tests.system.daemon import wait_for
 from tests.system.network.testbed import CLIENT_ADDRESS, HOST_ADDRESS, SOURCE, host_port, run
+from tests.waiting import wait_for
 
 pytestmark = pytest.mark.root
 
@@ -134,6 +134,7 @@ def test_the_administrators_rules_come_first_and_outlive_a_flush(place):
     assert to_outside(place, path) == {"ConnectionRefusedError"}
 
 
+@pytest.mark.logs_errors("nft refuses the administrator")
 def test_a_file_that_cannot_be_read_lets_nobody_in(place):
     rules = place.root / "firewall.nft"
     rules.write_text("chain incoming { mistaken; }")

@@ -237,6 +237,7 @@ def test_the_way_back_does_not_grow_with_the_nodes(hosts):
     assert "refused" not in hosts.hosts[2].log_path.read_text()
 
 
+@pytest.mark.logs_errors("no mesh with the other nodes")
 def test_a_second_daemon_in_one_namespace_serves_its_own_tasks(hosts):
     swarm = Swarm(hosts)
     swarm.publish(1, TASKS)

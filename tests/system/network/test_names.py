@@ -2,11 +2,11 @@ import os
 import re
 import shutil
 import signal
-from pathlib import Path
 
 import pytest
 
-from tests.system.left import left_on_machine
+from tests.suite.evidence import watched
+from tests.system.left import cgroups_named, left_on_machine
 from tests.system.network.names_testbed import HOST_RESULT, HOST_SERVER, NamesPlace
 from tests.system.network.testbed import run
 
@@ -21,7 +21,8 @@ SERVER_FAILURE, NO_SUCH_NAME = 2, 3
 def names():
     made = NamesPlace()
     try:
-        yield made
+        with watched(made.root):
+            yield made
     finally:
         made.close()
 
@@ -188,7 +189,7 @@ def test_nothing_is_left_behind(names):
     starter = names.start()
     serve_both(names, starter)
     assert "shoal-dns" in names.ruleset("a")
-    assert list(Path("/sys/fs/cgroup").glob(f"**/{names.cgroup}"))
+    assert cgroups_named(names.cgroup)
     starter.call("remove_container", "a")
     starter.call("remove_container", "a")
     assert not names.ruleset("a")
@@ -198,7 +199,7 @@ def test_nothing_is_left_behind(names):
     assert not names.ruleset("b")
     assert not list(names.exec_root.iterdir())
     assert not names.resolvers()
-    assert not list(Path("/sys/fs/cgroup").glob(f"**/{names.cgroup}"))
+    assert not cgroups_named(names.cgroup)
     starter.kill()
     assert not left_on_machine(names.cgroup, names.exec_root)
 

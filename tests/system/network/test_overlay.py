@@ -4,6 +4,7 @@ import threading
 
 import pytest
 
+from tests.suite.evidence import watched
 from tests.system.network.hosts import Hosts, endpoint, overlay, service, update
 from tests.system.network.testbed import run
 
@@ -21,7 +22,8 @@ def hosts():
     try:
         for host in made.hosts:
             host.drive()
-        yield made
+        with watched(made.root):
+            yield made
     finally:
         made.close()
 

@@ -4,24 +4,15 @@ import fcntl
 import json
 import os
 import signal
-import time
 
 import pytest
 
 from tests.system.network.test_mesh import KINDS, TASKS, Swarm, mesh, names_in
 from tests.system.network.testbed import host_port
 from tests.system.network.three_hosts import NUMBERS, address_6_of
+from tests.waiting import wait_for
 
 pytestmark = pytest.mark.root
-
-WAIT_SECONDS = 20
-
-
-def wait_for(condition, what):
-    deadline = time.monotonic() + WAIT_SECONDS
-    while not condition():
-        assert time.monotonic() < deadline, what
-        time.sleep(0.05)
 
 
 def answers(hosts, kind, port, address="::1", number=1):

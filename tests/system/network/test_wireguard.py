@@ -12,9 +12,10 @@ import pytest
 from shoal.errors import ShoalError
 from shoal.network.settings import NetworkSettings, kernel_names_of
 from shoal.network.wireguard.link import control_socket, find_implementation
-from tests.system.daemon import wait_for
+from tests.suite.evidence import watched
 from tests.system.network.hosts import Hosts, endpoint, overlay, service, update
 from tests.system.network.testbed import run
+from tests.waiting import wait_for
 
 pytestmark = pytest.mark.root
 
@@ -33,7 +34,8 @@ def hosts():
         pytest.skip(error.message)
     made = Hosts(2)
     try:
-        yield made
+        with watched(made.root):
+            yield made
     finally:
         made.close()
 

@@ -10,7 +10,7 @@ import tempfile
 from collections import Counter
 from pathlib import Path
 
-from tests.system.daemon import wait_for
+from tests.waiting import wait_for
 
 HERE = Path(__file__).parent
 SOURCE = HERE.parents[2] / "src"

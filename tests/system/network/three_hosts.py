@@ -28,8 +28,9 @@ class Host:
     def __init__(self, number, name, root):
         self.number, self.host, self.path = number, name, f"/run/netns/{name}"
         self.address = address_of(number)
-        self.exec_root = root / f"exec-{number}"
-        self.log_path = root / f"driver-{number}.log"
+        self.exec_root = root / str(number) / "exec"
+        self.log_path = root / str(number) / "driver.log"
+        self.log_path.parent.mkdir()
         self.log = self.log_path.open("w")
 
     @property

@@ -12,8 +12,9 @@ from pathlib import Path
 import pytest
 
 from shoal.lab import kernel
-from tests.system.daemon import running_daemon, wait_for
+from tests.system.daemon import running_daemon
 from tests.system.node.test_full_disk import run, state_of, warnings
+from tests.waiting import wait_for
 
 pytestmark = [
     pytest.mark.root,
@@ -37,6 +38,7 @@ def shut_down(root: Path) -> None:
 
 
 @pytest.mark.parametrize(("break_disk", "why"), [(abort, "is mounted read-only"), (shut_down, "fails: see the kernel")])
+@pytest.mark.logs_errors("disk I/O error", "Input/output error", "(?i)read-?only", "fails: see the kernel's log")
 def test_containers_go_on_and_the_api_answers(break_disk: Callable[[Path], None], why: str) -> None:
     with running_daemon() as daemon:
         daemon.stop()

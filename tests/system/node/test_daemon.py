@@ -7,9 +7,10 @@ from pathlib import Path
 import pytest
 
 from shoal.client.connection import Client
-from tests.system.daemon import running_daemon, wait_for
+from tests.system.daemon import running_daemon
 from tests.system.left import left_on_machine
 from tests.system.swarm import get
+from tests.waiting import wait_for
 
 pytestmark = pytest.mark.root
 

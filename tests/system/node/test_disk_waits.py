@@ -6,10 +6,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.system.daemon import REPOSITORY, wait_for
+from tests.system.daemon import REPOSITORY
 from tests.system.lab import running_lab
 from tests.system.releases import all_are_well
 from tests.system.swarm import create, get, running
+from tests.waiting import wait_for
 
 pytestmark = pytest.mark.root
 

@@ -10,10 +10,11 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.system.daemon import RunningDaemon, running_daemon, wait_for
+from tests.system.daemon import RunningDaemon, running_daemon
 from tests.system.left import processes_with
+from tests.waiting import wait_for
 
-pytestmark = pytest.mark.root
+pytestmark = [pytest.mark.root, pytest.mark.logs_errors("is full", "No space left")]
 
 DISK = "size=64m"
 FILL = (

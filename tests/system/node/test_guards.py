@@ -15,8 +15,9 @@ import pytest
 from shoal.ca.tokens import parse_unlock_key
 from shoal.lab.image import busybox_archive
 from shoal.raft.sealing import KEY_BYTES, KeyFile
-from tests.system.daemon import running_daemon, wait_for
+from tests.system.daemon import running_daemon
 from tests.system.swarm import get, init_swarm
+from tests.waiting import wait_for
 
 pytestmark = pytest.mark.root
 
@@ -136,6 +137,7 @@ def test_stalled_copies_hold_nothing_up(daemon):
     daemon.docker("rm", "-f", "big")
 
 
+@pytest.mark.logs_errors("setting aside")
 def test_damaged_objects_are_set_aside_and_reported():
     with running_daemon() as daemon:
         daemon.import_busybox()

@@ -5,9 +5,10 @@ import signal
 
 import pytest
 
-from tests.system.daemon import running_daemon, wait_for
+from tests.system.daemon import running_daemon
 from tests.system.left import left_on_machine, processes_with
 from tests.system.swarm import count_lines, create, exit_of, get, init_swarm, running, tasks_of
+from tests.waiting import wait_for
 
 pytestmark = pytest.mark.root
 

@@ -7,8 +7,9 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from tests.system.daemon import RunningDaemon, running_daemon, wait_for
+from tests.system.daemon import RunningDaemon, running_daemon
 from tests.system.left import files_of, kept, memory_kilobytes, processes_with, twice_the_same
+from tests.waiting import wait_for
 
 pytestmark = pytest.mark.root
 

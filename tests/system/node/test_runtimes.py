@@ -6,7 +6,8 @@ import signal
 
 import pytest
 
-from tests.system.daemon import running_daemon, wait_for
+from tests.system.daemon import running_daemon
+from tests.waiting import wait_for
 
 pytestmark = pytest.mark.root
 

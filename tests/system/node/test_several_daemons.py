@@ -11,8 +11,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.system.daemon import REPOSITORY, RunningDaemon, running_daemon, wait_for
+from tests.system.daemon import REPOSITORY, RunningDaemon, running_daemon
 from tests.system.left import left_on_machine
+from tests.waiting import wait_for
 
 pytestmark = pytest.mark.root
 

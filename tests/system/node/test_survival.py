@@ -12,10 +12,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.system.daemon import RunningDaemon, running_daemon, wait_for
+from tests.system.daemon import RunningDaemon, running_daemon
 from tests.system.left import left_on_machine
 from tests.system.node.load import Client
 from tests.system.swarm import count_lines, create, get, init_swarm, running
+from tests.waiting import wait_for
 
 pytestmark = pytest.mark.root
 
@@ -180,6 +181,7 @@ def test_daemon_killed_while_it_makes_or_leaves_a_swarm():
         assert left_on_machine(daemon_id, daemon.root) == []
 
 
+@pytest.mark.logs_errors("disk I/O error")
 def test_a_log_that_cannot_be_written_ends_the_daemon():
     """Nobody knows what is on a disk after a failed write: the daemon ends, and starts from what was acknowledged."""
     with running_daemon() as daemon:

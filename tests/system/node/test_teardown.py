@@ -7,9 +7,10 @@ import sys
 import pytest
 
 from shoal.network.settings import kernel_names_of
-from tests.system.daemon import running_daemon, wait_for
+from tests.system.daemon import running_daemon
 from tests.system.left import left_on_machine
 from tests.system.swarm import create, get, init_swarm, running
+from tests.waiting import wait_for
 
 pytestmark = pytest.mark.root
 

@@ -16,9 +16,9 @@ from shoal.lab import kernel
 from tests.system.backups.storage import RCLONE
 from tests.system.chaos.shell import Shell
 from tests.system.chaos.stage import shell_environment
-from tests.system.daemon import wait_for
 from tests.system.lab import running_lab
 from tests.system.postgres.image import BUILT, CERTIFICATE, KEY, recipe_image
+from tests.waiting import wait_for
 
 S3_PORT = 9000
 PATIENCE_SECONDS = 600

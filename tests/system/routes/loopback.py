@@ -31,7 +31,7 @@ from shoal.network.routes.proxies import NOBODY
 from shoal.network.routes.supervisor import CONFIGURATION_FILES, serve_passwords
 from tests.doubles.releasing import ReleasingSwarm
 from tests.doubles.swarm import service_spec
-from tests.system.daemon import wait_for
+from tests.waiting import wait_for
 
 TRUSTING = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
 TRUSTING.check_hostname, TRUSTING.verify_mode = False, ssl.CERT_NONE

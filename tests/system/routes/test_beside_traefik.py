@@ -16,7 +16,6 @@ import pytest
 
 from shoal.core.routes.traefik.middlewares import _READERS, _WITHOUT_EFFECT
 from shoal.network.routes import layout
-from tests.system.daemon import wait_for
 from tests.system.free_ports import free_port
 from tests.system.routes.loopback import (
     Response,
@@ -27,6 +26,7 @@ from tests.system.routes.loopback import (
     send,
 )
 from tests.system.routes.test_options import login
+from tests.waiting import wait_for
 
 # where scripts/setup --long puts it
 CACHED = Path(__file__).parents[3] / ".cache" / "traefik" / "bin" / "traefik"

@@ -6,11 +6,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.system.daemon import wait_for
 from tests.system.lab import running_lab
 from tests.system.releases import BEFORE_BACKUPS, WITH_BACKUPS, all_are_well, source_of, upgrade
 from tests.system.routes.web import SETTLE_SECONDS, Web, app_words
 from tests.system.swarm import get
+from tests.waiting import wait_for
 
 pytestmark = [pytest.mark.root, pytest.mark.long]
 

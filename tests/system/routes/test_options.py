@@ -16,7 +16,6 @@ import pytest
 
 from shoal.model.base import replace
 from shoal.network.routes import configuration, layout
-from tests.system.daemon import wait_for
 from tests.system.free_ports import free_port
 from tests.system.routes.loopback import (
     PAGE,
@@ -28,6 +27,7 @@ from tests.system.routes.loopback import (
     running_haproxy,
     send,
 )
+from tests.waiting import wait_for
 
 pytestmark = pytest.mark.root
 

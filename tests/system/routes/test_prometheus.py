@@ -11,9 +11,10 @@ import textwrap
 
 import pytest
 
-from tests.system.daemon import REPOSITORY, wait_for
+from tests.system.daemon import REPOSITORY
 from tests.system.lab import running_lab
 from tests.system.routes.web import Web, app_words
+from tests.waiting import wait_for
 
 PROMETHEUS = shutil.which("prometheus", path=f"{REPOSITORY}/.cache/prometheus/bin:{os.environ['PATH']}")
 pytestmark = [pytest.mark.root, pytest.mark.long, pytest.mark.skipif(not PROMETHEUS, reason="needs prometheus")]

@@ -10,10 +10,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.system.daemon import wait_for
 from tests.system.lab import nodes, running_lab
 from tests.system.routes.web import MOUNTED, SETTLE_SECONDS, Web, app_words, haproxy_pid, running_pebble
 from tests.system.swarm import get
+from tests.waiting import wait_for
 
 pytestmark = [pytest.mark.root, pytest.mark.long]
 

@@ -18,12 +18,12 @@ import pytest
 
 from shoal.ca.web_certificates import create_authority, issue
 from shoal.network.routes import processes
-from tests.system.daemon import wait_for
 from tests.system.lab import running_lab
 from tests.system.routes import name_server
 from tests.system.routes.loopback import running
 from tests.system.routes.web import SETTLE_SECONDS, Web, app_words, generations, haproxy_pid, running_pebble
 from tests.system.swarm import get
+from tests.waiting import wait_for
 
 pytestmark = pytest.mark.root
 
@@ -31,9 +31,40 @@ HOLD_PORT = "import socket, sys; held = socket.create_server(('', 443)); print(f
 
 
 @pytest.fixture(scope="module")
-def web() -> Iterator[Web]:
+def shared() -> Iterator[Web]:
     with running_lab(managers=1, workers=1) as lab:
         yield Web(lab)
+
+
+@pytest.fixture
+def web(shared: Web) -> Iterator[Web]:
+    """Both nodes serve https://shop.test from two tasks."""
+    if "shop.test" not in shared.routes():
+        create_shop(shared)
+        shared.wait_for_tasks("shop.test", 2)
+    for node in shared.lab.nodes:
+        shared.until(200, "https://shop.test/", through=node.name)
+    yield shared
+    for name in {service["Spec"]["Name"] for service in get(shared.manager, "/services")} - {"shop"}:
+        shared.manager.docker("service", "rm", name)
+
+
+@pytest.fixture
+def without_routes(shared: Web) -> Web:
+    remove_routes(shared)
+    return shared
+
+
+def create_shop(web: Web) -> None:
+    labels = ("--label", "shoal.https=Shop.test", "--label", "shoal.https.port=8000")
+    web.manager.docker("service", "create", "-d", "--name", "shop", "--replicas", "2", *labels, *app_words())
+    web.trust_the_swarm()
+
+
+def remove_routes(web: Web) -> None:
+    for service in get(web.manager, "/services"):
+        web.manager.docker("service", "rm", service["ID"])
+    wait_for(lambda: not any((node.exec_root / "gateway").exists() for node in web.lab.nodes), "the gateways are gone")
 
 
 def listeners(web: Web, node: str) -> str:
@@ -44,16 +75,16 @@ def label(web: Web, service: str, *flags: str) -> None:
     web.manager.shoal("service", "update", "-d", *flags, service)
 
 
-def test_one_label_makes_every_node_answer_once_its_ports_are_free(web: Web) -> None:
+@pytest.mark.logs_errors("another program listens on port 443")
+def test_one_label_makes_every_node_answer_once_its_ports_are_free(without_routes: Web) -> None:
+    web = without_routes
     assert not listeners(web, "m1")
     worker = web.lab.node("w1")
     with subprocess.Popen(
         worker.command_line(sys.executable, "-c", HOLD_PORT), stdin=subprocess.PIPE, stdout=subprocess.PIPE
     ) as holder:
         holder.stdout.readline()
-        labels = ("--label", "shoal.https=Shop.test", "--label", "shoal.https.port=8000")
-        web.manager.docker("service", "create", "-d", "--name", "shop", "--replicas", "2", *labels, *app_words())
-        web.trust_the_swarm()
+        create_shop(web)
         web.until(200, "https://shop.test/")
         taken = "routes on w1: another program listens on port 443"
         wait_for(lambda: taken in web.manager.shoal("route", "ls").stdout, "the list names the port", SETTLE_SECONDS)
@@ -275,6 +306,7 @@ def test_the_plan_for_traefiks_labels_comes_true(web: Web) -> None:
 
 def test_nothing_fails_in_an_update_a_restart_of_the_daemon_and_a_second_generation(web: Web) -> None:
     worker = web.lab.node("w1")
+    wait_for(lambda: len(generations(worker)) == 1, "earlier processes have ended", SETTLE_SECONDS)
     pid = haproxy_pid(worker)
     with web.load("shop.test", "w1") as load:
         load.go_on()
@@ -312,6 +344,7 @@ def test_a_killed_proxy_refuses_no_connection_even_without_a_daemon(web: Web) ->
     assert web.ask("https://shop.test/", through="w1").status == 200
 
 
+@pytest.mark.logs_errors("HAProxy takes no changes")
 def test_a_proxy_that_hangs_holds_up_no_published_port(web: Web) -> None:
     worker = web.lab.node("w1")
     pid = haproxy_pid(worker)
@@ -328,6 +361,7 @@ def test_a_proxy_that_hangs_holds_up_no_published_port(web: Web) -> None:
     web.until(200, "https://www.shop.test/", through="w1")
 
 
+@pytest.mark.logs_errors("HAProxy takes no changes")
 def test_a_node_does_not_confirm_a_removal_that_its_proxy_has_not_taken(web: Web) -> None:
     web.create("last", "--https=last.test")
     web.until(200, "https://last.test/", through="w1")
@@ -349,8 +383,7 @@ def test_a_node_does_not_confirm_a_removal_that_its_proxy_has_not_taken(web: Web
 
 
 def test_the_ports_are_free_again_without_routes(web: Web) -> None:
-    web.manager.shoal("service", "rm", "shop")
+    remove_routes(web)
     for node in web.lab.nodes:
-        wait_for(lambda node=node: not (node.exec_root / "gateway").exists(), "the gateway is gone")
         assert not listeners(web, node.name)
         assert "gateway" not in node.execute("nft", "list", "ruleset").stdout

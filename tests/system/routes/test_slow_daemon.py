@@ -17,7 +17,7 @@ from shoal.network.kernel import namespace
 from shoal.network.routes.admin_socket import AdminSocket
 from shoal.network.routes.place import GatewayPlace
 from shoal.network.routes.proxies import Proxies
-from tests.system.daemon import wait_for
+from tests.waiting import wait_for
 
 pytestmark = pytest.mark.root
 

@@ -19,8 +19,8 @@ from shoal.ca.web_certificates import create_authority, key_text, new_key
 from shoal.lab.lab import Lab
 from shoal.lab.node import LabNode
 from shoal.network.routes.admin_socket import connected
-from tests.system.daemon import wait_for
 from tests.system.swarm import get
+from tests.waiting import wait_for
 
 HERE = Path(__file__).parent
 SETTLE_SECONDS = 120

@@ -11,8 +11,8 @@ from pathlib import Path
 from typing import NamedTuple
 
 from shoal.lab.node import LabNode
-from tests.system.daemon import wait_for
 from tests.system.swarm import get, running
+from tests.waiting import wait_for
 
 RATE_PER_SECOND = 8
 DOWN_AFTER = "20s"

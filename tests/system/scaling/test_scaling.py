@@ -8,12 +8,13 @@ from pathlib import Path
 import pytest
 
 from shoal.lab.image import busybox_archive
-from tests.system.daemon import running_daemon, wait_for
+from tests.system.daemon import running_daemon
 from tests.system.lab import running_lab
 from tests.system.registry import ImageDirectory, registry
 from tests.system.releases import BEFORE_BACKUPS, all_are_well, source_of, upgrade
 from tests.system.scaling.rising_load import rise_and_fall
 from tests.system.swarm import get, init_swarm, running
+from tests.waiting import wait_for
 
 pytestmark = pytest.mark.root
 

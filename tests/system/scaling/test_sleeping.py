@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.system.daemon import wait_for
 from tests.system.lab import nodes, running_lab
 from tests.system.scaling.sleepers import create_sleeper, is_asleep, request
 from tests.system.swarm import get, running
+from tests.waiting import wait_for
 
 pytestmark = [pytest.mark.root, pytest.mark.long]
 

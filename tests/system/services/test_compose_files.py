@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 
 from shoal.lab.node import LabNode
-from tests.system.daemon import wait_for
 from tests.system.lab import running_lab
 from tests.system.releases import BEFORE_BACKUPS, all_are_well, source_of, upgrade
 from tests.system.swarm import get
+from tests.waiting import wait_for
 
 pytestmark = pytest.mark.root
 

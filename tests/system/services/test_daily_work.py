@@ -8,8 +8,9 @@ from socket import create_connection
 import pytest
 
 from tests.conformance.terminal import check_shell, on_terminal
-from tests.system.daemon import wait_for, write_shoal_program
+from tests.system.daemon import write_shoal_program
 from tests.system.lab import running_lab
+from tests.waiting import wait_for
 
 pytestmark = pytest.mark.root
 

@@ -7,11 +7,11 @@ import time
 
 import pytest
 
-from tests.system.daemon import wait_for
 from tests.system.dashboard.browser import Page, environment, open_browser, running_dashboard
 from tests.system.lab import node_id, nodes, running_lab
 from tests.system.releases import all_are_well, source_of, upgrade
 from tests.system.swarm import get, running, tasks_of
+from tests.waiting import wait_for
 
 pytestmark = pytest.mark.root
 

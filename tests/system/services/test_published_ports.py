@@ -2,8 +2,9 @@
 
 import pytest
 
-from tests.system.daemon import running_daemon, wait_for
+from tests.system.daemon import running_daemon
 from tests.system.swarm import init_swarm
+from tests.waiting import wait_for
 
 pytestmark = [pytest.mark.root, pytest.mark.long]
 

@@ -9,9 +9,9 @@ import pytest
 
 from shoal.lab.node import LabNode
 from tests.system.asking import asking
-from tests.system.daemon import wait_for
 from tests.system.lab import running_lab
 from tests.system.registry import registry
+from tests.waiting import wait_for
 
 pytestmark = pytest.mark.root
 

@@ -13,10 +13,10 @@ from shoal.lab.lab import Lab
 from shoal.lab.node import LabNode
 from shoal.lab.swarm import import_image
 from tests.system.cluster.test_swarm_images import archive
-from tests.system.daemon import wait_for
 from tests.system.debian_images import import_stand_in
 from tests.system.lab import node_id, nodes, running_lab
 from tests.system.swarm import get, running, tasks_of
+from tests.waiting import wait_for
 
 pytestmark = pytest.mark.root
 
@@ -116,6 +116,8 @@ def test_a_global_service_loses_no_request_once_a_dead_node_is_down(lab: Lab) ->
             assert addresses(node, "on-w2") == []
     finally:
         manager.docker("service", "rm", "web")
+        dead.start()
+        wait_for(lambda: nodes(manager)[dead_id]["Status"]["State"] == "ready", "the node is back")
 
 
 @pytest.mark.long

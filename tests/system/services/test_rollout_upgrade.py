@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.system.daemon import wait_for
 from tests.system.lab import managers_in, running_lab
 from tests.system.releases import BEFORE_STAMPS, all_are_well, source_of, upgrade
+from tests.waiting import wait_for
 
 pytestmark = [pytest.mark.root, pytest.mark.long]
 MAX_ELECTIONS = 30

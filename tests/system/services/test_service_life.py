@@ -13,10 +13,10 @@ from shoal.lab.lab import Lab
 from shoal.lab.node import LabNode
 from shoal.lib.units import parse_time_ns
 from tests.system.asking import asking
-from tests.system.daemon import wait_for
 from tests.system.lab import node_id, nodes, running_lab
 from tests.system.stores import StateStore
 from tests.system.swarm import get, running
+from tests.waiting import wait_for
 
 pytestmark = pytest.mark.root
 
@@ -111,6 +111,7 @@ def test_another_leader_goes_on(lab: Lab) -> None:
     other.docker("service", "rm", "web", "often")
 
 
+@pytest.mark.long
 def test_tasks_move_to_a_node_that_has_returned(lab: Lab) -> None:
     m1 = lab.node("m1")
     m1.docker("node", "update", "--availability", "drain", "m3")

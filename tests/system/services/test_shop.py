@@ -17,11 +17,12 @@ import pytest
 
 from shoal.lab.lab import Lab
 from shoal.lab.node import LabNode
-from tests.system.daemon import running_daemon, wait_for
+from tests.system.daemon import running_daemon
 from tests.system.debian_images import import_stand_in
 from tests.system.lab import nodes, running_lab
 from tests.system.services.shop_witnesses import Witnesses, ask
 from tests.system.swarm import get, init_swarm, running, tasks_of
+from tests.waiting import wait_for
 
 pytestmark = pytest.mark.root
 

@@ -6,13 +6,13 @@ from pathlib import Path
 
 import pytest
 
-from tests.system.daemon import wait_for
 from tests.system.debian_images import import_stand_in
 from tests.system.lab import running_lab
 from tests.system.services.shop_witnesses import Witnesses
 from tests.system.services.test_shop import Shop
 from tests.system.status.webhook_receiver import URL, Received
 from tests.system.swarm import get
+from tests.waiting import wait_for
 
 pytestmark = [pytest.mark.root, pytest.mark.long]
 

@@ -12,13 +12,14 @@ from pathlib import Path
 import pytest
 
 from shoal.lab.node import LabNode
-from tests.system.daemon import REPOSITORY, wait_for
+from tests.system.daemon import REPOSITORY
 from tests.system.debian_images import import_stand_in
 from tests.system.lab import running_lab
 from tests.system.releases import WITH_BACKUPS, all_are_well, source_of, upgrade
 from tests.system.services.shop_witnesses import Witnesses
 from tests.system.services.test_shop import SETTLE_SECONDS, Shop, check_step
 from tests.system.swarm import get
+from tests.waiting import wait_for
 
 pytestmark = [pytest.mark.root, pytest.mark.long]
 

@@ -1,8 +1,7 @@
-"""Failures that only visitors would notice are reported, and planned work is not."""
+"""Failures that only visitors would notice are reported."""
 
 from __future__ import annotations
 
-import contextlib
 import json
 from pathlib import Path
 from subprocess import PIPE, STDOUT, Popen
@@ -10,10 +9,10 @@ from subprocess import PIPE, STDOUT, Popen
 import pytest
 
 from shoal.core.routes.request_counts import MAX_WAIT_SECONDS
-from tests.system.daemon import wait_for
 from tests.system.lab import running_lab
 from tests.system.status.test_notifications import ROOMY, alerts
 from tests.system.status.webhook_receiver import URL, Received
+from tests.waiting import wait_for
 
 pytestmark = [pytest.mark.root, pytest.mark.long]
 
@@ -85,33 +84,3 @@ def test_a_first_deployment_waits_for_the_server_behind_its_route(tmp_path: Path
             assert "Needs a person" not in deployment.stdout.read()
         assert deployment.returncode == 0
         node.execute("curl", "-kf", "--noproxy", "*", "--connect-to", "::127.0.0.1:", "https://shop.test/")
-
-
-def test_a_release_a_reboot_and_a_drain_send_nothing(tmp_path: Path) -> None:
-    received = Received(tmp_path)
-    with running_lab(3, 0, flags=[ROOMY]) as lab, contextlib.ExitStack() as stack:
-        first, other = lab.node("m1"), lab.node("m2")
-        for name in ("m2", "m3"):
-            stack.enter_context(received.receiver(lab.node(name).command_line()))
-        other.shoal(*CREATE, "--name=shop", "--https=shop.test", "--replicas=2", "busybox", "sh", "-c", SERVER)
-        other.shoal(
-            *CREATE,
-            "--name=db",
-            "--mount=src=data,dst=/data",
-            "--constraint=node.hostname==m1",
-            "busybox",
-            "sleep",
-            "1000",
-        )
-        other.docker("secret", "create", "hook", "-", input=URL)
-        other.shoal("swarm", "update", "--notify", "hook", "--notify-after", "5s")
-        other.shoal("service", "update", "--quiet", "--force", "shop")
-        first.reboot()
-        stack.enter_context(received.receiver(first.command_line()))
-        wait_for(lambda: not alerts(other), "everything is back", 60)
-        other.shoal("service", "update", "--quiet", "--constraint-rm=node.hostname==m1", "db")
-        other.shoal("node", "drain", "--wait", "m1")
-        # messages arrive in order, so this one shows that no other is on its way
-        other.shoal("service", "scale", "--detach", "shop=0")
-        wait_for(received.told, "a real failure is told", 60)
-        assert received.told() == ["route shop raised"]

@@ -11,10 +11,11 @@ import pytest
 
 from shoal.lab.lab import Lab
 from shoal.lab.node import LabNode
-from tests.system.daemon import running_daemon, wait_for
+from tests.system.daemon import running_daemon
 from tests.system.lab import nodes, running_lab
 from tests.system.status.webhook_receiver import URL, Received
 from tests.system.swarm import create, get, init_swarm, running
+from tests.waiting import wait_for
 
 pytestmark = pytest.mark.root
 

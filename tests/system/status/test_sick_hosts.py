@@ -11,11 +11,11 @@ import pytest
 
 from shoal.lab import sickness
 from shoal.lab.node import LabNode
-from tests.system.daemon import wait_for
 from tests.system.debian_images import import_stand_in
 from tests.system.lab import managers_in, nodes, running_lab
 from tests.system.status.webhook_receiver import URL, Received
 from tests.system.swarm import get, running
+from tests.waiting import wait_for
 
 pytestmark = pytest.mark.root
 

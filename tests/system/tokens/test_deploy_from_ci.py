@@ -12,11 +12,12 @@ import pytest
 
 from shoal.language.stack_labels import NAMESPACE_LABEL
 from tests.doubles.buildkit import path_with_buildkitd
-from tests.system.daemon import wait_for, write_shoal_program
+from tests.system.daemon import write_shoal_program
 from tests.system.debian_images import import_stand_in
 from tests.system.lab import running_lab
 from tests.system.services.test_shop import copy_example
 from tests.unit.tokens.team import service
+from tests.waiting import wait_for
 
 pytestmark = pytest.mark.root
 

@@ -7,9 +7,9 @@ from pathlib import Path
 
 from shoal.lab.lab import Lab
 from shoal.lab.node import LabNode
-from tests.system.daemon import wait_for
 from tests.system.lab import nodes
 from tests.system.swarm import get, running
+from tests.waiting import wait_for
 
 QUICK = ("--detach", "--no-resolve-image", "--update-monitor", "100ms", "--restart-delay", "0s")
 WRITER = "trap 'echo end >>/data/log; exit' TERM; echo start >>/data/log; sleep 9999 & wait"

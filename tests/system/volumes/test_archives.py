@@ -14,11 +14,11 @@ import pytest
 
 from shoal.lab.lab import Lab
 from shoal.lab.node import LabNode
-from tests.system.daemon import wait_for
 from tests.system.lab import running_lab
 from tests.system.swarm import get
 from tests.system.volumes.ledger import create_db, files_of, listed, refusal, task_of, wait_for_log
 from tests.system.volumes.trees import describe, plant
+from tests.waiting import wait_for
 
 pytestmark = pytest.mark.root
 PREVIEW = """

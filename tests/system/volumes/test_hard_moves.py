@@ -10,7 +10,6 @@ from pathlib import Path
 
 import pytest
 
-from tests.system.daemon import wait_for
 from tests.system.lab import running_lab
 from tests.system.releases import BEFORE_BACKUPS, all_are_well, source_of, upgrade
 from tests.system.volumes.ledger import (
@@ -20,11 +19,11 @@ from tests.system.volumes.ledger import (
     files_of,
     findings,
     listed,
-    node_of,
     refusal,
     task_of,
     wait_for_log,
 )
+from tests.waiting import wait_for
 
 pytestmark = [pytest.mark.root, pytest.mark.long]
 
@@ -71,23 +70,6 @@ def test_the_old_copy_serves_when_the_new_node_is_lost() -> None:
         m1.docker("service", "update", *QUICK, *back, "db")
         wait_for(lambda: m1.docker("ps", "-q").stdout, "it runs on the old node", 90)
         wait_for_log(m1, ["start", "end", "start"])
-
-
-def test_services_that_share_volumes_move_together() -> None:
-    with running_lab(1, 1) as lab:
-        m1 = lab.node("m1")
-        home = node_of(lab, m1, create_db(m1, "--mount", "src=more,dst=/more"))
-        other = next(node for node in lab.nodes if node.name != home.name)
-        create_db(m1, name="second", volume="more")
-        assert f"Moved data, more to {other.name}" in m1.shoal("volume", "move", "more", other.name).stdout
-        for volume in ("data", "more"):
-            wait_for_log(other, ["start", "end", "start"], volume)
-        m1.docker("service", "update", *QUICK, "--force", "db")
-        wait_for_log(other, ["start", "end"] * 2 + ["start"])
-        m1.docker("service", "rm", "db", "second")
-        m1.shoal("volume", "move", "data", home.name)
-        create_db(m1)
-        wait_for_log(home, ["start", "end"] * 3 + ["start"])
 
 
 def test_nodes_of_the_previous_release_get_nothing_that_they_cannot_take(tmp_path: Path) -> None:

@@ -9,12 +9,13 @@ from pathlib import Path
 import pytest
 
 from shoal.lab.node import LabNode
-from tests.system.daemon import wait_for, write_shoal_program
+from tests.system.daemon import write_shoal_program
 from tests.system.debian_images import DATABASE_PACKAGES, SEARCH_PATH, import_stand_in, root_filesystem
 from tests.system.lab import running_lab
 from tests.system.test_docs import DOCS, blocks
 from tests.system.volumes.ledger import QUICK, listed
 from tests.system.volumes.test_shop_data import run_block
+from tests.waiting import wait_for
 
 pytestmark = [pytest.mark.root, pytest.mark.long]
 

@@ -19,7 +19,7 @@ import pytest
 from shoal.lab.lab import Lab
 from shoal.lab.node import LabNode
 from tests.system.backups.storage import Storage, needs_storage
-from tests.system.daemon import REPOSITORY, wait_for, write_shoal_program
+from tests.system.daemon import REPOSITORY, write_shoal_program
 from tests.system.debian_images import import_stand_in
 from tests.system.lab import nodes, running_lab
 from tests.system.releases import all_are_well
@@ -28,6 +28,7 @@ from tests.system.services.test_shop import SETTLE_SECONDS, Shop, check_step, co
 from tests.system.swarm import get
 from tests.system.test_docs import blocks
 from tests.system.volumes.ledger import listed
+from tests.waiting import wait_for
 
 pytestmark = [pytest.mark.root, pytest.mark.long]
 

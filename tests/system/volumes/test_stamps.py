@@ -9,11 +9,11 @@ from pathlib import Path
 import pytest
 
 from shoal.lab.node import LabNode
-from tests.system.daemon import wait_for
 from tests.system.lab import running_lab
 from tests.system.releases import BEFORE_STAMPS, all_are_well, source_of, upgrade
 from tests.system.swarm import get
 from tests.system.volumes.ledger import create_db, create_repository, files_of, refusal, task_of, wait_for_log
+from tests.waiting import wait_for
 
 pytestmark = pytest.mark.root
 

@@ -10,7 +10,7 @@ from shoal.engine.plugins import host_plugins
 from shoal.engine.plugins.client import PluginClient
 from shoal.errors import ShoalError
 from tests.doubles import plugin
-from tests.system.daemon import wait_for
+from tests.waiting import wait_for
 
 
 def test_sockets_and_files_lead_to_the_plugin(tmp_path, monkeypatch):

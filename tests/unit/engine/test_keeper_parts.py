@@ -17,7 +17,7 @@ from shoal.engine.runtime.log_options import log_settings
 from shoal.errors import InvalidArgument
 from shoal.lib import cgroups
 from shoal.model.containers.container import ContainerConfig
-from tests.system.daemon import wait_for
+from tests.waiting import wait_for
 
 
 def test_a_process_is_found_by_its_arguments() -> None:

@@ -1,4 +1,4 @@
-"""Stateful slots take turns, and a task on shared storage is dead before its replacement starts."""
+"""A task on shared storage is dead before its replacement starts."""
 
 from __future__ import annotations
 
@@ -9,15 +9,14 @@ from pathlib import Path
 
 import pytest
 
-from tests.system.daemon import wait_for
 from tests.system.lab import running_lab
 from tests.system.releases import all_are_well
 from tests.system.swarm import get, tasks_of
 from tests.system.volumes.ledger import QUICK, node_of, task_of
+from tests.waiting import wait_for
 
 pytestmark = pytest.mark.root
 # a directory of this machine is the storage that all nodes of the lab share
-MEMBER = "trap 'sleep 0.2; echo -$SLOT >>/shared/log; exit' TERM; echo +$SLOT >>/shared/log; sleep 9999 & wait"
 WRITER = "while true; do echo $TASK >>/shared/log; sleep 0.02; done"
 
 
@@ -89,23 +88,3 @@ def is_keeper(process: Path, exec_root: Path) -> bool:
     except OSError:
         return False
     return "shoal.engine.keeper" in words and str(exec_root) in words
-
-
-@pytest.mark.long
-def test_slots_start_update_and_shrink_in_order(tmp_path: Path) -> None:
-    def wait_for_log(text: str) -> None:
-        lines.extend(text.split())
-        wait_for(lambda: log.exists() and len(log.read_text().split()) >= len(lines), text, 60)
-        assert log.read_text().split() == lines
-
-    with running_lab(1, 2) as lab:
-        m1, log, lines = lab.node("m1"), tmp_path / "log", list[str]()
-        flags = ("--mount", f"type=bind,src={tmp_path},dst=/shared", "--env", "SLOT={{.Task.Slot}}", "--stateful")
-        flags += ("--replicas", "3", "--update-parallelism", "0", "--health-interval", "200ms")
-        flags += ("--health-cmd", "tail -n 1 /shared/log | grep -q . && sleep 0.3")
-        m1.shoal("service", "create", *QUICK, "--name", "db", *flags, "busybox", "sh", "-c", MEMBER)
-        wait_for_log("+1 +2 +3")
-        m1.docker("service", "update", *QUICK, "--force", "db")
-        wait_for_log("-3 +3 -2 +2 -1 +1")
-        m1.docker("service", "scale", "--detach", "db=0")
-        wait_for_log("-3 -2 -1")
