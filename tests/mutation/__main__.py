@@ -4,7 +4,7 @@
     scripts/mutate --count 20 core/backups   only below these paths
     scripts/mutate core/copies/catalog.py:148    every mutation of one line
 
-Only tests without root take part. After a change of those packages, it takes minutes to find out what each one reaches.
+Only tests without root take part. The first run takes about ten minutes more, to find out what each one reaches.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ def main() -> None:
     os.chdir(REPOSITORY)
     if given.count < 1 or not (mutants := chosen_mutants(given.places, given.count, given.seed)):
         parser.error("there is nothing to mutate: name a line with a condition or a call, and a --count of 1 or more")
-    unknown = [module for module in reach.modules() if not reach.record_of(module).exists()]
+    unknown = [module for module in reach.modules() if reach.record_of(module) is None]
     if run_pytest(unknown, CORES, ["-p", "tests.mutation.reach", "-m", reach.MARKS]) not in (0, NO_TESTS):
         sys.exit("the tests must pass without a mutation")
     tests = reach.reaching((each.path, each.line) for each in mutants)

@@ -4,13 +4,12 @@ from __future__ import annotations
 
 import functools
 import hashlib
-import json
 import time
-from collections import Counter, defaultdict
 from collections.abc import Iterable
 from pathlib import Path
 
 import coverage
+import msgspec
 import pytest
 
 from tests.suite.source_tree import REPOSITORY
@@ -35,67 +34,89 @@ def modules() -> list[str]:
     return sorted(name for name in names if not any(part in name for part in WITHOUT_REACH))
 
 
-@functools.cache
-def _directory() -> Path:
-    return RECORDS / hashlib.sha256(json.dumps(sources()).encode()).hexdigest()[:12]
+def _digest(text: str) -> str:
+    return hashlib.sha256(text.encode()).hexdigest()
 
 
-def record_of(module: str) -> Path:
-    """Return the file with the seconds of a module's tests. The one without its suffix has their lines."""
-    return _directory() / f"{hashlib.sha256(module.encode() + (REPOSITORY / module).read_bytes()).hexdigest()}.json"
+class Record(msgspec.Struct):
+    """`module`, `files`: the digests of a test module and of the files that it has reached. The rest is by test."""
+
+    module: str
+    files: dict[str, str] = {}
+    seconds: dict[str, float] = {}
+    lines: dict[str, dict[str, list[int]]] = {}
+
+
+def _path_of(module: str) -> Path:
+    return RECORDS / f"{module.replace('/', '.')}.json"
+
+
+def record_of(module: str) -> Record | None:
+    """Return None if there is none, or if the module or anything that it reaches has changed."""
+    try:
+        record = msgspec.json.decode(_path_of(module).read_bytes(), type=Record)
+    except (FileNotFoundError, msgspec.DecodeError):
+        return None
+    are_same = all(digest == _digest(sources().get(path, "")) for path, digest in record.files.items())
+    return record if are_same and record.module == _digest((REPOSITORY / module).read_text()) else None
 
 
 def reaching(lines: Iterable[tuple[str, int]]) -> dict[tuple[str, int], dict[str, float]]:
     """Return the tests that reach each of these lines, with their seconds."""
-    wanted, found = defaultdict(list), defaultdict(dict)
-    for path, line in lines:
-        wanted[path].append(line)
-    for record in filter(Path.exists, map(record_of, modules())):
-        seconds, data = json.loads(record.read_text()), coverage.CoverageData(record.with_suffix(""))
-        data.read()
-        for path, numbers in wanted.items():
-            tests = data.contexts_by_lineno(str(SOURCE / path))
-            for line in numbers:
-                found[path, line] |= {test: seconds[test] for test in tests.get(line, ()) if test in seconds}
+    found = {place: {} for place in lines}
+    for record in filter(None, map(record_of, modules())):
+        for (path, line), tests in found.items():
+            tests |= {test: record.seconds[test] for test, its in record.lines.items() if line in its.get(path, ())}
     return found
 
 
 class Recorder:
-    def __init__(self, module: str) -> None:
-        self._record, self._seconds = record_of(module), Counter()
-        self._record.parent.mkdir(parents=True, exist_ok=True)
+    """One measurement lasts for the whole process, because Shoal keeps threads from one test to the next."""
+
+    def __init__(self) -> None:
         patterns = [f"{SOURCE / package}/*" for package in PACKAGES]
-        self._coverage = coverage.Coverage(self._record.with_suffix(""), include=patterns, config_file=False)
+        self._coverage = coverage.Coverage(None, include=patterns, config_file=False)
         self._coverage.set_option("run:disable_warnings", ["no-data-collected"])
-        # the default of Python 3.14 has no contexts
+        # the default of Python 3.14 reports each line only once
         self._coverage.set_option("run:core", "ctrace")
-        self._test, self._since = "", time.process_time()
+        self._record, self._since, self._has_failed = Record(""), 0.0, False
+
+    def pytest_collection_finish(self) -> None:
         self._coverage.start()
+        self._since = time.process_time()
 
-    def begin(self, test: str) -> None:
-        if test != self._test:
-            self._seconds[self._test] += time.process_time() - self._since
-            self._coverage.switch_context(test)
-            self._test, self._since = test, time.process_time()
+    def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
+        self._has_failed |= report.failed
 
-    def finish(self) -> None:
-        self.begin("")
-        del self._seconds[""]
-        self._coverage.stop()
-        self._coverage.save()
-        self._record.write_text(json.dumps(self._seconds))
+    @pytest.hookimpl(wrapper=True)
+    def pytest_runtest_protocol(self, item: pytest.Item, nextitem: pytest.Item | None):
+        result = yield
+        test = item.nodeid.partition("[")[0]
+        if nextitem is None or nextitem.nodeid.partition("[")[0] != test:
+            self._note(test)
+        if nextitem is None or nextitem.path != item.path:
+            self._save(test.partition("::")[0])
+        return result
+
+    def _note(self, test: str) -> None:
+        self._record.seconds[test] = time.process_time() - self._since
+        data = self._coverage.get_data()
+        reached = {file: lines for file in data.measured_files() if (lines := data.lines(file))}
+        if reached:
+            data.purge_files(reached)
+        self._record.lines[test] = {file.removeprefix(f"{SOURCE}/"): lines for file, lines in reached.items()}
+        self._since = time.process_time()
+
+    def _save(self, module: str) -> None:
+        record = self._record
+        record.module = _digest((REPOSITORY / module).read_text())
+        record.files = {path: _digest(sources()[path]) for path in set().union(*record.lines.values())}
+        if not self._has_failed:
+            RECORDS.mkdir(parents=True, exist_ok=True)
+            _path_of(module).write_bytes(msgspec.json.encode(record))
+        self._record, self._has_failed = Record(""), False
 
 
-_recorders: dict[str, Recorder] = {}
-
-
-@pytest.hookimpl(wrapper=True)
-def pytest_runtest_protocol(item: pytest.Item, nextitem: pytest.Item | None):
-    module = item.nodeid.partition("::")[0]
-    if module not in _recorders:
-        _recorders[module] = Recorder(module)
-    _recorders[module].begin(item.nodeid.partition("[")[0])
-    result = yield
-    if nextitem is None or nextitem.path != item.path:
-        _recorders.pop(module).finish()
-    return result
+def pytest_configure(config: pytest.Config) -> None:
+    if not config.getoption("numprocesses", 0):
+        config.pluginmanager.register(Recorder())
