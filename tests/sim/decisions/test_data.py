@@ -1,5 +1,8 @@
 """Services with data take turns, and stay with their volumes."""
 
+import pytest
+
+from tests.sim.cluster.engine import slot_of
 from tests.sim.swarm.swarm import DATA, ROWS
 
 
@@ -32,3 +35,14 @@ def test_services_that_share_volumes_move_together(swarm):
     swarm.has_rows()
     for name, signs in (("db", "+-+-+-+"), ("second", "+-+-")):
         assert "".join(line[0] for line in swarm.journal if name in line) == signs
+
+
+@pytest.mark.parametrize(("flags", "first"), [("--stateful", "-db.2"), ("", "-db.1")])
+def test_only_slots_that_take_turns_are_updated_from_the_broken_one(swarm, flags, first):
+    swarm.start("db", f"{flags} --ready-cmd ready", replicas=3)
+    (host,) = (host for host in swarm.places("db") if "db.2" in map(slot_of, host.engine.runs.values()))
+    host.failing.add("ready")
+    swarm.pass_seconds(20)
+    swarm.journal.clear()
+    swarm.shoal("service update -d --force db")
+    assert swarm.until(lambda: swarm.journal)[0] == first

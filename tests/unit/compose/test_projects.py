@@ -273,3 +273,9 @@ def test_an_env_file_that_is_not_required_may_be_missing() -> None:
     assert Files({"c.yml": text % "false", **files}).project().values["services"]["a"]["environment"] == {"A": "1"}
     with pytest.raises(InvalidArgument, match=r"c\.yml:1.*none\.env"):
         Files({"c.yml": text % "true", **files}).project()
+
+
+@pytest.mark.parametrize("opening", ["${UNSET:-", "${SET:+", "${UNSET:?"])
+def test_variables_are_not_nested_without_end(opening):
+    with pytest.raises(ValueError, match="nested too deeply"):
+        Variables({"SET": "1"}).text(opening * 17 + "}" * 17)

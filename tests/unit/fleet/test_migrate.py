@@ -123,6 +123,7 @@ def test_a_slot_is_where_its_task_runs_or_last_ran() -> None:
     tasks += [task("never", "rejected", "5", 2, container=""), task("last", "failed", "4", 2)]
     tasks += [task("scaled-down", "remove", "6", 3)]
     assert place_of(tasks) == Place(node_ids=("last", "now"), running_count=1, slots={1: "now", 2: "last"})
+    assert place_of([task("global", "running", "1", slot=0)]).slots == {}
 
 
 def test_slots_that_run_count_before_what_is_left_of_others() -> None:

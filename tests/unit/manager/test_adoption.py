@@ -165,3 +165,9 @@ def test_ports_keep_their_numbers_without_being_in_the_spec() -> None:
 def test_refusals(spec: ServiceSpec, more: dict, text: str) -> None:
     with pytest.raises(InvalidArgument, match=text):
         adopt(PureSwarm(1), spec, **more)
+
+
+def test_a_number_in_the_spec_wins_over_the_one_that_the_port_had() -> None:
+    swarm, fixed = PureSwarm(1), PortConfig(target_port=80, published_port=8080)
+    id_ = adopt(swarm, with_ports(fixed), ports=(replace(fixed, published_port=9090),))
+    assert [port.published_port for port in swarm.service(id_).endpoint.ports] == [8080]

@@ -273,3 +273,11 @@ def test_lower_limits_restart_the_primary_first_and_only_once(three, restart_hel
         with pytest.raises(Failure, match="shop_db-1 doesn't run with the lower limits"):
             three.deploy(members=3)
     assert [host for host, *_ in three.network.orders] == ["shop_db-1", "shop_db-2"][: 1 + restart_helps]
+
+
+def test_a_former_member_stays_out_of_a_database_that_went_on_alone(three):
+    three.etcd.values.clear()
+    three.others[2] = {"encoded_history": History("00002xalone", 1, 17, 1).encode()}
+    with pytest.raises(Failure, match="runs alone"):
+        three.reconcile()
+    assert three.etcd.values == {}

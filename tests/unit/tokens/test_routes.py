@@ -11,9 +11,10 @@ from aiohttp import web
 
 from shoal.api.endpoint_table import all_routes, routes_of
 from shoal.api.tokens.targets import CHECKED_BY_STORE
+from shoal.core.tokens.scope import TokenScope
 from shoal.model.actions import Create
 from shoal.model.objects import AttachedContainer, Task
-from shoal.model.tokens import ADMIN, DEPLOY, READ, VIEW, TokenRole
+from shoal.model.tokens import ADMIN, DEPLOY, READ, VIEW, Token, TokenRole
 from tests.unit.tokens.team import KINDS, spec_of, with_team
 
 ROUTES = sorted(all_routes(), key=lambda route: (route.method == "DELETE", route.path, route.method))
@@ -133,6 +134,7 @@ async def test_filters_and_events_stay_within_the_stack(team):
         container=AttachedContainer(container_id="c1", name="plain"),
     )
     await team.store.update(lambda _: [Create(object=attachment)])
+    assert not TokenScope(team.store.view, Token(name="all", role="view", stacks=("*",))).owns(attachment)
     assert (await client.call("GET", '/tasks?filters={"service":["bank_web"]}')).status == 404
     assert [each["ID"] for each in await client.get('/tasks?filters={"node":["far"]}')] == [team.ids["shop", "tasks"]]
     for stack in ("shop", "bank"):

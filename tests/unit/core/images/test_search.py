@@ -33,7 +33,7 @@ def test_limits() -> None:
 
 def test_results_are_filtered_and_completed() -> None:
     results = [{"name": "a", "star_count": 5, "is_official": True}, {"name": "b", "description": None}]
-    assert [each["name"] for each in shown_results(results, None, 5)] == ["a"]
+    assert shown_results(results, None, 5) == [results[0] | {"description": "", "is_automated": False}]
     assert shown_results(results, False, 0) == [
         {"name": "b", "description": "", "star_count": 0, "is_official": False, "is_automated": False}
     ]

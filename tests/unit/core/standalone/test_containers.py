@@ -112,6 +112,8 @@ def test_fields_of_a_container(body, expected):
          bind_options=BindOptions(propagation="rshared", create_mountpoint=True))),
         ({"Binds": ["data:/b:nocopy"]}, {},
          Mount(type="volume", source="data", target="/b", volume_options=VolumeOptions(no_copy=True))),
+        ({"Mounts": [{"Type": "volume", "Target": "/v", "VolumeOptions": {"NoCopy": True}}]}, {},
+         Mount(type="volume", target="/v", volume_options=VolumeOptions(no_copy=True))),
         ({}, {"/v": {}}, Mount(type="volume", target="/v")),
         ({"Binds": ["data:/v"]}, {"/v/": {}}, Mount(type="volume", source="data", target="/v")),
         ({"Mounts": [{"Type": "BIND", "Source": "/a", "Target": "/b"}]}, {},
