@@ -9,13 +9,42 @@ from __future__ import annotations
 import json
 import os
 import sys
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import coverage
 import pytest
 
+from shoal.lib import threads
+
 SOURCE = Path(__file__).resolve().parents[2] / "src" / "shoal"
 MEASURED_TESTS = ("tests/unit/", "tests/property/")
+# Measuring makes these slow tests two to three times slower, and other tests take their branches too.
+UNMEASURED_TESTS = (
+    "tests/property/test_convergence",
+    "tests/property/test_flag_languages",
+    "tests/property/test_json_decoder",
+    "tests/property/test_log_seeking",
+    "tests/property/test_releases",
+    "tests/property/test_schedules",
+    "tests/property/test_steady_slots",
+    "tests/property/test_store",
+    "tests/property/test_updates",
+    "tests/unit/builder/test_http2",
+    "tests/unit/cli/services/test_waiting",
+    "tests/unit/cli/stacks/test_scheduled_runs.py::test_no_change_starts",
+    "tests/unit/cli/test_examples",
+    "tests/unit/client/",
+    "tests/unit/core/schedule/test_data.py::test_a_slot_returns_to_its_node",
+    "tests/unit/manager/test_networks.py::test_addresses_of_a_thousand",
+    "tests/unit/manager/test_orchestrator_changes",
+    "tests/unit/manager/test_releases.py::test_a_bad_release_is_rolled_back_whatever",
+    "tests/unit/manager/test_releases.py::test_crashes_count",
+    "tests/unit/raft/",
+    "tests/unit/status/test_services.py::test_nothing_is_resolved",
+    "tests/unit/status/test_services.py::test_silencing_a_node",
+    "tests/unit/volumes/test_switch",
+)
 REQUIRED_PERCENT = {"core": 99.0, "compose": 98.0}
 
 
@@ -29,21 +58,31 @@ def measurement(directory: str) -> coverage.Coverage:
 class Recorder:
     def __init__(self, directory: str) -> None:
         self._coverage = measurement(directory)
-        self._is_recording = False
+        self._is_recording = self._has_records = False
 
     def pytest_runtest_logstart(self, nodeid: str) -> None:
-        self._record(nodeid.startswith(MEASURED_TESTS))
+        self._record(nodeid.startswith(MEASURED_TESTS) and not nodeid.startswith(UNMEASURED_TESTS))
 
     def pytest_sessionfinish(self) -> None:
         self._record(False)
+        if self._has_records:
+            self._coverage.save()
 
     def _record(self, is_wanted: bool) -> None:
         if is_wanted and not self._is_recording:
             self._coverage.start()
+            _renew_reserved_threads()
         elif self._is_recording and not is_wanted:
             self._coverage.stop()
-            self._coverage.save()
+            self._has_records = True
         self._is_recording = is_wanted
+
+
+def _renew_reserved_threads() -> None:
+    """Only threads that start during a measurement are measured, and these outlast the test that has started them."""
+    for each in vars(threads).values():
+        if isinstance(each, threads.ReservedThreads):
+            each._pool = ThreadPoolExecutor(each._pool._max_workers, each._pool._thread_name_prefix)
 
 
 def pytest_configure(config: pytest.Config) -> None:
