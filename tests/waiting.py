@@ -13,6 +13,8 @@ from typing import TypeVar
 
 POLL_SECONDS = 0.05
 MAX_POLL_SECONDS = 0.5
+# Looking takes the processor from the daemons, so a pause grows with the time that the look and the wait have taken.
+PAUSE_PER_LOOK, PAUSE_PER_WAIT = 3.0, 0.2
 MAX_SIGHTS = 20
 MAX_CHARACTERS = 3000
 
@@ -22,12 +24,12 @@ Result = TypeVar("Result")
 def wait_for(look: Callable[[], Result | None], what: str, seconds: float = 60.0) -> Result:
     """Return the first true answer of `look`; fail with `what` after `seconds`."""
     __tracebackhide__ = True
-    deadline = time.monotonic() + seconds
-    while (began := time.monotonic()) < deadline:
+    start = time.monotonic()
+    while (began := time.monotonic()) < start + seconds:
         if found := look():
             return found
-        # a look that starts a process must leave the processor to the daemons for as long as it took
-        time.sleep(min(max(POLL_SECONDS, time.monotonic() - began), MAX_POLL_SECONDS))
+        pause_seconds = max(POLL_SECONDS, PAUSE_PER_LOOK * (time.monotonic() - began), PAUSE_PER_WAIT * (began - start))
+        time.sleep(min(pause_seconds, MAX_POLL_SECONDS))
     return last_look(look, f"not in {seconds:.0f} s: {what}")
 
 

@@ -17,7 +17,7 @@ SCRIPT = HERE / "script.txt"
 FILES = HERE / "files"
 COMMAND_SECONDS = 60
 WAIT_SECONDS = 60
-POLL_SECONDS = 0.1
+POLL_SECONDS = 0.3
 API_VERSION = "1.45"
 
 _MASKS: tuple[tuple[str, str], ...] = (

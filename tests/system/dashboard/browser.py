@@ -125,7 +125,7 @@ class Page:
         """Wait until a condition holds; elements that are replaced meanwhile are looked up again."""
         ignored = [StaleElementReferenceException, ElementClickInterceptedException]
         try:
-            return WebDriverWait(self.driver, self._wait_seconds, 0.05, ignored).until(lambda _: condition())
+            return WebDriverWait(self.driver, self._wait_seconds, 0.2, ignored).until(lambda _: condition())
         except TimeoutException:
             raise AssertionError(f"{what}: the page shows {self.find_text()!r}") from None
 
