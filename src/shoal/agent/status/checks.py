@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from collections.abc import Awaitable, Callable, Collection, Iterable
 
 import structlog
@@ -52,9 +53,13 @@ class SelfCheck:
         self._is_checking = False
 
     async def serve(self) -> None:
-        """Requests from long before a session are no news."""
+        """Requests from long before a session are no news, but those between its start and the first check are."""
         if asyncio.get_running_loop().time() - self._counted_at_seconds > MAX_UNREPORTED_SECONDS:
             self._counters, self._stalls = None, {}
+        if self._counters is None:
+            # the first check reports a gateway that doesn't answer
+            with contextlib.suppress(ShoalError, OSError):
+                await self._count()
 
     async def handle(self, message: FromLeader) -> None:
         if not isinstance(message, CheckNode) or self._is_checking:
