@@ -180,28 +180,33 @@ def test_the_morning_after_failed_and_slow_requests(web: Web) -> None:
     def read(*words: str) -> dict:
         return json.loads(web.manager.shoal(*words, "--format", "json", "--since", began, check=False).stdout)
 
+    # on a route of its own, since the successful requests of other tests would outweigh the failures
+    web.create("till", "--https=till.test")
+    web.wait_for_tasks("till.test", 1)
+    for through in ("m1", "w1"):
+        web.until(200, "https://till.test/", through=through)
     # the graphs of a route begin with its first reading
-    get(web.manager, "/shoal/services/shop/usage")
+    get(web.manager, "/shoal/services/till/usage")
     began = str(int(time.time()))
-    web.ask("https://shop.test/slow?wait=5.2")
+    web.ask("https://till.test/slow?wait=5.2")
     for through in ("m1", "w1") * 6:
-        assert web.ask("https://shop.test/pay;session=s3cret?status=500&card=s3cret", through=through).status == 500
-    wait_for(lambda: read("route", "logs", "--failed", "shop.test/pay")["Total"] == 12, "all are logged")
-    failed = read("route", "logs", "--failed", "shop.test/pay")
+        assert web.ask("https://till.test/pay;session=s3cret?status=500&card=s3cret", through=through).status == 500
+    wait_for(lambda: read("route", "logs", "--failed", "till.test/pay")["Total"] == 12, "all are logged")
+    failed = read("route", "logs", "--failed", "till.test/pay")
     assert {(each["Node"], each["Path"], each["Client"]) for each in failed["Requests"]} == {
         ("m1", "/pay", ""),
         ("w1", "/pay", ""),
     }
     assert "s3cret" not in (web.client.data_root / "routes" / "failed.log").read_text()
-    assert [read("route", "logs", *flags, "shop.test/slow")["Total"] for flags in ((), ("--failed",))] == [1, 0]
-    assert "Paths: shop.test/pay (12)" in web.manager.shoal("route", "logs", "--failed", "shop.test/pay").stdout
+    assert [read("route", "logs", *flags, "till.test/slow")["Total"] for flags in ((), ("--failed",))] == [1, 0]
+    assert "Paths: till.test/pay (12)" in web.manager.shoal("route", "logs", "--failed", "till.test/pay").stdout
     incident = wait_for(
         lambda: next((each for each in read("status")["Timeline"]["Entries"] if each["FailedRequests"]), None),
         "the history has them",
         SETTLE_SECONDS,
     )
-    assert "GET shop.test/pay" in web.manager.shoal(*incident["Remedy"].split()[1:]).stdout
-    assert any(each["ResponseSeconds"] for each in get(web.manager, "/shoal/services/shop/usage")["Past"])
+    assert "GET till.test/pay" in web.manager.shoal(*incident["Remedy"].split()[1:]).stdout
+    assert any(each["ResponseSeconds"] for each in get(web.manager, "/shoal/services/till/usage")["Past"])
 
 
 def metrics(web: Web) -> str:
