@@ -36,3 +36,10 @@ def test_restart_delay_is_waited_for(swarm, changes_leader):
     assert tasks(swarm, "slow", "DesiredState") == ["Ready", "Shutdown"]
     assert tasks(swarm, "slow", "Error")[1] == '"task: non-zero exit (1)"'
     swarm.until(lambda: swarm.journal.count("+slow.1") == 2, 30)
+
+
+@pytest.mark.parametrize(("image", "advice"), [("busybox", "logs"), ("missing", "ps --no-trunc")])
+def test_the_advice_for_a_task_that_keeps_failing_leads_to_its_reason(swarm, image, advice):
+    swarm.shoal(f"service create -d --no-resolve-image --name web --env FLAW=crash:8 {image}")
+    swarm.pass_seconds(120)
+    assert f"see `shoal service {advice} web`" in swarm.shoal("status", fails=True)

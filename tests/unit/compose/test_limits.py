@@ -34,7 +34,7 @@ EXCESSIVE: dict[str, tuple[dict[str, str], str]] = {
         "project expands",
     ),
 }
-SLOW = {"repeated includes", "a repeated env_file", "a repeated extends"}
+SLOW = {"repeated includes", "a repeated env_file"}
 
 
 def load(files: dict[str, str]) -> Project:

@@ -2,7 +2,7 @@
 
 import pytest
 
-from shoal.compose.plan import differences, forecast_change, payload_change
+from shoal.compose.plan import KEEP, UPDATE, differences, forecast_change, payload_change
 
 SPEC = {"Mode": {"Replicated": {"Replicas": 1}}, "TaskTemplate": {"ContainerSpec": {"Image": "a"}}}
 NO_EFFECTS = {"Replaced": [], "Kept": [], "Stopped": [], "Started": 0, "Canaries": 0, "NewData": [], "Warnings": []}
@@ -57,3 +57,17 @@ def test_options_of_volume_drivers_are_never_shown():
     assert differences(mounts("new"), mounts("old"), "C") == ["C.Mounts[0].DriverConfig: changed"]
     assert differences(mounts("new"), {}, "C") == ["C.Mounts: nothing -> [{Target: /a, DriverConfig: …}]"]
     assert differences({"ForceUpdate": 1}, {"ForceUpdate": 0}) == []
+
+
+def test_a_service_whose_tasks_are_replaced_changes_although_its_spec_stays():
+    same = {"Name": "web", "Before": SPEC, "After": SPEC, **NO_EFFECTS}
+    assert [forecast_change(same | {"Replaced": slots}).action for slots in ([], ["1"])] == [KEEP, UPDATE]
+
+
+def test_the_password_of_a_variable_is_not_printed_in_a_command():
+    def spec(word):
+        return {"TaskTemplate": {"ContainerSpec": {"Env": [f"DB_PASSWORD={word}"], "Args": ["connect", word]}}}
+
+    change = forecast_change({"Name": "web", "Before": spec("first-horse"), "After": spec("other-horse"), **NO_EFFECTS})
+    assert "Args" in str(change.fields)
+    assert "horse" not in str(change.fields)

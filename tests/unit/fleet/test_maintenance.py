@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from shoal.core.cluster.feature_levels import no_return_warning
+from shoal.core.cluster.feature_levels import features_above, no_return_warning
 from shoal.core.cluster.restarts import GRANT_NS, RESTART_GRANTS, is_excused, plan_grant
 from shoal.core.fleet.forming import ExistingSwarm
 from shoal.core.fleet.hosts import EarlierVersion, parse_package, parse_survey
@@ -167,3 +167,7 @@ def test_doctor_names_the_new_address_and_blames_no_firewall_of_the_former():
     former = ManagerFacts(address="10.0.0.1:2377", refusal="no answer")
     (found,) = examine_swarm(SwarmFacts(own_address="10.0.0.21", stored_address="10.0.0.1", managers=(former,)))
     assert "to 10.0.0.21" in found.text
+
+
+def test_no_feature_shuts_out_a_version_that_knows_all() -> None:
+    assert features_above(HIGHEST_FEATURE_LEVEL) == []

@@ -12,13 +12,13 @@ from types import SimpleNamespace
 import pytest
 
 from shoal.agent.stamps import DataStamps, Writer
-from shoal.core.copies.stamps import Occasion, stamped_mounts
+from shoal.core.copies.stamps import Occasion, checked, stamped_mounts
 from shoal.engine.volumes import stamp_files
 from shoal.engine.volumes.local_volumes import LocalVolumes
 from shoal.lib.clock import SystemClock
 from shoal.model.base import replace
 from shoal.model.containers.spec import BindOptions, Mount
-from shoal.model.volumes.stamps import Damage
+from shoal.model.volumes.stamps import Damage, Directory, LocalStamp
 from tests.unit.volumes.swarm import mount, spec_of
 
 
@@ -183,3 +183,8 @@ def test_a_removed_volume_is_missing_and_not_unmounted(host) -> None:
     host.run_task()
     shutil.rmtree(host.path.parent)
     assert host.damage() == Damage.MISSING
+
+
+def test_a_directory_that_is_deleted_under_its_task_is_missing() -> None:
+    local = checked(LocalStamp(source="data"), Directory(open_inode=7), "d1", is_in_use=True)
+    assert local.stamp.damage == Damage.MISSING

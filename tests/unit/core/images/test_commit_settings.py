@@ -44,3 +44,7 @@ def test_a_request_overrides_only_what_it_sets() -> None:
     assert committed() == IMAGE
     found = committed(Cmd="sh", Healthcheck={"Test": ["NONE"]})
     assert found == IMAGE | {"Cmd": ["sh"], "Healthcheck": {"Test": ("NONE",)}}
+
+
+def test_an_image_without_variables_gets_some() -> None:
+    assert merged_settings({}, {"Env": ["A=1"]}) == {"Env": ["A=1"]}

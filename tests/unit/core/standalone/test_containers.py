@@ -6,6 +6,7 @@ import pytest
 
 from shoal.core.containers.processors import numbers_of_set
 from shoal.core.standalone.names import random_name
+from shoal.core.standalone.network import sandbox_request
 from shoal.core.standalone.request import request_warnings, requested_config, updated_config
 from shoal.core.standalone.restart import after_end, at_start_up, ends_restarts
 from shoal.engine.runtime.host import Host
@@ -25,6 +26,7 @@ from shoal.model.containers.container import (
 from shoal.model.containers.requests import ContainerRequest, HostConfig
 from shoal.model.containers.spec import BindOptions, HealthConfig, Mount, TmpfsOptions, Ulimit, VolumeOptions
 from shoal.model.containers.standalone import EndpointRequest, PortRequest, RestartName, RestartRule, StandaloneConfig
+from shoal.model.specs import PortConfig
 
 SECOND_NS = 1_000_000_000
 
@@ -454,3 +456,9 @@ def test_user_namespaces_are_refused():
 def test_a_limit_for_the_root_filesystem_is_refused_with_an_alternative():
     with pytest.raises(Unimplemented, match=r"--storage-opt is not supported: .*--tmpfs"):
         asked({"StorageOpt": {"size": "1G"}})
+
+
+@pytest.mark.parametrize("has_bridge", [True, False])
+def test_nothing_is_published_through_a_bridge_that_the_node_lacks(has_bridge):
+    config = replace(asked({}), host_ports=(PortConfig(target_port=80, published_port=8080),))
+    assert bool(sandbox_request("id", config, has_bridge).host_ports) is has_bridge
