@@ -281,7 +281,10 @@ def test_other_data_of_a_config_reaches_its_users(swarm):
     swarm.shoal("config", "update", "page", "-", input="two")
     wait_for(lambda: page() == "two", "the second page")
     state = ("service", "inspect", "web")
-    wait_for(lambda: column(swarm, "{{.UpdateStatus.State}}", *state) == ["completed"], "the end of the update")
+    wait_for(
+        lambda: column(swarm, "{{with .UpdateStatus}}{{.State}}{{end}}", *state) == ["completed"],
+        "the end of the update",
+    )
     swarm.run("service", "update", "--config-rm", "page", "--config-add", "source=page,target=/etc/web/b.html", "web")
     assert swarm.execute("curl", "-sS", "--fail", "localhost:8889/b.html").stdout == "two"
     swarm.run("service", "rm", "web")

@@ -14,7 +14,7 @@ SLOW = (
     "chmod +x /www/cgi-bin/slow; "
 )
 SERVE = "exec httpd -f -p 80 -h /www"
-STATE = ("service", "inspect", "--format", "{{.UpdateStatus.State}}", "web")
+STATE = ("service", "inspect", "--format", "{{with .UpdateStatus}}{{.State}}{{end}}", "web")
 LOCAL = ("--no-resolve-image", "-d", "--stop-grace-period", "0s")
 
 

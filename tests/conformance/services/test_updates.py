@@ -42,7 +42,7 @@ def test_a_canary_waits_is_promoted_and_a_revision_comes_back(daemon, docker):
     assert daemon.shoal(*history).stdout.splitlines() == ["2 busybox:two 3 yes", "1 busybox:latest 0 "]
     back = daemon.shoal("service", "rollback", "--to", "1", "web")
     assert back.returncode == 0, back.stderr
-    wait_for(lambda: status_of(docker, "web")["State"] == "rollback_completed", "it is back")
+    wait_for(lambda: status_of(docker, "web").get("State") == "rollback_completed", "it is back")
     assert {line.split()[1] for line in running(docker, "web")} == {"busybox:latest"}
     bad = daemon.shoal("service", "update", "-d", "--canary", "half", "web", check=False)
     assert '--canary: "half" is neither' in bad.stderr
@@ -76,7 +76,7 @@ def test_a_host_port_under_start_first_is_no_dead_end(daemon, docker):
     docker("service", "update", "-d", "--no-resolve-image", "--image", "busybox", "--env-add", "A=b", "web")
     told = wait_for(lambda: "stops its old task first" in status_of(docker, "web").get("Message", ""), "it is said")
     assert told
-    wait_for(lambda: status_of(docker, "web")["State"] == "completed", "the update ends")
+    wait_for(lambda: status_of(docker, "web").get("State") == "completed", "the update ends")
 
 
 def test_blue_green_gives_all_traffic_to_the_new_tasks_at_once(daemon, docker):
@@ -110,7 +110,7 @@ def test_blue_green_gives_all_traffic_to_the_new_tasks_at_once(daemon, docker):
         assert fetch(daemon) == "green"
         back = daemon.shoal("service", "rollback", "-d", "--to", "1", "web")
         assert back.returncode == 0, back.stderr
-        wait_for(lambda: status_of(docker, "web")["State"] == "rollback_completed", "it is back")
+        wait_for(lambda: status_of(docker, "web").get("State") == "rollback_completed", "it is back")
         assert fetch(daemon) == "blue"
     assert asked.failures() == []
     assert asked.begun_after_first("blue") == {"blue"}
