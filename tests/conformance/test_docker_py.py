@@ -78,7 +78,10 @@ def test_services_and_tasks(daemon, client):
     service.update(env=["X=2"], fetch_current_spec=True)
     wait_for(lambda: len(found := running(service)) == 3 and not before & {t["ID"] for t in found}, "all are new")
     service.reload()
-    wait_for(lambda: service.reload() or service.attrs["UpdateStatus"]["State"] == "completed", "the update is done")
+    wait_for(
+        lambda: service.reload() or service.attrs.get("UpdateStatus", {}).get("State") == "completed",
+        "the update is done",
+    )
     assert client.services.get("web").id == service.id
     assert [each.name for each in client.services.list(filters={"label": "a=b"}, status=True)] == ["web"]
     assert b"".join(service.logs(stdout=True)) == b""
