@@ -17,7 +17,6 @@ from tests.waiting import wait_for
 HERE = Path(__file__).parent
 ROOT = HERE.parents[2]
 HOST_SERVER, HOST_RESULT = "127.0.0.53", "192.0.2.53"
-POLL_SECONDS = 0.02
 
 
 class Child:
