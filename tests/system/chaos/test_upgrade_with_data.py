@@ -24,7 +24,7 @@ DEPLOY_FILES = "shoal stack deploy --wait --resolve-image never -c files.yaml fi
 DEPLOY_BLOG = f"{WITH_TOKEN} shoal stack deploy --resolve-image never -c blog.yaml blog"
 TASKS = "docker service ls -q | xargs docker service ps --format '{{.Name}} {{.ID}} {{.Node}} {{.CurrentState}}'"
 IN_EACH_CONTAINER = "for n in $MANAGERS; do on $n docker ps -q -f name=%s | on $n xargs -rI@ docker exec @ %s; done"
-UPDATE_STATE = "docker service inspect -f '{{.UpdateStatus.State}}' blog_web"
+UPDATE_STATE = "docker service inspect -f '{{if .UpdateStatus}}{{.UpdateStatus.State}}{{end}}' blog_web"
 BOX = {"image": "busybox", "init": True, "command": ["sleep", "9999999"]}
 BACKED_UP = {"labels": {"shoal.backup.repository": "backups"}}
 FILES = {

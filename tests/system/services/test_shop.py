@@ -122,7 +122,7 @@ class Shop:
 
     def release_crash(self) -> None:
         def update_state() -> str:
-            return str(get(self.manager, "/services/shop_app")["UpdateStatus"]["State"])
+            return str(get(self.manager, "/services/shop_app").get("UpdateStatus", {}).get("State", "updating"))
 
         self.edit("app.py", "import json\n", "import json, payments\n")
         done = self.deploy(check=False)
