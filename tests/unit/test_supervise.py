@@ -2,12 +2,16 @@
 
 import ast
 import asyncio
+import gc
 from pathlib import Path
 
 import pytest
+from structlog.testing import capture_logs
 
 import shoal
-from shoal.lib.supervise import gather
+from shoal.errors import NotFound
+from shoal.lib.supervise import gather, shielded
+from tests.unit.event_loop import on_uvloop
 
 
 @pytest.mark.parametrize("is_cancelled", [False, True])
@@ -37,3 +41,46 @@ def test_nothing_else_waits_in_a_way_that_can_lose_a_cancellation():
         if not any(keyword.arg == "return_exceptions" for keyword in node.keywords)
     ]
     assert found == []
+
+
+async def after(event, outcome):
+    await event.wait()
+    if isinstance(outcome, Exception):
+        raise outcome
+    return outcome
+
+
+async def leave(work):
+    with pytest.raises(TimeoutError):
+        async with asyncio.timeout(0):
+            await shielded(work)
+
+
+@pytest.mark.parametrize(
+    ("outcome", "levels"), [(str, []), (NotFound, ["warning"]), (ConnectionError, ["warning"]), (KeyError, ["error"])]
+)
+@on_uvloop
+async def test_abandoned_work_logs_an_error_only_for_a_bug(outcome, levels):
+    may_end, crashes = asyncio.Event(), []
+    asyncio.get_running_loop().set_exception_handler(lambda _, context: crashes.append(context))
+    with capture_logs() as logged:
+        work = asyncio.create_task(after(may_end, outcome("gone")))
+        await leave(work)
+        await leave(work)
+        may_end.set()
+        await asyncio.wait({work})
+    del work
+    gc.collect()
+    assert [line["log_level"] for line in logged] == levels
+    assert not crashes
+
+
+@on_uvloop
+async def test_a_caller_who_stays_gets_the_result_of_shared_work():
+    may_end = asyncio.Event()
+    work = asyncio.create_task(after(may_end, "image"))
+    await leave(work)
+    may_end.set()
+    assert await shielded(work) == "image"
+    with pytest.raises(NotFound):
+        await shielded(after(may_end, NotFound("gone")))

@@ -23,6 +23,7 @@ from shoal.engine.protocol import Engine, PullProgress, RegistryCredentials
 from shoal.errors import NotFound, ShoalError, Unavailable
 from shoal.language.image_reference import has_registry, parse_reference
 from shoal.language.registry_auth import auth_for_image
+from shoal.lib.supervise import shielded
 from shoal.model.base import replace
 from shoal.model.containers.spec import ContainerSpec, ImagePin
 from shoal.model.objects import Revision, Task
@@ -139,7 +140,7 @@ class ImageSource:
             self._pulls[key] = pull
             self._recheck_at[key] = asyncio.get_running_loop().time() + RECHECK_SECONDS
         try:
-            await asyncio.shield(pull)
+            await shielded(pull)
         except ShoalError as error:
             if known_id and await self._obtains(spec.image, known_id):
                 return known_id

@@ -541,8 +541,7 @@ class TaskRunner:
         finally:
             unwanted.cancel()
             if not working.done():
-                working.cancel()
-                await asyncio.wait({working})
+                await cancel_and_wait(working)
 
     async def _wait_for(self, event: asyncio.Event, timeout_seconds: float) -> None:
         event.clear()

@@ -9,6 +9,7 @@ from shoal.core.images.shared import choose_image
 from shoal.engine.protocol import Engine
 from shoal.errors import NotFound, ShoalError
 from shoal.language.image_reference import parse_reference
+from shoal.lib.supervise import shielded
 from shoal.model.containers.spec import PlatformImage
 
 
@@ -54,7 +55,7 @@ class SwarmImages:
         if transfer is None:
             transfer = asyncio.create_task(self._transfer(reference), name=f"obtain {reference}")
             self._transfers[reference] = transfer
-        return await asyncio.shield(transfer)
+        return await shielded(transfer)
 
     async def _transfer(self, reference: str) -> str:
         try:

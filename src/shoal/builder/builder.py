@@ -24,7 +24,7 @@ from shoal.core.build.cache import (
 from shoal.engine.images.images import LocalImages
 from shoal.errors import ShoalError, Unavailable
 from shoal.lib.files import write_atomically
-from shoal.lib.supervise import cancel_and_wait
+from shoal.lib.supervise import cancel_and_wait, shielded
 from shoal.model.base import Struct
 
 if TYPE_CHECKING:
@@ -135,7 +135,7 @@ class Builder:
             # shared with others, and not given up with the client: it may have to pull an image first
             if self._starting is None or self._starting.done():
                 self._starting = asyncio.create_task(self._start(), name="builder")
-            await asyncio.shield(self._starting)
+            await shielded(self._starting)
             if self.buildkit is None:
                 raise Unavailable("the builder is being stopped: run the command again")
         except BaseException:
@@ -211,7 +211,7 @@ class Builder:
             _log.warning("could not trim the build cache", reason=str(error))
         await asyncio.sleep(self._idle_seconds - delay_seconds)
         # from here on, a new client waits for the end and starts it again
-        await asyncio.shield(self._stop())
+        await shielded(self._stop())
 
     async def _trim_cache(self) -> None:
         """Remove the results of earlier releases, unless the BuildKit is somebody else's."""

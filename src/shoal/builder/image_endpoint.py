@@ -22,6 +22,7 @@ from shoal.engine.images.formats import candidates_for, is_index, parse_index, p
 from shoal.engine.images.images import LocalImages
 from shoal.errors import InvalidArgument, NotFound, ShoalError
 from shoal.language.platform import platform_of
+from shoal.lib.supervise import shielded
 from shoal.lib.threads import in_own_thread, uninterrupted
 
 _log = structlog.get_logger(__name__)
@@ -122,7 +123,7 @@ class ImageEndpoint:
             # as long as another build holds parts of images, none can be deleted
             if self._has_leftovers and not self._builds:
                 self._has_leftovers = False
-                await asyncio.shield(self._images.collect())
+                await shielded(self._images.collect())
 
     def prepare(self, request: bytes, build: Build, hides_image: Callable[[str], bool] | None = None) -> bytes:
         """Make a SolveRequest take images from here, and return its image to here. Raises InvalidArgument."""

@@ -30,7 +30,7 @@ from shoal.core.build.control import (
     user_text,
 )
 from shoal.errors import ShoalError
-from shoal.lib.supervise import cancel_and_wait
+from shoal.lib.supervise import cancel_and_wait, shielded
 
 GONE = "the builder ended in the middle of the build: run the command again"
 # has the error once more, with more details, which clients prefer
@@ -69,7 +69,7 @@ class ControlRelay:
         if self._connecting is None:
             self._connecting = asyncio.ensure_future(self._connect())
         try:
-            link = await asyncio.shield(self._connecting)
+            link = await shielded(self._connecting)
         except ShoalError as error:
             # clients print this text; without the call they would start a builder of their own
             await refuse(client, FAILED_PRECONDITION, error.message)

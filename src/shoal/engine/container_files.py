@@ -32,6 +32,7 @@ from shoal.engine.work import ContainerWork
 from shoal.errors import Conflict, NotFound
 from shoal.lib.descriptors import Descriptor
 from shoal.lib.disk.trees import size_of_tree
+from shoal.lib.supervise import shielded
 from shoal.lib.threads import in_own_thread
 from shoal.model.containers.container import (
     CommitRequest,
@@ -222,11 +223,11 @@ class ContainerFiles:
                 yield Path(f"/proc/{container.state.pid}/root")
                 return
             if live.release is not None:
-                await asyncio.shield(live.release)
+                await shielded(live.release)
             try:
                 yield await mount(container)
             finally:
-                await asyncio.shield(self._runs.release(container.id, has_run=False))
+                await shielded(self._runs.release(container.id, has_run=False))
 
 
 async def _packed(pack: Callable[[BinaryIO], None]) -> AsyncGenerator[bytes]:

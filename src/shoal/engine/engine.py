@@ -63,6 +63,7 @@ from shoal.engine.work import ContainerWork
 from shoal.errors import Conflict, InvalidArgument, NotFound, ShoalError
 from shoal.lib.clock import Clock, SystemClock
 from shoal.lib.ids import Ids
+from shoal.lib.supervise import shielded
 from shoal.lib.threads import in_own_thread
 from shoal.model.base import replace
 from shoal.model.containers.container import (
@@ -354,7 +355,7 @@ class RuncEngine:
             except BaseException:
                 self._live.forget(container)
                 await self.volumes.remove_anonymous(config)
-                await asyncio.shield(asyncio.to_thread(rootfs.discard, self._layout, container_id))
+                await shielded(asyncio.to_thread(rootfs.discard, self._layout, container_id))
                 raise
         self.events.emit(container, "create")
         _log.info("container created", container_id=container_id, name=name, image=config.image)
@@ -369,7 +370,7 @@ class RuncEngine:
             if live.container.state.status == RunStatus.RUNNING:
                 return live.container
             if live.release is not None:
-                await asyncio.shield(live.release)
+                await shielded(live.release)
             container_id = live.container.id
             live.begin()
             try:
@@ -482,7 +483,7 @@ class RuncEngine:
                 if live.container.state.status == RunStatus.RUNNING:
                     continue  # it was started while the lock was waited for
                 if live.release is not None:
-                    await asyncio.shield(live.release)
+                    await shielded(live.release)
                 if live.container.config.kind is ContainerKind.TASK:
                     await asyncio.to_thread(self.log_archive.add, live.container)
                 await asyncio.to_thread(rootfs.discard, self._layout, live.container.id)

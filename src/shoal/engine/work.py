@@ -12,6 +12,7 @@ import structlog
 from shoal.engine.full_disk import refusing_clearly
 from shoal.engine.runtime.root.rootfs import ContainerLayout
 from shoal.errors import ShoalError
+from shoal.lib.supervise import shielded
 
 _log = structlog.get_logger(__name__)
 T = TypeVar("T")
@@ -44,7 +45,7 @@ class ContainerWork:
 
     async def to_the_end(self, work: Coroutine[Any, Any, T]) -> T:
         """Complete `work` even if the caller is cancelled: half a start would leave no consistent state."""
-        return await asyncio.shield(self.spawn(work))
+        return await shielded(self.spawn(work))
 
     async def finish(self) -> None:
         """Wait for the tasks that are running."""

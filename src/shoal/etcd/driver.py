@@ -28,7 +28,7 @@ from shoal.etcd.records import Change, Codec, Keys, Record, Snapshot
 from shoal.etcd.settings import EtcdAccess, EtcdSettings
 from shoal.lib.backoff import Backoff
 from shoal.lib.files import make_private_directory
-from shoal.lib.supervise import cancel_and_wait
+from shoal.lib.supervise import cancel_and_wait, shielded
 from shoal.lib.threads import CONSENSUS_THREADS, uninterrupted
 from shoal.raft.conditions import Waiters
 from shoal.raft.interfaces import StateMachine
@@ -320,7 +320,7 @@ class EtcdDriver:
             self._next_barrier = asyncio.create_task(self._read_head(self._barrier), name="etcd barrier")
         try:
             async with asyncio.timeout(BARRIER_TIMEOUT_SECONDS):
-                return await asyncio.shield(self._next_barrier)
+                return await shielded(self._next_barrier)
         except TimeoutError:
             raise Unavailable(self.outage() or NO_RESPONSE) from None
 

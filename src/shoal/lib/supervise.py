@@ -11,6 +11,7 @@ from typing import Any, TypeVar, overload
 
 import structlog
 
+from shoal.errors import ShoalError
 from shoal.lib.backoff import Backoff
 
 _log = structlog.get_logger(__name__)
@@ -21,6 +22,8 @@ C = TypeVar("C")
 D = TypeVar("D")
 
 STABLE_AFTER_SECONDS = 10.0
+# unfinished work that a caller has left; the event loop itself keeps only weak references to tasks
+_abandoned: set[asyncio.Future[Any]] = set()
 
 
 async def supervise(name: str, run: Callable[[], Awaitable[None]], backoff: Backoff | None = None) -> None:
@@ -49,13 +52,40 @@ async def supervise(name: str, run: Callable[[], Awaitable[None]], backoff: Back
             return
 
 
-async def cancel_and_wait(*tasks: asyncio.Task[None] | None) -> None:
+async def cancel_and_wait(*tasks: asyncio.Future[Any] | None) -> None:
     """Cancel `tasks` and wait until they have ended, ignoring their exceptions."""
     known = [task for task in tasks if task is not None]
     for task in known:
         task.cancel()
     if known:
         await asyncio.gather(*known, return_exceptions=True)
+
+
+async def shielded(work: Awaitable[A]) -> A:
+    """Return the result of `work`. Cancelling the caller doesn't cancel `work`.
+
+    If `work` fails after that, `asyncio.shield` logs it like a crash. But most such failures are ordinary: a manager
+    refuses the rest of an image because the task that wanted it has just been removed.
+    """
+    working = asyncio.ensure_future(work)
+    try:
+        if not working.done():
+            await asyncio.wait({working})
+    except asyncio.CancelledError:
+        if working not in _abandoned:
+            _abandoned.add(working)
+            working.add_done_callback(_log_failure)
+        raise
+    return working.result()
+
+
+def _log_failure(working: asyncio.Future[Any]) -> None:
+    _abandoned.discard(working)
+    error = None if working.cancelled() else working.exception()
+    if isinstance(error, ShoalError | OSError):
+        _log.warning("work failed after its caller had left", reason=str(error))
+    elif error is not None:
+        _log.error("work failed after its caller had left", exc_info=error)
 
 
 @overload

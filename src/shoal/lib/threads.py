@@ -11,6 +11,8 @@ from collections.abc import Awaitable, Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 from typing import TypeVar, TypeVarTuple
 
+from shoal.lib.supervise import shielded
+
 T = TypeVar("T")
 Arguments = TypeVarTuple("Arguments")
 
@@ -34,7 +36,7 @@ async def uninterrupted(work: Awaitable[T]) -> T:
     """Await a call in a thread. If cancelled, still wait for it, so that it doesn't go on behind the caller's back."""
     working = asyncio.ensure_future(work)
     try:
-        return await asyncio.shield(working)
+        return await shielded(working)
     except asyncio.CancelledError:
         await asyncio.wait({working})
         raise

@@ -11,6 +11,7 @@ import structlog
 
 from shoal.core.routes.changes import changed_gateway
 from shoal.errors import ShoalError, Unavailable
+from shoal.lib.supervise import shielded
 from shoal.model.monitoring import Problem
 from shoal.model.routes import (
     HTTP_PORT,
@@ -78,7 +79,7 @@ class GatewayOnDemand:
         """Apply a change from a manager. A failure shows in `error` only."""
         self._state = changed_gateway(self._state, change)
         # a session that ends must not leave a start or a stop half done
-        await asyncio.shield(self._follow())
+        await shielded(self._follow())
 
     async def _follow(self) -> None:
         async with self._lock:

@@ -4,29 +4,22 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import functools
 import ssl
-from collections.abc import AsyncIterator, Callable, Coroutine
+from collections.abc import AsyncIterator
 from pathlib import Path
-from typing import Any
 
 import pytest
-import uvloop
 from aiohttp import web
 
 from shoal.model.states import Role
 from shoal.rpc import listener
 from shoal.rpc.port import Admits, NodePort, PortRoute
 from shoal.rpc.tls import client_context, server_context, unverified_context
+from tests.unit.event_loop import on_uvloop
 from tests.unit.rpc.test_node_port import CLUSTER, ROOT, make_files
 
 HEAD = b"POST /echo HTTP/1.1\r\nHost: node\r\n"
 REQUEST = HEAD + b"Content-Length: 2\r\n\r\nhi"
-
-
-def on_uvloop(test: Callable[..., Coroutine[Any, Any, None]]) -> Callable[..., None]:
-    """Run a test on the daemon's event loop."""
-    return functools.wraps(test)(lambda **fixtures: uvloop.run(test(**fixtures)))
 
 
 class Clients:

@@ -11,7 +11,7 @@ from shoal.core.backups.dump import dump_arguments
 from shoal.engine.protocol import ContainerStream, Engine
 from shoal.engine.streams.process_tree import kill_tree
 from shoal.errors import Conflict, NotFound
-from shoal.lib.supervise import cancel_and_wait
+from shoal.lib.supervise import cancel_and_wait, shielded
 from shoal.lib.threads import STREAM_THREADS, uninterrupted
 from shoal.model.containers.streams import ExecConfig
 
@@ -38,7 +38,7 @@ async def run_command(
     starting, limit = asyncio.create_task(engine.execs.start(exec_id)), asyncio.timeout(MAX_COMMAND_SECONDS)
     feeding: asyncio.Task[None] | None = None
     try:
-        stream = await asyncio.shield(starting)
+        stream = await shielded(starting)
         assert stream is not None, "it isn't detached"
         feeding = asyncio.create_task(_feed(stream, source))
         async with limit:

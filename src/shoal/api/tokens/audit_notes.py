@@ -21,6 +21,7 @@ from shoal.core.services.stack import stack_of
 from shoal.core.tasks.container_config import task_name
 from shoal.errors import ShoalError, Unavailable
 from shoal.language.stack_labels import NAMESPACE_LABEL
+from shoal.lib.supervise import shielded
 from shoal.manager.lookup import find_container
 from shoal.model.actions import Replace
 from shoal.model.base import replace
@@ -76,7 +77,7 @@ def new_image_names(request: web.Request) -> list[str]:
 
 async def _note_loaded_images(request: web.Request, route: Route, names: Sequence[str]) -> None:
     try:
-        await asyncio.shield(_store(request, _entry(request, route, "load", names)))
+        await shielded(_store(request, _entry(request, route, "load", names)))
     except ShoalError as error:
         _log.warning("images not in the audit trail", actor=actor_of(request), names=names, reason=error.message)
 

@@ -21,7 +21,7 @@ from shoal.daemon.swarm.state_store import StateStore
 from shoal.daemon.swarm.unlock_change import change_unlock_key
 from shoal.errors import InvalidArgument, ShoalError, Unavailable
 from shoal.lib.backoff import Backoff
-from shoal.lib.supervise import cancel_and_wait, supervise
+from shoal.lib.supervise import cancel_and_wait, shielded, supervise
 from shoal.manager.group.consensus import ConsensusEngine
 from shoal.manager.images.copies import ImageCopies
 from shoal.manager.manager import Manager
@@ -228,7 +228,7 @@ class ManagerHost:
             await self._manager.store.barrier()
             self._knows_unlock_key = True
             # complete the change even if the caller is cancelled because the daemon stops
-            await asyncio.shield(asyncio.create_task(self._apply_unlock_key(self._manager)))
+            await shielded(asyncio.create_task(self._apply_unlock_key(self._manager)))
 
     async def _apply_unlock_key(self, manager: Manager) -> None:
         state = self._state

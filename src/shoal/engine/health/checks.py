@@ -33,7 +33,7 @@ from shoal.errors import Unavailable
 from shoal.language.texts import duration_text
 from shoal.lib.clock import Clock
 from shoal.lib.ids import Ids
-from shoal.lib.supervise import cancel_and_wait
+from shoal.lib.supervise import cancel_and_wait, shielded
 from shoal.lib.units import SECOND_NS
 from shoal.model.containers.container import Container, ContainerKind, Health, HealthResult, HealthStatus, RunStatus
 
@@ -120,7 +120,7 @@ class HealthChecks:
                 await asyncio.sleep(PERIOD_SECONDS)
         finally:
             self._probes.stop_prober(key)
-            await asyncio.shield(self._in_thread(lambda: self._probes.forget(key)))
+            await shielded(self._in_thread(lambda: self._probes.forget(key)))
 
     async def _watch(self, live: ContainerEntry, check: Check, is_adopted: bool) -> None:
         container_id = live.container.id
@@ -145,7 +145,7 @@ class HealthChecks:
                     health = await self._check(live, check, health, started_at, early_ns)
         finally:
             self._probes.stop_prober(container_id)
-            await asyncio.shield(self._in_thread(lambda: self._probes.forget(container_id)))
+            await shielded(self._in_thread(lambda: self._probes.forget(container_id)))
 
     async def _prepare(self, container: Container, check: Check) -> bool:
         try:

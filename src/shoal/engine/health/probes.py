@@ -27,6 +27,7 @@ from shoal.engine.streams.process_tree import kill_tree
 from shoal.errors import InvalidArgument, ShoalError, Unavailable
 from shoal.lib.disk.trees import remove_tree
 from shoal.lib.ids import Ids
+from shoal.lib.supervise import shielded
 from shoal.lib.threads import uninterrupted
 from shoal.model.base import Struct
 from shoal.model.containers.container import Container
@@ -70,7 +71,7 @@ class _Process:
         output = self.pipes.pop_output()
         await self.kill()
         # the next probe must not add to a hanging one
-        await asyncio.shield(self.ended)
+        await shielded(self.ended)
         return ProbeResult(code=None, output=output)
 
 

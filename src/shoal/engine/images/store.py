@@ -17,6 +17,7 @@ from shoal.engine.images.layers.unpack import DISK_ERRORS
 from shoal.errors import InvalidArgument, ShoalError
 from shoal.language.image_reference import Reference, parse_reference
 from shoal.lib.disk.trees import remove_tree
+from shoal.lib.supervise import shielded
 from shoal.lib.threads import write_in_thread
 
 T = TypeVar("T")
@@ -106,7 +107,7 @@ class ImageStore:
             yield
         except BaseException as error:
             with contextlib.suppress(OSError, sqlite3.Error):
-                await asyncio.shield(self._write(self.content.collect))
+                await shielded(self._write(self.content.collect))
             reason = ""
             if isinstance(error, OSError) and error.errno in DISK_ERRORS:
                 reason = error.strerror or ""
@@ -114,7 +115,7 @@ class ImageStore:
                 reason = str(error)
             if reason:
                 # don't keep the partial download: it would use space others need, and may never be requested again
-                await asyncio.shield(self._write(lambda: self.content.remove_downloads(0)))
+                await shielded(self._write(lambda: self.content.remove_downloads(0)))
                 raise LacksSpace(
                     f"failed to register layer: write {self.content.root}: {reason[:1].lower()}{reason[1:]}: "
                     "free some space on that filesystem and try again"

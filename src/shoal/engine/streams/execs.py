@@ -33,6 +33,7 @@ from shoal.lib.clock import Clock
 from shoal.lib.disk import syscalls
 from shoal.lib.disk.trees import remove_tree
 from shoal.lib.ids import Ids
+from shoal.lib.supervise import shielded
 from shoal.model.base import replace
 from shoal.model.containers.container import Container, ContainerKind, RunStatus
 from shoal.model.containers.streams import ExecConfig, ExecRecord
@@ -187,7 +188,7 @@ class Execs:
             command.stream = stream
         finally:
             command.started.set()
-            await asyncio.shield(asyncio.to_thread(_clean, directory, console))
+            await shielded(asyncio.to_thread(_clean, directory, console))
         _log.info("command started in container", container_id=container.id, exec_id=exec_id, pid=pid)
         stream.begin()
         if detach:

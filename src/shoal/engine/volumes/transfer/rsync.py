@@ -23,6 +23,7 @@ from shoal.engine.volumes.transfer.programs import Ended, result_of, started
 from shoal.engine.volumes.transfer.renames import RenameWatch
 from shoal.errors import ShoalError
 from shoal.lib.rootless import IDS_REMEDY, id_count, is_rootless
+from shoal.lib.supervise import cancel_and_wait
 from shoal.lib.system_calls import memfd_create
 from shoal.lib.threads import in_own_thread, uninterrupted
 
@@ -187,8 +188,7 @@ async def _carried(process: asyncio.subprocess.Process, carry: Carry, channel: C
             await carry(channel)
         return await ending
     finally:
-        ending.cancel()
-        await asyncio.wait({ending})
+        await cancel_and_wait(ending)
 
 
 def _prepared(end: socket.socket) -> socket.socket:
