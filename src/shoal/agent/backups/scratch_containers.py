@@ -24,7 +24,6 @@ from shoal.core.tasks.payload_files import Payloads
 from shoal.engine.engine import RuncEngine
 from shoal.errors import Conflict, NotFound, ShoalError
 from shoal.lib.disk.trees import remove_tree, walk_path
-from shoal.lib.supervise import cancel_and_wait
 from shoal.lib.threads import in_own_thread, uninterrupted
 from shoal.model.containers.container import (
     TASK_ID_LABEL,
@@ -51,7 +50,7 @@ _TCP_LISTEN = "0A"
 
 
 class Trial:
-    """Serves one request. All methods raise ShoalError and OSError.
+    """Serves one request, within `StagedCopies.reserving`. All methods raise ShoalError and OSError.
 
     Attributes:
         directories: the scratch data, by the volume or folder that it stands for. What isn't here begins empty.
@@ -138,8 +137,7 @@ class Trial:
             container = await uninterrupted(engine.create(isolated(config, name, names)))
             scratch = {source: Path((await engine.volumes.get(each)).mountpoint) for source, each in names.items()}
             await uninterrupted(in_own_thread(self._fill, config, scratch, originals | binds))
-            async with self._guarding_space(container):
-                yield await engine.start(container.id), scratch
+            yield await engine.start(container.id), scratch
         finally:
             self._places.trial_names.discard(name)
             with contextlib.suppress(NotFound):
@@ -169,32 +167,6 @@ class Trial:
                     status = (originals[source] / subpath).stat()
                     os.chown(path / subpath, status.st_uid, status.st_gid)
                     (path / subpath).chmod(stat.S_IMODE(status.st_mode))
-
-    @contextlib.asynccontextmanager
-    async def _guarding_space(self, container: Container) -> AsyncIterator[None]:
-        """Kill the container before it fills the disk that real services use: a dump doesn't tell what it grows to."""
-        shortages = []
-
-        async def watch() -> None:
-            while True:
-                await asyncio.sleep(POLL_SECONDS)
-                try:
-                    self._places.staging_area.check_space(0, ", or choose another node")
-                except Conflict as error:
-                    shortages.append(error)
-                    with contextlib.suppress(Conflict, NotFound):
-                        await self._engine.kill(container.id)
-
-        watching = asyncio.create_task(watch())
-        try:
-            yield
-        except Conflict:
-            if not shortages:
-                raise
-        finally:
-            await cancel_and_wait(watching)
-        if shortages:
-            raise shortages[0]
 
     async def _await_readiness(self, container: Container, empty: Mapping[str, Path], *, needs_health: bool) -> None:
         """Wait until the container is as ready as it will get. Its health check may need a network, or the data.

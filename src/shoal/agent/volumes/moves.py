@@ -73,7 +73,10 @@ class NodeMoves:
             case calls.ReceiveCopy():
                 directory = self._copy_of(call.move_id, call.volume)
                 self._has_links.get(call.move_id, {}).pop(call.volume, None)
-                await rsync.receive(directory / DATA, directory.parent / ".rsyncd.conf", partial(carry, end, receive))
+                async with self.places.sparing_disk(", or choose another node"):
+                    await rsync.receive(
+                        directory / DATA, directory.parent / ".rsyncd.conf", partial(carry, end, receive)
+                    )
             case calls.AdoptCopies():
                 self._has_links.pop(call.move_id, None)
                 await uninterrupted(self._switch.adopt(call))

@@ -4,17 +4,23 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import socket
 from collections.abc import AsyncIterator
 from pathlib import Path
 
 import structlog
 
 from shoal.engine.volumes.transfer.staging import SPARE_BYTES, StagingArea
+from shoal.errors import Conflict
+from shoal.language.texts import size_text
 from shoal.lib.clock import Clock
 from shoal.lib.disk.trees import remove_tree
 from shoal.lib.threads import in_own_thread, uninterrupted
 
 _log = structlog.get_logger(__name__)
+# less than a copy must leave at its start, so that one which just fits isn't given up
+LAST_BYTES = SPARE_BYTES * 3 // 4
+WATCH_SECONDS = 0.1
 
 
 class StagedCopies:
@@ -61,11 +67,37 @@ class StagedCopies:
         self.staging_area.check_space(size_bytes, otherwise)
         self._reserved_bytes += size_bytes
         try:
-            yield
+            async with self.sparing_disk(otherwise):
+                yield
         finally:
             self._reserved_bytes -= size_bytes
             self._released.set()
             self._released = asyncio.Event()
+
+    @contextlib.asynccontextmanager
+    async def sparing_disk(self, otherwise: str) -> AsyncIterator[None]:
+        """Interrupt a copy with Conflict before it fills the disk: its source may grow, and services write too."""
+        limit = asyncio.timeout(None)
+
+        async def watch() -> None:
+            while self.staging_area.free_bytes() >= LAST_BYTES:  # noqa: ASYNC110 - no event tells it
+                await asyncio.sleep(WATCH_SECONDS)
+            limit.reschedule(0)
+
+        try:
+            async with limit:
+                watching = asyncio.create_task(watch(), name="space for a copy")
+                try:
+                    yield
+                finally:
+                    watching.cancel()
+        except TimeoutError:
+            if not limit.expired():
+                raise
+            raise Conflict(
+                f"too little space on {socket.gethostname()}: the copy was given up when "
+                f"{self.staging_area.root.parent} had only {size_text(LAST_BYTES)} left: free some{otherwise}"
+            ) from None
 
     async def sweep(self) -> None:
         """Remove what an earlier daemon has left unfinished, and old copies whose day is over."""
