@@ -205,8 +205,8 @@ class Restic:
         if on_output is not None:
             # without a terminal, restic otherwise prints no progress
             variables["RESTIC_PROGRESS_FPS"] = "1"
-        with self._ssh() as (options, read_ssh_errors):
-            command, place = ["restic", "--cleanup-cache", *options, *words], directory or self._scratch
+        with self._ssh() as (options, read_ssh_errors), self._authority() as trust:
+            command, place = ["restic", "--cleanup-cache", *options, *trust, *words], directory or self._scratch
             async with started(command, place, variables, GRACE_SECONDS, stdout=asyncio.subprocess.PIPE) as process:
                 try:
                     async with asyncio.timeout(timeout_seconds):
@@ -217,6 +217,15 @@ class Restic:
                         f"{timeout_seconds:g} s: check its address, and that {os.uname().nodename} can reach it"
                     ) from None
             return ended._replace(errors=ended.errors + read_ssh_errors()) if ended.code else ended
+
+    @contextlib.contextmanager
+    def _authority(self) -> Iterator[list[str]]:
+        if not self._repository.authority:
+            yield []
+            return
+        with tempfile.NamedTemporaryFile(dir=self._private, prefix="authority-", buffering=0) as file:
+            file.write(self._repository.authority)
+            yield [f"--cacert={file.name}"]
 
     @contextlib.contextmanager
     def _ssh(self) -> Iterator[tuple[list[str], Callable[[], str]]]:

@@ -31,6 +31,8 @@ class Repository(Struct):
     ssh_known_hosts: str = ""
     passwords: tuple[str, ...] = ()
     ambiguity: str = ""
+    # the certificates that the server's own must be signed by, in PEM; without any, those that the host trusts
+    authority: bytes = b""
 
     @property
     def address(self) -> str:

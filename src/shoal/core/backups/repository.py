@@ -16,6 +16,7 @@ from shoal.model.backups import Repository
 
 ADDRESS, PASSWORD = "RESTIC_REPOSITORY", "RESTIC_PASSWORD"
 SSH_KEY, SSH_KNOWN_HOSTS = "SSH_KEY_BASE64", "SSH_KNOWN_HOSTS"
+AUTHORITY = "CA_CERTIFICATE_BASE64"
 _OF_RESTIC = (
     ADDRESS,
     PASSWORD,
@@ -57,10 +58,6 @@ def parse_repository(content: bytes, origin: str) -> Repository:
         )
     if missing := [name for name in needed if not values.get(name)]:
         raise InvalidArgument(f"{origin} lacks {' and '.join(missing)}: add a line NAME=VALUE for each")
-    try:
-        key = base64.b64decode(values.get(SSH_KEY, ""), validate=True)
-    except ValueError:
-        raise InvalidArgument(f"{origin}: {SSH_KEY} must be the output of `base64 -w0 KEY_FILE`") from None
     variables = {name: value for name, value in values.items() if name in _OF_RESTIC}
     password = next(each for each in lines if each.name == PASSWORD)
     ambiguity = (
@@ -69,12 +66,20 @@ def parse_repository(content: bytes, origin: str) -> Repository:
     )
     return Repository(
         variables=variables | {PASSWORD: password.literal},
-        ssh_key=key,
+        ssh_key=_decoded(values, SSH_KEY, "KEY_FILE", origin),
+        authority=_decoded(values, AUTHORITY, "ca.crt", origin),
         ssh_known_hosts=values.get(SSH_KNOWN_HOSTS, ""),
         # earlier versions made quotes and spaces part of the password, and the user's own copy may lack them
         passwords=spellings(password.literal),
         ambiguity=ambiguity if password.ambiguity else "",
     )
+
+
+def _decoded(values: dict[str, str], name: str, file_name: str, origin: str) -> bytes:
+    try:
+        return base64.b64decode(values.get(name, ""), validate=True)
+    except ValueError:
+        raise InvalidArgument(f"{origin}: {name} must be the output of `base64 -w0 {file_name}`") from None
 
 
 def password_warning(repository: Repository, working_password: str) -> str:
@@ -89,7 +94,7 @@ def password_warning(repository: Repository, working_password: str) -> str:
 
 def _values_of(lines: list[Variable], origin: str) -> dict[str, str]:
     values: dict[str, str] = {}
-    known = (*_OF_RESTIC, SSH_KEY, SSH_KNOWN_HOSTS)
+    known = (*_OF_RESTIC, SSH_KEY, SSH_KNOWN_HOSTS, AUTHORITY)
     for line in lines:
         name, value, place = line.name, line.value, f"{origin}, line {line.line_number}"
         if name not in known or "\0" in line.literal:
