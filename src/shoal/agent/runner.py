@@ -110,7 +110,7 @@ class TaskRunner:
         container = self._find_container() if TaskState.STARTING <= task.status.state <= TaskState.RUNNING else None
         self._has_ended_unseen = container is not None and container.state.status == RunStatus.EXITED
         self._is_blameless = self._has_ended_unseen
-        self._expected_data = ExpectedData(parts, task)
+        self._expected_data = ExpectedData(parts, task, revision.spec)
         if container is not None and container.state.status == RunStatus.RUNNING:
             parts.stamps.resume(task.id, self._as_writer(container))
         self._note_stopping()

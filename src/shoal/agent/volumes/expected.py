@@ -6,13 +6,16 @@ import shlex
 from pathlib import Path
 
 from shoal.agent.node_parts import NodeParts
+from shoal.core.settings.service import BACKUP_EXTERNAL
 from shoal.core.tasks.waits import damage_wait, new_wait
 from shoal.model.objects import Task
+from shoal.model.specs import ServiceSpec
 from shoal.model.status.waits import Wait, WaitKind
 
 
 class ExpectedData:
-    def __init__(self, parts: NodeParts, task: Task) -> None:
+    def __init__(self, parts: NodeParts, task: Task, spec: ServiceSpec) -> None:
+        self._is_self_saved = bool(BACKUP_EXTERNAL.of(spec.labels))
         self._parts = parts
         self._must_exist = task.expected_data
         self._refused_damage = dict(task.refused_damage)
@@ -21,7 +24,7 @@ class ExpectedData:
         hostname = self._parts.description.hostname
         for source, damage in (await self._parts.stamps.check(self._refused_damage)).items():
             if damage in self._refused_damage[source]:
-                return damage_wait(source, hostname, damage)
+                return damage_wait(source, hostname, damage, is_self_saved=self._is_self_saved)
         for source in self._must_exist:
             if command := self._command_to_create(source):
                 # the remedy says that creating it starts the task without its data

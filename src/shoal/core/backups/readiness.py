@@ -17,6 +17,7 @@ from shoal.core.settings.service import BACKUP_SKIP
 from shoal.core.tasks.data_texts import source_text
 from shoal.core.tasks.reachability import is_down
 from shoal.core.tasks.waits import (
+    FOR_DAMAGED_DATA,
     FOR_MISSING_DATA,
     wait_of,
 )
@@ -31,7 +32,6 @@ from shoal.model.backups import PAUSE, STOP, BackupState
 from shoal.model.base import Struct
 from shoal.model.objects import Service, Task
 from shoal.model.states import NodeState, TaskState
-from shoal.model.status.waits import WaitKind
 from shoal.model.volumes.calls import FoldersFound, FoundFolder
 
 
@@ -51,7 +51,7 @@ def readiness(view: SwarmView, subject: Subject, service: Service, state: Backup
     if rival(view, volumes, ()) is not None:
         return Readiness(waits_for=f"volume {volumes[0]} is being moved or restored")
     refuse_after_loss(homes, subject, state)
-    if blocked := [each for each in tasks if wait_of(each, *FOR_MISSING_DATA, WaitKind.DAMAGED_DATA)]:
+    if blocked := [each for each in tasks if wait_of(each, *FOR_MISSING_DATA, *FOR_DAMAGED_DATA)]:
         raise Conflict(f"its task {blocked[0].status.err}")
     running = [task for task in tasks if task.is_wanted and task.status.state == TaskState.RUNNING]
     if settings.command:

@@ -25,6 +25,7 @@ class _Meaning(NamedTuple):
 
 _WAY_OUT = way_out("{service}")
 _MISSING = "waits for its {data}, which is missing on {place}"
+_DAMAGED = "waits because its {data} on node {node} {damage}"
 _RESTORE = "to get it back: shoal volume restore {options}{quoted}; to start without that data: {command}"
 _MEANINGS: dict[str, _Meaning] = {
     WaitKind.DATA_NODE: _Meaning(
@@ -44,9 +45,15 @@ _MEANINGS: dict[str, _Meaning] = {
     ),
     WaitKind.MISSING_DATA: _Meaning(_MISSING, _RESTORE, needs_person=True),
     WaitKind.DAMAGED_DATA: _Meaning(
-        "waits because its {data} on node {node} {damage}",
+        _DAMAGED,
         "to keep all data, {repair}; to go on from the last backup: shoal volume restore {quoted}; "
         "to go on with what is there now: shoal volume accept {quoted}",
+        needs_person=True,
+    ),
+    WaitKind.DAMAGED_SELF_SAVED_DATA: _Meaning(
+        _DAMAGED,
+        "to keep all data, {repair}; to have the service fetch its latest data from its other members or its own "
+        "backups, on {node}: {removal}; to let it start on what is there now: shoal volume accept {quoted}",
         needs_person=True,
     ),
     WaitKind.VOLUME_REPORT: _Meaning("waits for node {node} to say whether it has a newer volume {subject}"),
@@ -111,6 +118,7 @@ _DAMAGES = {
     ),
 }
 FOR_DEPENDENCY = (WaitKind.DEPENDENCY, WaitKind.UNDONE_DEPENDENCY)
+FOR_DAMAGED_DATA = (WaitKind.DAMAGED_DATA, WaitKind.DAMAGED_SELF_SAVED_DATA)
 FOR_MISSING_DATA = (WaitKind.MISSING_DATA, WaitKind.MISSING_DATA_WITH_COPIES)
 
 
@@ -118,8 +126,14 @@ def new_wait(kind: WaitKind, subject: str, **details: str) -> Wait:
     return Wait(kind=kind.value, subject=subject, details=details)
 
 
-def damage_wait(source: str, node: str, damage: Damage) -> Wait:
+def damage_wait(source: str, node: str, damage: Damage, *, is_self_saved: bool = False) -> Wait:
+    """`is_self_saved`: its service has `shoal.backup.external`, so Shoal has no backup to restore."""
     text, repair = _DAMAGES[damage]
+    if is_self_saved:
+        removal = shlex.join(["mv", source, f"{source}.damaged"]) if source.startswith("/") else removal_advice(source)
+        return new_wait(
+            WaitKind.DAMAGED_SELF_SAVED_DATA, source, node=node, damage=text, repair=repair, removal=removal
+        )
     return new_wait(WaitKind.DAMAGED_DATA, source, node=node, damage=text, repair=repair)
 
 

@@ -11,7 +11,7 @@ from shoal.core.orchestrate.plan import NewId
 from shoal.core.services.data_sources import is_part_of, sources_of
 from shoal.core.settings.service import STATEFUL
 from shoal.core.tasks.data_texts import source_text
-from shoal.core.tasks.waits import wait_of
+from shoal.core.tasks.waits import FOR_DAMAGED_DATA, wait_of
 from shoal.core.view import SwarmView
 from shoal.core.volumes.homes import Homes
 from shoal.core.volumes.moves.steps import replacing
@@ -22,7 +22,6 @@ from shoal.model.objects import Node, Service, Task
 from shoal.model.states import TaskState
 from shoal.model.status.finding import FAILURE, RISK, Finding
 from shoal.model.status.kinds import DATA
-from shoal.model.status.waits import WaitKind
 from shoal.model.volumes.moves import MOVES
 from shoal.model.volumes.records import DataCopy
 
@@ -33,12 +32,12 @@ def damage_findings(view: SwarmView, catalog: Catalog) -> Iterator[Finding]:
     for source in catalog.sources():
         for copy in catalog.copies(source):
             if copy.is_damaged and not is_part_of(source, switching):
-                yield from (_finding(each, source, copy) for each in _services(view, catalog, source, copy))
+                yield from (_finding(view, each, source, copy) for each in _services(view, catalog, source, copy))
 
 
-def _finding(service: Service, source: str, copy: DataCopy) -> Finding:
+def _finding(view: SwarmView, service: Service, source: str, copy: DataCopy) -> Finding:
     name = service.spec.name
-    text, remedy = damage_and_remedy(source, copy)
+    text, remedy = damage_and_remedy(view, source, copy)
     return Finding(
         kind=DATA,
         subject_id=f"{service.id}/{source}/{copy.node_id}",
@@ -101,5 +100,5 @@ def plan_acceptance(view: SwarmView, source: str, node: Node | None, new_id: New
 
 
 def _is_awaited(view: SwarmView, source: str, node_id: str) -> bool:
-    waits = (wait_of(task, WaitKind.DAMAGED_DATA) for task in view.tasks_of_node(node_id))
+    waits = (wait_of(task, *FOR_DAMAGED_DATA) for task in view.tasks_of_node(node_id))
     return any(wait is not None and wait.subject == source for wait in waits)

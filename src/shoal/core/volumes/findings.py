@@ -19,6 +19,7 @@ from shoal.core.services.stateful import overlap_warning, owns_volume
 from shoal.core.settings.service import STATEFUL
 from shoal.core.tasks.data_texts import removal_advice, source_text
 from shoal.core.tasks.waits import (
+    FOR_DAMAGED_DATA,
     FOR_MISSING_DATA,
     needs_person,
     wait_of,
@@ -70,7 +71,7 @@ def _blocked(view: SwarmView, missing: MissingData, service: Service, has_damage
     name, tasks = service.spec.name, [task for task in view.tasks_of_service(service.id) if task.is_wanted]
     kinds = [*FOR_MISSING_DATA, WaitKind.OTHER_WRITER, WaitKind.CHOICE_OF_COPY]
     if not has_damage_finding:
-        kinds.append(WaitKind.DAMAGED_DATA)
+        kinds += FOR_DAMAGED_DATA
     waits = [wait for task in tasks if (wait := wait_of(task, *kinds))]
     gone = (each for volume in sorted(mounted_volumes(service.spec, service.id, 1)) for each in missing.named(volume))
     waits += [missing_wait(view, each) for each in gone if each.service.id == service.id and not each.found_on]

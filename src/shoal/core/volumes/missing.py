@@ -10,6 +10,7 @@ from collections.abc import Iterator, Sequence
 
 from shoal.core.cluster.node_references import node_reference
 from shoal.core.cluster.recovery import recovery_of
+from shoal.core.copies.damage import wait_for_copy
 from shoal.core.copies.generations import refused_damage
 from shoal.core.services.data_sources import (
     has_one_slot,
@@ -24,7 +25,6 @@ from shoal.core.settings.service import BACKUP_EXTERNAL, STATEFUL
 from shoal.core.tasks.reachability import is_down
 from shoal.core.tasks.waits import (
     FOR_MISSING_DATA,
-    damage_wait,
     new_wait,
     wait_of,
 )
@@ -124,7 +124,7 @@ class MissingData:
         """Return why a task must not start on the data that a node is known to have."""
         for name, copy in self._guarded_copies(task, node_id):
             if copy.is_damaged:
-                return damage_wait(name, copy.hostname, copy.damage)
+                return wait_for_copy(self._view, name, copy)
         return None
 
     def _guarded_copies(self, task: Task, node_id: str) -> Iterator[tuple[str, DataCopy]]:

@@ -14,6 +14,7 @@ class WaitKind(StrEnum):
     MISSING_DATA = "missing-data"
     MISSING_DATA_WITH_COPIES = "missing-data-with-copies"
     DAMAGED_DATA = "damaged-data"
+    DAMAGED_SELF_SAVED_DATA = "damaged-self-saved-data"
     VOLUME_REPORT = "volume-report"
     CHOICE_OF_COPY = "choice-of-copy"
     MOVE = "move"

@@ -10,6 +10,7 @@ from shoal.core.placement.filters import takes_tasks
 from shoal.core.settings.service import DEPENDS_ON
 from shoal.core.tasks.reachability import is_down
 from shoal.core.tasks.waits import (
+    FOR_DAMAGED_DATA,
     FOR_MISSING_DATA,
     wait_of,
 )
@@ -19,7 +20,6 @@ from shoal.core.volumes.moves.groups import may_be_running
 from shoal.core.volumes.moves.placement import carried_data, may_move
 from shoal.model.objects import Node, Task, node_name
 from shoal.model.states import TaskState
-from shoal.model.status.waits import WaitKind
 from shoal.model.volumes.moves import MOVES, Move
 
 MAX_EARLY_FAILURES = 5
@@ -35,7 +35,7 @@ def restart_error(view: SwarmView, move: Move) -> str:
     for name, tasks in _unstarted(view, move) if move.has_ended else ():
         for task in tasks:
             # the scheduler may not have seen yet what this move has brought
-            wait = wait_of(task, *FOR_MISSING_DATA, WaitKind.DAMAGED_DATA)
+            wait = wait_of(task, *FOR_MISSING_DATA, *FOR_DAMAGED_DATA)
             lacks_more = wait is not None and wait.subject not in move.volumes
             if (
                 lacks_more
