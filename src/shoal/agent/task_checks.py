@@ -78,7 +78,10 @@ class TaskChecks:
         return [asyncio.create_task(watch(container.id), name="task check") for reason, watch in watches if reason]
 
     def _note(self, **changes: Any) -> None:
-        if (status := replace(self._status(), **changes)) != self._status():
+        self._change_to(replace(self._status(), **changes))
+
+    def _change_to(self, status: TaskStatus) -> None:
+        if status != self._status():
             # managers of earlier versions must see a change too, or they would count versions differently
             self._set_status(replace(status, timestamp_ns=status.timestamp_ns + 1))
 
@@ -118,6 +121,6 @@ class TaskChecks:
         delay_seconds = checks.PERIOD_SECONDS
         while True:
             await asyncio.sleep(delay_seconds)
-            output, error = await ask_saved_time(self._parts.engine, container_id, self._saving_command)
-            self._set_status(external.after_report(self._status(), output, error))
+            report = await ask_saved_time(self._parts.engine, container_id, self._saving_command)
+            self._change_to(external.after_report(self._status(), *report))
             delay_seconds = min(2 * delay_seconds, external.PERIOD_SECONDS)

@@ -1,6 +1,8 @@
 """The labels with which Docker marks the objects of a stack."""
 
 NAMESPACE_LABEL = "com.docker.stack.namespace"
+# which part of a recipe a service is, and the value for the part that has the data
+RECIPE_LABEL, RECIPE_MEMBER = "io.shoal.recipe", "member"
 IMAGE_LABEL = "com.docker.stack.image"
 # of a task's container: what `expose` lists, separated by commas, since a service has no field for it
 EXPOSE_LABEL = "shoal.expose"

@@ -16,7 +16,7 @@ from shoal.lib.threads import STREAM_THREADS, uninterrupted
 from shoal.model.containers.streams import ExecConfig
 
 MAX_COMMAND_SECONDS = 6 * 3600.0
-MAX_COMPLAINT_BYTES = 500
+MAX_COMPLAINT_BYTES, MAX_ERROR_OUTPUT_BYTES = 500, 2000
 INPUT_CHUNK_BYTES = 256 << 10
 EXIT_PERIOD_SECONDS = 0.02
 
@@ -30,8 +30,11 @@ async def run_command(
     source: IO[bytes] | None = None,
     on_output: Callable[[bytes], Awaitable[None]] | None = None,
     max_silence_seconds: float = MAX_COMMAND_SECONDS,
-) -> None:
-    """Run a shell command in a container, with `source` as its input. Raises Conflict unless it exits with 0."""
+) -> bytes:
+    """Run a shell command in a container, with `source` as its input; return the end of its standard error.
+
+    Raises Conflict unless it exits with 0.
+    """
     arguments = dump_arguments(command)
     config = ExecConfig(arguments=arguments, attach_stdin=source is not None, attach_stdout=True, attach_stderr=True)
     exec_id = (await engine.execs.create(container_id, config)).id
@@ -56,6 +59,7 @@ async def run_command(
         await uninterrupted(_end(engine, exec_id, starting, feeding))
     if record.exit_code != 0:
         raise Conflict(f"the {purpose} command exited with code {record.exit_code}: {one_line(complaint)}")
+    return complaint
 
 
 def one_line(output: bytes) -> str:
@@ -82,7 +86,7 @@ async def _read(
         if piece is None:
             return complaint
         if piece.stream == "stderr":
-            complaint = (complaint + piece.data)[-MAX_COMPLAINT_BYTES:]
+            complaint = (complaint + piece.data)[-MAX_ERROR_OUTPUT_BYTES:]
         elif on_output is not None:
             await on_output(piece.data)
 

@@ -10,18 +10,18 @@ from shoal.engine.protocol import Engine
 from shoal.errors import ShoalError
 
 
-async def ask_saved_time(engine: Engine, container_id: str, command: str) -> tuple[str, str]:
-    """Return the start of the command's output, and why it failed."""
-    output, error = bytearray(), ""
+async def ask_saved_time(engine: Engine, container_id: str, command: str) -> tuple[str, str, str]:
+    """Return the start of the command's output, why it failed, and the end of its standard error."""
+    output, error, remarks = bytearray(), "", b""
 
     async def collect(data: bytes) -> None:
         output.extend(data[: MAX_COMPLAINT_BYTES - len(output)])
 
     try:
         async with asyncio.timeout(TIMEOUT_SECONDS):
-            await run_command(engine, container_id, "backup's status", command, on_output=collect)
+            remarks = await run_command(engine, container_id, "backup's status", command, on_output=collect)
     except TimeoutError:
         error = f"the backup's status command takes more than {TIMEOUT_SECONDS:g} s"
     except (ShoalError, OSError) as failure:
         error = str(failure)
-    return output.decode(errors="replace"), error
+    return output.decode(errors="replace"), error, remarks.decode(errors="replace")

@@ -242,7 +242,7 @@ BACKUP = _kind(
     "backup",
     title="A backup needs attention",
     meaning="The last backup or its rehearsal has failed, one is overdue, or all are on hold in a restored swarm. "
-    "A risk if none has succeeded or been restored yet, or the last one had a warning.",
+    "A risk if none has succeeded or been restored yet, the last one had a warning, or a recipe's image is old.",
     advice="Remove the cause, then run `shoal volume backup VOLUME` or `shoal volume rehearse VOLUME`.",
 )
 BACKUP_ENDED = _kind(
