@@ -19,7 +19,7 @@ import pytest
 
 from shoal.lab.node import LabNode
 
-PACKAGES = "dash coreutils grep sed libc-bin curl gosu nginx python3 postgresql etcd-server etcd-client"
+PACKAGES = "dash coreutils grep sed libc-bin curl gosu nginx python3 postgresql pgbackrest etcd-server etcd-client"
 # in a second root filesystem, which only long tests need
 DATABASE_PACKAGES = "dash coreutils grep sed mawk libc-bin mariadb-server redis-server sqlite3"
 # dependencies that only the packages' scripts and PostgreSQL's compiler of queries need

@@ -23,7 +23,7 @@ ADDRESS = "203.0.113.9"
 SFTP_PORT, GRPC_OFFSET = 2022, 10_000
 KEYS = {"AWS_ACCESS_KEY_ID": "shop", "AWS_SECRET_ACCESS_KEY": "not a secret"}
 START_SECONDS = 120
-_PLACES = f"{os.environ['PATH']}:{REPOSITORY / '.cache' / 'storage' / 'bin'}"
+_PLACES = f"{REPOSITORY}/.cache/rclone/bin:{REPOSITORY}/.cache/storage/bin:{os.environ['PATH']}"
 WEED, RCLONE = (shutil.which(name, path=_PLACES) for name in ("weed", "rclone"))
 needs_storage = pytest.mark.skipif(
     not (WEED and RCLONE), reason="SeaweedFS or rclone is missing: run scripts/setup --long"

@@ -40,7 +40,7 @@ needs_recipe_image = pytest.mark.skipif(
 
 def recipe_image(packages: str = "") -> Path:
     """Return an archive for `docker load`, in which the image is called `BUILT`."""
-    sources = [MAKE_BASE, *sorted(filter(Path.is_file, RECIPE.iterdir()))]
+    sources = [MAKE_BASE, *sorted(each for each in RECIPE.rglob("*") if each.is_file() and each.suffix != ".pyc")]
     archive = CACHE / f"image-{packages.replace(' ', '+')}-{_mark(sources)}.tar"
     CACHE.mkdir(parents=True, exist_ok=True)
     with (CACHE / "lock").open("w") as lock:
@@ -51,6 +51,17 @@ def recipe_image(packages: str = "") -> Path:
                 outdated.unlink()
             _build(packages, archive)
     return archive
+
+
+def matching_17() -> Path:
+    """Return a PostgreSQL 17 from the same source as the image's 18.
+
+    The public image gets all versions from one repository. Here, Debian's 17 may be of a later release than that 18.
+    """
+    if not (folder := CACHE / "postgresql-17").exists():
+        place = ("--always-copy", "-p", folder, "--relocate-prefix", "/usr/lib/postgresql/17")
+        _run("micromamba", "create", "-q", "-y", *place, "--override-channels", "-c", "conda-forge", "postgresql=17")
+    return folder
 
 
 def _build(packages: str, archive: Path) -> None:

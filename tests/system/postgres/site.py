@@ -29,7 +29,7 @@ S3_RETURNS = _FILTER + "delete table inet s3"
 
 
 @contextlib.contextmanager
-def running_storage(shell: Shell) -> Iterator[None]:
+def running_storage(shell: Shell, *, is_trusted: bool = True) -> Iterator[None]:
     """Serve S3 at the witness's address, which outlives all hosts. `backups.env` describes it."""
     address = shell.environment["WITNESS"]
     (shell.directory / "s3/bucket").mkdir(parents=True)
@@ -37,13 +37,18 @@ def running_storage(shell: Shell) -> Iterator[None]:
         f"RESTIC_REPOSITORY=s3:https://{address}:{S3_PORT}/bucket\nRESTIC_PASSWORD='a long phrase'\n"
         "AWS_ACCESS_KEY_ID=shop\nAWS_SECRET_ACCESS_KEY=public\n"
     )
-    # the authority is made with the image, which trusts it
-    recipe_image()
+    authority = "-x509"
+    if is_trusted:
+        # this authority is made with the image, which trusts it
+        recipe_image()
+        authority = f"-CA {CERTIFICATE} -CAkey {KEY}"
     signing = shell.look(
-        f"openssl req -newkey rsa:2048 -nodes -keyout s3.key -out s3.crt -CA {CERTIFICATE} -CAkey {KEY} -subj /CN=s3 "
-        f"-addext subjectAltName=IP:{address}"
+        f"openssl req -newkey rsa:2048 -nodes -keyout s3.key -out s3.crt {authority} -subj /CN={address} "
+        f"-addext subjectAltName=IP:{address},DNS:{address}"
     )
     assert signing.succeeded, str(signing)
+    if not is_trusted:
+        shell.look("echo CA_CERTIFICATE_BASE64=$(base64 -w0 s3.crt) >>backups.env")
     words = ["nsenter", f"--net={shell.environment['OUTSIDE']}", RCLONE, "serve", "s3", "s3", "--config=", "-q"]
     words += [f"--addr=:{S3_PORT}", "--cert=s3.crt", "--key=s3.key", "--auth-key=shop,public", "--etag-hash="]
     words += ["--dir-cache-time=1s", "--cache-dir=s3-cache"]
@@ -74,7 +79,8 @@ class Site:
 
     def tag_image(self, stack: str) -> None:
         tag = f"docker tag {BUILT} {stack}-db-postgres:{REVISION}"
-        self.do(f"{tag} 2>/dev/null || {{ docker load -q -i {recipe_image()}; {tag}; }}")
+        if not self.shell.look(tag).succeeded:
+            self.do(f"docker load -q -i {recipe_image()}; {tag}")
 
     def deployment(self, stack: str, options: dict, **service: object) -> str:
         """Return the lines that deploy a stack with only a database."""
@@ -96,6 +102,12 @@ class Site:
 
     def sql(self, stack: str, statement: str, flags: str = "") -> str:
         return self.do(f"shoal exec {stack}_db psql -qAt {flags} -c {shlex.quote(statement)}")
+
+    def lose_segment(self, stack: str, insertion: str) -> None:
+        """Insert a row, and remove its segment from the archive."""
+        segment = self.sql(stack, f"{insertion} returning pg_walfile_name(pg_current_wal_insert_lsn())")
+        self.sql(stack, "select pg_switch_wal()", "-U postgres")
+        self.until(f"rm s3/bucket/postgres/{stack}_db/archive/*/*/*/{segment}-*.zst")
 
     def until(self, line: str) -> None:
         def succeeds() -> bool:
@@ -123,14 +135,15 @@ class Site:
 
 
 @contextlib.contextmanager
-def running_site(directory: Path, managers: int, workers: int = 0) -> Iterator[Site]:
-    recipe_image()
+def running_site(directory: Path, managers: int, workers: int = 0, *, is_trusted: bool = True) -> Iterator[Site]:
+    if is_trusted:
+        recipe_image()
     with running_lab(managers, workers) as lab:
         site = Site(Shell(directory, shell_environment(lab, directory), command_seconds=2 * PATIENCE_SECONDS))
         bridge = f"{site.shell.environment['WITNESS']}/{kernel.PREFIX_LENGTH} dev {kernel.BRIDGE}"
         site.do(f'nsenter --net="$OUTSIDE" ip address add {bridge}; echo first >db_password')
         site.do(f'nsenter --net="$OUTSIDE" ip link set {kernel.BRIDGE} address 02:00:00:00:00:01')
-        with running_storage(site.shell):
+        with running_storage(site.shell, is_trusted=is_trusted):
             try:
                 yield site
             except Exception:

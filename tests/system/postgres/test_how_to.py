@@ -16,7 +16,8 @@ STATE = """select string_agg(id::text, ',' order by id), left(current_setting('s
   (select count(*) from pg_stat_replication where sync_state = 'sync') from orders"""
 # after each block: the orders, the version, and the synchronous standbys
 EXPECTED = ["1,2|15|0"] * 3 + ["2,3|15|0", "1,2,3|15|0", "1,2|15|0", "1,2|15|1", "1,2|17|1"]
-OTHER_DATA = """shoal exec shop_db psql -U postgres -c "create role author login password 'word'" \\
+OTHER_DATA = """shoal exec shop_db psql -U postgres -c "set password_encryption = md5" \\
+  -c "create role author login password 'word'" \\
   -c 'create database "my blog" owner author' -c "alter database postgres set work_mem = '7MB'"
 shoal exec shop_db psql -U author 'my blog' -c 'create table posts as select 7'
 """

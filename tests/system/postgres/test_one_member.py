@@ -12,7 +12,7 @@ import pytest
 
 from shoal.recipes.postgres.records import time_text
 from tests.system.daemon import REPOSITORY
-from tests.system.postgres.image import BUILT, needs_recipe_image, recipe_image
+from tests.system.postgres.image import BUILT, matching_17, needs_recipe_image, recipe_image
 from tests.system.postgres.site import S3_REFUSES, S3_RETURNS, running_site
 
 pytestmark = [pytest.mark.root, pytest.mark.long, needs_recipe_image]
@@ -24,7 +24,9 @@ VERSION = "select left(current_setting('server_version'), 2)"
 def swarm(tmp_path_factory):
     with running_site(tmp_path_factory.mktemp("site"), 1, 1) as site:
         site.do("on w1 docker swarm leave; within 60 docker node rm --force w1")
-        site.equip("lost", "holed", "past", "look", "aged", "trial", "twin", "strict", "altered")
+        site.equip(
+            "lost", "holed", "past", "look", "aged", "trial", "twin", "strict", "altered", "older", "latest", "full"
+        )
         yield site
 
 
@@ -67,10 +69,15 @@ def test_a_hole_fails_the_rehearsal_and_the_recovery(site):
     site.await_archive("holed")
     segment = site.sql("holed", "insert into t values (2) returning pg_walfile_name(pg_current_wal_insert_lsn())")
     site.sql("holed", "select pg_switch_wal()", "-U postgres")
-    site.await_archive("holed")
     rehearse = "shoal service run holed_db-rehearsal rehearsal"
-    site.do(f"{rehearse}; rm s3/bucket/postgres/holed_db/archive/*/*/*/{segment}-*")
-    assert f"hole at the WAL segment {segment}" in site.refusal(rehearse)
+    site.sql("holed", "insert into t values (3)")
+    site.await_archive("holed")
+    site.do(rehearse)
+    # a running primary would mend it
+    site.do(
+        f"docker pause $(docker ps -qf volume=holed_db-1); rm s3/bucket/postgres/holed_db/archive/*/*/*/{segment}-*"
+    )
+    assert "has a hole" in site.refusal(rehearse)
     lose_volume(site, "holed")
     assert "has a hole: a restore ends at" in site.refusal(site.deployment("holed", {}))
     site.deploy("holed", {"generation": 2, "at": before})
@@ -80,13 +87,18 @@ def test_a_hole_fails_the_rehearsal_and_the_recovery(site):
 def test_settings_change_and_wrong_ones_change_nothing(site):
     site.do("mkdir init; echo 'create table t as select 5' >init/1.sql")
     service = {
-        "environment": {"POSTGRES_USER": "My User", "POSTGRES_DB": "my-site"},
+        "environment": {
+            "POSTGRES_USER": "My User",
+            "POSTGRES_DB": "my-site",
+            "POSTGRES_INITDB_ARGS": "--data-checksums",
+        },
         "volumes": ["./init:/docker-entrypoint-initdb.d:ro"],
     }
-    options = {"packages": ["pgvector"], "extensions": ["vector"]}
+    cron = {"shared_preload_libraries": "pg_cron", "cron.database_name": "my-site"}
+    options = {"packages": ["cron", "pgvector"], "extensions": ["vector", "pg_cron"], "parameters": cron}
     site.do(site.deployment("tuned", options, **service).rpartition(";")[0])
     tag = site.do("shoal stack config -c tuned.yaml | sed -n 's/.*image: .*://p' | sort -u")
-    site.do(f"docker load -q -i {recipe_image('pgvector')}; docker tag {BUILT} tuned-db-postgres:{tag}")
+    site.do(f"docker load -q -i {recipe_image('cron pgvector')}; docker tag {BUILT} tuned-db-postgres:{tag}")
     site.deploy("tuned", options, **service)
     assert site.sql("tuned", "select user, current_database(), '[1]'::vector, * from t") == "My User|my-site|[1]|5"
     started = site.sql("tuned", STARTED)
@@ -100,7 +112,7 @@ def test_settings_change_and_wrong_ones_change_nothing(site):
     assert site.sql("tuned", STARTED) == started
 
     site.do(r"""printf '%s\n' "it's \\ :new" >db_password""")
-    site.deploy("tuned", options | {"parameters": {"max_connections": 33}}, **service)
+    site.deploy("tuned", options | {"parameters": cron | {"max_connections": 33}}, **service)
     login = "shoal exec tuned_db env PGPASSWORD={} psql -h db -Atc 'show max_connections'"
     assert site.do(login.format('"$(cat db_password)"')) == "33"
     assert "authentication failed" in site.refusal(login.format("first"))
@@ -188,6 +200,44 @@ def test_a_failed_upgrade_leaves_the_old_version_serving(site):
     assert site.sql("aged", f"table t; {VERSION}") == "1\n2\n18"
     site.await_archive("aged")
     site.do("shoal service run aged_db-rehearsal rehearsal")
+
+
+def test_the_upgrade_from_17_to_18(site):
+    mounts = [f"{matching_17()}:/usr/lib/postgresql/17:ro"]
+    site.deploy("latest", {}, volumes=mounts)
+    site.do("shoal exec latest_db pgbench --quiet --initialize")
+    site.deploy("latest", {"version": 18}, volumes=mounts)
+    assert site.sql("latest", f"select count(*) from pgbench_accounts; {VERSION}") == "100000\n18"
+
+
+@pytest.mark.parametrize("advice", ["docker volume rm older_db-1", "shoal volume accept older_db-1"])
+def test_the_advice_for_an_older_disk_ends_with_the_rows_of_the_archive(site, advice):
+    site.deploy("older", {})
+    site.sql("older", "drop table if exists t; create table t as select 1")
+    folder, member = "$(docker volume inspect -f '{{.Mountpoint}}' older_db-1)", "$(docker ps -qf volume=older_db-1)"
+    site.do(f"docker pause {member}; cp -a {folder} snapshot; docker unpause {member}")
+    site.sql("older", "insert into t values (2)")
+    site.do("docker service scale -d older_db=0")
+    site.until('[ -z "$(docker ps -aqf volume=older_db-1)" ]')
+    site.do(f"folder={folder}; rm -r $folder; mv snapshot $folder; docker service scale -d older_db=1")
+    site.until(f"(shoal status || true) | grep '{advice}'")
+    site.do(advice)
+    site.until("shoal exec older_db psql -c 'insert into t values (3)'")
+    assert site.sql("older", "table t") == "1\n2\n3"
+    site.await_archive("older")
+
+
+def test_lost_backups_are_made_again_while_the_application_holds_all_connections(site):
+    site.deploy("full", {"parameters": {"max_connections": 5}})
+    site.sql("full", "create table t as select 1")
+    site.await_archive("full")
+    holding = "until psql -U postgres -c 'select pg_sleep(9999)'; do sleep 1; done &"
+    site.do(f'shoal exec -d full_db sh -c "{holding * 5} wait"')
+    site.until("(shoal exec full_db psql -U postgres -l 2>&1 || true) | grep 'too many clients'")
+    site.do("rm -r s3/bucket/postgres/full_db/backup")
+    site.until("(shoal status || true) | grep 'lacks files of the base backup'")
+    site.await_archive("full")
+    site.do("shoal service run full_db-rehearsal rehearsal")
 
 
 @pytest.mark.skipif(not shutil.which("buildkitd"), reason="buildkitd is not installed")

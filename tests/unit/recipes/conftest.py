@@ -5,6 +5,7 @@ from __future__ import annotations
 import http.client
 import importlib
 import pkgutil
+import shutil
 import signal
 import threading
 from dataclasses import replace
@@ -14,13 +15,15 @@ from types import SimpleNamespace
 import pytest
 
 from shoal.recipes import postgres
-from shoal.recipes.postgres import archiving, bucket, jobs, member, primary, serving, task, volume
-from shoal.recipes.postgres.archive import PERIOD_SECONDS
+from shoal.recipes.postgres import applying, checking, drafts, member, primary, serving, space, task, volume
 from shoal.recipes.postgres.peers import signed, verified
 from shoal.recipes.postgres.records import Order, Report, Settings, Wish
+from shoal.recipes.postgres.saving import archiving, bucket
+from shoal.recipes.postgres.saving.archive import PERIOD_SECONDS
 from shoal.recipes.postgres.server import PORT
 from tests.unit.recipes.fake_network import Clock, FakeNetwork
-from tests.unit.recipes.fake_programs import FakePrograms, commits_in
+from tests.unit.recipes.fake_programs import FakePrograms
+from tests.unit.recipes.fake_storage import FakeStorage, commits_in, control_of
 
 SECRET = (
     "RESTIC_REPOSITORY=s3:https://s3.test/bucket\nRESTIC_PASSWORD=p\nAWS_ACCESS_KEY_ID=i\nAWS_SECRET_ACCESS_KEY=k\n"
@@ -40,7 +43,8 @@ class Site:
         self._monkeypatch, self.clock = monkeypatch, Clock()
         self.network = FakeNetwork(self.clock)
         self.bucket, self.etcd = self.network.bucket, self.network.etcd
-        self.programs, self.others = FakePrograms(self.clock, self.bucket), {}
+        self.storage, self.free_bytes, self._is_reconciling = FakeStorage(self.clock, self.bucket), 1 << 40, False
+        self.programs, self.others = FakePrograms(self.clock, self.storage), {}
         self._replace_surroundings(root)
         for folder in (volume.VOLUME, volume.RUN, task.SECRETS):
             folder.mkdir(parents=True)
@@ -52,8 +56,8 @@ class Site:
 
     def _replace_surroundings(self, root):
         patch = self._monkeypatch.setattr
-        names = (each.name for each in pkgutil.iter_modules(postgres.__path__))
-        for module in [importlib.import_module(f"{postgres.__name__}.{name}") for name in names]:
+        names = (each.name for each in pkgutil.walk_packages(postgres.__path__, f"{postgres.__name__}."))
+        for module in list(map(importlib.import_module, names)):
             for name, value in list(vars(module).items()):
                 if isinstance(value, Path) and name != "PUSH_WAL":
                     patch(module, name, root / value.relative_to("/"))
@@ -67,12 +71,16 @@ class Site:
         patch(archiving, "threading", SimpleNamespace(Thread=InlineThread))
         patch(member, "_in_background", lambda work: work())
         patch(member, "socket", SimpleNamespace(gethostname=lambda: "shop_db-1"))
-        patch(jobs, "_is_listening", lambda _host: False)
+        patch(space, "shutil", SimpleNamespace(disk_usage=lambda _: SimpleNamespace(free=self.free_bytes)))
+        patch("shoal.recipes.postgres.accounts.SCRAM_ROUNDS", 1)
+        patch(checking, "_is_listening", lambda _host: False)
         patch(serving, "kill_other_programs", lambda: self.server.send_signal(signal.SIGKILL))
 
     def restart(self, **settings):
         """Replace the member's container. Its server leaves its files as they are."""
         self.programs.servers.clear()
+        for told in (primary.SAVED, primary.FAILURE, primary.RISKS):
+            told.unlink(missing_ok=True)
         self._monkeypatch.setenv("RECIPE_SERVICE", "shop_db")
         self._monkeypatch.setenv("RECIPE_SETTINGS", replace(SETTINGS, **settings).encode())
         self.task = task.Task("member")
@@ -86,8 +94,32 @@ class Site:
 
     def reconcile(self):
         # in a container, a change has its own thread, and keeps this out with a lock
-        if not self.member.report().is_busy:
-            self.serving.reconcile()
+        if not self.member.report().is_busy and not self._is_reconciling:
+            self._is_reconciling = True
+            try:
+                self.member.keep_serving()
+            finally:
+                self._is_reconciling = False
+
+    def snapshot(self):
+        """Return a function that puts the member's disk back to this moment."""
+        copy = shutil.copytree(volume.VOLUME, volume.VOLUME.with_name(f"snapshot-{self.clock.now}"))
+
+        def put_back():
+            volume.remove(volume.VOLUME)
+            shutil.copytree(copy, volume.VOLUME)
+            self.restart()
+
+        return put_back
+
+    def restored(self, history=None, at=0):
+        """Return the rows of a restore, which must have no damage."""
+        archive = self.task.archive
+        history = history or archive.latest()
+        volume.remove(volume.SCRATCH)
+        drafts.replay(self.task, archive.source({history: archive.backups(history)}, at), at, volume.SCRATCH)
+        assert not control_of(volume.SCRATCH)["is_damaged"]
+        return [row for _, row in commits_in(volume.SCRATCH) if row]
 
     def _answer(self, body):
         if text := verified(self.task, body):
@@ -103,11 +135,11 @@ class Site:
         self.network.members |= {"shop_db-2": lambda _: answer(2), "shop_db-3": lambda _: answer(3)}
 
     def check(self, version=17, **wish):
-        jobs.check(self.task, Wish(version, **wish))
+        checking.check(self.task, Wish(version, **wish))
 
     def deploy(self, version=17, **wish):
         self.check(version, **wish)
-        jobs.apply(self.task, Wish(version, **wish))
+        applying.apply(self.task, Wish(version, **wish))
         self.tend()
 
     def tend(self, seconds=PERIOD_SECONDS):

@@ -11,8 +11,6 @@ from urllib.parse import parse_qsl, unquote
 
 from shoal.recipes.postgres.peers import CONTROL_PORT, ETCD_PORT, PATRONI_PORT
 
-PAGE_KEYS = 3
-
 
 class Clock:
     """Stands in for the module `time`. `meanwhile` is called in each pause."""
@@ -35,6 +33,7 @@ class FakeBucket:
 
     def __init__(self, clock):
         self.objects, self.refusal, self._clock = {}, None, clock
+        self.next_answers, self.page_keys, self.listed_count = [], 3, 0
 
     def put(self, key, content=b""):
         self.objects[key] = content, self._clock.now
@@ -43,6 +42,10 @@ class FakeBucket:
         self.objects = {key: each for key, each in self.objects.items() if part not in key}
 
     def answer(self, method, target, body):
+        if self.next_answers:
+            if isinstance(answer := self.next_answers.pop(0), Exception):
+                raise answer
+            return answer
         if self.refusal:
             return self.refusal
         path, _, query = target.partition("?")
@@ -57,13 +60,16 @@ class FakeBucket:
         return (200, self.objects[key][0]) if key in self.objects else (404, b"<Code>NoSuchKey</Code>")
 
     def _page(self, query):
-        after = query.get("continuation-token", "")
-        keys = sorted(key for key in self.objects if f"postgres/{key}".startswith(query["prefix"]) and key > after)
+        after = query.get("continuation-token") or query.get("start-after", "").removeprefix("postgres/")
+        keys = sorted(
+            key for key in self.objects if f"postgres/{key}".startswith(query.get("prefix", "none")) and key > after
+        )
         parts = []
-        for key in keys[:PAGE_KEYS]:
+        self.listed_count += len(keys[: self.page_keys])
+        for key in keys[: self.page_keys]:
             written = datetime.fromtimestamp(int(self.objects[key][1]), UTC).isoformat()
             parts.append(f"<Contents><Key>postgres/{key}</Key><LastModified>{written}</LastModified></Contents>")
-        if len(keys) > PAGE_KEYS:
+        if len(keys) > self.page_keys:
             parts.append(f"<IsTruncated>true</IsTruncated><NextContinuationToken>{key}</NextContinuationToken>")
         return f"<ListBucketResult>{''.join(parts)}</ListBucketResult>"
 
@@ -97,7 +103,7 @@ class FakeNetwork:
         self.members, self.passing, self.orders, self.away = {}, {"readiness", "primary"}, [], set()
 
     def connect(self, host, port, **_):
-        response = SimpleNamespace(reason="", getheader=lambda *_: formatdate(self._clock.now, usegmt=True))
+        response = SimpleNamespace(reason="", getheader={"Date": formatdate(self._clock.now, usegmt=True)}.get)
 
         def request(method, path, body, _headers):
             if any(part in host for part in self.away):
@@ -108,7 +114,7 @@ class FakeNetwork:
         return SimpleNamespace(request=request, getresponse=lambda: response, close=lambda: None)
 
     def _answer(self, host, port, method, path, body):
-        if (host, port) == ("s3.test", 443):
+        if host.startswith("s3.") and port == 443:
             return self.bucket.answer(method, path, body)
         if (port, method) == (ETCD_PORT, "POST"):
             return 200, json.dumps(self.etcd.answer(path, json.loads(body))).encode()

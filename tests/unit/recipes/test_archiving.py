@@ -4,15 +4,18 @@ from dataclasses import replace
 
 import pytest
 
-from shoal.recipes.postgres import archiving, jobs, primary, volume
-from shoal.recipes.postgres.archive import PERIOD_SECONDS, pgbackrest_variables
-from shoal.recipes.postgres.bucket import Bucket
-from shoal.recipes.postgres.records import Failure
-from shoal.recipes.postgres.steps import BACKUP_SECONDS, DAY_SECONDS, FULL_BACKUP_SECONDS
+from shoal.recipes.postgres import primary, volume
+from shoal.recipes.postgres.records import DAY_SECONDS, Failure
+from shoal.recipes.postgres.saving import archiving, rehearsal
+from shoal.recipes.postgres.saving.archive import PERIOD_SECONDS
+from shoal.recipes.postgres.saving.bucket import Bucket
+from shoal.recipes.postgres.saving.chain import BACKUP_SECONDS, FULL_BACKUP_SECONDS
 from tests.unit.recipes.conftest import SECRET
 
 
 def fails_to_tend(site, text):
+    site.clock.advance(1)
+    site.programs.commit("more")
     with pytest.raises(Failure, match=text):
         site.tend()
 
@@ -26,32 +29,33 @@ def test_the_saved_time_advances_once_in_a_period(database):
     database.tend(PERIOD_SECONDS - 1)
     assert database.saved_until == before
     database.tend(1)
-    assert database.saved_until == database.task.archive.latest().saved_until == database.clock.now
+    assert database.saved_until == database.task.archive.latest().safe_until == database.clock.now
     assert database.programs.ran("pgbackrest info") == inventories
 
 
 def test_after_a_hole_nothing_counts_as_saved_until_a_base_backup_succeeds(database):
     before, programs = database.saved_until, database.programs
-    programs.pushes = "vanishes"
+    database.storage.pushes = "vanishes"
     fails_to_tend(database, "WAL doesn't arrive")
-    assert not primary.FAILURE.exists(), "one failure costs nothing yet"
-    programs.pushes, programs.failing["pgbackrest backup"] = "arrives", "no space"
+    assert "lacks the WAL segment" in primary.FAILURE.read_text()
+    database.storage.pushes, programs.failing["pgbackrest backup"] = "arrives", "no space"
     fails_to_tend(database, "the base backup failed.*no space")
     assert "no space" in primary.FAILURE.read_text()
     assert database.saved_until == database.task.archive.latest().saved_until == before
     programs.failing.clear()
     database.tend()
+    database.tend(primary.INCIDENT_SECONDS)
     assert database.saved_until == database.clock.now
     assert not primary.FAILURE.exists()
     database.tend()
     assert full_backups(database) == [True, False]
-    programs.pushes = "vanishes"
-    fails_to_tend(database, "WAL doesn't arrive")
-    assert not primary.FAILURE.exists()
+    database.storage.pushes = "waits"
+    fails_to_tend(database, "piles up")
+    assert not primary.FAILURE.exists(), "one failure costs nothing yet"
 
 
 def test_only_one_segment_is_ended_while_the_archive_is_away(database):
-    before, database.programs.pushes = database.saved_until, "waits"
+    before, database.storage.pushes = database.saved_until, "waits"
     for _ in range(3):
         fails_to_tend(database, "piles up")
     assert len(list(database.server.directory.rglob("*.ready"))) == 1
@@ -62,32 +66,29 @@ def test_only_one_segment_is_ended_while_the_archive_is_away(database):
 
 
 def test_a_new_timeline_counts_only_with_a_base_backup_of_its_own(database):
-    before, database.programs.timeline = database.saved_until, 2
+    before, database.storage.timeline = database.saved_until, 2
     database.programs.failing["pgbackrest backup"] = "no space"
     database.restart()
     fails_to_tend(database, "no space")
     assert database.task.archive.latest().saved_until == before
     database.programs.failing.clear()
     database.tend()
+    database.tend(0)
     assert database.saved_until == database.clock.now
 
 
 def test_a_slow_base_backup_is_not_begun_twice(database, monkeypatch):
-    started, awaited = [], []
+    started = []
     monkeypatch.setattr(archiving.threading.Thread, "start", lambda *given: started.extend(given))
     monkeypatch.setattr(archiving.threading.Thread, "is_alive", lambda thread: thread in started)
-    monkeypatch.setattr(archiving.threading.Thread, "join", lambda *given: awaited.append(given))
     database.tend(BACKUP_SECONDS)
     database.tend()
-    assert (len(started), awaited, database.saved_until) == (1, [], database.clock.now)
-    database.programs.timeline = 2
-    database.tend()
-    assert len(awaited) == 1, "nothing is saved without it now"
+    assert (len(started), database.saved_until) == (1, database.clock.now)
 
 
 def test_a_new_primary_sends_what_the_former_one_has_not(database):
     saved, wal = database.task.archive.latest().saved_segment, database.server.directory / "pg_wal"
-    missing = f"{saved[:-2]}F0"
+    missing = f"{saved[:-2]}FF"
     for name in ("0" * 24, saved, missing):
         (wal / f"archive_status/{name}.done").touch()
     database.restart()
@@ -110,8 +111,10 @@ def test_base_backups_follow_their_schedule_and_earlier_histories_expire(databas
 
 def test_an_emptied_bucket_gets_a_base_backup_at_once(database):
     database.bucket.lose("")
-    database.tend()
-    assert full_backups(database) == [True]
+    with pytest.raises(Failure):
+        database.tend()
+    database.tend(0)
+    assert (database.restored(), database.saved_until) == (["first"], database.clock.now)
 
 
 def test_a_later_history_in_the_archive_is_reported(database):
@@ -120,31 +123,31 @@ def test_a_later_history_in_the_archive_is_reported(database):
 
 
 def test_a_rehearsal_restores_the_latest_data_and_leaves_nothing(database, capsys):
-    jobs.rehearse(database.task)
+    rehearsal.rehearse(database.task)
     assert "restored shop_db up to 2027-01-15" in capsys.readouterr().err
     assert not volume.SCRATCH.exists()
-    database.clock.advance(jobs.MAX_LOSS_SECONDS + 1)
+    database.clock.advance(rehearsal.MAX_LOSS_SECONDS + 1)
     with pytest.raises(Failure, match="would lose everything since"):
-        jobs.rehearse(database.task)
+        rehearsal.rehearse(database.task)
 
 
 @pytest.mark.parametrize(
     ("later_seconds", "text"),
-    [(0, "a restore ends at"), (PERIOD_SECONDS, "from the next base backup"), (BACKUP_SECONDS, "from 2027-01-15 14:")],
+    [(0, "a restore ends at"), (BACKUP_SECONDS, "from 2027-01-15 14:")],
 )
 def test_a_rehearsal_finds_a_lost_segment(database, later_seconds, text):
     segment = database.task.archive.latest().saved_segment
     database.tend(later_seconds)
     database.bucket.lose(segment)
     with pytest.raises(Failure, match=f"has a hole.*{text}"):
-        jobs.rehearse(database.task)
+        rehearsal.rehearse(database.task)
 
 
 @pytest.mark.parametrize(("part", "text"), [("", "has nothing of shop_db"), ("/backup/", "no base backup")])
 def test_a_rehearsal_fails_without_a_backup(database, part, text):
     database.bucket.lose(part)
     with pytest.raises(Failure, match=text):
-        jobs.rehearse(database.task)
+        rehearsal.rehearse(database.task)
 
 
 @pytest.mark.parametrize(
@@ -162,10 +165,7 @@ def test_no_odd_answer_passes_for_an_empty_archive(site, answer, text):
         site.check()
 
 
-def test_pgbackrest_gets_what_the_secret_has():
-    plain = pgbackrest_variables(Bucket(SECRET.encode()))
-    assert plain["PGBACKREST_REPO1_S3_REGION"] == "us-east-1"
-    assert "PGBACKREST_REPO1_S3_TOKEN" not in plain
+def test_the_secret_describes_the_bucket():
     special = Bucket(SECRET.replace("/bucket", ":9000/bucket/a//b/").encode() + b"AWS_DEFAULT_REGION=north")
     assert (special.port, special.folder, special.region) == (9000, "a/b/postgres", "north")
     with pytest.raises(Failure, match="lacks AWS_ACCESS_KEY_ID:"):

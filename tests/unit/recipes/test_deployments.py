@@ -7,12 +7,11 @@ from dataclasses import replace
 
 import pytest
 
-from shoal.recipes.postgres import accounts, importing, jobs, task, volume
-from shoal.recipes.postgres.archive import SILENCE_SECONDS
-from shoal.recipes.postgres.records import Failure, Wish
+from shoal.recipes.postgres import accounts, applying, checking, importing, task, volume
+from shoal.recipes.postgres.records import DAY_SECONDS, Failure, Wish
+from shoal.recipes.postgres.saving.archive import SILENCE_SECONDS
 from shoal.recipes.postgres.server import private_server
-from shoal.recipes.postgres.steps import DAY_SECONDS
-from tests.unit.recipes.fake_programs import write_data
+from tests.unit.recipes.fake_storage import write_data
 
 # of the password "pencil", with the salt of the example in RFC 7677
 VERIFIER = "SCRAM-SHA-256$4096:W22ZaJ0SNY7soEsUEjb6gQ==$unused:wfPLwcE6nTWhTAmQ7tl2KeoiWGPlZqQxSrmfPwDl2dU="
@@ -51,7 +50,7 @@ def test_an_unchanged_deployment_needs_no_archive_and_restarts_nothing(database)
     database.network.away |= {"s3", "etcd"}
     database.programs.log.clear()
     database.check()
-    jobs.apply(database.task, Wish(17))
+    applying.apply(database.task, Wish(17))
     assert (database.server, database.programs.ran("initdb"), database.programs.ran("current_setting")) == (
         server,
         [],
@@ -66,7 +65,7 @@ def test_an_unchanged_deployment_needs_no_archive_and_restarts_nothing(database)
 def test_only_a_changed_password_gets_a_new_verifier(database, password, is_set):
     database.task.password, database.programs.answers["rolpassword"] = password, VERIFIER
     database.deploy()
-    assert database.programs.ran(f"E'{password}'", f"and {is_set} ")
+    assert bool(database.programs.ran(f"E'{password}'")) == is_set
     assert not accounts.is_verifier_of("md5abc", password)
 
 
@@ -102,8 +101,8 @@ def test_a_restore_has_the_rows_of_its_time(database, version, source):
 
 
 def test_a_restore_of_this_moment_waits_for_its_last_rows(database):
-    database.clock.advance(1)
     database.programs.commit("second")
+    database.clock.advance(1)
     database.clock.meanwhile = lambda: (database.reconcile(), database.duties.tend())
     moment = database.clock.now
     database.check(generation=2, at=moment)
@@ -171,7 +170,7 @@ def test_changed_parameters_and_extensions_are_tried_before_the_members_get_them
     monkeypatch.setenv("RECIPE_SERVICE", "shop_db-check")
     monkeypatch.setenv("RECIPE_SETTINGS", replace(database.task.settings, parameters={"odd": "1"}).encode())
     with pytest.raises(Failure, match="unknown"):
-        jobs.check(task.Task("check"), Wish(17))
+        checking.check(task.Task("check"), Wish(17))
 
 
 def test_a_draft_that_does_not_stop_cleanly_fails(site):
@@ -193,7 +192,7 @@ def test_a_lost_volume_comes_back_from_the_archive_with_its_latest_rows(database
 
 def test_the_archive_never_replaces_a_running_service(database, monkeypatch):
     database.lose_volume()
-    monkeypatch.setattr(jobs, "_is_listening", lambda _host: True)
+    monkeypatch.setattr(checking, "_is_listening", lambda _host: True)
     with pytest.raises(Failure, match="write generation: 2"):
         database.check()
     database.programs.answers["server_version_num"] = "170002"
@@ -238,7 +237,7 @@ def test_a_rehearsal_of_the_swarm_writes_nothing_to_the_archive(database, monkey
 @pytest.mark.parametrize(("is_superuser", "user"), [(False, "postgres"), (True, "shop")])
 def test_another_service_is_imported(site, is_superuser, user):
     site.restart(is_superuser=is_superuser)
-    site.programs.answers |= {"server_version_num": "170002", "txid_snapshot": "7|0"}
+    site.programs.answers |= {"server_version_num": "170002", "backend_xid": "7|0"}
     site.deploy(imported="old")
     assert b"CREATE ROLE shop;\n" in [each.stdin.getvalue() for each in site.programs.processes]
     assert site.programs.ran(f"{user}@old", "server_version_num")
@@ -259,7 +258,7 @@ def test_another_service_is_imported(site, is_superuser, user):
 )
 def test_an_import_that_would_lose_rows_fails(site, version, writes, failing, text):
     counts = iter(writes.split())
-    site.programs.answers |= {"server_version_num": version, "txid_snapshot": lambda _line: next(counts)}
+    site.programs.answers |= {"server_version_num": version, "backend_xid": lambda _line: next(counts)}
     site.programs.failing[failing] = "refused"
     with pytest.raises(Failure, match=text):
         site.deploy(imported="old")

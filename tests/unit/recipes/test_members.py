@@ -6,14 +6,13 @@ from dataclasses import replace
 
 import pytest
 
-from shoal.recipes.postgres import jobs, patroni, volume
-from shoal.recipes.postgres.archive import RivalWriter
+from shoal.recipes.postgres import applying, patroni, volume
 from shoal.recipes.postgres.changes import take_step
 from shoal.recipes.postgres.member import RECOVERY_RETRY_SECONDS
 from shoal.recipes.postgres.peers import signed, verified
-from shoal.recipes.postgres.records import Failure, History, Order, Wish
-from shoal.recipes.postgres.serving import HISTORY_KEY
-from shoal.recipes.postgres.steps import DAY_SECONDS
+from shoal.recipes.postgres.records import DAY_SECONDS, Failure, History, Order, Wish
+from shoal.recipes.postgres.saving.archive import RivalWriter
+from shoal.recipes.postgres.serving import AGREEMENT_SECONDS, HISTORY_KEY
 
 
 def care_after(site, seconds=0):
@@ -159,13 +158,13 @@ def test_a_deployment_says_once_what_it_waits_for_and_gives_up(database, away, t
     began_at = database.clock.now
     with pytest.raises(Failure, match=f"{text}.*deploy again"):
         database.deploy(members=3)
-    assert database.clock.now > began_at + jobs.PATIENCE_SECONDS
+    assert database.clock.now > began_at + applying.PATIENCE_SECONDS
     assert capsys.readouterr().err.count(text) == 1
 
 
 @pytest.mark.parametrize("state", [{"has_data": False, "is_ready": False}, {"is_busy": True}])
 def test_a_member_may_take_any_time_to_copy_or_change_data(three, state):
-    done_at, three.others = three.clock.now + jobs.PATIENCE_SECONDS + 9, {2: state, 3: state}
+    done_at, three.others = three.clock.now + applying.PATIENCE_SECONDS + 9, {2: state, 3: state}
     three.clock.meanwhile = lambda: three.clock.now > done_at and three.others.clear()
     three.deploy(members=3)
     assert not three.others
@@ -177,7 +176,7 @@ def test_an_order_fails_if_its_member_stays_silent(database):
     began_at = database.clock.now
     with pytest.raises(Failure, match="member 1 no longer answers"):
         database.deploy()
-    assert database.clock.now > began_at + jobs.PATIENCE_SECONDS
+    assert database.clock.now > began_at + applying.PATIENCE_SECONDS
 
 
 def test_an_upgrade_of_three_needs_both_standbys_to_stop(three):
@@ -185,7 +184,7 @@ def test_an_upgrade_of_three_needs_both_standbys_to_stop(three):
     three.others[3] = {"encoded_history": three.serving.history.encode()}
     with pytest.raises(Failure, match="a member has failed during the upgrade"):
         three.deploy(18, members=3)
-    three.reconcile()
+    three.clock.advance(AGREEMENT_SECONDS)
     assert (three.server, agreed(three).paused_by) == (former, 0)
     three.others.clear()
     three.network.away.add("etcd-1")
@@ -195,20 +194,20 @@ def test_an_upgrade_of_three_needs_both_standbys_to_stop(three):
 
 def test_a_member_pauses_for_anothers_upgrade_and_then_follows_it(three):
     three.etcd.put(HISTORY_KEY, replace(agreed(three), paused_by=2).encode())
-    three.reconcile()
+    three.clock.advance(AGREEMENT_SECONDS)
     assert not three.serving.is_running
     earlier, later = agreed(three), History("00002xnew", 1, 18, 3)
     three.etcd.put(HISTORY_KEY, later.encode())
-    three.reconcile()
+    three.clock.advance(AGREEMENT_SECONDS)
     assert (three.serving.is_running, volume.stored_history()) == (True, later)
     three.etcd.put(HISTORY_KEY, earlier.encode())
     with pytest.raises(Failure, match="etcd is outdated"):
-        three.reconcile()
+        three.clock.advance(AGREEMENT_SECONDS)
 
 
 def test_an_empty_member_joins_the_others(three):
     three.lose_volume()
-    three.reconcile()
+    three.clock.advance(AGREEMENT_SECONDS)
     assert (three.serving.is_running, three.serving.history) == (True, agreed(three))
 
 
@@ -216,7 +215,7 @@ def test_a_member_does_not_start_behind_another(three):
     three.others[2] = {"encoded_history": History("00002xnew", 1, 18, 3).encode()}
     three.restart()
     with pytest.raises(Failure, match="is outdated"):
-        three.reconcile()
+        three.clock.advance(AGREEMENT_SECONDS)
 
 
 def test_an_emptied_etcd_gets_the_latest_history_once_all_members_answer(three):
@@ -224,9 +223,9 @@ def test_an_emptied_etcd_gets_the_latest_history_once_all_members_answer(three):
     three.etcd.values.clear()
     three.others[3], three.network.away = {"encoded_history": later.encode()}, {"db-3"}
     with pytest.raises(Failure, match="all members must answer"):
-        three.reconcile()
+        three.clock.advance(AGREEMENT_SECONDS)
     three.network.away.clear()
-    three.reconcile()
+    three.clock.advance(AGREEMENT_SECONDS)
     assert agreed(three) == later
 
 
@@ -279,5 +278,5 @@ def test_a_former_member_stays_out_of_a_database_that_went_on_alone(three):
     three.etcd.values.clear()
     three.others[2] = {"encoded_history": History("00002xalone", 1, 17, 1).encode()}
     with pytest.raises(Failure, match="runs alone"):
-        three.reconcile()
+        three.clock.advance(AGREEMENT_SECONDS)
     assert three.etcd.values == {}

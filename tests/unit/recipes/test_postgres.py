@@ -18,14 +18,15 @@ from botocore.credentials import Credentials
 
 from shoal.core.backups.variables import read_variables
 from shoal.recipes import postgres
-from shoal.recipes.postgres.archive import Archive
-from shoal.recipes.postgres.bucket import Bucket, read_secret
+from shoal.recipes.postgres.applying import member_obstacle
 from shoal.recipes.postgres.disk_watch import MAX_ROUNDS_WITHOUT_WRITE, DiskWatch
 from shoal.recipes.postgres.importing import loadable
-from shoal.recipes.postgres.jobs import member_obstacle
-from shoal.recipes.postgres.records import Failure, History, Report, Wish
+from shoal.recipes.postgres.records import DAY_SECONDS, Failure, History, Report, Wish
+from shoal.recipes.postgres.saving.archive import Archive
+from shoal.recipes.postgres.saving.bucket import Bucket, read_secret
+from shoal.recipes.postgres.saving.chain import Backup, choose_backups, due_backup, holes
 from shoal.recipes.postgres.server import PUSH_WAL, reset_altered
-from shoal.recipes.postgres.steps import DAY_SECONDS, Backup, Step, choose_backup, due_backup, holes, next_step
+from shoal.recipes.postgres.steps import Step, next_step
 
 SECOND = History("2", generation=2, version=17, members=1, origin="from: a", began_at=200, saved_until=300)
 KEYS = b"\nRESTIC_PASSWORD=p\nAWS_ACCESS_KEY_ID=id\nAWS_SECRET_ACCESS_KEY=key\nAWS_SESSION_TOKEN=token"
@@ -70,12 +71,12 @@ def test_the_next_step(current, has_data, wish, expected):
 def test_a_time_belongs_to_the_history_that_served_then():
     first = replace(SECOND, id="1", began_at=60, saved_until=190)
     backups = {first: [backup(50)], SECOND: [backup(180), backup(250)]}
-    assert [choose_backup(backups, at)[1].ended_at for at in (185, 249, 250, 0)] == [50, 180, 250, 250]
+    assert [choose_backups(backups, at)[1][-1].ended_at for at in (185, 249, 250, 0)] == [50, 180, 250, 250]
     for outside in (59, 195, 301):
         with pytest.raises(Failure, match=r"from .*00:01:00\+00 to .*03:10\+00 and from .*03:20\+00 to .*05:00\+00"):
-            choose_backup(backups, outside)
+            choose_backups(backups, outside)
     with pytest.raises(Failure, match="no base backup"):
-        choose_backup(backups | {SECOND: []}, 0)
+        choose_backups(backups | {SECOND: []}, 0)
 
 
 def test_holes_and_due_backups():
@@ -83,15 +84,15 @@ def test_holes_and_due_backups():
     for missing in whole[1:4]:
         assert holes(set(whole) - {missing}, [backup(0)]) == [missing]
     assert not holes(whole, [backup(0)])
-    moments = (("00000001", 60), ("00000002", 60), ("00000001", DAY_SECONDS), ("00000001", 8 * DAY_SECONDS))
-    assert [due_backup([backup(0)], *each) for each in moments] == ["", "incr", "incr", "full"]
+    moments = ((60, 9), (DAY_SECONDS, 9), (DAY_SECONDS, -9), (8 * DAY_SECONDS, -9))
+    assert [due_backup([backup(0)], now, written_at, 0) for now, written_at in moments] == ["", "incr", "", "full"]
 
 
-def test_only_earlier_histories_expire_and_only_when_they_are_old():
+def test_only_earlier_histories_expire_and_only_when_they_are_old(site):
     class Objects(dict):
-        delete = dict.__delitem__
+        folder, delete = "postgres", dict.__delitem__
 
-        def ages(self, prefix):
+        def ages(self, prefix, **_):
             return {key: age for key, age in self.items() if key.startswith(prefix)}
 
     def objects(**days):
@@ -143,7 +144,7 @@ def test_signatures_are_those_of_amazons_library():
 
 
 def test_the_program_imports_only_what_its_image_has():
-    for path in Path(postgres.__path__[0]).glob("*.py"):
+    for path in Path(postgres.__path__[0]).rglob("*.py"):
         for module in re.findall(r"^(?:from|import) (\S+)(?: import |$)", path.read_text(), re.MULTILINE):
             assert module.startswith(postgres.__name__) or module.partition(".")[0] in sys.stdlib_module_names
 

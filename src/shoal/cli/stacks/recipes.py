@@ -8,16 +8,17 @@ from shoal.cli.stacks.state import CurrentStack
 from shoal.client.connection import Client, RemoteError
 from shoal.compose.builds import ImageBuild
 from shoal.compose.loading.project import Project
-from shoal.compose.recipes.postgres import BUILD_KEY, CHECK, LEFT_OUT_LABEL, MEMBER, ROLE_LABEL
+from shoal.compose.recipes.postgres import BUILD_KEY, CHECK, LEFT_OUT_LABEL
 from shoal.compose.stack import Stack
 from shoal.core.settings.service import QUORUM
+from shoal.language.stack_labels import RECIPE_LABEL, RECIPE_MEMBER
 from shoal.lib.json_types import ReadOnlyJson
 from shoal.model.deployments import Remark
 from shoal.recipes import postgres
 
 
 def role_of(spec: ReadOnlyJson) -> str:
-    return str((spec.get("Labels") or {}).get(ROLE_LABEL, ""))
+    return str((spec.get("Labels") or {}).get(RECIPE_LABEL, ""))
 
 
 def recipe_builds(client: Client, project: Project, *, renews: bool) -> Iterator[ImageBuild]:
@@ -41,16 +42,16 @@ def _is_in_swarm(client: Client, image: str) -> bool:
 def recipe_obstacles(project: Project, stack: Stack, current: CurrentStack) -> Iterator[Remark]:
     for name, spec in stack.services.items():
         present = current.by_kind["service"].get(name, {}).get("Spec", {})
-        if role_of(present) == MEMBER:
+        if role_of(present) == RECIPE_MEMBER:
             text = _step_back(current.client, present, spec)
         else:
-            text = _left_out_data(project, stack, current, name) if role_of(spec) == MEMBER else ""
+            text = _left_out_data(project, stack, current, name) if role_of(spec) == RECIPE_MEMBER else ""
         if text:
             yield Remark(kind="service", name=name, text=text)
 
 
 def _step_back(client: Client, present: ReadOnlyJson, desired: ReadOnlyJson) -> str:
-    if role_of(desired) != MEMBER:
+    if role_of(desired) != RECIPE_MEMBER:
         return (
             "it runs a recipe, and these files would put other data in its place; add the file with its provider or, "
             f"to leave the recipe's data behind, first run `shoal service rm {desired['Name']}`"
@@ -58,7 +59,10 @@ def _step_back(client: Client, present: ReadOnlyJson, desired: ReadOnlyJson) -> 
     if QUORUM.of(present["Labels"]) and not QUORUM.of(desired["Labels"]):
         tasks = client.get("/tasks", {"filters": {"service": [desired["Name"]]}})
         # after a deployment that its check has refused, the further members have never started
-        if any(each["Slot"] > 1 and each.get("NodeID") for each in tasks):
+        has_others = any(each["Slot"] > 1 and each.get("NodeID") for each in tasks)
+        # after a failed way to three, they have never become ready; the check knows whether it is really so
+        ready = {each["Slot"] for each in tasks if each["Status"]["State"] == each["DesiredState"] == "running"}
+        if has_others and ready != {1}:
             return "it has three members, and the first may lack the latest rows; write members: 3"
     return ""
 

@@ -27,6 +27,7 @@ from shoal.language.texts import duration_text
 from shoal.lib.json_types import Json
 from shoal.lib.safe_text import printable_line
 from shoal.model.status.kinds import ROUTE
+from shoal.recipes.postgres.records import NOTE
 
 DEFAULT_WAIT_NS = 600_000_000_000
 LOG_LINES = 10
@@ -59,6 +60,7 @@ class StackWait:
         self._unchanged_at = unchanged_at
         self._failures: dict[str, str] = {}
         self._warnings: list[str] = []
+        self._notes: list[str] = []
         self._watches = {
             name: ServiceWatch(client, each, is_rollback, self._failures) for name, each in service_ids.items()
         }
@@ -89,6 +91,8 @@ class StackWait:
             findings = findings_about(self._client, self._ids)
         for watch in self._watches.values():
             watch.print_warnings()
+        for note in self._notes:
+            click.echo(note, err=True)
         for warning in self._warnings:
             click.echo(f"warning: {warning}", err=True)
         print_findings(findings, quiet=quiet)
@@ -138,6 +142,8 @@ class StackWait:
                 if watch.is_over(service, own, nodes, now):
                     del self._pending[name]
                     self._verified_tasks |= {each["ID"]: name for each in own if each["Status"]["State"] == "running"}
+                    if own and role_of(service["Spec"]) == APPLY and name not in self._unchanged_at:
+                        self._read_notes(name, own)
             except NotConverged as error:
                 self._failures[name] = error.message
                 del self._pending[name]
@@ -186,13 +192,23 @@ class StackWait:
         ]
         if not suspects:
             return ""
-        task, query = suspects[0], {"stdout": True, "stderr": True, "tail": LOG_LINES}
+        for line in self._last_log_lines(suspects[0]):
+            click.echo(f"{name} | {line}", err=True)
+        return str(suspects[0]["Status"].get("Err", ""))
+
+    def _last_log_lines(self, task: Json) -> list[str]:
+        query = {"stdout": True, "stderr": True, "tail": LOG_LINES}
         with suppress(ShoalError), self._client.stream("GET", f"/containers/{task['ID']}/logs", query) as response:
             has_terminal = task["Spec"]["ContainerSpec"].get("TTY")
             output = response.read() if has_terminal else b"".join(data for _, data in read_frames(response))
-            for line in output.decode(errors="replace").splitlines():
-                click.echo(f"{name} | {printable_line(line)}", err=True)
-        return str(task["Status"].get("Err", ""))
+            return [printable_line(line) for line in output.decode(errors="replace").splitlines()]
+        return []
+
+    def _read_notes(self, name: str, tasks: list[Json]) -> None:
+        """Keep what the job of a recipe says about the data that it has brought."""
+        last = max(tasks, key=lambda task: datetime.fromisoformat(task["CreatedAt"]))
+        notes = (line.removeprefix(NOTE) for line in self._last_log_lines(last) if line.startswith(NOTE))
+        self._notes += [f"{name.removesuffix(f'-{APPLY}')}: {note}" for note in notes]
 
 
 def _with_previews(findings: Mapping[str, list[Json]]) -> list[Json]:

@@ -9,11 +9,12 @@ from collections.abc import Collection
 from typing import Any
 
 from shoal.compose.loading.cursor import Cursor
+from shoal.compose.recipes.earlier_images import check_command
 from shoal.compose.recipes.postgres_options import Options, read_options
+from shoal.language.stack_labels import RECIPE_LABEL, RECIPE_MEMBER
 from shoal.lib.json_types import Json
 
-# Which part of a recipe a service is. Only the command reads these labels; to the swarm they mean nothing.
-ROLE_LABEL, MEMBER, CHECK, APPLY = "io.shoal.recipe", "member", "check", "apply"
+CHECK, APPLY = "check", "apply"
 # on the check of a database that would start empty: the volume or folder that the overridden service has
 LEFT_OUT_LABEL = "io.shoal.recipe.left-out"
 # The image is built when the swarm lacks it, and not by --build, so this is no ordinary section `build`.
@@ -81,6 +82,8 @@ class PostgresRecipe:
     def _task(self, role: str, labels: Json) -> Json:
         options = self._options
         own_secrets = {"recipe-password": options.password, "recipe-archive": options.archive}
+        if role in (CHECK, APPLY):
+            own_secrets |= {f"recipe-role-{name}": key for name, key in options.role_passwords.items()}
         return {
             **{key: self._fields[key].value for key in _SHARED if key in self._fields},
             "image": self._image,
@@ -94,7 +97,7 @@ class PostgresRecipe:
             ],
             "deploy": {
                 **({"placement": self._deploy["placement"].value} if "placement" in self._deploy else {}),
-                "labels": {ROLE_LABEL: role, "shoal.backup.skip": "all", **labels},
+                "labels": {RECIPE_LABEL: role, "shoal.backup.skip": "all", **labels},
             },
         }
 
@@ -107,7 +110,7 @@ class PostgresRecipe:
             # an import or a restore takes as long as it takes
             "shoal.update.progress-deadline": "24h",
         }
-        task = self._task(MEMBER, labels | self._user_labels())
+        task = self._task(RECIPE_MEMBER, labels | self._user_labels())
         variables = {
             name: value
             for name, value in self._values("environment").items()
@@ -176,7 +179,8 @@ class PostgresRecipe:
     def _check(self) -> Json:
         labels = {} if self._options.wish.origin else {LEFT_OUT_LABEL: self._former_source()}
         # without the database's aliases
-        return self._job(CHECK, labels) | {"networks": dict.fromkeys(self._all_networks())}
+        networks = dict.fromkeys(self._all_networks())
+        return self._job(CHECK, labels) | {"networks": networks, "command": check_command(self._options, PROGRAM)}
 
     def _rehearsal(self) -> Json:
         schedule = {"enable": "true", "schedule": "0 4 * * *", "skip-running": "true"}

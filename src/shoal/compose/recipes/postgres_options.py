@@ -4,16 +4,17 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection, Mapping
+from dataclasses import replace
 from datetime import datetime
 from typing import NamedTuple
 
 from shoal.compose.loading.cursor import Cursor
-from shoal.recipes.postgres.records import FROM_VOLUME, Settings, Wish
+from shoal.recipes.postgres.records import ACCESSES, FROM_NOTHING, FROM_VOLUME, READ, Settings, Wish
 
 OPTIONS = frozenset(
     {
         "version", "members", "password", "archive", "keep", "parameters", "extensions", "packages", "generation",
-        "from", "at", "import",
+        "from", "at", "import", "roles",
     }
 )  # fmt: skip
 VERSIONS, MEMBERS = ("15", "16", "17", "18"), ("1", "3")
@@ -23,9 +24,14 @@ _REQUIRED = {"version": "17", "password": "SECRET", "archive": "SECRET"}
 _NAME = r"[A-Za-z0-9][\w.-]*"
 # the archive, the failover or the recipe's own connections depend on these
 _RESERVED_PARAMETERS = re.compile(
-    r"archive_.*|recovery_.*|restore_command|primary_.*|synchronous_(standby_names|commit)|hot_standby|wal_level"
+    r"archive_.*|recovery_.*|restore_command|primary_.*|synchronous_(standby_names|commit)|hot_standby"
     r"|wal_log_hints|max_wal_senders|fsync|full_page_writes|port|listen_addresses|unix_socket_.*|data_directory"
     r"|(config|hba|ident|external_pid)_file|include.*|cluster_name|update_process_title"
+)
+# these ask for what the recipe does anyway
+_OWN_INITDB_FLAGS = re.compile(
+    r"((-k|--data-checksums|(-E ?|--encoding[= ])(?i:utf-?8)|--(locale|lc-[a-z]+)[= ]en_US\.(?i:utf-?8)"
+    r"|--auth-host[= ](scram-sha-256|md5))\s+)*"
 )
 # Patroni replaces a lower value by its default, and says so only in its log
 _MINIMUMS_OF_PATRONI = {
@@ -34,13 +40,14 @@ _MINIMUMS_OF_PATRONI = {
 
 
 class Options(NamedTuple):
-    """`password`, `archive`: keys of secrets. `fields`: as they are written."""
+    """`password`, `archive`, and the values of `role_passwords`: keys of secrets. `fields`: as they are written."""
 
     settings: Settings
     wish: Wish
     password: str
     archive: str
     fields: Mapping[str, Cursor]
+    role_passwords: Mapping[str, str]
 
 
 def read_options(service: Cursor, provider: Cursor, secrets: Collection[str]) -> Options:
@@ -51,12 +58,29 @@ def read_options(service: Cursor, provider: Cursor, secrets: Collection[str]) ->
     fields = {name: each for name, each in given.items() if each.value not in (None, "")}
     if missing := [f"{name}: {example}" for name, example in _REQUIRED.items() if name not in fields]:
         raise provider.error(f"add {', '.join(missing)} to its options")
-    for secret in (fields["password"], fields["archive"]):
+    roles = {name: _role(name, each) for name, each in (fields["roles"].fields() if "roles" in fields else {}).items()}
+    for secret in (fields["password"], fields["archive"], *(password for password, _ in roles.values())):
         if secret.text() not in secrets:
             # not quoted, since it may be the password itself
             raise secret.error("must be the name of a secret; declare it below the file's top-level key secrets")
-    wish = _wish(fields)
-    return Options(_settings(service, fields, wish), wish, fields["password"].text(), fields["archive"].text(), fields)
+    wish = replace(_wish(fields), roles={name: access for name, (_, access) in roles.items()})
+    settings = _settings(service, fields, wish)
+    if settings.user in roles:
+        raise fields["roles"].error(f'"{settings.user}" is the application\'s own user; choose another name')
+    passwords = {name: password.text() for name, (password, _) in roles.items()}
+    return Options(settings, wish, fields["password"].text(), fields["archive"].text(), fields, passwords)
+
+
+def _role(name: str, role: Cursor) -> tuple[Cursor, str]:
+    """Return the secret and the access."""
+    if not re.fullmatch(rf"[A-Za-z_][\w-]{{0,{MAX_NAME_BYTES - 1}}}", name, re.ASCII):
+        raise role.error(f"write a name of up to {MAX_NAME_BYTES} letters, digits or _-")
+    if re.fullmatch(r"postgres|public|none|(pg|shoal)_.*", name):
+        raise role.error("that name is reserved; choose another")
+    fields = role.fields(frozenset({"password", "access"})) if role.is_mapping else {"password": role}
+    if "password" not in fields or not fields["password"].value:
+        raise role.error("add password: SECRET")
+    return fields["password"], _text(fields.get("access"), "|".join(ACCESSES), f"one of {', '.join(ACCESSES)}") or READ
 
 
 def _wish(fields: Mapping[str, Cursor]) -> Wish:
@@ -71,6 +95,8 @@ def _wish(fields: Mapping[str, Cursor]) -> Wish:
     )
     if wish.imported and (wish.source or wish.at):
         raise fields["import"].error("the data has one origin: remove import, or from and at")
+    if wish.at and wish.source == FROM_NOTHING:
+        raise fields["at"].error(f"from: {FROM_NOTHING} gives an empty database; remove one of the two")
     if wish.at and not wish.source and wish.generation == 1:
         raise fields["at"].error("add from: STACK_SERVICE for a copy, or generation: 2 to put this database back")
     if wish.imported == FROM_VOLUME and wish.members > 1:
@@ -84,7 +110,8 @@ def _settings(service: Cursor, fields: Mapping[str, Cursor], wish: Wish) -> Sett
     environment = service.field("environment")
     variables = {name: each for name, each in (environment.fields() if environment else {}).items() if each.value}
     for name in sorted(variables.keys() & {"POSTGRES_INITDB_ARGS", "POSTGRES_INITDB_WALDIR"}):
-        raise variables[name].error("the recipe always uses UTF8, en_US.utf8, checksums and one volume; remove it")
+        if not _OWN_INITDB_FLAGS.fullmatch(re.sub("['\"]", "", variables[name].text()).strip() + " "):
+            raise variables[name].error("the recipe always uses UTF8, en_US.utf8, checksums and one volume; remove it")
     for name in sorted(variables.keys() & {"POSTGRES_USER_FILE", "POSTGRES_DB_FILE"}):
         raise variables[name].error(f"the recipe doesn't read it; set {name.removesuffix('_FILE')} instead")
     # the official image's user is a superuser, and migrations count on that
@@ -131,6 +158,8 @@ def _parameters(cursor: Cursor, members: int) -> dict[str, str]:
             raise cursor.error(f'"{name}" is not valid; write a name and one line, such as work_mem: 16MB')
         if _RESERVED_PARAMETERS.fullmatch(name):
             raise cursor.error(f"the recipe depends on its own value of {name}; remove it")
+        if name == "wal_level" and value not in ("replica", "logical"):
+            raise cursor.error("the archive needs wal_level: replica or wal_level: logical")
         minimum = _MINIMUMS_OF_PATRONI.get(name, 0) if members > 1 else 0
         if value.isdecimal() and float(value) < minimum:
             raise cursor.error(f"three members need {name}: {minimum} or more")

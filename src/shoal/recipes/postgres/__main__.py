@@ -7,10 +7,13 @@ import os
 import pwd
 import sys
 
-from shoal.recipes.postgres import importing, jobs, volume
-from shoal.recipes.postgres.archive import pgbackrest_variables
+from shoal.recipes.postgres import importing, volume
+from shoal.recipes.postgres.applying import apply
+from shoal.recipes.postgres.checking import check
 from shoal.recipes.postgres.member import Member
 from shoal.recipes.postgres.records import Failure, Wish
+from shoal.recipes.postgres.saving.pgbackrest import prepare_pgbackrest
+from shoal.recipes.postgres.saving.rehearsal import rehearse
 from shoal.recipes.postgres.task import Task
 
 
@@ -22,15 +25,15 @@ def main(role: str) -> None:
         importing.discard_copy()
         stored = volume.stored_history()
         if task.settings.volume_import > (stored.generation if stored else 0):
-            importing.copy_volume()
+            importing.copy_volume(task)
     _become_postgres()
-    os.environ.update(pgbackrest_variables(task.bucket))
+    os.environ.update(prepare_pgbackrest(task.bucket))
     if role == "member":
         Member(task).run()
     elif role == "rehearsal":
-        jobs.rehearse(task)
+        rehearse(task)
     else:
-        job = jobs.check if role == "check" else jobs.apply
+        job = check if role == "check" else apply
         job(task, Wish.decode(os.environ["RECIPE_WISH"]))
 
 

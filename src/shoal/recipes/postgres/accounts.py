@@ -5,16 +5,22 @@ from __future__ import annotations
 import hashlib
 import hmac
 import re
-from base64 import b64decode
+import unicodedata
+from base64 import b64decode, b64encode
 from collections.abc import Iterable
 from pathlib import Path
 
 from shoal.recipes.postgres.programs import run, say
 from shoal.recipes.postgres.records import Failure
 from shoal.recipes.postgres.server import DRAFT_PORT, MEMBER_ROLE, identifier, literal, psql, query
+from shoal.recipes.postgres.sessions import exemptions
 from shoal.recipes.postgres.task import Task
 
 INIT_SCRIPTS = Path("/docker-entrypoint-initdb.d")
+SALT_BYTES, SCRAM_ROUNDS = 16, 4096
+FIRST_VERSION = 15
+# a new primary and a deployment may change roles at the same time
+_BEGIN = "begin; lock pg_authid in share row exclusive mode;\n"
 _READERS = {".sql": "cat", ".sql.gz": "zcat", ".sql.xz": "busybox xzcat", ".sql.zst": "zstdcat"}
 
 
@@ -39,21 +45,43 @@ def check_accounts(task: Task, port: int) -> None:
 
 def set_passwords(task: Task, port: int) -> None:
     """An unchanged password keeps its verifier, of which a PgBouncer may have a copy."""
-    verifier = query(f"select rolpassword from pg_authid where rolname = {literal(task.settings.user)}", port)
-    is_changed = not is_verifier_of(verifier, task.password)
-    query(
-        # a new primary and a deployment may do this at the same time
-        "begin; lock pg_authid in share row exclusive mode;\n"
-        f"select 'create role {MEMBER_ROLE}' where to_regrole('{MEMBER_ROLE}') is null \\gexec\n"
-        f"alter role {MEMBER_ROLE} login superuser replication password {literal(task.member_password)};\n"
-        f"select format('alter role %I password %L', rolname, {literal(task.password)}) "
-        f"from pg_roles where rolname = {literal(task.settings.user)} and {is_changed} \\gexec\ncommit;",
-        port,
-    )
+    set_member_role(task, port)
+    user = literal(task.settings.user)
+    if not is_verifier_of(query(f"select rolpassword from pg_authid where rolname = {user}", port), task.password):
+        change = f"format('alter role %I password %L', rolname, {literal(task.password)})"
+        query(f"{_BEGIN}select {change} from pg_roles where rolname = {user} \\gexec\ncommit;", port)
+
+
+def set_member_role(task: Task, port: int, **login: str) -> None:
+    """Patroni and the standbys log in with it. Nothing is written if it is right."""
+    verifier, settings = literal(verifier_of(task, MEMBER_ROLE, task.member_password)), exemptions(FIRST_VERSION)
+    pairs = ", ".join(literal(f"{name}={value}") for name, value in settings.items())
+    is_right = f"usename = '{MEMBER_ROLE}' and usesuper and passwd = {verifier} and useconfig @> array[{pairs}]"
+    if not query(f"select 1 from pg_shadow where {is_right}", port, **login):
+        changes = [f"login superuser replication password {verifier}"]
+        changes += [f"set {name} = {literal(value)}" for name, value in settings.items()]
+        creation = f"select 'create role {MEMBER_ROLE}' where to_regrole('{MEMBER_ROLE}') is null \\gexec\n"
+        alterations = "".join(f"alter role {MEMBER_ROLE} {each};\n" for each in changes)
+        query(f"{_BEGIN}{creation}{alterations}commit;", port, **login)
+
+
+def verifier_of(task: Task, role: str, password: str) -> str:
+    """Return a SCRAM verifier (RFC 5802, 5803), the same one each time."""
+    salt = bytes.fromhex(task.sign(f"salt of {role}".encode()))[:SALT_BYTES]
+    salted = hashlib.pbkdf2_hmac("sha256", unicodedata.normalize("NFKC", password).encode(), salt, SCRAM_ROUNDS)
+    stored_key = hashlib.sha256(hmac.digest(salted, b"Client Key", "sha256")).digest()
+    parts = (b64encode(each).decode() for each in (salt, stored_key, hmac.digest(salted, b"Server Key", "sha256")))
+    return "SCRAM-SHA-256${}:{}${}:{}".format(SCRAM_ROUNDS, *parts)
+
+
+def locked_out_roles(task: Task) -> list[str]:
+    """Return the roles of a draft that have no password, as with the method trust."""
+    names = query("select usename from pg_shadow where passwd is null order by 1", DRAFT_PORT).splitlines()
+    return [each for each in names if each not in ("postgres", task.settings.user)]
 
 
 def is_verifier_of(verifier: str, password: str) -> bool:
-    """Whether a stored password is the SCRAM verifier (RFC 5802, 5803) of this one, taken without normalization."""
+    """Whether a stored password is the SCRAM verifier of this one, taken without normalization."""
     parts = re.fullmatch(r"SCRAM-SHA-256\$(\d+):(.+)\$.+:(.+)", verifier)
     if parts is None:
         return False

@@ -8,9 +8,10 @@ import shutil
 from pathlib import Path
 
 from shoal.recipes.postgres import accounts, importing
-from shoal.recipes.postgres.archive import Archive
 from shoal.recipes.postgres.programs import last_words, run, say
 from shoal.recipes.postgres.records import Failure, History, Wish, time_text
+from shoal.recipes.postgres.saving.archive import Source
+from shoal.recipes.postgres.saving.chain import FULL
 from shoal.recipes.postgres.server import (
     DRAFT_PARAMETERS,
     DRAFT_PORT,
@@ -21,9 +22,9 @@ from shoal.recipes.postgres.server import (
     private_server,
     programs_of,
     query,
+    stop_at_once,
 )
 from shoal.recipes.postgres.sessions import exemptions, session_variables
-from shoal.recipes.postgres.steps import Backup
 from shoal.recipes.postgres.task import Task
 from shoal.recipes.postgres.volume import RUN, directory_of
 
@@ -32,7 +33,8 @@ def _draft_server(task: Task, directory: Path, version: int, **more: str) -> con
     return private_server(directory, version, task.settings.parameters | more | exemptions(version) | DRAFT_PARAMETERS)
 
 
-def create(task: Task, wish: Wish, directory: Path) -> None:
+def create(task: Task, wish: Wish, directory: Path) -> list[str]:
+    """Return the roles that can't log in."""
     initialize(directory, wish.version)
     with _draft_server(task, directory, wish.version):
         if wish.imported:
@@ -42,19 +44,23 @@ def create(task: Task, wish: Wish, directory: Path) -> None:
             accounts.create_accounts(task)
             accounts.create_extensions(wish.extensions, task.settings.database, DRAFT_PORT)
             accounts.run_init_scripts(task)
+        return accounts.locked_out_roles(task)
 
 
-def replay(task: Task, source: tuple[Archive, History, Backup], at: float, directory: Path) -> float:
-    """Restore a history up to a time, or to its end; return the time of the last commit."""
+def replay(task: Task, source: Source, at: float, directory: Path) -> float:
+    """Restore a history up to a time, or to its end; return the time up to which it has all commits."""
     archive, history, backup = source
     archive.restore(history, backup, directory)
     for name in ("patroni.dynamic.json", "standby.signal"):
         (directory / name).unlink(missing_ok=True)
     recovery = {"restore_command": archive.restore_command(history, directory)}
     if at:
-        recovery |= {"recovery_target_time": time_text(at), "recovery_target_action": "promote"}
+        recovery |= {"recovery_target_time": time_text(history.target_for(at)), "recovery_target_action": "promote"}
     with _draft_server(task, directory, history.version, **recovery):
         last_commit = query("select extract(epoch from pg_last_xact_replay_timestamp())", DRAFT_PORT)
+        if task.is_rehearsal or archive.name != task.service:
+            # a copy would take the changes that are meant for the original
+            query("update pg_subscription set subenabled = false", DRAFT_PORT)
     reached = max(float(last_commit or 0), backup.ended_at)
     # without a target, PostgreSQL takes a hole for the end
     if not at and reached < history.saved_until:
@@ -63,7 +69,8 @@ def replay(task: Task, source: tuple[Archive, History, Backup], at: float, direc
             f"{time_text(int(history.saved_until))}. To accept that, write an earlier time as at, and raise generation",
             "archive",
         )
-    say(f"restored {archive.name} up to {time_text(at or int(reached))}")
+    reached = at or int(max(reached, history.quiet_until))
+    say(f"restored {archive.name} up to {time_text(reached)}")
     return reached
 
 
@@ -75,6 +82,7 @@ class Upgrade:
         initialize(self._new, new.version)
         configure(self._new, task.settings.parameters | DRAFT_PARAMETERS)
         shutil.copy(old_directory / "postgresql.auto.conf", self._new)
+        self._old = old_directory, old_version
         self._variables = session_variables(old_version)
         self._words = (
             str(programs_of(new.version) / "pg_upgrade"),
@@ -90,7 +98,13 @@ class Upgrade:
         self._run("--check", f"--old-port={PORT}")
 
     def convert(self, *, keeps_old: bool) -> None:
-        self._run(*(() if keeps_old else ("--link", "--old-options=-c archive_mode=off")))
+        try:
+            self._run(*(() if keeps_old else ("--link", "--old-options=-c archive_mode=off")))
+        except Failure:
+            # if it was killed, it has left one of its servers running
+            for directory, version in (self._old, (self._new, self._version)):
+                stop_at_once(directory, version)
+            raise
         with _draft_server(self._task, self._new, self._version):
             _analyze(self._version)
 
@@ -112,7 +126,7 @@ def seal(task: Task, history: History) -> None:
         accounts.check_accounts(task, DRAFT_PORT)
         accounts.set_passwords(task, DRAFT_PORT)
         if not task.is_rehearsal:
-            task.archive.back_up(history, DRAFT_PORT, "full", task.settings.keep_days)
+            task.archive.back_up(history, DRAFT_PORT, FULL)
 
 
 def _analyze(version: int) -> None:

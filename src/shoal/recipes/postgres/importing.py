@@ -23,6 +23,7 @@ from shoal.recipes.postgres.server import (
     query,
 )
 from shoal.recipes.postgres.sessions import session_variables
+from shoal.recipes.postgres.space import size_bytes, sparing_disk
 from shoal.recipes.postgres.task import Task
 from shoal.recipes.postgres.volume import VOLUME, remove
 
@@ -31,10 +32,15 @@ MOUNT, COPY = Path("/imported"), VOLUME / "imported"
 _WRITES = "select txid_snapshot_xmax(txid_current_snapshot()), count(backend_xid) from pg_stat_activity"
 
 
-def copy_volume() -> None:
+def copy_volume(task: Task) -> None:
     """Copy the mounted volume, as root: its files may belong to any user, and it must stay as it is."""
     say("copying the volume to import")
-    run("cp", "--archive", "--reflink=auto", "--no-target-directory", MOUNT, COPY)
+    try:
+        with sparing_disk("the import", size_bytes(MOUNT, with_wal=True) + size_bytes(MOUNT)):
+            run("cp", "--archive", "--reflink=auto", "--no-target-directory", MOUNT, COPY)
+    except Failure as failure:
+        discard_copy()
+        raise Failure(f"{failure}. To start the former service again: shoal service rollback {task.service}") from None
     run("chown", "--recursive", "postgres:", COPY)
 
 
@@ -54,6 +60,12 @@ def check_source_version(version: int, wish: Wish) -> None:
             f"a volume of PostgreSQL {version} can't be read: keep its service, and write import: SERVICE in a new one",
             "import",
         )
+
+
+def source_bytes(task: Task, wish: Wish) -> int:
+    if wish.imported == FROM_VOLUME:
+        return size_bytes(COPY)
+    return int(query("select sum(pg_database_size(oid)) from pg_database", PORT, **login(task, wish.imported)))
 
 
 def load(task: Task, wish: Wish) -> None:

@@ -16,19 +16,20 @@ from http.server import BaseHTTPRequestHandler
 from socketserver import ThreadingTCPServer
 
 from shoal.recipes.postgres import volume
-from shoal.recipes.postgres.archive import RivalWriter
 from shoal.recipes.postgres.changes import is_data_lost, take_step
 from shoal.recipes.postgres.disk_watch import ROUND_SECONDS, DiskWatch
 from shoal.recipes.postgres.peers import CONTROL_PORT, TIMEOUT_SECONDS, signed, verified
 from shoal.recipes.postgres.primary import PrimaryDuties
+from shoal.recipes.postgres.probation import Probation
 from shoal.recipes.postgres.programs import say
-from shoal.recipes.postgres.records import Failure, Order, Report, Wish
+from shoal.recipes.postgres.records import DAY_SECONDS, Failure, Order, Report, Wish
+from shoal.recipes.postgres.saving.archive import RivalWriter
 from shoal.recipes.postgres.serving import Serving
-from shoal.recipes.postgres.steps import DAY_SECONDS
+from shoal.recipes.postgres.space import free_bytes, size_bytes
 from shoal.recipes.postgres.task import Task
 
 SERVER_PERIOD_SECONDS, DUTIES_PERIOD_SECONDS, CARE_PERIOD_SECONDS = 1, 2, 5
-RECOVERY_RETRY_SECONDS = 60
+MEASURE_PERIOD_SECONDS = RECOVERY_RETRY_SECONDS = 60
 MAX_ORDER_BYTES = 1 << 16
 
 
@@ -36,10 +37,12 @@ class Member:
     def __init__(self, task: Task) -> None:
         self.task = task
         self.serving = Serving(task, int(socket.gethostname().rpartition("-")[2]))
+        self._probation = Probation(task, self.serving)
         self._ending = threading.Event()
         self._changing = threading.Lock()
         self._outcome = "", Failure("")
         self._complaints: dict[Callable[[], None], str] = {}
+        self._data_bytes = 0
         self._recovery_due_at, self._recovery_delay_seconds = 0.0, RECOVERY_RETRY_SECONDS
 
     def run(self) -> None:
@@ -53,11 +56,18 @@ class Member:
             _in_background(_control_server(self).serve_forever)
             _in_background(lambda: self._repeat(PrimaryDuties(self.task, self.serving).tend, DUTIES_PERIOD_SECONDS))
             _in_background(lambda: self._repeat(self._care, CARE_PERIOD_SECONDS))
+            _in_background(lambda: self._repeat(self.measure, MEASURE_PERIOD_SECONDS))
             disk = DiskWatch(self.serving)
             _in_background(disk.keep_probing)
             _in_background(lambda: self._repeat(disk.judge, ROUND_SECONDS))
-            self._repeat(self.serving.reconcile, SERVER_PERIOD_SECONDS)
+            self._repeat(self.keep_serving, SERVER_PERIOD_SECONDS)
             self.serving.shut_down()
+
+    def keep_serving(self) -> None:
+        try:
+            self.serving.reconcile()
+        finally:
+            self._probation.judge()
 
     def _repeat(self, work: Callable[[], None], period_seconds: float) -> None:
         while not self._ending.is_set():
@@ -76,6 +86,10 @@ class Member:
                 self.serving.patroni.tend(history)
             if self.serving.passes("readiness") and not self._changing.locked():
                 volume.remove_left_histories(history, DAY_SECONDS)
+
+    def measure(self) -> None:
+        if history := self.serving.history:
+            self._data_bytes = size_bytes(volume.directory_of(history))
 
     def _recover(self) -> None:
         """Restore the archive if no member has data. Only a deployment creates an empty database."""
@@ -116,10 +130,12 @@ class Member:
             is_ready=self.serving.passes("readiness"),
             is_primary=self.serving.passes("primary"),
             is_busy=is_busy,
-            waits_because=self._complaints.get(self.serving.reconcile, ""),
+            waits_because=self._complaints.get(self.keep_serving, ""),
             order_id=order_id,
             failure=str(failure),
             option=failure.option,
+            free_bytes=free_bytes(),
+            data_bytes=self._data_bytes,
         )
 
 

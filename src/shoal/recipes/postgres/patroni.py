@@ -8,6 +8,7 @@ import json
 import re
 import sys
 import time
+from collections.abc import Iterator
 from functools import partial
 from http import HTTPStatus
 from pathlib import Path
@@ -21,6 +22,7 @@ from shoal.recipes.postgres.server import (
     MEMBER_ROLE,
     PORT,
     literal,
+    member_login,
     parameters_of,
     programs_of,
     query,
@@ -29,9 +31,10 @@ from shoal.recipes.postgres.task import Task
 from shoal.recipes.postgres.volume import RUN, directory_of
 
 STUCK_SECONDS = 30
+FIRST_WITH_SLOT_FAILOVER = 17
 RESTART_SECONDS, RESTART_POLL_SECONDS = 180, 2
 # Patroni takes these only from etcd
-_SHARED_PARAMETERS = (
+SHARED_PARAMETERS = (
     "max_connections", "max_locks_per_transaction", "max_prepared_transactions", "max_replication_slots",
     "max_wal_senders", "max_worker_processes", "track_commit_timestamp", "wal_keep_size", "wal_level",
 )  # fmt: skip
@@ -42,7 +45,7 @@ _DEFAULT_LIMITS = {
 }  # fmt: skip
 # There is no restore_command: a promotion would wait for an archive that doesn't answer.
 _REPLICATION = {"wal_sender_timeout": "5s", "wal_receiver_timeout": "5s", "wal_retrieve_retry_interval": "500ms"}
-# pg_rewind reads back to the checkpoint before a failover, and even an idle primary ends twelve segments between two
+# pg_rewind reads back to the checkpoint before a failover, and even few writes end twelve segments between two
 _KEPT_WAL = {"wal_keep_size": "512MB"}
 _RULES = {
     # the shortest lock that Patroni allows
@@ -53,7 +56,13 @@ _RULES = {
     "primary_start_timeout": 20,
     # the primary keeps all WAL for a member that is away for this long
     "member_slots_ttl": "10min",
+    # or it would drop the users' slots
+    "ignore_slots": [{"type": "logical"}],
 }
+_SLOT_FAILOVER = {"sync_replication_slots": "on", "hot_standby_feedback": "on"}
+# A former primary's own slots would keep its WAL for ever, and stand in the way of copies of the new primary's.
+_DROP_FORMER_SLOTS = """select pg_drop_replication_slot(slot_name) from pg_replication_slots s where pg_is_in_recovery()
+  and slot_type = 'logical' and not active and (to_json(s) ->> 'synced') is distinct from 'true'"""
 _START_TIME = "select pg_postmaster_start_time()"
 _STRICT = "synchronous_mode_strict"
 
@@ -68,6 +77,7 @@ class Patroni:
     def __init__(self, task: Task, slot: int, etcd: Etcd) -> None:
         self._task, self._etcd, self._name = task, etcd, task.host(slot)
         self._position, self._moved_at = "", 0.0
+        self._is_logical = task.settings.parameters.get("wal_level") == "logical"
 
     def share_settings(self, history: History, is_strict: bool | None = None) -> None:
         """`is_strict`: whether a commit needs a second member even while there is none; None leaves that as it is."""
@@ -77,7 +87,7 @@ class Patroni:
         settings = _RULES | {_STRICT: True} | before
         if is_strict is None:
             given = _KEPT_WAL | self._task.settings.parameters
-            settings["postgresql"] = {"parameters": {name: given[name] for name in _SHARED_PARAMETERS if name in given}}
+            settings["postgresql"] = {"parameters": {name: given[name] for name in SHARED_PARAMETERS if name in given}}
         else:
             settings[_STRICT] = is_strict
         if settings != before:
@@ -88,6 +98,8 @@ class Patroni:
         self.share_settings(history)
         login = {"username": MEMBER_ROLE, "password": self._task.member_password}
         (RUN / "empty.conf").touch()
+        copies_slots = self._is_logical and history.version >= FIRST_WITH_SLOT_FAILOVER
+        replication = _REPLICATION | (_SLOT_FAILOVER if copies_slots else {})
         settings = {
             "scope": history.id,
             "name": self._name,
@@ -108,7 +120,7 @@ class Patroni:
                 "remove_data_directory_on_rewind_failure": True,
                 "basebackup": {"checkpoint": "fast"},
                 "pg_hba": ACCESS,
-                "parameters": DEFAULTS | _REPLICATION | parameters_of(self._task, history),
+                "parameters": DEFAULTS | replication | parameters_of(self._task, history),
             },
         }
         (RUN / "patroni.yaml").write_text(json.dumps(settings))
@@ -125,6 +137,8 @@ class Patroni:
         self._position = ""
         if passes("synchronous"):
             self.share_settings(history, is_strict=True)
+        if self._is_logical and passes("replica"):
+            query(_DROP_FORMER_SLOTS)
 
     def _copy_again_if_stuck(self, history: History) -> None:
         """A standby that was away for long needs WAL that the primary has dropped."""
@@ -173,7 +187,7 @@ class Patroni:
         return bool(self._query(host, f"select 1 where {' or '.join(conditions)}"))
 
     def _query(self, host: str, statement: str) -> str:
-        return query(statement, PORT, PGHOST=host, PGUSER=MEMBER_ROLE, PGPASSWORD=self._task.member_password)
+        return query(statement, PORT, **member_login(self._task, host))
 
     def _order(self, host: str, path: str, body: dict[str, bool]) -> None:
         login = base64.b64encode(f"{MEMBER_ROLE}:{self._task.member_password}".encode()).decode()
@@ -186,8 +200,18 @@ class Patroni:
 
 def _replayed_segment() -> str:
     """Read the title of the process that replays WAL: a standby may be too far behind to answer a query."""
+    for command in _commands():
+        if title := re.match(r"postgres: \w+: startup(?:.* [0-9A-F]{8}([0-9A-F]{16}))?", command):
+            return title[1] or "none"
+    return ""
+
+
+def is_recovering() -> bool:
+    """Whether the server replays WAL, or its data is being rewound."""
+    return _replayed_segment() not in ("", "none") or any("pg_rewind" in each for each in _commands())
+
+
+def _commands() -> Iterator[str]:
     for path in Path("/proc").glob("[0-9]*/cmdline"):
         with contextlib.suppress(OSError):
-            if title := re.match(r"postgres: \w+: startup(?:.* [0-9A-F]{8}([0-9A-F]{16}))?", path.read_text("latin-1")):
-                return title[1] or "none"
-    return ""
+            yield path.read_text("latin-1")

@@ -3,11 +3,17 @@
 from __future__ import annotations
 
 import json
-from dataclasses import asdict, dataclass, fields
+from dataclasses import asdict, dataclass, field, fields
 from datetime import UTC, datetime
 from typing import Self
 
 FROM_VOLUME = "volume"
+# a value of `from`; the full name of a service always has an underscore
+FROM_NOTHING = "nothing"
+READ, WRITE, REPLICATION = ACCESSES = ("read", "write", "replication")
+# begins the lines of a job's log that a deployment shows
+NOTE = "note: "
+HOUR_SECONDS, DAY_SECONDS = 3600, 86400
 
 
 class Failure(Exception):
@@ -47,7 +53,10 @@ class Settings(Record):
 
 @dataclass(frozen=True)
 class Wish(Record):
-    """The options that a job carries out while the members run. Times are seconds since 1970; 0 is none."""
+    """The options that a job carries out while the members run. Times are seconds since 1970; 0 is none.
+
+    `roles`: the access of each further role. `verifiers`: of their passwords; the job adds them for the member.
+    """
 
     version: int
     members: int = 1
@@ -56,6 +65,8 @@ class Wish(Record):
     at: float = 0
     imported: str = ""
     extensions: tuple[str, ...] = ()
+    roles: dict[str, str] = field(default_factory=dict)
+    verifiers: dict[str, str] = field(default_factory=dict)
 
     @property
     def origin(self) -> str:
@@ -67,8 +78,19 @@ class Wish(Record):
 class History(Record):
     """Of two ids, the later history has the greater.
 
-    `saved_until`, `saved_segment`: only in the archive's copy.
-    `paused_by`: the slot for whose upgrade all members stop.
+    Attributes:
+        provenance: where its data came from, for the user. `is_recovery`: nobody has asked for that.
+        directory_id: if it has branched off another history, the id of the directory that it has taken over.
+        paused_by: the slot for whose upgrade all members stop.
+        incident, incident_at: the last thing that was mended, but that a person should know.
+
+    Only in the archive's copy:
+        saved_until, saved_segment: the last mark whose chain was unbroken. A later break doesn't lower them, so that
+            a restore notices when it falls short.
+        quiet_until: nothing was committed between that mark and this time.
+        chain_since: a backup that has begun before this time doesn't count for new marks.
+        backup_files: as JSON, how many files the backups of the newest chains have when they are complete.
+        reported_segment: holes up to this segment have been incidents.
     """
 
     id: str
@@ -81,6 +103,23 @@ class History(Record):
     saved_until: float = 0
     saved_segment: str = ""
     paused_by: int = 0
+    provenance: str = ""
+    is_recovery: bool = False
+    directory_id: str = ""
+    incident: str = ""
+    incident_at: float = 0
+    quiet_until: float = 0
+    chain_since: int = 0
+    backup_files: str = ""
+    reported_segment: str = ""
+
+    @property
+    def safe_until(self) -> float:
+        return max(self.saved_until, self.quiet_until)
+
+    def target_for(self, at: float) -> float:
+        """Return a time with the same data that a restore can reach: PostgreSQL needs a commit after it."""
+        return min(at, self.saved_until)
 
 
 @dataclass(frozen=True)
@@ -98,6 +137,8 @@ class Report(Record):
     order_id: str = ""
     failure: str = ""
     option: str = ""
+    free_bytes: int | None = None
+    data_bytes: int = 0
 
     @property
     def history(self) -> History | None:

@@ -1,3 +1,5 @@
 # The command of shoal.backup.external. primary.py writes the files.
-cat /run/postgresql/saved-until 2>/dev/null
-! cat /run/postgresql/failure >&2 2>/dev/null
+cd /run/postgresql || exit
+cat saved-until 2>/dev/null
+! cat failure >&2 2>/dev/null || exit
+cat risks /opt/recipe/built >&2 2>/dev/null || true

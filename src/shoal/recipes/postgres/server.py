@@ -12,17 +12,19 @@ import time
 from collections.abc import Collection, Iterator, Mapping
 from pathlib import Path
 
-from shoal.recipes.postgres.programs import POLL_SECONDS, last_words, run, say
+from shoal.recipes.postgres.programs import POLL_SECONDS, last_words, on_abort, run, say
 from shoal.recipes.postgres.records import Failure, History
-from shoal.recipes.postgres.sessions import session_options
+from shoal.recipes.postgres.sessions import despite_full_server, session_options
 from shoal.recipes.postgres.task import Task
 from shoal.recipes.postgres.volume import RUN, read_file, write_file
 
 PORT, DRAFT_PORT, SOURCE_PORT = 5432, 5433, 5434
 QUERY_SECONDS = 60
+PSQL_UNCONNECTED = 2
 PUSH_WAL = Path(__file__).with_name("push-wal.sh")
 MEMBER_ROLE = "shoal_member"
-ACCESS = ("local all all trust", "local replication all trust", "host all,replication all all scram-sha-256")
+# md5 uses SCRAM too, except for the imported roles that still have a password of the old kind
+ACCESS = ("local all all trust", "local replication all trust", "host all,replication all all md5")
 # what initdb writes in the official image, where that differs from PostgreSQL's own defaults
 DEFAULTS = {
     "timezone": "UTC",
@@ -33,6 +35,8 @@ DEFAULTS = {
 }
 # a second server must fit beside the one that serves
 DRAFT_PARAMETERS = {"listen_addresses": "", "hot_standby": "off", "shared_buffers": "128MB"}
+# it mustn't take the changes that are meant for production's subscriptions, or run production's jobs again
+DRAFT_PARAMETERS |= {"max_logical_replication_workers": "0", "cron.launch_active_jobs": "off"}
 
 
 def programs_of(version: int) -> Path:
@@ -61,7 +65,15 @@ def query(statements: str, port: int = PORT, **variables: str) -> str:
     options = "-c synchronous_commit=local -c log_statement=none -c log_min_error_statement=panic"
     options += f" -c log_min_duration_statement=-1 {session_options()}"
     usual = {"PGUSER": "postgres", "PGDATABASE": "postgres", "PGOPTIONS": options, "PGCONNECT_TIMEOUT": "10"}
-    return run(*psql(port), text=statements, variables=usual | variables, timeout_seconds=QUERY_SECONDS)
+
+    def attempt(more: dict[str, str]) -> str:
+        return run(*psql(port), text=statements, variables=usual | variables | more, timeout_seconds=QUERY_SECONDS)
+
+    return despite_full_server(attempt, PSQL_UNCONNECTED)
+
+
+def member_login(task: Task, host: str) -> dict[str, str]:
+    return {"PGHOST": host, "PGUSER": MEMBER_ROLE, "PGPASSWORD": task.member_password}
 
 
 def parameters_of(task: Task, history: History) -> dict[str, str]:
@@ -105,6 +117,11 @@ def accepts_clients(directory: Path) -> bool:
         return False
 
 
+def stop_at_once(directory: Path, version: int) -> None:
+    """Stop a server without a checkpoint, if one runs."""
+    subprocess.run([programs_of(version) / "pg_ctl", "stop", "-mi", "-D", directory], capture_output=True, check=False)
+
+
 @contextlib.contextmanager
 def private_server(
     directory: Path, version: int, parameters: Mapping[str, str], port: int = DRAFT_PORT
@@ -115,8 +132,9 @@ def private_server(
     # as flags, so that they override what ALTER SYSTEM has left in restored data
     own = {"port": str(port), "logging_collector": "off", "synchronous_standby_names": ""}
     flags = [f"--{name}={value}" for name, value in {"archive_mode": "off", **parameters, **own}.items()]
-    with tempfile.TemporaryFile("a+", errors="replace") as log:
+    with tempfile.TemporaryFile("a+", errors="replace") as log, contextlib.ExitStack() as stack:
         process = subprocess.Popen([programs_of(version) / "postgres", "-D", directory, *flags], stdout=log, stderr=log)
+        stack.enter_context(on_abort(lambda: process.send_signal(signal.SIGQUIT)))
         try:
             while not accepts_clients(directory):
                 if process.poll() is not None:

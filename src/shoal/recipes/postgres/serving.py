@@ -6,18 +6,33 @@ import contextlib
 import signal
 import subprocess
 import threading
-from collections.abc import Iterator
+import time
+from collections.abc import Collection, Iterator
 from dataclasses import replace
 
 from shoal.recipes.postgres import patroni, volume
 from shoal.recipes.postgres.peers import Etcd, reports
 from shoal.recipes.postgres.programs import comes_true, kill_other_programs, say
 from shoal.recipes.postgres.records import Failure, History, Report
-from shoal.recipes.postgres.server import accepts_clients, configure, parameters_of, programs_of, reset_altered
+from shoal.recipes.postgres.saving.lineage import is_behind
+from shoal.recipes.postgres.server import (
+    accepts_clients,
+    configure,
+    parameters_of,
+    programs_of,
+    reset_altered,
+    stop_at_once,
+)
+from shoal.recipes.postgres.space import check_space, free_bytes, size_bytes
 from shoal.recipes.postgres.task import SLOTS, Task
 
 HISTORY_KEY = "/shoal/history"
 STOP_SECONDS = 100
+# how often a running member asks etcd for the history
+AGREEMENT_SECONDS = 5
+START_RETRY_SECONDS = 0.5
+# exists from the switch to three members until the first one has served under Patroni
+GROWING = volume.VOLUME / "growing"
 
 
 class Serving:
@@ -31,6 +46,8 @@ class Serving:
         self._process: subprocess.Popen[bytes] | None = None
         self._lock = threading.RLock()
         self._revision = 0
+        self._agreement_due_at = 0.0
+        self._has_compared = False
 
     @property
     def is_running(self) -> bool:
@@ -53,16 +70,21 @@ class Serving:
             return  # a change has taken over
         try:
             if self._process is not None and self._process.poll() is not None:
+                if GROWING.exists():
+                    self.go_on_alone()
+                    return
                 raise SystemExit(f"the server has exited with {self._process.returncode}")
+            if self.is_running and time.monotonic() < self._agreement_due_at:
+                return
+            self._agreement_due_at = time.monotonic() + AGREEMENT_SECONDS
             known = [self.history] if self.history else [each.history for each in self.others()]
             if any(each and each.members > 1 for each in known):
                 self._adopt(self._agreed_history())
             history = self.history
             if history is None or history.paused_by or self.is_running:
                 return
-            if history.members > 1 or volume.has_data(history):
-                self._refuse_outdated(history)
-                self._start(history)
+            if history.members > 1 or volume.has_data(history) or not self._has_compared:
+                self._start_unless_outdated(history)
         finally:
             self._lock.release()
 
@@ -94,17 +116,39 @@ class Serving:
         volume.store_history(history)
         self.history = history
 
-    def _refuse_outdated(self, history: History) -> None:
+    def _start_unless_outdated(self, history: History) -> None:
+        archived: Collection[str] = ()
+        # a database that has its data doesn't need the archive to start
+        with contextlib.suppress(Failure):
+            archived = () if history.is_rehearsal else self._task.archive.ages(retry_seconds=START_RETRY_SECONDS)
+            # one of three members catches up from the others instead
+            if history.members == 1 and not history.is_rehearsal and not self._has_compared:
+                self._compare_with_archive(history)
+        self._has_compared = True
+        if history.members == 1 and not volume.has_data(history):
+            return
+        self._refuse_outdated(history, archived)
+        if not volume.has_data(history):
+            needed_bytes = max((each.data_bytes for each in self.others() if each.history == history), default=0)
+            partial_bytes = size_bytes(volume.directory_of(history))
+            check_space(f"the copy of member {self.slot}", needed_bytes, free_bytes() + partial_bytes)
+        self._start(history)
+
+    def _compare_with_archive(self, history: History) -> None:
+        if is_behind(self._task.archive, history):
+            say("this disk has gone back in time: the database goes on with the later rows of its archive")
+            volume.behind_mark(history).touch()
+        else:
+            volume.behind_mark(history).unlink(missing_ok=True)
+
+    def _refuse_outdated(self, history: History, archived: Collection[str]) -> None:
         own = f"the volume {self._task.host(self.slot)}"
         if history.is_rehearsal != self._task.is_rehearsal:
             kind = "a rehearsal" if history.is_rehearsal else "production"
             raise Failure(f"{own} has the data of {kind}, and this swarm is not {kind}: use an empty volume")
         mark = volume.VOLUME / f"replaced-{history.id}"
         ids = [each.history.id for each in self.others() if each.history] if history.members > 1 else []
-        # a database that has its data doesn't need the archive to start
-        with contextlib.suppress(Failure):
-            ids += [] if history.is_rehearsal else self._task.archive.ages()
-        if max(ids, default="") > history.id:
+        if max((*ids, *archived), default="") > history.id:
             mark.touch()
         if mark.exists():
             raise Failure(f"{own} is outdated: the database went on elsewhere. Remove it to get the later data")
@@ -121,6 +165,8 @@ class Serving:
         if history.members > 1:
             self._process = subprocess.Popen(self.patroni.command(history))
         else:
+            # Patroni leaves it when the way to three members fails
+            (directory / "standby.signal").unlink(missing_ok=True)
             configure(directory, parameters | {"listen_addresses": "*"})
             self._process = subprocess.Popen([programs / "postgres", "-D", directory])
 
@@ -132,7 +178,7 @@ class Serving:
         directory = volume.directory_of(history)
         if not comes_true(lambda: process.poll() is not None, STOP_SECONDS, 0.1):
             # it waits for an archive that doesn't answer; its WAL stays for the next start
-            subprocess.run([programs_of(history.version) / "pg_ctl", "stop", "-mi", "-D", directory], check=False)
+            stop_at_once(directory, history.version)
             process.kill()
             process.wait()
         self._process = None
@@ -159,8 +205,20 @@ class Serving:
         if members > 1:
             self._revision = self._etcd.read(HISTORY_KEY)[1]
 
-    def switch(self, history: History) -> None:
+    def go_on_alone(self) -> None:
+        """Undo the switch to three members. The others have no data, and wait for a primary until the next attempt."""
         with self._lock:
+            if self.history is not None:
+                say("the server doesn't start under Patroni: going on with one member")
+                self._stop()
+                stop_at_once(volume.directory_of(self.history), self.history.version)
+                self._adopt(replace(self.history, members=1))
+            GROWING.unlink()
+
+    def switch(self, history: History, replaced: History | None = None) -> None:
+        with self._lock:
+            if replaced not in (None, self.history):
+                raise Failure("a deployment has replaced the data meanwhile")
             if history.members > 1:
                 self._etcd.write(HISTORY_KEY, history.encode(), self._revision)
             self._adopt(history)

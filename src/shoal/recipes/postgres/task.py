@@ -7,12 +7,14 @@ import hmac
 import os
 from pathlib import Path
 
-from shoal.recipes.postgres.archive import Archive
-from shoal.recipes.postgres.bucket import Bucket
 from shoal.recipes.postgres.records import Failure, Settings
+from shoal.recipes.postgres.saving.archive import Archive
+from shoal.recipes.postgres.saving.bucket import Bucket
 
 SECRETS = Path("/run/secrets")
 KEY_ROUNDS = 50_000
+# raise it when a job must not give its orders to a member of the last program
+PROGRAM_REVISION = 2
 SLOTS = (1, 2, 3)
 
 
@@ -20,7 +22,7 @@ class Task:
     """Attributes:
     service: the name of the members' service.
     key: what members and jobs sign their messages with.
-    fingerprint: is the same in tasks that have the same settings and secrets.
+    fingerprint: is the same in tasks that have the same program, settings and secrets.
     """
 
     def __init__(self, role: str) -> None:
@@ -28,19 +30,24 @@ class Task:
         self.service = name if role == "member" else name.removesuffix(f"-{role}")
         self.settings = Settings.decode(os.environ["RECIPE_SETTINGS"])
         self.is_rehearsal = "SHOAL_REHEARSAL" in os.environ
-        self.password = (SECRETS / "recipe-password").read_text(errors="replace").rstrip("\n")
-        if not self.password or not self.password.isprintable() or "\ufffd" in self.password:
-            raise Failure("the secret must have one line of text, without a carriage return", "password")
+        self.password = read_password("recipe-password", "password")
         secret = (SECRETS / "recipe-archive").read_bytes()
         self.bucket = Bucket(secret)
         self.archive = Archive(self.bucket, self.service)
         # Unlike the application's password, the archive's never changes, so members understand each other in an update.
         self.key = hashlib.pbkdf2_hmac("sha256", self.bucket.password.encode(), self.service.encode(), KEY_ROUNDS)
         self.member_password = self.sign(b"password")
-        self.fingerprint = self.sign(f"{self.settings.encode()}{self.password}".encode() + secret)
+        self.fingerprint = self.sign(f"{PROGRAM_REVISION}{self.settings.encode()}{self.password}".encode() + secret)
 
     def sign(self, message: bytes) -> str:
         return hmac.digest(self.key, message, "sha256").hex()
 
     def host(self, slot: int) -> str:
         return f"{self.service}-{slot}"
+
+
+def read_password(file_name: str, option: str) -> str:
+    password = (SECRETS / file_name).read_text(errors="replace").rstrip("\n")
+    if not password or not password.isprintable() or "\ufffd" in password:
+        raise Failure("the secret must have one line of text, without a carriage return", option)
+    return password

@@ -17,12 +17,19 @@ _PRESENT = VOLUME / "history.json"
 
 
 def directory_of(history: History) -> Path:
-    return VOLUME / f"history-{history.id}"
+    return VOLUME / f"history-{history.directory_id or history.id}"
+
+
+def behind_mark(history: History) -> Path:
+    """While this file exists, the archive has later rows than the history's directory, which so doesn't count."""
+    return VOLUME / f"behind-{history.id}"
 
 
 def has_data(history: History | None) -> bool:
+    if history is None or behind_mark(history).exists():
+        return False
     # pg_basebackup copies this file last
-    return history is not None and (directory_of(history) / "global/pg_control").exists()
+    return (directory_of(history) / "global/pg_control").exists()
 
 
 def stored_history() -> History | None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 import codecs
 import contextlib
 import hashlib
@@ -9,16 +10,25 @@ import hmac
 import http.client
 import re
 import ssl
-from collections.abc import Mapping
+import threading
+import time
+from collections.abc import Callable, Mapping
 from datetime import UTC, datetime
 from email.utils import parsedate_to_datetime
 from functools import cached_property
+from typing import NamedTuple
 from urllib.parse import quote, urlencode
 from xml.etree import ElementTree as ET
 
 from shoal.recipes.postgres.records import Failure
 
 TIMEOUT_SECONDS = 10
+# a request is repeated after these pauses, unless it has taken that long already
+RETRY_DELAYS_SECONDS, RETRY_SECONDS = (0.2, 0.5, 1, 2, 4), 15
+AUTHORITY = "CA_CERTIFICATE_BASE64"
+_PASSING_STATUSES = (0, 408, 429, 500, 502, 503, 504)
+_RELOCATING = threading.Lock()
+_AMAZON = re.compile(r"s3([.-][a-z0-9-]+)?\.amazonaws\.com")
 _ADDRESS = re.compile(r"s3:(?:https://)?(?P<host>[\w.-]+)(?::(?P<port>\d+))?/(?P<bucket>[^/]+)(?P<path>/.*)?")
 _VALUE = re.compile(r"""(?:'([^']*)'|"([^"]*)"|(.*?))(?:\s+#.*)?""")
 _NEEDED = ("RESTIC_REPOSITORY", "RESTIC_PASSWORD", "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY")
@@ -35,8 +45,25 @@ def read_secret(content: bytes) -> dict[str, str]:
     return values
 
 
+class _Answer(NamedTuple):
+    """`status` is 0 without a complete answer."""
+
+    status: int
+    reason: str
+    body: bytes = b""
+    date: str = ""
+    region: str = ""
+
+    @property
+    def is_good(self) -> bool:
+        return http.HTTPStatus.OK <= self.status < http.HTTPStatus.MULTIPLE_CHOICES
+
+
 class Bucket:
-    """Keys are relative to the folder `postgres` of the repository. All methods raise Failure."""
+    """Keys are relative to the folder `postgres` of the repository. All methods raise Failure.
+
+    `on_relocation` is called when the server has named another `region`, which at Amazon has its own `host`.
+    """
 
     def __init__(self, secret: bytes) -> None:
         values = read_secret(secret)
@@ -50,12 +77,17 @@ class Bucket:
         self.region = values.get("AWS_DEFAULT_REGION") or "us-east-1"
         self.key_id, self.key = values["AWS_ACCESS_KEY_ID"], values["AWS_SECRET_ACCESS_KEY"]
         self.token, self.password = values.get("AWS_SESSION_TOKEN", ""), values["RESTIC_PASSWORD"]
+        self.authority = _authority(values.get(AUTHORITY, ""))
+        self.on_relocation: Callable[[], None] = lambda: None
 
-    def ages(self, prefix: str) -> dict[str, float]:
+    def ages(self, prefix: str, after: str = "", retry_seconds: float = RETRY_SECONDS) -> dict[str, float]:
         """Return the keys with a prefix, and the seconds since each was written by the server's own clock."""
         query, found = {"list-type": "2", "prefix": f"{self.folder}/{prefix}"}, {}
+        if after:
+            query["start-after"] = f"{self.folder}/{after}"
         while True:
-            body, date = self._request("GET", "", query)
+            answer = self._request("GET", "", query, retry_seconds=retry_seconds)
+            body, date = answer.body, answer.date
             try:
                 page, now = ET.fromstring(body), parsedate_to_datetime(date)  # noqa: S314 - the user's own server
             except (ET.ParseError, ValueError):
@@ -71,7 +103,7 @@ class Bucket:
             query["continuation-token"] = page.findtext("{*}NextContinuationToken", "")
 
     def get(self, key: str) -> bytes:
-        return self._request("GET", key, {})[0]
+        return self._request("GET", key, {}).body
 
     def put(self, key: str, content: bytes) -> None:
         self._request("PUT", key, {}, content)
@@ -81,12 +113,50 @@ class Bucket:
 
     @cached_property
     def _tls(self) -> ssl.SSLContext:
-        context = ssl.create_default_context()  # noqa: TID251 (runs in an image without Shoal)
+        context = ssl.create_default_context(cadata=self.authority or None)  # noqa: TID251 (the image lacks Shoal)
         # accept the same private authorities as pgBackRest
         context.verify_flags &= ~ssl.VERIFY_X509_STRICT
         return context
 
-    def _request(self, method: str, key: str, query: Mapping[str, str], content: bytes = b"") -> tuple[bytes, str]:
+    def _request(
+        self,
+        method: str,
+        key: str,
+        query: Mapping[str, str],
+        content: bytes = b"",
+        retry_seconds: float = RETRY_SECONDS,
+    ) -> _Answer:
+        deadline = time.monotonic() + retry_seconds
+        for delay_seconds in (*RETRY_DELAYS_SECONDS, 0):
+            region, answer = self.region, self._attempt(method, key, query, content)
+            if answer.is_good:
+                return answer
+            if answer.status in _PASSING_STATUSES or b"<Code>RequestTimeout<" in answer.body:
+                may_repeat = time.monotonic() < deadline
+            else:
+                self._relocate(answer)
+                may_repeat = self.region != region
+            if not may_repeat:
+                break
+            time.sleep(delay_seconds)
+        if not answer.status:
+            raise Failure(f"the archive at {self.host} can't be reached: {answer.reason}", "archive")
+        raise Failure(
+            f"the archive at {self.host} answers {answer.status} ({answer.reason}): "
+            f"check that the bucket {self.name} exists, the keys, and AWS_DEFAULT_REGION",
+            "archive",
+        )
+
+    def _relocate(self, refusal: _Answer) -> None:
+        """Take the region that a refusal names, or ask for it as restic does."""
+        region = refusal.region or self._attempt("GET", "", {"location": ""}, b"").region
+        with _RELOCATING:
+            if region != self.region and re.fullmatch(r"[\w.-]+", region):
+                self.region = region
+                self.host = f"s3.{region}.amazonaws.com" if _AMAZON.fullmatch(self.host) else self.host
+                self.on_relocation()
+
+    def _attempt(self, method: str, key: str, query: Mapping[str, str], content: bytes) -> _Answer:
         path = quote(f"/{self.name}/{self.folder}/{key}" if key else f"/{self.name}")
         parameters = urlencode(sorted(query.items()), quote_via=quote)
         headers = self.signed_headers(method, path, parameters, content, datetime.now(UTC))
@@ -96,16 +166,16 @@ class Bucket:
                 connection.request(method, f"{path}?{parameters}".rstrip("?"), content or None, headers)
                 response = connection.getresponse()
                 body = response.read()
+        except ssl.SSLCertVerificationError as error:
+            remedy = f"for a private authority, add a line {AUTHORITY}=… to the secret"
+            raise Failure(f"the archive at {self.host} isn't trusted: {error}; {remedy}", "archive") from None
         except (OSError, http.client.HTTPException) as error:
-            raise Failure(f"the archive at {self.host} can't be reached: {error}", "archive") from None
-        if response.status >= http.HTTPStatus.MULTIPLE_CHOICES:
-            reason = ": ".join(re.findall(r"<(?:Code|Message)>([^<]*)", body.decode(errors="replace")))
-            raise Failure(
-                f"the archive at {self.host} answers {response.status} ({reason or response.reason}): "
-                f"check that the bucket {self.name} exists, the keys, and AWS_DEFAULT_REGION",
-                "archive",
-            )
-        return body, response.getheader("Date", "")
+            return _Answer(0, str(error))
+        text = body.decode(errors="replace")
+        reason = ": ".join(re.findall(r"<(?:Code|Message)>([^<]*)", text)) or response.reason
+        named = re.search(r"<(?:Region|LocationConstraint)\b[^>]*>([^<]+)", text)
+        region = response.getheader("x-amz-bucket-region", named[1] if named else "")
+        return _Answer(response.status, reason, body, response.getheader("Date", ""), region)
 
     def signed_headers(self, method: str, path: str, parameters: str, content: bytes, now: datetime) -> dict[str, str]:
         """Sign a request with AWS Signature Version 4."""
@@ -122,3 +192,14 @@ class Bucket:
             signature = hmac.digest(signature, part.encode(), "sha256")
         proof = f"Credential={self.key_id}/{scope}, SignedHeaders={names}, Signature={signature.hex()}"
         return headers | {"authorization": f"AWS4-HMAC-SHA256 {proof}"}
+
+
+def _authority(encoded: str) -> str:
+    try:
+        # comments may be in any encoding
+        certificates = base64.b64decode(encoded, validate=True).decode("ascii", errors="ignore")
+        if encoded:
+            ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_verify_locations(cadata=certificates)
+    except (ValueError, ssl.SSLError):
+        raise Failure(f"{AUTHORITY} must be the output of `base64 -w0 ca.crt`, for a file in PEM", "archive") from None
+    return certificates

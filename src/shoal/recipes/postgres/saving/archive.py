@@ -6,49 +6,42 @@ import json
 import re
 import shlex
 import time
+from collections import Counter
+from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
+from typing import Any, NamedTuple
 
-from shoal.recipes.postgres.bucket import Bucket
 from shoal.recipes.postgres.programs import comes_true, last_words, run, say
-from shoal.recipes.postgres.records import Failure, History, Wish
-from shoal.recipes.postgres.sessions import session_variables
-from shoal.recipes.postgres.steps import DAY_SECONDS, Backup, check_version, choose_backup
-from shoal.recipes.postgres.volume import RUN, directory_of, read_file, write_file
+from shoal.recipes.postgres.records import DAY_SECONDS, Failure, History, Wish
+from shoal.recipes.postgres.saving.bucket import RETRY_SECONDS, Bucket
+from shoal.recipes.postgres.saving.chain import FULL, Backup, base_of, choose_backups, holes, log_of
+from shoal.recipes.postgres.sessions import despite_full_server, session_variables
+from shoal.recipes.postgres.steps import check_version
+from shoal.recipes.postgres.volume import directory_of, read_file, write_file
 
 # A primary writes its record this often, and counts as gone after that silence.
 PERIOD_SECONDS, SILENCE_SECONDS = 25, 60
 WATCH_SECONDS, INFO_SECONDS = 2, 120
 # of `pgbackrest info`: ok, no stanza, no backup, no data of the stanza
 _READABLE = (0, 1, 2, 3)
+PGBACKREST_UNCONNECTED = 56
 
 
 class RivalWriter(Failure):
     """Another database writes to the archive."""
 
 
-def pgbackrest_variables(bucket: Bucket) -> dict[str, str]:
-    options = {
-        "repo1_type": "s3",
-        "repo1_s3_endpoint": bucket.host,
-        "repo1_storage_port": str(bucket.port),
-        "repo1_s3_bucket": bucket.name,
-        "repo1_s3_region": bucket.region,
-        "repo1_s3_uri_style": "path",
-        "repo1_s3_key": bucket.key_id,
-        "repo1_s3_key_secret": bucket.key,
-        "repo1_s3_token": bucket.token,
-        "repo1_cipher_type": "aes-256-cbc",
-        "repo1_cipher_pass": bucket.password,
-        "repo1_bundle": "y",
-        "pg1_socket_path": str(RUN),
-        "compress_type": "zst",
-        "compress_level": "1",
-        "io_timeout": "20",
-        "log_level_file": "off",
-        "log_level_console": "off",
-        "log_level_stderr": "warn",
-    }
-    return {f"PGBACKREST_{name.upper()}": value for name, value in options.items() if value}
+class Segment(NamedTuple):
+    checksum: str
+    age_seconds: float
+
+
+class Source(NamedTuple):
+    """Where a restore begins."""
+
+    archive: Archive
+    history: History
+    backup: Backup
 
 
 class Archive:
@@ -58,9 +51,10 @@ class Archive:
         self._bucket = bucket
         self.name = name
 
-    def ages(self) -> dict[str, float]:
+    def ages(self, retry_seconds: float = RETRY_SECONDS) -> dict[str, float]:
         """Return the seconds since the record of each history was written, by id."""
-        return {Path(key).stem: age for key, age in self._bucket.ages(f"{self.name}/histories/").items()}
+        found = self._bucket.ages(f"{self.name}/histories/", retry_seconds=retry_seconds)
+        return {Path(key).stem: age for key, age in found.items() if key.endswith(".json")}
 
     def history(self, history_id: str) -> History:
         return History.decode(self._bucket.get(self._record(history_id)))
@@ -77,7 +71,7 @@ class Archive:
 
     def await_silence(self, history: History) -> None:
         """Return once a history's primary counts as gone. Raises RivalWriter."""
-        age = self.ages()[history.id]
+        age = self.ages().get(history.id, SILENCE_SECONDS)
         if age < SILENCE_SECONDS:
             say(f"the archive was written {age:.0f} s ago: waiting to see whether that database still runs")
         while age < SILENCE_SECONDS:
@@ -97,24 +91,55 @@ class Archive:
         if stanza["status"]["code"] not in _READABLE:
             reason = last_words(stanza["repo"][0]["status"]["message"].partition("HINT")[0])
             raise Failure(f"the archive can't be read; has RESTIC_PASSWORD changed? {reason}", "archive")
-        return [
-            # its times are rounded down
-            Backup(each["label"], each["type"] == "full", each["timestamp"]["stop"] + 1, each["archive"]["start"])
-            for each in stanza["backup"]
-        ]
+        return [_backup(each) for each in stanza["backup"]]
 
-    def segments(self, history: History, name: str = "") -> list[str]:
-        """Return the names of all WAL segments, or look for one."""
-        prefix = f"{self.name}/archive/{history.id}/{history.version}-1/" + (name and f"{name[:16]}/{name}")
-        return re.findall(r"/([0-9A-F]{24})-", "\n".join(self._bucket.ages(prefix)))
+    def source(self, backups: Mapping[History, Sequence[Backup]], at: float) -> Source:
+        """Prefer a backup without damage, unless the WAL after it has a hole: damaged data is better than none."""
+        history, candidates = choose_backups(backups, at)
+        good, newest = base_of(candidates), candidates[-1]
+        if good is None or good == newest:
+            return Source(self, history, newest)
+        missing = holes(self.segments(history, good.first_segment), [good])
+        return Source(self, history, newest if any(each < newest.first_segment for each in missing) else good)
 
-    def back_up(self, history: History, port: int, kind: str, keep_days: int) -> None:
+    def segments(self, history: History, first: str = "", within: str = "") -> dict[str, Segment]:
+        """Return the WAL segments from one on, by name. `within`: only those of this folder."""
+        folder = f"{self.name}/archive/{history.id}/{history.version}-1/"
+        keys = self._bucket.ages(folder + (within and f"{within}/"), first and f"{folder}{log_of(first)}/{first}")
+        found = ((re.search(r"/([0-9A-F]{24})-([0-9a-f]{40})\.zst$", key), age) for key, age in keys.items())
+        return {match[1]: Segment(match[2], age) for match, age in found if match and match[1] >= first}
+
+    def file_counts(self, history: History, labels: Iterable[str]) -> Counter[str]:
+        """Count the files of backups. The label of an incremental backup begins with that of its full one."""
+        folder = f"{self.name}/backup/{history.id}/"
+        keys = (key for full in {each.partition("_")[0] for each in labels} for key in self._bucket.ages(folder + full))
+        return Counter(key.removeprefix(folder).partition("/")[0] for key in keys)
+
+    def keep_stanza(self, history: History, kept: Mapping[str, bytes]) -> dict[str, bytes]:
+        """Return the two files that have a stanza's keys, and put back those of the last call that were lost.
+
+        pgBackRest can neither read nor write without them. A bucket's rule for old files removes one of them first.
+        """
+        found = dict(kept)
+        for key in (f"{self.name}/{part}/{history.id}/{part}.info" for part in ("archive", "backup")):
+            if key in self._bucket.ages(key):
+                found[key] = self._bucket.get(key)
+            elif key in kept:
+                say(f"putting back {key}, which the archive has lost")
+                for name in (key, f"{key}.copy"):
+                    self._bucket.put(name, kept[key])
+        return found
+
+    def back_up(self, history: History, port: int, kind: str) -> None:
         server = (f"--pg1-path={directory_of(history)}", f"--pg1-port={port}")
-        retention = ("--repo1-retention-full-type=time", f"--repo1-retention-full={keep_days}")
-        # its session is idle while it copies the files
-        variables = session_variables(history.version)
-        run(*self._words("stanza-create", history), *server, variables=variables)
-        run(*self._words("backup", history), *server, *retention, f"--type={kind}", "--start-fast", variables=variables)
+
+        def attempt(more: dict[str, str]) -> str:
+            # its session is idle while it copies the files
+            variables = session_variables(history.version) | more
+            run(*self._words("stanza-create", history), *server, variables=variables)
+            return run(*self._words("backup", history), *server, f"--type={kind}", "--start-fast", variables=variables)
+
+        despite_full_server(attempt, PGBACKREST_UNCONNECTED)
 
     def restore(self, history: History, backup: Backup, directory: Path) -> None:
         """Fetch a base backup, without settings for its recovery."""
@@ -132,7 +157,8 @@ class Archive:
         return f"{fetch} %f %p || exit $(($? == 1 ? 1 : 126))"
 
     def expire(self, present: History, keep_days: int) -> None:
-        """Remove the earlier histories that have ended before the time to keep."""
+        """Remove the backups and the earlier histories that have ended before the time to keep."""
+        run(*self._words("expire", present), "--repo1-retention-full-type=time", f"--repo1-retention-full={keep_days}")
         for history_id, age in self.ages().items():
             if history_id < present.id and age > keep_days * DAY_SECONDS:
                 self.remove(history_id)
@@ -147,7 +173,7 @@ class Archive:
         return ["pgbackrest", command, f"--stanza={history.id}", f"--repo1-path=/{self._bucket.folder}/{self.name}"]
 
 
-def find_source(bucket: Bucket, own_name: str, wish: Wish) -> tuple[Archive, History, Backup]:
+def find_source(bucket: Bucket, own_name: str, wish: Wish) -> Source:
     """Return what a wish restores. A source is the name of a service, optionally with `-GENERATION` or `-HISTORY`."""
     archive, part = Archive(bucket, wish.source or own_name), ""
     if not archive.ages() and (named := re.fullmatch(r"(.+)-(\d\w*)", wish.source)):
@@ -162,14 +188,29 @@ def find_source(bucket: Bucket, own_name: str, wish: Wish) -> tuple[Archive, His
 
     def has_caught_up() -> bool:
         histories[-1] = archive.history(latest_id)
-        return histories[-1].saved_until >= wanted or archive.ages()[latest_id] > SILENCE_SECONDS
+        return histories[-1].safe_until >= wanted or archive.ages()[latest_id] > SILENCE_SECONDS
 
     # the last seconds of a running database are still on their way
     if wanted <= time.time():
         comes_true(has_caught_up, SILENCE_SECONDS, WATCH_SECONDS)
-    history, backup = choose_backup({each: archive.backups(each) for each in histories}, wish.at)
-    check_version(history, wish)
-    return archive, history, backup
+    source = archive.source({each: archive.backups(each) for each in histories}, wish.at)
+    check_version(source.history, wish)
+    return source
+
+
+def _backup(listed: Mapping[str, Any]) -> Backup:
+    return Backup(
+        label=listed["label"],
+        is_full=listed["type"] == FULL,
+        began_at=listed["timestamp"]["start"],
+        # its times are rounded down
+        ended_at=listed["timestamp"]["stop"] + 1,
+        first_segment=listed["archive"]["start"],
+        last_segment=listed["archive"]["stop"],
+        size_bytes=listed["info"]["size"],
+        is_damaged=listed["error"],
+        references=tuple(listed["reference"] or ()),
+    )
 
 
 def _is_named(history: History, part: str) -> bool:

@@ -1,0 +1,48 @@
+"""A database of the previous release gets today's image, and keeps its archive."""
+
+from __future__ import annotations
+
+import shutil
+import time
+
+import pytest
+
+from shoal.recipes.postgres.records import time_text
+from tests.system.postgres.image import BUILT, needs_recipe_image, recipe_image
+from tests.system.postgres.site import running_site
+from tests.system.releases import source_of
+
+FIRST_WITH_RECIPE = "526ead6d"
+pytestmark = [pytest.mark.root, pytest.mark.long, needs_recipe_image]
+STARTED = "select pg_postmaster_start_time()"
+
+
+def provide_images(site, source):
+    """Both have today's packages. The earlier image has the earlier program, and the base image has none."""
+    site.do(f"docker secret create backups backups.env; docker load -q -i {recipe_image()}")
+    clearing = "rm -r /etc/apt/sources.* /opt/recipe/built /opt/recipe/shoal/recipes/postgres"
+    site.do(f"""docker run --name base --network none {BUILT} sh -c '{clearing}'; docker commit base postgres:17-trixie
+        docker cp {source}/shoal/recipes/postgres base:/opt/recipe/shoal/recipes
+        docker commit base shop-db-postgres:1""")
+
+
+@pytest.mark.skipif(not shutil.which("buildkitd"), reason="buildkitd is not installed")
+def test_a_renewed_database_is_restored_to_a_time_before_the_renewal(tmp_path, tmp_path_factory):
+    source = source_of(FIRST_WITH_RECIPE, tmp_path_factory.mktemp("previous"))
+    with running_site(tmp_path, 1) as site:
+        provide_images(site, source)
+        site.do(f"export PYTHONPATH={source}; {site.deployment('shop', {})}")
+        started = site.sql("shop", f"create table t as select 1; {STARTED}")
+        before = time_text(time.time())
+        site.sql("shop", "insert into t values (2)")
+        site.until("shoal status | grep -e --renew-recipes")
+        assert "too old for roles" in site.refusal(site.deployment("shop", {"roles": {"reports": "password"}}))
+        site.deploy("shop", {})
+        assert site.sql("shop", STARTED) == started
+
+        site.do(site.deployment("shop", {}) + " --renew-recipes")
+        assert site.sql("shop", "insert into t values (3); table t") == "1\n2\n3"
+        site.await_archive("shop")
+        assert "--renew-recipes" not in site.do("shoal status")
+        site.deploy("shop", {"generation": 2, "at": before})
+        assert site.sql("shop", "table t") == "1"
