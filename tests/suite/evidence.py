@@ -18,6 +18,14 @@ import pytest
 from tests.suite.node_logs import NodeLogs
 
 LAST_LINES, MAX_SHOWN_ERRORS = 15, 10
+# what a node logs when a test makes its disk stall, fill up or turn read-only
+OF_SICK_DISKS = (
+    "filesystem accepts no more writes",
+    "disk has stalled",
+    "waits for room on its disk",
+    "disk I/O error",
+    "Read-only file system",
+)
 # of the running test and of its module's fixtures
 _watched: list[NodeLogs] = []
 

@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.suite.evidence import OF_SICK_DISKS
 from tests.system.chaos.drill import FAULTS, Result, run_drill
 from tests.system.chaos.project.steps import PROJECT_STEPS
 from tests.system.chaos.replicated import REPLICATED_STEPS
@@ -45,6 +46,7 @@ def test_faults_on_five_nodes(tmp_path: Path, kind: str, etcd_members: int) -> N
 
 
 @pytest.mark.long
+@pytest.mark.logs_errors(*OF_SICK_DISKS)
 def test_sick_hosts(tmp_path: Path) -> None:
     plan = [*TRIALS, "sick"]
     assert list(passed_drill(Setup(), plan, tmp_path).steps) == plan
@@ -60,6 +62,7 @@ def test_the_script_repeats_the_steps(tmp_path: Path) -> None:
 
 
 @pytest.mark.long
+@pytest.mark.logs_errors(*OF_SICK_DISKS)
 def test_the_replicated_shop_survives_the_loss_of_any_host(tmp_path: Path) -> None:
     passed_drill(Setup(variant="replicated"), [*REPLICATED_STEPS, "power"], tmp_path)
 

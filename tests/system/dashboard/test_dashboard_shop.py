@@ -93,6 +93,7 @@ class TestTheShop:
         page.click("main a", "shop_app")
         page.wait(lambda: shop.order(1) and page.find("[data-graph=Requests] b").text != "0/s", "requests are counted")
 
+    @pytest.mark.logs_errors("volumes is full")
     def test_the_first_page_names_the_causes_afterwards(self, shop: TroubledShop, page: Page) -> None:
         first_page = page.driver.current_url.partition("#")[0]
         page.driver.get("about:blank")

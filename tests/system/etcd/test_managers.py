@@ -144,6 +144,7 @@ def test_a_backup_goes_into_the_other_store(tmp_path: Path) -> None:
 
 
 @pytest.mark.long
+@pytest.mark.logs_errors("etcd was restored from a backup")
 def test_an_etcd_that_was_restored_from_its_own_backup(tmp_path: Path) -> None:
     etcd = LabEtcd()
     with running_lab(2, 1, etcd=etcd) as lab:

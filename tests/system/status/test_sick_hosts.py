@@ -11,6 +11,7 @@ import pytest
 
 from shoal.lab import sickness
 from shoal.lab.node import LabNode
+from tests.suite.evidence import OF_SICK_DISKS
 from tests.system.debian_images import import_stand_in
 from tests.system.lab import managers_in, nodes, running_lab
 from tests.system.status.webhook_receiver import URL, Received
@@ -81,6 +82,7 @@ def test_a_leak_that_stops_short_of_a_kill_stalls_nobody_for_long() -> None:
 
 @pytest.mark.long
 @pytest.mark.parametrize("condition", ["stalled", "read-only"])
+@pytest.mark.logs_errors(*OF_SICK_DISKS)
 def test_an_only_manager_reports_its_own_disk(tmp_path: Path, condition: str) -> None:
     received = Received(tmp_path)
     with running_lab(1, 0, has_disks=True) as lab, received.receiver(lab.nodes[0].command_line()):
@@ -89,7 +91,13 @@ def test_an_only_manager_reports_its_own_disk(tmp_path: Path, condition: str) ->
         node.docker("secret", "create", "hook", "-", input=URL)
         node.shoal("swarm", "update", "--notify", "json:hook")
         sickness.set_disk(node, condition)
-        await_alert(node, "node m1 takes no writes")
+        # a write that was under way ends the manager, which `status` then fails with
+        told = ("node m1 takes no writes", "restarts as soon as its disk works")
+        wait_for(
+            lambda: any(each in str(node.request("GET", "/shoal/status")) for each in told),
+            "status fails",
+            PATIENCE_SECONDS,
+        )
         wait_for(lambda: "takes no writes" in str(received.messages()), "the webhook is told", PATIENCE_SECONDS)
 
 
@@ -104,6 +112,7 @@ def frozen(node: LabNode) -> Iterator[None]:
 
 
 @pytest.mark.long
+@pytest.mark.logs_errors(*OF_SICK_DISKS)
 def test_a_frozen_disk_and_a_folder_without_inodes() -> None:
     with running_lab(1, 1) as lab:
         manager, worker = lab.nodes
