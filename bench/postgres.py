@@ -2,6 +2,7 @@
 
 Run as root, after scripts/setup --long: python bench/postgres.py [SCALE]. The default scale gives 2 GB of data. Both
 databases have the same programs and settings, and take turns. All nodes, the client and S3 share this machine.
+With --idle, it measures only the traffic of three idle members.
 """
 
 from __future__ import annotations
@@ -22,6 +23,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 from tests.system.postgres.image import BUILT
 from tests.system.postgres.site import Site, running_site
 
+IDLE_SECONDS = 360
 DEFAULT_SCALE = 137
 ROUNDS, ROUND_SECONDS, CLIENTS = 3, 15, 8
 PGBENCH = "/usr/lib/postgresql/17/bin/pgbench -U postgres"
@@ -64,6 +66,27 @@ def duration(site: Site, line: str) -> str:
     return f"{time.monotonic() - began:.0f} s"
 
 
+def idle_traffic(site: Site) -> str:
+    """Return all that the three hosts send while nobody writes, Shoal's own traffic included."""
+
+    def sent_bytes() -> int:
+        counters = (site.do(f"shoal lab exec {node} grep eth0: /proc/net/dev") for node in ("m1", "w1", "w2"))
+        return sum(int(line.partition(":")[2].split()[8]) for line in counters)
+
+    before, began_at = sent_bytes(), time.monotonic()
+    time.sleep(IDLE_SECONDS)
+    return f"{(sent_bytes() - before) / (time.monotonic() - began_at) * 86400 / 1e9:.2f} GB a day"
+
+
+def measure_idleness(site: Site) -> Iterator[tuple[str, str]]:
+    site.equip("idle")
+    site.deploy("idle", {"members": 3})
+    # until the first backups and autovacuum are over
+    for _ in range(4):
+        site.await_archive("idle")
+    yield "traffic of three idle members", idle_traffic(site)
+
+
 def measure(site: Site, scale: int) -> Iterator[tuple[str, str]]:
     site.equip("shop", "copy")
     site.deploy("shop", {}, **ON_M1)
@@ -96,10 +119,12 @@ def measure_changes(site: Site, scale: int) -> Iterator[tuple[str, str]]:
 
 
 def main() -> None:
-    scale = int(sys.argv[1]) if sys.argv[1:] else DEFAULT_SCALE
+    is_idle = sys.argv[1:] == ["--idle"]
+    scale = int(sys.argv[1]) if sys.argv[1:] and not is_idle else DEFAULT_SCALE
     rows = []
     with tempfile.TemporaryDirectory(dir="/var/tmp") as directory, running_site(Path(directory), 1, 2) as site:
-        for row in itertools.chain(measure(site, scale), measure_changes(site, scale)):
+        parts = [measure_idleness(site)] if is_idle else [measure(site, scale), measure_changes(site, scale)]
+        for row in itertools.chain(*parts):
             print(*row, sep=": ", file=sys.stderr)
             rows.append(row)
     print_table(["", "measured"], rows)

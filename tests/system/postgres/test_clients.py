@@ -46,7 +46,7 @@ def await_copies_of_the_slot(site):
     """A copy only lasts once the slot's reader has passed the moment at which it was made."""
     reading = f"shoal exec shop_db psql -U postgres -c 'select pg_log_standby_snapshot()'; {as_role('search', CHANGES)}"
     for slot in (1, 2, 3):
-        site.until(f"{reading}; shoal exec shop_db.{slot} psql -Atc '{SYNCED}' | grep 1")
+        site.until(f"{reading}; shoal exec shop_db.{slot} psql -U shoal_member -Atc '{SYNCED}' | grep 1")
 
 
 def await_idleness(site):

@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+import json
 import shutil
 import time
 
 import pytest
 
+from shoal.lab.lab import Lab
 from shoal.recipes.postgres.records import time_text
 from tests.system.postgres.image import BUILT, needs_recipe_image, recipe_image
 from tests.system.postgres.site import running_site
+from tests.system.registry import registry
 from tests.system.releases import source_of
 
 FIRST_WITH_RECIPE = "526ead6d"
@@ -26,6 +29,18 @@ def provide_images(site, source):
         docker commit base shop-db-postgres:1""")
 
 
+def renew(site):
+    """A renewal pulls the base image, so the lab gets a mirror of Docker Hub."""
+    (node,) = Lab(site.shell.environment["SHOAL_LAB"]).nodes
+    with registry(site.shell.directory, netns=node.namespace.name) as mirror:
+        base = f"{mirror}/library/postgres:17-trixie"
+        site.do(f"docker tag postgres:17-trixie {base}; docker push -q {base}")
+        settings = json.loads(node.settings_path.read_text()) | {"registry-mirrors": [f"http://{mirror}"]}
+        node.settings_path.write_text(json.dumps(settings))
+        node.restart()
+        site.do(site.deployment("shop", {}) + " --renew-recipes")
+
+
 @pytest.mark.skipif(not shutil.which("buildkitd"), reason="buildkitd is not installed")
 def test_a_renewed_database_is_restored_to_a_time_before_the_renewal(tmp_path, tmp_path_factory):
     source = source_of(FIRST_WITH_RECIPE, tmp_path_factory.mktemp("previous"))
@@ -40,7 +55,7 @@ def test_a_renewed_database_is_restored_to_a_time_before_the_renewal(tmp_path, t
         site.deploy("shop", {})
         assert site.sql("shop", STARTED) == started
 
-        site.do(site.deployment("shop", {}) + " --renew-recipes")
+        renew(site)
         assert site.sql("shop", "insert into t values (3); table t") == "1\n2\n3"
         site.await_archive("shop")
         assert "--renew-recipes" not in site.do("shoal status")

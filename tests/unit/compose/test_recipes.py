@@ -113,6 +113,14 @@ def test_the_former_volume_is_mounted_for_the_import(mount):
         ({"parameters": {"Archive_Mode": "off"}}, {}, "own value of archive_mode"),
         ({"parameters": {"work_mem": "1\nfsync=off"}}, {}, "one line"),
         ({"parameters": {"max_connections": 24}, "members": 3}, {}, "max_connections: 25 or more"),
+        ({"parameters": {"wal_level": "minimal"}}, {}, "wal_level: logical"),
+        ({"from": "nothing", "at": "2026-03-01 16:59Z"}, {}, "remove one"),
+        ({"roles": {"a/b": "word"}}, {}, "letters, digits"),
+        ({"roles": {"shoal_member": "word"}}, {}, "reserved"),
+        ({"roles": {"app": "word"}}, {}, "own user"),
+        ({"roles": {"reports": "hunter2"}}, {}, "name of a secret"),
+        ({"roles": {"reports": None}}, {}, "add password"),
+        ({"roles": {"reports": {"password": "word", "access": "all"}}}, {}, "one of read"),
         ({}, {"command": "postgres -c x=1"}, "option parameters"),
         ({}, {"deploy": {"replicas": 3}}, "option members"),
         ({}, {"environment": {"POSTGRES_INITDB_ARGS": "--locale=C"}}, "remove it"),
@@ -128,3 +136,22 @@ def test_a_mistake_is_named_with_its_line(options, service, remedy):
 def test_other_providers_stay_as_they_are():
     project = Files({"c.yml": "services: {a: {image: i, provider: {type: model}}}"}).project()
     assert with_recipes(project) == project
+
+
+def test_roles_change_only_the_jobs():
+    text = recipe_file({"roles": {"reports": "word", "search": {"password": "word", "access": "replication"}}})
+    assert container(text) == container(recipe_file())
+    assert Wish.decode(variables(text, "db-apply")["RECIPE_WISH"]).roles == {"reports": "read", "search": "replication"}
+    assert "recipe-role-search" in json.dumps(container(text, "db-apply")["Secrets"])
+
+
+@pytest.mark.parametrize(
+    "options", [{}, {"roles": {"a": "word"}}, {"from": "nothing"}, {"parameters": {"wal_level": "logical"}}]
+)
+def test_an_image_of_the_previous_release_refuses_the_options_that_it_would_ignore(options):
+    assert ("--renew-recipes" in container(recipe_file(options), "db-check")["Args"][-1]) == bool(options)
+
+
+@pytest.mark.parametrize("flags", ["--data-checksums", "-k -E 'UTF-8' --locale=en_US.UTF-8"])
+def test_flags_of_initdb_that_change_nothing_are_accepted(flags):
+    assert container(recipe_file(environment={"POSTGRES_INITDB_ARGS": flags})) == container(recipe_file())

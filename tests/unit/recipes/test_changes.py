@@ -109,6 +109,7 @@ def test_the_members_role_is_put_right_only_when_it_is_wrong(database):
 )
 def test_a_role_gets_its_access_and_a_former_one_is_locked(database, access, rights):
     (task.SECRETS / "recipe-role-reports").write_text("hunter2\n")
+    database.restart()
     database.programs.answers["shobj_description"] = "former\nreports"
     database.deploy(roles={"reports": access})
     verifier = accounts.verifier_of(database.task, "reports", "hunter2")
@@ -127,7 +128,7 @@ def test_a_deployment_says_where_its_data_came_from(database, capsys):
         database.deploy(**wish)
         return capsys.readouterr().err.partition("note: ")[2]
 
-    assert "archive of" not in notes()
+    assert notes() == ""
     database.lose_volume()
     told = notes()
     assert told.startswith("the data came from the archive of shop_db, up to 2027-01-15 08:06:")

@@ -2,15 +2,17 @@
 
 import json
 import signal
+import socket
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 
-from shoal.recipes.postgres import applying, patroni, volume
+from shoal.recipes.postgres import applying, member, patroni, volume
 from shoal.recipes.postgres.changes import take_step
 from shoal.recipes.postgres.member import RECOVERY_RETRY_SECONDS
 from shoal.recipes.postgres.peers import signed, verified
-from shoal.recipes.postgres.records import DAY_SECONDS, Failure, History, Order, Wish
+from shoal.recipes.postgres.records import DAY_SECONDS, Failure, History, Order, Report, Wish
 from shoal.recipes.postgres.saving.archive import RivalWriter
 from shoal.recipes.postgres.serving import AGREEMENT_SECONDS, HISTORY_KEY
 
@@ -280,3 +282,31 @@ def test_a_former_member_stays_out_of_a_database_that_went_on_alone(three):
     with pytest.raises(Failure, match="runs alone"):
         three.clock.advance(AGREEMENT_SECONDS)
     assert three.etcd.values == {}
+
+
+def request(site, monkeypatch, line, body=b""):
+    """Return the status and the body with which the member's own server answers."""
+    monkeypatch.setattr(member, "ThreadingTCPServer", lambda _address, handler: SimpleNamespace(handler=handler))
+    ours, theirs = socket.socketpair()
+    with ours, theirs:
+        ours.sendall(f"{line} HTTP/1.0\r\nContent-Length: {len(body)}\r\n\r\n".encode() + body)
+        member._control_server(site.member).handler(theirs, ("", 0), None)
+        theirs.close()
+        head, _, answer = ours.recv(1 << 16).partition(b"\r\n\r\n")
+    return int(head.split()[1]), answer
+
+
+def test_a_member_answers_checks_and_signed_orders(three, monkeypatch):
+    three.network.passing.remove("primary")
+    lines = ("GET /readiness", "GET /primary", "POST /")
+    assert [request(three, monkeypatch, line)[0] for line in lines] == [200, 503, 403]
+    _, answer = request(three, monkeypatch, "POST /", signed(three.task, Order("new", Wish(17, 3).encode()).encode()))
+    assert Report.decode(verified(three.task, answer)).order_id == "new"
+
+
+def test_a_running_member_looks_at_etcd_rarely_unless_it_is_asked(three, monkeypatch):
+    three.etcd.put(HISTORY_KEY, replace(agreed(three), paused_by=2).encode())
+    for is_running in (True, False):
+        three.reconcile()
+        assert three.serving.is_running == is_running
+        request(three, monkeypatch, "POST /", signed(three.task, ""))

@@ -19,6 +19,7 @@ from shoal.lib.clock import ManualClock
 from shoal.lib.ids import Ids
 from tests.doubles.fake_engine import FakeEngine
 from tests.doubles.swarm import SECOND
+from tests.unit.event_loop import on_uvloop
 
 
 def test_old_copies_stay_for_a_day_and_unfinished_ones_until_a_restart(tmp_path: Path) -> None:
@@ -99,3 +100,12 @@ def test_the_progress_bar() -> None:
     assert bar(500, 1000) == f"[{'=' * 15}>{' ' * 14}] 500B/1kB"
     assert bar(1100, 1000) == f"[{'=' * 30}] 1kB/1kB"
     assert [bar(0, 0), bar(2000, 0)] == ["", "2kB"]
+
+
+@on_uvloop
+async def test_a_copy_is_given_up_when_others_fill_the_disk(tmp_path, monkeypatch):
+    places, free_bytes = StagedCopies(tmp_path / ".copies", None), [0, 1 << 30, 1 << 30]
+    monkeypatch.setattr(places.staging_area, "free_bytes", free_bytes.pop)
+    with pytest.raises(Conflict, match="the copy was given up"):
+        async with places.reserving(1, ""):
+            await asyncio.Event().wait()

@@ -12,6 +12,7 @@ from shoal.model.status.waits import Wait, WaitKind
 from tests.unit.volumes.swarm import DataSwarm, spec_of
 
 DETAILS = "node,obstacle,service,place,command,others,other,writer,old,new,task,condition,slot,limit,step,damage,repair"
+DETAILS += ",removal"
 
 
 @pytest.mark.parametrize("kind", WaitKind)

@@ -13,6 +13,7 @@ from shoal.compose.recipes.earlier_images import check_command
 from shoal.compose.recipes.postgres_options import Options, read_options
 from shoal.language.stack_labels import RECIPE_LABEL, RECIPE_MEMBER
 from shoal.lib.json_types import Json
+from shoal.recipes.postgres.records import ROLE_FILE_PREFIX
 
 CHECK, APPLY = "check", "apply"
 # on the check of a database that would start empty: the volume or folder that the overridden service has
@@ -83,7 +84,7 @@ class PostgresRecipe:
         options = self._options
         own_secrets = {"recipe-password": options.password, "recipe-archive": options.archive}
         if role in (CHECK, APPLY):
-            own_secrets |= {f"recipe-role-{name}": key for name, key in options.role_passwords.items()}
+            own_secrets |= {ROLE_FILE_PREFIX + name: key for name, key in options.role_passwords.items()}
         return {
             **{key: self._fields[key].value for key in _SHARED if key in self._fields},
             "image": self._image,

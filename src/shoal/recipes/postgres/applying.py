@@ -6,10 +6,10 @@ import secrets
 import time
 from dataclasses import replace
 
+from shoal.recipes.postgres.accounts import verifier_of
 from shoal.recipes.postgres.peers import Etcd, ask, reports
 from shoal.recipes.postgres.programs import comes_true, say
 from shoal.recipes.postgres.records import NOTE, Failure, Order, Report, Wish
-from shoal.recipes.postgres.roles import role_verifiers
 from shoal.recipes.postgres.serving import HISTORY_KEY
 from shoal.recipes.postgres.steps import Step, next_step, served_history
 from shoal.recipes.postgres.task import SLOTS, Task
@@ -24,7 +24,9 @@ HEAD_START_SECONDS = 300
 def apply(task: Task, wish: Wish) -> None:
     """Order one step after the other, until the database is as the file says."""
     step: Step | None = None
-    wish, began_at = replace(wish, verifiers=role_verifiers(task, wish.roles)), time.time()
+    verifiers = {name: verifier_of(task, name, password) for name, password in task.role_passwords.items()}
+    wish, began_at = replace(wish, verifiers=verifiers), time.time()
+    first = served_history(reports(task))
     while step != Step.FINISH:
         before, (step, slot) = step, _await_turn(task, wish)
         if before == step == Step.GROW:
@@ -44,8 +46,10 @@ def apply(task: Task, wish: Wish) -> None:
                 say("the database serves as before")
             raise
     served = served_history(reports(task))
-    if served is not None and served.provenance and served.began_at > began_at - HEAD_START_SECONDS:
-        say(NOTE + served.provenance)
+    if served is not None and served.provenance:
+        is_recent = served.is_recovery and served.began_at > began_at - HEAD_START_SECONDS
+        if is_recent or first is None or first.id != served.id:
+            say(NOTE + served.provenance)
 
 
 def _are_ready(task: Task, members: int) -> bool:

@@ -10,7 +10,6 @@ from shoal.recipes.postgres.patroni import SHARED_PARAMETERS
 from shoal.recipes.postgres.peers import TIMEOUT_SECONDS, reports
 from shoal.recipes.postgres.programs import say
 from shoal.recipes.postgres.records import FROM_VOLUME, Failure, History, Report, Wish
-from shoal.recipes.postgres.roles import role_verifiers
 from shoal.recipes.postgres.saving.archive import RivalWriter, find_source
 from shoal.recipes.postgres.server import DRAFT_PORT, MEMBER_ROLE, PORT, initialize, member_login, private_server, query
 from shoal.recipes.postgres.steps import Step, next_step, served_history
@@ -24,7 +23,6 @@ _LOGICAL_SLOTS = "select string_agg(slot_name, ', ') from pg_replication_slots w
 
 def check(task: Task, wish: Wish) -> None:
     """Refuse what can't work. While nothing changes, this needs neither the archive nor all members."""
-    role_verifiers(task, wish.roles)
     found = reports(task)
     served = served_history(found)
     current = served or task.archive.latest()

@@ -172,6 +172,8 @@ def _control_server(member: Member) -> ThreadingTCPServer:
             if text is None:
                 self._answer(HTTPStatus.FORBIDDEN)
                 return
+            # only jobs ask, and members that change something or are in trouble
+            member.serving.expect_change()
             if text:
                 member.take(Order.decode(text))
             self._answer(HTTPStatus.OK, signed(member.task, member.report().encode()))

@@ -30,7 +30,7 @@ from shoal.recipes.postgres.server import (
 from shoal.recipes.postgres.task import Task
 from shoal.recipes.postgres.volume import RUN, directory_of
 
-STUCK_SECONDS = 30
+STUCK_SECONDS, STRICTNESS_SECONDS = 30, 60
 FIRST_WITH_SLOT_FAILOVER = 17
 RESTART_SECONDS, RESTART_POLL_SECONDS = 180, 2
 # Patroni takes these only from etcd
@@ -77,6 +77,7 @@ class Patroni:
     def __init__(self, task: Task, slot: int, etcd: Etcd) -> None:
         self._task, self._etcd, self._name = task, etcd, task.host(slot)
         self._position, self._moved_at = "", 0.0
+        self._strictness_due_at = 0.0
         self._is_logical = task.settings.parameters.get("wal_level") == "logical"
 
     def share_settings(self, history: History, is_strict: bool | None = None) -> None:
@@ -135,8 +136,9 @@ class Patroni:
             self._copy_again_if_stuck(history)
             return
         self._position = ""
-        if passes("synchronous"):
+        if time.monotonic() >= self._strictness_due_at and passes("synchronous"):
             self.share_settings(history, is_strict=True)
+            self._strictness_due_at = time.monotonic() + STRICTNESS_SECONDS
         if self._is_logical and passes("replica"):
             query(_DROP_FORMER_SLOTS)
 

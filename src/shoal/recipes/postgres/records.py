@@ -11,6 +11,8 @@ FROM_VOLUME = "volume"
 # a value of `from`; the full name of a service always has an underscore
 FROM_NOTHING = "nothing"
 READ, WRITE, REPLICATION = ACCESSES = ("read", "write", "replication")
+# with a role's name, the file that has its password
+ROLE_FILE_PREFIX = "recipe-role-"
 # begins the lines of a job's log that a deployment shows
 NOTE = "note: "
 HOUR_SECONDS, DAY_SECONDS = 3600, 86400

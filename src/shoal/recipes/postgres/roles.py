@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 
-from shoal.recipes.postgres.accounts import verifier_of
 from shoal.recipes.postgres.records import REPLICATION, WRITE, Failure
 from shoal.recipes.postgres.server import identifier, literal, query
-from shoal.recipes.postgres.task import Task, read_password
+from shoal.recipes.postgres.task import Task
 
 # pg_read_all_data would also show the verifiers of all passwords
 READERS, WRITERS = "shoal_reader", "shoal_writer"
@@ -22,11 +21,6 @@ _MARK = literal("from the option roles")
 _OWN = f"select rolname from pg_roles where shobj_description(oid, 'pg_authid') = {_MARK}"
 _SUPERUSERS = "select rolname from pg_roles where rolsuper"
 _SCHEMAS = "from pg_namespace where nspname !~ '^pg_|^information_schema$'"
-
-
-def role_verifiers(task: Task, names: Iterable[str]) -> dict[str, str]:
-    """Only the jobs have the secrets, so that a new role restarts no member. Raises Failure."""
-    return {name: verifier_of(task, name, read_password(f"recipe-role-{name}", "roles")) for name in names}
 
 
 def set_roles(task: Task, roles: Mapping[str, str], verifiers: Mapping[str, str]) -> None:

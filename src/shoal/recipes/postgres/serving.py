@@ -28,8 +28,8 @@ from shoal.recipes.postgres.task import SLOTS, Task
 
 HISTORY_KEY = "/shoal/history"
 STOP_SECONDS = 100
-# how often a running member asks etcd for the history
-AGREEMENT_SECONDS = 5
+# how often a running member asks etcd for the history, unless it expects a change
+AGREEMENT_SECONDS = 20
 START_RETRY_SECONDS = 0.5
 # exists from the switch to three members until the first one has served under Patroni
 GROWING = volume.VOLUME / "growing"
@@ -63,6 +63,9 @@ class Serving:
 
     def others(self) -> list[Report]:
         return reports(self._task, (slot for slot in SLOTS if slot != self.slot))
+
+    def expect_change(self) -> None:
+        self._agreement_due_at = 0
 
     def reconcile(self) -> None:
         """Start or stop the server as the present history asks. Raises SystemExit if it has ended by itself."""
@@ -222,6 +225,9 @@ class Serving:
             if history.members > 1:
                 self._etcd.write(HISTORY_KEY, history.encode(), self._revision)
             self._adopt(history)
+        # a member that is asked looks at etcd at once
+        if history.members > 1:
+            self.others()
 
     @contextlib.contextmanager
     def paused(self, history: History) -> Iterator[None]:

@@ -7,7 +7,7 @@ import hmac
 import os
 from pathlib import Path
 
-from shoal.recipes.postgres.records import Failure, Settings
+from shoal.recipes.postgres.records import ROLE_FILE_PREFIX, Failure, Settings
 from shoal.recipes.postgres.saving.archive import Archive
 from shoal.recipes.postgres.saving.bucket import Bucket
 
@@ -30,7 +30,10 @@ class Task:
         self.service = name if role == "member" else name.removesuffix(f"-{role}")
         self.settings = Settings.decode(os.environ["RECIPE_SETTINGS"])
         self.is_rehearsal = "SHOAL_REHEARSAL" in os.environ
-        self.password = read_password("recipe-password", "password")
+        self.password = _read_password("recipe-password", "password")
+        # only jobs have them, so that a new role restarts no member
+        files = (each.name for each in SECRETS.glob(f"{ROLE_FILE_PREFIX}*"))
+        self.role_passwords = {name.removeprefix(ROLE_FILE_PREFIX): _read_password(name, "roles") for name in files}
         secret = (SECRETS / "recipe-archive").read_bytes()
         self.bucket = Bucket(secret)
         self.archive = Archive(self.bucket, self.service)
@@ -46,7 +49,7 @@ class Task:
         return f"{self.service}-{slot}"
 
 
-def read_password(file_name: str, option: str) -> str:
+def _read_password(file_name: str, option: str) -> str:
     password = (SECRETS / file_name).read_text(errors="replace").rstrip("\n")
     if not password or not password.isprintable() or "\ufffd" in password:
         raise Failure("the secret must have one line of text, without a carriage return", option)

@@ -47,8 +47,8 @@ def refuse_divergence(archive: Archive, record: History, segment: str) -> None:
     # ask again, since the server may have archived that one meanwhile
     if newest >= read_pulse().segment or _waits_in_vain(archive, record, timeline_of(segment)):
         raise Diverged(
-            "the archive has other WAL than this database, whose disks may have gone back in time. To go on with the "
-            f"archive's rows, raise generation and write from: {archive.name}"
+            "the archive has other WAL than this database, whose disks may have gone back in time. To keep both, "
+            f"deploy a copy with from: {archive.name}, and then run `shoal service update --force {archive.name}`"
         )
 
 

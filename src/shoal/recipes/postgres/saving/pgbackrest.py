@@ -12,7 +12,6 @@ _OPTIONS = {
     "repo1-s3-uri-style": "path",
     "repo1-cipher-type": "aes-256-cbc",
     "repo1-bundle": "y",
-    "repo1-block": "n",
     "archive-async": "n",
     "archive-check": "y",
     "checksum-page": "y",
