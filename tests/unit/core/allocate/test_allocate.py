@@ -170,6 +170,7 @@ def test_addresses_on_a_local_network_are_left_to_the_node() -> None:
     swarm = PureSwarm(1)
     [task] = swarm.running(on_network(swarm, service_spec(), driver="macvlan"))
     assert [(each.driver, each.addresses, each.spec.name) for each in task.attachments] == [("macvlan", (), "small")]
+    assert swarm.view.service(task.service_id).endpoint.virtual_ips == ()
 
 
 def test_a_service_says_when_no_dynamic_port_is_left() -> None:
