@@ -39,7 +39,11 @@ SOME_FILES_UNREAD = 3
 MAX_DISCARD_ATTEMPTS, DISCARD_RETRY_SECONDS = 360, 20.0
 _PERCENT = re.compile(rb"\[[0-9:]+\] +([0-9]+\.[0-9]+)%")
 _PASSED_ON = re.compile(r"(?i:https?_proxy|no_proxy)|SSL_CERT_(FILE|DIR)")
-_ABSENT = re.compile(r"does not exist|no such file or directory")
+# S3 says of a wrong key that it "does not exist in our records"
+_ABSENT = re.compile(r"does not exist(?! in our records)|no such file or directory")
+# Since 0.18, restic repeats its first request for a quarter of an hour even after these answers.
+_REFUSED = re.compile(r"\(<config/\w*>\) returned error, retrying .*(does not exist|signature|x509)", re.IGNORECASE)
+_TIMED_OUT = 124
 _SSH_OPTIONS = (
     "BatchMode=yes",
     "IdentitiesOnly=yes",
@@ -208,14 +212,18 @@ class Restic:
         with self._ssh() as (options, read_ssh_errors), self._authority() as trust:
             command, place = ["restic", "--cleanup-cache", *options, *trust, *words], directory or self._scratch
             async with started(command, place, variables, GRACE_SECONDS, stdout=asyncio.subprocess.PIPE) as process:
-                try:
-                    async with asyncio.timeout(timeout_seconds):
-                        ended = await result_of(process, harmless, on_output)
-                except TimeoutError:
+                ended = await _result_within(timeout_seconds, process, harmless, on_output)
+            if ended.code == _TIMED_OUT:
+                said = ended._replace(errors=ended.errors + read_ssh_errors())
+                if said.errors.strip():
                     raise Conflict(
-                        f"the repository {self._repository.address} has not answered restic {words[0]} within "
-                        f"{timeout_seconds:g} s: check its address, and that {os.uname().nodename} can reach it"
-                    ) from None
+                        f"restic {words[0]} has not succeeded at {self._repository.address} within "
+                        f"{timeout_seconds:g} s: {said.message}"
+                    )
+                raise Conflict(
+                    f"the repository {self._repository.address} has not answered restic {words[0]} within "
+                    f"{timeout_seconds:g} s: check its address, and that {os.uname().nodename} can reach it"
+                )
             return ended._replace(errors=ended.errors + read_ssh_errors()) if ended.code else ended
 
     @contextlib.contextmanager
@@ -249,6 +257,25 @@ class Restic:
             script = Path(directory, "connect")
             script.write_text(f"{shlex.join([*words, '-s', '--', server.host, 'sftp'])}\nexit 0\n")
             yield [f"--option=sftp.command=sh '{script}'"], lambda: log.read_text(errors="replace")
+
+
+async def _result_within(
+    seconds: float, process: asyncio.subprocess.Process, harmless: bytes, on_output: Callable[[bytes], None] | None
+) -> Ended:
+    """Wait for restic's end, or for a refusal that it would repeat in vain. Its errors are kept in any case."""
+    errors = ""
+
+    def note(so_far: str) -> None:
+        nonlocal errors
+        errors = so_far
+        if _REFUSED.search(errors) and not limit.expired():
+            limit.reschedule(0)
+
+    try:
+        async with asyncio.timeout(seconds) as limit:
+            return await result_of(process, harmless, on_output, note)
+    except TimeoutError:
+        return Ended(code=1 if _REFUSED.search(errors) else _TIMED_OUT, output=b"", errors=errors)
 
 
 def _tags(snapshot: Snapshot) -> str:

@@ -81,9 +81,15 @@ async def _end(process: asyncio.subprocess.Process, grace_seconds: float) -> Non
 
 
 async def result_of(
-    process: asyncio.subprocess.Process, harmless: bytes = b"", on_output: Callable[[bytes], None] | None = None
+    process: asyncio.subprocess.Process,
+    harmless: bytes = b"",
+    on_output: Callable[[bytes], None] | None = None,
+    on_errors: Callable[[str], None] = lambda _errors: None,
 ) -> Ended:
-    """Wait for a program's end. Errors whose lines end in `harmless` are left out, however many there are."""
+    """Wait for a program's end. Errors whose lines end in `harmless` are left out, however many there are.
+
+    `on_errors` gets all of them so far, whenever there are more.
+    """
 
     async def read_errors() -> bytes:
         kept = rest = b""
@@ -91,6 +97,7 @@ async def result_of(
             *lines, rest = (rest[-MAX_ERROR_BYTES:] + data).split(b"\n")
             kept += b"".join(line + b"\n" for line in lines if not (harmless and line.endswith(harmless)))
             kept = kept[:MAX_ERROR_BYTES]
+            on_errors(kept.decode(errors="replace"))
         return kept + rest
 
     async def read_output() -> bytes:
