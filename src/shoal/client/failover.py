@@ -16,6 +16,8 @@ from typing import NamedTuple
 
 from shoal.client.dialing import Dialer
 from shoal.client.exchange import exchange
+from shoal.client.prompts import can_prompt, is_passphrase_asked
+from shoal.client.ssh import CommandDialer
 from shoal.errors import InvalidArgument, ShoalError
 
 # how long a host may be silent before the next one is asked, too
@@ -35,6 +37,31 @@ class _Answer(NamedTuple):
     rank: int
     host: str
     complaint: str = ""
+
+
+class _PromptTurns:
+    """Lets one ssh at a time ask the user, since all read the same terminal. `holder`: its host."""
+
+    def __init__(self, dialers: Mapping[str, Dialer]) -> None:
+        self._logins = {
+            host: each for host, each in dialers.items() if isinstance(each, CommandDialer) and can_prompt()
+        }
+        self.holder = ""
+        # the hosts whose login has failed while it couldn't ask
+        self._waiting: list[str] = []
+
+    def begin(self, host: str) -> None:
+        if host in self._logins:
+            self.holder = self.holder or host
+            self._logins[host].may_prompt = host == self.holder
+
+    def end(self, host: str, *, has_failed: bool) -> str:
+        """Return the host whose turn has come to log in again."""
+        if host == self.holder:
+            self.holder = ""
+        elif has_failed and host in self._logins:
+            self._waiting.append(host)
+        return self._waiting.pop(0) if self._waiting and not self.holder else ""
 
 
 class FailoverDialer(Dialer):
@@ -91,8 +118,11 @@ class FailoverDialer(Dialer):
         answers = {host: _Answer(_SILENT, host, "doesn't answer") for host in self._dialers}
         unasked, awaited = list(self._dialers), set(self._dialers)
         deadline = time.monotonic() + ANSWER_SECONDS
+        turns = _PromptTurns(self._dialers)
         while awaited and (unasked or time.monotonic() < deadline):
-            if unasked:
+            is_typing = bool(turns.holder) and is_passphrase_asked()
+            if unasked and not is_typing:
+                turns.begin(unasked[0])
                 threading.Thread(target=self._ping, args=(unasked.pop(0), arrived), daemon=True).start()
             with suppress(Empty):
                 answer = arrived.get(timeout=HEAD_START_SECONDS)
@@ -102,6 +132,12 @@ class FailoverDialer(Dialer):
                     break
                 if answer.rank != _SILENT:
                     deadline = time.monotonic() + BETTER_ANSWER_SECONDS
+                if again := turns.end(answer.host, has_failed=answer.rank == _SILENT):
+                    unasked.insert(0, again)
+                    awaited.add(again)
+            # a person may be checking a host key, which nothing shows; ssh gives up on a dead host by itself
+            if is_typing or (turns.holder and all(each.rank == _SILENT for each in answers.values())):
+                deadline = max(deadline, time.monotonic() + BETTER_ANSWER_SECONDS)
         return answers
 
     def _ping(self, host: str, arrived: SimpleQueue[_Answer]) -> None:

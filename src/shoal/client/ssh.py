@@ -15,19 +15,28 @@ from typing import IO
 
 from shoal.client.exchange import CHUNK_BYTES, SWITCHING_PROTOCOLS, Response
 from shoal.client.multiplexer import OFFER, Multiplexer
+from shoal.client.prompts import can_prompt
 from shoal.errors import ShoalError
 
-LOGIN_SECONDS = 90.0
+# for a program, and for a person who may be asked something
+LOGIN_SECONDS, PROMPTED_LOGIN_SECONDS = 90.0, 600.0
+LAST_LINES = 8
 NO_LOGIN = "the login failed, or the daemon isn't running on that host"
 END_SECONDS = 2.0
 
 
 class CommandDialer:
-    """Runs the command once for all connections; for Docker and earlier versions of Shoal, once for each."""
+    """Runs the command once for all connections; for Docker and earlier versions of Shoal, once for each.
+
+    `may_prompt`: ssh may ask for a passphrase or about a host key. Otherwise, and with `quiet`, it shows nothing
+    itself, and its complaints are part of the error.
+    """
 
     def __init__(self, command: Callable[[], list[str]], *, quiet: bool = False) -> None:
         self._command = command
-        self._errors = subprocess.DEVNULL if quiet else None
+        self._is_quiet, self.may_prompt = quiet, True
+        self._errors: IO[bytes] | None = None
+        self._failure = NO_LOGIN
         self._failed_at = 0.0
         self._lock = threading.Lock()
         self._processes: list[subprocess.Popen[bytes]] = []
@@ -44,17 +53,22 @@ class CommandDialer:
         with self._lock:
             # requests that have waited for a login share its failure, or each would ask for the password again
             if asked_at < self._failed_at:
-                raise OSError(NO_LOGIN)
+                raise OSError(self._failure)
             if self._shared is None or self._shared.has_ended:
                 connection, self._prepared = self._prepared or self._start(), None
                 try:
-                    connection.settimeout(LOGIN_SECONDS)
+                    connection.settimeout(
+                        PROMPTED_LOGIN_SECONDS
+                        if self.may_prompt and not self._is_quiet and can_prompt()
+                        else LOGIN_SECONDS
+                    )
                     connection.sendall(OFFER)
                     response = Response(connection, "HEAD")
                 except OSError as error:
                     connection.close()
                     self._failed_at = time.monotonic()
-                    raise OSError(NO_LOGIN) from error
+                    self._failure = ": ".join(filter(None, (NO_LOGIN, self._take_complaints())))
+                    raise OSError(self._failure) from error
                 if response.status != SWITCHING_PROTOCOLS:
                     return response.detach()
                 connection.settimeout(None)
@@ -62,13 +76,25 @@ class CommandDialer:
                 threading.Thread(target=_receive, args=(self._shared, response), daemon=True).start()
             return self._shared.open()
 
+    def _take_complaints(self) -> str:
+        errors, self._errors = self._errors, None
+        if errors is None:
+            return ""
+        with errors:
+            return last_lines(errors)
+
     def _start(self) -> socket.socket:
+        program, *arguments = self._command()
+        command = [program, *([] if self.may_prompt else ["-oBatchMode=yes"]), *arguments]
+        self._take_complaints()
+        if self._is_quiet or not self.may_prompt:
+            import tempfile
+
+            self._errors = tempfile.TemporaryFile("a+b")  # noqa: SIM115 - it lasts as long as the command
         # pipes, because Windows can't make a socket a program's input
         try:
             with _without_interrupts():
-                process = subprocess.Popen(
-                    self._command(), stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=self._errors
-                )
+                process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=self._errors)
         except FileNotFoundError:
             raise ShoalError("ssh:// needs the program ssh: install openssh-client") from None
         self._processes = [*(each for each in self._processes if each.poll() is None), process]
@@ -89,6 +115,13 @@ class CommandDialer:
                 process.wait(END_SECONDS)
             process.kill()
             process.wait()
+        self._take_complaints()
+
+
+def last_lines(errors: IO[bytes]) -> str:
+    """Return the end of the file that a program has written its errors to."""
+    errors.seek(0)
+    return "\n".join(errors.read().decode(errors="replace").strip().splitlines()[-LAST_LINES:])
 
 
 @contextmanager
