@@ -55,8 +55,8 @@ def guard_terminals() -> None:
             encoding = "utf-8" if stream.encoding == "ascii" else stream.encoding
             setattr(sys, name, GuardedTerminal(stream.buffer, encoding, "backslashreplace", line_buffering=True))
         elif IS_WINDOWS and stream is not None:
-            # pipes have a code page there that lacks most characters
-            stream.reconfigure(encoding="utf-8")
+            # pipes have a code page there that lacks most characters, and line ends that Git Bash keeps in $(…)
+            stream.reconfigure(encoding="utf-8", newline="\n")
 
 
 def terminal_width() -> int | None:
