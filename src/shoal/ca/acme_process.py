@@ -28,6 +28,7 @@ from josepy.jwk import JWKEC
 
 import shoal
 from shoal.ca.web_certificates import key_text, new_key
+from shoal.core.fleet.hosts import is_private
 from shoal.errors import Unavailable
 from shoal.lib.units import SECOND_NS
 from shoal.model.acme import AcmeRequest, AcmeResponse
@@ -38,6 +39,7 @@ REQUEST_SECONDS = 20
 MAX_ERROR_LENGTH = 500
 # the longest of Let's Encrypt's limits
 MAX_RETRY_AFTER_SECONDS = 7 * 24 * 3600
+_PORT_HINT = "port 80 must be open to everybody in the provider's firewall"
 
 
 def respond(request: AcmeRequest) -> AcmeResponse:
@@ -77,9 +79,7 @@ def _exchange(request: AcmeRequest, seen: list[requests.Response]) -> AcmeRespon
         message = "; ".join(str(each.detail) for each in problems)
         if request.dns is not None:
             return _failure(f"the authority did not find the DNS record for {request.host}: {message}")
-        return _failure(
-            f"the authority did not reach this swarm at http://{request.host}{_dns_hint(request)}: {message}"
-        )
+        return _failure(f"the authority did not reach this swarm at http://{request.host}{_hint(request)}: {message}")
     except (messages.Error, errors.IssuanceError) as failure:
         problem = failure.error if isinstance(failure, errors.IssuanceError) else failure
         return _failure(f"the authority refuses: {problem.detail or problem}", problem.code == "rateLimited")
@@ -140,14 +140,17 @@ def _trusted_roots(added: str) -> Iterator[str]:
         yield f"/proc/self/fd/{file.fileno()}"
 
 
-def _dns_hint(request: AcmeRequest) -> str:
-    """Say where the name points, unless that is a node. It may be right: a load balancer, or a node behind NAT."""
+def _hint(request: AcmeRequest) -> str:
+    """Say where the name points. An address of no node may be right: a load balancer, or a node behind NAT."""
     try:
         found = {str(each[4][0]) for each in socket.getaddrinfo(request.host, None, type=socket.SOCK_STREAM)}
     except OSError:
         return " (the leader finds no address for this name)"
     foreign = sorted(found - set(request.node_addresses))
-    return f" (the name points to {', '.join(foreign)}, where the swarm knows no node)" if foreign else ""
+    # in most clouds, the swarm doesn't know its nodes' public addresses
+    if foreign and not any(map(is_private, filter(None, request.node_addresses))):
+        return f" (the name points to {', '.join(foreign)}, where the swarm knows no node; {_PORT_HINT})"
+    return f" (at {', '.join(sorted(found))}; {_PORT_HINT})"
 
 
 def _failure(text: str, is_rate_limited: bool = False) -> AcmeResponse:
