@@ -51,7 +51,8 @@ class BuildkitProgram:
         root: for its cache.
     """
 
-    def __init__(self, program: Path, directory: Path, root: Path) -> None:
+    def __init__(self, program: Path, directory: Path, root: Path, arguments: tuple[str, ...] = ()) -> None:
+        self._arguments = (*ARGUMENTS, *arguments)
         self._program = program
         self._log = directory / "buildkitd.log"
         self.root = root
@@ -69,7 +70,7 @@ class BuildkitProgram:
         with self._log.open("wb") as log:
             process = await asyncio.create_subprocess_exec(
                 *BACKGROUND.prefix(),
-                *(self._program, "--addr", address, "--root", self.root, *settings, *ARGUMENTS),
+                *(self._program, "--addr", address, "--root", self.root, *settings, *self._arguments),
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,

@@ -99,7 +99,13 @@ class SwarmNode:
         self._builder = Builder(
             self._engine.local_images,
             self._facts.architecture,
-            NodeBuildkit(settings, self._engine, self._containers, self._engine.local_images.registries),
+            NodeBuildkit(
+                settings,
+                self._engine,
+                self._containers,
+                self._engine.local_images.registries,
+                self._engine.host.apparmor_profile,
+            ),
             settings.data_root / "build-cache.json",
             lambda: self.swarm.announce_images(),  # noqa: PLW0108 - it is made later
         )

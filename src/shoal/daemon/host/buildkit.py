@@ -43,6 +43,8 @@ SETTINGS_DIRECTORY = Path("/etc/buildkit")
 CONTAINER = "shoal-buildkit"
 CACHE_VOLUME = "shoal-buildkit"
 _ACCESS_IN_CONTAINER = Path("/run/shoal-registries")
+# BuildKit refuses a profile unless it finds both. It uses neither.
+_APPARMOR_FOLDER, _APPARMOR_PARSER = (Path("/sys/kernel/security/apparmor"), Path("/sbin/apparmor_parser"))
 _POLL_SECONDS = 0.02
 _LOG_LINES = 5
 STOP_SECONDS = 5.0
@@ -56,18 +58,28 @@ class NodeBuildkit:
         engine: has the image and the container.
         containers: starts and stops the container.
         registries: has the settings for registries that are in use.
+        apparmor_profile: that of containers. Without it, the host's profiles would attach to a build's programs.
     """
 
     def __init__(
-        self, settings: Settings, engine: Engine, containers: StandaloneContainers, registries: Registries
+        self,
+        settings: Settings,
+        engine: Engine,
+        containers: StandaloneContainers,
+        registries: Registries,
+        apparmor_profile: str = "",
     ) -> None:
         self._settings = settings
         self._engine = engine
         self._containers = containers
         directory = settings.exec_root / "buildkit"
         self._container_socket = directory / "container" / SOCKET_NAME
+        can_confine = apparmor_profile and _APPARMOR_FOLDER.exists() and _APPARMOR_PARSER.exists()
+        self._confinement = ("--oci-worker-apparmor-profile", apparmor_profile) if can_confine else ()
         program = shutil.which(PROGRAM)
-        self._program = BuildkitProgram(Path(program or PROGRAM), directory / "host", settings.data_root / "buildkit")
+        self._program = BuildkitProgram(
+            Path(program or PROGRAM), directory / "host", settings.data_root / "buildkit", self._confinement
+        )
         self._has_program = program is not None
         self._registries = registries
         self._access_directory = directory / "settings"
@@ -146,12 +158,17 @@ class NodeBuildkit:
         binds.append(f"{self._access_directory}:{_ACCESS_IN_CONTAINER}:ro")
         if SETTINGS_FILE in access.files:
             binds.append(f"{self._access_directory / SETTINGS_FILE}:{SETTINGS_DIRECTORY / SETTINGS_FILE}:ro")
+        if self._confinement:
+            binds += [f"{path}:{path}:ro" for path in (_APPARMOR_FOLDER.parent, _APPARMOR_PARSER)]
         # builds mustn't depend on the receiver of the node's log driver
         host = HostConfig(
             privileged=True, oom_score_adj=BACKGROUND_SCORE, binds=tuple(binds), log_config=LogConfig(type="local")
         )
         request = ContainerRequest(
-            image=self._settings.buildkit_image, cmd=list(ARGUMENTS), env=access.variables, host_config=host
+            image=self._settings.buildkit_image,
+            cmd=[*ARGUMENTS, *self._confinement],
+            env=access.variables,
+            host_config=host,
         )
         container = await self._containers.create(requested_config(request, CONTAINER))
         await self._containers.start(container.id)
