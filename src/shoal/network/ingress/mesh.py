@@ -178,17 +178,18 @@ class IngressMesh:
             if found is None:
                 raise OSError(f"the link {names.mesh_link} disappeared right after it was made")
         self._index = found.index
-        range_start, _, bits = settings.mesh_network.partition("/")
-        self._execute(
-            [
-                rtnetlink.add_address(found.index, address, 32),
-                rtnetlink.set_up(found.index),
-                # lets the sandboxes answer each other's pings, which `shoal doctor` sends
-                rtnetlink.set_route(range_start, int(bits), found.index),
-            ]
-        )
+        self._execute([rtnetlink.add_address(found.index, address, 32), rtnetlink.set_up(found.index)])
         self._actual = mesh_link.read_state(ingress.sandbox_links, found.index, link, settings.mesh_network)
+        range_start, _, bits = settings.mesh_network.partition("/")
+        # up to Shoal 0.5, the link had a route to the whole range instead
+        self._execute(
+            [*map(self._route_to, self._actual.remotes), rtnetlink.delete_route(range_start, int(bits), found.index)]
+        )
         self._load(frozenset(self._actual.remotes))
+
+    def _route_to(self, number: int) -> Message:
+        """For the pings of `shoal doctor`. The rest of the range may be clients: Tailscale assigns from it too."""
+        return rtnetlink.set_route(link_address(self._ingress.settings.mesh_network, number), 32, self._index)
 
     def _load(self, numbers: frozenset[int]) -> None:
         """Load all rules, and add the routes for replies."""
@@ -234,6 +235,7 @@ class IngressMesh:
             mac = mac_of_node(number)
             messages.append(vxlan.set_fdb_host(self._index, mac, host))
             messages.append(vxlan.set_neighbour(self._index, link_address(network, number), mac))
+            messages.append(self._route_to(number))
             if not self._has_egress_hook:
                 messages += self._node_rule(number)
         for address, number in changes.routes.items():
@@ -247,6 +249,7 @@ class IngressMesh:
         for address, number in changes.removed_routes.items():
             messages.append(policy_routing.delete_onlink_route(address, link_address(network, number), self._index))
         for number in changes.removed_remotes:
+            messages.append(rtnetlink.delete_route(link_address(network, number), 32, self._index))
             messages.append(vxlan.delete_fdb_host(self._index, mac_of_node(number)))
             messages.append(vxlan.delete_neighbour(self._index, link_address(network, number)))
             if not self._has_egress_hook:
