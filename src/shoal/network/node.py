@@ -320,6 +320,7 @@ class NodeNetwork:
         """Restart the proxy and wireguard-go if they have ended, and check what causes no events."""
         while True:
             await asyncio.sleep(WATCH_SECONDS)
+            await self._run(self._state.ingress.keep_forwarding)
             await self._run(self._state.proxy.ensure)
             await self._run(self._state.overlays.wireguard.ensure)
             await self._run(self._state.watch_port_conflicts)

@@ -5,6 +5,7 @@ Called by the package's postinst script and by `shoal install`. Running it again
 
 from __future__ import annotations
 
+import contextlib
 import grp
 import json
 import os
@@ -12,7 +13,8 @@ import shutil
 import subprocess
 from pathlib import Path
 
-from shoal.daemon.settings.values import DEFAULT_CONFIG_FILE, DEFAULT_EXEC_ROOT
+from shoal.daemon.settings.values import DEFAULT_CONFIG_FILE, DEFAULT_EXEC_ROOT, Settings, read_file
+from shoal.errors import ShoalError
 
 GROUP = "shoal"
 # Docker never rotates logs unless it is told to. Hosts that have settings already keep that behaviour.
@@ -25,6 +27,12 @@ ENGINE_UNITS = (
     Path("/lib/systemd/system/docker.service"),
     Path("/etc/systemd/system/docker.service"),
     Path("/etc/systemd/system/snap.docker.dockerd.service"),
+)
+# the last name wins, even over 99-sysctl.conf
+FORWARDING_RULE = Path("/etc/sysctl.d/zz-shoal.conf")
+FORWARDING_TEXT = (
+    '# Written by Shoal, whose containers need it. Remove this file if you set "ip-forward": false.\n'
+    "net.ipv4.ip_forward = 1\n"
 )
 LINK_RULE = Path("/etc/tmpfiles.d/shoal-docker-socket.conf")
 LINK_TEXT = (
@@ -40,6 +48,7 @@ def prepare_host() -> None:
     if not DEFAULT_CONFIG_FILE.exists():
         DEFAULT_CONFIG_FILE.parent.mkdir(parents=True, exist_ok=True)
         DEFAULT_CONFIG_FILE.write_text(json.dumps(FIRST_SETTINGS, indent=4) + "\n")
+    _keep_forwarding()
     if has_docker_engine():
         unlink_docker_socket()
     else:
@@ -64,6 +73,16 @@ def unlink_docker_socket() -> None:
     LINK_RULE.unlink(missing_ok=True)
     if DOCKER_SOCKET.is_symlink() and DOCKER_SOCKET.readlink() == SOCKET:
         DOCKER_SOCKET.unlink()
+
+
+def _keep_forwarding() -> None:
+    """shoald switches it on again within seconds, but requests would fail meanwhile."""
+    # shoald itself reports settings that it can't read
+    with contextlib.suppress(ShoalError):
+        if read_file(DEFAULT_CONFIG_FILE, Settings()).networks.ip_forward is False:
+            FORWARDING_RULE.unlink(missing_ok=True)
+        elif FORWARDING_RULE.parent.is_dir():
+            FORWARDING_RULE.write_text(FORWARDING_TEXT)
 
 
 def _make_group() -> None:

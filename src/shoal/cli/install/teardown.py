@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import NamedTuple
 
-from shoal.cli.install.setup import unlink_docker_socket
+from shoal.cli.install.setup import FORWARDING_RULE, unlink_docker_socket
 from shoal.daemon.doctor.leftovers import CGROUPS, find_leftovers
 from shoal.daemon.settings.values import DEFAULT_CONFIG_FILE, Settings, read_file
 from shoal.engine.records import exit_status_of, load_container
@@ -142,6 +142,7 @@ def _wait_until(condition: Callable[[], bool]) -> bool:
 def main() -> None:
     """Clean up after the daemon with this host's settings, and remove the link /run/docker.sock."""
     unlink_docker_socket()
+    FORWARDING_RULE.unlink(missing_ok=True)
     try:
         settings = read_file(DEFAULT_CONFIG_FILE, Settings()) if DEFAULT_CONFIG_FILE.exists() else Settings()
     except ShoalError:

@@ -227,11 +227,15 @@ class IngressSandbox:
         )
         _log.info("changed the subnet for egress", gateway_network=chosen, gateway=self.addresses.gateway_address)
 
-    def _open_sandbox(self) -> None:
+    def keep_forwarding(self) -> None:
+        """An update of the host may apply a file of sysctl.d that switches it off."""
         if self.settings.forwards_ipv4:
             namespace.write_sysctl("net/ipv4/ip_forward", "1")
         if self.settings.forwards_ipv6:
             self._forward_ipv6()
+
+    def _open_sandbox(self) -> None:
+        self.keep_forwarding()
         for setting, minimum in MIN_NEIGHBOURS:
             namespace.raise_sysctl(setting, minimum)
         if namespace.exists(self._path):
