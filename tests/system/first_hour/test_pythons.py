@@ -13,7 +13,7 @@ from tests.waiting import wait_for
 pytestmark = [pytest.mark.root, pytest.mark.long]
 
 
-@pytest.mark.parametrize("version", ["3.11", "3.12", "3.13", "3.14"])
+@pytest.mark.parametrize("version", ["3.11", "3.12", "3.13", "3.14", "3.15"])
 def test_a_task_serves_a_route_and_stops(version):
     python = REPOSITORY / ".cache" / f"python{version}" / "bin" / "python"
     if not python.exists():

@@ -19,6 +19,7 @@ from shoal.cli.install import setup as host_setup
 from shoal.cli.install import teardown as host_teardown
 from shoal.cli.install.installed_files import ERASE_DATA, LOCAL, MARK, PACKAGED, make_files, make_unit
 from shoal.cli.install.requirements import HostFacts, find_obstacles
+from shoal.core.fleet.forming import NEWEST_PYTHON
 from shoal.core.status.doctor.diagnosis import VXLAN
 from shoal.daemon.host.prerequisites import PROGRAMS, find_recommended, how_to_install
 
@@ -133,6 +134,7 @@ def test_who_can_write_to_the_program_is_found(tmp_path: Path) -> None:
 def host(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """Return a folder that stands for / for the link to the socket."""
     monkeypatch.setattr(host_setup, "DOCKER_SOCKET", tmp_path / "docker.sock")
+    monkeypatch.setattr(host_setup, "FORWARDING_RULE", tmp_path / "forwarding.conf")
     monkeypatch.setattr(host_setup, "LINK_RULE", tmp_path / "tmpfiles.d" / "rule.conf")
     monkeypatch.setattr(host_setup, "DEFAULT_CONFIG_FILE", tmp_path / "etc" / "daemon.json")
     monkeypatch.setattr(host_setup, "ENGINE_UNITS", (tmp_path / "docker.service",))
@@ -235,9 +237,20 @@ def test_nothing_is_deleted_while_something_stays_mounted(tmp_path: Path) -> Non
 def test_every_place_names_the_same_pythons() -> None:
     root = Path(__file__).resolve().parents[3]
     wanted = tomllib.loads((root / "pyproject.toml").read_text())["project"]["requires-python"]
-    first, after = (int(minor) for minor in re.fullmatch(r">=3\.(\d+),<3\.(\d+)", wanted).groups())
-    for name in ("scripts/setup", "scripts/package", "packaging/debian/launcher", "docs/how-to/install.md"):
+    assert re.fullmatch(r">=3\.\d+", wanted), "an upper limit would break installations every October"
+    first, after = int(wanted.removeprefix(">=3.")), NEWEST_PYTHON[1] + 1
+    assert f"3.{first} or later" in (root / "scripts/setup").read_text()
+    # the Debian package has compiled libraries for each version
+    for name in ("scripts/package", "packaging/debian/launcher", "docs/how-to/install.md"):
         assert f"3.{first} to 3.{after - 1}" in (root / name).read_text(), name
     built = re.search(r"(?m)^PYTHONS = (.*)$", (root / "packaging/build_package.py").read_text())
     assert built is not None
     assert re.findall(r"3\.\d+", built[1]) == [f"3.{minor}" for minor in range(first, after)]
+
+
+def test_forwarding_outlasts_the_hosts_own_settings_unless_it_is_left_to_the_administrator(host: Path) -> None:
+    host_setup.prepare_host()
+    assert "ip_forward = 1" in (host / "forwarding.conf").read_text()
+    (host / "etc/daemon.json").write_text('{"ip-forward": false}')
+    host_setup.prepare_host()
+    assert not (host / "forwarding.conf").exists()
