@@ -77,6 +77,10 @@ echo "127.0.0.1 localhost {name}" >/run/hosts; mount --bind /run/hosts /etc/host
 touch {root}/booted
 exec tini -- sleep infinity
 """
+OWN_ETC = """
+mkdir /run/upper /run/scratch; cp /run/hosts /run/upper/
+mount -t overlay -o lowerdir=/etc,upperdir=/run/upper,workdir=/run/scratch overlay /etc
+"""
 OWN_SYSTEM = """
 for top in etc opt usr var/lib var/log var/cache; do
   mkdir -p /run/upper/$top /run/scratch/$top

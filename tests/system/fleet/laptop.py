@@ -46,6 +46,11 @@ class Laptop:
         """From now on, run the command as far as possible as on Windows."""
         self._command = [sys.executable, "-P", str(Path(__file__).parents[2] / "without_linux.py")]
 
+    def move_to(self, netns: str, configuration: str) -> None:
+        """From now on, run the command in a network namespace, with another configuration of ssh."""
+        self._command = ["nsenter", f"--net=/run/netns/{netns}", *self._command]
+        (self.directory / "config").write_text(configuration + DEFAULTS)
+
     def install_with_pipx(self, source: str) -> None:
         """From now on, run a command that knows nothing of this checkout."""
         self.environment.pop("PYTHONPATH", None)

@@ -65,6 +65,7 @@ class FakeHost(Remote):
         self.address = self.known_address = f"10.0.0.{len(fleet.hosts) + 1}"
         self.files, self.kept, self.failing = {BOOT_ID: "first"}, {version}, {}
         self.started_at, self.is_locked, self.is_off = 0.0, False, False
+        self.errors, self.inputs, self.more_survey = {}, [], ""
         self.shoal = FakeDaemon(self)
 
     def has_run_for(self, seconds):
@@ -77,6 +78,12 @@ class FakeHost(Remote):
     def close(self):
         pass
 
+    def is_behind_proxy(self):
+        return True
+
+    def retire_users_connection(self):
+        self.fleet.note(f"new logins to {self.name}")
+
     def dialed_host(self):
         return self.address
 
@@ -88,11 +95,16 @@ class FakeHost(Remote):
         self.is_locked = self.fleet.is_locked and self.spec["Role"] == "manager"
         self.fleet.note(event)
 
-    def _run(self, command, content, timeout_seconds):
+    def _run(self, command, content, timeout_seconds, **_):
         if not self.has_run_for(0):
             raise ShoalError(f"{self.name}: no route to host")
+        for part, text in self.errors.items():
+            if part in " ".join(command):
+                raise ShoalError(text)
+        if content and isinstance(content, bytes):
+            self.inputs.append(content.decode())
         said = next((text for part, text in self.failing.items() if part in command[-1]), None)
-        return (said or self._output(shlex.split(command[-1]), content) or "").encode()
+        return (said or self._output(shlex.split(command[-1].removeprefix("sudo -n")), content) or "").encode()
 
     def _output(self, words, content):
         match words:
@@ -116,22 +128,27 @@ class FakeHost(Remote):
                 raise ShoalError("the connection has ended")
             case [_, _, script, _] if "reboot-required" in script:
                 return "is required" * ("/run/reboot-required" in self.files)
-            case [_, _, _, _, folder, name]:
+            case [_, _, _, _, folder, name] if folder == NOTES:
                 self.files[f"{folder}/{name}"] = content.decode().strip()
             case [_, _, _, _, path]:
                 return f"a greeting\n{self.files.get(path, '')}\n"
         return ""
 
     def _survey(self):
-        lines = [f"hostname {self.name}", "architecture amd64", "installer apt-get", "systemd"]
-        lines += [f"{note} {self.files.get(f'{NOTES}/{note}', '')}" for note in ("pending", "previous")]
+        lines = [f"hostname {self.name}", "architecture amd64", "installer apt-get", "systemd", self.more_survey]
+        lines += [f"{note} {self.files.get(f'{NOTES}/{note}', '')}" for note in ("pending", "previous", "firewall")]
         if self.version:
             lines += ["shoal", "python 3.11", f"package {self.version}", *(f"kept {each}.deb" for each in self.kept)]
         return "\n".join(lines)
 
     def node(self):
         state = "ready" if self.has_run_for(READY_SECONDS) and not self.is_locked else "down"
-        node = {"ID": self.name, "Version": {"Index": 1}, "Spec": self.spec, "Status": {"State": state}}
+        node = {
+            "ID": self.name,
+            "Version": {"Index": 1},
+            "Spec": self.spec,
+            "Status": {"State": state, "Addr": self.known_address},
+        }
         if self.spec["Role"] == "manager":
             node["ManagerStatus"] = {"Leader": self is self.fleet.remotes[0], "Addr": f"{self.known_address}:2377"}
         return node | {"Description": {"Hostname": self.name}}

@@ -124,8 +124,14 @@ def test_a_context_that_leads_elsewhere_stays(formed, tmp_path, monkeypatch, cap
         write_context("shop", formed.hosts["a"], ["a", "b"])
         said = capsys.readouterr().out
         assert said == "For docker: docker context use shop\nFor shoal:  export SHOAL_HOST=ssh://a,ssh://b\n"
-    formed.hosts["b"].needs_sudo = True
     write_context("shop", formed.hosts["b"])
     said = capsys.readouterr().out
-    assert all(text in said for text in ("leads elsewhere", "usermod", "docker-cli"))
+    assert all(text in said for text in ("leads elsewhere", "its own command"))
     assert "ssh://a/" in next(tmp_path.rglob("meta.json")).read_text()
+
+
+def test_a_user_with_sudo_is_admitted_on_every_host(formed, capsys):
+    for host, said in zip(formed.remotes, ("", "added", "no-group"), strict=True):
+        host.needs_sudo, host.failing["gpasswd"] = True, said
+    assert up(formed) == ["new logins to b"]
+    assert "c: warning: only root may use shoald" in capsys.readouterr().out

@@ -33,7 +33,7 @@ def install(directory: Path, programs: dict[str, str]) -> tuple[bytes, list[str]
 
 def test_a_recommendation_that_apt_lacks_holds_nothing_else_up(tmp_path):
     programs = {"apt-get": 'case "$*" in *restic*) exit 100;; esac', "dpkg-query": "exit 1"}
-    assert install(tmp_path, programs) == (b"restic\n", ["update", "rsync", "shoal.deb"])
+    assert install(tmp_path, programs) == (b"restic \n", ["update", "rsync", "shoal.deb"])
 
 
 def test_an_upgrade_only_adds_what_is_recommended_for_the_first_time(tmp_path):

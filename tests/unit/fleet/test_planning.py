@@ -7,8 +7,8 @@ import itertools
 import pytest
 
 from shoal.core.cluster.neighbours import check_beside_docker
-from shoal.core.fleet.forming import ExistingSwarm, FleetPlan, Ports, Wish, plan_fleet
-from shoal.core.fleet.hosts import Host, Membership, is_private, parse_package, parse_survey, parse_target
+from shoal.core.fleet.forming import ExistingSwarm, FleetPlan, Wish, plan_fleet
+from shoal.core.fleet.hosts import Host, Membership, Ports, is_private, parse_package, parse_survey, parse_target
 from shoal.core.fleet.upgrading import lost_tasks, plan_upgrade
 from shoal.errors import Conflict, InvalidArgument
 from shoal.model.base import replace
@@ -79,7 +79,7 @@ def test_a_survey_is_read_past_greetings() -> None:
 
 
 def test_an_address_that_several_hosts_have_is_not_the_one_to_open() -> None:
-    hosts = host("a", "10.0.2.15", "203.0.113.1"), host("b", "10.0.2.15", "203.0.113.2")
+    hosts = host("a", "10.0.2.15", "203.0.113.1", firewalls=("ufw",)), host("b", "10.0.2.15", "203.0.113.2")
     walled = plan(*hosts, closed=Ports().named, managers=("a", "b"))
     assert [each.address for each in walled.hosts] == ["203.0.113.1", "203.0.113.2"]
     assert "a: port 2377/tcp at 203.0.113.1 isn't reached from b" in walled.obstacles[0]

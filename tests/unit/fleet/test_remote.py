@@ -9,9 +9,8 @@ import pytest
 
 from shoal.cli.fleet import port_probe
 from shoal.cli.fleet.remote import connected
-from shoal.cli.fleet.survey import probe
-from shoal.core.fleet.forming import Ports
-from shoal.core.fleet.hosts import Host, Membership
+from shoal.cli.fleet.survey import closed_web_ports, probe
+from shoal.core.fleet.hosts import Host, Membership, Ports
 from shoal.errors import ShoalError
 from shoal.model.base import replace
 
@@ -96,3 +95,19 @@ def test_a_port_is_reached_only_if_the_right_host_answers(monkeypatch):
         assert port_probe._is_reached([*question, ""])
         monkeypatch.setattr(port_probe, "ATTEMPT_SECONDS", 0.01)
         assert not port_probe._is_reached([*question, "mark"])
+
+
+def test_a_host_that_refuses_root_is_quoted(tmp_path):
+    (tmp_path / "ssh").write_text("#!/bin/sh\necho Please login as the user ubuntu; exit 142")
+    with pytest.raises(ShoalError, match="root@a: Please login as the user ubuntu"), connected(["root@a"]):
+        pass
+
+
+def test_web_ports_are_tried_from_this_machine(monkeypatch):
+    with socket.socket() as deaf, connected(["a"]) as (remote,):
+        deaf.bind(("", 0))
+        ports = (f"{free_port(socket.SOCK_STREAM)}/tcp", f"{deaf.getsockname()[1]}/tcp")
+        monkeypatch.setattr("shoal.cli.fleet.survey.WEB_PORTS", ports)
+        monkeypatch.setattr(remote, "dialed_host", lambda: "127.0.0.1")
+        assert closed_web_ports(remote, Host(name="a", python=(3, 7))) == [ports[1]]
+        assert closed_web_ports(remote, Host(name="a")) == []

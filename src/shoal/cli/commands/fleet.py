@@ -18,7 +18,7 @@ from shoal.cli.daemon_address import chosen_host
 from shoal.cli.fleet import rebooting, upgrading
 from shoal.cli.fleet.forming import Forming, examine, show_plan, write_context
 from shoal.cli.fleet.packages import find_packages
-from shoal.cli.fleet.remote import connected, on_each, refuse
+from shoal.cli.fleet.remote import HOSTS_VARIABLE, connected, on_each, refuse
 from shoal.cli.fleet.replacing import replace_node
 from shoal.cli.fleet.rolling import RETURN_SECONDS
 from shoal.cli.grammar import LazyGroup, command, flag
@@ -30,7 +30,6 @@ from shoal.language.values import parse_positive_duration
 from shoal.lib.units import SECOND_NS
 
 _HERE = "shoal.cli.commands.fleet"
-HOSTS_VARIABLE = "SHOAL_FLEET"
 
 fleet = LazyGroup(
     "fleet",
@@ -51,6 +50,7 @@ PACKAGE = flag(
     many=True,
 )
 _DRY_RUN = flag("--dry-run", text="Check the hosts and show the plan, changing nothing")
+_FIREWALL = flag("--firewall", text="Open the swarm's ports only to the nodes (default: if an earlier run has)")
 _TIMEOUT = flag(
     "--timeout",
     "duration",
@@ -77,6 +77,7 @@ def _context_name(text: str) -> str:
 @flag("--context", "string", "Name of the context for the docker command", parse=_context_name, default="shoal")
 @_DRY_RUN
 @flag("--encrypt-networks", text="Encrypt all traffic between nodes (default: if they talk over public addresses)")
+@_FIREWALL
 @flag("--manager", "host", "Host that manages the swarm and runs tasks: [user@]host[:port]", many=True)
 @PACKAGE
 @flag("--worker", "host", "Host that only runs tasks: [user@]host[:port]", many=True)
@@ -87,13 +88,21 @@ def up(manager: tuple[str, ...], worker: tuple[str, ...], **given: Any) -> None:
     packages = find_packages(given["package"])
     with connected([*manager, *worker]) as remotes:
         managers = tuple(remote.name for remote in remotes[: len(manager)])
-        forming = Forming(remotes, Wish(managers=managers, packages=packages, encrypts=given["encrypt_networks"]))
+        wish = Wish(
+            managers=managers, packages=packages, encrypts=given["encrypt_networks"], keeps_firewalls=given["firewall"]
+        )
+        forming = Forming(remotes, wish)
         plan = forming.plan()
         show_plan(plan)
+        if not (plan.obstacles or given["dry_run"]):
+            plan = forming.prepare(plan)
+        # also beside obstacles, so that one visit to the provider's firewall is enough
+        forming.warn_of_web_ports()
         refuse(plan.obstacles)
         if given["dry_run"]:
             return
-        first = forming.form(forming.install(plan))
+        first = forming.form(plan)
+        forming.settle_firewalls(first)
         problems = sum(on_each(examine, remotes))
         write_context(given["context"] or "shoal", first, [host.name for host in plan.hosts if host.role == "manager"])
     if problems:
@@ -143,6 +152,7 @@ def _manager_that_is_up() -> str:
 
 @command("replace", "[OPTIONS] NODE HOST", "Put a new host in the place of a dead node, with its role and labels")
 @flag("--encrypt-networks", text="With =false, accept public addresses in a swarm that doesn't encrypt")
+@_FIREWALL
 @flag("--force", text="Give up data that only the dead node has")
 @flag("--manager", "host", "A manager that is up (default: the ssh:// address in SHOAL_HOST)")
 @PACKAGE
@@ -153,4 +163,12 @@ def replace(node: str, host: str, manager: str | None, **given: Any) -> None:
     manager = manager or _manager_that_is_up()
     packages = find_packages(given["package"])
     with connected([manager, host]) as (first, new):
-        replace_node(first, node, new, packages, encrypts=given["encrypt_networks"], force=bool(given["force"]))
+        replace_node(
+            first,
+            node,
+            new,
+            packages,
+            encrypts=given["encrypt_networks"],
+            force=bool(given["force"]),
+            keeps_firewalls=given["firewall"],
+        )

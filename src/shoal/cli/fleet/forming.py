@@ -9,13 +9,14 @@ from pathlib import Path
 import click
 
 from shoal.cli.docker_contexts import make_metadata, metadata_name
+from shoal.cli.fleet.firewall import keep_firewalls
 from shoal.cli.fleet.packages import install
 from shoal.cli.fleet.remote import Remote, on_each, refuse
-from shoal.cli.fleet.survey import is_connected, membership_of, probe, survey
+from shoal.cli.fleet.survey import closed_web_ports, is_connected, membership_of, probe, survey
 from shoal.client.connection import RemoteError
 from shoal.client.waiting import wait_for
-from shoal.core.fleet.forming import ExistingSwarm, FleetPlan, HostPlan, Ports, Wish, plan_fleet
-from shoal.core.fleet.hosts import Host, is_private
+from shoal.core.fleet.forming import ExistingSwarm, FleetPlan, HostPlan, Wish, plan_fleet
+from shoal.core.fleet.hosts import Host, Ports, is_private
 from shoal.core.fleet.moving import are_present, at_present_address
 from shoal.core.fleet.upgrading import node_trouble
 from shoal.core.networks.kinds import ENCRYPTED_OPTION
@@ -28,7 +29,12 @@ from shoal.model.status.diagnosis import PROBLEM
 
 JOIN_SECONDS = 300.0
 PATH_SECONDS = 60.0
-PATH_CHECKS = ("data path", "encrypted path")
+PATH_CHECKS = ("data path", "encrypted path", "manager ")
+# Somebody who has sudo without a password gains nothing by the group.
+ADMIT_USER = """group=$(stat -c %G /run/shoal/shoal.sock)
+if [ "$group" = root ]; then echo no-group
+elif ! id -nG "$SUDO_USER" | tr ' ' '\\n' | grep -qxF "$group"; then gpasswd -a "$SUDO_USER" "$group"; echo added
+fi"""
 STEPS = {
     "init": "create the swarm",
     "join": "join",
@@ -45,7 +51,9 @@ class Forming:
         self._remotes = {remote.name: remote for remote in remotes}
         self._wish = wish
         self._addresses = addresses or {}
-        self._is_probed = False
+        self._is_probed = self._has_set_firewalls = False
+        self._hosts: list[Host] = []
+        self._nodes: list[Json] = []
         # all nodes, if they have to be told each other's addresses
         self._moved: list[Host] = []
 
@@ -56,10 +64,12 @@ class Forming:
             replace(host, addresses=(self._addresses[host.name],)) if host.name in self._addresses else host
             for host in on_each(survey, remotes)
         ]
-        swarm = None
+        self._hosts, swarm = hosts, None
+        if self._wish.keeps_firewalls is None:
+            self._wish = replace(self._wish, keeps_firewalls=any(host.firewall_rules for host in hosts))
         if manager := next((self._remotes[host.name] for host in hosts if host.membership.is_manager), None):
             found, nodes = manager.shoal.get("/swarm"), manager.shoal.get("/nodes")
-            stored = _addresses_of_managers(nodes)
+            self._nodes, stored = nodes, _addresses_of_managers(nodes)
             hosts = self._find_moved(hosts, stored)
             is_encrypted = ENCRYPT_NETWORKS.of(found["Spec"].get("Labels") or {})
             swarm = ExistingSwarm(
@@ -72,7 +82,8 @@ class Forming:
             address = next(node["ManagerStatus"]["Addr"] for node in nodes if node.get("ManagerStatus"))
             ports = Ports(node=int(address.rpartition(":")[2]), data=found["DataPathPort"])
             self._wish = replace(self._wish, ports=ports)
-        reached = probe(remotes, hosts, self._wish.ports)
+        awaits_firewalls = self._wish.keeps_firewalls and not self._has_set_firewalls
+        reached = None if awaits_firewalls else probe(remotes, hosts, self._wish.ports)
         self._is_probed = reached is not None
         return plan_fleet(hosts, self._wish, swarm, reached)
 
@@ -108,14 +119,44 @@ class Forming:
         wait_for(are_stored, "the swarm to store its managers' addresses", JOIN_SECONDS)
 
     def install(self, plan: FleetPlan) -> FleetPlan:
-        """Install Shoal as a plan without obstacles says, and return the final plan."""
+        """Like `prepare`, but raises ShoalError if the final plan has obstacles."""
+        plan = self.prepare(plan)
+        refuse(plan.obstacles)
+        return plan
+
+    def prepare(self, plan: FleetPlan) -> FleetPlan:
+        """Install Shoal and set the firewalls as a plan without obstacles says, and return the final plan."""
         due = [(self._remotes[host.name], host.package) for host in plan.hosts if host.package is not None]
         on_each(lambda pair: install(*pair), due)
+        on_each(_admit_user, [remote for remote in self._remotes.values() if remote.needs_sudo])
+        if self._wish.keeps_firewalls:
+            keep_firewalls(list(self._remotes.values()), self._nodes, self._wish.ports, mends=True)
+            self._has_set_firewalls = True
         if not self._is_probed:
             plan = self.plan()
             show_plan(plan)
-            refuse(plan.obstacles)
         return plan
+
+    def settle_firewalls(self, manager: Remote) -> None:
+        """Close the ports to the addresses that the swarm no longer has."""
+        nodes = manager.shoal.get("/nodes") if self._wish.keeps_firewalls else self._nodes
+        if {each["Status"].get("Addr") for each in self._nodes} - {each["Status"].get("Addr") for each in nodes}:
+            keep_firewalls(list(self._remotes.values()), nodes, self._wish.ports, mends=False)
+
+    def warn_of_web_ports(self) -> None:
+        """It is no failure, since a swarm may have no routes, or a load balancer in front."""
+
+        def warn(host: Host) -> None:
+            remote = self._remotes[host.name]
+            if closed := " and ".join(closed_web_ports(remote, host)):
+                is_sure = self._has_set_firewalls or not host.firewalls
+                doubt = "" if is_sure else ". If only this host's own firewall is in the way, Shoal opens that itself"
+                remote.say(
+                    f"warning: this machine doesn't reach {closed} there. For sites and their certificates, "
+                    f"open {closed} to everybody in the provider's firewall{doubt}"
+                )
+
+        on_each(warn, self._hosts)
 
     def form(self, plan: FleetPlan, founding: Json | None = None, node_ids: Mapping[str, str] | None = None) -> Remote:
         """Form the swarm, and return a manager.
@@ -176,6 +217,18 @@ class Forming:
         remote.say(f"ready as a {host.role}")
 
 
+def _admit_user(remote: Remote) -> None:
+    """Let the user who has logged in reach shoald without sudo, as `SHOAL_HOST=ssh://…` does."""
+    said = remote.script(ADMIT_USER).split()[-1:]
+    if said == ["added"]:
+        remote.say("your user may now use shoald")
+        remote.retire_users_connection()
+    elif said == ["no-group"]:
+        remote.say(
+            'warning: only root may use shoald: set "group" in /etc/shoal/daemon.json, restart it, and repeat this'
+        )
+
+
 def _addresses_of_managers(nodes: Sequence[Json]) -> dict[str, str]:
     return {node["ID"]: host_of(node["ManagerStatus"]["Addr"]) for node in nodes if node.get("ManagerStatus")}
 
@@ -215,7 +268,7 @@ def examine(remote: Remote) -> int:
         return not any(each["Check"].startswith(PATH_CHECKS) for each in problems)
 
     try:
-        # a new node is ready before its network is
+        # a new node is ready before its network is, and a moved one before it knows all managers
         wait_for(has_paths, f"the paths from {remote.name} to other nodes", PATH_SECONDS)
     except ShoalError:
         if not problems:
@@ -244,7 +297,5 @@ def write_context(name: str, manager: Remote, others: Sequence[str] = ()) -> Non
         raise ShoalError(f"{path}: {error.strerror}") from error
     hosts = dict.fromkeys([host, *(f"ssh://{other}" for other in others)])
     click.echo(f"For shoal:  export SHOAL_HOST={','.join(hosts)}")
-    if manager.needs_sudo:
-        click.echo(f"Both need your user in the group shoal on {manager.name}: sudo usermod -aG shoal $USER")
     if not manager.script("command -v docker || true").strip():
-        click.echo(f"docker also needs its own command on {manager.name} (the package docker-cli).")
+        click.echo(f"docker also needs its own command on {manager.name}; shoal does not.")

@@ -1,7 +1,7 @@
 # Installs the Debian package or the bundle that is its input. Runs on a host, as root, with `sh -e`.
 # Arguments: deb or bundle, the version, the checksum, then optional programs as PROGRAM:DEBIAN_PACKAGE:FEDORA_PACKAGE.
 # With the checksum "kept", it installs what an earlier run has left on the host.
-# It prints those that can't be installed, or are too old. A second run completes one that was interrupted.
+# It prints those that can't be installed, with the reason, or are too old. A second run completes one that was interrupted.
 kind=$1 version=$2 checksum=$3
 shift 3
 BUNDLES=/opt/shoal
@@ -57,14 +57,17 @@ add_optional() {
     for name in $(lacking "$@"); do
         case $before in *" $name,"*) ;; *) names="$names $name" ;; esac
     done
-    [ -z "$names" ] || add $names || for name in $names; do add "$name" || echo "$name"; done
+    [ -z "$names" ] || add $names || for name in $names; do add "$name" || echo "$name $(tail -qn 1 "$folder/log" "$folder/update" 2>/dev/null | tr '\n' ' ')"; done
 }
 
 add_required() {
     if has apt-get; then init=tini-static; else init=/usr/libexec/catatonit/catatonit; fi
     names=$(lacking runc:runc:runc nft:nftables:nftables $init:tini:catatonit groupadd:passwd:shadow-utils tar:tar:tar gzip:gzip:gzip)
     [ -n "$(authorities)" ] || names="$names ca-certificates"
-    [ -z "$names" ] || add $names || fail
+    [ -z "$names" ] || add $names || {
+        has runc || has apt-get || echo "Shoal needs runc, which Red Hat 10 and its kin lack: install Docker's containerd.io, which has it" >>"$folder/log"
+        fail
+    }
 }
 
 authorities() { ls /etc/ssl/certs/ca-certificates.crt /etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem 2>/dev/null | head -n 1; }

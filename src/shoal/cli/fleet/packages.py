@@ -52,9 +52,11 @@ def install(remote: Remote, package: Package, start_seconds: float = START_SECON
         checksum = "kept" if package.is_kept else hashlib.file_digest(file, "sha256").hexdigest()
         file.seek(0)
         words = ("bundle" if package.is_bundle else "deb", package.version, checksum, *map(":".join, COMPANIONS))
-        missing = remote.script(INSTALL.read_text(), *words, content=file, timeout_seconds=INSTALL_SECONDS).split()
+        said = remote.script(INSTALL.read_text(), *words, content=file, timeout_seconds=INSTALL_SECONDS)
+    missing = dict(line.strip().partition(" ")[::2] for line in said.splitlines())
     for names, feature in COMPANIONS.items():
         for name in set(names).intersection(missing):
-            remote.say(f"its package manager supplied no usable {name}: install it yourself for {feature}")
+            reason = f" ({missing[name]})" if missing[name] else ""
+            remote.say(f"its package manager supplied no usable {name}: install it yourself for {feature}{reason}")
     remote.shoal.close()
     wait_for(lambda: remote.shoal.get("/_ping"), f"shoald on {remote.name} (see journalctl -u shoald)", start_seconds)

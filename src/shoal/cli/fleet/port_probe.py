@@ -1,7 +1,8 @@
 """A program for hosts that have no Shoal yet: answers on ports with a mark, and asks other hosts for theirs.
 
-Arguments: the mark, then ports such as 2377/tcp. Each line of input is a JSON list of [host, address, port, mark], and
-is answered by the list of those that were reached. It ends with its input, so it needs nothing but Python.
+Arguments: the mark, then ports such as 2377/tcp. Each line of input is a JSON list of questions, each
+[asker, host, address, port, mark]. It is answered by those that were reached, and by the others' that have arrived
+here. It ends with its input, so it needs nothing but Python.
 """
 
 from __future__ import annotations
@@ -18,8 +19,9 @@ LIFE_SECONDS = 300
 ATTEMPT_SECONDS = 1.0
 ATTEMPTS = 3
 MAX_PARALLEL_QUESTIONS = 64
-# not shorter than the answer, so that nobody can use the port to multiply traffic
-QUESTION = b"is this port of the swarm open?"
+MAX_QUESTION_BYTES = 1024
+# A node doesn't track what it sends to the port of VXLAN, so its own firewall drops the answers to these.
+_arrived: list[list[str]] = []
 
 
 def _socket_for(port: str) -> tuple[socket.socket, int]:
@@ -34,8 +36,9 @@ def _answer(listener: socket.socket, mark: bytes) -> None:
                 with listener.accept()[0] as connection:
                     connection.sendall(mark)
             else:
-                question, sender = listener.recvfrom(len(QUESTION))
-                if question == QUESTION:
+                question, sender = listener.recvfrom(MAX_QUESTION_BYTES)
+                if mark in question:
+                    _arrived.append(json.loads(question))
                     listener.sendto(mark, sender)
 
 
@@ -52,7 +55,7 @@ def _listen(port: str, mark: bytes) -> None:
 
 
 def _is_reached(question: list[str]) -> bool:
-    _, address, port, mark = question
+    *_, address, port, mark = question
     for _ in range(ATTEMPTS):
         asker, number = _socket_for(port)
         with asker, contextlib.suppress(OSError):
@@ -60,8 +63,8 @@ def _is_reached(question: list[str]) -> bool:
             if asker.type == socket.SOCK_STREAM:
                 asker.connect((address, number))
             else:
-                asker.sendto(QUESTION, (address, number))
-            return not mark or asker.recv(len(QUESTION)) == mark.encode()
+                asker.sendto(json.dumps(question).encode(), (address, number))
+            return not mark or asker.recv(MAX_QUESTION_BYTES) == mark.encode()
     return False
 
 
@@ -74,7 +77,8 @@ def main() -> None:
         for line in sys.stdin:
             questions = json.loads(line)
             results = list(pool.map(_is_reached, questions))
-            sys.stdout.write(json.dumps([each for index, each in enumerate(questions) if results[index]]) + "\n")
+            reached = [each for index, each in enumerate(questions) if results[index]]
+            sys.stdout.write(json.dumps(reached + _arrived) + "\n")
             sys.stdout.flush()
 
 

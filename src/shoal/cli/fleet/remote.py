@@ -15,7 +15,7 @@ import click
 
 from shoal.cli.windows import IS_WINDOWS
 from shoal.client.connection import Client
-from shoal.client.ssh import CommandDialer
+from shoal.client.ssh import CommandDialer, last_lines
 from shoal.client.waiting import wait_for
 from shoal.core.fleet.hosts import Target, parse_target
 from shoal.errors import InvalidArgument, ShoalError
@@ -23,7 +23,7 @@ from shoal.errors import InvalidArgument, ShoalError
 COMMAND_SECONDS = 300.0
 LOGIN_SECONDS = 300.0
 MAX_PARALLEL_HOSTS = 32
-LAST_LINES = 8
+HOSTS_VARIABLE = "SHOAL_FLEET"
 _OPTIONS = ("ConnectTimeout=60", "ServerAliveInterval=15", "ServerAliveCountMax=8")
 
 Item = TypeVar("Item")
@@ -39,9 +39,12 @@ class Remote:
         sharing = ("ControlMaster=auto", "ControlPersist=120", f"ControlPath={control_path}")
         options = _OPTIONS if IS_WINDOWS else (*_OPTIONS, *sharing)
         self._ssh = ["ssh", "-T", *(word for option in options for word in ("-o", option))]
-        self._ssh += ["-l", target.user] if target.user else []
-        self._ssh += ["-p", str(target.port)] if target.port else []
+        self._login = ["-l", target.user] if target.user else []
+        self._login += ["-p", str(target.port)] if target.port else []
+        self._ssh += self._login
         self.needs_sudo = False
+        # where the login has arrived, which behind NAT isn't the port that was dialed
+        self.server_port = ""
         self.shoal = self._client("shoald", "shoal")
         self.docker = self._client("Docker", *DOCKER)
 
@@ -51,8 +54,11 @@ class Remote:
 
     def log_in(self) -> None:
         """Open the connection; ssh may ask the user. Raises ShoalError if there is no way to be root."""
-        words = self._run(self.command_line("id", "-u"), b"", LOGIN_SECONDS).split()
-        self.needs_sudo = words[-1:] != [b"0"]
+        # if root may not log in, the images of clouds print the right user's name instead
+        command = self.command_line("sh", "-c", 'id -u; echo "port ${SSH_CONNECTION##* }"')
+        output = self._run(command, b"", LOGIN_SECONDS, shows_output=True).decode(errors="replace")
+        identity, _, port = output.rpartition("port ")
+        self.needs_sudo, self.server_port = identity.split()[-1:] != ["0"], port.strip()
         if self.needs_sudo:
             try:
                 self.run("true")
@@ -69,6 +75,16 @@ class Remote:
         """Run a program with `content` as its input, and return its output. Raises ShoalError."""
         return self._run(self.command_line(*words), content, timeout_seconds)
 
+    def run_in_new_login(self, *words: str) -> None:
+        """Like `run`, without any connection that is open already. ssh may ask the user."""
+        program, *arguments = self.command_line(*words)
+        # of two values, ssh takes the first
+        self._run([program, "-oControlPath=none", "-oConnectTimeout=20", *arguments], b"", LOGIN_SECONDS)
+
+    def retire_users_connection(self) -> None:
+        """If the user's own configuration shares a connection, have their next ssh log in anew. Its sessions go on."""
+        subprocess.run(["ssh", *self._login, "-O", "stop", "--", self.target.host], capture_output=True, check=False)
+
     def script(
         self, text: str, *arguments: str, content: bytes | IO[bytes] = b"", timeout_seconds: float = COMMAND_SECONDS
     ) -> str:
@@ -78,13 +94,22 @@ class Remote:
 
     def dialed_host(self) -> str:
         """Return the name or address that ssh's configuration makes of the host."""
-        lines = self._run([*self._ssh, "-G", "--", self.target.host], b"", COMMAND_SECONDS).decode().splitlines()
-        return next((line.split()[1] for line in lines if line.startswith("hostname ")), self.target.host)
+        return self._configuration().get("hostname", self.target.host)
 
-    def _run(self, command: list[str], content: bytes | IO[bytes], timeout_seconds: float) -> bytes:
+    def is_behind_proxy(self) -> bool:
+        return not self._configuration().keys().isdisjoint(("proxyjump", "proxycommand"))
+
+    def _configuration(self) -> dict[str, str]:
+        output = self._run([*self._ssh, "-G", "--", self.target.host], b"", COMMAND_SECONDS).decode(errors="replace")
+        return dict(line.partition(" ")[::2] for line in output.splitlines())
+
+    def _run(
+        self, command: list[str], content: bytes | IO[bytes], timeout_seconds: float, *, shows_output: bool = False
+    ) -> bytes:
+        """A failure has the output only with `shows_output`, since that may be a secret."""
         given, source = (content, None) if isinstance(content, bytes) else (None, content)
         # not a pipe: the command of a jump host would keep that open for as long as the connection lasts
-        with tempfile.TemporaryFile() as errors:
+        with tempfile.TemporaryFile("a+b") as errors:
             try:
                 done = subprocess.run(
                     command,
@@ -96,11 +121,11 @@ class Remote:
                     check=False,
                 )
             except subprocess.TimeoutExpired:
-                raise ShoalError(f"{self.name}: no result within {timeout_seconds:.0f} s") from None
+                parts = (self.name, f"no result within {timeout_seconds:.0f} s", last_lines(errors))
+                raise ShoalError(": ".join(filter(None, parts))) from None
             if done.returncode:
-                # never the output, which may be a secret
-                errors.seek(0)
-                message = "\n".join(errors.read().decode(errors="replace").strip().splitlines()[-LAST_LINES:])
+                errors.write(done.stdout if shows_output else b"")
+                message = last_lines(errors)
                 raise ShoalError(f"{self.name}: {message or f'a command ended with status {done.returncode}'}")
         return done.stdout
 

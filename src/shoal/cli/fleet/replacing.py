@@ -21,7 +21,14 @@ REBUILD_SECONDS = 3600.0
 
 
 def replace_node(
-    manager: Remote, name: str, new: Remote, packages: tuple[Package, ...], *, encrypts: bool | None, force: bool
+    manager: Remote,
+    name: str,
+    new: Remote,
+    packages: tuple[Package, ...],
+    *,
+    encrypts: bool | None,
+    force: bool,
+    keeps_firewalls: bool | None = None,
 ) -> None:
     """Replace the node `name`, and wait for the members that it had. Raises ShoalError."""
     api, successor_id = manager.shoal, survey(new).membership.node_id
@@ -32,7 +39,8 @@ def replace_node(
         if not force:
             refuse(loss_obstacles(dead["ID"], api.find("/shoal/host-failures") or ()))
         managers = (manager.name, new.name) if former_role(dead["Spec"]) == "manager" else (manager.name,)
-        forming = Forming([manager, new], Wish(managers=managers, packages=packages, encrypts=encrypts))
+        wish = Wish(managers=managers, packages=packages, encrypts=encrypts, keeps_firewalls=keeps_firewalls)
+        forming = Forming([manager, new], wish)
         plan = forming.plan()
         show_plan(plan)
         refuse(plan.obstacles)
@@ -46,6 +54,8 @@ def replace_node(
         api.change(f"/nodes/{membership_of(new).node_id}", partial(with_labels_of, dead["Spec"]))
         api.delete(path)
         click.echo(f"Removed node {name}.")
+        forming.settle_firewalls(manager)
+        forming.warn_of_web_ports()
     if examine(new):
         raise ShoalError(f"{new.name} has joined, but has the problems above. The same command continues.")
     new.wait_while(lambda: _missing_members(api.find("/shoal/members") or []), "members", REBUILD_SECONDS)

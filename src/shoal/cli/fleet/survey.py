@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import itertools
 import json
 import secrets
 import socket
@@ -12,13 +13,16 @@ from pathlib import Path
 
 from shoal.cli.fleet.remote import COMMAND_SECONDS, Remote, on_each
 from shoal.client.connection import DaemonUnreachable
-from shoal.core.fleet.forming import Ports, Reach
-from shoal.core.fleet.hosts import BUNDLES, Host, Membership, parse_survey
+from shoal.core.fleet.firewall import WEB_PORTS
+from shoal.core.fleet.forming import Reach
+from shoal.core.fleet.hosts import BUNDLES, Host, Membership, Ports, parse_survey
 from shoal.core.fleet.undoing import NO_DAEMON
 from shoal.errors import ShoalError
 from shoal.model.base import replace
+from shoal.network.firewall.accept_rules import INPUT, chains_to_open
 
 OLDEST_PROBING_PYTHON = (3, 7)
+CONNECT_SECONDS = 4.0
 PYTHON = ("sh", "-c", f'PATH={BUNDLES}/current/bin:$PATH; exec python3 "$@"', "sh")
 # Needs nothing beyond Debian's essential packages. Addresses on the links of container engines lead nowhere.
 SURVEY = r"""
@@ -27,7 +31,7 @@ echo "architecture $(command -v dpkg >/dev/null && dpkg --print-architecture || 
 for program in dnf apt-get; do if command -v $program >/dev/null; then echo "installer $program"; fi; done
 echo "python $(PATH=/opt/shoal/current/bin:$PATH python3 -V 2>/dev/null)"
 if [ -e /opt/shoal/current/shoal-bundle ]; then echo "bundle $(readlink /opt/shoal/current)"; fi
-for note in pending previous; do echo "$note $(cat /var/opt/shoal/$note 2>/dev/null)"; done
+for note in pending previous firewall; do echo "$note $(cat /var/opt/shoal/$note 2>/dev/null)"; done
 ls /var/opt/shoal/*.deb /opt/shoal/*/shoal-bundle 2>/dev/null | sed 's|/shoal-bundle$||; s|.*/|kept |'
 if [ -d /run/systemd/system ]; then echo systemd; fi
 if command -v shoal >/dev/null; then echo shoal; fi
@@ -40,12 +44,29 @@ else
 fi
 cat /proc/net/tcp /proc/net/tcp6 2>/dev/null | sed -En 's/^ *[0-9]+: \w+:(\w+) \w+:0000 0A .*/tcp \1/p'
 cat /proc/net/udp /proc/net/udp6 2>/dev/null | sed -En 's/^ *[0-9]+: \w+:(\w+) \w+:0000 .*/udp \1/p'
+cat /proc/net/tcp /proc/net/tcp6 2>/dev/null | sed -En 's/^ *[0-9]+: 0+:(\w+) \w+:0000 0A .*/public \1/p'
+export PATH=$PATH:/usr/sbin:/sbin LC_ALL=C LANGUAGE=
+exec 2>/dev/null
+sshd -T | sed -En 's/^(port |listenaddress .*:)/ssh /p'
+systemctl show --value -p Listen ssh.socket | sed -En 's/.*:([0-9]+) .*/ssh \1/p'
+if grep -qx 65534 /sys/class/net/*/type; then echo tunnel; fi
+if grep -Eq '^[^#]*\b(drop|reject)\b' /etc/nftables.conf /etc/sysconfig/nftables.conf; then echo dormant; fi
+dropping='^-A INPUT -j (DROP|REJECT)'
+if ufw status | grep -qx 'Status: active'; then echo filter ufw; else dropping="$dropping|^-P INPUT DROP"; fi
+if [ -d /run/firewalld ] && firewall-cmd -q --state; then
+    { firewall-cmd --get-default-zone; firewall-cmd --get-active-zones; } |
+        sed -En '/^(shoal|docker|libvirt|trusted)/d; s/^([^ ]+).*/filter firewalld \1/p'
+elif iptables -S INPUT | grep -Eq "$dropping"; then
+    echo filter iptables $(grep -l '^[*]filter' /etc/iptables/rules.v4 /etc/sysconfig/iptables | head -n 1)
+fi
+echo "ruleset $(nft --json --terse list ruleset)"
 """
 
 
 def survey(remote: Remote, *, needs_daemon: bool = True) -> Host:
     """Return what a host is. Raises ShoalError, with `needs_daemon` also if its shoald doesn't run."""
     text = remote.script(SURVEY)
+    text = "\n".join((text, f"ssh {remote.server_port}", *_nftables_filters(text)))
     # behind a cloud's one-to-one NAT, a host doesn't know its public address
     with contextlib.suppress(OSError):
         text += f"\naddress {socket.gethostbyname(remote.dialed_host())}"
@@ -56,6 +77,16 @@ def survey(remote: Remote, *, needs_daemon: bool = True) -> Host:
         if needs_daemon:
             raise
         return replace(host, membership=NO_DAEMON)
+
+
+def _nftables_filters(text: str) -> list[str]:
+    """Return the survey's lines for the chains that drop by default, and belong to no other firewall."""
+    try:
+        ruleset = json.loads(text.rpartition("\nruleset ")[2].partition("\n")[0])["nftables"]
+    except ValueError:
+        return []
+    chains = (each for each in chains_to_open(ruleset) if each.hook == INPUT and not each.is_of_iptables)
+    return [f"filter nftables {each.family} {each.table} {each.name}" for each in chains]
 
 
 def is_connected(remote: Remote) -> bool:
@@ -82,7 +113,6 @@ def probe(remotes: Sequence[Remote], hosts: Sequence[Host], ports: Ports) -> set
         return set()
     if not all(host.python >= OLDEST_PROBING_PYTHON for host in hosts):
         return None
-    source = Path(__file__).with_name("port_probe.py").read_text()
     # by which an answer is known to come from that host, and not from another with the same private address
     marks = {host.name: "" if host.is_member else secrets.token_hex(8) for host in hosts}
     questions = [
@@ -92,25 +122,58 @@ def probe(remotes: Sequence[Remote], hosts: Sequence[Host], ports: Ports) -> set
         for port in (ports.named[:1] if host.is_member else ports.named)
     ]
     with contextlib.ExitStack() as stack:
-        probes = {}
-        for remote in remotes:
-            words = (*PYTHON, "-I", "-c", source, marks[remote.name], *(ports.named if marks[remote.name] else ()))
-            probes[remote.name] = stack.enter_context(
-                subprocess.Popen(remote.command_line(*words), stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
-            )
+        probes = [
+            stack.enter_context(_Probe(each, marks[each.name], ports.named if marks[each.name] else ()))
+            for each in remotes
+        ]
+        on_each(_Probe.await_listening, probes)
+        responses = on_each(
+            lambda one: one.ask([[one.name, *each] for each in questions if each[0] != one.name]), probes
+        )
+        responses += on_each(lambda one: one.ask([]), probes)
+    return {(asker, name, address, port) for found in responses for asker, name, address, port, _ in found}
 
-        def exchange(name: str, requested: object) -> list[list[str]]:
-            process = probes[name]
-            assert process.stdin is not None and process.stdout is not None, "both are pipes"  # noqa: PT018
-            try:
-                print(json.dumps(requested), file=process.stdin, flush=True)
-                return list(json.loads(next(line for line in process.stdout if line.startswith("["))))
-            except (OSError, StopIteration):
-                raise ShoalError(
-                    f"{name}: the probe of its ports ended early, or after {COMMAND_SECONDS:.0f} s"
-                ) from None
 
-        # the answer to no questions says that a host listens
-        on_each(lambda name: exchange(name, []), list(probes))
-        responses = on_each(lambda name: exchange(name, [each for each in questions if each[0] != name]), list(probes))
-    return {(name, each[0], each[1], each[2]) for name, found in zip(probes, responses, strict=True) for each in found}
+def closed_web_ports(remote: Remote, host: Host) -> list[str]:
+    """Return the ports of routes that this machine doesn't reach. Through a jump host, that would mean nothing."""
+    if host.python < OLDEST_PROBING_PYTHON or remote.is_behind_proxy():
+        return []
+    address = remote.dialed_host()
+
+    def is_closed(port: str) -> bool:
+        with (
+            contextlib.suppress(OSError),
+            socket.create_connection((address, int(port.split("/", maxsplit=1)[0])), CONNECT_SECONDS),
+        ):
+            return False
+        return True
+
+    with _Probe(remote, "", [port for port in WEB_PORTS if port not in host.busy_ports]) as listener:
+        listener.await_listening()
+        return list(itertools.compress(WEB_PORTS, on_each(is_closed, WEB_PORTS)))
+
+
+class _Probe(contextlib.ExitStack):
+    """`port_probe.py`, running on a host. Methods raise ShoalError."""
+
+    def __init__(self, remote: Remote, mark: str, ports: Sequence[str]) -> None:
+        super().__init__()
+        self.name = remote.name
+        source = Path(__file__).with_name("port_probe.py").read_text()
+        command = remote.command_line(*PYTHON, "-I", "-c", source, mark, *ports)
+        self._process = self.enter_context(
+            subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
+        )
+
+    def await_listening(self) -> None:
+        self.ask([])
+
+    def ask(self, questions: list[list[str]]) -> list[list[str]]:
+        assert self._process.stdout is not None, "it is a pipe"
+        try:
+            print(json.dumps(questions), file=self._process.stdin, flush=True)
+            return list(json.loads(next(line for line in self._process.stdout if line.startswith("["))))
+        except (OSError, StopIteration):
+            raise ShoalError(
+                f"{self.name}: the probe of its ports ended early, or after {COMMAND_SECONDS:.0f} s"
+            ) from None

@@ -15,8 +15,8 @@ from shoal.cli.registry_logins import read_logins
 from shoal.cli.services.spec import familiar_image
 from shoal.client.connection import Client, RemoteError
 from shoal.client.waiting import wait_for
-from shoal.core.fleet.forming import FleetPlan, Ports, Wish
-from shoal.core.fleet.hosts import Package
+from shoal.core.fleet.forming import FleetPlan, Wish
+from shoal.core.fleet.hosts import Package, Ports
 from shoal.core.migrate.inventory import READER, Group
 from shoal.core.migrate.translation import is_readable, network_request, overlapping_routes, reason_for_another_subnet
 from shoal.core.settings.swarm import EXPECTED_NODES

@@ -55,7 +55,7 @@ def _build(client: Client, build: ImageBuild) -> None:
     elif needed := [flag for flag in special if flag != "--cache-from"]:
         raise NotFound(
             f"service {build.service}: a build with {', '.join(needed)} needs buildx, so nothing was deployed: install "
-            "docker-cli and docker-buildx, and don't set DOCKER_BUILDKIT=0; a token needs --role admin and "
+            "docker with docker-buildx, and don't set DOCKER_BUILDKIT=0; a token needs --role admin and "
             "DOCKER_BUILDKIT=1"
         )
     elif not build_directly(client, build):
@@ -87,7 +87,7 @@ def _build_with_docker(client: Client, build: ImageBuild) -> None:
             )
     except FileNotFoundError:
         raise NotFound(
-            "building on this version of shoald needs the docker command: upgrade the node, or install docker-cli"
+            "building on this version of shoald needs the docker command: upgrade the node, or install that command"
         ) from None
     if done.returncode:
         raise ShoalError(f"building {build.image} failed, so nothing was deployed")

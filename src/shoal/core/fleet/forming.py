@@ -4,25 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
 
-from shoal.core.fleet.hosts import ARCHITECTURES, Host, Package, is_private
+from shoal.core.fleet.firewall import firewall_note, firewall_obstacles, opening_advice
+from shoal.core.fleet.hosts import ARCHITECTURES, Host, Package, Ports, is_private
 from shoal.model.base import Struct
 
 OLDEST_PYTHON, NEWEST_PYTHON = (3, 11), (3, 14)
 # an answer that a host got: its name, the name of the host that it asked, that one's address, and the port
 Reach = tuple[str, str, str, str]
-
-
-class Ports(Struct):
-    """The ports between nodes."""
-
-    node: int = 2377
-    data: int = 4789
-    wireguard: int = 51820
-
-    @property
-    def named(self) -> tuple[str, str, str]:
-        """The three with their protocols."""
-        return f"{self.node}/tcp", f"{self.data}/udp", f"{self.wireguard}/udp"
 
 
 class ExistingSwarm(Struct):
@@ -37,12 +25,16 @@ class ExistingSwarm(Struct):
 
 
 class Wish(Struct):
-    """What the user asks for. `managers`: names of hosts. `encrypts`: None leaves it to the addresses."""
+    """What the user asks for. `managers`: names of hosts. `encrypts`: None leaves it to the addresses.
+
+    `keeps_firewalls`: None does so if an earlier run has.
+    """
 
     managers: tuple[str, ...]
     packages: tuple[Package, ...] = ()
     ports: Ports = Ports()
     encrypts: bool | None = None
+    keeps_firewalls: bool | None = None
 
 
 class HostPlan(Struct):
@@ -104,7 +96,7 @@ def plan_fleet(
     )
     obstacles = [f"{host.name}: {text}" for host in ordered for text in _host_obstacles(host, hosts, wish, swarm)]
     if reached is not None and not obstacles:
-        obstacles += _path_obstacles(plans, wish.ports, encrypts, reached)
+        obstacles += _path_obstacles(plans, {host.name: host for host in hosts}, wish, encrypts, reached)
     if swarm is not None and not swarm.is_encrypted and _wants_encryption(plans, wish, swarm, is_public):
         obstacles.append(
             "this swarm doesn't encrypt its networks: run shoal swarm update --encrypt-networks on it, "
@@ -172,6 +164,8 @@ def _host_obstacles(host: Host, hosts: Sequence[Host], wish: Wish, swarm: Existi
         yield f'has the host name "{host.hostname}", like {first.name}: name each host once, and give each its own name'
     if not host.has_shoal:
         yield from installation_obstacles(host, wish.packages)
+    if wish.keeps_firewalls:
+        yield from firewall_obstacles(host)
     if host.membership.state == "locked":
         yield "is locked: run shoal swarm unlock there"
     elif host.is_member and (swarm is None or host.membership.node_id not in swarm.node_ids):
@@ -201,8 +195,9 @@ def installation_obstacles(host: Host, packages: Sequence[Package]) -> Iterator[
 
 
 def _path_obstacles(
-    plans: Sequence[HostPlan], ports: Ports, encrypts: bool, reached: Collection[Reach]
+    plans: Sequence[HostPlan], hosts: Mapping[str, Host], wish: Wish, encrypts: bool, reached: Collection[Reach]
 ) -> Iterator[str]:
+    ports = wish.ports
     hidden = [plan.name for plan in plans if not plan.address]
     if len(hidden) > 1:
         yield (
@@ -220,18 +215,17 @@ def _path_obstacles(
         for port in needed:
             others = (other.name for other in plans if other is not plan)
             if cut := [name for name in others if (name, plan.name, plan.address, port) not in reached]:
-                number, _, protocol = port.partition("/")
                 # the address from which a host behind NAT arrives isn't known
                 sources = dict.fromkeys(other.address or "ADDRESS" for other in plans if other.name in cut)
-                commands = "; ".join(f"ufw allow from {each} to any port {number} proto {protocol}" for each in sources)
-                yield (
-                    f"{plan.name}: port {port} at {plan.address} isn't reached from {', '.join(cut)}: "
-                    f"open it in the host's and the provider's firewall, for the nodes only ({commands})"
-                )
+                advice = opening_advice(hosts[plan.name], port, sources, is_kept=bool(wish.keeps_firewalls))
+                yield f"{plan.name}: port {port} at {plan.address} isn't reached from {', '.join(cut)}: {advice}"
 
 
 def _notes(hosts: Sequence[Host], manager_count: int, wish: Wish, is_probed: bool) -> Iterator[str]:
-    if not is_probed:
+    if not is_probed and wish.keeps_firewalls:
+        yield from (firewall_note(host, wish.ports) for host in hosts)
+        yield "ports are probed and addresses chosen once the firewalls are set"
+    elif not is_probed:
         yield "a host has no Python yet, so ports are probed and addresses chosen after the installation"
     if manager_count == 2:
         yield "with two managers, the swarm can't be changed while either is down: use one or three"

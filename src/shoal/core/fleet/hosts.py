@@ -16,6 +16,7 @@ NOTES = "/var/opt/shoal"
 ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
 # nothing in it can be taken for an option of ssh, or means anything to a shell
 _TARGET = re.compile(r"(?:ssh://)?(?:(\w[\w.-]*)@)?(\w[\w.-]*|\[[0-9a-fA-F:]+\])(?::([0-9]{1,5}))?", re.ASCII)
+_FIREWALL = re.compile(r"(ufw|firewalld|iptables|nftables)( [\w./-]+)*", re.ASCII)
 _PRIVATE = tuple(map(IPv4Network, ("10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "100.64.0.0/10")))
 
 
@@ -31,6 +32,19 @@ class Target(Struct):
         """The form in which users write it."""
         host = f"[{self.host}]" if ":" in self.host else self.host
         return (f"{self.user}@" if self.user else "") + host + (f":{self.port}" if self.port else "")
+
+
+class Ports(Struct):
+    """The ports between nodes."""
+
+    node: int = 2377
+    data: int = 4789
+    wireguard: int = 51820
+
+    @property
+    def named(self) -> tuple[str, str, str]:
+        """The three with their protocols."""
+        return f"{self.node}/tcp", f"{self.data}/udp", f"{self.wireguard}/udp"
 
 
 class Membership(Struct):
@@ -61,6 +75,9 @@ class Host(Struct):
     `has_shoal`: the command is there, however it was installed.
     `addresses`: those at which other hosts may reach it. `busy_ports`: such as `2377/tcp`.
     `kept`: the packages and bundles that it can install again, by their file names.
+    `firewalls`: those that drop by default, as `firewall.py` names them. `firewall_rules`: its stored `Rules`.
+    `public_ports`: the TCP ports that listen on all addresses. `login_ports`: of SSH, and of a VPN that may carry it.
+    `has_dormant_rules`: the file of nftables would drop something.
     """
 
     name: str
@@ -78,6 +95,11 @@ class Host(Struct):
     membership: Membership = Membership()
     earlier: EarlierVersion | None = None
     kept: tuple[str, ...] = ()
+    firewalls: tuple[str, ...] = ()
+    firewall_rules: str = ""
+    public_ports: tuple[str, ...] = ()
+    login_ports: tuple[str, ...] = ()
+    has_dormant_rules: bool = False
 
     @property
     def is_member(self) -> bool:
@@ -122,6 +144,9 @@ def parse_survey(name: str, text: str) -> Host:
     pairs = [line.strip().partition(" ")[::2] for line in text.splitlines()]
     single = dict(pairs)
     machine = single.get("architecture", "")
+    of_ssh = {f"{value}/tcp" for key, value in pairs if key == "ssh" and value.isdecimal()}
+    # a new login would still pass through a tunnel that is up, and lock the user out later
+    of_tunnels = {_port(key, value) for key, value in pairs if key == "udp" and "tunnel" in single}
     return Host(
         name=name,
         hostname=single.get("hostname", ""),
@@ -137,6 +162,11 @@ def parse_survey(name: str, text: str) -> Host:
         busy_ports=tuple(sorted({_port(key, value) for key, value in pairs if key in ("tcp", "udp")})),
         earlier=_earlier(single.get("pending", ""), True) or _earlier(single.get("previous", ""), False),
         kept=tuple(value for key, value in pairs if key == "kept"),
+        firewalls=tuple(dict.fromkeys(value for key, value in pairs if key == "filter" and _FIREWALL.fullmatch(value))),
+        firewall_rules=single.get("firewall", ""),
+        public_ports=tuple(sorted({_port("tcp", value) for key, value in pairs if key == "public"})),
+        login_ports=tuple(sorted(of_ssh | of_tunnels)),
+        has_dormant_rules="dormant" in single,
     )
 
 

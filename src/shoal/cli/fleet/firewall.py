@@ -1,0 +1,104 @@
+"""Keeps the firewalls of all nodes right for one set of hosts, without ever locking the user out."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+from collections.abc import Sequence
+
+import click
+import msgspec
+
+from shoal.cli.fleet.notes import write_note
+from shoal.cli.fleet.remote import HOSTS_VARIABLE, Remote, connected, on_each, refuse
+from shoal.cli.fleet.survey import survey
+from shoal.core.fleet.firewall import (
+    Rules,
+    change_script,
+    firewall_obstacles,
+    keeping_script,
+    rules_for,
+    undoing_script,
+)
+from shoal.core.fleet.hosts import Host, Ports
+from shoal.errors import ShoalError
+from shoal.lib.json_types import Json
+
+# a person may have to type a passphrase for the new login
+UNDO_SECONDS = 120
+# Whoever takes this file away first decides: the new login keeps the change, and anybody else undoes it.
+_UNDO = "/run/shoal-firewall-undo"
+_UNDO_NOW = f'for file in {_UNDO}.$1; do mv "$file" {_UNDO} 2>/dev/null && sh {_UNDO} || true; done'
+# Scripts are input, since they grow with the hosts. A change that cuts this connection must still start the timer.
+_CHANGE = f"""script=$(cat); trap '' HUP PIPE; status=0
+said=$(sh -ec "$script" 2>&1) || status=$?
+setsid sh -c 'sleep $2; {_UNDO_NOW}' sh "$@" </dev/null >/dev/null 2>&1 &
+echo "$said" >&2; exit $status"""
+
+
+def keep_firewalls(named: Sequence[Remote], nodes: Sequence[Json], ports: Ports, *, mends: bool) -> None:
+    """Have each of these hosts and nodes admit the others. Raises ShoalError.
+
+    `mends`: also set the rules that a host should have already.
+    """
+    with contextlib.ExitStack() as stack:
+        hosts = dict(zip(named, on_each(survey, named), strict=True))
+        logins = {name: login for host in hosts.values() for name, login in _stored(host).logins.items()}
+        for node in nodes:
+            if all(host.membership.node_id != node["ID"] for host in hosts.values()):
+                hosts |= _find_node(stack, node, logins)
+        refuse([f"{host.name}: {text}" for host in hosts.values() for text in firewall_obstacles(host)])
+        names = {node["Description"]["Hostname"] for node in nodes}
+        logins = {name: logins[name] for name in names & logins.keys()}
+        logins |= {host.hostname: host.name for host in hosts.values()}
+        addresses = [address for host in hosts.values() for address in host.addresses]
+        addresses += filter(None, (node["Status"].get("Addr") for node in nodes))
+        # one by one, since each new login may ask something
+        for remote, host in hosts.items():
+            before, after = _stored(host), rules_for(host, addresses, ports, logins)
+            if mends or before != after:
+                change_firewall(remote, before, after)
+
+
+def _stored(host: Host) -> Rules:
+    return msgspec.json.decode(host.firewall_rules or "{}", type=Rules)
+
+
+def _find_node(stack: contextlib.ExitStack, node: Json, logins: dict[str, str]) -> dict[Remote, Host]:
+    """Log in to a node that the command doesn't name."""
+    name, reason = node["Description"]["Hostname"], ""
+    if node["Status"]["State"] == "down":
+        click.echo(f"Note: node {name} is down. If it returns, name it in shoal fleet up, which updates its firewall.")
+        return {}
+    for login in filter(None, dict.fromkeys((logins.get(name), *os.environ.get(HOSTS_VARIABLE, "").split()))):
+        try:
+            (remote,) = stack.enter_context(connected([login]))
+            if (host := survey(remote)).membership.node_id == node["ID"]:
+                return {remote: host}
+        except ShoalError as error:
+            reason = reason or f" ({error.message})"
+    raise ShoalError(
+        f"the firewall of node {name} must change too, but its login is unknown or fails{reason}: "
+        f"list all hosts in {HOSTS_VARIABLE}, or leave all firewalls alone with --firewall=false"
+    )
+
+
+def change_firewall(remote: Remote, before: Rules, after: Rules) -> None:
+    """Change a host's rules, and keep them only if a new login succeeds. Raises ShoalError."""
+    mark = os.urandom(8).hex()
+    # first that of an interrupted run, whose timer would otherwise undo this change too
+    remote.script(f"{_UNDO_NOW}\ncat >{_UNDO}.$2", "*", mark, content=undoing_script(before, after).encode())
+    try:
+        remote.script(_CHANGE, mark, str(UNDO_SECONDS), content=change_script(before, after).encode())
+        remote.run_in_new_login("rm", f"{_UNDO}.{mark}")
+    except ShoalError as error:
+        outcome = f"undoes that within {UNDO_SECONDS} s"
+        with contextlib.suppress(ShoalError):
+            remote.script(_UNDO_NOW, mark, timeout_seconds=UNDO_SECONDS)
+            outcome = "has undone that"
+        raise ShoalError(
+            f"{error.message}\n{remote.name}: changing its firewall, or a login after it, failed; the host {outcome}"
+        ) from None
+    write_note(remote, "firewall", msgspec.json.encode(after).decode())
+    remote.script('sh -ec "$(cat)"', content=keeping_script(after).encode())
+    remote.say("its firewall admits the nodes, and a new login works")
