@@ -78,6 +78,27 @@ for file in *.deb; do
   printf 'Filename: ./%s\\nSize: %s\\nSHA256: %.64s\\n\\n' $name $(stat -c %s $name) "$(sha256sum $name)"
 done >Packages"""
 USE_ARCHIVE = "echo 'deb [trusted=yes] copy:/srv/packages ./' >/etc/apt/sources.list"
+CLOUD_PACKAGES = "cloud-init netplan.io apparmor needrestart"
+# cloud-init knows only the seed on this disk, so it never looks for a metadata address
+AS_IN_A_CLOUD = """\
+rm /etc/systemd/network/80-wired.network
+cat >/etc/cloud/cloud.cfg.d/99-cloud.cfg <<EOF
+datasource_list: [NoCloud]
+system_info: {default_user: {name: ubuntu}, network: {renderers: [netplan]}}
+apt: {preserve_sources_list: true}
+ssh_genkeytypes: [ed25519]
+EOF
+mkdir -p /var/lib/cloud/seed/nocloud; cd /var/lib/cloud/seed/nocloud
+echo "{instance-id: a, local-hostname: a, public-keys: ['$(cat /root/.ssh/authorized_keys)']}" >meta-data
+printf '#cloud-config\\ndisable_root: true\\n' >user-data
+# qemu's DHCP names no gateway and no resolver on a network without a way out
+cat >network-config <<EOF
+version: 2
+ethernets: {eth0: {dhcp4: true, routes: [{to: 0.0.0.0/0, via: 10.0.2.2}], nameservers: {addresses: [10.0.2.3]}}}
+EOF
+rm /root/.ssh/authorized_keys
+echo '$nrconf{restart} = "a";' >/etc/needrestart/conf.d/automatic.conf
+echo net.ipv4.ip_forward=0 >/etc/sysctl.d/60-network-security.conf"""
 
 # Since Linux 6.7 a user namespace has its own binfmt_misc, so this machine's stays as it is.
 EMULATE = """
@@ -100,9 +121,10 @@ class CannotBuild(Exception):
 
 
 class Image:
-    """A made image: its disk, its kernel, and the key that opens its root account."""
+    """A made image: its disk, its kernel, and the key that opens the account `user`."""
 
     def __init__(self, directory: Path, architecture: str) -> None:
+        self.user = "root"
         self.machine = MACHINES[architecture]
         self.disk = directory / "disk"
         self.kernel = directory / "kernel"
@@ -126,6 +148,18 @@ def bare_image_of(suite: str, architecture: str) -> Image:
         packages=BARE_PACKAGES.format(architecture=architecture), more=MAKE_ARCHIVE, last=USE_ARCHIVE
     )
     return _cached(f"bare-{suite}-{architecture}", suite, architecture, recipe)
+
+
+def cloud_image() -> Image:
+    """Return Debian 13, set up like the Ubuntu of a cloud. Raises CannotBuild."""
+    packages = f"{BARE_PACKAGES.format(architecture='amd64')} {CLOUD_PACKAGES}"
+    libraries = "mkdir -p /srv/packages; cd /srv/packages; apt-get download -qq libc6 libssl3t64"
+    recipe = RECIPE.format(
+        packages=packages, more=f"{libraries}\n{MAKE_ARCHIVE}", last=f"{USE_ARCHIVE}\n{AS_IN_A_CLOUD}"
+    )
+    image = _cached("cloud", "trixie", "amd64", recipe)
+    image.user = "ubuntu"
+    return image
 
 
 def _cached(name: str, suite: str, architecture: str, recipe: str) -> Image:

@@ -120,7 +120,7 @@ class Machine:
     def _ssh(self) -> list[str]:
         # one connection for all commands: each costs an emulated machine seconds
         return [
-            *("ssh", "-q", "-i", str(self._image.key), "-p", str(self._forwards[22]), "-l", "root"),
+            *("ssh", "-q", "-i", str(self._image.key), "-p", str(self._forwards[22]), "-l", self._image.user),
             *("-o", "StrictHostKeyChecking=no", "-o", "UserKnownHostsFile=/dev/null", "-o", "ConnectTimeout=60"),
             *("-o", "HostName=127.0.0.1", "-o", "ControlMaster=auto", "-o", "ControlPersist=yes"),
             *("-o", f"ControlPath={self.directory}/ssh"),
@@ -128,11 +128,20 @@ class Machine:
             *("-o", "ServerAliveInterval=15", "-o", "ServerAliveCountMax=8"),
         ]
 
+    def _as_root(self, command: str) -> str:
+        return command if self._image.user == "root" else shlex.join(["sudo", "-n", "sh", "-c", command])
+
+    def port_of(self, port: int) -> int:
+        """Return the port of this machine's loopback that leads to one of the guest."""
+        return self._forwards[port]
+
     def _wait_for_answer(self, command: str) -> None:
         deadline = time.monotonic() + BOOT_SECONDS
         while True:
             with contextlib.suppress(subprocess.TimeoutExpired):
-                done = subprocess.run([*self._ssh(), "guest", command], capture_output=True, timeout=60, check=False)
+                done = subprocess.run(
+                    [*self._ssh(), "guest", self._as_root(command)], capture_output=True, timeout=60, check=False
+                )
                 if done.returncode == 0:
                     return
             assert self._process is not None, "it was started"
@@ -154,7 +163,7 @@ class Machine:
 
     def _execute(self, script: str) -> tuple[int, str]:
         done = subprocess.run(
-            [*self._ssh(), "guest", "bash", "-s"],
+            [*self._ssh(), "guest", self._as_root("bash -s")],
             input=f"set -e\nexport DOCKER_HOST=unix:///run/shoal/shoal.sock\n{script}\n",
             capture_output=True,
             text=True,
@@ -174,7 +183,10 @@ class Machine:
         """Put a file there."""
         with path.open("rb") as file:
             subprocess.run(
-                [*self._ssh(), "guest", f"cat >{shlex.quote(target)}"], stdin=file, timeout=COMMAND_SECONDS, check=True
+                [*self._ssh(), "guest", self._as_root(f"cat >{shlex.quote(target)}")],
+                stdin=file,
+                timeout=COMMAND_SECONDS,
+                check=True,
             )
 
     def wait_for(self, script: str, what: str, seconds: float = 300.0) -> str:
@@ -201,7 +213,7 @@ class Machine:
 
     def _boot_again(self, command: str) -> None:
         boot_id = self.run("cat /proc/sys/kernel/random/boot_id").strip()
-        subprocess.run([*self._ssh(), "guest", command], capture_output=True, check=False)
+        subprocess.run([*self._ssh(), "guest", self._as_root(command)], capture_output=True, check=False)
         subprocess.run([*self._ssh(), "-O", "exit", "guest"], capture_output=True, check=False)
         self._wait_for_answer(f"[ $(cat /proc/sys/kernel/random/boot_id) != {boot_id} ]")
 

@@ -1,0 +1,101 @@
+"""The production tutorial on a host that is made like a cloud's Ubuntu, with the real bundle; then that host's nights.
+
+One host stands for the tutorial's three, which two emulated processors can't carry. It has no way out, so the images
+are stand-ins, the bucket is a directory, and the certificate comes from the swarm's own authority.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import re
+import shutil
+import subprocess
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import pytest
+
+from shoal.daemon.settings.values import Settings
+from tests.hosts.image import cloud_image
+from tests.hosts.laptop import laptop_for
+from tests.hosts.machine import Machine
+from tests.system.fleet.tutorial import run_tutorial, tutorial_script
+from tests.system.status import webhook_receiver
+from tests.waiting import wait_for
+
+BUILDKITD = shutil.which("buildkitd")
+pytestmark = [pytest.mark.root, pytest.mark.hosts, pytest.mark.skipif(not BUILDKITD, reason="buildkitd is missing")]
+MAKE_BUILDKIT_IMAGE = f"""cd /srv/buildkit; chmod +x usr/bin/buildkitd; mkdir -p tmp run etc sbin
+cp --parents -L $(command -v runc) $(ldd $(command -v runc) | grep -o '/[^ ]*') .
+tar -c . | shoal image import --change 'ENTRYPOINT ["buildkitd"]' - {Settings().buildkit_image}"""
+NIGHTS = (
+    "netplan apply",
+    "DEBIAN_FRONTEND=noninteractive apt-get install -y --reinstall libc6 libssl3t64 </dev/null",
+    "sysctl --system; systemctl restart systemd-sysctl",
+)
+TASKS = "shoal stack ps -q shop | sort; shoal service ps -q plain"
+DAEMON = "systemctl show -p MainPID shoald"
+
+
+def follow_the_tutorial(machine: Machine, laptop, folder: Path) -> None:
+    machine.run("mkdir -p /srv/bucket /srv/buildkit/usr/bin")
+    machine.send(Path(BUILDKITD), "/srv/buildkit/usr/bin/buildkitd")
+    machine.send(Path(webhook_receiver.__file__), "/srv/receiver.py")
+    machine.run("systemd-run python3 /srv/receiver.py /srv")
+    (folder / "make-image").write_text(MAKE_BUILDKIT_IMAGE)
+    site = f"127.0.0.1:{machine.port_of(443)}"
+    script = tutorial_script("A=a LOGIN=ubuntu BUCKET=/srv/bucket", site, "ssh ubuntu@a sudo sh -e <make-image")
+    run_tutorial(re.sub(r"( --manager |,ssh://)\$LOGIN@\$[BC]", "", script), laptop, folder)
+
+
+def ask_site(machine: Machine) -> str:
+    to_host = f"--connect-to shop.test:443:127.0.0.1:{machine.port_of(443)}"
+    words = f"curl -ksS -m 60 --noproxy * {to_host} https://shop.test/".split()
+    done = subprocess.run(words, capture_output=True, text=True, check=False)
+    return done.stdout + done.stderr
+
+
+def pass_nights(machine: Machine) -> list[tuple[str, str]]:
+    """Return what a client outside was answered meanwhile, by the route and by a published port."""
+    answers, is_over = [], threading.Event()
+
+    def ask() -> None:
+        while not is_over.wait(0.2):
+            answers.append((ask_site(machine), machine.answer_from_outside(8888)))
+
+    with ThreadPoolExecutor(1) as pool:
+        asking = pool.submit(ask)
+        try:
+            for night in NIGHTS:
+                print(machine.run(night))
+                wanted = len(answers) + 30
+                wait_for(lambda wanted=wanted: len(answers) > wanted, "requests go on", 600)
+                print(night, len(answers), set(answers))
+        finally:
+            is_over.set()
+            asking.result()
+    return answers
+
+
+def test_the_tutorial_and_the_hosts_own_updates(tmp_path: Path) -> None:
+    with contextlib.closing(Machine(cloud_image(), "a", ports=(443, 8888))) as machine:
+        machine.boot()
+        assert "nocloud" in machine.run("cloud-init status --wait --long || true").lower()
+        laptop = laptop_for(tmp_path, machine)
+        assert 'as the user "ubuntu"' in laptop.shoal("fleet", "up", "--manager", "root@a", fails=True)
+        follow_the_tutorial(machine, laptop, tmp_path)
+
+        step = r"FROM busybox\nRUN grep shoal-default /proc/self/attr/current\n"
+        machine.run(f"mkdir /srv/step; cd /srv/step; printf '{step}' >Dockerfile")
+        machine.run("cd /srv/step; echo 'services: {step: {build: .}}' >compose.yaml; shoal stack build step")
+        machine.run("shoal service create -q --no-resolve-image --name plain -p 8888:80 busybox httpd -f -h /www")
+        tasks, daemon = machine.run(TASKS), machine.run(DAEMON)
+        assert set(pass_nights(machine)) == {("Welcome\n", "hello\n")}
+        assert machine.run(TASKS) == tasks
+        assert machine.run(DAEMON) != daemon, "needrestart has restarted it"
+
+        machine.reboot()
+        wait_for(lambda: ask_site(machine) == "Welcome\n", "the site is back", 900)
+        assert "policy drop" in machine.run("nft list table inet fleet")
+        assert machine.run("journalctl -u shoald -p err --no-pager -q") == ""
