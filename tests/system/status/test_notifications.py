@@ -86,6 +86,7 @@ def leader_of(lab: Lab, manager: LabNode) -> LabNode:
 
 
 @pytest.mark.long
+@pytest.mark.logs_errors("volumes is full")
 def test_each_kind_is_told_exactly_once_across_a_change_of_leader(tmp_path: Path) -> None:
     received = Received(tmp_path)
     with running_lab(3, 0, flags=[ROOMY]) as lab, contextlib.ExitStack() as stack:
