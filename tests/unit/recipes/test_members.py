@@ -267,7 +267,8 @@ def test_lower_limits_restart_the_primary_first_and_only_once(three, restart_hel
 
     three.programs.answers["current_setting"] = lambda line: "" if has_restarted(line) and restart_helps else "1"
     three.programs.answers["start_time"] = lambda line: str(has_restarted(line) or "@shop_db-1" not in line)
-    three.others[3] = {"has_data": False}
+    three.others[3], three.network.away = {"has_data": False}, {"db-2"}
+    three.clock.meanwhile = three.network.away.clear
     if restart_helps:
         three.deploy(members=3)
     else:

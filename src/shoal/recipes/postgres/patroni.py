@@ -27,12 +27,12 @@ from shoal.recipes.postgres.server import (
     programs_of,
     query,
 )
-from shoal.recipes.postgres.task import Task
+from shoal.recipes.postgres.task import SLOTS, Task
 from shoal.recipes.postgres.volume import RUN, directory_of
 
 STUCK_SECONDS, STRICTNESS_SECONDS = 30, 60
 FIRST_WITH_SLOT_FAILOVER = 17
-RESTART_SECONDS, RESTART_POLL_SECONDS = 180, 2
+RESTART_SECONDS, RETURN_SECONDS, RESTART_POLL_SECONDS = 180, 60, 2
 # Patroni takes these only from etcd
 SHARED_PARAMETERS = (
     "max_connections", "max_locks_per_transaction", "max_prepared_transactions", "max_replication_slots",
@@ -162,6 +162,8 @@ class Patroni:
             return
         say("restarting the primary and then the standbys, for the lower limits")
         started = self._query(self._name, _START_TIME)
+        # the update may just be replacing the former primary
+        comes_true(lambda: len(reports(self._task)) == len(SLOTS), RETURN_SECONDS, RESTART_POLL_SECONDS)
         members = [self._task.host(each.slot) for each in reports(self._task) if each.has_data]
         for host in dict.fromkeys((self._name, *members)):
             if not comes_true(partial(self._has_settled, host, started), RESTART_SECONDS, RESTART_POLL_SECONDS):
