@@ -73,6 +73,8 @@ def test_the_way_from_a_plain_service_to_three_upgraded_members(tmp_path):
         provide_plain_image(site)
         for number in range(6):
             run_block(site, number)
+            if number == 1:
+                site.do("shoal service logs shop_db-check 2>&1 | grep 'MB free'")
         grow_and_upgrade_under_writes(site)
         lose_all_hosts(site)
         check_imported_data(site)

@@ -79,6 +79,8 @@ def _check_import(task: Task, wish: Wish) -> None:
             f"{failure}. It needs a network in common, and a superuser with this password", "import"
         ) from None
     importing.check_source_version(int(number) // 10_000, wish)
+    if wish.imported == FROM_VOLUME:
+        importing.check_space_of_former(task)
 
 
 def _check_with_primary(task: Task, primary: Report, step: Step) -> None:

@@ -23,13 +23,26 @@ from shoal.recipes.postgres.server import (
     query,
 )
 from shoal.recipes.postgres.sessions import session_variables
-from shoal.recipes.postgres.space import size_bytes, sparing_disk
+from shoal.recipes.postgres.space import check_space, size_bytes, sparing_disk
 from shoal.recipes.postgres.task import Task
 from shoal.recipes.postgres.volume import VOLUME, remove
 
 MOUNT, COPY = Path("/imported"), VOLUME / "imported"
 # This rises with each transaction that writes. One that is still open may commit later.
 _WRITES = "select txid_snapshot_xmax(txid_current_snapshot()), count(backend_xid) from pg_stat_activity"
+_SIZE = "select sum(pg_database_size(oid)) from pg_database"
+# a container's root is on the disk that has its node's volumes
+_DISK = "create temporary table disk (line text); copy disk from program 'df -Pk / | tail -n 1'; table disk"
+
+
+def check_space_of_former(task: Task) -> None:
+    """Ask the service whose volume is imported, while it still serves. This job may run on another host."""
+    try:
+        size, _, _, _, free_kilobytes, *_ = query(f"{_SIZE}; {_DISK}", PORT, **login(task, task.service)).split()
+    except (Failure, ValueError):
+        return  # the member looks again
+    say(f"the data has {int(size) >> 20:,} MB, and its disk has {int(free_kilobytes) >> 10:,} MB free")
+    check_space("the import", 2 * int(size), int(free_kilobytes) << 10)
 
 
 def copy_volume(task: Task) -> None:
@@ -65,7 +78,7 @@ def check_source_version(version: int, wish: Wish) -> None:
 def source_bytes(task: Task, wish: Wish) -> int:
     if wish.imported == FROM_VOLUME:
         return size_bytes(COPY)
-    return int(query("select sum(pg_database_size(oid)) from pg_database", PORT, **login(task, wish.imported)))
+    return int(query(_SIZE, PORT, **login(task, wish.imported)))
 
 
 def load(task: Task, wish: Wish) -> None:
