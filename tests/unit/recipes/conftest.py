@@ -18,9 +18,10 @@ from shoal.recipes import postgres
 from shoal.recipes.postgres import applying, checking, drafts, member, primary, serving, space, task, volume
 from shoal.recipes.postgres.peers import signed, verified
 from shoal.recipes.postgres.records import Order, Report, Settings, Wish
-from shoal.recipes.postgres.saving import archiving, bucket
-from shoal.recipes.postgres.saving.archive import PERIOD_SECONDS
+from shoal.recipes.postgres.saving import archiving
 from shoal.recipes.postgres.server import PORT
+from shoal.recipes.postgres.storage import bucket
+from shoal.recipes.postgres.storage.archive import PERIOD_SECONDS
 from tests.unit.recipes.fake_network import Clock, FakeNetwork
 from tests.unit.recipes.fake_programs import FakePrograms
 from tests.unit.recipes.fake_storage import FakeStorage, commits_in, control_of

@@ -7,9 +7,9 @@ import pytest
 from shoal.recipes.postgres import primary, volume
 from shoal.recipes.postgres.records import DAY_SECONDS, Failure
 from shoal.recipes.postgres.saving import archiving, rehearsal
-from shoal.recipes.postgres.saving.archive import PERIOD_SECONDS
-from shoal.recipes.postgres.saving.bucket import Bucket
-from shoal.recipes.postgres.saving.chain import BACKUP_SECONDS, FULL_BACKUP_SECONDS
+from shoal.recipes.postgres.storage.archive import PERIOD_SECONDS
+from shoal.recipes.postgres.storage.bucket import Bucket
+from shoal.recipes.postgres.storage.chain import BACKUP_SECONDS, FULL_BACKUP_SECONDS
 from tests.unit.recipes.conftest import SECRET
 
 

@@ -9,8 +9,8 @@ import pytest
 
 from shoal.core.backups.repository import parse_repository
 from shoal.recipes.postgres.records import Failure
-from shoal.recipes.postgres.saving import pgbackrest
-from shoal.recipes.postgres.saving.bucket import Bucket
+from shoal.recipes.postgres.storage import pgbackrest
+from shoal.recipes.postgres.storage.bucket import Bucket
 from tests.unit.recipes.conftest import SECRET
 
 

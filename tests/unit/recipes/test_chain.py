@@ -7,9 +7,9 @@ import pytest
 
 from shoal.recipes.postgres import primary, volume
 from shoal.recipes.postgres.records import DAY_SECONDS, HOUR_SECONDS, Failure
-from shoal.recipes.postgres.saving.archive import RivalWriter
-from shoal.recipes.postgres.saving.chain import BACKUP_SECONDS
 from shoal.recipes.postgres.saving.rehearsal import rehearse
+from shoal.recipes.postgres.storage.archive import RivalWriter
+from shoal.recipes.postgres.storage.chain import BACKUP_SECONDS
 from tests.unit.recipes.fake_storage import change
 
 

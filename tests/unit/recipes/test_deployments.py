@@ -9,8 +9,8 @@ import pytest
 
 from shoal.recipes.postgres import accounts, applying, checking, importing, task, volume
 from shoal.recipes.postgres.records import DAY_SECONDS, Failure, Wish
-from shoal.recipes.postgres.saving.archive import SILENCE_SECONDS
 from shoal.recipes.postgres.server import private_server
+from shoal.recipes.postgres.storage.archive import SILENCE_SECONDS
 from tests.unit.recipes.fake_storage import write_data
 
 # of the password "pencil", with the salt of the example in RFC 7677

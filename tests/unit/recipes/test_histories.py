@@ -7,7 +7,7 @@ import pytest
 
 from shoal.recipes.postgres import primary, volume
 from shoal.recipes.postgres.records import DAY_SECONDS, Failure
-from shoal.recipes.postgres.saving.chain import BACKUP_SECONDS
+from shoal.recipes.postgres.storage.chain import BACKUP_SECONDS
 from tests.unit.recipes.fake_storage import change, commits_in
 
 EVENTS_PER_HISTORY = 25

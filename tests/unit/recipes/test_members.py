@@ -13,8 +13,8 @@ from shoal.recipes.postgres.changes import take_step
 from shoal.recipes.postgres.member import RECOVERY_RETRY_SECONDS
 from shoal.recipes.postgres.peers import signed, verified
 from shoal.recipes.postgres.records import DAY_SECONDS, Failure, History, Order, Report, Wish
-from shoal.recipes.postgres.saving.archive import RivalWriter
 from shoal.recipes.postgres.serving import AGREEMENT_SECONDS, HISTORY_KEY
+from shoal.recipes.postgres.storage.archive import RivalWriter
 
 
 def care_after(site, seconds=0):

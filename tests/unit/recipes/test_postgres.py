@@ -22,11 +22,11 @@ from shoal.recipes.postgres.applying import member_obstacle
 from shoal.recipes.postgres.disk_watch import MAX_ROUNDS_WITHOUT_WRITE, DiskWatch
 from shoal.recipes.postgres.importing import loadable
 from shoal.recipes.postgres.records import DAY_SECONDS, Failure, History, Report, Wish
-from shoal.recipes.postgres.saving.archive import Archive
-from shoal.recipes.postgres.saving.bucket import Bucket, read_secret
-from shoal.recipes.postgres.saving.chain import Backup, choose_backups, due_backup, holes
 from shoal.recipes.postgres.server import PUSH_WAL, reset_altered
 from shoal.recipes.postgres.steps import Step, next_step
+from shoal.recipes.postgres.storage.archive import Archive
+from shoal.recipes.postgres.storage.bucket import Bucket, read_secret
+from shoal.recipes.postgres.storage.chain import Backup, choose_backups, due_backup, holes
 
 SECOND = History("2", generation=2, version=17, members=1, origin="from: a", began_at=200, saved_until=300)
 KEYS = b"\nRESTIC_PASSWORD=p\nAWS_ACCESS_KEY_ID=id\nAWS_SECRET_ACCESS_KEY=key\nAWS_SESSION_TOKEN=token"

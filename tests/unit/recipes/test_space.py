@@ -69,7 +69,8 @@ def test_a_real_program_and_its_children_are_killed_at_the_reserve(tmp_path, mon
         run("sh", "-c", f"tail -f /dev/null & touch {full}; wait")
 
 
-def test_the_former_service_is_not_stopped_for_an_import_that_does_not_fit(site):
+def test_the_former_service_is_not_stopped_for_an_import_that_does_not_fit(site, monkeypatch):
+    monkeypatch.setattr(importing, "programs_of", lambda _version: volume.RUN)
     site.programs.answers |= {"version_num": "170002", "pg_database_size": f"{DATA_BYTES}\noverlay 9 9 1024000 9% /"}
     with pytest.raises(Failure, match=r"the import needs 1,600 MB.* has 1,000 MB free"):
         site.check(imported="volume")

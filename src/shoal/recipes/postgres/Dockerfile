@@ -18,6 +18,7 @@ RUN set -e; [ -n "$PACKAGES" ] || exit 0; apt-get update; \
     done; rm -r /var/lib/apt/lists/*
 COPY *.py *.sh *.conf /opt/recipe/shoal/recipes/postgres/
 COPY saving/*.py /opt/recipe/shoal/recipes/postgres/saving/
+COPY storage/*.py /opt/recipe/shoal/recipes/postgres/storage/
 ENV PYTHONPATH=/opt/recipe PYTHONUNBUFFERED=1 PGHOST=/run/postgresql PATH=/run/postgresql/bin:$PATH
 STOPSIGNAL SIGTERM
 ENTRYPOINT ["python3", "-m", "shoal.recipes.postgres"]

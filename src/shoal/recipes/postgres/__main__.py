@@ -12,8 +12,8 @@ from shoal.recipes.postgres.applying import apply
 from shoal.recipes.postgres.checking import check
 from shoal.recipes.postgres.member import Member
 from shoal.recipes.postgres.records import Failure, Wish
-from shoal.recipes.postgres.saving.pgbackrest import prepare_pgbackrest
 from shoal.recipes.postgres.saving.rehearsal import rehearse
+from shoal.recipes.postgres.storage.pgbackrest import prepare_pgbackrest
 from shoal.recipes.postgres.task import Task
 
 

@@ -11,11 +11,11 @@ from shoal.recipes.postgres import accounts, drafts, importing, volume
 from shoal.recipes.postgres.programs import say
 from shoal.recipes.postgres.records import FROM_NOTHING, FROM_VOLUME, Failure, History, Wish, time_text
 from shoal.recipes.postgres.roles import set_roles
-from shoal.recipes.postgres.saving.archive import RivalWriter, Source, find_source
 from shoal.recipes.postgres.server import PORT
 from shoal.recipes.postgres.serving import GROWING, Serving
 from shoal.recipes.postgres.space import check_standbys, size_bytes, sparing_disk
 from shoal.recipes.postgres.steps import Step, next_step
+from shoal.recipes.postgres.storage.archive import RivalWriter, Source, find_source
 from shoal.recipes.postgres.task import Task
 
 SERIAL_DIGITS = 5

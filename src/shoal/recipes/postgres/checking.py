@@ -10,9 +10,9 @@ from shoal.recipes.postgres.patroni import SHARED_PARAMETERS
 from shoal.recipes.postgres.peers import TIMEOUT_SECONDS, reports
 from shoal.recipes.postgres.programs import say
 from shoal.recipes.postgres.records import FROM_VOLUME, Failure, History, Report, Wish
-from shoal.recipes.postgres.saving.archive import RivalWriter, find_source
 from shoal.recipes.postgres.server import DRAFT_PORT, MEMBER_ROLE, PORT, initialize, member_login, private_server, query
 from shoal.recipes.postgres.steps import Step, next_step, served_history
+from shoal.recipes.postgres.storage.archive import RivalWriter, find_source
 from shoal.recipes.postgres.task import Task
 from shoal.recipes.postgres.volume import SCRATCH, remove
 

@@ -10,8 +10,6 @@ from pathlib import Path
 from shoal.recipes.postgres import accounts, importing
 from shoal.recipes.postgres.programs import last_words, run, say
 from shoal.recipes.postgres.records import Failure, History, Wish, time_text
-from shoal.recipes.postgres.saving.archive import Source
-from shoal.recipes.postgres.saving.chain import FULL
 from shoal.recipes.postgres.server import (
     DRAFT_PARAMETERS,
     DRAFT_PORT,
@@ -25,6 +23,8 @@ from shoal.recipes.postgres.server import (
     stop_at_once,
 )
 from shoal.recipes.postgres.sessions import exemptions, session_variables
+from shoal.recipes.postgres.storage.archive import Source
+from shoal.recipes.postgres.storage.chain import FULL
 from shoal.recipes.postgres.task import Task
 from shoal.recipes.postgres.volume import RUN, directory_of
 

@@ -23,9 +23,9 @@ from shoal.recipes.postgres.primary import PrimaryDuties
 from shoal.recipes.postgres.probation import Probation
 from shoal.recipes.postgres.programs import say
 from shoal.recipes.postgres.records import DAY_SECONDS, Failure, Order, Report, Wish
-from shoal.recipes.postgres.saving.archive import RivalWriter
 from shoal.recipes.postgres.serving import Serving
 from shoal.recipes.postgres.space import free_bytes, size_bytes
+from shoal.recipes.postgres.storage.archive import RivalWriter
 from shoal.recipes.postgres.task import Task
 
 SERVER_PERIOD_SECONDS, DUTIES_PERIOD_SECONDS, CARE_PERIOD_SECONDS = 1, 2, 5

@@ -9,11 +9,11 @@ from shoal.recipes.postgres.accounts import set_member_role, set_passwords
 from shoal.recipes.postgres.changes import branch_off
 from shoal.recipes.postgres.patroni import FIRST_WITH_SLOT_FAILOVER
 from shoal.recipes.postgres.records import DAY_SECONDS, Failure, History
-from shoal.recipes.postgres.saving.archive import PERIOD_SECONDS
 from shoal.recipes.postgres.saving.archiving import Archiving
 from shoal.recipes.postgres.saving.lineage import Diverged
 from shoal.recipes.postgres.server import PORT, query
 from shoal.recipes.postgres.serving import Serving
+from shoal.recipes.postgres.storage.archive import PERIOD_SECONDS
 from shoal.recipes.postgres.task import Task
 from shoal.recipes.postgres.volume import RUN, write_file
 

@@ -8,8 +8,8 @@ import os
 from pathlib import Path
 
 from shoal.recipes.postgres.records import ROLE_FILE_PREFIX, Failure, Settings
-from shoal.recipes.postgres.saving.archive import Archive
-from shoal.recipes.postgres.saving.bucket import Bucket
+from shoal.recipes.postgres.storage.archive import Archive
+from shoal.recipes.postgres.storage.bucket import Bucket
 
 SECRETS = Path("/run/secrets")
 KEY_ROUNDS = 50_000

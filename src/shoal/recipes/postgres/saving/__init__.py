@@ -1,1 +1,1 @@
-"""The archive: what writes to it, what checks it, and which of its times can be restored."""
+"""Keeps a running database in its archive, and proves that it is there."""

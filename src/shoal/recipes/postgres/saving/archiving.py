@@ -10,11 +10,11 @@ from dataclasses import replace
 from shoal.recipes.postgres import volume
 from shoal.recipes.postgres.programs import comes_true, run, say
 from shoal.recipes.postgres.records import Failure, History, time_text
-from shoal.recipes.postgres.saving.chain import FULL, INCREMENTAL, Break, base_of, continues, due_backup, has_damage
-from shoal.recipes.postgres.saving.inventory import Inventory
 from shoal.recipes.postgres.saving.lineage import refuse_divergence
 from shoal.recipes.postgres.saving.marks import Mark, Pulse, read_pulse, set_mark
 from shoal.recipes.postgres.server import PORT
+from shoal.recipes.postgres.storage.chain import FULL, INCREMENTAL, Break, base_of, continues, due_backup, has_damage
+from shoal.recipes.postgres.storage.inventory import Inventory
 from shoal.recipes.postgres.task import Task
 
 PUSH_SECONDS = 15

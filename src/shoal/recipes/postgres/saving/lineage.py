@@ -11,10 +11,10 @@ from pathlib import Path
 
 from shoal.recipes.postgres.programs import run
 from shoal.recipes.postgres.records import Failure, History
-from shoal.recipes.postgres.saving.archive import Archive
-from shoal.recipes.postgres.saving.chain import log_of, timeline_of
 from shoal.recipes.postgres.saving.marks import read_pulse
 from shoal.recipes.postgres.server import programs_of
+from shoal.recipes.postgres.storage.archive import Archive
+from shoal.recipes.postgres.storage.chain import log_of, timeline_of
 from shoal.recipes.postgres.volume import directory_of
 
 # the control file and S3 have whole seconds

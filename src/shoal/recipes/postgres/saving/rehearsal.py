@@ -7,9 +7,9 @@ import time
 from shoal.recipes.postgres import drafts
 from shoal.recipes.postgres.programs import run
 from shoal.recipes.postgres.records import Failure, History, time_text
-from shoal.recipes.postgres.saving.chain import holes
 from shoal.recipes.postgres.server import programs_of
 from shoal.recipes.postgres.space import sparing_disk
+from shoal.recipes.postgres.storage.chain import holes
 from shoal.recipes.postgres.task import Task
 from shoal.recipes.postgres.volume import SCRATCH, remove
 

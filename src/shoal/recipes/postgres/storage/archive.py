@@ -13,10 +13,10 @@ from typing import Any, NamedTuple
 
 from shoal.recipes.postgres.programs import comes_true, last_words, run, say
 from shoal.recipes.postgres.records import DAY_SECONDS, Failure, History, Wish
-from shoal.recipes.postgres.saving.bucket import RETRY_SECONDS, Bucket
-from shoal.recipes.postgres.saving.chain import FULL, Backup, base_of, choose_backups, holes, log_of
 from shoal.recipes.postgres.sessions import despite_full_server, session_variables
 from shoal.recipes.postgres.steps import check_version
+from shoal.recipes.postgres.storage.bucket import RETRY_SECONDS, Bucket
+from shoal.recipes.postgres.storage.chain import FULL, Backup, base_of, choose_backups, holes, log_of
 from shoal.recipes.postgres.volume import directory_of, read_file, write_file
 
 # A primary writes its record this often, and counts as gone after that silence.

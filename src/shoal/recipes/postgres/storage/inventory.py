@@ -6,8 +6,8 @@ import json
 import time
 
 from shoal.recipes.postgres.records import History
-from shoal.recipes.postgres.saving.archive import Archive
-from shoal.recipes.postgres.saving.chain import FULL, INCREMENTAL, Backup, Break, base_of, log_of, needed_segments
+from shoal.recipes.postgres.storage.archive import Archive
+from shoal.recipes.postgres.storage.chain import FULL, INCREMENTAL, Backup, Break, base_of, log_of, needed_segments
 
 INVENTORY_SECONDS = 300
 # so the files of small backups are counted in every round, and those of large ones with the inventory

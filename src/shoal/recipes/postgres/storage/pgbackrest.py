@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from shoal.recipes.postgres.programs import run
-from shoal.recipes.postgres.saving.bucket import Bucket
+from shoal.recipes.postgres.storage.bucket import Bucket
 from shoal.recipes.postgres.volume import RUN, write_file
 
 CONFIGURATION, AUTHORITY = RUN / "pgbackrest.conf", RUN / "storage-authority.crt"
