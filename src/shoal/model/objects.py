@@ -376,10 +376,8 @@ class TaskStatus(Struct):
     # the last time that the command in `shoal.backup.external` has printed, and why its last run failed
     saved_until_ns: int = 0
     saving_error: str = ""
-    # that run has printed the time and failed, so what other tasks have said no longer holds
-    overrules_saved_times: bool = False
-    # the lines `risk: …` and `built: …` of its last good run; None before that, and from nodes up to 0.5
-    saving_remarks: tuple[str, ...] | None = None
+    overrules_saved_times: bool = False  # that run has printed the time and failed, so other tasks' times are void
+    saving_remarks: tuple[str, ...] | None = None  # of its last good run; None before that, and from nodes up to 0.5
     # what it waits for before it starts; `err` has the same in words
     wait: Wait | None = None
     # ports that it closed soon after its start: no successor waits for them, but their clients are refused
