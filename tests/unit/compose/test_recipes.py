@@ -155,3 +155,11 @@ def test_an_image_of_the_previous_release_refuses_the_options_that_it_would_igno
 @pytest.mark.parametrize("flags", ["--data-checksums", "-k -E 'UTF-8' --locale=en_US.UTF-8"])
 def test_flags_of_initdb_that_change_nothing_are_accepted(flags):
     assert container(recipe_file(environment={"POSTGRES_INITDB_ARGS": flags})) == container(recipe_file())
+
+
+@pytest.mark.parametrize(
+    ("declared", "name"), [("", "st_default"), ("{name: back}", "back"), ("{external: true}", "default")]
+)
+def test_the_check_knows_a_network_of_the_service_that_is_replaced(declared, name):
+    services = stack_of(f"networks:\n  default: {declared}", recipe_file())[1].services
+    assert f"RECIPE_NETWORK={name}" in services["st_db-check"]["TaskTemplate"]["ContainerSpec"]["Env"]

@@ -18,7 +18,8 @@ def with_recipes(project: Project) -> Project:
         position = values["services"][name].positions["provider"]
         service = Cursor(values["services"][name], f"services.{name}", position)
         stack = project.name or project.name_in_files
-        sections = PostgresRecipe(stack, name, service, values.get("secrets") or ()).sections()
+        secrets, networks = values.get("secrets") or (), values.get("networks") or {}
+        sections = PostgresRecipe(stack, name, service, secrets, networks).sections()
         waiting = {key: _awaiting_recipe(each, name, position) for key, each in values["services"].items()}
         values = _updated(values, {"services": _updated(values["services"], waiting, position)}, position)
         for section, added in sections.items():

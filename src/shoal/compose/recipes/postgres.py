@@ -42,8 +42,8 @@ COMPLETED = {"condition": "service_completed_successfully"}
 class PostgresRecipe:
     """Everything raises InvalidArgument."""
 
-    def __init__(self, stack: str, name: str, service: Cursor, secrets: Collection[str]) -> None:
-        self._name = name
+    def __init__(self, stack: str, name: str, service: Cursor, secrets: Collection[str], networks: Json) -> None:
+        self._stack, self._name, self._declared_networks = stack, name, networks
         self._fields = {key: each for key, each in service.fields().items() if each.value is not None}
         self._deploy = self._mapping("deploy")
         self._options: Options = read_options(service, self._fields["provider"], secrets)
@@ -181,7 +181,15 @@ class PostgresRecipe:
         labels = {} if self._options.wish.origin else {LEFT_OUT_LABEL: self._former_source()}
         # without the database's aliases
         networks = dict.fromkeys(self._all_networks())
-        return self._job(CHECK, labels) | {"networks": networks, "command": check_command(self._options, PROGRAM)}
+        job = self._job(CHECK, labels)
+        job["environment"]["RECIPE_NETWORK"] = self._network_name(next(iter(networks)))
+        return job | {"networks": networks, "command": check_command(self._options, PROGRAM)}
+
+    def _network_name(self, key: str) -> str:
+        """A mistake in its declaration is reported later."""
+        declared = self._declared_networks.get(key)
+        fields = declared if isinstance(declared, dict) else {}
+        return str(fields.get("name") or (key if fields.get("external") else f"{self._stack}_{key}"))
 
     def _rehearsal(self) -> Json:
         schedule = {"enable": "true", "schedule": "0 4 * * *", "skip-running": "true"}

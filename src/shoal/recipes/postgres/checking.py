@@ -48,7 +48,7 @@ def check(task: Task, wish: Wish) -> None:
 def _check_succession(task: Task, latest: History, step: Step) -> None:
     task.archive.backups(latest)
     try:
-        if step == Step.RECOVER and _is_listening(task.service):
+        if step == Step.RECOVER and _is_listening(task.former_host):
             raise RivalWriter(
                 f"the archive has earlier data of {task.service}, which would replace that of the running service: "
                 f"write generation: {latest.generation + 1}",
@@ -69,7 +69,7 @@ def _is_listening(host: str) -> bool:
 
 
 def _check_import(task: Task, wish: Wish) -> None:
-    host = task.service if wish.imported == FROM_VOLUME else wish.imported
+    host = task.former_host if wish.imported == FROM_VOLUME else wish.imported
     try:
         number = query("show server_version_num", PORT, **importing.login(task, host))
     except Failure as failure:

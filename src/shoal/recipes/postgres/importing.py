@@ -38,7 +38,7 @@ _DISK = "create temporary table disk (line text); copy disk from program 'df -Pk
 def check_space_of_former(task: Task) -> None:
     """Ask the service whose volume is imported, while it still serves. This job may run on another host."""
     try:
-        size, _, _, _, free_kilobytes, *_ = query(f"{_SIZE}; {_DISK}", PORT, **login(task, task.service)).split()
+        size, _, _, _, free_kilobytes, *_ = query(f"{_SIZE}; {_DISK}", PORT, **login(task, task.former_host)).split()
     except (Failure, ValueError):
         return  # the member looks again
     say(f"the data has {int(size) >> 20:,} MB, and its disk has {int(free_kilobytes) >> 10:,} MB free")

@@ -21,6 +21,7 @@ SLOTS = (1, 2, 3)
 class Task:
     """Attributes:
     service: the name of the members' service.
+    former_host: leads to the plain service that the members replace, which isn't on their own network.
     key: what members and jobs sign their messages with.
     fingerprint: is the same in tasks that have the same program, settings and secrets.
     """
@@ -28,6 +29,7 @@ class Task:
     def __init__(self, role: str) -> None:
         name = os.environ["RECIPE_SERVICE"]
         self.service = name if role == "member" else name.removesuffix(f"-{role}")
+        self.former_host = ".".join(filter(None, (self.service, os.environ.get("RECIPE_NETWORK"))))
         self.settings = Settings.decode(os.environ["RECIPE_SETTINGS"])
         self.is_rehearsal = "SHOAL_REHEARSAL" in os.environ
         self.password = _read_password("recipe-password", "password")
