@@ -61,7 +61,9 @@ _RULES = {
 }
 _SLOT_FAILOVER = {"sync_replication_slots": "on", "hot_standby_feedback": "on"}
 # A former primary's own slots would keep its WAL for ever, and stand in the way of copies of the new primary's.
-_DROP_FORMER_SLOTS = """select pg_drop_replication_slot(slot_name) from pg_replication_slots s where pg_is_in_recovery()
+# It must follow another one already: Patroni starts even the next primary as a standby.
+_DROP_FORMER_SLOTS = """select pg_drop_replication_slot(slot_name) from pg_replication_slots s
+  where exists (select from pg_stat_wal_receiver where status = 'streaming')
   and slot_type = 'logical' and not active and (to_json(s) ->> 'synced') is distinct from 'true'"""
 _START_TIME = "select pg_postmaster_start_time()"
 _STRICT = "synchronous_mode_strict"
