@@ -7,6 +7,7 @@ import importlib
 import pkgutil
 import shutil
 import signal
+import tempfile
 import threading
 from dataclasses import replace
 from pathlib import Path
@@ -104,7 +105,7 @@ class Site:
 
     def snapshot(self):
         """Return a function that puts the member's disk back to this moment."""
-        copy = shutil.copytree(volume.VOLUME, volume.VOLUME.with_name(f"snapshot-{self.clock.now}"))
+        copy = shutil.copytree(volume.VOLUME, tempfile.mkdtemp(dir=volume.VOLUME.parent), dirs_exist_ok=True)
 
         def put_back():
             volume.remove(volume.VOLUME)
@@ -113,13 +114,13 @@ class Site:
 
         return put_back
 
-    def restored(self, history=None, at=0):
-        """Return the rows of a restore, which must have no damage."""
+    def restored(self, history=None, at=0, may_be_damaged=False):
+        """Return the rows of a restore."""
         archive = self.task.archive
         history = history or archive.latest()
         volume.remove(volume.SCRATCH)
         drafts.replay(self.task, archive.source({history: archive.backups(history)}, at), at, volume.SCRATCH)
-        assert not control_of(volume.SCRATCH)["is_damaged"]
+        assert may_be_damaged or not control_of(volume.SCRATCH)["is_damaged"]
         return [row for _, row in commits_in(volume.SCRATCH) if row]
 
     def _answer(self, body):

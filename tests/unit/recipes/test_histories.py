@@ -66,7 +66,7 @@ class Life:
         change(self.site.server.directory, is_damaged=self.random.random() < 0.5)
 
     def pass_round(self):
-        for duty in (self.site.tend, self.site.member._care):
+        for duty in (self.site.tend, self.site.member._care, self.site.reconcile):
             with contextlib.suppress(Failure):
                 duty()
 
@@ -75,7 +75,9 @@ class Life:
         if not primary.SAVED.exists() or not (until := site.saved_until):
             return
         record = site.task.archive.history(site.serving.history.id)
-        at_that_time, at_the_end = site.restored(record, record.safe_until), site.restored(record)
+        at_that_time = site.restored(record, record.safe_until)
+        # beyond the safe time there may be a hole, after which only a damaged backup has the latest rows
+        at_the_end = site.restored(record, may_be_damaged=until < int(site.clock.now))
         assert until == int(record.safe_until)
         assert at_that_time == at_the_end[: len(at_that_time)]
         # until a backup of this disk's own, the time is that of the archive's earlier writer
