@@ -114,13 +114,13 @@ class Site:
 
         return put_back
 
-    def restored(self, history=None, at=0, may_be_damaged=False):
-        """Return the rows of a restore."""
+    def restored(self, history=None, at=0):
+        """Return the rows of a restore, which must have no damage."""
         archive = self.task.archive
         history = history or archive.latest()
         volume.remove(volume.SCRATCH)
         drafts.replay(self.task, archive.source({history: archive.backups(history)}, at), at, volume.SCRATCH)
-        assert may_be_damaged or not control_of(volume.SCRATCH)["is_damaged"]
+        assert not control_of(volume.SCRATCH)["is_damaged"]
         return [row for _, row in commits_in(volume.SCRATCH) if row]
 
     def _answer(self, body):

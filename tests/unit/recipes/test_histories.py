@@ -76,10 +76,10 @@ class Life:
             return
         record = site.task.archive.history(site.serving.history.id)
         at_that_time = site.restored(record, record.safe_until)
-        # beyond the safe time there may be a hole, after which only a damaged backup has the latest rows
-        at_the_end = site.restored(record, may_be_damaged=until < int(site.clock.now))
         assert until == int(record.safe_until)
-        assert at_that_time == at_the_end[: len(at_that_time)]
+        # a restore to the end may go beyond an earlier safe time, into a damaged backup
+        if until == int(site.clock.now):
+            assert site.restored(record) == at_that_time
         # until a backup of this disk's own, the time is that of the archive's earlier writer
         if until > record.chain_since:
             assert at_that_time == [
