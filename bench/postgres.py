@@ -66,7 +66,7 @@ def duration(site: Site, line: str) -> str:
     return f"{time.monotonic() - began:.0f} s"
 
 
-def idle_traffic(site: Site) -> str:
+def gigabytes_a_day(site: Site) -> float:
     """Return all that the three hosts send while nobody writes, Shoal's own traffic included."""
 
     def sent_bytes() -> int:
@@ -75,7 +75,7 @@ def idle_traffic(site: Site) -> str:
 
     before, began_at = sent_bytes(), time.monotonic()
     time.sleep(IDLE_SECONDS)
-    return f"{(sent_bytes() - before) / (time.monotonic() - began_at) * 86400 / 1e9:.2f} GB a day"
+    return (sent_bytes() - before) / (time.monotonic() - began_at) * 86400 / 1e9
 
 
 def measure_idleness(site: Site) -> Iterator[tuple[str, str]]:
@@ -84,7 +84,10 @@ def measure_idleness(site: Site) -> Iterator[tuple[str, str]]:
     # until the first backups and autovacuum are over
     for _ in range(4):
         site.await_archive("idle")
-    yield "traffic of three idle members", idle_traffic(site)
+    total = gigabytes_a_day(site)
+    yield "all traffic of three hosts", f"{total:.2f} GB a day"
+    site.do("shoal stack rm --wait idle")
+    yield "of which three idle members cause", f"{total - gigabytes_a_day(site):.2f} GB a day"
 
 
 def measure(site: Site, scale: int) -> Iterator[tuple[str, str]]:
