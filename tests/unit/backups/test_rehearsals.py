@@ -9,13 +9,14 @@ from shoal.core.backups.findings import rehearsal_findings
 from shoal.core.backups.isolation import isolated, sources_to_replace
 from shoal.core.backups.loading import after_load
 from shoal.core.backups.origins import in_order_of_saving, saving_id
+from shoal.core.backups.schedule import in_repository
 from shoal.core.backups.settings import backup_settings
 from shoal.core.containers.volume import is_anonymous
 from shoal.core.services.earlier_versions import check_managers_know
 from shoal.core.settings.service import check_labels
 from shoal.errors import Conflict, InvalidArgument, NotFound
 from shoal.model.actions import RECORDS_LEVEL
-from shoal.model.backups import BACKUPS, DUMP
+from shoal.model.backups import BACKUPS, DUMP, BackupState
 from shoal.model.base import replace
 from shoal.model.containers.container import TASK_ID_LABEL, ContainerConfig
 from shoal.model.containers.spec import Driver, Mount, VolumeOptions
@@ -151,3 +152,11 @@ def test_a_clock_that_was_ahead_neither_stops_rehearsals_nor_makes_an_old_snapsh
     swarm.apply(BACKUPS.put(swarm.view, key, replace(swarm.state, snapshots=(last,), rehearsal=rehearsal)))
     assert in_order_of_saving(swarm.view, [last, replace(last, id="older", at_ns=ahead_ns)])[-1] == last
     assert night(swarm) or night(swarm)
+
+
+@pytest.mark.parametrize(("former", "proven_at_ns"), [("", 7), ("same", 7), ("other", 0)])
+def test_a_rehearsal_proves_nothing_about_another_repository(former, proven_at_ns):
+    assert (
+        in_repository(BackupState(since_ns=0, repository_id=former, proven_at_ns=7), "/b", "same").proven_at_ns
+        == proven_at_ns
+    )

@@ -111,3 +111,10 @@ def test_web_ports_are_tried_from_this_machine(monkeypatch):
         monkeypatch.setattr(remote, "dialed_host", lambda: "127.0.0.1")
         assert closed_web_ports(remote, Host(name="a", python=(3, 7))) == [ports[1]]
         assert closed_web_ports(remote, Host(name="a")) == []
+
+
+def test_a_daemon_that_cannot_be_reached_is_reported_with_the_reason(tmp_path):
+    with connected(["a"]) as (remote,):
+        (tmp_path / "ssh").write_text("#!/bin/sh\necho Connection timed out >&2; exit 255")
+        with pytest.raises(ShoalError, match="Connection timed out"):
+            remote.shoal.get("/_ping")

@@ -63,6 +63,7 @@ def test_only_one_segment_is_ended_while_the_archive_is_away(database):
     database.serving.shut_down()
     database.duties.tend()
     assert not primary.FAILURE.exists(), "only a primary complains"
+    assert not primary.RISKS.exists()
 
 
 def test_a_new_timeline_counts_only_with_a_base_backup_of_its_own(database):

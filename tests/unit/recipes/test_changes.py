@@ -65,6 +65,7 @@ def test_logical_slots_keep_their_level_of_wal(database, monkeypatch):
     check_parameters(database, monkeypatch, work_mem="9MB")
     with pytest.raises(Failure, match="ignore ALTER SYSTEM for wal_level:"):
         check_parameters(database, monkeypatch, 3)
+    assert not database.programs.ran("pg_is_in_recovery"), "one member needs no trial on a standby"
     database.programs.failing["@shop_db-1"] = "nobody can log in"
     check_parameters(database, monkeypatch, work_mem="9MB")
 
