@@ -157,6 +157,8 @@ def test_a_clock_that_was_ahead_neither_stops_rehearsals_nor_makes_an_old_snapsh
 @pytest.mark.parametrize(("former", "proven_at_ns"), [("", 7), ("same", 7), ("other", 0)])
 def test_a_rehearsal_proves_nothing_about_another_repository(former, proven_at_ns):
     assert (
-        in_repository(BackupState(since_ns=0, repository_id=former, proven_at_ns=7), "/b", "same").proven_at_ns
+        in_repository(
+            BackupState(since_ns=0, last_due_ns=0, repository_id=former, proven_at_ns=7), "/b", "same"
+        ).proven_at_ns
         == proven_at_ns
     )
