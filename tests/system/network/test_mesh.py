@@ -221,6 +221,9 @@ def test_the_way_back_does_not_grow_with_the_nodes(hosts):
     for peers in (PEERS, [*PEERS, *crowd]):
         swarm.drivers[2].call("set_data_path", {"peers": peers})
         routes = json.loads(run(*within, "ip", "-j", "route", "show", "table", "all").stdout)
+        # replies don't take these, which are for pings between the nodes
+        of_nodes = {f"100.127.0.{peer['node_number']}" for peer in peers}
+        routes = [route for route in routes if route["dst"] not in of_nodes]
         counts.append(
             (len(rules(sandbox)), len([route for route in routes if route.get("table") == "1000"]), len(routes))
         )
