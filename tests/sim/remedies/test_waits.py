@@ -35,9 +35,9 @@ def give_volume(swarm, host, name="data"):
     swarm.pass_seconds(10)
 
 
-def lose_volume(swarm, host):
+def lose_volume(swarm, host, name="data"):
     host.power_off()
-    host.volumes.lose("data")
+    host.volumes.lose(name)
     swarm.switch_on(host)
 
 
@@ -103,6 +103,25 @@ def restored_state(swarm):
     host = swarm.database()
     swarm.apply(RECOVERIES.put(swarm.store.view, RECOVERY_KEY, Recovery(swarm_id="new")))
     return host, other_worker(swarm, host)
+
+
+@pytest.mark.parametrize("is_removed", [True, False])
+def test_damaged_self_saved_data(swarm, reader, is_removed):
+    swarm.start("db", f"{QUORUM} --backup-external disposable", replicas=3)
+    host = swarm.places("db")[0]
+    (volume,) = (each.name for each in host.engine.volumes.local())
+    host.volumes.rows[volume] = list(ROWS)
+    swarm.pass_seconds(70)
+    host.volumes.rows[volume] = []
+    swarm.reboot(host)
+    reader.waits("damaged-self-saved-data")
+    if is_removed:
+        assert f"docker volume rm {volume}" in reader.remedy
+        lose_volume(swarm, host, volume)
+    else:
+        reader.follow("accept")
+    reader.ends()
+    swarm.until(lambda: len(swarm.places("db")) == 3)
 
 
 def test_volume_report(swarm, reader):
