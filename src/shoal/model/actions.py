@@ -38,7 +38,9 @@ DATA_LEVEL = 4
 SITES_LEVEL = 5
 # of nodes that know up to which time a service has saved its own data
 ARCHIVES_LEVEL = 6
-HIGHEST_FEATURE_LEVEL = ARCHIVES_LEVEL
+# of managers that carry deployments through; no log entry needs it
+DEPLOYMENTS_LEVEL = 7
+HIGHEST_FEATURE_LEVEL = DEPLOYMENTS_LEVEL
 
 
 class Create(Struct, tag="create"):
