@@ -31,7 +31,7 @@ from tests.unit.volumes.swarm import spec_of
 
 from shoal.lib.clock import SystemClock
 from shoal.lib.supervise import cancel_and_wait
-from shoal.manager.outside import Outside
+from shoal.manager.external_calls import ExternalCalls
 from shoal.manager.status.findings import survey_store
 from shoal.model.actions import Create
 from shoal.model.base import replace
@@ -69,7 +69,7 @@ async def accept(*_: object) -> None:
 async def idle_share(swarm: WatchedSwarm) -> float:
     store = make_store(SystemClock())
     store._load(swarm.tables, EventRing())
-    leader = Leader(store, store.clock, Ids(), outside=Outside(post=accept, ping=accept))
+    leader = Leader(store, store.clock, Ids(), outside=ExternalCalls(post=accept, ping=accept))
 
     async def answer(node_id: str, message: object) -> None:
         if isinstance(message, CheckNode):

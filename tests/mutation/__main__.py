@@ -1,8 +1,8 @@
 """Makes one-line mistakes in a copy of core, compose, recipes and cli/fleet, and lists those that no test notices.
 
     scripts/mutate --seed 7                  60 lines of all four
-    scripts/mutate --count 20 core/backups   only below these paths
-    scripts/mutate core/copies/catalog.py:148    every mutation of one line
+    scripts/mutate --count 20 core/data/backups   only below these paths
+    scripts/mutate core/data/copies/catalog.py:148    every mutation of one line
 
 Only tests without root take part. The first run takes about ten minutes more, to find out what each one reaches.
 """

@@ -10,8 +10,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from shoal.core.backups.rehearsals import rehearsed
-from shoal.core.backups.schedule import plan_backups, succeeded
+from shoal.core.data.backups.rehearsals import rehearsed
+from shoal.core.data.backups.schedule import plan_backups, succeeded
 from shoal.core.images.auto_update import Following, next_check_ns
 from shoal.core.services.cron import CronSettings, due_runs
 from shoal.manager.loops.cron import plan_runs

@@ -14,10 +14,10 @@ from collections.abc import Callable
 from typing import Any
 
 from shoal.core.containers.volume import data_of
+from shoal.core.data.volumes.findings import data_findings
+from shoal.core.data.volumes.folders import Folders, PathSurvey
 from shoal.core.deployments import history
 from shoal.core.placement.nodes import survey
-from shoal.core.volumes.findings import data_findings
-from shoal.core.volumes.folders import Folders, PathSurvey
 from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.manager.control.service_plans import ServiceUpdate
 from shoal.manager.volumes import requests

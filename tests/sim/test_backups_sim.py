@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from shoal.core.backups import known_repositories, schedule
+from shoal.core.data.backups import known_repositories, schedule
 from shoal.manager.backups.repositories import Repositories
 from tests.sim.cluster.backups import RULES, run
 

@@ -9,8 +9,8 @@ from tests.sim.cluster.members import RULES, run
 SEEDS, LONG_SEEDS, MUTATION_SEEDS = 1, 100, 25
 MUTATIONS = {
     "majority-is-kept": ("shoal.core.members.guard.reason_to_keep", lambda *_: ""),
-    "members-are-apart": ("shoal.core.volumes.moves.obstacles.nodes_of_other_members", lambda *_: set()),
-    "rebuilt-from-a-majority": ("shoal.core.schedule.members.has_majority", lambda *_: True),
+    "members-are-apart": ("shoal.core.data.volumes.moves.obstacles.nodes_of_other_members", lambda *_: set()),
+    "rebuilt-from-a-majority": ("shoal.core.data.rebuilds.has_majority", lambda *_: True),
     "unready-task-stays": ("shoal.core.dispatch.overlay.is_placed", lambda task: task.is_ready),
     "one-primary": (
         "shoal.core.dispatch.traffic._with_one_primary",

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from shoal.core.copies import generations
-from shoal.core.copies.catalog import Catalog
+from shoal.core.data.copies import generations
+from shoal.core.data.copies.catalog import Catalog
 from shoal.model.volumes.stamps import Damage
 from tests.sim.stacks import RULES, run
 

@@ -7,13 +7,13 @@ import contextlib
 import pytest
 
 from shoal.agent.gates import StartGates
-from shoal.core.backups import schedule
+from shoal.core.data.backups import schedule
+from shoal.core.data.volumes import kept_from_pruning
+from shoal.core.data.volumes.homes import Homes
+from shoal.core.data.volumes.missing import MissingData
+from shoal.core.data.volumes.moves import steps
+from shoal.core.data.volumes.writers import Writers
 from shoal.core.schedule import homing, plan
-from shoal.core.volumes import needs
-from shoal.core.volumes.homes import Homes
-from shoal.core.volumes.missing import MissingData
-from shoal.core.volumes.moves import steps
-from shoal.core.volumes.writers import Writers
 from shoal.manager.volumes import leases, moves
 from shoal.manager.volumes.move_driver import MoveDriver
 from tests.sim.cluster.volumes import RULES, run
@@ -58,7 +58,7 @@ MUTATIONS = {
     "one-copy-remains": (MoveDriver, "_tidy", forget_to_tidy),
     "drained-node-is-empty": (moves, "plan_drains", lambda *_: schedule.Plan()),
     "adopted-service-waits": (plan, "has_named_volumes", lambda _spec: False),
-    "prune-spares-data": (needs, "_is_mounted_by_a_revision", lambda *_: False),
+    "prune-spares-data": (kept_from_pruning, "_is_mounted_by_a_revision", lambda *_: False),
     "one-writer-through-renames": (Writers, "reason_to_wait", lambda *_: ""),
     "nothing-starts-on-lost-data": (MissingData, "_owners", lambda *_: ()),
     "readers-see-the-data": (Homes, "of_reader", lambda *_: None),

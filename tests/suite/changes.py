@@ -31,7 +31,7 @@ REAL_TESTS = {
     "client": ("conformance/test_shoal_", "system/fleet/", "system/tokens/"),
     "compose": ("conformance/services/test_stacks", "system/services/"),
     "core": ("conformance/services/",),
-    "core/copies": ("system/volumes/", "system/backups/"),
+    "core/data/copies": ("system/volumes/", "system/backups/"),
     "core/standalone": ("conformance/containers/", "conformance/networks/"),
     "daemon": ("system/node/", "system/cluster/", "system/test_upgrade", "conformance/test_"),
     "dashboard": ("system/dashboard/",),

@@ -17,7 +17,7 @@ def dependencies():
     ("path", "chosen", "spared"),
     [
         (
-            "src/shoal/core/backups/imports.py",
+            "src/shoal/core/data/backups/imports.py",
             "unit/backups/test_imports system/backups/test_backups",
             "system/network",
         ),

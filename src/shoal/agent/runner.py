@@ -21,7 +21,8 @@ from shoal.agent.task_sandbox import as_host_ports, mesh_of, sandbox_request, wi
 from shoal.agent.volumes.expected import ExpectedData
 from shoal.core.containers.hosts import with_host_gateway
 from shoal.core.containers.volume import accompanying_volumes, anonymous_volumes, data_of, with_inherited
-from shoal.core.copies.stamps import stamped_mounts
+from shoal.core.data.copies.stamps import stamped_mounts
+from shoal.core.data.volumes.leases import EXPIRED_TEXT
 from shoal.core.dispatch.routes import exposed_port
 from shoal.core.services.data_sources import exclusive_mounts, runs_once, written_mounts
 from shoal.core.services.privileges import parse_privileges
@@ -35,7 +36,6 @@ from shoal.core.tasks.state_machine import Detail, Instruction, TaskEvent, advan
 from shoal.core.tasks.waits import (
     wait_message,
 )
-from shoal.core.volumes.leases import EXPIRED_TEXT
 from shoal.errors import Conflict, NotFound, ShoalError
 from shoal.lib.backoff import Backoff
 from shoal.lib.supervise import cancel_and_wait

@@ -1,4 +1,4 @@
-"""Keeps the stamps of this node's volumes and folders up to date (decisions: core/copies/stamps.py)."""
+"""Keeps the stamps of this node's volumes and folders up to date (decisions: core/data/copies/stamps.py)."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 import structlog
 
-from shoal.core.copies.stamps import Occasion, begins_generation, checked, next_generation
+from shoal.core.data.copies.stamps import Occasion, begins_generation, checked, next_generation
 from shoal.core.services.data_sources import MAX_VOLUMES_REPORTED, is_part_of
 from shoal.engine.protocol import Engine
 from shoal.errors import NotFound

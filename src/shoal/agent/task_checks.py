@@ -10,8 +10,8 @@ from typing import Any
 from shoal.agent.backups.external import ask_saved_time
 from shoal.agent.node_parts import NodeParts
 from shoal.agent.volumes.unused import watch_unused
-from shoal.core.backups import external
 from shoal.core.containers.volume import accompanying_volumes, data_of
+from shoal.core.data.backups import external
 from shoal.core.settings.service import PRIMARY, READY
 from shoal.core.tasks import checks
 from shoal.core.tasks.as_in_compose import start_patience_ns, trusts_early_check

@@ -17,7 +17,7 @@ from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from urllib.parse import quote, unquote
 
-from shoal.core.backups.repository import PASSWORD, sftp_server
+from shoal.core.data.backups.repository import PASSWORD, sftp_server
 from shoal.engine.volumes.local_volumes import DATA, RECORD_FILE
 from shoal.engine.volumes.transfer.programs import Ended, require, result_of, started
 from shoal.errors import Conflict, NotFound, ShoalError

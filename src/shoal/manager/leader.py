@@ -19,6 +19,7 @@ from shoal.lib.clock import Clock
 from shoal.lib.ids import Ids
 from shoal.lib.supervise import cancel_and_wait, supervise
 from shoal.manager.control.payload_rollout import late_payloads
+from shoal.manager.external_calls import ExternalCalls
 from shoal.manager.group.membership import MemberControl
 from shoal.manager.images.auto_update import AutoUpdate
 from shoal.manager.images.pruning import ImageNeeds
@@ -26,7 +27,6 @@ from shoal.manager.loops import reconcilers as loops
 from shoal.manager.loops.cron import cron
 from shoal.manager.loops.floating_address import FloatingAddress
 from shoal.manager.loops.one_offs import OneOffs
-from shoal.manager.outside import Outside
 from shoal.manager.rebalance import rebalancer
 from shoal.manager.reconciler import Reconciler, ReconcileResult, all_at_once
 from shoal.manager.routes import acme_server
@@ -97,11 +97,11 @@ class Leader:
         member_control: MemberControl | None = None,
         rotation: Reconciler | None = None,
         is_host_up: IsHostUp | None = None,
-        outside: Outside | None = None,
+        outside: ExternalCalls | None = None,
     ) -> None:
         self.member_control = member_control
         self._store = store
-        outside = outside or Outside()
+        outside = outside or ExternalCalls()
         self.links = links = NodeLinks()
         self.dispatcher = Dispatcher(store, ids, is_host_up, links)
         self.data_work = DataWork(store, clock, ids, self.dispatcher)

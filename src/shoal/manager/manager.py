@@ -20,13 +20,13 @@ from shoal.lib.ids import Ids
 from shoal.lib.supervise import cancel_and_wait, supervise
 from shoal.manager.control.attachments import AttachmentControl
 from shoal.manager.control.requests import Control
+from shoal.manager.external_calls import ExternalCalls
 from shoal.manager.group.certificates import CertificateAuthority
 from shoal.manager.group.consensus import ConsensusEngine
 from shoal.manager.group.membership import MemberControl
 from shoal.manager.group.raft_transport import RaftTransport, is_refused
 from shoal.manager.group.root_change import Signer, root_rotation
 from shoal.manager.leader import Leader
-from shoal.manager.outside import Outside
 from shoal.manager.sessions.remote_containers import RemoteContainers
 from shoal.manager.sessions.streams import NodeStreams
 from shoal.manager.status.majority import MajorityWatch
@@ -85,7 +85,7 @@ class Manager:
         hello: MemberHello,
         known: tuple[ManagerAddress, ...] = (),
         external_context: ExternalContext | None = None,
-        outside: Outside | None = None,
+        outside: ExternalCalls | None = None,
     ) -> None:
         self._clock = clock
         self._ids = ids
@@ -107,7 +107,7 @@ class Manager:
         self.authority = CertificateAuthority(self.store, signer, ids)
         self.remote_containers = RemoteContainers(self.open_stream)
         self._outside = dataclasses.replace(
-            outside or Outside(), read_output=partial(read_output, self.remote_containers)
+            outside or ExternalCalls(), read_output=partial(read_output, self.remote_containers)
         )
         self.majority = MajorityWatch(self.store, hello.raft_id, lambda: self.has_quorum, self._outside.post)
         self._own_disk = OwnDiskAlarm(

@@ -7,6 +7,8 @@ from collections.abc import Iterable
 from functools import partial
 
 from shoal.core.confinement import Confinement, may_hold
+from shoal.core.data.volumes.companions import Companions
+from shoal.core.data.volumes.homes import Homes
 from shoal.core.images.pins import with_known_images
 from shoal.core.members.quorum import has_members
 from shoal.core.orchestrate.awaited_ports import with_awaited_ports
@@ -18,8 +20,6 @@ from shoal.core.placement.requests import request_for
 from shoal.core.schedule.rebalance import GAP_LEAST, Move, plan_moves
 from shoal.core.services.data_sources import keeps_data
 from shoal.core.services.defaults import is_replicated
-from shoal.core.volumes.companions import Companions
-from shoal.core.volumes.homes import Homes
 from shoal.errors import InvalidArgument
 from shoal.lib.clock import Clock
 from shoal.manager.reconciler import Reconciler, ReconcileResult, each_key

@@ -136,7 +136,7 @@ class Node(Struct, tag="node"):
 
     `volumes` names the volumes whose data is on the node; None if it hasn't said. That and `data_homes` only change
     by `Replace`: managers of earlier versions would take a patch of them for no change, and count versions differently.
-    `data_homes` repeats a part of the records of data for those managers (`core/copies/node_lists.py`).
+    `data_homes` repeats a part of the records of data for those managers (`core/data/copies/node_lists.py`).
     """
 
     id: str
@@ -288,7 +288,7 @@ class Service(Struct, tag="service"):
     awaits_start: bool = False
     # what the tags of earlier revisions meant while these ran, by spec version
     images_by_revision: dict[int, tuple[ImagePin, ...]] = {}
-    # See core/volumes/writers.py. The deployment that last wrote it; ids of the services that it seems to be under a
+    # See core/data/volumes/writers.py. The deployment that last wrote it; ids of services that it seems to be under a
     # new name; and the ids of those with which a later deployment has shown it to share its data on purpose.
     deployment_id: str = ""
     predecessor_ids: tuple[str, ...] = ()

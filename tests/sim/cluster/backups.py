@@ -10,7 +10,7 @@ import sys
 from collections.abc import Callable
 
 from shoal.agent.volumes.pieces import Receive
-from shoal.core.backups.coverage import coverage_findings
+from shoal.core.data.backups.coverage import coverage_findings
 from shoal.errors import Conflict, NotFound
 from shoal.manager.backups import requests as backup_requests
 from shoal.manager.control.service_plans import ServiceUpdate

@@ -21,7 +21,7 @@ from shoal.core.status.notifications.ledger import UNSENT
 from shoal.core.status.survey import survey
 from shoal.errors import Unavailable
 from shoal.manager.control.service_plans import ServiceUpdate
-from shoal.manager.outside import Outside
+from shoal.manager.external_calls import ExternalCalls
 from shoal.model.actions import Replace
 from shoal.model.base import replace
 from shoal.model.objects import Record, Revision, Service
@@ -77,7 +77,7 @@ class MonitoringWorld(LightWorld):
         self._count, self._managers_at_first = self.chance.choice([3, 4]), 3
         self.witness, self.judge.on_changes = self, self._see
         self.connected_at: dict[str, float] = {}
-        self.leadership.outside = Outside(post=self._post, registry=self, ping=self._ping)
+        self.leadership.outside = ExternalCalls(post=self._post, registry=self, ping=self._ping)
         self._beat_at, self._site_status, self._fault_kind = 0.0, "2xx", ""
         # the subjects of the alarms that were raised in this epoch
         self._alarms: set[str] = set()

@@ -13,9 +13,9 @@ from collections import Counter
 from collections.abc import Callable, Iterable
 from typing import Any
 
-from shoal.core.backups.volume_listing import list_volumes
 from shoal.core.containers.volume import volumes_of
-from shoal.core.volumes import needs
+from shoal.core.data.backups.volume_listing import list_volumes
+from shoal.core.data.volumes import kept_from_pruning
 from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.manager.backups.requests import begin_backups
 from shoal.manager.control.service_plans import ServiceUpdate
@@ -186,7 +186,7 @@ class DataWorld(LightWorld):
 
     def _judge_prune(self, node_id: str, volumes: Iterable[str]) -> None:
         """These volumes have the current rows, and no container that would protect them."""
-        pruned = set(volumes) - needs.needed_volumes(self.judge.store.view, node_id)
+        pruned = set(volumes) - kept_from_pruning.needed_volumes(self.judge.store.view, node_id)
         self.check("prune-spares-data", not pruned, f"a prune on {node_id} takes {pruned}")
 
     # -- a history

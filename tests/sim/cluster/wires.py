@@ -23,8 +23,8 @@ from shoal.daemon.node_port.routes import (
 )
 from shoal.daemon.swarm.node_runtime import NodeTransport
 from shoal.errors import Forbidden, NotFound, NotLeader, ShoalError, Unauthenticated, Unavailable
+from shoal.manager.group.former_address import HELLO_PATH
 from shoal.manager.group.raft_transport import RAFT_PATH, SNAPSHOT_PATH
-from shoal.manager.group.twins import HELLO_PATH
 from shoal.manager.manager import HEALTH_PATH, Manager
 from shoal.model.messages import Message
 from shoal.model.node_port import Acknowledged, CertificateCall, Identity, JoinGroupCall

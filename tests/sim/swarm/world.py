@@ -8,7 +8,7 @@ import threading
 from collections.abc import Coroutine
 from typing import Any
 
-from shoal.manager.outside import Outside
+from shoal.manager.external_calls import ExternalCalls
 from tests.sim.cluster.engine import Run, slot_of
 from tests.sim.cluster.judge import Judge
 from tests.sim.cluster.light.leadership import Leadership, Term
@@ -51,7 +51,7 @@ class World:
         self.repository, self.webhooks = Repository(), Webhooks()
         self.hosts: list[Host] = []
         self.leadership = Leadership(self.network, self.judge, self.hosts, random.Random(self.seed))
-        self.leadership.outside = Outside(post=self.webhooks.post, ping=self.webhooks.ping, registry=Registry())
+        self.leadership.outside = ExternalCalls(post=self.webhooks.post, ping=self.webhooks.ping, registry=Registry())
         self.loop.set_exception_handler(self.judge.note_unhandled)
         # some commands send their requests from several threads
         self.lock = threading.RLock()

@@ -7,16 +7,16 @@ import subprocess
 import pytest
 
 from shoal.api.views.metrics import backup_families
-from shoal.core.backups import schedule, subjects
-from shoal.core.backups.dump import dump_arguments
-from shoal.core.backups.findings import OVERDUE_NS, backup_findings, good_backups
-from shoal.core.backups.readiness import readiness, stopping_for_backup
-from shoal.core.backups.repository import parse_repository, sftp_server
-from shoal.core.backups.settings import backup_settings
-from shoal.core.backups.volume_listing import list_volumes
 from shoal.core.cluster.feature_levels import check_swarm_settings
+from shoal.core.data.backups import schedule, subjects
+from shoal.core.data.backups.dump import dump_arguments
+from shoal.core.data.backups.findings import OVERDUE_NS, backup_findings, good_backups
+from shoal.core.data.backups.readiness import readiness, stopping_for_backup
+from shoal.core.data.backups.repository import parse_repository, sftp_server
+from shoal.core.data.backups.settings import backup_settings
+from shoal.core.data.backups.volume_listing import list_volumes
+from shoal.core.data.volumes.moves import steps
 from shoal.core.status.checks import as_check
-from shoal.core.volumes.moves import steps
 from shoal.errors import Conflict, InvalidArgument, NotFound
 from shoal.model.actions import Remove, Replace
 from shoal.model.backups import BACKUPS, Snapshot

@@ -8,10 +8,10 @@ import tarfile
 import pytest
 
 from shoal.cli.volumes.sources import open_source
-from shoal.core.backups.imports import new_import
-from shoal.core.volumes.moves.outcome import MAX_EARLY_FAILURES, restart_error
-from shoal.core.volumes.moves.requests import beginning
-from shoal.core.volumes.stack_removal import stack_volumes
+from shoal.core.data.backups.imports import new_import
+from shoal.core.data.volumes.moves.outcome import MAX_EARLY_FAILURES, restart_error
+from shoal.core.data.volumes.moves.requests import beginning
+from shoal.core.data.volumes.stack_removal import stack_volumes
 from shoal.engine.volumes.transfer.archives import unpack_volume
 from shoal.errors import Conflict, InvalidArgument, ShoalError
 from shoal.language.stack_labels import NAMESPACE_LABEL

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from shoal.core.backups.inventory import check_can_be_saved, unprotected_findings
-from shoal.core.backups.subjects import check_service_backups, check_swarm_backups, subjects
-from shoal.core.backups.volume_listing import list_data
+from shoal.core.data.backups.inventory import check_can_be_saved, unprotected_findings
+from shoal.core.data.backups.subjects import check_service_backups, check_swarm_backups, subjects
+from shoal.core.data.backups.volume_listing import list_data
 from shoal.errors import InvalidArgument, NotFound
 from shoal.model.actions import Replace
 from shoal.model.base import replace

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from shoal.core.backups.repository import parse_repository, password_warning
+from shoal.core.data.backups.repository import parse_repository, password_warning
 from shoal.daemon.swarm.backup import BackupHead, open_as_written_down, seal
 from shoal.model.backups import Repository
 

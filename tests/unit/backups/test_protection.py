@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from shoal.core.backups.coverage import coverage_findings, ended_backups
-from shoal.core.backups.subjects import password_warnings
+from shoal.core.data.backups.coverage import coverage_findings, ended_backups
+from shoal.core.data.backups.subjects import password_warnings
 from shoal.core.routes.guards import guards_left_behind
 from shoal.manager.control.service_plans import ended_protections
 from shoal.model.actions import Remove, Replace

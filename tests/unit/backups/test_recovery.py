@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import pytest
 
-from shoal.core.backups import known_repositories as known
-from shoal.core.backups import schedule
-from shoal.core.backups.findings import backup_findings
-from shoal.core.backups.origins import of_one_swarm, saving_id
-from shoal.core.backups.recovery import plan_recovery
-from shoal.core.backups.restores import choose_snapshot
-from shoal.core.backups.subjects import find_repository
+from shoal.core.data.backups import known_repositories as known
+from shoal.core.data.backups import schedule
+from shoal.core.data.backups.findings import backup_findings
+from shoal.core.data.backups.origins import of_one_swarm, saving_id
+from shoal.core.data.backups.recovery import plan_recovery
+from shoal.core.data.backups.restores import choose_snapshot
+from shoal.core.data.backups.subjects import find_repository
 from shoal.errors import InvalidArgument
 from shoal.model.actions import Create, Remove, Replace
 from shoal.model.backups import BACKUPS, Recovery, Repository

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import pytest
 
-from shoal.core.backups import rehearsals, schedule
-from shoal.core.backups.findings import rehearsal_findings
-from shoal.core.backups.isolation import isolated, sources_to_replace
-from shoal.core.backups.loading import after_load
-from shoal.core.backups.origins import in_order_of_saving, saving_id
-from shoal.core.backups.schedule import in_repository
-from shoal.core.backups.settings import backup_settings
 from shoal.core.containers.volume import is_anonymous
+from shoal.core.data.backups import rehearsals, schedule
+from shoal.core.data.backups.findings import rehearsal_findings
+from shoal.core.data.backups.isolation import isolated, sources_to_replace
+from shoal.core.data.backups.loading import after_load
+from shoal.core.data.backups.origins import in_order_of_saving, saving_id
+from shoal.core.data.backups.schedule import in_repository
+from shoal.core.data.backups.settings import backup_settings
 from shoal.core.services.earlier_versions import check_managers_know
 from shoal.core.settings.service import check_labels
 from shoal.errors import Conflict, InvalidArgument, NotFound

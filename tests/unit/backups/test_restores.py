@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from shoal.core.backups import restores
-from shoal.core.backups.volume_listing import list_volumes
-from shoal.core.volumes.moves import steps
+from shoal.core.data.backups import restores
+from shoal.core.data.backups.volume_listing import list_volumes
+from shoal.core.data.volumes.moves import steps
 from shoal.errors import Conflict, InvalidArgument, NotFound
 from shoal.model.backups import DUMP, STATE, Snapshot
 from shoal.model.specs import Placement

@@ -6,6 +6,7 @@ import pytest
 
 from shoal.core.bootstrap import check_init_request
 from shoal.core.cluster.given_ids import check_expected
+from shoal.core.migrate.docker_placement import Step, reason_not_to_return, steps_back, with_later_place
 from shoal.core.migrate.inventory import (
     SERVICE_NAME_LABEL,
     Group,
@@ -26,7 +27,6 @@ from shoal.core.migrate.obstacles import (
     find_obstacles_to_finish,
 )
 from shoal.core.migrate.parking import NOWHERE, PARKED, parked, resumed, unparked
-from shoal.core.migrate.returning import Step, reason_not_to_return, steps_back, with_later_place
 from shoal.core.migrate.translation import (
     adoption_request,
     has_chosen_subnet,

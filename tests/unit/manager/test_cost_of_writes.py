@@ -2,7 +2,7 @@
 
 import asyncio
 
-from shoal.core.volumes import writers
+from shoal.core.data.volumes import writers
 from shoal.lib.locks import SharedLock
 from shoal.manager.loops import reconcilers
 from shoal.model.objects import Service

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from shoal.core.backups.external import after_report, external_findings
-from shoal.core.backups.inventory import NOT_YET, inventory
-from shoal.core.copies.damage import wait_for_copy
+from shoal.core.data.backups.external import after_report, external_findings
+from shoal.core.data.backups.inventory import NOT_YET, inventory
+from shoal.core.data.copies.damage import wait_for_copy
 from shoal.core.tasks.waits import parse_wait, wait_message
 from shoal.lib.units import SECOND_NS
 from shoal.model.objects import TaskStatus

@@ -6,11 +6,11 @@ import re
 
 import pytest
 
-from shoal.core.backups.readiness import pausing_for_backup, readiness
-from shoal.core.backups.subjects import subjects
+from shoal.core.data.backups.readiness import pausing_for_backup, readiness
+from shoal.core.data.backups.subjects import subjects
+from shoal.core.data.volumes.moves.steps import replacing
 from shoal.core.members.quorum import reason_to_keep
 from shoal.core.validation.service import prepare_service
-from shoal.core.volumes.moves.steps import replacing
 from shoal.errors import Conflict, InvalidArgument, OutOfSequence
 from shoal.model.actions import PatchTask, Remove
 from shoal.model.backups import BACKUPS, BackupState

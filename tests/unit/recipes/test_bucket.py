@@ -7,7 +7,7 @@ from pathlib import Path
 import certifi
 import pytest
 
-from shoal.core.backups.repository import parse_repository
+from shoal.core.data.backups.repository import parse_repository
 from shoal.recipes.postgres.records import Failure
 from shoal.recipes.postgres.storage import pgbackrest
 from shoal.recipes.postgres.storage.bucket import Bucket

@@ -16,7 +16,7 @@ from botocore.auth import S3SigV4Auth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 
-from shoal.core.backups.variables import read_variables
+from shoal.core.data.backups.variables import read_variables
 from shoal.recipes import postgres
 from shoal.recipes.postgres.applying import member_obstacle
 from shoal.recipes.postgres.disk_watch import MAX_ROUNDS_WITHOUT_WRITE, DiskWatch

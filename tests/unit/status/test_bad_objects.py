@@ -7,16 +7,16 @@ import contextlib
 import pytest
 from msgspec.structs import force_setattr
 
-from shoal.core.backups.schedule import plan_backups
 from shoal.core.confinement import UNCONFINED, Confinement
+from shoal.core.data.backups.schedule import plan_backups
 from shoal.core.placement.nodes import survey
 from shoal.core.status.loops import MAX_OBJECTS_PER_LOOP, Failing, loop_findings, plan_loop_failures
 from shoal.core.status.notifications.ledger import UNSENT, plan_notifications
 from shoal.errors import Conflict
 from shoal.lib.ids import Ids
+from shoal.manager.external_calls import ExternalCalls
 from shoal.manager.leader import Leader
 from shoal.manager.loops import reconcilers
-from shoal.manager.outside import Outside
 from shoal.manager.sessions.network_feed import NetworkFeed
 from shoal.manager.status.findings import survey_store
 from shoal.model.actions import Create, Remove
@@ -86,7 +86,7 @@ async def create(store, name, **fields):
 
 @contextlib.asynccontextmanager
 async def leading(store):
-    leader = Leader(store, LoopClock(), Ids(), outside=Outside(registry=Registry()))
+    leader = Leader(store, LoopClock(), Ids(), outside=ExternalCalls(registry=Registry()))
     # the node has no session, but must stay ready
     leader.dispatcher._is_watched = lambda _node_id: True
     leader.start()

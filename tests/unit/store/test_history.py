@@ -3,7 +3,7 @@
 import msgspec
 import pytest
 
-from shoal.core.backups.schedule import failed
+from shoal.core.data.backups.schedule import failed
 from shoal.core.status.nodes import FULL_DISKS
 from shoal.model.actions import Action, Create, LogEntry, PatchTask, Remove
 from shoal.model.backups import BACKUPS, BackupState

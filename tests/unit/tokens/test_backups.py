@@ -7,11 +7,11 @@ from types import SimpleNamespace
 
 import pytest
 
-from shoal.core.backups.coverage import coverage_findings
-from shoal.core.backups.retention import former_names, is_shorter, options_to_forget
-from shoal.core.backups.schedule import first_state, plan_backups, succeeded
-from shoal.core.backups.subjects import subjects
 from shoal.core.cluster.recovery import RECOVERY_KEY
+from shoal.core.data.backups.coverage import coverage_findings
+from shoal.core.data.backups.retention import former_names, is_shorter, options_to_forget
+from shoal.core.data.backups.schedule import first_state, plan_backups, succeeded
+from shoal.core.data.backups.subjects import subjects
 from shoal.core.settings.values import retention
 from shoal.manager.volumes.work import DataWork
 from shoal.model.backups import BACKUPS, RECOVERIES, Recovery

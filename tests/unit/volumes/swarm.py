@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from shoal.core.copies.node_lists import with_volumes
+from shoal.core.data.copies.node_lists import with_volumes
+from shoal.core.data.volumes.moves import requests, steps
+from shoal.core.data.volumes.moves.groups import data_of_task
 from shoal.core.services.data_sources import is_volume_name
-from shoal.core.volumes.moves import requests, steps
-from shoal.core.volumes.moves.groups import data_of_task
 from shoal.model.actions import Create, Replace
 from shoal.model.base import replace
 from shoal.model.containers.spec import Mount

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from shoal.core.backups.inventory import unprotected_findings
-from shoal.core.backups.rehearsals import needed_service
-from shoal.core.backups.subjects import subjects
 from shoal.core.containers.health import after_early_result, after_result, check_of, early_timeout_ns
 from shoal.core.containers.volume import accompanying_volumes, with_names
+from shoal.core.data.backups.inventory import unprotected_findings
+from shoal.core.data.backups.rehearsals import needed_service
+from shoal.core.data.backups.subjects import subjects
 from shoal.core.deployments.hidden_sites import hidden_site_findings, proxy_remarks
 from shoal.core.deployments.one_off import next_release_spec, origin_in_stack
 from shoal.core.orchestrate.trial import judge

@@ -7,12 +7,12 @@ from pathlib import Path
 
 import pytest
 
-from shoal.core.backups import restores
-from shoal.core.backups.loading import saved_and_restored_names
-from shoal.core.backups.readiness import omissions_text, unsuitable_folders
-from shoal.core.backups.subjects import subjects
-from shoal.core.volumes.homes import labelled_home
-from shoal.core.volumes.moves.steps import failing
+from shoal.core.data.backups import restores
+from shoal.core.data.backups.loading import saved_and_restored_names
+from shoal.core.data.backups.readiness import omissions_text, unsuitable_folders
+from shoal.core.data.backups.subjects import subjects
+from shoal.core.data.volumes.homes import labelled_home
+from shoal.core.data.volumes.moves.steps import failing
 from shoal.engine.volumes.transfer.folders import HostFolders
 from shoal.engine.volumes.transfer.staging import StagingArea
 from shoal.errors import Conflict, InvalidArgument

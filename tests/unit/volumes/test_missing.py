@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from shoal.core.backups.readiness import readiness
-from shoal.core.backups.subjects import subjects
 from shoal.core.cluster.recovery import RECOVERY_KEY
-from shoal.core.volumes.findings import data_findings
-from shoal.core.volumes.moves.outcome import restart_error
+from shoal.core.data.backups.readiness import readiness
+from shoal.core.data.backups.subjects import subjects
+from shoal.core.data.volumes.findings import data_findings
+from shoal.core.data.volumes.moves.outcome import restart_error
 from shoal.errors import Conflict
 from shoal.model.actions import Remove
 from shoal.model.backups import BACKUPS, RECOVERIES, BackupState, Recovery

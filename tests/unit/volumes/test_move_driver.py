@@ -6,7 +6,7 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from shoal.core.volumes.moves import steps
+from shoal.core.data.volumes.moves import steps
 from shoal.lib.ids import Ids
 from shoal.manager.volumes import move_driver
 from shoal.manager.volumes.work import DataWork

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import pytest
 
-from shoal.core.backups.volume_listing import list_volumes
-from shoal.core.volumes.findings import data_findings
-from shoal.core.volumes.moves import requests, steps
-from shoal.core.volumes.moves.obstacles import late_obstacle, reason_to_wait
-from shoal.core.volumes.moves.outcome import awaited_start, restart_error
-from shoal.core.volumes.moves.placement import arriving_services
+from shoal.core.data.backups.volume_listing import list_volumes
+from shoal.core.data.volumes.findings import data_findings
+from shoal.core.data.volumes.moves import requests, steps
+from shoal.core.data.volumes.moves.obstacles import late_obstacle, reason_to_wait
+from shoal.core.data.volumes.moves.outcome import awaited_start, restart_error
+from shoal.core.data.volumes.moves.placement import arriving_services
 from shoal.errors import Conflict, InvalidArgument, NotFound
 from shoal.model.actions import Create, PatchNode, Remove
 from shoal.model.base import replace

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import pytest
 
-from shoal.core.backups.subjects import subjects
+from shoal.core.data.backups.subjects import subjects
+from shoal.core.data.volumes.findings import data_findings
+from shoal.core.data.volumes.moves.drain import plan_drains
+from shoal.core.data.volumes.moves.outcome import data_left, restart_error
+from shoal.core.data.volumes.reused_data import returning_data
 from shoal.core.deployments import history
 from shoal.core.status.host_failures import host_failures
-from shoal.core.volumes.findings import data_findings
-from shoal.core.volumes.moves.drain import plan_drains
-from shoal.core.volumes.moves.outcome import data_left, restart_error
-from shoal.core.volumes.returning import returning_data
 from shoal.errors import Conflict, NotFound
 from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.model.base import replace

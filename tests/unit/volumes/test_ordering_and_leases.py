@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
+from shoal.core.data.volumes.leases import certain_end_ns, expiry, lease_holders, renewal_period_ns
+from shoal.core.data.volumes.ordering import HEALTH_TIMEOUT_NS
 from shoal.core.services.earlier_versions import check_managers_know
 from shoal.core.validation.service import prepare_service, warnings_of
-from shoal.core.volumes.leases import certain_end_ns, expiry, lease_holders, renewal_period_ns
-from shoal.core.volumes.ordering import HEALTH_TIMEOUT_NS
 from shoal.errors import InvalidArgument
 from shoal.model.actions import Create, PatchTask, Remove
 from shoal.model.base import replace

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import pytest
 
-from shoal.core.backups.readiness import readiness
-from shoal.core.backups.subjects import subjects
-from shoal.core.backups.volume_listing import list_volumes
-from shoal.core.copies.catalog import Catalog
+from shoal.core.data.backups.readiness import readiness
+from shoal.core.data.backups.subjects import subjects
+from shoal.core.data.backups.volume_listing import list_volumes
+from shoal.core.data.copies.catalog import Catalog
+from shoal.core.data.volumes import records
+from shoal.core.data.volumes.damage import plan_acceptance
 from shoal.core.tasks.waits import damage_wait
-from shoal.core.volumes import records
-from shoal.core.volumes.damage import plan_acceptance
 from shoal.errors import Conflict, InvalidArgument, NotFound
 from shoal.model.actions import PatchTask, Remove
 from shoal.model.backups import BackupState

@@ -12,7 +12,7 @@ from types import SimpleNamespace
 import pytest
 
 from shoal.agent.stamps import DataStamps, Writer
-from shoal.core.copies.stamps import Occasion, checked, stamped_mounts
+from shoal.core.data.copies.stamps import Occasion, checked, stamped_mounts
 from shoal.engine.volumes import stamp_files
 from shoal.engine.volumes.local_volumes import LocalVolumes
 from shoal.lib.clock import SystemClock

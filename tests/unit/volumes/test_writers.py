@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from shoal.core.volumes.writers import as_deployed, second_writers, split_warnings, writer_warnings
+from shoal.core.data.volumes.writers import as_deployed, second_writers, split_warnings, writer_warnings
 from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.model.actions import Create, Remove, Replace
 from shoal.model.base import replace

@@ -7,7 +7,7 @@ import contextlib
 from collections.abc import Awaitable, Callable
 from typing import IO
 
-from shoal.core.backups.dump import dump_arguments
+from shoal.core.data.backups.dump import dump_arguments
 from shoal.engine.protocol import ContainerStream, Engine
 from shoal.engine.streams.process_tree import kill_tree
 from shoal.errors import Conflict, NotFound

@@ -1,11 +1,11 @@
-"""Runs the command of `shoal.backup.external` (rules: core/backups/external.py)."""
+"""Runs the command of `shoal.backup.external` (rules: core/data/backups/external.py)."""
 
 from __future__ import annotations
 
 import asyncio
 
 from shoal.agent.backups.commands import MAX_COMPLAINT_BYTES, run_command
-from shoal.core.backups.external import TIMEOUT_SECONDS
+from shoal.core.data.backups.external import TIMEOUT_SECONDS
 from shoal.engine.protocol import Engine
 from shoal.errors import ShoalError
 

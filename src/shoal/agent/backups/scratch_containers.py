@@ -18,7 +18,7 @@ from shoal.agent.backups.commands import one_line, run_command
 from shoal.agent.node_parts import NodeParts
 from shoal.agent.volumes.progress import ProgressMeter
 from shoal.agent.volumes.staging import StagedCopies
-from shoal.core.backups.isolation import TRIAL_LABEL, isolated, sources_to_replace
+from shoal.core.data.backups.isolation import TRIAL_LABEL, isolated, sources_to_replace
 from shoal.core.tasks.container_config import container_config
 from shoal.core.tasks.payload_files import Payloads
 from shoal.engine.engine import RuncEngine

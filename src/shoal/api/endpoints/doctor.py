@@ -8,7 +8,7 @@ from shoal.api.context import CONTEXT
 from shoal.api.findings import current_findings
 from shoal.api.responses import json_response
 from shoal.api.routing import Route
-from shoal.core.backups.findings import good_backups
+from shoal.core.data.backups.findings import good_backups
 from shoal.core.routes.findings import good_certificates
 from shoal.core.status.checks import as_check
 from shoal.manager.routes.statuses import certificate_statuses

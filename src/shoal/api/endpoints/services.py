@@ -20,15 +20,15 @@ from shoal.api.requests import (
 from shoal.api.responses import ENCODED_SERVICES, empty_response, json_response, list_response
 from shoal.api.routing import Route, Scope
 from shoal.api.views.service import service_status, service_view
-from shoal.core.backups.coverage import ended_backups
-from shoal.core.backups.subjects import password_warnings
+from shoal.core.data.backups.coverage import ended_backups
+from shoal.core.data.backups.subjects import password_warnings
+from shoal.core.data.volumes.writers import split_warnings, writer_warnings
 from shoal.core.images.auto_update import following_warning
 from shoal.core.networks.aliases import alias_warnings
 from shoal.core.routes.admission import route_warnings
 from shoal.core.scaling.specs import scaling_warnings
 from shoal.core.services.drivers import missing_drivers
 from shoal.core.validation.service import warnings_of
-from shoal.core.volumes.writers import split_warnings, writer_warnings
 from shoal.errors import InvalidArgument
 from shoal.language.stack_labels import CHECKED_DEPLOYMENT
 from shoal.lib.json_types import Json

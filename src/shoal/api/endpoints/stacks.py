@@ -10,8 +10,8 @@ from shoal.api.responses import empty_response, json_response
 from shoal.api.routing import Route, Scope
 from shoal.api.views.shared import time_text
 from shoal.core.cluster.feature_levels import can_store_records
+from shoal.core.data.volumes.relative_folders import folder_paths, plan_folder_record
 from shoal.core.deployments import history
-from shoal.core.volumes.relative_folders import folder_paths, plan_folder_record
 from shoal.errors import InvalidArgument, NotFound
 from shoal.lib.json_types import Json
 from shoal.lib.threads import PLANNING_THREADS

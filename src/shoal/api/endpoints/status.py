@@ -9,8 +9,8 @@ from shoal.api.findings import current_findings
 from shoal.api.requests import flag, read_view, require_manager
 from shoal.api.responses import empty_response, json_response
 from shoal.api.routing import Route, Scope
-from shoal.core.backups.external import saved_times
 from shoal.core.cluster.feature_levels import check_swarm_has_level
+from shoal.core.data.backups.external import saved_times
 from shoal.core.status.notifications.formats import TaskOutput
 from shoal.core.status.notifications.settings import heartbeat_of, settings_of
 from shoal.core.status.silences import SILENCES, plan_reset, plan_silence

@@ -14,7 +14,7 @@ from shoal.api.requests import actor_of, flag, read_body, read_view, require_man
 from shoal.api.responses import empty_response, encode, json_response
 from shoal.api.routing import Route, Scope
 from shoal.api.streams import MULTIPLEXED, frame, run_until_gone
-from shoal.core.backups.origins import saving_id
+from shoal.core.data.backups.origins import saving_id
 from shoal.core.tasks.reachability import is_down
 from shoal.errors import Conflict, InvalidArgument, NotFound, ShoalError
 from shoal.manager.lookup import find_node
@@ -32,7 +32,7 @@ async def _work(request: web.Request) -> DataWork:
 
 def _name(request: web.Request) -> str:
     """Return the volume's name, or a folder's path, which is percent-encoded twice to survive proxies."""
-    from shoal.core.backups.restores import known_spelling
+    from shoal.core.data.backups.restores import known_spelling
 
     return known_spelling(require_manager(request).store.view, unquote(request.match_info["name"]))
 
@@ -67,7 +67,7 @@ async def restore(request: web.Request) -> web.Response:
 
 async def begin_import(request: web.Request) -> web.Response:
     """Begin to import volumes; return the id of the move that awaits their archives, and those without a service."""
-    from shoal.core.backups.imports import services_with
+    from shoal.core.data.backups.imports import services_with
     from shoal.manager.volumes import archives
 
     body, work = await read_body(request, ImportRequest), await _work(request)
@@ -213,7 +213,7 @@ async def drain(request: web.Request) -> web.Response:
 async def inspect_drain(request: web.Request) -> web.Response:
     """Return what is left on a drained node, and the moves that empty it."""
     from shoal.api.views.swarm_volumes import move_view
-    from shoal.core.volumes.moves.outcome import data_left, tasks_left, tasks_waiting
+    from shoal.core.data.volumes.moves.outcome import data_left, tasks_left, tasks_waiting
 
     work = await _work(request)
     view = work.store.view

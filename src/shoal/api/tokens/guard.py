@@ -28,7 +28,7 @@ from shoal.api.tokens.scoped_view import ScopedView
 from shoal.api.tokens.targets import CHECKED_BY_STORE, check_body, confine
 from shoal.ca.token_certificates import fingerprint_of
 from shoal.core.tokens.lifecycle import valid_token
-from shoal.core.tokens.needs import Refused
+from shoal.core.tokens.missing_rights import Refused
 from shoal.core.tokens.scope import TokenScope
 from shoal.errors import Forbidden, NotFound, ShoalError, Unavailable
 from shoal.model.objects import Config, Secret, Service, Task

@@ -16,7 +16,7 @@ from shoal.api.tokens.scoped_view import ScopedView
 from shoal.core.routes.admission import with_traefik_mark
 from shoal.core.routes.settings import settings_of
 from shoal.core.tokens.admission import Admission, kind_of_spec
-from shoal.core.tokens.needs import Need, Refused
+from shoal.core.tokens.missing_rights import Need, Refused
 from shoal.core.tokens.scope import OwnedSpec, TokenScope
 from shoal.errors import InvalidArgument, NotFound
 from shoal.lib.threads import PLANNING_THREADS

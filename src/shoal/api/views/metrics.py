@@ -8,7 +8,7 @@ from collections.abc import Collection, Iterable, Iterator
 from prometheus_client import CollectorRegistry, generate_latest
 from prometheus_client.metrics_core import CounterMetricFamily, GaugeMetricFamily, Metric
 
-from shoal.core.backups.findings import age_seconds, backup_states
+from shoal.core.data.backups.findings import age_seconds, backup_states
 from shoal.core.routes.findings import CertificateStatus
 from shoal.core.services.defaults import wanted_replicas
 from shoal.core.status.auto_update import followed_tags

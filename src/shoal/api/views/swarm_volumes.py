@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from shoal.core.backups.rehearsals import rehearsal_key
-from shoal.core.backups.volume_listing import ListedVolume
+from shoal.core.data.backups.rehearsals import rehearsal_key
+from shoal.core.data.backups.volume_listing import ListedVolume
+from shoal.core.data.volumes.moves.outcome import awaited_start, restart_error
 from shoal.core.tasks.reachability import is_down
-from shoal.core.volumes.moves.outcome import awaited_start, restart_error
 from shoal.lib.json_types import Json
 from shoal.lib.units import format_time
 from shoal.model.backups import BackupState, Snapshot

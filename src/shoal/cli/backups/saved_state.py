@@ -11,8 +11,8 @@ from typing import NamedTuple
 
 import click
 
-from shoal.core.backups.origins import of_one_swarm
-from shoal.core.backups.repository import parse_repository
+from shoal.core.data.backups.origins import of_one_swarm
+from shoal.core.data.backups.repository import parse_repository
 from shoal.daemon.swarm.backup import open_backup
 from shoal.engine.backups import STATE_FILE, STATE_KEY_FILE, Restic
 from shoal.errors import InvalidArgument, NotFound, ShoalError, Unauthenticated

@@ -16,9 +16,9 @@ from shoal.cli.migrate import journal
 from shoal.cli.migrate.carrier import LOG, carry_out, send_order
 from shoal.cli.migrate.checking import Checker
 from shoal.cli.migrate.preparing import copy_images, copy_objects, form, forming_for, set_label, uncopied
-from shoal.cli.migrate.returning import prepare_return
 from shoal.cli.migrate.swarms import Swarms
 from shoal.cli.migrate.switching import NANOSECONDS, Order
+from shoal.cli.migrate.undo_checks import prepare_return
 from shoal.cli.registry_logins import read_logins
 from shoal.cli.session import confirm
 from shoal.core.migrate.inventory import Group

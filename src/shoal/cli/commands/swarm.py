@@ -318,7 +318,7 @@ def update(**given: Any) -> None:
 
 
 def _warn_of_shorter_retention(earlier_labels: dict[str, str], text: str) -> None:
-    from shoal.core.backups.retention import shortening_warnings
+    from shoal.core.data.backups.retention import shortening_warnings
 
     if SWARM_REPOSITORY.is_set(earlier_labels):
         keep = SWARM_KEEP.of({SWARM_KEEP.label: text})

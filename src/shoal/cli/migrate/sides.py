@@ -7,9 +7,9 @@ from functools import partial
 
 from shoal.client.connection import Client
 from shoal.client.waiting import wait_for
+from shoal.core.migrate.docker_placement import steps_back
 from shoal.core.migrate.inventory import Member, Place, place_of
 from shoal.core.migrate.parking import PARKED, parked, resumed, unparked
-from shoal.core.migrate.returning import steps_back
 from shoal.core.migrate.translation import adoption_request
 from shoal.errors import ShoalError
 from shoal.lib.json_types import Json

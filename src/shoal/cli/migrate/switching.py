@@ -15,8 +15,8 @@ from shoal.cli.migrate import journal
 from shoal.cli.migrate.sides import DockerSide, ShoalSide
 from shoal.client.connection import Client
 from shoal.client.waiting import wait_for
+from shoal.core.migrate.docker_placement import reason_not_to_return, with_later_place
 from shoal.core.migrate.inventory import Group, Member, reason_to_stop_first, uses_volume, volumes_to_move
-from shoal.core.migrate.returning import reason_not_to_return, with_later_place
 from shoal.errors import Conflict, ShoalError
 from shoal.lib.json_types import Json
 from shoal.model.base import Struct, replace

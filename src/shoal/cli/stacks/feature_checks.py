@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 import msgspec
 
 from shoal.compose.stack import Stack
-from shoal.core.backups.settings import backup_settings
+from shoal.core.data.backups.settings import backup_settings
 from shoal.core.images.auto_update import check_following
 from shoal.core.routes.labels import parse_routing
 from shoal.core.scaling.policy import check_scaling

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
+from shoal.core.data.volumes.sharing import asks_for_copies
 from shoal.core.services.label_proxies import is_label_proxy, is_site, proxies_and_sites
 from shoal.core.settings.service import HTTPS, HTTPS_TRAEFIK
 from shoal.core.view import SwarmView
-from shoal.core.volumes.sharing import asks_for_copies
 from shoal.model.deployments import Remark
 from shoal.model.objects import node_name
 from shoal.model.specs import ServiceSpec

@@ -5,6 +5,10 @@ from __future__ import annotations
 import re
 
 from shoal.core.cluster.feature_levels import has_level
+from shoal.core.data.volumes.companions import Companions
+from shoal.core.data.volumes.homes import Homes, labelled_home, may_run_on
+from shoal.core.data.volumes.moves.groups import holders
+from shoal.core.data.volumes.sharing import stack_label
 from shoal.core.images.pins import images_that_ran, with_pins
 from shoal.core.services.data_sources import (
     expanded_source,
@@ -18,10 +22,6 @@ from shoal.core.services.data_sources import (
 from shoal.core.settings import service as settings
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
-from shoal.core.volumes.companions import Companions
-from shoal.core.volumes.homes import Homes, labelled_home, may_run_on
-from shoal.core.volumes.moves.groups import holders
-from shoal.core.volumes.sharing import stack_label
 from shoal.errors import Conflict, InvalidArgument, NotFound
 from shoal.lib.units import SECOND_NS
 from shoal.model.actions import SITES_LEVEL

@@ -5,8 +5,6 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable
 
 from shoal.core.cluster.shutdown import shutdown_stage
-from shoal.core.copies.catalog import Catalog
-from shoal.core.services.data_sources import sources_of
 from shoal.core.services.defaults import wanted_replicas
 from shoal.core.settings.service import QUORUM
 from shoal.core.tasks.reachability import is_down
@@ -14,11 +12,9 @@ from shoal.core.view import SwarmView
 from shoal.model.actions import Action
 from shoal.model.backups import BACKUPS
 from shoal.model.base import replace
-from shoal.model.members import MEMBERS, MemberHome, Members
+from shoal.model.members import MEMBERS, Members
 from shoal.model.objects import Node, Service, Task, node_name
 from shoal.model.states import NodeState, TaskState
-from shoal.model.volumes.moves import MOVES
-from shoal.model.volumes.records import CopyState
 
 # fewer members survive no loss
 MIN_MEMBERS = 3
@@ -28,38 +24,15 @@ def has_members(service: Service) -> bool:
     return QUORUM.of(service.spec.labels)
 
 
-def members_of(view: SwarmView, service: Service) -> Members:
-    return MEMBERS.get(view, service.id) or Members(service_name=service.spec.name, homes=_inherited(view, service))
-
-
-def _inherited(view: SwarmView, service: Service) -> dict[int, MemberHome]:
-    """Return the homes of the removed service whose data this one takes up."""
-    newest_first = sorted(view.records(MEMBERS.topic), key=lambda each: -each.meta.version)
-    for members in map(MEMBERS.decode, newest_first):
-        if members.service_name == service.spec.name:
-            sources = {each.name for slot in members.homes for each in sources_of(service.spec, service.id, slot)}
-            if sources & surviving_data(view, members):
-                return members.homes
-    return {}
-
-
-def surviving_data(view: SwarmView, members: Members) -> set[str]:
-    used = Catalog(view).used_by(members.service_name)
-    return {user.source for copy, user in used if copy.state != CopyState.LOST}
-
-
-def awaits_heir(view: SwarmView, members: Members) -> bool:
-    """Whether the record of a removed service must stay for the next service of its name."""
-    heir = view.service_named(members.service_name)
-    has_inherited = heir is not None and MEMBERS.get(view, heir.id) is not None
-    return not has_inherited and bool(surviving_data(view, members))
+def stored_members(view: SwarmView, service: Service) -> Members:
+    return MEMBERS.get(view, service.id) or Members(service_name=service.spec.name)
 
 
 def ready_members(view: SwarmView, service: Service) -> dict[int, Task]:
     """Return the members that count, by slot: running, ready, not paused, and on a node that is connected."""
     paused = {
         slot
-        for slot, (key, results) in members_of(view, service).paused.items()
+        for slot, (key, results) in stored_members(view, service).paused.items()
         if (state := BACKUPS.get(view, key)) is not None and state.is_wanted and state.results == results
     }
     tasks = (task for task in view.tasks_of_service(service.id) if task.is_wanted and task.is_ready)
@@ -108,41 +81,11 @@ def interrupting(view: SwarmView, tasks: Collection[Task], paused_by: tuple[str,
     actions = []
     for service in filter(None, map(view.service, dict.fromkeys(task.service_id for task in tasks))):
         if has_members(service):
-            before = members_of(view, service)
+            before = stored_members(view, service)
             paused = {task.slot: paused_by for task in tasks if paused_by and task.service_id == service.id}
             after = replace(before, paused=before.paused | paused, interruptions=before.interruptions + 1)
             actions.append(MEMBERS.put(view, service.id, after))
     return actions
-
-
-def nodes_of_other_members(view: SwarmView, service: Service, slot: int) -> set[str]:
-    """Return the nodes that a slot must keep off: those with another member's task or data, or about to get it."""
-    if not has_members(service):
-        return set()
-    others = set(range(1, wanted_replicas(service) + 1)) - {slot}
-    tasks = (task for task in view.tasks_of_service(service.id) if task.slot != slot and task.is_wanted)
-    homes = members_of(view, service).homes
-    moves = (move for move in MOVES.all(view).values() if not move.is_tidy and not move.error)
-    return {
-        *(task.node_id for task in tasks),
-        *(homes[other].node_id for other in others & homes.keys()),
-        *(move.target_id for move in moves if any((service.spec.name, other) in move.slots for other in others)),
-    }
-
-
-def plan_homes(view: SwarmView, service: Service) -> list[Action]:
-    """Record the nodes on which members run."""
-    before = members_of(view, service)
-    homes = dict(before.homes)
-    for task in view.tasks_of_service(service.id):
-        node, home = view.node(task.node_id), homes.get(task.slot)
-        if node is not None and task.is_wanted and task.running_since_ns:
-            generation = home.generation if home and home.node_id == node.id else task.meta.created_version
-            if home is None or generation >= home.generation:
-                homes[task.slot] = MemberHome(node_id=node.id, hostname=node_name(node, node.id), generation=generation)
-    unseeded = tuple(slot for slot in before.unseeded if slot not in ready_members(view, service))
-    after = replace(before, homes=homes, service_name=service.spec.name, unseeded=unseeded)
-    return [MEMBERS.put(view, service.id, after)] if homes and after != MEMBERS.get(view, service.id) else []
 
 
 def _is_connected(node: Node | None) -> bool:

@@ -10,13 +10,13 @@ from collections.abc import Iterable, Iterator
 from itertools import count, islice
 
 from shoal.core.allocate.ports import DYNAMIC_FIRST, DYNAMIC_LAST, complete
+from shoal.core.data.volumes.records import given_records
 from shoal.core.orchestrate.global_ import nodes_to_fill
 from shoal.core.orchestrate.plan import MAX_NEW_SLOTS, NewId, new_task
 from shoal.core.services import constraint
 from shoal.core.services.data_sources import has_named_volumes
 from shoal.core.services.defaults import is_replicated, replicas_of, wanted_replicas
 from shoal.core.view import SwarmView
-from shoal.core.volumes.records import given_records
 from shoal.errors import InvalidArgument
 from shoal.model.actions import Action, Create
 from shoal.model.base import replace

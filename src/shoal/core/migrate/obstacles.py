@@ -6,6 +6,7 @@ import json
 import re
 from collections.abc import Collection, Iterator, Sequence
 
+from shoal.core.migrate.docker_placement import reason_not_to_return
 from shoal.core.migrate.inventory import (
     ENDED_STATES,
     UNSTARTED_STATE,
@@ -15,7 +16,6 @@ from shoal.core.migrate.inventory import (
     uses_volume,
     volumes_to_move,
 )
-from shoal.core.migrate.returning import reason_not_to_return
 from shoal.language.host_paths import is_within
 from shoal.lib.json_types import Json
 from shoal.model.base import Struct

@@ -52,7 +52,7 @@ def plan(
 ) -> Plan:
     """Plan the tasks of a replicated service: scale it, replace ended tasks, update outdated ones.
 
-    `crowded_out`, `awaits_dependency`: see `Restarts`. `in_order`: see `core/volumes/ordering.py`.
+    `crowded_out`, `awaits_dependency`: see `Restarts`. `in_order`: see `core/data/volumes/ordering.py`.
     """
     result, tasks, wanted = Plan(guard), tuple(tasks), wanted_replicas(service)
     if not tasks and not wanted and service.update_status is None:

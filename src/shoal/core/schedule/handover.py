@@ -9,6 +9,9 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from shoal.core.cluster.shutdown import shutdown_stage
+from shoal.core.data.volumes.companions import Companions
+from shoal.core.data.volumes.homes import Homes
+from shoal.core.data.volumes.moves.placement import with_availability
 from shoal.core.dispatch.ingress import is_serving
 from shoal.core.placement.filters import first_failure, takes_tasks
 from shoal.core.placement.nodes import survey
@@ -19,9 +22,6 @@ from shoal.core.services.stateful import has_no_data
 from shoal.core.services.update_order import updates_start_first
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
-from shoal.core.volumes.companions import Companions
-from shoal.core.volumes.homes import Homes
-from shoal.core.volumes.moves.placement import with_availability
 from shoal.model.base import Struct, replace
 from shoal.model.objects import Node, Service, Task
 from shoal.model.states import Availability, ShutdownStage

@@ -9,12 +9,28 @@ from collections.abc import Iterable
 from copy import copy
 
 from shoal.core.cluster.shutdown import has_said_goodbye
-from shoal.core.members.quorum import has_members, nodes_of_other_members
+from shoal.core.data.members.homes import nodes_of_other_members
+from shoal.core.data.rebuilds import Rebuild, plan_rebuild, rebuilding
+from shoal.core.data.volumes.companions import Companions
+from shoal.core.data.volumes.homes import Home, Homes, may_run_on
+from shoal.core.data.volumes.missing import MissingData, missing_wait, new_place, unrestored_notice
+from shoal.core.data.volumes.moves.groups import may_be_running
+from shoal.core.data.volumes.moves.placement import (
+    home_after,
+    leaves_by_move,
+    move_of,
+    reason_to_hold,
+    with_availability,
+)
+from shoal.core.data.volumes.one_copy import waits_for_data
+from shoal.core.data.volumes.ordering import awaited_slot, has_ordered_slots
+from shoal.core.data.volumes.sharing import is_spread
+from shoal.core.data.volumes.writers import Writers
+from shoal.core.members.quorum import has_members
 from shoal.core.placement.filters import first_failure, takes_tasks
 from shoal.core.placement.nodes import NodeInfo, survey
 from shoal.core.placement.place import explain, place
 from shoal.core.placement.requests import avoided_nodes, request_for
-from shoal.core.schedule.members import Rebuild, plan_rebuild, rebuilding
 from shoal.core.schedule.plan import ASSIGNED_MESSAGE, keep_pending, placement_patch
 from shoal.core.schedule.stranded_peers import STRANDED_PEER_DELAY_NS, stranded_peer
 from shoal.core.services.data_sources import DataSource, has_one_slot, read_volumes, runs_once, sources_of
@@ -28,15 +44,6 @@ from shoal.core.tasks.waits import (
     new_wait,
 )
 from shoal.core.view import SwarmView
-from shoal.core.volumes.companions import Companions
-from shoal.core.volumes.homes import Home, Homes, may_run_on
-from shoal.core.volumes.missing import MissingData, missing_wait, new_place, unrestored_notice
-from shoal.core.volumes.moves.groups import may_be_running
-from shoal.core.volumes.moves.placement import home_after, leaves_by_move, move_of, reason_to_hold, with_availability
-from shoal.core.volumes.one_copy import waits_for_data
-from shoal.core.volumes.ordering import awaited_slot, has_ordered_slots
-from shoal.core.volumes.sharing import is_spread
-from shoal.core.volumes.writers import Writers
 from shoal.language.texts import duration_text
 from shoal.model.actions import Action, PatchTask
 from shoal.model.base import replace

@@ -4,8 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from shoal.core.backups.inventory import DataItem, inventory
 from shoal.core.cluster.sick_nodes import can_vote
+from shoal.core.data.backups.inventory import DataItem, inventory
+from shoal.core.data.volumes.companions import Companions
+from shoal.core.data.volumes.homes import Homes
+from shoal.core.data.volumes.one_copy import waits_for_data
 from shoal.core.members.primary import primary_of
 from shoal.core.members.quorum import has_members, ready_members
 from shoal.core.placement.filters import first_failure, takes_tasks
@@ -22,9 +25,6 @@ from shoal.core.settings.service import (
 from shoal.core.settings.swarm import ADDRESS, ADDRESS_JOB
 from shoal.core.tasks.reachability import all_as_reachable
 from shoal.core.view import SwarmView
-from shoal.core.volumes.companions import Companions
-from shoal.core.volumes.homes import Homes
-from shoal.core.volumes.one_copy import waits_for_data
 from shoal.model.base import Struct
 from shoal.model.objects import Node, Service, Task, node_name
 

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
 
-from shoal.core.backups.coverage import coverage_findings
-from shoal.core.backups.findings import backup_findings, rehearsal_findings
-from shoal.core.backups.inventory import unprotected_findings
 from shoal.core.cluster.clones import clone_findings
 from shoal.core.confinement import UNCONFINED, Confinement, public_reason
+from shoal.core.data.backups.coverage import coverage_findings
+from shoal.core.data.backups.findings import backup_findings, rehearsal_findings
+from shoal.core.data.backups.inventory import unprotected_findings
+from shoal.core.data.volumes.findings import data_findings
+from shoal.core.data.volumes.moves.drain import drain_findings
 from shoal.core.deployments.hidden_sites import hidden_site_findings
 from shoal.core.routes.findings import CertificateStatus
 from shoal.core.services.public_ports import exposure_findings
@@ -29,8 +31,6 @@ from shoal.core.status.silences import lowered_for_previews, with_silence
 from shoal.core.status.subnets import subnet_findings
 from shoal.core.status.tokens import token_findings
 from shoal.core.view import SwarmView
-from shoal.core.volumes.findings import data_findings
-from shoal.core.volumes.moves.drain import drain_findings
 from shoal.model.base import replace
 from shoal.model.monitoring import Problem
 from shoal.model.objects import Network

@@ -27,7 +27,7 @@ from shoal.core.tokens.backups import retention_needs
 from shoal.core.tokens.dependents import Dependents
 from shoal.core.tokens.fields import SETTINGS, restricted_fields
 from shoal.core.tokens.lifecycle import valid_token
-from shoal.core.tokens.needs import Need, Refused
+from shoal.core.tokens.missing_rights import Need, Refused
 from shoal.core.tokens.scope import Owned, OwnedSpec, TokenScope, container_of, image_name, image_references
 from shoal.core.tokens.volumes import mount_needs, new_volume_needs
 from shoal.language.stack_labels import NAMESPACE_LABEL

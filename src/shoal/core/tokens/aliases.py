@@ -8,7 +8,7 @@ from shoal.core.networks.aliases import aliases_of, has_name, is_attached
 from shoal.core.routes.references import served_routing
 from shoal.core.routes.view import RouteView
 from shoal.core.services.stack import stack_of
-from shoal.core.tokens.needs import Need
+from shoal.core.tokens.missing_rights import Need
 from shoal.core.tokens.scope import TokenScope
 from shoal.language.stack_labels import is_short_name
 from shoal.model.objects import Network, Service

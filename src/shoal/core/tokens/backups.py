@@ -4,12 +4,18 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from shoal.core.backups.retention import counts_snapshots, earlier_retention, is_shorter, retention_of, retention_text
-from shoal.core.backups.subjects import Subject, subjects
 from shoal.core.cluster.recovery import holds_backups
+from shoal.core.data.backups.retention import (
+    counts_snapshots,
+    earlier_retention,
+    is_shorter,
+    retention_of,
+    retention_text,
+)
+from shoal.core.data.backups.subjects import Subject, subjects
 from shoal.core.settings.service import BACKUP_KEEP, BACKUP_REPOSITORY, BACKUP_SCHEDULE
 from shoal.core.settings.swarm import BACKUP_ALL, SWARM_KEEP, SWARM_REPOSITORY
-from shoal.core.tokens.needs import Need, Refused
+from shoal.core.tokens.missing_rights import Need, Refused
 from shoal.core.tokens.scope import TokenScope
 from shoal.core.view import SwarmView
 from shoal.errors import NotFound

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 
+from shoal.core.data.volumes.homes import labelled_home, may_run_on
+from shoal.core.data.volumes.sharing import mounts_of
 from shoal.core.services.defaults import is_replicated, replicas_of
 from shoal.core.services.drivers import drivers_of, missing_driver
 from shoal.core.services.privileges import parse_privileges, powers_of
 from shoal.core.settings.service import DEVICES, HOME
 from shoal.core.settings.swarm import ALLOW
 from shoal.core.view import SwarmView
-from shoal.core.volumes.homes import labelled_home, may_run_on
-from shoal.core.volumes.sharing import mounts_of
 from shoal.language.device_names import GPU_CLASS
 from shoal.model.deployments import Remark
 from shoal.model.specs import ServiceSpec

@@ -16,10 +16,10 @@ from pathlib import Path
 
 from aiohttp import web
 
+from shoal.core.data.volumes.moves.placement import arriving_services
 from shoal.core.dispatch.prefetch import upcoming_service
 from shoal.core.images.lending import names_needed, nodes_to_ask, requested_name
 from shoal.core.images.shared import digests_for, find_images, holders, known_images
-from shoal.core.volumes.moves.placement import arriving_services
 from shoal.engine.images.formats import OCI_MANIFEST, Blob, Manifest, parse_manifest, sha256
 from shoal.engine.protocol import Images
 from shoal.errors import NotFound, ShoalError, Unavailable

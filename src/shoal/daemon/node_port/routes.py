@@ -6,13 +6,13 @@ from functools import partial
 
 from aiohttp import web
 
+from shoal.core.data.volumes.kept_from_pruning import needed_volumes
 from shoal.core.dispatch.session_pace import check_period_seconds
-from shoal.core.volumes.needs import needed_volumes
 from shoal.daemon.node_port.image_registry import BLOB_PATH, MANIFEST_PATH, ImageRegistry
 from shoal.errors import Conflict, Forbidden, Unauthenticated, Unavailable
 from shoal.lib.addresses import without_mapping
+from shoal.manager.group.former_address import HELLO_PATH
 from shoal.manager.group.raft_transport import RAFT_PATH, SNAPSHOT_PATH
-from shoal.manager.group.twins import HELLO_PATH
 from shoal.manager.manager import HEALTH_PATH, RELAY_PATH, Manager
 from shoal.manager.sessions.session import max_silence_seconds
 from shoal.model.node_port import (

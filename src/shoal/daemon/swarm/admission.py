@@ -14,8 +14,8 @@ from shoal.core.cluster.clones import RESTART_SECONDS
 from shoal.errors import ShoalError, Unavailable
 from shoal.lib.files import write_atomically
 from shoal.lib.threads import write_in_thread
+from shoal.manager.group.former_address import has_twin
 from shoal.manager.group.raft_transport import is_refused
-from shoal.manager.group.twins import has_twin
 from shoal.rpc.dialer import Dialer
 
 _log = structlog.get_logger(__name__)

@@ -17,7 +17,7 @@ from itertools import chain
 import msgspec
 from cryptography.hazmat.primitives.kdf.scrypt import Scrypt
 
-from shoal.core.backups.variables import BYTE_ORDER_MARK, spellings
+from shoal.core.data.backups.variables import BYTE_ORDER_MARK, spellings
 from shoal.errors import InvalidArgument, Unauthenticated
 from shoal.model.base import Struct
 from shoal.raft.sealing import DecryptionFailed, Sealer

@@ -31,7 +31,7 @@ from shoal.engine.protocol import PullProgress, RegistryCredentials
 from shoal.errors import ShoalError
 from shoal.lib.clock import Clock
 from shoal.lib.disk.trees import size_of_tree
-from shoal.manager.outside import Outside
+from shoal.manager.external_calls import ExternalCalls
 from shoal.model.containers.container import HealthStatus, RunStatus
 from shoal.network.kernel.floating_address import KernelAddresses
 from shoal.network.node import NodeNetwork
@@ -52,7 +52,7 @@ class NodeMonitoring:
         self._engine = engine
         self._data_root = settings.data_root
         self.leader = LeaderLink()
-        self.outside = Outside(registry=TagLookup(engine.local_images.registries), disk_fault=lambda: disks.fault)
+        self.outside = ExternalCalls(registry=TagLookup(engine.local_images.registries), disk_fault=lambda: disks.fault)
         self._collector = ImageCollector(
             TaskImages(engine.local_images), lambda name: engine.images.get(name).id, clock, collection_policy(settings)
         )

@@ -9,7 +9,7 @@ import msgspec
 import structlog
 
 from shoal.ca.root import Subject, make_request
-from shoal.core.backups.recovery import plan_recovery
+from shoal.core.data.backups.recovery import plan_recovery
 from shoal.daemon.host.layout import Layout, SwarmMembership
 from shoal.daemon.swarm.backup import BackupHead, OpenedBackup, in_thread, open_as_written_down, seal
 from shoal.daemon.swarm.credentials import Credentials

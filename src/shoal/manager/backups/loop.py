@@ -11,10 +11,11 @@ from typing import NamedTuple
 
 import structlog
 
-from shoal.core.backups import schedule
-from shoal.core.backups.known_repositories import address_key
-from shoal.core.backups.origins import saving_id
-from shoal.core.backups.readiness import (
+from shoal.core.confinement import Confinement
+from shoal.core.data.backups import schedule
+from shoal.core.data.backups.known_repositories import address_key
+from shoal.core.data.backups.origins import saving_id
+from shoal.core.data.backups.readiness import (
     Readiness,
     omissions_text,
     pausing_for_backup,
@@ -22,10 +23,9 @@ from shoal.core.backups.readiness import (
     stopping_for_backup,
     unsuitable_folders,
 )
-from shoal.core.backups.repository import password_warning
-from shoal.core.backups.retention import former_names, options_to_forget
-from shoal.core.backups.subjects import Subject, find_repository, subjects
-from shoal.core.confinement import Confinement
+from shoal.core.data.backups.repository import password_warning
+from shoal.core.data.backups.retention import former_names, options_to_forget
+from shoal.core.data.backups.subjects import Subject, find_repository, subjects
 from shoal.core.settings.service import BACKUP_REPOSITORY
 from shoal.errors import Conflict, OutOfSequence, ShoalError
 from shoal.lib.locks import NamedLocks

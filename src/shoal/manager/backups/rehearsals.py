@@ -7,11 +7,11 @@ from collections.abc import Sequence
 
 import structlog
 
-from shoal.core.backups import rehearsals
-from shoal.core.backups.origins import in_order_of_saving, saving_id
-from shoal.core.backups.settings import CHECK_FILES
-from shoal.core.backups.subjects import find_repository
-from shoal.core.volumes.homes import Homes
+from shoal.core.data.backups import rehearsals
+from shoal.core.data.backups.origins import in_order_of_saving, saving_id
+from shoal.core.data.backups.settings import CHECK_FILES
+from shoal.core.data.backups.subjects import find_repository
+from shoal.core.data.volumes.homes import Homes
 from shoal.errors import Conflict, ShoalError
 from shoal.lib.locks import NamedLocks
 from shoal.manager.backups.repositories import Repositories

@@ -7,8 +7,8 @@ import contextlib
 from collections import Counter
 from collections.abc import AsyncIterator
 
-from shoal.core.backups import known_repositories as known
 from shoal.core.cluster.feature_levels import has_level
+from shoal.core.data.backups import known_repositories as known
 from shoal.errors import Conflict, NotFound
 from shoal.lib.locks import NamedLocks
 from shoal.manager.backups.results import store_result

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import shlex
 
-from shoal.core.backups import rehearsals, schedule
-from shoal.core.backups.inventory import check_can_be_saved
-from shoal.core.backups.subjects import Subject, subjects, subjects_named
 from shoal.core.cluster.recovery import RECOVERY_KEY, recovery_of
+from shoal.core.data.backups import rehearsals, schedule
+from shoal.core.data.backups.inventory import check_can_be_saved
+from shoal.core.data.backups.subjects import Subject, subjects, subjects_named
+from shoal.core.data.volumes.homes import Homes
+from shoal.core.data.volumes.moves.obstacles import rival
 from shoal.core.tokens.backups import subjects_for_token
 from shoal.core.tokens.scope import scope_of_actor
-from shoal.core.volumes.homes import Homes
-from shoal.core.volumes.moves.obstacles import rival
 from shoal.errors import Conflict, InvalidArgument, NotFound
 from shoal.manager.lookup import find_node
 from shoal.manager.volumes.requests import cancel_move

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from typing import TypeVar
 
-from shoal.core.volumes.changes import LABELS, requested_volumes, volume_conflicts, volume_patterns
+from shoal.core.data.volumes.changes import LABELS, requested_volumes, volume_conflicts, volume_patterns
 from shoal.errors import InvalidArgument, ShoalError
 from shoal.lib.supervise import gather
 from shoal.manager.sessions.remote_containers import RemoteContainers

@@ -11,8 +11,10 @@ from typing import TypeVar
 
 import structlog
 
-from shoal.core.backups.subjects import check_swarm_backups
 from shoal.core.cluster.feature_levels import check_may_manage, check_swarm_has_level, check_swarm_settings
+from shoal.core.data.backups.subjects import check_swarm_backups
+from shoal.core.data.volumes.reused_data import returning_data
+from shoal.core.data.volumes.writers import as_deployed
 from shoal.core.deployments.one_off import next_release_spec, one_off_spec, origin_in_stack
 from shoal.core.migrate.adoption import plan_adoption
 from shoal.core.networks.aliases import plan_late_aliases
@@ -23,8 +25,6 @@ from shoal.core.services.names import RANDOM_BYTES_NEEDED, make_service_name
 from shoal.core.validation.node import prepare_node
 from shoal.core.validation.service import prepare_service
 from shoal.core.validation.swarm import prepare_cluster
-from shoal.core.volumes.returning import returning_data
-from shoal.core.volumes.writers import as_deployed
 from shoal.errors import InvalidArgument, OutOfSequence
 from shoal.lib.clock import Clock
 from shoal.lib.ids import Ids

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from shoal.core.data.volumes.reused_data import returning_data
 from shoal.core.orchestrate.phase import FINISHED, is_rollback, is_unfinished, phase_of
 from shoal.core.orchestrate.slots import is_dirty
 from shoal.core.orchestrate.update_context import RollbackTarget
 from shoal.core.services.defaults import is_job
 from shoal.core.services.scheduled_runs import has_scheduled_runs
-from shoal.core.volumes.returning import returning_data
 from shoal.errors import InvalidArgument, ShoalError
 from shoal.manager.control.service_plans import (
     as_restored,

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from shoal.core.allocate.plan import Claims
 from shoal.core.allocate.ports import complete
-from shoal.core.backups.anonymous_data import abandoned_data
-from shoal.core.backups.coverage import ended_backups
-from shoal.core.backups.subjects import check_service_backups
+from shoal.core.data.backups.anonymous_data import abandoned_data
+from shoal.core.data.backups.coverage import ended_backups
+from shoal.core.data.backups.subjects import check_service_backups
+from shoal.core.data.volumes.changes import ignored_volume_options
 from shoal.core.images.auto_update import check_following
 from shoal.core.images.pins import pins_of, with_pins
 from shoal.core.networks.kinds import NO_DRIVER, PREDEFINED, driver_of
@@ -32,7 +33,6 @@ from shoal.core.services.privileges import check_allowed, parse_allowed, parse_p
 from shoal.core.settings.service import AUTOSCALE, SERVICE, is_routed
 from shoal.core.tasks.container_config import check_placeholders
 from shoal.core.validation.service import check_replicas, prepare_service
-from shoal.core.volumes.changes import ignored_volume_options
 from shoal.errors import InvalidArgument, Unimplemented
 from shoal.manager.control.runnable import check_runnable
 from shoal.manager.control.service_images import (

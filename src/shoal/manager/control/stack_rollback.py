@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from shoal.core.data.volumes.reused_data import returning_data
+from shoal.core.data.volumes.writers import as_deployed
 from shoal.core.deployments import history
 from shoal.core.networks.aliases import plan_late_aliases
 from shoal.core.routes.admission import without_withdrawn_routes
@@ -11,8 +13,6 @@ from shoal.core.scaling.specs import first_scaling
 from shoal.core.services.defaults import is_job, restart_policy
 from shoal.core.services.scheduled_runs import has_scheduled_runs, leaves_run_alone, without_run
 from shoal.core.settings.service import DEPENDS_ON
-from shoal.core.volumes.returning import returning_data
-from shoal.core.volumes.writers import as_deployed
 from shoal.errors import InvalidArgument
 from shoal.language.file_archive import PROJECT_FILE_LABEL
 from shoal.language.stack_labels import NAMESPACE_LABEL

@@ -19,7 +19,7 @@ from shoal.lib.addresses import EVERYWHERE, host_of
 from shoal.lib.backoff import Backoff
 from shoal.lib.supervise import cancel_and_wait
 from shoal.lib.threads import CONSENSUS_THREADS
-from shoal.manager.group.twins import has_twin
+from shoal.manager.group.former_address import has_twin
 from shoal.model.base import replace
 from shoal.model.node_port import Identity, MemberHello
 from shoal.raft.core.messages import Message

@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from shoal.core.confinement import may_hold
+from shoal.core.data.members.homes import awaits_heir, plan_homes
 from shoal.core.members.primary import choose_primary
-from shoal.core.members.quorum import awaits_heir, has_members, plan_homes
+from shoal.core.members.quorum import has_members
 from shoal.core.settings.service import PRIMARY
 from shoal.manager.reconciler import Reconciler, ReconcileResult, each_key
 from shoal.manager.volumes.work import DataWork

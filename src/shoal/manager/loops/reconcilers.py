@@ -18,6 +18,11 @@ from shoal.core.allocate.plan import (
 )
 from shoal.core.cluster.shutdown import shutdown_stage
 from shoal.core.confinement import Confinement, may_hold
+from shoal.core.data.volumes.homes import Homes
+from shoal.core.data.volumes.kept_from_pruning import awaits_inheritance
+from shoal.core.data.volumes.moves.placement import lingering_nodes
+from shoal.core.data.volumes.ordering import has_ordered_slots
+from shoal.core.data.volumes.records import missing_records, plan_records
 from shoal.core.dispatch.ingress import awaits_health
 from shoal.core.floating_address.job import on_holder
 from shoal.core.images.pins import with_known_images
@@ -39,15 +44,10 @@ from shoal.core.schedule.crowding import find_crowded_out
 from shoal.core.schedule.dependencies import health_wait, what_is_waited_for
 from shoal.core.schedule.handover import Handover, plan_handover
 from shoal.core.schedule.homing import Homing
-from shoal.core.schedule.instead import fits_instead, plan_takeovers
 from shoal.core.schedule.plan import ends_of_waits_ns, hold_back, plan_placement
+from shoal.core.schedule.predecessor_capacity import fits_instead, plan_takeovers
 from shoal.core.services.data_sources import keeps_data
 from shoal.core.services.defaults import is_job, is_replicated, task_history_limit
-from shoal.core.volumes.homes import Homes
-from shoal.core.volumes.moves.placement import lingering_nodes
-from shoal.core.volumes.needs import awaits_inheritance
-from shoal.core.volumes.ordering import has_ordered_slots
-from shoal.core.volumes.records import missing_records, plan_records
 from shoal.lib.clock import Clock
 from shoal.lib.units import SECOND_NS
 from shoal.manager.control.rollback_target import rollback_target

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from shoal.core.copies.node_lists import with_volumes
-from shoal.core.volumes.records import plan_stamps
+from shoal.core.data.copies.node_lists import with_volumes
+from shoal.core.data.volumes.records import plan_stamps
 from shoal.errors import OutOfSequence
 from shoal.model.actions import Action, PatchNode, PatchTask, Replace
 from shoal.model.base import replace

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import AsyncGenerator
 
-from shoal.core.backups.imports import new_import, present_node
-from shoal.core.backups.readiness import longest_stop_ns, stopping_writers
-from shoal.core.backups.restores import known_spelling
+from shoal.core.data.backups.imports import new_import, present_node
+from shoal.core.data.backups.readiness import longest_stop_ns, stopping_writers
+from shoal.core.data.backups.restores import known_spelling
+from shoal.core.data.volumes.moves.groups import tasks_using
+from shoal.core.data.volumes.moves.requests import beginning, refuse_rival
 from shoal.core.members.quorum import reason_to_keep_any
-from shoal.core.volumes.moves.groups import tasks_using
-from shoal.core.volumes.moves.requests import beginning, refuse_rival
 from shoal.errors import Conflict, NotFound, ShoalError, Unavailable
 from shoal.lib.units import SECOND_NS
 from shoal.manager.lookup import find_node

@@ -1,4 +1,4 @@
-"""The leader's loop for leases (rules: core/volumes/leases.py).
+"""The leader's loop for leases (rules: core/data/volumes/leases.py).
 
 A node counts a lease from before it answers the offer. Only then does the leader write an entry, which proves that no
 other has been elected yet. So every lease of an earlier leader began before this one started, and this one needs to
@@ -11,9 +11,9 @@ from collections.abc import Hashable
 from functools import partial
 
 from shoal.core.confinement import Confinement
+from shoal.core.data.volumes.leases import certain_end_ns, expiry, lease_holders, renewal_period_ns
 from shoal.core.settings.service import FAILOVER
 from shoal.core.tasks.reachability import is_down
-from shoal.core.volumes.leases import certain_end_ns, expiry, lease_holders, renewal_period_ns
 from shoal.errors import ShoalError
 from shoal.lib.units import SECOND_NS
 from shoal.manager.background_work import BackgroundWork, Work

@@ -8,15 +8,15 @@ from collections.abc import Callable, Sequence
 
 import structlog
 
-from shoal.core.backups.loading import after_load
-from shoal.core.backups.subjects import find_repository
+from shoal.core.data.backups.loading import after_load
+from shoal.core.data.backups.subjects import find_repository
+from shoal.core.data.volumes.moves import steps
+from shoal.core.data.volumes.moves.groups import has_volume, tasks_using
+from shoal.core.data.volumes.moves.obstacles import late_obstacle, reason_to_wait
 from shoal.core.members.quorum import reason_to_keep_any
 from shoal.core.orchestrate.restart import STUCK_STOP_NS
 from shoal.core.services.data_sources import is_folder
 from shoal.core.services.update_order import stop_duration_ns
-from shoal.core.volumes.moves import steps
-from shoal.core.volumes.moves.groups import has_volume, tasks_using
-from shoal.core.volumes.moves.obstacles import late_obstacle, reason_to_wait
 from shoal.errors import Conflict, NotLeader, OutOfSequence, ShoalError, Unavailable
 from shoal.lib.backoff import Backoff
 from shoal.lib.units import SECOND_NS

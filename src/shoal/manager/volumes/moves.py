@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Hashable
 
 from shoal.core.confinement import Confinement
-from shoal.core.volumes.moves.drain import plan_drains
-from shoal.core.volumes.moves.steps import failing, lost_node
+from shoal.core.data.volumes.moves.drain import plan_drains
+from shoal.core.data.volumes.moves.steps import failing, lost_node
 from shoal.lib.units import SECOND_NS
 from shoal.manager.background_work import BackgroundWork, Work
 from shoal.manager.reconciler import Reconciler, ReconcileResult, all_at_once

@@ -5,17 +5,17 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Sequence
 
-from shoal.core.backups import restores
-from shoal.core.backups.inventory import ANONYMOUS, inventory
-from shoal.core.backups.loading import loader_of, saved_and_restored_names
-from shoal.core.backups.origins import in_order_of_saving, saving_id
-from shoal.core.backups.subjects import find_repository, repository_for
-from shoal.core.backups.volume_listing import ListedVolume, list_data, list_volumes
-from shoal.core.volumes.damage import plan_acceptance
-from shoal.core.volumes.moves import requests, steps
-from shoal.core.volumes.moves.drain import failed_drains
-from shoal.core.volumes.moves.groups import holders
-from shoal.core.volumes.moves.obstacles import node_obstacle, rival
+from shoal.core.data.backups import restores
+from shoal.core.data.backups.inventory import ANONYMOUS, inventory
+from shoal.core.data.backups.loading import loader_of, saved_and_restored_names
+from shoal.core.data.backups.origins import in_order_of_saving, saving_id
+from shoal.core.data.backups.subjects import find_repository, repository_for
+from shoal.core.data.backups.volume_listing import ListedVolume, list_data, list_volumes
+from shoal.core.data.volumes.damage import plan_acceptance
+from shoal.core.data.volumes.moves import requests, steps
+from shoal.core.data.volumes.moves.drain import failed_drains
+from shoal.core.data.volumes.moves.groups import holders
+from shoal.core.data.volumes.moves.obstacles import node_obstacle, rival
 from shoal.errors import Conflict, NotFound, ShoalError
 from shoal.lib.supervise import gather
 from shoal.manager.lookup import find_node

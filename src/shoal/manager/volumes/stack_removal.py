@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from shoal.core.copies.catalog import Catalog
+from shoal.core.data.copies.catalog import Catalog
+from shoal.core.data.volumes.stack_removal import StackVolume, stack_volumes
 from shoal.core.deployments.history import has_services
-from shoal.core.tokens.needs import Need, Refused
+from shoal.core.tokens.missing_rights import Need, Refused
 from shoal.core.tokens.scope import scope_of_actor
-from shoal.core.volumes.stack_removal import StackVolume, stack_volumes
 from shoal.errors import Conflict
 from shoal.manager.control.node_questions import request_volumes
 from shoal.manager.sessions.remote_containers import RemoteContainers

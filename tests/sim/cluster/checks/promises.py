@@ -9,8 +9,8 @@ from dataclasses import dataclass, field
 import msgspec
 
 from shoal.api.views.task import TaskViews
+from shoal.core.data.volumes.findings import data_findings
 from shoal.core.services.defaults import restart_policy
-from shoal.core.volumes.findings import data_findings
 from shoal.lib.units import parse_duration_ns
 from shoal.model.actions import LogEntry
 from shoal.model.objects import Node, Secret, Service, Task

@@ -11,9 +11,9 @@ from shoal.core.bootstrap import first_actions
 from shoal.errors import NotLeader, ShoalError, Unavailable
 from shoal.manager.control.attachments import AttachmentControl
 from shoal.manager.control.requests import Control
+from shoal.manager.external_calls import ExternalCalls
 from shoal.manager.group.root_change import Signer
 from shoal.manager.leader import Leader
-from shoal.manager.outside import Outside
 from shoal.model.actions import Action, Create, PatchNode
 from shoal.model.node_port import Identity, JoinTokens
 from shoal.model.objects import ManagerStatus, Node, RootCA
@@ -158,7 +158,7 @@ class Leadership:
         self.loop, self.judge = network.loop, judge
         self._network, self._hosts, self._chance = network, hosts, chance
         self.commit_seconds = 0.002
-        self.outside: Outside | None = None
+        self.outside: ExternalCalls | None = None
         self.term: Term | None = None
         self.successor: Host | None = None
 

@@ -5,8 +5,8 @@ import json
 import pytest
 
 from shoal.compose.stack import _IPAM_KEYS, _KEYS, _POOL_KEYS
+from shoal.core.data.volumes.changes import requested_volumes
 from shoal.core.networks.kinds import MTU_OPTION, VNI_OPTION
-from shoal.core.volumes.changes import requested_volumes
 from shoal.model.actions import Replace
 from shoal.model.base import replace
 from shoal.model.containers.volume import Volume

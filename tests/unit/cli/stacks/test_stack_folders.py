@@ -2,8 +2,8 @@
 
 import pytest
 
-from shoal.core.volumes.relative_folders import plan_folder_record
-from shoal.core.volumes.sharing import mounts_of
+from shoal.core.data.volumes.relative_folders import plan_folder_record
+from shoal.core.data.volumes.sharing import mounts_of
 from shoal.errors import Unavailable
 from shoal.model.actions import PatchTask, Replace
 from shoal.model.base import replace

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from shoal.core.containers.volume import check_volume, mount_command, server_of, users_of
-from shoal.core.volumes.changes import ignored_volume_options
+from shoal.core.data.volumes.changes import ignored_volume_options
 from shoal.errors import InvalidArgument, ShoalError, Unimplemented
 from shoal.model.containers.container import ContainerConfig
 from shoal.model.containers.spec import Mount

@@ -5,13 +5,13 @@ from __future__ import annotations
 import pytest
 
 from shoal.api.views.task import shown_texts
-from shoal.core.copies.node_lists import with_volumes
+from shoal.core.data.copies.node_lists import with_volumes
+from shoal.core.data.volumes.findings import data_findings
 from shoal.core.services.data_sources import reported_volumes, sources_of
 from shoal.core.services.earlier_versions import check_managers_know
 from shoal.core.services.stateful import overlap_warning
 from shoal.core.status.checks import as_check
 from shoal.core.validation.swarm import prepare_cluster
-from shoal.core.volumes.findings import data_findings
 from shoal.errors import InvalidArgument
 from shoal.model.actions import PatchNode, PatchTask, Remove, Replace
 from shoal.model.base import replace

@@ -6,15 +6,15 @@ from collections import Counter
 
 import pytest
 
+from shoal.core.data.volumes.findings import data_findings
 from shoal.core.orchestrate.rebalance import unmet_requirements
 from shoal.core.placement.nodes import NodeInfo
 from shoal.core.placement.place import explain, label_of, place
 from shoal.core.placement.resources import HostRequirements, needs_of
-from shoal.core.schedule.instead import fits_instead
+from shoal.core.schedule.predecessor_capacity import fits_instead
 from shoal.core.services.data_sources import sources_of
 from shoal.core.services.drivers import has_drivers
 from shoal.core.services.stateful import DATA_FAILOVER_DELAY_NS, failover_delay_ns, is_stateful_by_default
-from shoal.core.volumes.findings import data_findings
 from shoal.model.actions import PatchTask, Remove
 from shoal.model.base import replace
 from shoal.model.objects import Cluster, ContainerStatus, Plugin, TaskStatus

@@ -2,7 +2,7 @@
 
 import pytest
 
-from shoal.core.backups.schedule import plan_backups
+from shoal.core.data.backups.schedule import plan_backups
 from shoal.lib.units import SECOND_NS
 from shoal.manager.loops.cron import plan_runs
 from shoal.model.backups import BACKUPS

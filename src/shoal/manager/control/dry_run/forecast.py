@@ -102,7 +102,7 @@ def _unchanged(view: View, request: DeploymentRequest, forecasts: list[ServiceFo
         and not _awaits_write(view, service)
         and request.registry_auths.get(name) in (None, auth_of(service.spec))
     }
-    # services may share a volume if one deployment writes them all (core/volumes/writers.py)
+    # services may share a volume if one deployment writes them all (core/data/volumes/writers.py)
     changed = {source for spec in request.services if spec.name not in idle for source in written_mounts(spec, "", 1)}
     return tuple(
         spec.name for spec in request.services if spec.name in idle and changed.isdisjoint(written_mounts(spec, "", 1))

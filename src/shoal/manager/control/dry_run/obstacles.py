@@ -4,6 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 
+from shoal.core.data.volumes.changes import replaced_volumes, volume_conflicts
+from shoal.core.data.volumes.folders import Folders, PathSurvey, ServiceFolders
+from shoal.core.data.volumes.sharing import bound_paths
+from shoal.core.data.volumes.writers import second_writers
 from shoal.core.deployments.hidden_sites import proxy_remarks
 from shoal.core.networks.changes import Difference, network_changes
 from shoal.core.networks.encryption import with_encryption
@@ -25,10 +29,6 @@ from shoal.core.validation.obstacles import (
     wanted_devices,
 )
 from shoal.core.validation.service import check_replicas, prepare_service
-from shoal.core.volumes.changes import replaced_volumes, volume_conflicts
-from shoal.core.volumes.folders import Folders, PathSurvey, ServiceFolders
-from shoal.core.volumes.sharing import bound_paths
-from shoal.core.volumes.writers import second_writers
 from shoal.errors import ShoalError
 from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.lib.threads import PLANNING_THREADS

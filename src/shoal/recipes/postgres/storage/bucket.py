@@ -35,7 +35,7 @@ _NEEDED = ("RESTIC_REPOSITORY", "RESTIC_PASSWORD", "AWS_ACCESS_KEY_ID", "AWS_SEC
 
 
 def read_secret(content: bytes) -> dict[str, str]:
-    """Read it like `core/backups/variables.py`, which the image doesn't have."""
+    """Read it like `core/data/backups/variables.py`, which the image doesn't have."""
     is_utf16 = content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
     values = {}
     for line in re.split(r"[\r\n]+", content.decode("utf-16" if is_utf16 else "utf-8-sig", errors="replace")):

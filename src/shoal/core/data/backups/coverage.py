@@ -1,0 +1,117 @@
+"""Notices that the backups of data end while it still exists, whichever client, rollback or removal has caused that."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Collection, Iterable, Iterator
+
+from shoal.core.data.backups.retention import retention_warnings
+from shoal.core.data.backups.subjects import SWARM, Subject, subjects, subjects_of
+from shoal.core.data.copies.catalog import Catalog
+from shoal.core.orchestrate.plan import Plan
+from shoal.core.services.data_sources import is_volume_name, sources_of
+from shoal.core.view import SwarmView
+from shoal.model.backups import COVERAGES, Coverage, Protection
+from shoal.model.base import replace
+from shoal.model.objects import Service
+from shoal.model.status.finding import Finding
+from shoal.model.status.kinds import BACKUP_ENDED
+from shoal.model.volumes.records import CopyState
+
+
+def plan_coverage(
+    plan: Plan, view: SwarmView, backed_up: Iterable[Subject], left_out: Collection[str], now_ns: int
+) -> None:
+    """Record how all data is protected, and forget the data that is gone. `left_out`: names of services to skip."""
+    stored, present = COVERAGES.all(view), _coverage_by(backed_up)
+    for name in sorted(stored.keys() | present.keys()):
+        before = stored.get(name) or present[name]
+        if before.service_name in left_out:
+            continue
+        after = present.get(name) or replace(before, current=Protection.NONE)
+        dropped_at_ns = now_ns if after.current < before.current else before.dropped_at_ns
+        after = replace(after, best=max(before.best, after.current), dropped_at_ns=dropped_at_ns)
+        if name not in present and not _may_exist(view, name, after):
+            plan.add(COVERAGES.remove(view, name), f"{name}: its data is gone")
+        elif after != stored.get(name):
+            plan.add(COVERAGES.put(view, name, after), f"{name}: its protection has changed")
+
+
+def coverage_findings(view: SwarmView) -> Iterator[Finding]:
+    """Yield a finding for all data that has less protection than it had."""
+    for name, coverage in sorted(COVERAGES.all(view).items()):
+        if coverage.current < coverage.best and _may_exist(view, name, coverage):
+            what = "the swarm's state" if name == SWARM else f"{name} of service {coverage.service_name}"
+            yield Finding(
+                kind=BACKUP_ENDED,
+                subject_id=name,
+                subject=_subject(name),
+                since_ns=coverage.dropped_at_ns,
+                # a stack may be removed and deployed again
+                may_pass=True,
+                occurrence=coverage.dropped_at_ns,
+                text=f"{what} {_loss_text(coverage.current)}",
+                remedy=_remedy(name),
+                over_text=f"{what} is backed up again, or was removed",
+                services=() if name == SWARM else (coverage.service_name,),
+            )
+
+
+def ended_backups(view: SwarmView, before: Service | None, after: Service) -> list[str]:
+    """Return a warning for all data that has less protection after an update, or with a new service, than it had."""
+    return _coverage_warnings(view, before, after) + retention_warnings(view, before, after)
+
+
+def _coverage_warnings(view: SwarmView, before: Service | None, after: Service) -> list[str]:
+    if before is not None:
+        earlier = _coverage_by(subjects_of(view, before))
+    else:
+        names = (each.name for each in sources_of(after.spec, after.id, 1))
+        earlier = {
+            name: found for name in names if (found := COVERAGES.get(view, name)) and _may_exist(view, name, found)
+        }
+    own = _coverage_by(subjects_of(view, after)) if earlier else {}
+    # other services can only add protection, so they are only asked if this one gives less
+    if all(name in own and own[name].current >= coverage.best for name, coverage in earlier.items()):
+        return []
+    others = (each for each in subjects(view) if each.name != after.spec.name)
+    left = {name: each.current for name, each in _coverage_by([*others, *subjects_of(view, after)]).items()}
+    return [
+        f"service {after.spec.name}: {name} {_loss_text(current)}; {_remedy(name)}"
+        for name, coverage in earlier.items()
+        if (current := left.get(name, Protection.NONE)) < coverage.best
+    ]
+
+
+def _coverage_by(backed_up: Iterable[Subject]) -> dict[str, Coverage]:
+    found = {}
+    # of services that share a volume, the best counts
+    for subject in sorted(backed_up, key=lambda each: (each.settings.schedule is not None, each.name)):
+        level = Protection.BY_HAND if subject.settings.schedule is None else Protection.SCHEDULED
+        for name in subject.volumes or subject.names:
+            is_volume = bool(subject.volumes) and is_volume_name(name)
+            found[name] = Coverage(service_name=subject.name, current=level, best=level, is_volume=is_volume)
+    return found
+
+
+def _may_exist(view: SwarmView, name: str, coverage: Coverage) -> bool:
+    if coverage.is_volume:
+        is_listed = any(name in (node.volumes or ()) for node in view.nodes())
+        return is_listed or any(copy.state != CopyState.LOST for copy in Catalog(view).copies(name))
+    # a dump of a service without volumes has the name of that service
+    return name == SWARM or name != coverage.service_name or view.service_named(name) is not None
+
+
+def _subject(name: str) -> str:
+    return "swarm" if name == SWARM else name
+
+
+def _loss_text(current: Protection) -> str:
+    return "is no longer backed up" + (" on a schedule" if current == Protection.BY_HAND else "")
+
+
+def _remedy(name: str) -> str:
+    return (
+        "set the labels shoal.backup.* again (for a stack, in its file), or confirm it with "
+        f"`shoal finding accept {BACKUP_ENDED} {shlex.quote(_subject(name))}`"
+    )

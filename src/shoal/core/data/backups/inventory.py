@@ -1,0 +1,188 @@
+"""Accounts for everything that services write to: where it is, and whether a backup has it."""
+
+from __future__ import annotations
+
+import zlib
+from collections.abc import Iterator
+
+from shoal.core.data.backups.anonymous_data import NAMING
+from shoal.core.data.backups.external import saved_times
+from shoal.core.data.backups.subjects import Subject, is_skipped, subjects
+from shoal.core.data.volumes.homes import Homes
+from shoal.core.data.volumes.moves.groups import may_be_running
+from shoal.core.services.data_sources import (
+    has_slots,
+    is_folder,
+    is_of_node,
+    is_part_of,
+    planned_slots,
+    writable_sources,
+)
+from shoal.core.services.defaults import is_job, is_replicated
+from shoal.core.settings.service import BACKUP_SKIP, FAILOVER
+from shoal.core.tasks.data_texts import source_text
+from shoal.core.view import SwarmView
+from shoal.errors import NotFound
+from shoal.model.backups import BACKUPS, DUMP, BackupState, slot_key
+from shoal.model.base import Struct, replace
+from shoal.model.containers.spec import Mount
+from shoal.model.objects import Service, node_name
+from shoal.model.status.finding import RISK, Finding
+from shoal.model.status.kinds import UNPROTECTED
+
+VOLUME, FOLDER, ANONYMOUS, REMOTE = "volume", "folder", "anonymous", "remote"
+# why data has no backup
+OPTED_OUT = "opted out"
+NO_BACKUP = "no backup is set up"
+NOT_YET = "no backup has run yet"
+LEFT_OUT = "not in the last backup"
+ONLY_DUMP = "only a dump is saved"
+UNNAMED = "lost with its task"
+NOT_REPLICATED = "of a job or global service"
+NOT_PORTABLE = "not a plain volume or folder"
+_REMEDIES = {
+    NO_BACKUP: "shoal swarm update --backup-repository SECRET --backup-all",
+    LEFT_OUT: "run shoal volume backup, which saves it or says why not",
+    ONLY_DUMP: "back up the files instead, unless the dump has this data",
+    UNNAMED: NAMING,
+    NOT_REPLICATED: "mount it in a replicated service that is backed up",
+    NOT_PORTABLE: "mount a volume without options or a folder instead, or back it up by other means",
+}
+
+
+class DataItem(Struct):
+    """What one service writes to on one node. `node_id` is empty if it is on none, or on remote storage.
+
+    `gap`: why no backup has it; empty if one does.
+    """
+
+    service: Service
+    slot: int
+    kind: str
+    name: str
+    target: str
+    node_id: str
+    gap: str = ""
+    saved_at_ns: int = 0
+    proven_at_ns: int = 0
+
+
+def inventory(view: SwarmView) -> list[DataItem]:
+    """Return the data of all services, whether they run or not."""
+    homes, backed_up = Homes(view), {each.key: each for each in subjects(view)}
+    savers: dict[str, list[tuple[str, Subject]]] = {}
+    for subject in backed_up.values():
+        service_id = subject.service.id if subject.service is not None else ""
+        for name in subject.saved_volumes:
+            savers.setdefault(_place(homes, service_id, subject.name, subject.slot, name), []).append((name, subject))
+    found, external = {}, {service.id: until_ns for service, until_ns in saved_times(view)}
+    for service in view.services():
+        for item in (*_mounted(view, homes, service), *_anonymous(view, service)):
+            own = backed_up.get(slot_key(service.spec.name, item.slot))
+            has_dump = own is not None and bool(own.settings.command) and item.gap == NO_BACKUP
+            judged = replace(item, gap=ONLY_DUMP) if has_dump else item
+            if (until_ns := external.get(service.id)) is not None:
+                judged = replace(item, gap="" if until_ns else NOT_YET, saved_at_ns=until_ns)
+            found[service.id, item.name, item.node_id] = _with_backups(view, judged, savers.get(item.node_id, []))
+    return list(found.values())
+
+
+def unprotected_findings(view: SwarmView) -> Iterator[Finding]:
+    """Yield a risk for each service with data that no backup has. One that hasn't run yet reports that itself."""
+    by_service: dict[str, list[DataItem]] = {}
+    # data that several services write to is reported for the first of them
+    writers: dict[tuple[str, str], list[str]] = {}
+    for item in sorted(inventory(view), key=lambda each: (each.gap == NOT_REPLICATED, each.service.spec.name)):
+        if item.gap in _REMEDIES and (item.node_id or item.kind == REMOTE):
+            if (item.name, item.node_id) not in writers:
+                by_service.setdefault(item.service.id, []).append(item)
+            writers.setdefault((item.name, item.node_id), []).append(item.service.spec.name)
+    for service_id, items in by_service.items():
+        name = items[0].service.spec.name
+        parts = ", ".join(sorted({f"{_item_text(each)} ({each.gap})" for each in items}))
+        remedies = "; ".join(dict.fromkeys(_REMEDIES[each.gap] for each in items))
+        yield Finding(
+            kind=UNPROTECTED,
+            subject_id=service_id,
+            subject=name,
+            severity=RISK,
+            since_ns=items[0].service.meta.created_at_ns,
+            # accepting it must not cover data that the service gets later
+            occurrence=zlib.crc32(parts.encode()),
+            text=f"data of {name} is not protected by a backup: {parts}",
+            remedy=f"{remedies}; if it needs no backup, list its mount point in the label {BACKUP_SKIP}",
+            services=tuple(dict.fromkeys(each for item in items for each in writers[item.name, item.node_id])),
+        )
+
+
+def check_can_be_saved(view: SwarmView, name: str) -> None:
+    """Raises NotFound with the remedy if a volume or folder is left out even by a service that has backups."""
+    gaps = {item.gap for item in inventory(view) if item.name == name}
+    if gaps and gaps <= {NOT_PORTABLE, NOT_REPLICATED, UNNAMED}:
+        raise NotFound(f"{source_text(name)} can't be backed up ({min(gaps)}): {_REMEDIES[min(gaps)]}")
+
+
+def _item_text(item: DataItem) -> str:
+    return f"anonymous volume at {item.target}" if item.kind == ANONYMOUS else source_text(item.name)
+
+
+def _mounted(view: SwarmView, homes: Homes, service: Service) -> Iterator[DataItem]:
+    spec = service.spec
+    if not any(writable_sources(spec, service.id, 1)):
+        return
+    slots = homes.slots_of(service.id)
+    for slot in sorted({*slots, *planned_slots(service)}):
+        ran_on = [task.node_id for task in slots.get(slot, ()) if task.node_id]
+        for source, mount in writable_sources(spec, service.id, slot):
+            is_remote = not is_of_node(mount) or (bool(FAILOVER.of(spec.labels)) and not source.is_plain)
+            kind = REMOTE if is_remote else FOLDER if is_folder(source.name) else VOLUME
+            gap = (
+                NOT_PORTABLE
+                if is_remote or not source.is_portable
+                else NO_BACKUP
+                if is_replicated(spec)
+                else NOT_REPLICATED
+            )
+            places = [_place(homes, service.id, spec.name, slot, source.name)] if has_slots(spec) else ran_on
+            for node_id in dict.fromkeys(places if places and not is_remote else [""]):
+                name = source.name.replace("{{.Node.ID}}", node_id)
+                name = name.replace("{{.Node.Hostname}}", node_name(view.node(node_id), node_id))
+                yield DataItem(
+                    service=service,
+                    slot=slot,
+                    kind=kind,
+                    name=name if node_id else source.name,
+                    target=mount.target,
+                    node_id=node_id,
+                    gap=OPTED_OUT if is_skipped(spec, mount) else gap,
+                )
+
+
+def _anonymous(view: SwarmView, service: Service) -> Iterator[DataItem]:
+    for task in view.tasks_of_service(service.id):
+        for target, name in task.status.anonymous_volumes.items() if may_be_running(task) else ():
+            if target in task.status.unused_volumes:
+                continue
+            # a job isn't expected to keep anything
+            gap = OPTED_OUT if is_skipped(service.spec, Mount(target=target)) or is_job(service.spec) else UNNAMED
+            yield DataItem(
+                service=service, slot=task.slot, kind=ANONYMOUS, name=name, target=target, node_id=task.node_id, gap=gap
+            )
+
+
+def _place(homes: Homes, service_id: str, service_name: str, slot: int, source: str) -> str:
+    """Return the node on which a slot has last had a source, even if it is gone there."""
+    copies = homes.copies(service_id, service_name, slot, source)
+    return copies[-1].node_id if copies else ""
+
+
+def _with_backups(view: SwarmView, item: DataItem, savers: list[tuple[str, Subject]]) -> DataItem:
+    """Add what the backups on an item's node say about it, whichever services they belong to."""
+    for name, subject in (each for each in savers if is_part_of(item.name, (each[0],))):
+        state = BACKUPS.get(view, subject.key) or BackupState(since_ns=0, last_due_ns=0)
+        if times_ns := [each.at_ns for each in state.snapshots if each.volume == name or each.kind == DUMP]:
+            proven_at_ns = max(item.proven_at_ns, state.proven_at_ns)
+            item = replace(item, gap="", saved_at_ns=max(item.saved_at_ns, *times_ns), proven_at_ns=proven_at_ns)
+        elif item.gap:
+            item = replace(item, gap=LEFT_OUT if state.snapshots else NOT_YET)
+    return item

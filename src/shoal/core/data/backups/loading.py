@@ -1,0 +1,40 @@
+"""Restores from a dump. Its node loads it into empty copies of all the slot's volumes, which then replace them."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+from shoal.core.data.backups.subjects import Subject, subjects
+from shoal.core.data.volumes.moves.groups import holders
+from shoal.core.services.data_sources import is_folder
+from shoal.core.tasks.reachability import is_down
+from shoal.core.view import SwarmView
+from shoal.errors import Conflict
+from shoal.model.base import replace
+from shoal.model.volumes.moves import Move
+
+
+def loader_of(view: SwarmView, volume: str, slots: Collection[tuple[str, int]] = ()) -> Subject | None:
+    """Return a slot whose command loads dumps into a volume, preferably one of `slots`."""
+    found = (each for each in subjects(view) if each.settings.load_command and volume in each.volumes)
+    return max(found, key=lambda each: (each.name, each.slot) in slots, default=None)
+
+
+def saved_and_restored_names(view: SwarmView, name: str) -> tuple[str, str]:
+    """Return the name of the snapshots, and what they replace. The dump of a folder has the name of its service."""
+    for each in subjects(view):
+        if each.settings.command and each.names == (each.name,) and each.volumes and name in (each.name, *each.volumes):
+            return each.name, name if is_folder(name) else each.volumes[0]
+    return name, name
+
+
+def after_load(view: SwarmView, move: Move, untouched: Collection[str]) -> Move:
+    """Leave out the volumes that have data of which the dump has none, such as uploads. Raises Conflict."""
+    snapshots = dict(move.snapshots)
+    for volume in untouched:
+        having = [node.id for node in holders(view, volume) if not is_down(node)]
+        if move.target_id in having or (is_folder(volume) and not having):
+            snapshots.pop(volume, None)
+        elif having:
+            raise Conflict(f"the dump has nothing of volume {volume}, which would be left behind: restore on its node")
+    return replace(move, volumes=tuple(sorted(snapshots)), snapshots=snapshots)

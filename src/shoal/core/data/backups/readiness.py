@@ -1,0 +1,154 @@
+"""Where the backup of a slot is made, whether it can begin, and which tasks it stops."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from shoal.core.cluster.feature_levels import has_level
+from shoal.core.data.backups.anonymous_data import NAMING, anonymous_targets
+from shoal.core.data.backups.losses import refuse_after_loss
+from shoal.core.data.backups.subjects import Subject
+from shoal.core.data.copies.damage import damage_obstacle
+from shoal.core.data.volumes.homes import Homes
+from shoal.core.data.volumes.moves.groups import current_node, data_of_task, tasks_using
+from shoal.core.data.volumes.moves.obstacles import node_obstacle, reason_to_wait, rival
+from shoal.core.data.volumes.moves.steps import replacing
+from shoal.core.members.quorum import has_members, interrupting, reason_to_keep_any
+from shoal.core.orchestrate.plan import NewId
+from shoal.core.services.data_sources import is_folder, is_part_of, overlap
+from shoal.core.services.update_order import stop_duration_ns
+from shoal.core.settings.service import BACKUP_SKIP
+from shoal.core.tasks.data_texts import source_text
+from shoal.core.tasks.reachability import is_down
+from shoal.core.tasks.waits import (
+    FOR_DAMAGED_DATA,
+    FOR_MISSING_DATA,
+    wait_of,
+)
+from shoal.core.view import SwarmView
+from shoal.errors import Conflict, OutOfSequence
+from shoal.model.actions import DATA_LEVEL, Action
+from shoal.model.backups import PAUSE, STOP, BackupState
+from shoal.model.base import Struct
+from shoal.model.objects import Service, Task
+from shoal.model.states import NodeState, TaskState
+from shoal.model.volumes.calls import FoldersFound, FoundFolder
+
+
+class Readiness(Struct):
+    """Either `waits_for`, or the node; for a dump also the task. `stop_ns`: how long its writers may take to stop."""
+
+    waits_for: str = ""
+    node_id: str = ""
+    task_id: str = ""
+    stop_ns: int = 0
+
+
+def readiness(view: SwarmView, subject: Subject, service: Service, state: BackupState) -> Readiness:
+    """Return where to back up a slot, or what to wait for. Raises Conflict if waiting wouldn't help."""
+    homes, settings, volumes = Homes(view), subject.settings, subject.volumes
+    tasks = homes.slots_of(service.id).get(subject.slot, [])
+    if rival(view, volumes, ()) is not None:
+        return Readiness(waits_for=f"volume {volumes[0]} is being moved or restored")
+    refuse_after_loss(homes, subject, state)
+    if blocked := [each for each in tasks if wait_of(each, *FOR_MISSING_DATA, *FOR_DAMAGED_DATA)]:
+        raise Conflict(f"its task {blocked[0].status.err}")
+    running = [task for task in tasks if task.is_wanted and task.status.state == TaskState.RUNNING]
+    if settings.command:
+        node_id = running[-1].node_id if running else ""
+    else:
+        node_id = current_node(homes, service.id, service.spec.name, subject.slot, volumes[0])
+    node = view.node(node_id)
+    if node is None:
+        return Readiness(waits_for="its task isn't running")
+    if obstacle := node_obstacle(node):
+        if is_down(node) or node.status.state == NodeState.READY:
+            raise Conflict(obstacle)
+        return Readiness(waits_for=obstacle)
+    _refuse_outdated(view, homes, subject, service, node_id)
+    if has_members(service) and any(task.is_wanted for task in tasks) and not any(task.is_ready for task in running):
+        return Readiness(waits_for=f"member {subject.name}.{subject.slot} is not ready, so its data may be outdated")
+    if settings.command:
+        return Readiness(node_id=node_id, task_id=running[-1].id)
+    starting = [task for task in tasks_using(view, volumes, node_id) if task.status.state < TaskState.RUNNING]
+    reason = "its task is starting" if starting else reason_to_wait(view, volumes, node_id)
+    if settings.consistency == STOP and reason:
+        return Readiness(waits_for=reason)
+    if settings.consistency == PAUSE and (kept := reason_to_keep_any(view, _writers(view, volumes, node_id))):
+        return Readiness(waits_for=kept)
+    return Readiness(node_id=node_id, stop_ns=longest_stop_ns(view, volumes, node_id))
+
+
+def longest_stop_ns(view: SwarmView, volumes: tuple[str, ...], node_id: str) -> int:
+    return max((stop_duration_ns(view.revision_of(task).spec) for task in _writers(view, volumes, node_id)), default=0)
+
+
+def _refuse_outdated(view: SwarmView, homes: Homes, subject: Subject, service: Service, node_id: str) -> None:
+    if obstacle := damage_obstacle(view, subject.volumes, node_id):
+        raise Conflict(obstacle)
+    for name in subject.volumes:
+        newest = homes.copies(service.id, subject.name, subject.slot, name)[-1:]
+        if newest and newest[0].is_gone and newest[0].node_id != node_id:
+            raise Conflict(f"only an outdated copy of {source_text(name)} is left: see shoal status")
+
+
+def unsuitable_folders(subject: Subject, state: BackupState, found: FoldersFound, repository: str) -> dict[str, str]:
+    """Return the folders that a backup leaves out, each with the reason, so that they don't cost it the rest.
+
+    Raises:
+        Conflict: nothing is left, or the last backup had one of them.
+    """
+    folders, free_bytes, reasons = {each.path: each for each in found.folders}, found.free_bytes, {}
+    for path in filter(is_folder, subject.names):
+        folder = folders.get(path) or FoundFolder(path=path, obstacle="it doesn't exist")
+        if folder.obstacle or is_part_of(repository, (path,)):
+            reasons[path] = folder.obstacle or "the repository is inside it"
+        elif (folder.size_bytes or 0) > free_bytes:
+            reasons[path] = "its node has no room for a copy of it"
+        else:
+            free_bytes -= folder.size_bytes or 0
+    for path, reason in reasons.items():
+        if len(reasons) == len(subject.names) or any(each.volume == path for each in state.snapshots):
+            raise Conflict(f"{path} can't be saved: {reason}; if it needs no backup, add it to the label {BACKUP_SKIP}")
+    return reasons
+
+
+def omissions_text(view: SwarmView, subject: Subject, unsuitable: Mapping[str, str]) -> str:
+    """Return what a backup of files lacks, as a warning."""
+    reasons, service = dict(unsuitable), subject.service
+    if service is not None and not subject.settings.command:
+        for task in (
+            each for each in view.tasks_of_service(service.id) if each.slot == subject.slot and each.is_wanted
+        ):
+            if (node := view.node(task.node_id)) is not None and not has_level(node, DATA_LEVEL):
+                reasons["any VOLUME of its image"] = "its node's version empties it with each stop, so upgrade that"
+            reasons |= dict.fromkeys(anonymous_targets(task, service.spec), f"it is an anonymous volume, so {NAMING}")
+    return "; ".join(f"{path} is not saved: {reason}" for path, reason in reasons.items())
+
+
+def stopping_for_backup(view: SwarmView, subject: Subject, node_id: str, new_id: NewId, now_ns: int) -> list[Action]:
+    """Replace the tasks that write to a slot's volumes. Raises Conflict if that has become a bad time."""
+    return stopping_writers(view, subject.volumes, node_id, new_id, now_ns)
+
+
+def stopping_writers(
+    view: SwarmView, volumes: tuple[str, ...], node_id: str, new_id: NewId, now_ns: int
+) -> list[Action]:
+    is_moving = rival(view, volumes, ()) is not None
+    if reason := "its volume is being moved" if is_moving else reason_to_wait(view, volumes, node_id):
+        raise Conflict(f"the service was not stopped for it, since {reason}")
+    return replacing(view, _writers(view, volumes, node_id), new_id, now_ns)
+
+
+def pausing_for_backup(view: SwarmView, subject: Subject, node_id: str, state: BackupState) -> list[Action]:
+    """Record that members count as absent during a backup. Raises OutOfSequence if they have become needed."""
+    pauses = subject.settings.consistency == PAUSE and not subject.settings.command
+    writers = _writers(view, subject.volumes, node_id) if pauses else []
+    if reason := reason_to_keep_any(view, writers):
+        raise OutOfSequence(reason)
+    return interrupting(view, writers, (subject.key, state.results))
+
+
+def _writers(view: SwarmView, volumes: tuple[str, ...], node_id: str) -> list[Task]:
+    tasks = tasks_using(view, volumes, node_id)
+    return [task for task in tasks if overlap(data_of_task(view, task, written=True), volumes)]

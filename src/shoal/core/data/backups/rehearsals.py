@@ -1,0 +1,128 @@
+"""Rehearsals of restores: when they are due, where they run, and which snapshots they take."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from shoal.core.cluster.feature_levels import has_level
+from shoal.core.data.backups.origins import of_complete_runs, of_one_swarm
+from shoal.core.data.backups.settings import CHECK_FILES
+from shoal.core.data.backups.subjects import Subject
+from shoal.core.data.volumes.homes import Homes
+from shoal.core.data.volumes.moves.groups import current_node
+from shoal.core.orchestrate.plan import Plan
+from shoal.core.services.cron import counted_from_ns, due_runs
+from shoal.core.services.data_sources import is_folder, runs_once
+from shoal.core.services.stack import follows_compose
+from shoal.core.settings.service import BACKUP_CHECK, DEPENDS_ON
+from shoal.core.tasks.reachability import is_down
+from shoal.core.view import SwarmView
+from shoal.errors import NotFound
+from shoal.lib.units import SECOND_NS
+from shoal.model.actions import DATA_LEVEL
+from shoal.model.backups import BackupState, Snapshot
+from shoal.model.base import replace
+from shoal.model.objects import Node, node_name
+
+# less than seven days, so that it follows the nightly backup of the same weekday
+WEEKLY_NS = (7 * 24 - 12) * 3600 * SECOND_NS
+
+
+def with_due_rehearsal(
+    plan: Plan, homes: Homes, view: SwarmView, subject: Subject, state: BackupState, now_ns: int
+) -> BackupState:
+    """Return the state with a rehearsal wanted if one is due."""
+    settings, rehearsal = subject.settings, state.rehearsal
+    if rehearsal.is_wanted or not state.snapshots:
+        return state
+    if settings.rehearsal_schedule is not None:
+        since_ns = rehearsal.last_due_ns or state.since_ns
+        if counted_from_ns(settings.rehearsal_schedule, since_ns, now_ns) != since_ns:
+            return replace(state, rehearsal=replace(rehearsal, last_due_ns=now_ns))
+        due = due_runs(settings.rehearsal_schedule, since_ns, now_ns)
+        plan.wake(due.next_ns or now_ns + WEEKLY_NS)
+        is_due = due.latest_ns is not None
+    else:
+        # only after a scheduled backup, since that is the hour that the user has chosen for such work
+        has_new_backup = max(state.since_ns, rehearsal.last_due_ns) < state.last_due_ns <= state.succeeded_at_ns
+        lacks_proof = (
+            bool(rehearsal.error) or not state.proven_at_ns or state.proven_at_ns + WEEKLY_NS <= state.succeeded_at_ns
+        )
+        is_due = settings.rehearses_weekly and has_new_backup and lacks_proof
+        is_due = is_due and not rehearsal_obstacle(subject, rehearsal_node(view, homes, subject))
+    return replace(state, rehearsal=replace(rehearsal, is_wanted=True, last_due_ns=now_ns)) if is_due else state
+
+
+def rehearsal_node(view: SwarmView, homes: Homes, subject: Subject, chosen_id: str = "") -> Node | None:
+    """Return the chosen node, or the one with the slot's data: that has its image and whatever else it mounts."""
+    service = subject.service
+    assert service is not None, "only the data of services is rehearsed"
+    places = [current_node(homes, service.id, subject.name, subject.slot, volume) for volume in subject.volumes]
+    places += [task.node_id for task in homes.slots_of(service.id).get(subject.slot, ()) if task.is_wanted]
+    return view.node(chosen_id or next(filter(None, places), ""))
+
+
+def rehearsal_obstacle(subject: Subject, node: Node | None) -> str:
+    """Return why a slot's backup can't be rehearsed on a node, with the remedy; empty if it can."""
+    settings = subject.settings
+    if settings.command and not settings.load_command and settings.check != CHECK_FILES:
+        return f"no command loads its dump: shoal service update --backup-load COMMAND {subject.name}"
+    if node is None or is_down(node):
+        return "its node is down or unknown: choose another with --node"
+    return version_obstacle(node)
+
+
+def version_obstacle(node: Node) -> str:
+    """Return why a node can't start an image on restored data; empty if it can."""
+    name = node_name(node, node.id)
+    return (
+        ""
+        if has_level(node, DATA_LEVEL)
+        else f"node {name} runs a version that can't load dumps or rehearse: upgrade it"
+    )
+
+
+def newest_run(snapshots: Sequence[Snapshot], subject: Subject, swarm_id: str) -> tuple[Snapshot, ...]:
+    """Return the snapshots of a slot's newest backup. Raises NotFound, InvalidArgument."""
+    wanted = {(each.kind, each.volume, each.slot) for each in subject.snapshots("")}
+    found = [each for each in of_complete_runs(snapshots) if (each.kind, each.volume, each.slot) in wanted]
+    own = of_one_swarm([each for each in found if each.service_name == subject.name] or found, swarm_id)
+    run = tuple(each for each in own if each.run == own[-1].run)
+    # a backup says itself which folders it has had to leave out
+    if missing := sorted(
+        {name for name in subject.names if not (run and is_folder(name))} - {each.volume for each in run}
+    ):
+        raise NotFound(f"the repository has no current snapshot of {missing[0]}: shoal volume backup {missing[0]}")
+    return run
+
+
+def rehearsed(state: BackupState, outcome: str, error: str, now_ns: int) -> BackupState:
+    """Return the state after a rehearsal. With neither an outcome nor an error, it was cancelled."""
+    before = state.rehearsal
+    ended = replace(before, is_wanted=False, node_id="", results=before.results + 1, outcome=outcome)
+    ended = replace(ended, is_cancelled=not outcome and not error)
+    if outcome:
+        return replace(state, rehearsal=replace(ended, error=""), proven_at_ns=now_ns)
+    return replace(state, rehearsal=replace(ended, error=error or before.error))
+
+
+def rehearsal_key(key: str) -> str:
+    """Return the key for the progress of a slot's rehearsal, which may run beside its backup."""
+    return f"{key}/rehearsal"
+
+
+def needed_service(view: SwarmView, subject: Subject) -> str:
+    """Return a service without which a rehearsal shouldn't start this one, as it has no network; or nothing.
+
+    An application with uploads would otherwise fail each week for lack of its database.
+    """
+    if subject.service is None or subject.settings.command:
+        return ""
+    specs = [subject.service.spec]
+    if BACKUP_CHECK.is_set(specs[0].labels) or not follows_compose(view, specs[0]):
+        return ""
+    # also through a migration
+    for spec in specs:
+        others = filter(None, (view.service_named(each.service) for each in DEPENDS_ON.of(spec.labels)))
+        specs.extend([each.spec for each in others if each.spec not in specs])
+    return next((each.name for each in specs[1:] if not runs_once(each)), "")

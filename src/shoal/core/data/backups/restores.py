@@ -1,0 +1,241 @@
+"""Turns a request for a restore into a `Move` that takes its data from snapshots, or refuses it."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Collection, Iterable, Sequence
+from posixpath import normpath
+
+from shoal.core.cluster.feature_levels import check_swarm_has_level
+from shoal.core.containers.volume import check_volume
+from shoal.core.data.backups.loading import loader_of
+from shoal.core.data.backups.origins import of_complete_runs, of_one_swarm
+from shoal.core.data.backups.rehearsals import version_obstacle
+from shoal.core.data.backups.subjects import Subject
+from shoal.core.data.copies.damage import damage_obstacle
+from shoal.core.data.members.restored import has_other_data
+from shoal.core.data.volumes.homes import Homes
+from shoal.core.data.volumes.missing import MissingData
+from shoal.core.data.volumes.moves.groups import Group, group_of, has_volume, holders, is_outdated, tasks_using
+from shoal.core.data.volumes.moves.obstacles import level_obstacle, node_obstacle, placement_obstacle
+from shoal.core.data.volumes.moves.requests import host_names, refuse_rival
+from shoal.core.data.volumes.sharing import bound_paths
+from shoal.core.members.quorum import has_members
+from shoal.core.services.data_sources import is_folder
+from shoal.core.tasks.data_texts import STARTED_WITHOUT
+from shoal.core.tasks.reachability import is_down
+from shoal.core.view import SwarmView
+from shoal.errors import Conflict, InvalidArgument, NotFound
+from shoal.language.host_paths import is_data_folder
+from shoal.model.backups import BACKUPS, DUMP, FILES, STATE, Snapshot, slot_key
+from shoal.model.base import replace
+from shoal.model.objects import Node, node_name
+from shoal.model.volumes.calls import FoundFolder
+from shoal.model.volumes.moves import Move
+
+
+def check_replaceable(view: SwarmView, volume: str) -> None:
+    """Raises InvalidArgument."""
+    if not is_folder(volume):
+        check_volume(volume, {})
+    elif not is_data_folder(volume):
+        raise InvalidArgument(f"{volume} belongs to the system, so it isn't replaced: choose another folder")
+    check_swarm_has_level("restoring a volume", view.cluster(), view.nodes())
+
+
+def restore_nodes(view: SwarmView, volume: str, chosen: Node | None) -> tuple[Node | None, Node]:
+    """Return the node whose volume a restore replaces, if any, and the one that gets the data.
+
+    Raises:
+        InvalidArgument, Conflict: the user has to choose a node, or another one.
+    """
+    check_replaceable(view, volume)
+    # a volume that is missing belongs beside the others of its slots
+    gone, chosen_id = MissingData(view, Homes(view)).named(volume), chosen.id if chosen is not None else None
+    missed_on = {each.node_id for each in gone if not each.found_on or each.node_id == chosen_id}
+    missing = [node for node in view.nodes() if node.id in missed_on]
+    having = missing or holders(view, volume)
+    if chosen in having:
+        having = [chosen]
+    elif len(having) > 1:
+        # replicas that share the name: only a node that is lost can be meant
+        having = [node for node in having if is_down(node)]
+        if len(having) != 1:
+            raise InvalidArgument(f"several nodes have a volume {volume}: choose one of them with --node")
+    source = having[0] if having else None
+    usable = [node for node in (having or view.nodes()) if not node_obstacle(node)]
+    if chosen is None and len(usable) != 1:
+        where = f"its {node_obstacle(source)}" if source is not None else "no node has it"
+        raise InvalidArgument(f"choose a node for volume {volume} with --node: {where}")
+    target = chosen or usable[0]
+    if obstacle := node_obstacle(target):
+        raise Conflict(f"cannot restore volume {volume}: {obstacle}")
+    return source, target
+
+
+def choose_snapshot(
+    snapshots: Sequence[Snapshot], volume: str, wanted_id: str, takes_dump: bool, swarm_id: str
+) -> Snapshot:
+    """Return a volume's snapshot by the start of its id, or the newest. Raises NotFound, InvalidArgument."""
+    found = [each for each in snapshots if each.volume == volume and each.kind != STATE]
+    found = [each for each in found if each.id.startswith(wanted_id)]
+    listing = f"shoal volume backups {volume}"
+    if not found:
+        raise NotFound(
+            f"the repository has no snapshot {wanted_id} of volume {volume}: see {listing}".replace("  ", " ")
+        )
+    if len(found) > 1 and wanted_id:
+        raise InvalidArgument(f"--snapshot: several ids begin with {wanted_id}: see {listing}")
+    found = list(of_one_swarm(found, swarm_id))
+    complete_ids = {each.id for each in of_complete_runs(snapshots)}
+    newest = ([each for each in found if each.id in complete_ids] or found)[-1]
+    if any(each.service_name == newest.service_name and each.slot != newest.slot for each in found):
+        raise InvalidArgument(f"several replicas have a volume {volume}: choose a --snapshot from {listing}")
+    if newest.kind == DUMP and not takes_dump:
+        raise InvalidArgument(
+            f"snapshot {newest.id[:8]} is a dump, and no service has a command that loads it: give it one with "
+            f"shoal service update --backup-load COMMAND, or restore it with --to {volume}_dump, "
+            "and load the file `dump` from that volume"
+        )
+    return newest
+
+
+def new_restore(
+    view: SwarmView,
+    draft: Move,
+    chosen: Snapshot,
+    snapshots: Sequence[Snapshot],
+    target: Node,
+    folders: Sequence[FoundFolder] = (),
+) -> Move:
+    """Complete the restore of one volume with those that its slots also need on the node. Raises Conflict.
+
+    `folders`: those of `folders_to_survey` that the target has.
+    """
+    present, filled = {each.path for each in folders}, {each.path for each in folders if each.has_data}
+    (volume,) = draft.volumes
+    group = group_of(view, draft.volumes, draft.source_id)
+    loader = loader_of(view, volume, group.slots) if chosen.kind == DUMP else None
+    if chosen.kind == DUMP and group.users and loader is None:
+        raise Conflict(f"--to: service {group.slots[0][0]} uses volume {volume}: choose a new name for the dump")
+    ids = {volume: chosen.id}
+    if loader is not None:
+        _check_can_load(view, loader, volume, target)
+        loaded = set(loader.volumes) - {each.path for each in folders if each.obstacle}
+        ids, draft = (
+            dict.fromkeys(sorted(loaded) or [volume], chosen.id),
+            replace(draft, dump_id=chosen.id, loader_key=loader.key),
+        )
+    snapshots = [each for each in snapshots if each.swarm_id == chosen.swarm_id]
+    for name in (each for each in group.volumes if each not in ids and _lacks_current_copy(view, target, each, filled)):
+        others = [each for each in snapshots if each.volume == name and each.kind == FILES]
+        others = [each for each in others if each.run == chosen.run] or others
+        if others:
+            ids[name] = others[-1].id
+        elif not is_folder(name):
+            _check_without_snapshot(view, name, volume, target)
+        elif name not in present and draft.source_id != target.id:
+            raise Conflict(
+                f"{name} belongs with {volume} but has no snapshot: copy it to that node first, or create it"
+            )
+    ids = _damaged(view, group, chosen, snapshots, target) | ids
+    companions = _companions(view, group, chosen, snapshots, volume)
+    ids = {name: each for name, each in companions.items() if group.users or name not in filled} | ids
+    if any(map(is_folder, ids)) and (obstacle := level_obstacle(view, (target,), "folders")):
+        raise Conflict(f"cannot restore volume {volume}: {obstacle}")
+    refuse_rival(view, group.volumes, (target.id,))
+    refuse_strangers(view, draft, ids, target)
+    if draft.source_id != target.id and (
+        obstacle := placement_obstacle(view, group, draft.source_id, target, draft.started_at_ns)
+    ):
+        raise Conflict(f"cannot restore volume {volume}: {obstacle}")
+    return replace(draft, volumes=tuple(sorted(ids)), snapshots=ids, slots=group.slots)
+
+
+def partial_restore_warnings(move: Move, chosen: Snapshot, snapshots: Iterable[Snapshot]) -> list[str]:
+    """Name what was saved together with the chosen snapshot, and stays as it is. The service may need both to match."""
+    return [
+        f"warning: {each.volume} was saved together with {chosen.volume}, but keeps its present data; "
+        f"to restore it too: shoal volume restore --snapshot {each.id[:8]} {shlex.quote(each.volume)}"
+        for each in snapshots
+        if (each.run, each.slot, each.kind) == (chosen.run, chosen.slot, FILES) and each.volume not in move.volumes
+    ]
+
+
+def _check_can_load(view: SwarmView, loader: Subject, volume: str, target: Node) -> None:
+    if loader.service is not None and has_members(loader.service) and has_other_data(view, loader.service, loader.slot):
+        raise Conflict(
+            f"a dump in volume {volume} would set one member apart from the others: "
+            f"restore it with --to {volume}_dump, and load the file `dump` through the primary; "
+            "if the hosts of the others are lost, remove their nodes first"
+        )
+    if obstacle := version_obstacle(target):
+        raise Conflict(f"cannot restore volume {volume}: {obstacle}")
+
+
+def _damaged(
+    view: SwarmView, group: Group, chosen: Snapshot, snapshots: Sequence[Snapshot], node: Node
+) -> dict[str, str]:
+    """Return the other snapshots of a backup whose data is damaged too, as when a whole disk has gone back in time."""
+    run = {each.volume: each.id for each in snapshots if each.run == chosen.run and each.kind == FILES}
+    return {name: run[name] for name in group.volumes if name in run and damage_obstacle(view, (name,), node.id)}
+
+
+def folders_to_survey(view: SwarmView, volume: str, source_id: str, run: Iterable[Snapshot]) -> tuple[str, ...]:
+    """Return the folders that a restore may have to bring along. Only their node can tell whether they exist."""
+    names = {*group_of(view, (volume,), source_id).volumes, *(each.volume for each in run)}
+    return tuple(sorted(filter(is_folder, names)))
+
+
+def known_spelling(view: SwarmView, name: str) -> str:
+    """Return a folder's path as its service writes it, such as with or without a slash at the end."""
+    if not is_folder(name):
+        return name
+    paths = (path for service in view.services() for path in bound_paths(service.spec))
+    return next((path for path in paths if normpath(path) == normpath(name)), normpath(name))
+
+
+def _companions(
+    view: SwarmView, group: Group, chosen: Snapshot, snapshots: Sequence[Snapshot], volume: str
+) -> dict[str, str]:
+    """Return the other snapshots of a backup whose data is lost too, although no slot waits for it."""
+    run = {each.volume: each.id for each in snapshots if each.run == chosen.run and each.kind == FILES}
+    if volume != chosen.volume:
+        return {}
+    if not group.users:
+        # its service is yet to be deployed, and would create the others empty
+        return {name: snapshot_id for name, snapshot_id in run.items() if is_folder(name) or not holders(view, name)}
+    states = filter(None, (BACKUPS.get(view, slot_key(*slot)) for slot in group.slots))
+    has_started_empty = any(
+        each.lost_at_ns > max(each.succeeded_at_ns, each.restored_at_ns) and each.loss.startswith(STARTED_WITHOUT)
+        for each in states
+    )
+    return {name: run[name] for name in group.volumes if name in run and has_started_empty}
+
+
+def refuse_strangers(view: SwarmView, draft: Move, volumes: Iterable[str], target: Node) -> None:
+    """Refuse before anything is stopped if the target's own volume of that name is in use."""
+    tasks = tasks_using(view, volumes, target.id) if draft.source_id != target.id else []
+    for name in (view.revision_of(task).spec.name for task in tasks if task.is_wanted):
+        raise Conflict(
+            f"cannot restore volume {draft.volumes[0]}: service {name} uses another one of that name on node "
+            f"{node_name(target, target.id)}: stop that service, or choose another node"
+        )
+
+
+def _lacks_current_copy(view: SwarmView, node: Node, volume: str, filled_folders: Collection[str]) -> bool:
+    if is_folder(volume) and volume not in filled_folders:
+        return True
+    return not has_volume(view, node, volume) or is_outdated(view, Homes(view), node, volume)
+
+
+def _check_without_snapshot(view: SwarmView, name: str, restored: str, target: Node) -> None:
+    """Refuse to leave a volume's data behind. An outdated copy will do if it is the best that can be reached."""
+    having, place = holders(view, name), node_name(target, target.id)
+    refusal = f"volume {name} belongs with {restored} but has no snapshot"
+    if having and not has_volume(view, target, name):
+        raise Conflict(
+            f"{refusal}: restore on its node, or first create an empty one on {place}: docker volume create {name}"
+        )
+    if not all(map(is_down, having)):
+        raise Conflict(f"{refusal}, and its copy on {place} is outdated: restore on {host_names(having)}")

@@ -1,0 +1,295 @@
+"""What is backed up: each slot of a service with the labels, and the swarm's state."""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections.abc import Iterator
+from posixpath import normpath
+from typing import Protocol
+
+from shoal.core.confinement import UNCONFINED, Confinement, may_hold
+from shoal.core.data.backups.repository import parse_repository
+from shoal.core.data.backups.settings import BackupSettings, backup_settings
+from shoal.core.data.volumes.homes import Homes
+from shoal.core.data.volumes.moves.groups import current_node
+from shoal.core.data.volumes.one_copy import keeps_one_copy
+from shoal.core.services.data_sources import (
+    is_folder,
+    keeps_data,
+    mounted_data,
+    outermost,
+    planned_slots,
+    sources_of,
+    written_mounts,
+)
+from shoal.core.services.defaults import is_replicated
+from shoal.core.settings.service import (
+    BACKUP_COMMAND,
+    BACKUP_KEEP,
+    BACKUP_REPOSITORY,
+    BACKUP_SCHEDULE,
+    BACKUP_SETTINGS,
+    BACKUP_SKIP,
+)
+from shoal.core.settings.swarm import BACKUP_ALL, SWARM_REPOSITORY
+from shoal.core.view import SwarmView
+from shoal.errors import InvalidArgument, NotFound
+from shoal.language.host_paths import mount_point
+from shoal.language.stack_labels import NAMESPACE_LABEL
+from shoal.model.backups import BACKUPS, DUMP, FILES, STATE, Repository, Snapshot, slot_key
+from shoal.model.base import Struct, replace
+from shoal.model.containers.spec import Mount
+from shoal.model.objects import Secret, Service
+from shoal.model.specs import ClusterSpec, ServiceSpec
+
+# no service can have this name
+SWARM = "(swarm)"
+# of a swarm that backs up all data and names no schedule
+DEFAULT_SCHEDULE = "0 3 * * *"
+_SKIPPED = re.compile(r"/.*|[\w.-]*")
+
+
+class SecretsView(SwarmView, Protocol):
+    """Also finds secrets."""
+
+    def by_name(self, kind: type[Secret], name: str) -> Secret | None:
+        """Return a secret by its name."""
+
+
+class Subject(Struct):
+    """A slot, or without a service the swarm. `key` is that of its record. `omitted`: what this backup leaves out."""
+
+    settings: BackupSettings
+    service: Service | None = None
+    slot: int = 0
+    omitted: tuple[str, ...] = ()
+
+    @property
+    def name(self) -> str:
+        return self.service.spec.name if self.service is not None else SWARM
+
+    @property
+    def key(self) -> str:
+        return slot_key(self.name, self.slot)
+
+    @property
+    def volumes(self) -> tuple[str, ...]:
+        """Its volumes, and then the paths of its folders; for a dump, those that may have the database."""
+        if self.service is None:
+            return ()
+        spec, service_id = self.service.spec, self.service.id
+        own = [each.name for each in sources_of(spec, service_id, self.slot) if each.is_portable]
+        written = mounted_data(spec, service_id, self.slot, written=True)
+        names = [name for name in own if name in written or not is_folder(name)]
+        if self.settings.command:
+            return outermost([name for name in names if not is_folder(name)] or names)
+        skipped = {
+            name for name, mount in written_mounts(spec, service_id, self.slot).items() if is_skipped(spec, mount)
+        }
+        return tuple(
+            name
+            for name in outermost(each for each in names if normpath(each) not in skipped)
+            if name not in self.omitted
+        )
+
+    @property
+    def names(self) -> tuple[str, ...]:
+        """The names of its snapshots. A dump has that of the first volume, or of the service if there is none."""
+        of_dump = tuple(name for name in self.volumes[:1] if not is_folder(name))
+        return (of_dump if self.settings.command else self.volumes) or (self.name,)
+
+    @property
+    def saved_volumes(self) -> tuple[str, ...]:
+        """Those that count as backed up: a dump stands for the first only."""
+        return self.volumes[:1] if self.settings.command else self.volumes
+
+    def is_named(self, name: str) -> bool:
+        """Whether a user means this backup by the name of a snapshot, a volume or a folder."""
+        return name in (*self.names, *self.volumes)
+
+    @property
+    def backup_command(self) -> str:
+        """What a user types to back it up."""
+        return f"shoal volume backup {shlex.quote(self.names[0]) if self.service is not None else '--swarm'}"
+
+    def snapshots(self, run: str) -> tuple[Snapshot, ...]:
+        """Return the snapshots that one backup makes."""
+        kind = STATE if self.service is None else DUMP if self.settings.command else FILES
+        return tuple(
+            Snapshot(kind=kind, volume=name, service_name=self.name, slot=self.slot, run=run) for name in self.names
+        )
+
+
+def subjects(view: SwarmView, confinement: Confinement = UNCONFINED) -> Iterator[Subject]:
+    """Yield all that is backed up. Slots that share data save it once, unless several ask for that volume by labels."""
+    cluster, homes = view.cluster(), Homes(view)
+    if cluster is not None and (settings := _stored(_swarm_defaults(view) | cluster.spec.labels)) is not None:
+        yield Subject(settings=settings)
+    # the nodes on which earlier subjects save each volume; for a slot that hasn't run, any node will do
+    saved: dict[str, set[str]] = {}
+    for service in sorted(
+        view.services(), key=lambda each: (not may_hold(_has_own_settings, each.spec), each.spec.name)
+    ):
+        with confinement.to(service.id):
+            yield from _unsaved_subjects(view, homes, service, saved)
+
+
+def _unsaved_subjects(view: SwarmView, homes: Homes, service: Service, saved: dict[str, set[str]]) -> Iterator[Subject]:
+    """Yield the slots of a service that have something left to save, and add their volumes to `saved`."""
+    for subject in subjects_of(view, service):
+        places = {name: current_node(homes, service.id, subject.name, subject.slot, name) for name in subject.volumes}
+        is_default = not _has_own_settings(service.spec)
+        if is_default and not any(places.values()) and BACKUPS.get(view, subject.key) is None:
+            continue
+        omitted = tuple(
+            name
+            for name, node_id in places.items()
+            if node_id in saved.get(name, ())
+            and (
+                is_default
+                or (subject.slot > 1 and (is_folder(name) or keeps_one_copy(view, homes.catalog, service.spec)))
+            )
+        )
+        for name in subject.saved_volumes:
+            saved.setdefault(name, {""}).add(places[name])
+        if subject.settings.command or len(omitted) < len(places):
+            yield replace(subject, omitted=omitted)
+
+
+def subjects_of(view: SwarmView, service: Service) -> Iterator[Subject]:
+    """Yield the slots of a service that are backed up. It need not be stored yet."""
+    spec = service.spec
+    may_have_data = _has_own_settings(spec) or (bool(_swarm_defaults(view)) and keeps_data(spec))
+    if may_have_data and is_replicated(spec) and (settings := _stored(_with_defaults(view, spec.labels))) is not None:
+        found = (Subject(settings=settings, service=service, slot=slot) for slot in planned_slots(service))
+        yield from (each for each in found if each.volumes or settings.command)
+
+
+def is_skipped(spec: ServiceSpec, mount: Mount) -> bool:
+    """Whether a service says that a mount needs no backup: by its mount point, its source, or its name in the file."""
+    words = set(map(normpath, BACKUP_SKIP.of(spec.labels)))
+    in_file = mount.source.removeprefix(f"{spec.labels.get(NAMESPACE_LABEL)}_")
+    names = ("all", mount_point(mount.target), mount.source, in_file)
+    return not words.isdisjoint(normpath(each) for each in names if each)
+
+
+def _has_own_settings(spec: ServiceSpec) -> bool:
+    return any(each.is_set(spec.labels) for each in BACKUP_SETTINGS if each.label in spec.labels)
+
+
+def _swarm_defaults(view: SwarmView) -> dict[str, str]:
+    cluster = view.cluster()
+    labels = cluster.spec.labels if cluster is not None else {}
+    if not BACKUP_ALL.of(labels):
+        return {}
+    given = {each.label: each.text(labels) for each in BACKUP_SETTINGS if each.is_set(labels)}
+    return {BACKUP_SCHEDULE.label: DEFAULT_SCHEDULE} | given
+
+
+def _with_defaults(view: SwarmView, labels: dict[str, str]) -> dict[str, str]:
+    defaults = _swarm_defaults(view)
+    if BACKUP_REPOSITORY.is_set(labels):
+        # a shorter retention of the swarm's must not remove the snapshots that the service has
+        defaults = BACKUP_KEEP.removed_from(defaults)
+    return defaults | labels
+
+
+def subjects_named(view: SwarmView, name: str) -> list[Subject]:
+    """Return what is backed up under the name of a volume, or as `SWARM`. Raises NotFound."""
+    found = [subject for subject in subjects(view) if subject.is_named(name)]
+    if not found and name == SWARM:
+        raise NotFound("the swarm has no repository: shoal swarm update --backup-repository SECRET")
+    if not found:
+        raise NotFound(f"no service backs up a volume {name}: shoal service update --backup-repository SECRET SERVICE")
+    return found
+
+
+def repository_for(view: SwarmView, volume: str) -> str:
+    """Return the secret of a volume's repository, or of the only one that the swarm uses. Raises InvalidArgument."""
+    every = list(subjects(view))
+    own = [subject for subject in every if subject.is_named(volume)]
+    secrets = {subject.settings.repository for subject in own or every}
+    if len(secrets) != 1:
+        raise InvalidArgument("name the secret that describes the repository: --repository SECRET")
+    return secrets.pop()
+
+
+def _stored(labels: dict[str, str]) -> BackupSettings | None:
+    try:
+        return backup_settings(labels)
+    except InvalidArgument:
+        # earlier versions let the swarm have any label
+        return None
+
+
+def find_repository(view: SecretsView, name: str) -> Repository:
+    """Return the repository that a secret describes. Raises InvalidArgument."""
+    secret = view.by_name(Secret, name)
+    if secret is None:
+        raise InvalidArgument(
+            f"the secret {name}, which should describe the repository of backups, does not exist: "
+            f"docker secret create {name} FILE"
+        )
+    return parse_repository(secret.spec.data, f"secret {name}")
+
+
+def check_service_backups(view: SecretsView, spec: ServiceSpec) -> None:
+    """Refuse labels with which no backup could succeed. Raises InvalidArgument."""
+    for word in BACKUP_SKIP.of(spec.labels):
+        if not _SKIPPED.fullmatch(word):
+            raise BACKUP_SKIP.refusal(
+                f'"{word}" is neither the name of a volume nor an absolute path: '
+                "list names or mount points with commas between them, or write all"
+            )
+    if not _has_own_settings(spec) or (settings := backup_settings(_with_defaults(view, spec.labels))) is None:
+        return
+    if not is_replicated(spec):
+        raise BACKUP_REPOSITORY.refusal("only replicated services are backed up, no jobs or global services")
+    if not settings.command and not any(each.is_portable for each in sources_of(spec, "", 1)):
+        raise BACKUP_REPOSITORY.refusal(
+            f"the service writes to no named local volume without options "
+            f"and to no folder, and other mounts aren't backed up: give it one, or set {BACKUP_COMMAND}"
+        )
+    find_repository(view, settings.repository)
+
+
+def password_warnings(view: SecretsView, spec: ServiceSpec) -> list[str]:
+    """Warn of an ambiguous password. Only the first backup can refuse it, since its repository may exist already."""
+    if not BACKUP_REPOSITORY.is_set(spec.labels):
+        return []
+    try:
+        return list(filter(None, [find_repository(view, BACKUP_REPOSITORY.of(spec.labels)).ambiguity]))
+    except InvalidArgument:
+        return []
+
+
+def check_swarm_backups(view: SecretsView, spec: ClusterSpec, before: ClusterSpec) -> None:
+    """Refuse new labels with which the swarm's state couldn't be backed up. Raises InvalidArgument."""
+    if all(each.text(spec.labels) == each.text(before.labels) for each in (*BACKUP_SETTINGS, BACKUP_ALL)):
+        return
+    if BACKUP_ALL.parse(spec.labels) and not SWARM_REPOSITORY.is_set(spec.labels):
+        raise InvalidArgument(
+            f"{BACKUP_ALL.subject} needs --backup-repository SECRET: set that, or use --backup-all=false"
+        )
+    for each in BACKUP_SETTINGS:
+        if each.is_set(spec.labels) and each not in (BACKUP_REPOSITORY, BACKUP_SCHEDULE, BACKUP_KEEP):
+            raise InvalidArgument(f"swarm label {each} is for services only: remove it")
+    try:
+        settings = backup_settings(spec.labels)
+    except InvalidArgument as error:
+        raise InvalidArgument(error.message.replace("service label", "swarm label", 1)) from None
+    if settings is not None:
+        find_repository(view, settings.repository)
+
+
+def check_repository_secret(view: SecretsView, secret: object, data: bytes | None) -> None:
+    """Refuse new data with which backups would fail; None: the secret is to be removed. Raises InvalidArgument."""
+    for subject in subjects(view):
+        name = subject.settings.repository
+        if view.by_name(Secret, name) is not secret:
+            continue
+        if data is None:
+            user = f"service {subject.name}" if subject.service is not None else "the swarm"
+            raise InvalidArgument(f"secret '{name}' is in use for the backups of {user}: give that another one first")
+        parse_repository(data, f"secret {name}")

@@ -1,0 +1,131 @@
+"""The volumes of all nodes and the other data of all services, with what the store knows about each."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+
+from shoal.core.data.backups.inventory import NO_BACKUP, REMOTE, VOLUME, DataItem, inventory
+from shoal.core.data.copies.catalog import Catalog
+from shoal.core.data.volumes.homes import Homes
+from shoal.core.data.volumes.moves.groups import data_of_task, may_be_running, users_on
+from shoal.core.tasks.reachability import is_down
+from shoal.core.view import SwarmView
+from shoal.model.backups import BACKUPS, slot_key
+from shoal.model.base import Struct, replace
+from shoal.model.objects import Node, node_name
+from shoal.model.volumes.calls import FoundFolder, FoundVolume
+from shoal.model.volumes.moves import MOVES
+from shoal.model.volumes.records import CopyState
+
+
+class ListedVolume(Struct):
+    """`size_bytes` is None if the node didn't say, `backed_up_at_ns` 0 without a backup. See `DataItem`."""
+
+    name: str
+    node_id: str
+    node_name: str
+    size_bytes: int | None
+    services: tuple[str, ...] = ()
+    backed_up_at_ns: int = 0
+    is_outdated: bool = False
+    kept_until_ns: int = 0
+    note: str = ""
+    kind: str = VOLUME
+    target: str = ""
+    proven_at_ns: int = 0
+    gap: str = ""
+
+
+def list_volumes(view: SwarmView, surveys: Mapping[str, Sequence[FoundVolume]]) -> list[ListedVolume]:
+    """Return all volumes by name and node. `surveys`: the answers of the nodes that have given one."""
+    homes = Homes(view)
+    found = [each for node in view.nodes() for each in _of_node(view, homes, node, surveys.get(node.id))]
+    return sorted(found, key=lambda each: (each.name, each.is_outdated, each.node_name, each.kept_until_ns))
+
+
+def list_data(
+    view: SwarmView, surveys: Mapping[str, Sequence[FoundVolume]], folders: Mapping[str, Sequence[FoundFolder]]
+) -> list[ListedVolume]:
+    """Return the volumes together with all else that services write to, and how each is protected."""
+    volumes = list_volumes(view, surveys)
+    rows = {(each.name, each.node_id): each for each in volumes if not each.kept_until_ns}
+    rows = {
+        key: replace(each, gap="" if each.is_outdated or each.backed_up_at_ns else NO_BACKUP)
+        for key, each in rows.items()
+    }
+    for item in inventory(view):
+        if item.node_id or item.kind != VOLUME or not any(each.name == item.name for each in volumes):
+            row = rows.get((item.name, item.node_id)) or _unlisted(view, item, folders.get(item.node_id))
+            rows[item.name, item.node_id] = replace(
+                row,
+                services=tuple(sorted({*row.services, item.service.spec.name})),
+                kind=item.kind,
+                target=item.target,
+                backed_up_at_ns=item.saved_at_ns,
+                proven_at_ns=item.proven_at_ns,
+                gap=item.gap,
+            )
+    found = (*rows.values(), *(each for each in volumes if each.kept_until_ns))
+    return sorted(found, key=lambda each: (each.kind != VOLUME, each.name, each.is_outdated, each.node_name))
+
+
+def _unlisted(view: SwarmView, item: DataItem, folders: Sequence[FoundFolder] | None) -> ListedVolume:
+    node = view.node(item.node_id)
+    folder = next((each for each in folders or () if each.path == item.name), None)
+    if node is not None:
+        note = _note(view, Catalog(view), node, item.name, folders is not None) or ("" if folder else "missing")
+    else:
+        note = "" if item.kind == REMOTE else "missing" if item.node_id or item.saved_at_ns else "on no node yet"
+    return ListedVolume(
+        name=item.name,
+        node_id=item.node_id,
+        node_name=node_name(node, ""),
+        size_bytes=folder.size_bytes if folder else None,
+        note=note,
+    )
+
+
+def _of_node(view: SwarmView, homes: Homes, node: Node, survey: Sequence[FoundVolume] | None) -> Iterator[ListedVolume]:
+    sizes: dict[str, int | None] = dict.fromkeys(node.volumes or ()) if survey is None else {}
+    name = node_name(node, node.id)
+    for each in survey or ():
+        if each.kept_until_ns:
+            yield ListedVolume(
+                name=each.name,
+                node_id=node.id,
+                node_name=name,
+                size_bytes=each.size_bytes,
+                is_outdated=True,
+                kept_until_ns=each.kept_until_ns,
+            )
+        else:
+            sizes[each.name] = each.size_bytes
+    users = list(users_on(view, homes, node.id)) if sizes else []
+    tasks = list(filter(may_be_running, view.tasks_of_node(node.id)))
+    for volume, size_bytes in sizes.items():
+        slots = [(user.service.spec.name, user.slot) for user in users if volume in user.volumes]
+        running = {view.revision_of(task).spec.name for task in tasks if volume in data_of_task(view, task)}
+        copy = homes.catalog.copy_on(volume, node.id)
+        is_left = copy is not None and copy.state == CopyState.OUTDATED and not copy.is_damaged and not running
+        states = (BACKUPS.get(view, slot_key(*slot)) for slot in slots if not is_left)
+        times_ns = (each.at_ns for state in states if state for each in state.snapshots if each.volume == volume)
+        yield ListedVolume(
+            name=volume,
+            node_id=node.id,
+            node_name=name,
+            size_bytes=size_bytes,
+            services=tuple(sorted(running.union(service for service, _ in slots))),
+            backed_up_at_ns=max(times_ns, default=0),
+            is_outdated=is_left,
+            note=_note(view, homes.catalog, node, volume, survey is not None),
+        )
+
+
+def _note(view: SwarmView, catalog: Catalog, node: Node, volume: str, has_answered: bool) -> str:
+    for move in MOVES.all(view).values():
+        if volume in move.volumes and node.id == move.source_id and not move.has_ended:
+            target = node_name(view.node(move.target_id), move.target_id)
+            return f"being {move.participle} on {target}" if move.is_restore else f"moving to {target}"
+    if (copy := catalog.copy_on(volume, node.id)) is not None and copy.is_damaged:
+        return f"damaged ({copy.damage})"
+    return "" if has_answered else "node is down" if is_down(node) else "node did not answer"

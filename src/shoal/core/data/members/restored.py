@@ -1,0 +1,62 @@
+"""When no member has its data any more, one is restored from a backup, and the others start empty beside it."""
+
+from __future__ import annotations
+
+from shoal.core.cluster.recovery import holds_backups
+from shoal.core.data.copies.catalog import Catalog
+from shoal.core.data.members.homes import members_of
+from shoal.core.members.quorum import has_members
+from shoal.core.services.data_sources import planned_slots, sources_of
+from shoal.core.settings.service import BACKUP_EXTERNAL
+from shoal.core.tasks.reachability import is_down
+from shoal.core.view import SwarmView
+from shoal.model.actions import Action
+from shoal.model.base import replace
+from shoal.model.members import MEMBERS, Members
+from shoal.model.objects import Service
+from shoal.model.states import TaskState
+from shoal.model.volumes.moves import Move
+from shoal.model.volumes.records import CopyState
+
+
+def has_other_data(view: SwarmView, service: Service, slot: int) -> bool:
+    """Whether another member has a current copy. After a recovery, the hosts that are down won't return."""
+    for copy, user in Catalog(view).used_by(service.spec.name):
+        is_given_up = holds_backups(view) and is_down(view.node(copy.node_id))
+        is_mounted = any(each.name == user.source for each in sources_of(service.spec, service.id, user.slot))
+        if user.slot != slot and is_mounted and copy.state == CopyState.CURRENT and not is_given_up:
+            return True
+    return False
+
+
+def restores_itself(view: SwarmView, service: Service, slot: int) -> bool:
+    """Whether all members may start empty: the service has a backup of its own, and there is no copy to outvote."""
+    if not BACKUP_EXTERNAL.of(service.spec.labels):
+        return False
+    return slot in members_of(view, service).unseeded or not has_other_data(view, service, slot)
+
+
+def seeded_by(members: Members, service: Service, slot: int) -> Members:
+    return replace(members, seed_slot=slot, unseeded=tuple(each for each in planned_slots(service) if each != slot))
+
+
+def plan_seed(view: SwarmView, move: Move) -> list[Action]:
+    """Return what the entry that completes a restore writes about the members that it concerns."""
+    actions = []
+    for name, slot in dict(move.slots).items() if move.is_restore else ():
+        service = view.service_named(name)
+        if service is not None and has_members(service) and not has_other_data(view, service, slot):
+            actions.append(MEMBERS.put(view, service.id, seeded_by(members_of(view, service), service, slot)))
+    return actions
+
+
+def can_copy_from_seed(view: SwarmView, service: Service, slot: int) -> bool:
+    """Whether the restored member has started. It may need a second member before it can become ready."""
+    members = members_of(view, service)
+    for task in view.tasks_of_service(service.id) if slot in members.unseeded else ():
+        state, container = task.status.state, task.status.container
+        is_starting = state == TaskState.STARTING and container is not None and bool(container.pid)
+        is_seed = task.slot == members.seed_slot and task.is_wanted and not is_down(view.node(task.node_id))
+        if is_seed and (is_starting or state == TaskState.RUNNING):
+            return True
+    return False

@@ -1,0 +1,133 @@
+"""Decides when a member whose data is lost may start empty, so that the others rebuild it, and on which nodes."""
+
+from __future__ import annotations
+
+from shoal.core.data.copies.catalog import Catalog
+from shoal.core.data.members.homes import members_of, nodes_of_other_members
+from shoal.core.data.members.restored import can_copy_from_seed, restores_itself, seeded_by
+from shoal.core.data.volumes.homes import Copy, Homes
+from shoal.core.data.volumes.moves.groups import has_volume
+from shoal.core.members.primary import primary_of
+from shoal.core.members.quorum import has_majority
+from shoal.core.placement.filters import takes_tasks
+from shoal.core.services.data_sources import is_folder, is_volume_name, sources_of
+from shoal.core.services.defaults import wanted_replicas
+from shoal.core.settings.service import QUORUM, REPLACE_AFTER
+from shoal.core.tasks.reachability import is_down
+from shoal.core.tasks.waits import (
+    new_wait,
+)
+from shoal.core.view import SwarmView
+from shoal.language.texts import duration_text
+from shoal.model.actions import Action, PatchTask
+from shoal.model.base import Struct, replace
+from shoal.model.members import MEMBERS, MemberHome
+from shoal.model.objects import Node, Service, Task, node_name
+from shoal.model.states import TaskState
+from shoal.model.status.waits import Wait, WaitKind
+
+
+class Rebuild(Struct):
+    """Either the nodes on which a lost member may start, or what it waits for."""
+
+    lost: MemberHome
+    node_ids: tuple[str, ...] = ()
+    waits_for: Wait | None = None
+    wake_at_ns: int | None = None
+
+
+def plan_rebuild(view: SwarmView, homes: Homes, task: Task, service: Service, now_ns: int) -> Rebuild | None:
+    """Return how to go on with a member that can't return to its data; None if it can, or never had any."""
+    home = members_of(view, service).homes.get(task.slot)
+    names = [each.name for each in sources_of(view.revision_of(task).spec, service.id, task.slot)]
+    copies = [copy for name in names for copy in homes.copies(service.id, service.spec.name, task.slot, name)[-1:]]
+    if home is None or any(_has_moved(homes.catalog, home, copy) for copy in copies):
+        return None
+    node = view.node(home.node_id)
+    if node is not None and not is_down(node):
+        if home.is_rebuilding and all(has_volume(view, node, name) or is_folder(name) for name in names):
+            return Rebuild(lost=home, node_ids=(node.id,))
+        # a volume that was removed while there was no service has left no record
+        is_inherited = home.generation < service.meta.created_version
+        is_given_up = is_inherited and not copies and not any(has_volume(view, node, name) for name in names)
+        if not home.is_rebuilding and not is_given_up and not any(copy.is_gone for copy in copies):
+            return None
+    free = [each for each in view.nodes() if each.id not in nodes_of_other_members(view, service, task.slot)]
+    # the same host has joined again with its disk or, without a majority, a person has provided the volumes
+    if provided := tuple(
+        each.id
+        for each in free
+        if names and not is_down(each) and all(name in (each.volumes or ()) for name in names)
+        if not _has_old_copy(homes.catalog, each, service, task.slot)
+        and (each.description.hostname == home.hostname or (node is None and not has_majority(view, service)))
+    ):
+        return Rebuild(lost=home, node_ids=provided)
+    if node is not None and is_down(node) and (wait := _wait_for_node(view, task, service, node, now_ns)):
+        return Rebuild(lost=home, waits_for=wait[0], wake_at_ns=wait[1])
+    empty = tuple(
+        each.id for each in free if takes_tasks(each) and not any(has_volume(view, each, name) for name in names)
+    )
+    if reason := _obstacle(view, service, task.slot, names, bool(empty)):
+        return Rebuild(lost=home, waits_for=reason)
+    return Rebuild(lost=home, node_ids=empty)
+
+
+def _has_moved(catalog: Catalog, home: MemberHome, copy: Copy) -> bool:
+    """Whether a member's data has got another node since its home was recorded: by a move, a restore or a new join."""
+    recorded = catalog.copy_on(copy.source, copy.node_id)
+    if recorded is None or copy.node_id == home.node_id:
+        return False
+    return home.node_id in recorded.former_node_ids or any(user.generation > home.generation for user in recorded.users)
+
+
+def _has_old_copy(catalog: Catalog, node: Node, service: Service, slot: int) -> bool:
+    return any(copy.node_id == node.id and user.slot == slot for copy, user in catalog.used_by(service.spec.name))
+
+
+def _wait_for_node(
+    view: SwarmView, task: Task, service: Service, node: Node, now_ns: int
+) -> tuple[Wait, int | None] | None:
+    name, after_ns = node_name(node, node.id), REPLACE_AFTER.of(service.spec.labels)
+    due_ns = node.meta.updated_at_ns + after_ns
+    primary = primary_of(view, service.id)
+    if not after_ns or (primary is not None and primary.slot == task.slot):
+        return new_wait(WaitKind.MEMBER_NODE, service.spec.name, node=name), None
+    wait = new_wait(WaitKind.NODE_RETURN, service.spec.name, node=name, limit=duration_text(after_ns))
+    return (wait, due_ns) if due_ns > now_ns else None
+
+
+def _obstacle(view: SwarmView, service: Service, slot: int, names: list[str], has_empty_node: bool) -> Wait | None:
+    if has_empty_node and restores_itself(view, service, slot):
+        return None
+    if not has_majority(view, service) and not can_copy_from_seed(view, service, slot):
+        volumes = " and ".join(filter(is_volume_name, names))
+        by_hand = f"restore or create the volume {volumes} on a free node" if volumes else f"remove the label {QUORUM}"
+        return new_wait(WaitKind.MAJORITY, service.spec.name, step=by_hand)
+    for other, home in members_of(view, service).homes.items():
+        node = view.node(home.node_id)
+        if other != slot and other <= wanted_replicas(service) and home.is_rebuilding and node and takes_tasks(node):
+            return new_wait(WaitKind.REBUILD, service.spec.name, slot=str(other))
+    return None if has_empty_node else new_wait(WaitKind.EMPTY_NODE, service.spec.name)
+
+
+def rebuilding(view: SwarmView, task: Task, service: Service, node: Node) -> list[Action]:
+    """Return what gives a member its new node for good: a task on the old one must not go on if that returns."""
+    before = members_of(view, service)
+    if task.slot not in before.unseeded and restores_itself(view, service, task.slot):
+        before = seeded_by(before, service, task.slot)
+    home = MemberHome(
+        node_id=node.id, hostname=node_name(node, node.id), generation=task.meta.created_version, is_rebuilding=True
+    )
+    lost = (each for each in view.tasks_of_service(service.id) if each.slot == task.slot and each.is_wanted)
+    catalog = Catalog(view)
+    for source in sources_of(view.revision_of(task).spec, service.id, task.slot):
+        catalog.accept(source.name, node.id)
+    return [
+        *catalog.plan(),
+        MEMBERS.put(view, service.id, replace(before, homes=before.homes | {task.slot: home})),
+        *(
+            PatchTask(id=each.id, desired_state=TaskState.SHUTDOWN)
+            for each in lost
+            if each.node_id not in ("", node.id)
+        ),
+    ]

@@ -1,0 +1,104 @@
+"""Copies that aren't as their last task has left them: their findings, and how a person accepts one."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from shoal.core.data.copies.catalog import Catalog
+from shoal.core.data.copies.damage import damage_and_remedy
+from shoal.core.data.copies.stamps import stamped_mounts
+from shoal.core.data.volumes.extra_copies import plan_choice
+from shoal.core.data.volumes.homes import Homes
+from shoal.core.data.volumes.moves.steps import replacing
+from shoal.core.orchestrate.plan import NewId
+from shoal.core.services.data_sources import is_part_of, sources_of
+from shoal.core.settings.service import STATEFUL
+from shoal.core.tasks.data_texts import source_text
+from shoal.core.tasks.waits import FOR_DAMAGED_DATA, wait_of
+from shoal.core.view import SwarmView
+from shoal.errors import InvalidArgument, NotFound
+from shoal.model.actions import Action
+from shoal.model.objects import Node, Service, Task
+from shoal.model.states import TaskState
+from shoal.model.status.finding import FAILURE, RISK, Finding
+from shoal.model.status.kinds import DATA
+from shoal.model.volumes.moves import MOVES
+from shoal.model.volumes.records import DataCopy
+
+
+def damage_findings(view: SwarmView, catalog: Catalog) -> Iterator[Finding]:
+    """Yield a finding for each service whose data is damaged, whether its tasks wait, run or sleep."""
+    switching = [name for move in MOVES.all(view).values() if move.holds_tasks for name in move.volumes]
+    for source in catalog.sources():
+        for copy in catalog.copies(source):
+            if copy.is_damaged and not is_part_of(source, switching):
+                yield from (_finding(view, each, source, copy) for each in _services(view, catalog, source, copy))
+
+
+def _finding(view: SwarmView, service: Service, source: str, copy: DataCopy) -> Finding:
+    name = service.spec.name
+    text, remedy = damage_and_remedy(view, source, copy)
+    return Finding(
+        kind=DATA,
+        subject_id=f"{service.id}/{source}/{copy.node_id}",
+        subject=name,
+        severity=RISK if STATEFUL.of(service.spec.labels) is False else FAILURE,
+        since_ns=copy.generation,
+        occurrence=copy.generation,
+        text=f"data of {name}: {text}",
+        remedy=remedy,
+        over_text=f"{source_text(source)} on node {copy.hostname} was put back, restored or accepted",
+        services=(name,),
+        check=f"data of {name}",
+    )
+
+
+def _services(view: SwarmView, catalog: Catalog, source: str, copy: DataCopy) -> list[Service]:
+    """Return the services that write to a copy, or will with their next task."""
+    ids = {task.service_id for task in _writers(view, source, copy.node_id)}
+    users = sorted(catalog.users(source), key=lambda each: each[1].generation)
+    places = {(user.service_name, user.slot): each.node_id for each, user in users}
+    for (name, slot), node_id in places.items():
+        service = view.service_named(name)
+        sources = sources_of(service.spec, service.id, slot) if service is not None else ()
+        if service is not None and node_id == copy.node_id and any(each.name == source for each in sources):
+            ids.add(service.id)
+    return list(filter(None, map(view.service, sorted(ids))))
+
+
+def _writers(view: SwarmView, source: str, node_id: str) -> list[Task]:
+    tasks = (task for task in view.tasks_of_node(node_id) if _is_alive(task))
+    return [task for task in tasks if source in stamped_mounts(view.revision_of(task).spec, task.service_id, task.slot)]
+
+
+def _is_alive(task: Task) -> bool:
+    return task.is_wanted and task.container is None and not task.status.state.is_terminal
+
+
+def plan_acceptance(view: SwarmView, source: str, node: Node | None, new_id: NewId, now_ns: int) -> list[Action]:
+    """Make a copy the current one as it is. Raises NotFound, Conflict, or InvalidArgument if the user must choose."""
+    catalog = Catalog(view)
+    copies = [each for each in catalog.copies(source) if node is None or each.node_id == node.id]
+    damaged = [each for each in copies if each.is_damaged or _is_awaited(view, source, each.node_id)]
+    if not damaged:
+        if node is not None and (actions := plan_choice(view, Homes(view), source, node, new_id, now_ns)):
+            return actions
+        raise NotFound(
+            f"no copy of {source_text(source)} waits to be accepted: see shoal status, or choose another with --node"
+        )
+    if len(damaged) > 1:
+        names = ", ".join(sorted(each.hostname for each in damaged))
+        raise InvalidArgument(f"{source_text(source)} is damaged on {names}: choose one of them with --node")
+    node_id = damaged[0].node_id
+    catalog.accept(source, node_id)
+    # Tasks that were told to refuse the damage need successors, and only a start ends the damage on the node.
+    told = (task for task in view.tasks_of_node(node_id) if source in task.refused_damage)
+    tasks = [task for task in told if task.status.state < TaskState.RUNNING]
+    if catalog.stamp(source, node_id).damage:
+        tasks += _writers(view, source, node_id)
+    return [*catalog.plan(), *replacing(view, tasks, new_id, now_ns)]
+
+
+def _is_awaited(view: SwarmView, source: str, node_id: str) -> bool:
+    waits = (wait_of(task, *FOR_DAMAGED_DATA) for task in view.tasks_of_node(node_id))
+    return any(wait is not None and wait.subject == source for wait in waits)

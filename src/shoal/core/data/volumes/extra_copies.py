@@ -1,0 +1,149 @@
+"""Finds copies of a volume that nobody has asked for, and makes one of them the copy of all its users."""
+
+from __future__ import annotations
+
+import zlib
+from collections.abc import Iterator
+
+from shoal.core.cluster.node_references import node_reference
+from shoal.core.data.volumes.companions import Companions
+from shoal.core.data.volumes.homes import Homes, may_run_on
+from shoal.core.data.volumes.moves.groups import current_node, tasks_using
+from shoal.core.data.volumes.moves.steps import newest_user, replacing
+from shoal.core.data.volumes.sharing import asks_for_copies, local_volumes, memory_volumes
+from shoal.core.orchestrate.plan import NewId
+from shoal.core.services.data_sources import is_volume_name, sources_of
+from shoal.core.settings.service import STATEFUL
+from shoal.core.tasks.data_texts import removal_advice, source_text
+from shoal.core.tasks.reachability import is_down
+from shoal.core.view import SwarmView
+from shoal.errors import Conflict
+from shoal.model.actions import Action
+from shoal.model.base import replace
+from shoal.model.objects import Node, Service, node_name
+from shoal.model.states import TaskState
+from shoal.model.status.finding import FAILURE, RISK, Finding
+from shoal.model.status.kinds import DATA, DATA_RISK
+from shoal.model.volumes.moves import MOVES
+from shoal.model.volumes.records import CopyState
+
+
+def stray_findings(view: SwarmView, homes: Homes) -> Iterator[Finding]:
+    moving = {name for move in MOVES.all(view).values() if not move.is_tidy for name in move.volumes}
+    for volume in (each for each in homes.catalog.sources() if is_volume_name(each) and each not in moving):
+        slots = _slots_by_node(view, homes, volume)
+        services = list({service.id: service for each in slots.values() for service, _ in each}.values())
+        # constraints that keep services apart ask for a copy each
+        can_meet = any(all(may_run_on(each.spec, node) for each in services) for node in view.nodes())
+        if len(slots) > 1 and can_meet:
+            yield _split(view, volume, slots, services)
+        elif slots:
+            yield from _unused(view, homes, volume, min(slots), services[0])
+    yield from _split_in_memory(view, Companions(view, homes))
+
+
+def _slots_by_node(view: SwarmView, homes: Homes, volume: str) -> dict[str, list[tuple[Service, int]]]:
+    """Return the slots that expect a volume to be one volume. Those that scaling has removed have left data too."""
+    slots: dict[str, list[tuple[Service, int]]] = {}
+    for copy, user in homes.catalog.users(volume):
+        service = view.service_named(user.service_name)
+        if service is None or asks_for_copies(service.spec) or volume not in local_volumes(service.spec):
+            continue
+        node_id = current_node(homes, service.id, user.service_name, user.slot, volume)
+        if copy.state != CopyState.LOST and node_id == copy.node_id:
+            slots.setdefault(node_id, []).append((service, user.slot))
+    return slots
+
+
+def _split(
+    view: SwarmView, volume: str, slots: dict[str, list[tuple[Service, int]]], services: list[Service]
+) -> Finding:
+    places = []
+    for node_id, of_node in slots.items():
+        names = ", ".join(sorted(f"{service.spec.name}.{slot}" for service, slot in of_node))
+        places.append(f"{node_name(view.node(node_id), node_id)} ({names})")
+    # the members of a cluster may be set up like this
+    may_be_meant = len(services) == 1 and STATEFUL.of(services[0].spec.labels)
+    return Finding(
+        kind=DATA,
+        subject_id=f"{volume}/copies",
+        subject=volume,
+        severity=RISK if may_be_meant else FAILURE,
+        since_ns=max(each.meta.created_at_ns for each in services),
+        occurrence=zlib.crc32(" ".join(sorted(slots)).encode()),
+        text=f"volume {volume} has separate copies on {' and '.join(sorted(places))}, "
+        "so its tasks don't see each other's files",
+        remedy=f"copy the files of all to one node, then: shoal volume accept --node NODE {volume}; "
+        f"if each node is meant to have its own: shoal finding accept {DATA} {volume}",
+        over_text=f"volume {volume} has one copy again",
+        services=tuple(sorted(each.spec.name for each in services)),
+        check=f"copies of volume {volume}",
+    )
+
+
+def _unused(view: SwarmView, homes: Homes, volume: str, home_id: str, service: Service) -> Iterator[Finding]:
+    """Yield a risk for each copy that no task has made, such as one that `docker run` has filled on a manager."""
+    for node in (each for each in view.nodes() if volume in (each.volumes or ())):
+        if homes.catalog.copy_on(volume, node.id) is None and not tasks_using(view, (volume,), node.id):
+            name, home = node_name(node, node.id), node_name(view.node(home_id), home_id)
+            yield Finding(
+                kind=DATA_RISK,
+                subject_id=f"{volume}/{node.id}",
+                subject=volume,
+                severity=RISK,
+                since_ns=service.meta.created_at_ns,
+                text=f"node {name} has a volume {volume} that no task uses: {service.spec.name} has the one on {home}",
+                remedy=f"to use it instead: shoal volume accept --node {node_reference(view, node)} {volume}; "
+                f"if you don't need it, on {name}: {removal_advice(volume)}",
+                services=(service.spec.name,),
+                check=f"copies of volume {volume}",
+            )
+
+
+def _split_in_memory(view: SwarmView, companions: Companions) -> Iterator[Finding]:
+    users: dict[str, list[Service]] = {}
+    for service in filter(companions.group_of, view.services()):
+        for volume in memory_volumes(service.spec):
+            users.setdefault(volume, []).append(service)
+    for volume, services in users.items():
+        tasks = [task for each in services for task in view.tasks_of_service(each.id) if task.is_wanted]
+        running = [task for task in tasks if task.status.state == TaskState.RUNNING]
+        if len(services) > 1 and len({task.node_id for task in running if not is_down(view.node(task.node_id))}) > 1:
+            names = sorted(each.spec.name for each in services)
+            yield Finding(
+                kind=DATA,
+                subject_id=f"{volume}/copies",
+                subject=volume,
+                since_ns=max(task.running_since_ns for task in running),
+                text=f"{' and '.join(names)} share the tmpfs volume {volume}, but run on different nodes",
+                remedy="give them the same constraint, such as node.hostname==NODE",
+                over_text=f"the users of volume {volume} run on one node again",
+                services=tuple(names),
+                check=f"copies of volume {volume}",
+                may_pass=True,
+            )
+
+
+def plan_choice(view: SwarmView, homes: Homes, volume: str, node: Node, new_id: NewId, now_ns: int) -> list[Action]:
+    """Give all slots the copy on one node; return nothing if they have it. The others stay. Raises Conflict."""
+    elsewhere = {key: each for key, each in _slots_by_node(view, homes, volume).items() if key != node.id}
+    if not elsewhere or volume not in (node.volumes or ()):
+        return []
+    users, tasks, name = [], [], node_name(node, node.id)
+    for node_id, slots in elsewhere.items():
+        using = tasks_using(view, (volume,), node_id)
+        tasks += [task for task in using if not asks_for_copies(view.revision_of(task).spec)]
+        for service, slot in slots:
+            if not may_run_on(service.spec, node):
+                raise Conflict(f"the constraints of service {service.spec.name} exclude node {name}: change them first")
+            for source in (each.name for each in sources_of(service.spec, service.id, slot)):
+                copy = homes.catalog.copy_on(source, node.id)
+                if source != volume and (copy is None or copy.state != CopyState.CURRENT):
+                    raise Conflict(
+                        f"service {service.spec.name} also uses {source_text(source)}, of which node {name} has no "
+                        "current copy: copy the files to the node that has both, and choose that"
+                    )
+                users.append(newest_user(view, homes, service.spec.name, slot, source))
+    for user in users:
+        homes.catalog.add_user(node.id, replace(user, is_restored=True))
+    return [*homes.catalog.plan(), *replacing(view, tasks, new_id, now_ns)]

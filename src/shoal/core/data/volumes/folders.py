@@ -1,0 +1,385 @@
+"""Decides, before a deployment, which folders of bind mounts are created, and on which node their services stay.
+
+A folder is only created if no node has it. The services that use it then get the label `shoal.home`, which keeps them
+on that node, so that no other node ever creates an empty one.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping, Sequence
+
+from shoal.core.data.volumes.companions import Companions
+from shoal.core.data.volumes.homes import Homes, labelled_home, may_run_on
+from shoal.core.data.volumes.one_copy import can_keep_one_copy, disk_volumes
+from shoal.core.data.volumes.sharing import (
+    bound_paths,
+    created_paths,
+    is_spread,
+    local_volumes,
+    memory_volumes,
+    mounts_of,
+    needs_chosen_home,
+    sharing_groups,
+    stack_label,
+)
+from shoal.core.placement.filters import first_failure, takes_tasks
+from shoal.core.placement.nodes import NodeInfo
+from shoal.core.placement.requests import request_of
+from shoal.core.services.data_sources import has_one_slot, has_slots, is_volume_name, keeps_data, runs_once, sources_of
+from shoal.core.services.earlier_versions import earlier_manager
+from shoal.core.services.label_proxies import is_site
+from shoal.core.settings.service import DEPENDS_ON, HOME, STATEFUL
+from shoal.core.view import SwarmView
+from shoal.language.host_paths import is_host_interface, is_within
+from shoal.model.backups import BACKUPS, slot_key
+from shoal.model.base import Spec, Struct
+from shoal.model.deployments import Remark
+from shoal.model.objects import Service, Task, node_name
+from shoal.model.specs import ServiceSpec
+
+
+class ServiceFolders(Spec):
+    """What a service gets: labels, and the sources of bind mounts that its nodes create if they are missing.
+
+    `new`: those that don't exist yet. `node`: the name of the node that creates them; empty: each node with a task.
+    """
+
+    name: str
+    labels: dict[str, str] = {}
+    created: tuple[str, ...] = ()
+    new: tuple[str, ...] = ()
+    node: str = ""
+
+
+class PathSurvey(Struct):
+    """`found`: the paths that exist, for each node that has answered. `creatable`: those that may be created.
+
+    `near_node_id`: the node that the user works on, where relative paths are expected to lead.
+    """
+
+    found: Mapping[str, frozenset[str]]
+    creatable: Collection[str] = ()
+    near_node_id: str = ""
+
+
+class Folders:
+    """Plans the folders of a stack's services.
+
+    Attributes:
+        services: the result for each service, by name.
+        obstacles: what prevents the deployment.
+        warnings: what doesn't.
+    """
+
+    def __init__(
+        self, view: SwarmView, specs: Sequence[ServiceSpec], survey: PathSurvey, infos: Mapping[str, NodeInfo]
+    ) -> None:
+        self._view = view
+        self._specs = specs
+        self._found = survey.found
+        self._near_node_id = survey.near_node_id
+        self._infos = infos
+        self._homes = Homes(view)
+        self._earlier_manager = earlier_manager(view.nodes())
+        self._wished = frozenset(survey.creatable)
+        # without labels, nothing would keep a task with its folder
+        self._creatable = self._wished if self._earlier_manager is None else frozenset()
+        self.services: dict[str, ServiceFolders] = {}
+        self.obstacles: list[Remark] = []
+        self.warnings: list[Remark] = []
+        self._data_node_ids = Companions(view, self._homes).data_nodes(stack_label(specs[0])) if specs else []
+        self._proxy_node_ids = Companions(view, self._homes).proxy_nodes() if any(map(is_site, specs)) else []
+        made = {path for spec in specs for path in self._created_so_far(spec)}
+        together = [spec for spec in specs if not is_spread(spec)]
+        for group in sharing_groups(
+            together, lambda path: path in made or not self._is_everywhere(path), self._tying_volumes
+        ):
+            self._plan_group(group)
+        for spec in specs:
+            if spec.name not in self.services:
+                self._plan_spread(spec)
+            if can_keep_one_copy(self._homes.catalog, spec):
+                self._warn_of_one_node(spec)
+            else:
+                self._warn_of_split_volumes(spec)
+
+    def _tying_volumes(self, spec: ServiceSpec) -> list[str]:
+        """Return the volumes for which a service gets the home of their other users."""
+        if has_one_slot(spec):
+            return list(local_volumes(spec))
+        if not can_keep_one_copy(self._homes.catalog, spec):
+            return []
+        # replicas that read just follow the writer, unless data of their own holds them
+        can_follow = not keeps_data(spec)
+        return [name for name, is_written in disk_volumes(self._view, spec).items() if is_written or not can_follow]
+
+    def _plan_group(self, group: Sequence[ServiceSpec]) -> None:
+        allowed = self._allowed(group)
+        anchors = self._anchors(group, allowed)
+        if len(group) > 1 and (not allowed or len(anchors) > 1):
+            others = ", ".join(spec.name for spec in group[1:])
+            self._warn(group[0], f"it can't run on the same node as {others}, so they won't see the same data")
+            for spec in group:
+                self._plan_group([spec])
+        elif allowed and self._earlier_manager is None:
+            home_id = self._home_of(group, allowed, anchors)
+            self._data_node_ids.append(home_id)
+            for spec in group:
+                self._plan_at_home(spec, home_id, allowed)
+
+    def _home_of(self, group: Sequence[ServiceSpec], allowed: list[str], anchors: list[str]) -> str:
+        """Return the node to which services must be tied; empty if they need none, or none will do."""
+        paths = [path for spec in group for path in bound_paths(spec) if not is_host_interface(path)]
+        existing = {path for path in paths if self._holders(path)}
+        suitable = [node_id for node_id in allowed if node_id in self._found and existing <= self._found[node_id]]
+        present = [service for spec in group if (service := self._view.service_named(spec.name)) is not None]
+        is_tied = any(HOME.is_set(service.spec.labels) for service in present)
+        is_shared = needs_chosen_home(group) and len(allowed) > 1 and (is_tied or not present)
+        made = {path for spec in group for path in self._created_so_far(spec)}
+        is_created = any(path in made or path not in existing for path in paths)
+        is_scarce = len(suitable) == 1 and any(node_id in self._found for node_id in set(allowed) - set(suitable))
+        is_away = is_tied and any(node_id not in self._found for node_id in anchors)
+        if not (is_created or is_shared or is_scarce or is_away):
+            return ""
+        if anchors or (len(allowed) == 1 and allowed[0] not in self._found):
+            return (anchors or allowed)[0]
+        return min(suitable, key=lambda each: self._rank(group, each), default="")
+
+    def _rank(self, group: Sequence[ServiceSpec], node_id: str) -> tuple[bool | int | str, ...]:
+        """Return a sort key for nodes that may become a home; the smallest is the best."""
+        info = self._infos[node_id]
+        is_new = all(each != node_id for spec in group for each, _ in self._data_of(spec))
+        failures = sum(first_failure(request_of(spec, None, "", 0), info) is not None for spec in group)
+        absent = sum(path not in self._found[node_id] for spec in group for path in bound_paths(spec))
+        return (
+            not takes_tasks(info.node),
+            is_new,
+            absent,
+            failures,
+            node_id not in self._proxy_node_ids,
+            node_id not in self._data_node_ids,
+            node_id != self._near_node_id,
+            info.tasks_total,
+            node_id,
+        )
+
+    def _anchors(self, group: Sequence[ServiceSpec], allowed: list[str]) -> list[str]:
+        """Return the nodes that have data of these services, or may have. One that runs once follows the others."""
+        for members in ([spec for spec in group if not runs_once(spec)], group):
+            found = [
+                node_id
+                for spec in members
+                for node_id in [
+                    each for each, source in self._data_of(spec) if each in allowed and self._may_have(each, source)
+                ][:1]
+            ]
+            if found:
+                return list(dict.fromkeys(found))
+        return []
+
+    def _data_of(self, spec: ServiceSpec) -> list[tuple[str, str]]:
+        """Return the nodes on which a service has kept data, each with a source, the most certain first."""
+        present = self._view.service_named(spec.name)
+        service = Service(id=present.id if present is not None else spec.name, spec=spec)
+        task = Task(id="", service_id=service.id, spec_version=0, slot=int(spec.mode.replicated_job is None))
+        homes = (
+            self._homes.by_history(task, service, spec, (each,)) for each in sources_of(spec, service.id, task.slot)
+        )
+        found = [(home.node_ids[0], home.source) for home in homes if home is not None]
+        found.sort(key=lambda pair: not is_volume_name(pair[1]))
+        if present is not None and (node := labelled_home(present.spec, self._view)) is not None:
+            found += [(node.id, source) for source in (*bound_paths(present.spec), *local_volumes(present.spec))]
+        # a folder that no node reports may be on one that is away, for a service of another stack
+        unseen = {path for path in bound_paths(spec) if not self._holders(path)}
+        away = (node for node in self._view.nodes() if unseen and node.id not in self._found)
+        found += [
+            (node.id, path) for node in away for path in sorted(unseen) if self._homes.catalog.users_on(path, node.id)
+        ]
+        return [(node_id, source) for node_id, source in found if not is_host_interface(source)]
+
+    def _may_have(self, node_id: str, source: str) -> bool:
+        return is_volume_name(source) or node_id not in self._found or source in self._found[node_id]
+
+    def _plan_at_home(self, spec: ServiceSpec, home_id: str, allowed: list[str]) -> None:
+        paths = bound_paths(spec)
+        if not home_id:
+            # these hold no data, so any node may create them
+            harmless = [path for path in created_paths(spec) if is_host_interface(path)]
+            self.services[spec.name] = ServiceFolders(name=spec.name, created=tuple(harmless))
+            self._check_paths(spec, [path for path in paths if path not in harmless], allowed, "")
+            return
+        here, present = self._found.get(home_id), self._view.service_named(spec.name)
+        earlier = labelled_home(present.spec, self._view) if present is not None else None
+        # a service that moves with its folders must not create them at its earlier home
+        kept = self._created_so_far(spec) if earlier is None or earlier.id == home_id else []
+        # while the home is away, a folder that the service has used so far is presumably there
+        known = self._mounted_so_far(spec) if here is None else ()
+        new = [path for path in paths if path in self._creatable and not self._holders(path) and path not in known]
+        created = [path for path in paths if path in new or (path in kept and (here is None or path in here))]
+        self.services[spec.name] = ServiceFolders(
+            name=spec.name,
+            labels={} if HOME.is_set(spec.labels) else {HOME.label: home_id},
+            created=tuple(created),
+            new=tuple(new) if here is not None else (),
+            node=self._names([home_id]),
+        )
+        self._check_paths(spec, [path for path in paths if path not in created], [home_id], home_id)
+        if here is not None:
+            self._check_other_copies(spec, new)
+
+    def _plan_spread(self, spec: ServiceSpec) -> None:
+        """Plan for a service without a home. Each of its nodes creates folders of its own."""
+        sources = list(dict.fromkeys(mount.source for mount in mounts_of(spec, "bind")))
+        kept = {*self._created_so_far(spec), *created_paths(spec)}
+        known = self._mounted_so_far(spec) if len(self._found) < len(self._infos) else ()
+        new = [path for path in sources if path in self._creatable and not self._holders(path) and path not in known]
+        created = [path for path in sources if path in new or path in kept]
+        is_bound = created and has_slots(spec) and self._earlier_manager is None and not STATEFUL.is_set(spec.labels)
+        self.services[spec.name] = ServiceFolders(
+            name=spec.name,
+            labels={STATEFUL.label: "true"} if is_bound else {},
+            created=tuple(created),
+            new=tuple(path for path in new if "{{" not in path or path not in self._mounted_so_far(spec)),
+        )
+        allowed, needed = self._allowed([spec]), [path for path in bound_paths(spec) if path not in created]
+        self._check_paths(spec, needed, allowed, "")
+        self._check_other_copies(spec, new)
+        for path in needed if is_spread(spec) else ():
+            absent = [each for each in allowed if each in self._found and path not in self._found[each]]
+            if absent and len(absent) < len(allowed):
+                self._warn(spec, f"{path} doesn't exist on {self._names(absent)}, so no task can run there", path)
+
+    def _check_paths(self, spec: ServiceSpec, paths: Sequence[str], node_ids: list[str], home_id: str) -> None:
+        """Report the paths that none of these nodes has, or that none has together."""
+        if not node_ids or any(node_id not in self._found for node_id in node_ids):
+            return
+        missing = [path for path in paths if not any(path in self._found[node_id] for node_id in node_ids)]
+        for path in missing:
+            if not self._holders(path) and self._may_be_written_first(spec, path):
+                self._warn(spec, f"{path} doesn't exist yet; the service starts once another has written it", path)
+            # a folder that is only missing because its service has no home is no obstacle of its own
+            elif self._holders(path) or path not in self._creatable:
+                self.obstacles.append(_remark(spec, self._lack(path, home_id), path))
+        elsewhere = [path for path in paths if path not in missing and not self._is_everywhere(path)]
+        if not any(self._found[node_id].issuperset(elsewhere) for node_id in node_ids):
+            places = "; ".join(f"{path} is on {self._names(self._holders(path))}" for path in elsewhere)
+            self.obstacles.append(
+                _remark(spec, f"no node has all of its mounts: {places}; copy them to one node", elsewhere[0])
+            )
+
+    def _lack(self, path: str, home_id: str) -> str:
+        if holders := self._holders(path):
+            where = (
+                f"node {self._names([home_id])}, which has the service's data"
+                if home_id
+                else "a node where the service may run"
+            )
+            return f"{path} exists on {self._names(holders)}, but not on {where}: copy it there"
+        if self._earlier_manager is not None and path in self._wished:
+            manager = node_name(self._earlier_manager, self._earlier_manager.id)
+            return (
+                f"{path} doesn't exist on any node: create it where the service should run, "
+                f"or upgrade manager {manager}, whose version can't keep a service with a new folder"
+            )
+        if is_host_interface(path):
+            return f"{path} doesn't exist on any node: provide it where the service should run, or remove the mount"
+        return (
+            f"{path} doesn't exist on any node: create it where the service should run; for an empty folder, "
+            "set bind.create_host_path to true"
+        )
+
+    def _may_be_written_first(self, spec: ServiceSpec, path: str) -> bool:
+        """Whether a service that this one waits for writes to a folder above the path."""
+        awaited = {each.service for each in DEPENDS_ON.of(spec.labels)}
+        mounts = (mount for other in self._specs if other.name in awaited for mount in mounts_of(other, "bind"))
+        return any(not mount.read_only and mount.source != path and is_within(path, mount.source) for mount in mounts)
+
+    def _check_other_copies(self, spec: ServiceSpec, new: Iterable[str]) -> None:
+        silent = [node_id for node_id in self._allowed([spec]) if node_id not in self._found]
+        for path in new:
+            away = {node_id for node_id, source in self._data_of(spec) if source == path and node_id in self._infos}
+            if away := away.difference(self._found, silent):
+                self.obstacles.append(
+                    _remark(
+                        spec,
+                        f"{path} is on {self._names(away)}, "
+                        "which doesn't answer and where the service may not run: copy it to another node, "
+                        "or remove that one from the swarm",
+                        path,
+                    )
+                )
+            elif silent:
+                self._warn(
+                    spec, f"{path} is created empty; {self._names(silent)} can't be asked for an existing one", path
+                )
+            elif path in self._mounted_so_far(spec) and "{{" not in path and self._has_run(spec):
+                is_awaited = BACKUPS.get(self._view, slot_key(spec.name, 1)) is not None or any(
+                    source == path and node_id in self._infos for node_id, source in self._data_of(spec)
+                )
+                outcome = "new tasks wait until you restore or create it" if is_awaited else "is created empty"
+                self._warn(spec, f"{path} no longer exists on any node, and {outcome}", path)
+
+    def _warn_of_one_node(self, spec: ServiceSpec) -> None:
+        """Say that replicas which share a volume don't make a service survive a host."""
+        if has_one_slot(spec) or len(self._allowed([spec])) <= 1:
+            return
+        volumes = (each for other in self._specs for each in disk_volumes(self._view, other).items())
+        written = {name for name, is_written in volumes if is_written}
+        in_memory = {name for other in self._specs if other is not spec for name in memory_volumes(other)}
+        for name in sorted(written.intersection(local_volumes(spec)) | (in_memory & memory_volumes(spec)))[:1]:
+            self._warn(
+                spec,
+                f"all its replicas run on the one node that has volume {name}, and stop if that node fails; "
+                f"to use several nodes, keep these files in object or network storage, or set the label "
+                f"{STATEFUL}=false for a separate copy on each node",
+                name,
+            )
+
+    def _warn_of_split_volumes(self, spec: ServiceSpec) -> None:
+        if not has_slots(spec) or has_one_slot(spec) or HOME.is_set(spec.labels | self.services[spec.name].labels):
+            return
+        others = {name for other in self._specs if other is not spec for name in local_volumes(other)}
+        # replicas that only read follow the writer
+        own = {name for name, is_written in local_volumes(spec).items() if is_written or is_spread(spec)}
+        for name in sorted(others & own) if len(self._allowed([spec])) > 1 else ():
+            self._warn(
+                spec,
+                f"each node has its own volume {name}, so tasks on different nodes don't share its data; "
+                f"set the label {HOME} of its services to one node, or use network storage",
+                name,
+            )
+
+    def _warn(self, spec: ServiceSpec, text: str, source: str = "") -> None:
+        self.warnings.append(_remark(spec, text, source))
+
+    def _allowed(self, group: Sequence[ServiceSpec]) -> list[str]:
+        """Return the nodes on which all of these services may run, whatever their state."""
+        homes = {node.id for spec in group if (node := labelled_home(spec, self._view)) is not None}
+        nodes = (node for node in self._view.nodes() if homes <= {node.id})
+        return [node.id for node in nodes if all(may_run_on(spec, node) for spec in group)]
+
+    def _holders(self, path: str) -> list[str]:
+        return [node_id for node_id, paths in self._found.items() if path in paths]
+
+    def _is_everywhere(self, path: str) -> bool:
+        return len(self._holders(path)) == len(self._found)
+
+    def _names(self, node_ids: Iterable[str]) -> str:
+        return ", ".join(sorted(node_name(self._view.node(node_id), node_id) for node_id in node_ids))
+
+    def _has_run(self, spec: ServiceSpec) -> bool:
+        present = self._view.service_named(spec.name)
+        return present is not None and any(task.running_since_ns for task in self._view.tasks_of_service(present.id))
+
+    def _mounted_so_far(self, spec: ServiceSpec) -> list[str]:
+        present = self._view.service_named(spec.name)
+        return [mount.source for mount in mounts_of(present.spec, "bind")] if present is not None else []
+
+    def _created_so_far(self, spec: ServiceSpec) -> list[str]:
+        """Return the sources that the running service creates, and still may. Changing that would replace its tasks."""
+        present = self._view.service_named(spec.name)
+        return [path for path in created_paths(present.spec) if path in self._wished] if present is not None else []
+
+
+def _remark(spec: ServiceSpec, text: str, source: str) -> Remark:
+    return Remark(name=spec.name, text=text, topic="mount" if source else "", detail=source)

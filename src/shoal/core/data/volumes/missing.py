@@ -1,0 +1,247 @@
+"""Finds the volumes that a service has had and that are gone, as after a lost disk or a recovery on a new host.
+
+No task that mounts one may start, whichever service it belongs to: it would create an empty volume, which the owner
+would take for its data.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from shoal.core.cluster.node_references import node_reference
+from shoal.core.cluster.recovery import recovery_of
+from shoal.core.data.copies.damage import wait_for_copy
+from shoal.core.data.copies.generations import refused_damage
+from shoal.core.data.volumes.homes import Certainty, Home, Homes, may_run_on
+from shoal.core.data.volumes.one_copy import keeps_one_copy, waits_for_data
+from shoal.core.data.volumes.sharing import created_paths, is_spread
+from shoal.core.services.data_sources import (
+    has_one_slot,
+    is_folder,
+    mounted_data,
+    mounted_volumes,
+    planned_slots,
+    read_volumes,
+    sources_of,
+)
+from shoal.core.settings.service import BACKUP_EXTERNAL, STATEFUL
+from shoal.core.tasks.reachability import is_down
+from shoal.core.tasks.waits import (
+    FOR_MISSING_DATA,
+    new_wait,
+    wait_of,
+)
+from shoal.core.view import SwarmView
+from shoal.language.host_paths import is_data_folder
+from shoal.model.backups import BACKUPS, slot_key
+from shoal.model.base import Struct
+from shoal.model.objects import DataHome, Node, Service, Task, node_name
+from shoal.model.specs import ServiceSpec
+from shoal.model.states import NodeState
+from shoal.model.status.waits import Wait, WaitKind
+from shoal.model.volumes.moves import MOVES, Phase
+from shoal.model.volumes.records import DataCopy
+
+
+class MissingVolume(Struct):
+    """`node_id`: where it should be; empty if that node was removed. `found_on`: nodes to which it may have moved."""
+
+    name: str
+    service: Service
+    slot: int
+    node_id: str
+    found_on: frozenset[str]
+
+
+class MissingData:
+    """Answers questions about one state of the swarm."""
+
+    def __init__(self, view: SwarmView, homes: Homes) -> None:
+        self._view = view
+        self._homes = homes
+        self._by_name: dict[str, list[MissingVolume]] = {}
+        self._is_expected: dict[tuple[str, str], bool] = {}
+
+    def named(self, name: str) -> list[MissingVolume]:
+        """Return an item for each slot that misses a volume."""
+        if name not in self._by_name:
+            found = (self._of_slot(name, service, slot) for service, slot in self._owners(name))
+            self._by_name[name] = [each for each in found if each is not None]
+        return self._by_name[name]
+
+    def of_task(self, task: Task) -> list[MissingVolume]:
+        """Return the missing volumes that a pending task would create anew."""
+        spec = self._view.revision_of(task).spec
+
+        def concerns(missing: MissingVolume) -> bool:
+            is_own = missing.service.id == task.service_id
+            if is_own and (missing.slot == task.slot or not keeps_one_copy(self._view, self._homes.catalog, spec)):
+                return missing.slot == task.slot
+            if task.node_id:
+                return task.node_id == missing.node_id
+            copies = self._homes.copies(task.service_id, spec.name, task.slot, missing.name)
+            if copies and not copies[-1].is_gone and self._view.node(copies[-1].node_id) is not None:
+                return False  # it has a volume of that name on another node
+            return not missing.node_id or may_run_on(spec, self._view.node(missing.node_id))
+
+        names = sorted(mounted_volumes(spec, task.service_id, task.slot))
+        return [each for name in names for each in self.named(name) if concerns(each)]
+
+    def doubt_after_recovery(self, task: Task, home: Home | None) -> Wait | None:
+        """Return why a restored state may be wrong about a task's home: its data may have gone on elsewhere since."""
+        view, recovery = self._view, recovery_of(self._view)
+        if recovery is None or recovery.is_confirmed or home is None or task.replaces or is_folder(home.source):
+            return None
+        name, here = home.source, node_name(view.node(home.node_ids[0]), home.node_ids[0])
+        if not any(
+            has_one_slot(owner.spec) or name not in mounted_volumes(owner.spec, owner.id, slot + 1)
+            for owner, slot in self._owners(name)
+        ):
+            return None
+        for node in (each for each in view.nodes() if each.id not in home.node_ids and not is_down(each)):
+            there = node_name(node, node.id)
+            if node.status.state == NodeState.UNKNOWN:
+                return new_wait(WaitKind.VOLUME_REPORT, name, node=there)
+            is_known = self._homes.catalog.users_on(name, node.id) or self._is_made_by_task(name, node.id)
+            if name in (node.volumes or ()) and not is_known:
+                return new_wait(WaitKind.CHOICE_OF_COPY, name, node=here, other=there)
+        return None
+
+    def expected_on(self, task: Task, node_id: str) -> tuple[str, ...]:
+        """Return what a node must not create for a task. Its list of volumes may be stale, and has no folders."""
+        spec, node = self._view.revision_of(task).spec, self._view.node(node_id) or Node(id=node_id)
+        volumes = (name for name in mounted_volumes(spec, task.service_id, task.slot) if name in (node.volumes or ()))
+        names = sorted({*volumes, *filter(is_data_folder, created_paths(spec))})
+        for name in (each for each in names if (each, node_id) not in self._is_expected):
+            self._is_expected[name, node_id] = any(self._has_used(name, *each, node_id) for each in self._owners(name))
+        return tuple(name for name in names if self._is_expected[name, node_id])
+
+    def refused_on(self, task: Task, node_id: str) -> dict[str, tuple[str, ...]]:
+        """Return the damage for which a node must look before it starts a task."""
+        return {name: refused_damage(self._view, copy) for name, copy in self._guarded_copies(task, node_id)}
+
+    def damage_on(self, task: Task, node_id: str) -> Wait | None:
+        """Return why a task must not start on the data that a node is known to have."""
+        for name, copy in self._guarded_copies(task, node_id):
+            if copy.is_damaged:
+                return wait_for_copy(self._view, name, copy)
+        return None
+
+    def _guarded_copies(self, task: Task, node_id: str) -> Iterator[tuple[str, DataCopy]]:
+        spec = self._view.revision_of(task).spec
+        own = (each.name for each in sources_of(spec, task.service_id, task.slot))
+        for name in sorted({*own, *mounted_data(spec, task.service_id, task.slot)}):
+            copy = self._homes.catalog.copy_on(name, node_id)
+            if copy is not None and copy.users and any(self._owners(name)):
+                yield name, copy
+
+    def _has_used(self, name: str, service: Service, slot: int, node_id: str) -> bool:
+        """Whether this very service has. Removing a stack and its data, and deploying it again, is how people reset."""
+        if BACKUP_EXTERNAL.of(service.spec.labels):
+            return False  # it fills an empty volume by itself
+        copies = self._homes.copies(service.id, service.spec.name, slot, name)
+        return (has_one_slot(service.spec) and self._was_saved(name, service, slot)) or any(
+            each.node_id == node_id
+            and each.certainty == Certainty.HAS_RUN
+            and each.generation > service.meta.created_version
+            for each in copies
+        )
+
+    def _owners(self, name: str) -> Iterator[tuple[Service, int]]:
+        """Yield the slots that write to a source, and would rather wait than start without it."""
+        for service in self._homes.writers_of(name):
+            spec = service.spec
+            is_saved = BACKUPS.get(self._view, slot_key(spec.name, 1)) is not None and not STATEFUL.is_set(spec.labels)
+            if is_saved or waits_for_data(self._view, self._homes.catalog, spec, sources_of(spec, service.id, 1)):
+                for slot in planned_slots(service):
+                    if any(each.name == name for each in sources_of(spec, service.id, slot)):
+                        yield service, slot
+
+    def _of_slot(self, name: str, service: Service, slot: int) -> MissingVolume | None:
+        view, copies = self._view, self._homes.copies(service.id, service.spec.name, slot, name)
+        node = view.node(copies[-1].node_id) if copies else None
+        if node is not None:
+            is_missing = copies[-1].is_gone
+        elif copies:
+            # without backups, removing its node is how a user gives the data up
+            is_missing = BACKUPS.get(view, slot_key(service.spec.name, slot)) is not None
+        else:
+            is_missing = self._was_saved(name, service, slot)
+        if not is_missing or BACKUP_EXTERNAL.of(service.spec.labels):
+            return None
+        generation = copies[-1].generation if copies else 0
+
+        def is_other_data(home: DataHome) -> bool:
+            return home.generation < generation or home.service_name == service.spec.name
+
+        having = (each for each in view.nodes() if name in (each.volumes or ()) and may_run_on(service.spec, each))
+        found_on = frozenset(
+            each.id
+            for each in having
+            if not any(map(is_other_data, self._homes.catalog.users_on(name, each.id)))
+            and not self._is_made_by_task(name, each.id)
+        )
+        return MissingVolume(name=name, service=service, slot=slot, node_id=node.id if node else "", found_on=found_on)
+
+    def _is_made_by_task(self, name: str, node_id: str) -> bool:
+        """Whether a node has a volume only because a global service, or a reader that is tied to it, mounts one."""
+        specs = {
+            task.service_id: self._view.revision_of(task).spec
+            for task in self._view.tasks_of_node(node_id)
+            if task.container is None
+        }
+        return any(name in read_volumes(spec, id_, 1) and _is_tied(spec) for id_, spec in specs.items())
+
+    def _was_saved(self, name: str, service: Service, slot: int) -> bool:
+        state = BACKUPS.get(self._view, slot_key(service.spec.name, slot))
+        is_own = state is not None and state.succeeded_at_ns >= service.meta.created_at_ns
+        return state is not None and is_own and any(each.volume == name for each in state.snapshots)
+
+
+def _is_tied(spec: ServiceSpec) -> bool:
+    placement = spec.task_template.placement
+    return is_spread(spec) or (placement is not None and bool(placement.constraints))
+
+
+def new_place(view: SwarmView, missing: Sequence[MissingVolume], home: Home | None) -> str:
+    """Return the only node that has all of a task's missing volumes and the rest of its data, or nothing."""
+    nodes = frozenset.intersection(*(each.found_on for each in missing))
+    if home is not None and home.is_own and all(home.source != each.name for each in missing):
+        nodes &= set(home.node_ids)
+    # what a failed restore has left is about to be discarded
+    nodes -= {
+        move.spare_id for move in MOVES.all(view).values() if not move.is_tidy and missing[0].name in move.volumes
+    }
+    return min(nodes) if len(nodes) == 1 else ""
+
+
+def missing_wait(view: SwarmView, missing: MissingVolume) -> Wait:
+    name, node = missing.name, node_name(view.node(missing.node_id), missing.node_id)
+    details = {
+        "place": f"node {node}" if node else "all nodes",
+        "options": "" if node else "--node NODE ",
+        "command": f"docker volume create {name}, on {node or 'one node'}",
+    }
+    others = sorted(node_name(each, each.id) for each in view.nodes() if name in (each.volumes or ()))
+    if not others:
+        return new_wait(WaitKind.MISSING_DATA, name, **details)
+    # a restore doesn't choose among the nodes that have a copy
+    home = view.node(missing.node_id)
+    details["options"] = f"--node {node_reference(view, home) if home is not None else 'NODE'} "
+    details |= {"others": ", ".join(others), "service": missing.service.spec.name}
+    return new_wait(WaitKind.MISSING_DATA_WITH_COPIES, name, **details)
+
+
+def unrestored_notice(view: SwarmView, task: Task, missing: Sequence[MissingVolume], node_id: str) -> str:
+    """Return what is said about a task that starts on data which nobody vouches for; it suspends scheduled backups."""
+    place = node_name(view.node(node_id), node_id)
+    if own := [each for each in missing if each.service.id == task.service_id]:
+        old = f"node {node_name(view.node(own[0].node_id), own[0].node_id)}" if own[0].node_id else "its earlier node"
+        return f"goes on with the volume {own[0].name} that node {place} has: it no longer exists on {old}"
+    restores = (move for move in MOVES.all(view).values() if move.is_restore and move.phase == Phase.DONE)
+    slot = (view.revision_of(task).spec.name, task.slot)
+    if wait_of(task, *FOR_MISSING_DATA) and not any(
+        slot in move.slots and move.ended_at_ns >= task.meta.created_at_ns for move in restores
+    ):
+        return f"started on node {place} with a volume that was missing and has not been restored, so it may be empty"
+    return ""

@@ -1,0 +1,141 @@
+"""Begins the moves that empty drained nodes, one at a time for each, and removes the records of old moves."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from shoal.core.cluster.node_references import node_reference
+from shoal.core.confinement import UNCONFINED, Confinement
+from shoal.core.data.volumes.companions import Companions
+from shoal.core.data.volumes.homes import Homes
+from shoal.core.data.volumes.moves.groups import group_of, has_volume
+from shoal.core.data.volumes.moves.placement import carried_data, drain_targets, leaves_by_move
+from shoal.core.data.volumes.moves.requests import beginning, new_move
+from shoal.core.data.volumes.moves.steps import failing
+from shoal.core.orchestrate.plan import NewId, Plan
+from shoal.core.services.data_sources import keeps_data
+from shoal.core.settings.service import ON_DRAIN
+from shoal.core.view import SwarmView
+from shoal.errors import ShoalError
+from shoal.lib.units import SECOND_NS
+from shoal.model.base import replace
+from shoal.model.objects import Node, Service, node_name
+from shoal.model.states import Availability, NodeState, TaskState
+from shoal.model.status.finding import Finding
+from shoal.model.status.kinds import MOVE
+from shoal.model.volumes.moves import MOVES, Move, Phase
+
+# seldom, since an attempt may stop the task for a moment
+RETRY_NS = 10 * 60 * SECOND_NS
+RECORD_KEPT_NS = 24 * 3600 * SECOND_NS
+
+
+def plan_drains(view: SwarmView, new_id: NewId, now_ns: int, confinement: Confinement = UNCONFINED) -> Plan:
+    """Plan one step: whatever it writes causes the next."""
+    plan, moves = Plan(), list(MOVES.all(view).values())
+    for move in moves:
+        with confinement.to(move.id):
+            _plan_end(plan, view, move, now_ns)
+    for node in view.nodes():
+        is_busy = any(move.source_id == node.id and not move.has_ended for move in moves)
+        if not plan.actions and _is_drained(node) and node.status.state == NodeState.READY and not is_busy:
+            _plan_node(plan, view, node, new_id, now_ns, confinement)
+    return plan
+
+
+def _plan_end(plan: Plan, view: SwarmView, move: Move, now_ns: int) -> None:
+    is_needless = move.is_for_drain and not _is_drained(view.node(move.source_id))
+    if is_needless and move.phase in (Phase.CHECKING, Phase.COPYING):
+        (cancelled,) = failing(view, move, "its node is no longer drained", now_ns)
+        plan.add(cancelled, f"move {move.id}: cancelled")
+    elif move.is_tidy and (move.ended_at_ns + RECORD_KEPT_NS <= now_ns or (is_needless and move.error)):
+        plan.add(MOVES.remove(view, move.id), f"move {move.id}: forgotten")
+    elif move.is_tidy:
+        plan.wake(move.ended_at_ns + RECORD_KEPT_NS)
+
+
+def _plan_node(plan: Plan, view: SwarmView, node: Node, new_id: NewId, now_ns: int, confinement: Confinement) -> None:
+    for task in sorted(view.tasks_of_node(node.id), key=lambda each: (each.service_id, -each.slot)):
+        service = view.service(task.service_id)
+        # from READY on, its node lists its volumes
+        is_settled = task.is_wanted and TaskState.READY <= task.status.state <= TaskState.RUNNING
+        with confinement.to(task.service_id):
+            if service is None or not is_settled or not leaves_by_move(view, service, task.slot, node):
+                continue
+            earlier = [move for move in failed_drains(view, node) if (service.spec.name, task.slot) in move.slots]
+            if (due_ns := max((move.ended_at_ns + RETRY_NS for move in earlier), default=0)) > now_ns:
+                plan.wake(due_ns)
+            elif (move := _attempt(view, service, task.slot, node, earlier, new_id(), now_ns)) is not None:
+                for action in beginning(view, replace(move, is_for_drain=True)):
+                    plan.add(action, f"move {move.id}: node {node.id} is drained")
+                return
+
+
+def _attempt(
+    view: SwarmView, service: Service, slot: int, node: Node, earlier: list[Move], move_id: str, now_ns: int
+) -> Move | None:
+    """Return a move to the best node that can take a slot, or a failed one that says why none can; None: not yet."""
+    tried = {move.target_id for move in earlier}
+    homes = Homes(view)
+    companions = Companions(view, homes)
+    # a proxy and its sites move one after the other, and may be in different stacks
+    gone_to = {homes.node_of(each) for each in companions.group_of(service)} - {"", node.id}
+    preferred = gone_to or companions.preferred_nodes(service)
+
+    def rank(target: Node) -> tuple[bool, bool, bool, int, str]:
+        load = sum(task.is_wanted for task in view.tasks_of_node(target.id))
+        return target.status.state != NodeState.READY, target.id in tried, target.id not in preferred, load, target.id
+
+    targets = sorted(drain_targets(view, service, slot, node), key=rank)
+    own = [name for name in carried_data(service, slot) if has_volume(view, node, name)]
+    if not targets or not own or not keeps_data(service.spec):
+        return None
+    errors = []
+    for target in targets:
+        try:
+            return new_move(view, move_id, own[0], node, target, now_ns)
+        except ShoalError as error:
+            errors.append(error.message)
+    if any(target.status.state not in (NodeState.READY, NodeState.DOWN) for target in targets):
+        return None  # every node is in this state for a moment after a change of the leader
+    group = group_of(view, own, node.id)
+    return Move(
+        id=move_id,
+        volumes=tuple(name for name in group.volumes if has_volume(view, node, name)),
+        source_id=node.id,
+        target_id=targets[0].id,
+        started_at_ns=now_ns,
+        slots=group.slots,
+        phase=Phase.FAILED,
+        ended_at_ns=now_ns,
+        error=errors[0],
+        is_tidy=True,
+    )
+
+
+def failed_drains(view: SwarmView, node: Node) -> list[Move]:
+    """Return the moves that should have emptied a node."""
+    return [move for move in MOVES.all(view).values() if move.is_for_drain and move.source_id == node.id and move.error]
+
+
+def drain_findings(view: SwarmView) -> Iterator[Finding]:
+    """Yield a finding for each volume that a drain has failed to move."""
+    for node in filter(_is_drained, view.nodes()):
+        name = node_name(node, node.id)
+        for move in failed_drains(view, node):
+            yield Finding(
+                kind=MOVE,
+                subject_id=f"{node.id}/{move.volumes[0]}",
+                subject=move.volumes[0],
+                since_ns=move.ended_at_ns,
+                services=tuple(dict.fromkeys(service for service, _ in move.slots)),
+                check=f"move of volume {move.volumes[0]}",
+                over_text=f"volume {move.volumes[0]} no longer holds up the drain of node {name}",
+                text=f"move of volume {move.volumes[0]}: it is still on the drained node {name}: {move.error}",
+                remedy=f"remove the cause, then: shoal node drain --wait {node_reference(view, node)}; "
+                f"to stop the task instead, give its service the label {ON_DRAIN}=wait",
+            )
+
+
+def _is_drained(node: Node | None) -> bool:
+    return node is not None and node.spec.availability == Availability.DRAIN

@@ -1,0 +1,138 @@
+"""Finds the volumes and slots that have to move together, and the nodes that have a volume."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+from shoal.core.data.copies.catalog import Catalog
+from shoal.core.data.volumes.homes import Homes, labelled_home
+from shoal.core.services.data_sources import has_slots, is_folder, mounted_data, outermost, overlap, planned_slots
+from shoal.core.settings.service import FAILOVER, HOME
+from shoal.core.view import SwarmView
+from shoal.model.base import Struct
+from shoal.model.objects import Node, Service, Task
+from shoal.model.states import TaskState
+
+
+class User(Struct):
+    """A slot with the volumes that it mounts and the folders that it writes to. `seen` adds those that it reads."""
+
+    service: Service
+    slot: int
+    volumes: frozenset[str]
+    seen: frozenset[str]
+
+
+class Group(Struct):
+    """Volumes and folders of one node, and all slots that use one of them there."""
+
+    volumes: tuple[str, ...]
+    users: tuple[User, ...]
+
+    @property
+    def slots(self) -> tuple[tuple[str, int], ...]:
+        return tuple((user.service.spec.name, user.slot) for user in self.users)
+
+
+def may_be_running(task: Task) -> bool:
+    """Whether a node has been given a task, and hasn't reported its end."""
+    return TaskState.ASSIGNED <= task.status.state <= TaskState.RUNNING
+
+
+def data_of_task(view: SwarmView, task: Task, *, written: bool = False) -> tuple[str, ...]:
+    """Return the local volumes and the folders that a task mounts, or only the `written` ones."""
+    if task.container is not None:
+        return ()
+    return mounted_data(view.revision_of(task).spec, task.service_id, task.slot, written=written)
+
+
+def tasks_using(view: SwarmView, volumes: Iterable[str], node_id: str) -> list[Task]:
+    """Return the tasks that may have one of these volumes open on a node."""
+    names = frozenset(volumes)
+    return [
+        task
+        for task in view.tasks_of_node(node_id)
+        if may_be_running(task) and overlap(names, data_of_task(view, task))
+    ]
+
+
+def anonymous_beside(view: SwarmView, volumes: Iterable[str], node_id: str) -> tuple[str, ...]:
+    """Return the anonymous volumes of the tasks that a move of these volumes would replace."""
+    tasks = (task for task in tasks_using(view, volumes, node_id) if task.is_wanted)
+    return tuple(sorted({name for task in tasks for name in task.anonymous_volumes.values()}))
+
+
+def users_on(view: SwarmView, homes: Homes, node_id: str) -> Iterator[User]:
+    """Yield the slots that run on a node or have their data there; for no node, those whose data is nowhere."""
+    for service in sorted(view.services(), key=lambda each: each.spec.name):
+        spec = service.spec
+        if not has_slots(spec):
+            continue
+        slots = homes.slots_of(service.id)
+        for slot in sorted({*slots, *planned_slots(service)}):
+            there = [task for task in slots.get(slot, ()) if task.node_id == node_id and may_be_running(task)]
+            specs = [spec, *(view.revision_of(task).spec for task in there)]
+            seen = frozenset(name for each in specs for name in mounted_data(each, service.id, slot))
+            # a service that fails over says that its folders are shared storage
+            written = {
+                name
+                for each in specs
+                for name in mounted_data(each, service.id, slot, written=True)
+                if not FAILOVER.of(each.labels)
+            }
+            volumes = frozenset(name for name in seen if name in written or not is_folder(name))
+            if seen and (there or node_id in _places(view, homes, service, slot, volumes)):
+                yield User(service=service, slot=slot, volumes=volumes, seen=seen)
+
+
+def _places(view: SwarmView, homes: Homes, service: Service, slot: int, volumes: Iterable[str]) -> Iterator[str]:
+    """Yield the nodes to which a slot is tied, even by a volume that is gone; an empty id for data that is nowhere."""
+    for volume in volumes:
+        yield current_node(homes, service.id, service.spec.name, slot, volume)
+        for last in homes.copies(service.id, service.spec.name, slot, volume)[-1:]:
+            if view.node(last.node_id) is None:
+                yield ""
+            elif last.is_gone:
+                yield last.node_id
+    if HOME.is_set(service.spec.labels):
+        yield node.id if (node := labelled_home(service.spec, view)) is not None else ""
+
+
+def current_node(homes: Homes, service_id: str, service_name: str, slot: int, volume: str) -> str:
+    """Return the node with a slot's newest copy of a volume, empty if it has none."""
+    copies = [copy for copy in homes.copies(service_id, service_name, slot, volume) if not copy.is_gone]
+    return copies[-1].node_id if copies else ""
+
+
+def group_of(view: SwarmView, volumes: Iterable[str], node_id: str) -> Group:
+    """Return these volumes with all that is tied to them on a node."""
+    names, others = set(volumes), list(users_on(view, Homes(view), node_id))
+    users: list[User] = []
+    while joining := [user for user in others if overlap(user.seen, names)]:
+        users += joining
+        others = [user for user in others if user not in joining]
+        names = names.union(*(user.volumes for user in joining))
+    return Group(volumes=outermost(sorted(names)), users=tuple(users))
+
+
+def has_volume(view: SwarmView, node: Node, name: str) -> bool:
+    """Whether a node lists a volume. Nodes don't list folders, so for those it is whether a slot has used it there."""
+    return bool(Catalog(view).users_on(name, node.id)) if is_folder(name) else name in (node.volumes or ())
+
+
+def is_outdated(view: SwarmView, homes: Homes, node: Node, volume: str) -> bool:
+    """Whether slots have used a node's volume, and all of them have gone on with another copy."""
+    places = set()
+    for home in homes.catalog.users_on(volume, node.id):
+        service = view.service_named(home.service_name)
+        places.add(current_node(homes, service.id if service else "", home.service_name, home.slot, volume))
+    return bool(places) and node.id not in places
+
+
+def holders(view: SwarmView, volume: str) -> list[Node]:
+    """Return the nodes that have a volume's data. Copies that no slot uses count only if there are no others."""
+    homes, having = Homes(view), [node for node in view.nodes() if has_volume(view, node, volume)]
+    current = [node for node in having if not is_outdated(view, homes, node, volume)]
+    users = {node.id: [home.service_name for home in homes.catalog.users_on(volume, node.id)] for node in current}
+    used = [node for node in current if users[node.id]]
+    return [node for node in used if any(map(view.service_named, users[node.id]))] or used or current

@@ -1,0 +1,171 @@
+"""Where tasks may run while their volumes move, and which tasks stay on a drained node until then."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+from shoal.core.cluster.feature_levels import has_level, manager_below_level
+from shoal.core.data.members.homes import nodes_of_other_members
+from shoal.core.data.volumes.companions import Companions
+from shoal.core.data.volumes.homes import Home, Homes, may_run_on
+from shoal.core.data.volumes.moves.groups import has_volume
+from shoal.core.data.volumes.moves.obstacles import slot_obstacle
+from shoal.core.data.volumes.one_copy import waits_for_data
+from shoal.core.data.volumes.sharing import created_paths, is_spread
+from shoal.core.services.data_sources import (
+    is_folder,
+    is_part_of,
+    keeps_data,
+    mounted_data,
+    mounted_volumes,
+    overlap,
+    sources_of,
+)
+from shoal.core.services.defaults import is_replicated
+from shoal.core.settings.service import HOME, ON_DRAIN
+from shoal.core.tasks.waits import (
+    new_wait,
+)
+from shoal.core.view import SwarmView
+from shoal.model.base import replace
+from shoal.model.objects import Node, Service, Task, node_name
+from shoal.model.states import Availability
+from shoal.model.status.waits import Wait, WaitKind
+from shoal.model.volumes.moves import MOVES, Move
+
+
+def move_of(moves: Iterable[Move], task: Task, service: Service, home: Home | None) -> Move | None:
+    """Return the newest move that concerns a task without a node. Other nodes may have volumes of the same names."""
+    found = [
+        move
+        for move in moves
+        if overlap(mounted_data(service.spec, service.id, task.slot), move.volumes)
+        or (home is not None and home.source in move.volumes)
+        if (service.spec.name, task.slot) in move.slots
+        or home is None
+        or {move.source_id, move.target_id}.intersection(home.node_ids)
+    ]
+    return max(found, key=lambda move: (not move.has_ended, move.started_at_ns), default=None)
+
+
+def reason_to_hold(view: SwarmView, move: Move) -> Wait | None:
+    """Return why a move lets no task start; None if it does."""
+    if not move.holds_tasks and (move.has_ended or move.source_id):
+        return None
+    kind = WaitKind.RESTORE if move.is_restore else WaitKind.MOVE
+    return new_wait(kind, move.volumes[0], node=node_name(view.node(move.target_id), move.target_id))
+
+
+def home_after(move: Move, task: Task, service: Service, home: Home | None) -> Home | None:
+    """Return a task's home in the light of a move: for a while, two nodes list its volumes."""
+    is_member = (service.spec.name, task.slot) in move.slots
+    if not move.has_ended:
+        is_decided = is_member or home is not None
+    elif home is not None and move.spare_id in home.node_ids and not move.is_tidy:
+        is_decided = True
+    else:
+        # a slot that only reads the volumes has no home of its own
+        is_decided = is_member and bool(task.replaces) and (home is None or not home.is_own)
+    return Home(source=move.volumes[0], node_ids=(move.home_id,), is_own=True) if is_decided and move.home_id else home
+
+
+def arriving_services(view: SwarmView, node_id: str) -> Iterator[Service]:
+    """Yield the services whose volumes are on their way to a node. It pulls their images before they are stopped."""
+    moves = (move for move in MOVES.all(view).values() if move.target_id == node_id and not move.has_ended)
+    yield from filter(None, (view.service_named(name) for move in moves for name, _ in move.slots))
+
+
+def drain_targets(view: SwarmView, service: Service, slot: int, node: Node) -> Iterator[Node]:
+    """Yield the nodes to which a drain could move a slot, once they are up and have room."""
+    volumes = [each.name for each in sources_of(service.spec, service.id, slot) if each.is_volume]
+    taken = nodes_of_other_members(view, service, slot)
+    for other in (each for each in view.nodes() if each.id not in taken):
+        is_open = other.spec.availability == Availability.ACTIVE and has_level(other) and other.id != node.id
+        if is_open and may_run_on(service.spec, other) and not any(has_volume(view, other, name) for name in volumes):
+            yield other
+
+
+def leaves_by_move(view: SwarmView, service: Service, slot: int, node: Node) -> bool:
+    """Whether a slot keeps running on a drained node until its volumes have moved.
+
+    One that could never be moved stops and waits. The states of other nodes don't count, so that no failure of a
+    move stops it.
+    """
+    spec = service.spec
+    if node.spec.availability != Availability.DRAIN or not is_replicated(spec) or not has_level(node):
+        return False
+    sources = sources_of(spec, service.id, slot)
+    if not sources:
+        return _reads_what_moves(view, service, slot, node) or _accompanies_what_moves(view, service, node)
+    homes = Homes(view)
+    if not _moves_unasked(view, service, slot) or not waits_for_data(view, homes.catalog, spec, sources):
+        return False
+    if not mounted_data(spec, service.id, slot, written=True):
+        # it takes a volume along even if the writer has no task, as after a job that has collected static files
+        users = [each for name in mounted_volumes(spec, service.id, slot) for each in homes.writers_of(name)]
+        if not users or not all(_moves_unasked(view, each, 1) for each in users):
+            return _reads_what_moves(view, service, slot, node)
+    if manager_below_level(view.cluster(), view.nodes()) is not None:
+        return False
+    moves = (move for move in MOVES.all(view).values() if move.source_id == node.id and not move.is_tidy)
+    return any((spec.name, slot) in move.slots for move in moves) or any(drain_targets(view, service, slot, node))
+
+
+def _moves_unasked(view: SwarmView, service: Service, slot: int) -> bool:
+    """A folder that was there before its service may have other users on the host, so only a person moves it."""
+    folders = filter(is_folder, mounted_data(service.spec, service.id, slot, written=True))
+    return may_move(view, service, slot) and all(is_part_of(path, created_paths(service.spec)) for path in folders)
+
+
+def carried_data(service: Service, slot: int) -> list[str]:
+    """Return what a slot needs to take along: its volumes, and the folders that it writes to."""
+    written = mounted_data(service.spec, service.id, slot, written=True)
+    return list(dict.fromkeys((*written, *sorted(mounted_volumes(service.spec, service.id, slot)))))
+
+
+def may_move(view: SwarmView, service: Service, slot: int) -> bool:
+    """Whether a slot's data can be copied, and nobody has asked for it to stay.
+
+    People name a home by its host name. One that a deployment has chosen is an id, and only keeps services together.
+    """
+    labels = service.spec.labels
+    is_pinned = HOME.is_set(labels) and any(
+        node.description.hostname == HOME.of(labels) != node.id for node in view.nodes()
+    )
+    return not is_pinned and ON_DRAIN.of(labels) != "wait" and not slot_obstacle(service, slot)
+
+
+def _reads_what_moves(view: SwarmView, service: Service, slot: int, node: Node) -> bool:
+    """Whether a slot reads data whose writer leaves by a move. It couldn't run elsewhere before that ends."""
+    read = mounted_data(service.spec, service.id, slot)
+    tasks = (
+        (view.service(task.service_id), task.slot) for task in view.tasks_of_node(node.id) if read and task.is_wanted
+    )
+    return any(
+        other is not None
+        and keeps_data(other.spec)
+        and overlap(read, mounted_data(other.spec, other.id, its_slot, written=True))
+        and leaves_by_move(view, other, its_slot, node)
+        for other, its_slot in tasks
+    ) and not is_spread(service.spec)
+
+
+def _accompanies_what_moves(view: SwarmView, service: Service, node: Node) -> bool:
+    """Whether a service without data must stay beside one whose data has yet to move, as a site beside its proxy."""
+    here = {task.service_id for task in view.tasks_of_node(node.id) if task.is_wanted}
+    others = (each for each in Companions(view, Homes(view)).group_of(service) if each.id in here)
+    return any(sources_of(each.spec, each.id, 1) and leaves_by_move(view, each, 1, node) for each in others)
+
+
+def lingering_nodes(view: SwarmView, service: Service, drained: Iterable[Node]) -> dict[str, Node]:
+    """Return the drained nodes on which tasks of a service stay for now, as if they were only paused."""
+    return {
+        node.id: with_availability(node, Availability.PAUSE)
+        for node in drained
+        for task in view.tasks_of_node(node.id)
+        if task.service_id == service.id and task.is_wanted and leaves_by_move(view, service, task.slot, node)
+    }
+
+
+def with_availability(node: Node, availability: Availability) -> Node:
+    return replace(node, spec=replace(node.spec, availability=availability))

@@ -1,0 +1,96 @@
+"""Turns requests for a move into a `Move`, or refuses them."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from shoal.core.cluster.feature_levels import check_swarm_has_level
+from shoal.core.data.copies.damage import damage_obstacle
+from shoal.core.data.volumes.moves.groups import (
+    anonymous_beside,
+    group_of,
+    has_volume,
+    holders,
+)
+from shoal.core.data.volumes.moves.obstacles import (
+    level_obstacle,
+    name_obstacle,
+    node_obstacle,
+    placement_obstacle,
+    rival,
+)
+from shoal.core.services.data_sources import is_folder
+from shoal.core.view import SwarmView
+from shoal.errors import Conflict, InvalidArgument, NotFound
+from shoal.model.actions import Action
+from shoal.model.objects import Node, node_name
+from shoal.model.volumes.moves import MOVES, Move
+
+
+def source_of(view: SwarmView, volume: str, chosen: Node | None = None) -> Node:
+    """Return the node to move a volume from. Raises NotFound, or InvalidArgument if the user has to choose."""
+    if chosen is not None and not has_volume(view, chosen, volume):
+        raise NotFound(
+            f"--from: node {node_name(chosen, chosen.id)} has no volume {volume}: see shoal volume ls --swarm"
+        )
+    found = [chosen] if chosen is not None else holders(view, volume)
+    if not found:
+        raise NotFound(f"no node has the data of a volume {volume}: see shoal volume ls --swarm")
+    if len(found) > 1:
+        raise InvalidArgument(f"nodes {host_names(found)} each have a volume {volume}: choose one with --from")
+    return found[0]
+
+
+def new_move(view: SwarmView, move_id: str, volume: str, source: Node, target: Node, now_ns: int) -> Move:
+    """Return the move of a volume and of all that belongs with it. Raises Conflict, InvalidArgument."""
+    check_swarm_has_level("moving a volume", view.cluster(), view.nodes())
+    if source.id == target.id:
+        raise Conflict(f"volume {volume} is on node {node_name(target, target.id)} already")
+    group = group_of(view, (volume,), source.id)
+    # a slot that hasn't run yet may name volumes that don't exist
+    volumes = tuple(name for name in group.volumes if has_volume(view, source, name))
+    anonymous = anonymous_beside(view, volumes, source.id)
+    refuse_rival(view, group.volumes, (source.id, target.id))
+    if obstacle := (
+        node_obstacle(source)
+        or node_obstacle(target)
+        or (level_obstacle(view, (target,), "anonymous volumes") if anonymous else "")
+        or (level_obstacle(view, (source, target), "folders") if any(map(is_folder, volumes)) else "")
+        or damage_obstacle(view, volumes, source.id)
+        or name_obstacle(group.volumes, target)
+        or placement_obstacle(view, group, source.id, target, now_ns)
+    ):
+        raise Conflict(f"cannot move volume {volume}: {obstacle}")
+    return Move(
+        id=move_id,
+        volumes=volumes + anonymous,
+        anonymous=anonymous,
+        source_id=source.id,
+        target_id=target.id,
+        started_at_ns=now_ns,
+        slots=group.slots,
+    )
+
+
+def beginning(view: SwarmView, move: Move) -> list[Action]:
+    """Return the actions that store a new move, in place of earlier ones of its volumes."""
+    earlier = (
+        each for each in MOVES.all(view).values() if each.is_tidy and set(each.named_volumes) <= set(move.volumes)
+    )
+    return [*(MOVES.remove(view, each.id) for each in earlier), MOVES.put(view, move.id, move)]
+
+
+def refuse_rival(view: SwarmView, volumes: tuple[str, ...], node_ids: tuple[str, ...]) -> None:
+    if (move := rival(view, volumes, node_ids)) is None:
+        return
+    name = move.volumes[0]
+    if move.has_ended:
+        spare = node_name(view.node(move.spare_id), move.spare_id)
+        raise Conflict(f"node {spare} has yet to tidy up after the last move of volume {name}: try again when it has")
+    raise Conflict(
+        f"volume {name} is being {move.participle}: wait for that, or end it with shoal volume cancel {name}"
+    )
+
+
+def host_names(nodes: Sequence[Node]) -> str:
+    return ", ".join(sorted(node_name(node, node.id) for node in nodes))

@@ -1,0 +1,187 @@
+"""What the steps of a move write to the store.
+
+The source has the data until one entry says DONE and gives the slots their new home. Between STOPPING and that entry,
+or the one that says FAILED, the scheduler places no task that uses the volumes (`placement.py`).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from shoal.core.data.members.homes import members_of
+from shoal.core.data.members.restored import plan_seed
+from shoal.core.data.volumes.companions import Companions
+from shoal.core.data.volumes.homes import Homes
+from shoal.core.data.volumes.moves.groups import current_node, tasks_using
+from shoal.core.data.volumes.sharing import memory_volumes
+from shoal.core.images.pins import with_known_images
+from shoal.core.members.quorum import interrupting
+from shoal.core.orchestrate.plan import NewId, new_task
+from shoal.core.orchestrate.slots import age_key, is_dirty
+from shoal.core.services.data_sources import has_slots, is_folder, is_part_of, keeps_data, sources_of
+from shoal.core.services.label_proxies import is_label_proxy, is_site
+from shoal.core.settings.service import HOME
+from shoal.core.tasks.reachability import is_down
+from shoal.core.view import SwarmView
+from shoal.errors import Conflict
+from shoal.model.actions import Action, Create, PatchTask
+from shoal.model.backups import BACKUPS, slot_key
+from shoal.model.base import replace
+from shoal.model.objects import DataHome, Node, Task, node_name
+from shoal.model.specs import ServiceSpec
+from shoal.model.states import TaskState
+from shoal.model.volumes.moves import MOVES, Move, Phase
+from shoal.model.volumes.records import CopyState
+
+
+def replacing(view: SwarmView, tasks: Iterable[Task], new_id: NewId, now_ns: int) -> list[Action]:
+    """Stop tasks, and in the same entry create their successors, whatever the restart policy says.
+
+    A successor is no step of an update: if the task that it `replaces` is outdated, it has the same revision.
+    """
+    stopped = {task.id: task for task in sorted(tasks, key=age_key) if task.is_wanted}
+    actions: list[Action] = [PatchTask(id=task_id, desired_state=TaskState.SHUTDOWN) for task_id in stopped]
+    actions += interrupting(view, stopped.values())
+    for task in {(task.service_id, task.slot): task for task in stopped.values()}.values():
+        service, tasks = view.service(task.service_id), view.tasks_of_service(task.service_id)
+        has_other = any(other.slot == task.slot and other.is_wanted and other.id not in stopped for other in tasks)
+        if service is not None and has_slots(service.spec) and not has_other:
+            is_outdated = is_dirty(task, service, view.revision_of, view.node(task.node_id))
+            successor = new_task(
+                new_id(),
+                now_ns,
+                service_id=task.service_id,
+                spec_version=task.spec_version if is_outdated else service.spec_version,
+                slot=task.slot,
+                desired_state=TaskState.RUNNING if task.job_iteration is None else TaskState.COMPLETE,
+                job_iteration=task.job_iteration,
+                withheld=task.withheld,
+                replaces=task.id,
+                inherited_volumes=task.anonymous_volumes,
+                is_restart=True,
+            )
+            actions += with_known_images([Create(object=successor)], service, [task], view.revision_of)
+    return actions
+
+
+def stopping(view: SwarmView, move: Move, new_id: NewId, now_ns: int) -> list[Action]:
+    """Replace the tasks that use the volumes, and hold their successors back."""
+    tasks = tasks_using(view, move.volumes, move.source_id)
+    slots = {*move.slots, *((view.revision_of(task).spec.name, task.slot) for task in tasks)}
+    held = replace(move, phase=Phase.STOPPING, slots=tuple(sorted(slots)))
+    return [*([MOVES.put(view, move.id, held)] if held != move else []), *replacing(view, tasks, new_id, now_ns)]
+
+
+def tasks_to_await(view: SwarmView, move: Move) -> list[Task]:
+    """Return the tasks whose end a move still needs. A restore doesn't need the data of a node that is down."""
+    tasks = tasks_using(view, move.volumes, move.source_id)
+    is_given_up = move.is_restore and is_down(view.node(move.source_id))
+    return [task for task in tasks if task.is_wanted or not is_given_up]
+
+
+def may_have_swapped(move: Move) -> bool:
+    """Whether only its node can tell how a restore has ended. Its tasks couldn't run without that node anyway."""
+    return move.source_id == move.target_id and move.phase == Phase.FINISHING
+
+
+def lost_node(view: SwarmView, move: Move) -> str:
+    """Return why a move can't go on because of one of its nodes, empty if it can."""
+    for node_id in (move.target_id,) if move.is_restore else (move.source_id, move.target_id):
+        node = view.node(node_id)
+        if node is None:
+            return f"node {node_id} was removed from the swarm"
+        if is_down(node) and not may_have_swapped(move):
+            return f"node {node_name(node, node_id)} is down"
+    return ""
+
+
+def failing(view: SwarmView, move: Move, error: str, now_ns: int) -> list[Action]:
+    """End a move. Its tasks go on, or start again, on the source."""
+    if move.is_restore and move.phase == Phase.FINISHING and move.source_id != move.target_id:
+        for path in filter(is_folder, move.volumes):
+            error += f" (if both nodes share {path}, it may be restored all the same: look beside it for NAME.old-TIME)"
+    return [MOVES.put(view, move.id, replace(move, phase=Phase.FAILED, error=error, ended_at_ns=now_ns))]
+
+
+def cancelling(view: SwarmView, move: Move, now_ns: int) -> list[Action]:
+    """End a move for a user. Raises Conflict if it is too late."""
+    if move.has_ended or (move.is_restore and move.phase == Phase.FINISHING):
+        raise Conflict(f"it is too late to cancel: volume {move.volumes[0]} is {move.phase}")
+    return failing(view, move, "it was cancelled", now_ns)
+
+
+def completing(view: SwarmView, move: Move, target: Node, now_ns: int) -> list[Action]:
+    """End a move whose target has the volumes, and make that node the home of their slots. Raises Conflict."""
+    homes = Homes(view)
+    catalog = homes.catalog
+    for name in () if move.is_restore else move.volumes:
+        if (copy := catalog.copy_on(name, move.source_id)) is not None and copy.is_damaged:
+            raise Conflict(f"{name} was damaged on node {copy.hostname} meanwhile: see shoal status")
+    users = [_arriving(view, homes, move, *each) for each in _slots_with_data(view, homes, move)]
+    for user in users:
+        catalog.add_user(target.id, user)
+    for source in (each for each in catalog.sources() if is_part_of(each, move.volumes)):
+        catalog.accept(source, target.id)
+        # after a restore, the source keeps its volumes as outdated copies: they may have newer data than the backup
+        if not move.is_restore:
+            catalog.release(source, move.source_id)
+    done = replace(move, phase=Phase.DONE, ended_at_ns=now_ns, is_tidy=move.is_restore)
+    actions = [MOVES.put(view, move.id, done), *catalog.plan(), *_following(view, move), *plan_seed(view, move)]
+    keys = [slot_key(name, slot) for name, slot in move.slots if move.is_restore]
+    states = ((key, BACKUPS.get(view, key)) for key in keys)
+    return actions + [BACKUPS.put(view, key, replace(state, restored_at_ns=now_ns)) for key, state in states if state]
+
+
+def newest_user(view: SwarmView, homes: Homes, name: str, slot: int, volume: str) -> DataHome:
+    """Return an entry for the record that outranks a slot's other copies, and the labels that name their nodes."""
+    service = view.service_named(name)
+    generations = [copy.generation for copy in homes.copies(service.id if service else "", name, slot, volume)]
+    labels: set[str] = set()
+    if service is not None:
+        member = members_of(view, service).homes.get(slot)
+        generations += [service.meta.created_version, member.generation if member else 0]
+        labels = {HOME.of(each.spec.labels) for each in view.revisions_of(service.id) if HOME.is_set(each.spec.labels)}
+    return DataHome(
+        service_name=name, slot=slot, source=volume, generation=max(generations) + 1, former_homes=tuple(sorted(labels))
+    )
+
+
+def _arriving(view: SwarmView, homes: Homes, move: Move, name: str, slot: int, volume: str) -> DataHome:
+    user = newest_user(view, homes, name, slot, volume)
+    earlier = [each for each in homes.catalog.users_on(volume, move.source_id) if each.service_name == name]
+    if move.source_id == move.target_id:
+        user = replace(user, former_homes=earlier[0].former_homes if earlier else ())
+    return replace(user, is_restored=move.is_restore or any(each.is_restored and each.slot == slot for each in earlier))
+
+
+def _following(view: SwarmView, move: Move) -> list[Action]:
+    """Stop the tasks that share only a tmpfs volume or a proxy with the moved slots. Their successors follow."""
+    companions = Companions(view, Homes(view))
+    moved = filter(None, (view.service_named(name) for name, _ in move.slots))
+    services = (each for service in moved for each in companions.group_of(service))
+    ids = {each.id for each in services if _has_other_tie(each.spec) and not keeps_data(each.spec)}
+    tasks = view.tasks_of_node(move.source_id) if move.source_id not in ("", move.target_id) else ()
+    return [PatchTask(id=each.id, desired_state=TaskState.SHUTDOWN) for each in tasks if each.service_id in ids]
+
+
+def _has_other_tie(spec: ServiceSpec) -> bool:
+    return bool(memory_volumes(spec)) or is_site(spec) or is_label_proxy(spec)
+
+
+def _slots_with_data(view: SwarmView, homes: Homes, move: Move) -> list[tuple[str, int, str]]:
+    """Return service, slot and volume for all whose data has moved, including services that were removed."""
+    found = set()
+    for name, slot in move.slots:
+        if (service := view.service_named(name)) is not None:
+            written = {each.name for each in sources_of(service.spec, service.id, slot)}
+            found |= {(name, slot, volume) for volume in written if volume in move.volumes or is_folder(volume)}
+    for home in homes.catalog.users_of_node(move.source_id):
+        service = view.service_named(home.service_name)
+        place = current_node(homes, service.id if service else "", home.service_name, home.slot, home.source)
+        if is_part_of(home.source, move.volumes) and place == move.source_id:
+            found.add((home.service_name, home.slot, home.source))
+    for volume in move.volumes if move.is_restore else ():
+        # a service that is deployed again must not miss what a restore has brought back
+        lost = (user for copy, user in homes.catalog.users(volume) if copy.state == CopyState.LOST)
+        found |= {(user.service_name, user.slot, volume) for user in lost if not view.service_named(user.service_name)}
+    return sorted(found)

@@ -1,0 +1,109 @@
+"""Which services of a stack must run on the same node, because they use the same folders or volumes."""
+
+from __future__ import annotations
+
+import posixpath
+from collections.abc import Callable, Iterable, Iterator, Sequence
+
+from shoal.core.data.volumes.changes import requested_volumes
+from shoal.core.services.data_sources import has_one_slot, has_slots, is_of_node
+from shoal.core.services.defaults import replicas_of
+from shoal.core.settings.service import QUORUM, STATEFUL
+from shoal.language.host_paths import is_within
+from shoal.language.stack_labels import NAMESPACE_LABEL
+from shoal.model.containers.spec import Mount
+from shoal.model.specs import Placement, ServiceSpec
+
+
+def mounts_of(spec: ServiceSpec, kind: str) -> list[Mount]:
+    """Return a service's mounts of one type."""
+    container = spec.task_template.container_spec
+    return [mount for mount in (container.mounts if container is not None else ()) if mount.type == kind]
+
+
+def bound_paths(spec: ServiceSpec) -> list[str]:
+    """Return the sources of a service's bind mounts, except those with placeholders."""
+    return list(dict.fromkeys(mount.source for mount in mounts_of(spec, "bind") if "{{" not in mount.source))
+
+
+def created_paths(spec: ServiceSpec) -> list[str]:
+    """Return the sources of the bind mounts that a node creates if they are missing."""
+    mounts = mounts_of(spec, "bind")
+    return [each.source for each in mounts if each.bind_options is not None and each.bind_options.create_mountpoint]
+
+
+def local_volumes(spec: ServiceSpec) -> dict[str, bool]:
+    """Return the volumes that are on a node's own disk and the same for all slots, with whether they are written."""
+    mounts = (mount for mount in mounts_of(spec, "volume") if is_of_node(mount) and "{{" not in mount.source)
+    return {mount.source: not mount.read_only for mount in sorted(mounts, key=lambda mount: not mount.read_only)}
+
+
+def is_spread(spec: ServiceSpec) -> bool:
+    """Whether a service's tasks are meant for several nodes, each with folders of its own."""
+    if not has_slots(spec) or any("{{" in mount.source for mount in mounts_of(spec, "bind")):
+        return True
+    placement, ports = spec.task_template.placement, spec.endpoint_spec.ports if spec.endpoint_spec else ()
+    max_per_node = placement.max_replicas if placement is not None else 0
+    if any(port.publish_mode == "host" and port.published_port for port in ports):
+        max_per_node = 1
+    return 0 < max_per_node < replicas_of(spec)
+
+
+def asks_for_copies(spec: ServiceSpec) -> bool:
+    """Whether a service says that each of its nodes may have its own copy of a volume."""
+    placement = spec.task_template.placement
+    prefers_spreading = placement is not None and bool(placement.preferences) and not has_one_slot(spec)
+    return is_spread(spec) or prefers_spreading or STATEFUL.of(spec.labels) is False or QUORUM.of(spec.labels)
+
+
+def memory_volumes(spec: ServiceSpec) -> set[str]:
+    """Return the named tmpfs volumes, through which services share sockets."""
+    volumes = requested_volumes(spec).items()
+    return {name for name, volume in volumes if volume.options.get("type") == "tmpfs" and "{{" not in name}
+
+
+def stack_label(spec: ServiceSpec) -> str:
+    return spec.labels.get(NAMESPACE_LABEL, "")
+
+
+def sharing_groups(
+    specs: Sequence[ServiceSpec], is_local: Callable[[str], bool], volumes_of: Callable[[ServiceSpec], Iterable[str]]
+) -> list[list[ServiceSpec]]:
+    """Group services by the data that they share. `is_local`: whether a path is not the same on all nodes."""
+    paths = {path for spec in specs for path in bound_paths(spec)} - {"/"}
+    local = {posixpath.normpath(path) for path in paths if is_local(path)}
+    # each has the position of its last member
+    groups: dict[int, tuple[set[str], list[ServiceSpec]]] = {}
+    group_of_name: dict[str, int] = {}
+    for position, spec in enumerate(specs):
+        shared = {*volumes_of(spec), *_seen_paths(spec, local)}
+        members = []
+        for joined in sorted({group_of_name[name] for name in shared if name in group_of_name}):
+            names, earlier = groups.pop(joined)
+            shared |= names
+            members += earlier
+        groups[position] = shared, [*members, spec]
+        group_of_name |= dict.fromkeys(shared, position)
+    return [members for _, members in groups.values()]
+
+
+def _seen_paths(spec: ServiceSpec, local_paths: set[str]) -> Iterator[str]:
+    for mount in filter(is_of_node, mounts_of(spec, "bind")):
+        if mount.source != "/":
+            yield from (path for path in local_paths if is_within(path, mount.source))
+
+
+def needs_chosen_home(group: Sequence[ServiceSpec]) -> bool:
+    """Whether the node of services that share volumes must be chosen before the first of them is created.
+
+    The scheduler can't consider a service that is yet to come, with its further volumes or constraints.
+    """
+    uses = {use for spec in group for use in local_volumes(spec).items()}
+    written = {name for name, is_written in uses if is_written}
+    has_reader = any((name, False) in uses for name in written)
+    users = [spec for spec in group if not written.isdisjoint(local_volumes(spec))]
+    if has_reader or any(map(asks_for_copies, users)):
+        return has_reader
+    constraints = {frozenset((spec.task_template.placement or Placement()).constraints) for spec in users}
+    have_common_volume = any(all(name in local_volumes(spec) for spec in users) for name in written)
+    return len(users) > 1 and (len(constraints) > 1 or not have_common_volume)

@@ -1,0 +1,70 @@
+"""Which volumes go with a stack, for `shoal stack rm --volumes`."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from fnmatch import fnmatchcase
+
+from shoal.core.data.copies.catalog import Catalog
+from shoal.core.data.volumes.changes import requested_volumes
+from shoal.core.data.volumes.moves.requests import refuse_rival
+from shoal.core.data.volumes.sharing import stack_label
+from shoal.core.services.data_sources import is_folder, mounted_data
+from shoal.core.view import SwarmView
+from shoal.errors import Conflict
+from shoal.language.stack_labels import NAMESPACE_LABEL
+from shoal.model.backups import COVERAGES
+from shoal.model.base import Spec
+from shoal.model.containers.volume import Volume
+from shoal.model.objects import node_name
+
+
+class StackVolume(Spec):
+    """A volume or folder of a stack. It is removed, unless it is `kept_because`."""
+
+    name: str
+    node_id: str = ""
+    node: str = ""
+    kept_because: str = ""
+
+
+def stack_volumes(view: SwarmView, stack: str, found: Mapping[str, Sequence[Volume]]) -> Iterator[StackVolume]:
+    """`found`: all volumes of the nodes that have answered. Raises Conflict if some can't be removed now."""
+    own = [each for each in view.services() if stack_label(each.spec) == stack]
+    mounted = {name for each in own for name in mounted_data(each.spec, each.id, 1, written=True)}
+    for node in view.nodes():
+        place = node_name(node, node.id)
+        unseen = () if node.id in found else node.volumes or ()
+        if name := next((each for each in unseen if each in mounted or each.startswith(f"{stack}_")), ""):
+            raise Conflict(f"node {place} has volume {name}, but doesn't answer: start it, or leave out --volumes")
+        for volume in found.get(node.id, ()):
+            if volume.labels.get(NAMESPACE_LABEL) == stack or volume.name in mounted:
+                if not (reason := _reason_to_keep(view, stack, volume)):
+                    _check_is_expendable(view, volume.name, place)
+                yield StackVolume(name=volume.name, node_id=node.id, node=place, kept_because=reason)
+    for path in sorted(filter(is_folder, mounted)):
+        yield StackVolume(name=path, kept_because="it is a folder of the host")
+
+
+def _reason_to_keep(view: SwarmView, stack: str, volume: Volume) -> str:
+    if volume.labels.get(NAMESPACE_LABEL) != stack:
+        return "the stack has not created it"
+    for spec in (each.spec for each in view.services()):
+        patterns = (each.replace("{{.Service.Name}}", spec.name) for each in requested_volumes(spec))
+        is_mounted = any(fnmatchcase(volume.name, re.sub(r"\{\{.*?\}\}", "*", each)) for each in patterns)
+        if is_mounted and stack_label(spec) != stack:
+            return "a service outside the stack mounts it"
+        if requested_volumes(spec).get(volume.name) == Volume(name=volume.name):
+            return "it is external"
+    is_shared = any(not user.service_name.startswith(f"{stack}_") for _, user in Catalog(view).users(volume.name))
+    return "a service outside the stack has written to it" if is_shared else ""
+
+
+def _check_is_expendable(view: SwarmView, name: str, place: str) -> None:
+    refuse_rival(view, (name,), ())
+    if COVERAGES.get(view, name) is not None:
+        raise Conflict(
+            f"volume {name} has backups, so its data seems to matter: leave out --volumes, "
+            f"and then run `shoal volume rm {name}` on node {place} if you are sure"
+        )

@@ -1,0 +1,284 @@
+"""Keeps one writer on a volume or folder when its service gets another name.
+
+To the API, a rename is a new service, and the old one stays unless it is pruned. So a service that takes up the data of
+a similar one counts as its successor, and the two never run at once. Services that one deployment has written are in
+one stack file, and share their data on purpose.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Iterator, Sequence
+from functools import cached_property
+
+from shoal.core.data.copies.catalog import Catalog
+from shoal.core.data.volumes.homes import may_run_on
+from shoal.core.data.volumes.moves.groups import may_be_running
+from shoal.core.data.volumes.one_copy import keeps_one_copy
+from shoal.core.data.volumes.sharing import stack_label
+from shoal.core.services.data_sources import (
+    exclusive_mounts,
+    has_one_slot,
+    has_slots,
+    is_folder,
+    is_of_node,
+    mounted_data,
+    runs_once,
+    written_mounts,
+)
+from shoal.core.settings.service import SHARED_DATA, STATEFUL
+from shoal.core.tasks.data_texts import source_text
+from shoal.core.tasks.reachability import is_down
+from shoal.core.tasks.waits import (
+    new_wait,
+    wait_remedy,
+)
+from shoal.core.view import SwarmView
+from shoal.language.host_paths import mount_point
+from shoal.model.base import Struct, replace
+from shoal.model.containers.spec import ContainerSpec, Mount
+from shoal.model.deployments import Remark
+from shoal.model.objects import Service, Task, node_name
+from shoal.model.specs import ServiceSpec
+from shoal.model.status.waits import Wait, WaitKind
+
+_DATABASE = re.compile(r"postgres|postgis|pgvector|timescale|mysql|mariadb|percona|mongo|redis|valkey")
+
+
+class Rival(Struct):
+    """Another service that writes to `source`. `is_local`: each node has its own volume or folder of that name."""
+
+    service: Service
+    source: str
+    is_local: bool
+
+
+def as_deployed(view: SwarmView, service: Service, deployment_id: str) -> Service:
+    """Return a service that a client writes, with what that says about the other writers of its data.
+
+    `deployment_id` is empty if it is unknown; the services of one stack are then taken to be deployed together.
+    """
+    if not _written(service):
+        return service
+
+    def is_together(other: Service) -> bool:
+        return (
+            bool(stack_label(service.spec))
+            and stack_label(other.spec) == stack_label(service.spec)
+            and deployment_id in ("", other.deployment_id)
+        )
+
+    known = [each for each in service.predecessor_ids if view.service(each) is not None]
+    found = list(_new_predecessors(view, service))
+    service = replace(service, deployment_id=deployment_id, predecessor_ids=tuple(sorted({*known, *found})))
+    partners = (
+        other.id
+        for other in view.services()
+        if other.id in service.partner_ids
+        or (_is_succession(service, other) and is_together(other) and (deployment_id or other.id in found))
+    )
+    return replace(service, partner_ids=tuple(sorted(partners)))
+
+
+def second_writers(view: SwarmView, specs: Sequence[ServiceSpec], removed: Collection[str]) -> Iterator[Remark]:
+    """Yield an obstacle for each service of a stack that would wait for one which the deployment leaves running."""
+    deployed = {*removed, *(spec.name for spec in specs)}
+    left_running = (each for each in view.services() if each.spec.name not in deployed)
+    written_by_others = {source for each in left_running for source in _written(each)}
+    for spec in specs:
+        service = replace(view.service_named(spec.name) or Service(id=spec.name), spec=spec)
+        if written_by_others.isdisjoint(_written(service)):
+            continue
+        for rival in _rivals(view, as_deployed(view, service, "planned")):
+            other = rival.service.spec
+            if other.name not in deployed and any(map(_is_alive, view.tasks_of_service(rival.service.id))):
+                removal = (
+                    "deploy with --prune"
+                    if stack_label(other) == stack_label(spec)
+                    else f"docker service rm {other.name}"
+                )
+                yield Remark(
+                    name=spec.name,
+                    text=f"service {other.name}, which is not in this file, writes to {source_text(rival.source)} too, "
+                    f"and two writers can ruin the data: if this service replaces it, {removal}, which keeps the data; "
+                    f'if both are meant to write, add {SHARED_DATA}: "true" to deploy.labels',
+                    topic="mount",
+                    detail=rival.source,
+                )
+
+
+def writer_warnings(view: SwarmView, service: Service) -> list[str]:
+    """Return what the creator of a service should know about the other writers of its data."""
+    return [
+        f"service {service.spec.name} won't start while service {rival.service.spec.name} writes to "
+        f"{source_text(rival.source)}, unless both are in this stack file; {wait_remedy(_wait_for(rival, service))}"
+        for rival in _rivals(view, service)
+    ]
+
+
+def split_warnings(view: SwarmView, service_name: str) -> list[str]:
+    """Warn if data that had one writer gets several, because its service becomes global or has more replicas."""
+    service = view.service_named(service_name)
+    if service is None or SHARED_DATA.of(service.spec.labels):
+        return []
+    spec, warnings = service.spec, []
+    for name in (each for each in mounted_data(spec, "", 1, written=True) if each in mounted_data(spec, "", 2)):
+        homes = [(node, home) for copy, home in Catalog(view).users(name) if (node := view.node(copy.node_id))]
+        own = [
+            node for node, home in homes if home.service_name == spec.name or not view.service_named(home.service_name)
+        ]
+        is_split = (
+            not has_one_slot(spec) if has_slots(spec) else sum(may_run_on(spec, each) for each in view.nodes()) > 1
+        )
+        if own and is_split and not is_folder(name) and all(home.slot == 1 for _, home in homes):
+            elsewhere = "" if keeps_one_copy(view, Catalog(view), spec) else ", or get an empty one on another node"
+            warnings.append(
+                f"volume {name} on node {node_name(own[0], own[0].id)} has had one writer; further tasks of "
+                f"{spec.name} write to it too{elsewhere}: for a database, keep one replica"
+            )
+    return warnings
+
+
+class Writers:
+    """Finds the writers that tasks have to wait for, in one state of the swarm."""
+
+    def __init__(self, view: SwarmView) -> None:
+        self._view = view
+        self._rivals: dict[str, list[Rival]] = {}
+
+    def reason_to_wait(self, task: Task, service: Service) -> Wait | None:
+        """Return why a pending task must not be assigned yet, or nothing."""
+        spec = self._view.revision_of(task).spec
+        mounts = written_mounts(spec, service.id, task.slot)
+        if not mounts:
+            return None
+        if service.id not in self._rivals:
+            self._rivals[service.id] = list(_rivals(self._view, service)) if service.id in self._in_successions else []
+        for rival in self._rivals[service.id]:
+            # if neither runs, the one that had the data first starts
+            counts = _is_alive if _goes_first(rival.service, service) else may_be_running
+            others = filter(counts, self._view.tasks_of_service(rival.service.id))
+            if any(not rival.is_local or self._may_meet(task, other) for other in others):
+                return _wait_for(rival, service)
+        return None if task.is_restart else self._former_writer(task, service, mounts)
+
+    def _former_writer(self, task: Task, service: Service, mounts: dict[str, Mount]) -> Wait | None:
+        for source, mount in mounts.items():
+            for other in self._former_writers.get(source, ()):
+                if not self._blocks(other, task, is_of_node(mount)):
+                    continue
+                if not is_down(node := self._view.node(other.node_id)):
+                    return new_wait(WaitKind.STOPPING_WRITER, source, task=other.id)
+                # for local data the task waits for that node anyway, which holds it back when it returns
+                if not is_of_node(mount) and STATEFUL.of(service.spec.labels) is True:
+                    return new_wait(WaitKind.UNREACHABLE_WRITER, service.spec.name, node=node_name(node, other.node_id))
+        return None
+
+    def _blocks(self, other: Task, task: Task, is_local: bool) -> bool:
+        # an update stops a task only once its successor has a node, so two services that swap volumes mustn't wait
+        is_update = any(
+            each.is_wanted and may_be_running(each) for each in self._view.tasks_of_service(task.service_id)
+        )
+        if other.service_id == task.service_id or (other.is_wanted and is_update):
+            return False
+        return not is_local or self._may_meet(task, other)
+
+    def _may_meet(self, task: Task, other: Task) -> bool:
+        if task.node_id or not other.node_id:
+            return other.node_id in ("", task.node_id)
+        return may_run_on(self._view.revision_of(task).spec, self._view.node(other.node_id))
+
+    @cached_property
+    def _in_successions(self) -> set[str]:
+        """The ids of the few services that can have a rival."""
+        successors = (each for each in self._view.services() if each.predecessor_ids)
+        return {id_ for each in successors for id_ in (each.id, *each.predecessor_ids)}
+
+    @cached_property
+    def _former_writers(self) -> dict[str, list[Task]]:
+        """By source, the tasks that may still write to it although their service is gone or no longer mounts it."""
+        view, found = self._view, dict[str, list[Task]]()
+        for task in (each for node in view.nodes() for each in view.tasks_of_node(node.id)):
+            service = view.service(task.service_id)
+            is_outdated = service is None or service.spec_version != task.spec_version
+            if is_outdated and task.container is None and may_be_running(task):
+                kept = written_mounts(service.spec, service.id, task.slot) if service is not None else {}
+                for source in exclusive_mounts(view.revision_of(task).spec, task.service_id, task.slot).keys() - kept:
+                    found.setdefault(source, []).append(task)
+        return found
+
+
+def _new_predecessors(view: SwarmView, service: Service) -> Iterator[str]:
+    """Yield the ids of the similar services whose data a service is about to take up."""
+    stored = view.service(service.id)
+    before = _written(stored) if stored is not None else {}
+    gained = {source: mount for source, mount in _written(service).items() if source not in before}
+    for other in view.services() if gained else ():
+        for source, mount in exclusive_mounts(other.spec, other.id, 1).items():
+            if source in gained and _is_similar(service.spec, other.spec, _has_same_place(gained[source], mount)):
+                yield other.id
+
+
+def _has_same_place(one: Mount, other: Mount) -> bool:
+    return mount_point(one.target) == mount_point(other.target)
+
+
+def _is_similar(new: ServiceSpec, old: ServiceSpec, has_same_target: bool) -> bool:
+    """Whether a service looks like another one renamed, rather than like a helper that works on its data."""
+    (image, command), (old_image, old_command) = _program(new), _program(old)
+    is_same_program = (image, command) == (old_image, old_command)
+    if not stack_label(new) and not stack_label(old):
+        # whoever creates a service by hand names its volume on purpose, but no database server can share one
+        return is_same_program and bool(_DATABASE.search(image))
+    if runs_once(new) or runs_once(old):
+        return is_same_program
+    if stack_label(new) == stack_label(old):
+        return has_same_target or image == old_image
+    return is_same_program or (_short_name(new) == _short_name(old) and (has_same_target or image == old_image))
+
+
+def _rivals(view: SwarmView, service: Service) -> Iterator[Rival]:
+    """Yield the services that must not run beside this one."""
+    if not _written(service):
+        return
+    for other in (each for each in view.services() if _is_succession(service, each)):
+        is_allowed = SHARED_DATA.of(service.spec.labels) or SHARED_DATA.of(other.spec.labels)
+        if is_allowed or other.id in service.partner_ids or service.id in other.partner_ids:
+            continue
+        may_meet = any(may_run_on(service.spec, node) and may_run_on(other.spec, node) for node in view.nodes())
+        for source, mount in _written(other).items():
+            if source in _written(service) and (may_meet or not is_of_node(mount)):
+                yield Rival(service=other, source=source, is_local=is_of_node(mount))
+                break
+
+
+def _is_succession(one: Service, other: Service) -> bool:
+    return one.id in other.predecessor_ids or other.id in one.predecessor_ids
+
+
+def _goes_first(one: Service, other: Service) -> bool:
+    return one.id in other.predecessor_ids and (other.id not in one.predecessor_ids or one.id < other.id)
+
+
+def _is_alive(task: Task) -> bool:
+    return may_be_running(task) or (task.is_wanted and not task.status.state.is_terminal)
+
+
+def _wait_for(rival: Rival, service: Service) -> Wait:
+    other = rival.service
+    old, new = (other, service) if _goes_first(other, service) else (service, other)
+    return new_wait(WaitKind.OTHER_WRITER, rival.source, writer=other.spec.name, old=old.spec.name, new=new.spec.name)
+
+
+def _written(service: Service) -> dict[str, Mount]:
+    return written_mounts(service.spec, service.id, 1)
+
+
+def _program(spec: ServiceSpec) -> tuple[str, tuple[str, ...]]:
+    """Return the image without registry and version, and the command."""
+    container = spec.task_template.container_spec or ContainerSpec()
+    return container.image.partition("@")[0].rpartition("/")[2].partition(":")[0], (*container.command, *container.args)
+
+
+def _short_name(spec: ServiceSpec) -> str:
+    return spec.name.removeprefix(f"{stack_label(spec)}_")
