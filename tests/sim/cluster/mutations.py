@@ -41,8 +41,10 @@ class Mutation:
 
 
 MUTATIONS = {
-    "homes_that_are_ignored": Mutation("returns-to-its-data", "core.volumes.homes:Homes.of_task", "return None"),
-    "homes_that_are_not_recorded": Mutation("returns-to-its-data", "core.volumes.records:missing_records", "return"),
+    "homes_that_are_ignored": Mutation("returns-to-its-data", "core.data.volumes.homes:Homes.of_task", "return None"),
+    "homes_that_are_not_recorded": Mutation(
+        "returns-to-its-data", "core.data.volumes.records:missing_records", "return"
+    ),
     "nothing_is_stateful": Mutation("stateful-waits", "core.services.stateful:is_stateful", "return False"),
     "waiting_without_a_reason": Mutation("waiting-is-explained", "core.tasks.waits:wait_message", "return 'waits'"),
     "silent_loss_of_data": Mutation("lost-data-is-reported", "core.tasks.data_texts:data_notice", "return ''"),
@@ -201,7 +203,7 @@ MUTATIONS = {
     ),
     "labels_of_homes_that_are_ignored": Mutation(
         "stays-at-home",
-        "core.volumes.homes:Homes.of_task",
+        "core.data.volumes.homes:Homes.of_task",
         "if True:",
         "if not HOME.is_set(service.spec.labels):",
         max_seeds=1000,

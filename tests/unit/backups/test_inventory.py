@@ -12,8 +12,8 @@ from shoal.model.actions import Replace
 from shoal.model.base import replace
 from shoal.model.volumes.calls import FoundFolder, FoundVolume
 from tests.unit.volumes.swarm import DataSwarm, mount, spec_of
+from tests.unit.volumes.test_kept_from_pruning import report_anonymous
 from tests.unit.volumes.test_missing import note_backup
-from tests.unit.volumes.test_needs import report_anonymous
 from tests.unit.volumes.test_writers import NFS, on
 
 ALL = {"shoal.backup.all": "true", "shoal.backup.repository": "backups"}
