@@ -18,12 +18,12 @@ from shoal.model.objects import (
     NodeDescription,
     NodeStatus,
     Record,
-    Rollout,
     Service,
     StoreObject,
     TaskStatus,
     UpdateStatus,
 )
+from shoal.model.rollouts import Rollout
 from shoal.model.specs import GenericResource
 from shoal.model.states import TaskState
 

@@ -15,7 +15,8 @@ from shoal.core.orchestrate.plan import NewId, Plan
 from shoal.core.orchestrate.slots import Slot, age_key, suits
 from shoal.core.orchestrate.update_context import UpdateContext
 from shoal.model.actions import SwitchTraffic
-from shoal.model.objects import SlotKey, Task
+from shoal.model.objects import Task
+from shoal.model.rollouts import SlotKey
 from shoal.model.states import TaskState
 
 

@@ -19,7 +19,8 @@ from shoal.core.orchestrate.update_context import (
 from shoal.core.services import constraint
 from shoal.core.services.constraint import Constraint
 from shoal.model.base import replace
-from shoal.model.objects import Node, Service, SlotKey, Task
+from shoal.model.objects import Node, Service, Task
+from shoal.model.rollouts import SlotKey
 from shoal.model.states import Availability, NodeState, TaskState
 
 

@@ -15,7 +15,8 @@ from shoal.core.orchestrate.restart import Restarts, plan_orphans
 from shoal.core.orchestrate.slots import RevisionOf, Slot, group
 from shoal.core.services import constraint
 from shoal.core.settings.service import HISTORY
-from shoal.model.objects import Node, Service, SlotKey, Task
+from shoal.model.objects import Node, Service, Task
+from shoal.model.rollouts import SlotKey
 from shoal.model.states import Availability, NodeState, TaskState
 
 

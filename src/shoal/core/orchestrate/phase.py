@@ -11,7 +11,8 @@ from shoal.core.services.defaults import update_config
 from shoal.core.settings.service import BLUE_GREEN, CANARY, STRATEGY
 from shoal.model.actions import PatchService
 from shoal.model.base import replace
-from shoal.model.objects import Rollout, Service, UpdateStatus
+from shoal.model.objects import Service, UpdateStatus
+from shoal.model.rollouts import Rollout
 from shoal.model.states import Phase, Promotion, UpdateState
 
 

@@ -15,7 +15,8 @@ from shoal.core.services.defaults import is_replicated
 from shoal.core.settings.service import PROGRESS_DEADLINE, REBALANCE
 from shoal.lib.units import SECOND_NS
 from shoal.model.actions import Create
-from shoal.model.objects import Node, Service, SlotKey, Task
+from shoal.model.objects import Node, Service, Task
+from shoal.model.rollouts import SlotKey
 from shoal.model.states import TaskState
 
 MOVES_A_MINUTE = 6

@@ -33,7 +33,8 @@ from shoal.core.services.defaults import wanted_replicas
 from shoal.core.settings.service import CANARY
 from shoal.core.tasks.reachability import is_down
 from shoal.model.base import replace
-from shoal.model.objects import Node, Service, SlotKey, Task
+from shoal.model.objects import Node, Service, Task
+from shoal.model.rollouts import SlotKey
 from shoal.model.states import Phase, TaskState
 
 

@@ -29,7 +29,7 @@ from shoal.core.orchestrate.update_progress import Standing, UpdateProgress, mea
 from shoal.core.settings.service import CANARY, PROMOTE_AFTER
 from shoal.lib.units import SECOND_NS
 from shoal.model.base import replace
-from shoal.model.objects import Rollout
+from shoal.model.rollouts import Rollout
 from shoal.model.states import Phase, Verdict
 
 # nodes acknowledge a network state outside the store, so no change announces it

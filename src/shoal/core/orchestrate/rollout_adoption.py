@@ -13,7 +13,8 @@ from shoal.core.orchestrate.trial import has_started, has_worked_for
 from shoal.core.services.defaults import UPDATE_MONITOR_NS
 from shoal.core.services.update_order import updates_start_first
 from shoal.model.base import replace
-from shoal.model.objects import Rollout, Service, Task
+from shoal.model.objects import Service, Task
+from shoal.model.rollouts import Rollout
 from shoal.model.states import Phase
 
 

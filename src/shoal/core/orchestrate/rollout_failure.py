@@ -11,7 +11,8 @@ from shoal.core.tasks.listening import WAITING_MESSAGE
 from shoal.core.tasks.reachability import is_down
 from shoal.model.actions import Action, Replace
 from shoal.model.base import Struct, replace
-from shoal.model.objects import Rollout, Service, Task
+from shoal.model.objects import Service, Task
+from shoal.model.rollouts import Rollout
 from shoal.model.states import Verdict
 
 

@@ -24,7 +24,8 @@ from shoal.core.settings.service import CANARY, PROGRESS_DEADLINE, STRATEGY
 from shoal.core.tasks.reachability import is_down
 from shoal.model.actions import PatchService
 from shoal.model.base import replace
-from shoal.model.objects import Node, Revision, Rollout, Service, Task
+from shoal.model.objects import Node, Revision, Service, Task
+from shoal.model.rollouts import Rollout
 from shoal.model.specs import ServiceSpec
 from shoal.model.states import Availability, Phase, Verdict
 

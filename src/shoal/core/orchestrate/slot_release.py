@@ -12,7 +12,8 @@ from shoal.core.orchestrate.trial import has_worked_for
 from shoal.core.orchestrate.update_context import UpdateContext
 from shoal.core.services.update_order import updates_start_first
 from shoal.core.settings.service import CANARY
-from shoal.model.objects import Revision, SlotKey, Task
+from shoal.model.objects import Revision, Task
+from shoal.model.rollouts import SlotKey
 from shoal.model.states import Phase, TaskState
 
 

@@ -13,7 +13,8 @@ from shoal.core.orchestrate.comparison import comparable_endpoint, comparable_te
 from shoal.core.services import constraint
 from shoal.core.services.defaults import Restart, restart_policy
 from shoal.model.base import replace
-from shoal.model.objects import Node, Revision, Service, SlotKey, Task
+from shoal.model.objects import Node, Revision, Service, Task
+from shoal.model.rollouts import SlotKey
 from shoal.model.specs import Placement, ServiceSpec, TaskSpec
 from shoal.model.states import Availability, NodeState, TaskState
 

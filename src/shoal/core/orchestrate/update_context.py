@@ -11,7 +11,8 @@ from shoal.core.services.defaults import update_config
 from shoal.core.settings.service import PROGRESS_DEADLINE
 from shoal.core.tasks.reachability import is_down
 from shoal.model.base import Struct, replace
-from shoal.model.objects import Node, Revision, Rollout, Service, SlotKey, Task
+from shoal.model.objects import Node, Revision, Service, Task
+from shoal.model.rollouts import Rollout, SlotKey
 from shoal.model.specs import ServiceSpec, UpdateConfig
 from shoal.model.states import TaskState, Verdict
 

@@ -19,7 +19,8 @@ from shoal.core.settings.service import PRIMARY
 from shoal.core.tasks.reachability import is_down
 from shoal.lib.units import SECOND_NS
 from shoal.model.base import Struct, replace
-from shoal.model.objects import Rollout, SlotKey, SlotTrial, Task
+from shoal.model.objects import Task
+from shoal.model.rollouts import Rollout, SlotKey, SlotTrial
 from shoal.model.specs import UpdateConfig
 from shoal.model.states import TaskState, Verdict
 

@@ -26,8 +26,9 @@ from shoal.manager.control.service_plans import (
 from shoal.model.actions import Create, PatchTask, Remove, Replace
 from shoal.model.base import Struct, replace
 from shoal.model.deployments import Remark
-from shoal.model.objects import Network, Node, Service, SlotKey, Task
+from shoal.model.objects import Network, Node, Service, Task
 from shoal.model.requests import DeploymentRequest
+from shoal.model.rollouts import SlotKey
 from shoal.model.specs import ConfigSpec, NetworkSpec, SecretSpec, ServiceSpec
 from shoal.model.states import TaskState, UpdateState
 from shoal.store.view import View
