@@ -110,6 +110,21 @@ def test_base_backups_follow_their_schedule_and_earlier_histories_expire(databas
     assert not [key for key in database.bucket.objects if former.id in key]
 
 
+def test_a_failed_expiry_is_told_until_another_attempt_succeeds(database):
+    programs = database.programs
+    programs.failing["pgbackrest expire"] = "access denied"
+    programs.log.clear()
+    database.tend(BACKUP_SECONDS)
+    database.tend()
+    assert "access denied" in primary.FAILURE.read_text()
+    assert (database.saved_until, len(programs.ran("pgbackrest expire"))) == (database.clock.now, 1)
+    programs.failing.clear()
+    database.tend(archiving.EXPIRY_RETRY_SECONDS - PERIOD_SECONDS)
+    assert not primary.FAILURE.exists()
+    database.tend(archiving.EXPIRY_RETRY_SECONDS)
+    assert (full_backups(database), len(programs.ran("pgbackrest expire"))) == ([True, False], 2)
+
+
 def test_an_emptied_bucket_gets_a_base_backup_at_once(database):
     database.bucket.lose("")
     with pytest.raises(Failure):

@@ -73,7 +73,7 @@ class PrimaryDuties:
     def _tell(self, archiving: Archiving, complaint: str) -> None:
         record, now = archiving.record, time.time()
         is_fresh = now - record.incident_at < INCIDENT_SECONDS
-        if failure := complaint or archiving.damage or (record.incident if is_fresh else ""):
+        if failure := complaint or archiving.damage or (record.incident if is_fresh else archiving.expiry_failure):
             write_file(FAILURE, failure)
         else:
             FAILURE.unlink(missing_ok=True)

@@ -18,6 +18,7 @@ from shoal.recipes.postgres.storage.inventory import Inventory
 from shoal.recipes.postgres.task import Task
 
 PUSH_SECONDS = 15
+EXPIRY_RETRY_SECONDS = 300
 
 
 class Archiving:
@@ -27,6 +28,7 @@ class Archiving:
         record: the history as the archive has it, from the first round that has reached the archive.
         safe_until: the time whose chain was unbroken at the last look; 0 if it was broken; None before the first look.
         damage: what a person should know about damaged pages.
+        expiry_failure: why old backups have stayed after the last base backup.
         has_new_backup: the next round shouldn't wait, since only a round makes that backup count.
     """
 
@@ -44,6 +46,7 @@ class Archiving:
         self._sent_segment = ""
         self._backup = threading.Thread()
         self._backup_failure, self._needs_full_backup = "", False
+        self.expiry_failure, self._expiry_tried_at = "", 0.0
 
     def tend(self) -> None:
         """Raises Failure with what a person should know, or Diverged."""
@@ -121,6 +124,9 @@ class Archiving:
             inventory.read_backups()
             self._backup = threading.Thread(target=self._back_up, args=(kind, pulse), daemon=True)
             self._backup.start()
+        elif may_back_up and self.expiry_failure and pulse.at >= self._expiry_tried_at + EXPIRY_RETRY_SECONDS:
+            self._backup = threading.Thread(target=self._expire, args=(pulse,), daemon=True)
+            self._backup.start()
 
     def _is_waiting(self) -> bool:
         return (self._wal / f"archive_status/{self._mark.segment}.ready").exists()
@@ -183,10 +189,15 @@ class Archiving:
         except Failure as failure:
             self._backup_failure = str(failure)
             return
+        say(f"made a base backup of the type {kind}")
+        self._expire(pulse)
+
+    def _expire(self, pulse: Pulse) -> None:
+        self._expiry_tried_at = pulse.at
         try:
-            backups = self._archive.backups(self.history)
-            say(f"made a base backup of the type {kind}")
-            if not has_damage(backups, pulse.damage_seen_at):
+            if not has_damage(self._archive.backups(self.history), pulse.damage_seen_at):
                 self._archive.expire(self.history, self._task.settings.keep_days)
+            self.expiry_failure = ""
         except Failure as failure:
-            say(f"old backups stay until the next one: {failure}")
+            self.expiry_failure = f"old backups can't expire, so the archive grows: {failure}"
+            say(self.expiry_failure)
