@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from shoal.recipes.postgres import accounts, patroni, primary, task, volume
+from shoal.recipes.postgres import accounts, patroni, primary, serving, task, volume
 from shoal.recipes.postgres.applying import HEAD_START_SECONDS
 from shoal.recipes.postgres.checking import check
 from shoal.recipes.postgres.probation import SETTINGS_SECONDS
@@ -32,6 +32,15 @@ def test_a_failed_way_to_three_members_leaves_one_serving_and_can_be_tried_again
     database.network.passing.clear()
     database.clock.advance(1000)
     assert database.serving.history.members == 3
+
+
+def test_a_member_whose_patroni_exits_does_not_go_on_alone_once_another_has_data(three):
+    serving.GROWING.touch()
+    three.others[2] = {"has_data": False}
+    three.server.kill()
+    with pytest.raises(SystemExit, match="has exited"):
+        three.reconcile()
+    assert (volume.stored_history().members, serving.GROWING.exists()) == (3, False)
 
 
 @pytest.mark.parametrize("excuse", ["", "same settings", "no primary", "it answers", "it recovers"])

@@ -25,15 +25,9 @@ class Probation:
         if history is None or history.members == 1 or not volume.has_data(history):
             self._hopeful_at = time.monotonic()
         elif GROWING.exists():
-            self._judge_growth()
+            self._serving.judge_growth(has_failed=time.monotonic() > self._hopeful_at + GROWTH_SECONDS)
         elif not PROVEN.exists() or PROVEN.read_text() != self._task.fingerprint:
             self._judge_settings(is_up=accepts_clients(volume.directory_of(history)))
-
-    def _judge_growth(self) -> None:
-        if self._serving.passes("primary") or any(each.has_data for each in self._serving.others()):
-            GROWING.unlink()
-        elif time.monotonic() > self._hopeful_at + GROWTH_SECONDS:
-            self._serving.go_on_alone()
 
     def _judge_settings(self, *, is_up: bool) -> None:
         is_recovering = not is_up and patroni.is_recovering()

@@ -72,11 +72,12 @@ class Serving:
         if not self._lock.acquire(blocking=False):
             return  # a change has taken over
         try:
-            if self._process is not None and self._process.poll() is not None:
+            if self._process is not None and (exit_code := self._process.poll()) is not None:
                 if GROWING.exists():
-                    self.go_on_alone()
-                    return
-                raise SystemExit(f"the server has exited with {self._process.returncode}")
+                    self.judge_growth(has_failed=True)
+                if self.is_running:
+                    raise SystemExit(f"the server has exited with {exit_code}")
+                return
             if self.is_running and time.monotonic() < self._agreement_due_at:
                 return
             self._agreement_due_at = time.monotonic() + AGREEMENT_SECONDS
@@ -208,7 +209,14 @@ class Serving:
         if members > 1:
             self._revision = self._etcd.read(HISTORY_KEY)[1]
 
-    def go_on_alone(self) -> None:
+    def judge_growth(self, *, has_failed: bool) -> None:
+        """There is no way back once another member has data: it may become the primary, and acknowledge rows."""
+        if self.passes("primary") or any(each.has_data for each in self.others()):
+            GROWING.unlink()
+        elif has_failed:
+            self._go_on_alone()
+
+    def _go_on_alone(self) -> None:
         """Undo the switch to three members. The others have no data, and wait for a primary until the next attempt."""
         with self._lock:
             if self.history is not None:
