@@ -12,6 +12,7 @@ from pathlib import Path
 
 from shoal.recipes.postgres.programs import run, say
 from shoal.recipes.postgres.records import Failure
+from shoal.recipes.postgres.roles import role_creation
 from shoal.recipes.postgres.server import DRAFT_PORT, MEMBER_ROLE, identifier, literal, psql, query
 from shoal.recipes.postgres.sessions import exemptions
 from shoal.recipes.postgres.task import Task
@@ -60,9 +61,8 @@ def set_member_role(task: Task, port: int, **login: str) -> None:
     if not query(f"select 1 from pg_shadow where {is_right}", port, **login):
         changes = [f"login superuser replication password {verifier}"]
         changes += [f"set {name} = {literal(value)}" for name, value in settings.items()]
-        creation = f"select 'create role {MEMBER_ROLE}' where to_regrole('{MEMBER_ROLE}') is null \\gexec\n"
         alterations = "".join(f"alter role {MEMBER_ROLE} {each};\n" for each in changes)
-        query(f"{_BEGIN}{creation}{alterations}commit;", port, **login)
+        query(f"{_BEGIN}{role_creation(MEMBER_ROLE)}\n{alterations}commit;", port, **login)
 
 
 def verifier_of(task: Task, role: str, password: str) -> str:

@@ -34,13 +34,13 @@ def set_roles(task: Task, roles: Mapping[str, str], verifiers: Mapping[str, str]
     if roles:
         for name in sorted(roles.keys() & query(_SUPERUSERS).splitlines()):
             raise Failure(f'"{name}" exists as a superuser, whose access has no limit: choose another name', "roles")
-        statements += [*map(_creation, (READERS, WRITERS, *roles)), *_grants(task.settings.user)]
+        statements += [*map(role_creation, (READERS, WRITERS, *roles)), *_grants(task.settings.user)]
         statements += [_login(name, access, verifiers[name]) for name, access in roles.items()]
     if statements:
         query("\n".join(["begin;", *statements, "commit;"]), PGDATABASE=task.settings.database)
 
 
-def _creation(name: str) -> str:
+def role_creation(name: str) -> str:
     exists = f"exists (select from pg_roles where rolname = {literal(name)})"
     return f"select format('create role %I', {literal(name)}) where not {exists} \\gexec"
 
