@@ -7,14 +7,10 @@ from collections.abc import Callable, Coroutine
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any, TypeVar
 
-import structlog
-
 from shoal.engine.full_disk import refusing_clearly
 from shoal.engine.runtime.root.rootfs import ContainerLayout
-from shoal.errors import ShoalError
-from shoal.lib.supervise import shielded
+from shoal.lib.supervise import log_failure, shielded
 
-_log = structlog.get_logger(__name__)
 T = TypeVar("T")
 
 
@@ -38,14 +34,13 @@ class ContainerWork:
 
     def spawn(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
         """Run `work` in a task that `finish` waits for."""
-        task = asyncio.create_task(work)
-        self._tasks.add(task)
-        task.add_done_callback(self._forget_task)
+        task = self._track(work)
+        task.add_done_callback(log_failure)
         return task
 
     async def to_the_end(self, work: Coroutine[Any, Any, T]) -> T:
         """Complete `work` even if the caller is cancelled: half a start would leave no consistent state."""
-        return await shielded(self.spawn(work))
+        return await shielded(self._track(work))
 
     async def finish(self) -> None:
         """Wait for the tasks that are running."""
@@ -55,7 +50,8 @@ class ContainerWork:
         """End the thread."""
         self._files.shutdown()
 
-    def _forget_task(self, task: asyncio.Task[Any]) -> None:
-        self._tasks.discard(task)
-        if not task.cancelled() and (error := task.exception()) is not None and not isinstance(error, ShoalError):
-            _log.error("work on a container failed", reason=repr(error))
+    def _track(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+        task = asyncio.create_task(work)
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+        return task

@@ -74,13 +74,14 @@ async def shielded(work: Awaitable[A]) -> A:
     except asyncio.CancelledError:
         if working not in _abandoned:
             _abandoned.add(working)
-            working.add_done_callback(_log_failure)
+            working.add_done_callback(_abandoned.discard)
+            working.add_done_callback(log_failure)
         raise
     return working.result()
 
 
-def _log_failure(working: asyncio.Future[Any]) -> None:
-    _abandoned.discard(working)
+def log_failure(working: asyncio.Future[Any]) -> None:
+    """A callback for the end of work that nobody waits for."""
     error = None if working.cancelled() else working.exception()
     if isinstance(error, ShoalError | OSError):
         _log.warning("work failed after its caller had left", reason=str(error))
