@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from typing import NamedTuple
 
-from shoal.compose.converting.aliases import add_aliases, name_services, scoped_name
+from shoal.compose.converting.aliases import add_aliases, name_services
 from shoal.compose.converting.conversion import Conversion, Fields
 from shoal.compose.converting.deploy import NESTED_KEYS
 from shoal.compose.converting.folders import creatable_folders
@@ -25,6 +25,7 @@ from shoal.compose.loading.environment import ReadFile
 from shoal.compose.loading.paths import check_is_linux_path
 from shoal.compose.loading.project import Project
 from shoal.compose.masking import passwords_in
+from shoal.compose.object_names import full_name, usual_name
 from shoal.compose.places import Places
 from shoal.compose.problems import Problems
 from shoal.errors import NotFound
@@ -178,12 +179,12 @@ def _objects(
     """Return the objects of a section by their names in the file."""
     found = {}
     for key, cursor in _section(top, f"{kind}s").items():
-        usual = scoped_name(conversion.stack, key) if kind == "network" else f"{conversion.stack}_{key}"
+        usual = usual_name(conversion.stack, kind, key)
         found[key] = _Object(usual)
         with conversion.problems.caught():
             known = cursor.fields(_KEYS[kind], problems=conversion.problems)
             fields = {field: each for field, each in known.items() if each.value is not None}
-            name, is_external = _full_name(fields, usual, key)
+            name, is_external = full_name(fields, usual, key)
             if (
                 kind == "network"
                 and "." in key
@@ -211,24 +212,6 @@ def _warn_of_ignored(conversion: Conversion, kind: str, fields: Fields, is_exter
 
 def _own(objects: Iterable[_Object]) -> dict[str, Json]:
     return {each.name: each.body for each in objects if each.body is not None}
-
-
-def _external(fields: Mapping[str, Cursor]) -> tuple[bool, str]:
-    """Return whether an object is external, and the name in the older form `external: {name: …}`."""
-    cursor = fields.get("external")
-    if cursor is None:
-        return False, ""
-    if cursor.is_mapping:
-        name = cursor.field("name")
-        return True, name.text() if name is not None else ""
-    return cursor.boolean(), ""
-
-
-def _full_name(fields: Mapping[str, Cursor], usual: str, key: str) -> tuple[str, bool]:
-    is_external, older = _external(fields)
-    if "name" in fields and fields["name"].text():
-        return fields["name"].text(), is_external
-    return (older or key if is_external else usual), is_external
 
 
 def _labels(fields: Mapping[str, Cursor], stack: str) -> dict[str, str]:

@@ -158,7 +158,14 @@ def test_flags_of_initdb_that_change_nothing_are_accepted(flags):
 
 
 @pytest.mark.parametrize(
-    ("declared", "name"), [("", "st_default"), ("{name: back}", "back"), ("{external: true}", "default")]
+    ("declared", "name"),
+    [
+        ("", "st_default"),
+        ("{name: back}", "back"),
+        ("{external: true}", "default"),
+        ("{external: {name: old}}", "old"),
+        ("{external: 'false', name: }", "st_default"),
+    ],
 )
 def test_the_check_knows_a_network_of_the_service_that_is_replaced(declared, name):
     services = stack_of(f"networks:\n  default: {declared}", recipe_file())[1].services

@@ -8,6 +8,7 @@ from shoal.cli.stacks.state import CurrentStack
 from shoal.client.connection import Client, RemoteError
 from shoal.compose.builds import ImageBuild
 from shoal.compose.loading.project import Project
+from shoal.compose.object_names import declared_name
 from shoal.compose.recipes.postgres import BUILD_KEY, CHECK, LEFT_OUT_LABEL
 from shoal.compose.stack import Stack
 from shoal.core.settings.service import QUORUM
@@ -76,8 +77,7 @@ def _left_out_data(project: Project, stack: Stack, current: CurrentStack, name: 
         return f"the recipe would replace this service by an empty database; {remedy} remove the service first"
     if not source:
         return ""
-    declared = (project.values.get("volumes") or {}).get(source) or {}
-    volume = declared.get("name") or (source if declared.get("external") else f"{stack.name}_{source}")
+    volume = declared_name(stack.name, "volume", source, (project.values.get("volumes") or {}).get(source))
     existing = {each["Name"] for each in current.client.get("/shoal/volumes")}
     # nodes don't list their folders
     may_have_data = volume in existing or source.startswith("/")

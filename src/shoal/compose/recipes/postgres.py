@@ -9,6 +9,7 @@ from collections.abc import Collection
 from typing import Any
 
 from shoal.compose.loading.cursor import Cursor
+from shoal.compose.object_names import declared_name
 from shoal.compose.recipes.earlier_images import check_command
 from shoal.compose.recipes.postgres_options import Options, read_options
 from shoal.language.stack_labels import RECIPE_LABEL, RECIPE_MEMBER
@@ -182,14 +183,10 @@ class PostgresRecipe:
         # without the database's aliases
         networks = dict.fromkeys(self._all_networks())
         job = self._job(CHECK, labels)
-        job["environment"]["RECIPE_NETWORK"] = self._network_name(next(iter(networks)))
+        key = next(iter(networks))
+        network = declared_name(self._stack, "network", key, self._declared_networks.get(key))
+        job["environment"]["RECIPE_NETWORK"] = network
         return job | {"networks": networks, "command": check_command(self._options, PROGRAM)}
-
-    def _network_name(self, key: str) -> str:
-        """A mistake in its declaration is reported later."""
-        declared = self._declared_networks.get(key)
-        fields = declared if isinstance(declared, dict) else {}
-        return str(fields.get("name") or (key if fields.get("external") else f"{self._stack}_{key}"))
 
     def _rehearsal(self) -> Json:
         schedule = {"enable": "true", "schedule": "0 4 * * *", "skip-running": "true"}
