@@ -1,0 +1,67 @@
+"""The stored state of a service's update."""
+
+from __future__ import annotations
+
+from enum import StrEnum
+
+from shoal.model.base import Struct
+from shoal.model.states import Phase, Verdict
+
+# a slot's number, or for a global service the id of its node
+SlotKey = int | str
+
+
+class UpdateDefaults(StrEnum):
+    """How a service without an update config is updated. Except with Docker's defaults, a failure is rolled back."""
+
+    DOCKER = ""
+    STOP_FIRST = "stop-first"
+    START_FIRST = "start-first"
+
+
+class SlotTrial(Struct):
+    """A slot with the candidate that a rollout still watches."""
+
+    place: SlotKey
+    verdict: Verdict = Verdict.PENDING
+    # the progress deadline counts from here; 0: the slot has no deadline at present
+    waiting_since_ns: int = 0
+    # the update's delay counts from here; it no longer changes once the slot has passed
+    ready_at_ns: int = 0
+    # how often the slot has stopped working
+    setback_count: int = 0
+
+
+class Rollout(Struct):
+    """The way of one release into the slots of a service. Versions are those of the service's revisions."""
+
+    phase: Phase = Phase.ACCEPTED
+    # the candidate's revisions: the one that began the rollout, and the present one after scaling and other edits
+    first_version: int = 0
+    candidate_version: int = 0
+    # what slots get while the candidate is in doubt; 0: nothing has worked before
+    stable_version: int = 0
+    # earlier revisions that were left before they had become stable
+    unproven_versions: tuple[int, ...] = ()
+    # a rollback's candidate was stable once, and the rollback hasn't failed
+    is_trusted: bool = False
+    is_promoted: bool = False
+    # the canaries began beside other replicas, so scaling down leaves a slot to the stable release
+    spares_a_slot: bool = False
+    # see core/orchestrate/spares.py; an attempt starts them only once
+    has_started_spares: bool = False
+
+    trials: tuple[SlotTrial, ...] = ()
+    # slots in which a task of the candidate has passed, or has failed; a slot can be in both
+    passed: tuple[SlotKey, ...] = ()
+    failed: tuple[SlotKey, ...] = ()
+    # slots that only a rollback returns to the stable release, since a later one may have changed their data
+    committed: tuple[SlotKey, ...] = ()
+    # since when restarts of outdated tasks hold the update up while it waits for another service; 0: they don't
+    blocked_since_ns: int = 0
+
+    # see `UpdateStatus`
+    started_at_ns: int = 0
+    completed_at_ns: int = 0
+    message: str = ""
+    cause: str = ""
