@@ -33,6 +33,9 @@ class SwarmView(RecordView, Protocol):
     def service_named(self, name: str) -> Service | None:
         """Return a service by its name."""
 
+    def task(self, task_id: str) -> Task | None:
+        """Return a task by its id."""
+
     def tasks_of_service(self, service_id: str) -> tuple[Task, ...]:
         """Return the tasks of a service, even if it was removed."""
 

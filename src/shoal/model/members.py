@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from msgspec import field
+
 from shoal.model.base import Struct
 from shoal.model.records import RecordKind
 
@@ -9,13 +11,13 @@ from shoal.model.records import RecordKind
 class MemberHome(Struct):
     """The node of a member. It outlives the node, so a lost member is never taken for a new one.
 
-    `generation`: the raft index at which its first task there was created. `is_rebuilding`: it started empty there, and
+    `rank`: the raft index at which its first task there was created. `is_rebuilding`: it started empty there, and
     hasn't become ready yet.
     """
 
     node_id: str
     hostname: str
-    generation: int
+    rank: int = field(name="generation")
     is_rebuilding: bool = False
 
 

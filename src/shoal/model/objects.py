@@ -7,6 +7,8 @@ write.
 
 from __future__ import annotations
 
+from msgspec import field
+
 from shoal.model.base import Struct, replace
 from shoal.model.containers.spec import ImagePin
 from shoal.model.netstate import DEFAULT_FIRST_VNI, WIREGUARD_PORT
@@ -113,18 +115,12 @@ class ManagerStatus(Struct):
 
 
 class DataHome(Struct):
-    """Records that a slot has kept data on a node. It names the service, so it outlives the service's removal.
-
-    `source`: the name of a volume, or the path of a bind mount. `generation` is the raft index at which the slot's
-    first task there was created: of several copies, the one with the highest is the slot's data.
-    `former_homes`: values of the service's label `shoal.home` that mean this node, since a move has brought it here.
-    `is_restored`: it has come from a backup or was chosen, so a user has given up the earlier copies.
-    """
+    """A firm `Binding` in the form that managers up to Shoal 0.5 read and write."""
 
     service_name: str
     slot: int
     source: str
-    generation: int
+    rank: int = field(name="generation")
     former_homes: tuple[str, ...] = ()
     is_restored: bool = False
 
@@ -137,7 +133,7 @@ class Node(Struct, tag="node"):
 
     `volumes` names the volumes whose data is on the node; None if it hasn't said. That and `data_homes` only change
     by `Replace`: managers of earlier versions would take a patch of them for no change, and count versions differently.
-    `data_homes` repeats a part of the records of data for those managers (`core/data/copies/node_lists.py`).
+    `data_homes` repeats a part of the records of data for those managers (`core/data/copies/earlier_managers.py`).
     """
 
     id: str

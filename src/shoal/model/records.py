@@ -42,6 +42,11 @@ class RecordKind(Generic[Value]):
         """Return the values by their keys."""
         return {self.key_of(record): self.decode(record) for record in view.records(self.topic)}
 
+    def keys_mentioning(self, view: RecordView, text: str) -> list[str]:
+        """Return the keys of the values that may have this string in a field, without the cost of decoding all."""
+        encoded = msgspec.msgpack.encode(text)
+        return [self.key_of(record) for record in view.records(self.topic) if encoded in record.data]
+
     def created_at_ns(self, view: RecordView, key: str) -> int:
         """Return when a record was first written; 0 if there is none."""
         record = view.record(self._id(key))

@@ -104,6 +104,10 @@ class View:
     def has_node_number(self, number: int) -> bool:
         return self._tables.nodes.count("number", str(number)) > 0
 
+    def task(self, task_id: str) -> Task | None:
+        """Return a task by its id."""
+        return self.get(Task, task_id)
+
     def tasks_of_service(self, service_id: str) -> tuple[Task, ...]:
         """Return the tasks of a service, even if the service was removed."""
         return self._tables.tasks.lookup("service", service_id)

@@ -43,7 +43,9 @@ class Mutation:
 MUTATIONS = {
     "homes_that_are_ignored": Mutation("returns-to-its-data", "core.data.volumes.homes:Homes.of_task", "return None"),
     "homes_that_are_not_recorded": Mutation(
-        "returns-to-its-data", "core.data.volumes.records:missing_records", "return"
+        "returns-to-its-data",
+        "core.data.copies.catalog:Catalog.plan",
+        "return [Replace(object=each) for each in changed_nodes]",
     ),
     "nothing_is_stateful": Mutation("stateful-waits", "core.services.stateful:is_stateful", "return False"),
     "waiting_without_a_reason": Mutation("waiting-is-explained", "core.tasks.waits:wait_message", "return 'waits'"),

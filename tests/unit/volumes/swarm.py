@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from shoal.core.data.copies.node_lists import with_volumes
 from shoal.core.data.volumes.moves import requests, steps
 from shoal.core.data.volumes.moves.groups import data_of_task
+from shoal.core.data.volumes.records import plan_volume_list
 from shoal.core.services.data_sources import is_volume_name
 from shoal.model.actions import Create, Replace
 from shoal.model.base import replace
@@ -45,7 +45,7 @@ class DataSwarm(PureSwarm):
     def list_volumes(self, node_id: str, *, add=(), remove=()) -> None:
         names = tuple(sorted({*(self.node(node_id).volumes or ()), *filter(is_volume_name, add)} - {*remove}))
         if names != self.node(node_id).volumes:
-            self.apply(Replace(object=with_volumes(self.view, self.node(node_id), names)))
+            self.apply(*plan_volume_list(self.view, self.node(node_id), replace(self.node(node_id), volumes=names)))
 
     def change_node(self, node_id: str, **changes: object) -> None:
         self.apply(Replace(object=replace(self.node(node_id), **changes)))

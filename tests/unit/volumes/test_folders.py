@@ -11,7 +11,7 @@ from shoal.core.data.backups import restores
 from shoal.core.data.backups.loading import saved_and_restored_names
 from shoal.core.data.backups.readiness import omissions_text, unsuitable_folders
 from shoal.core.data.backups.subjects import subjects
-from shoal.core.data.volumes.homes import labelled_home
+from shoal.core.data.volumes.first_decision import labelled_home
 from shoal.core.data.volumes.moves.steps import failing
 from shoal.engine.volumes.transfer.folders import HostFolders
 from shoal.engine.volumes.transfer.staging import StagingArea

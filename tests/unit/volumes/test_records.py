@@ -228,7 +228,7 @@ def test_an_upgrade_builds_the_record_and_a_leader_of_the_earlier_release_is_fol
     assert (states(swarm), swarm.tasks("s-db"), texts(swarm)) == ({"n1": "current"}, before, "")
     (home,) = swarm.node("n1").data_homes
     swarm.change_node("n1", data_homes=(), volumes=())
-    swarm.change_node("n2", data_homes=(replace(home, generation=swarm.index),), volumes=("data",))
+    swarm.change_node("n2", data_homes=(replace(home, rank=swarm.index),), volumes=("data",))
     assert [copy.node_id for copy in Catalog(swarm.view).copies("data")] == ["n2"]
 
 

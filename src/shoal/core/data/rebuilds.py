@@ -5,7 +5,7 @@ from __future__ import annotations
 from shoal.core.data.copies.catalog import Catalog
 from shoal.core.data.members.homes import members_of, nodes_of_other_members
 from shoal.core.data.members.restored import can_copy_from_seed, restores_itself, seeded_by
-from shoal.core.data.volumes.homes import Copy, Homes
+from shoal.core.data.volumes.homes import Homes
 from shoal.core.data.volumes.moves.groups import has_volume
 from shoal.core.members.primary import primary_of
 from shoal.core.members.quorum import has_majority
@@ -25,6 +25,7 @@ from shoal.model.members import MEMBERS, MemberHome
 from shoal.model.objects import Node, Service, Task, node_name
 from shoal.model.states import TaskState
 from shoal.model.status.waits import Wait, WaitKind
+from shoal.model.volumes.records import Binding
 
 
 class Rebuild(Struct):
@@ -40,17 +41,17 @@ def plan_rebuild(view: SwarmView, homes: Homes, task: Task, service: Service, no
     """Return how to go on with a member that can't return to its data; None if it can, or never had any."""
     home = members_of(view, service).homes.get(task.slot)
     names = [each.name for each in sources_of(view.revision_of(task).spec, service.id, task.slot)]
-    copies = [copy for name in names for copy in homes.copies(service.id, service.spec.name, task.slot, name)[-1:]]
-    if home is None or any(_has_moved(homes.catalog, home, copy) for copy in copies):
+    bindings = list(filter(None, (homes.catalog.binding(service.spec.name, task.slot, name) for name in names)))
+    if home is None or any(_has_moved(homes.catalog, home, each) for each in bindings):
         return None
     node = view.node(home.node_id)
     if node is not None and not is_down(node):
         if home.is_rebuilding and all(has_volume(view, node, name) or is_folder(name) for name in names):
             return Rebuild(lost=home, node_ids=(node.id,))
         # a volume that was removed while there was no service has left no record
-        is_inherited = home.generation < service.meta.created_version
-        is_given_up = is_inherited and not copies and not any(has_volume(view, node, name) for name in names)
-        if not home.is_rebuilding and not is_given_up and not any(copy.is_gone for copy in copies):
+        is_inherited = home.rank < service.meta.created_version
+        is_given_up = is_inherited and not bindings and not any(has_volume(view, node, name) for name in names)
+        if not home.is_rebuilding and not is_given_up and not any(map(homes.catalog.is_gone, bindings)):
             return None
     free = [each for each in view.nodes() if each.id not in nodes_of_other_members(view, service, task.slot)]
     # the same host has joined again with its disk or, without a majority, a person has provided the volumes
@@ -72,16 +73,15 @@ def plan_rebuild(view: SwarmView, homes: Homes, task: Task, service: Service, no
     return Rebuild(lost=home, node_ids=empty)
 
 
-def _has_moved(catalog: Catalog, home: MemberHome, copy: Copy) -> bool:
+def _has_moved(catalog: Catalog, home: MemberHome, binding: Binding) -> bool:
     """Whether a member's data has got another node since its home was recorded: by a move, a restore or a new join."""
-    recorded = catalog.copy_on(copy.source, copy.node_id)
-    if recorded is None or copy.node_id == home.node_id:
+    if binding.is_provisional or binding.node_id == home.node_id:
         return False
-    return home.node_id in recorded.former_node_ids or any(user.generation > home.generation for user in recorded.users)
+    return binding.rank > home.rank or catalog.holder(binding.source, home.node_id) == binding.node_id
 
 
 def _has_old_copy(catalog: Catalog, node: Node, service: Service, slot: int) -> bool:
-    return any(copy.node_id == node.id and user.slot == slot for copy, user in catalog.used_by(service.spec.name))
+    return any((user.node_id, user.slot) == (node.id, slot) for user in catalog.used_by(service.spec.name))
 
 
 def _wait_for_node(
@@ -116,14 +116,10 @@ def rebuilding(view: SwarmView, task: Task, service: Service, node: Node) -> lis
     if task.slot not in before.unseeded and restores_itself(view, service, task.slot):
         before = seeded_by(before, service, task.slot)
     home = MemberHome(
-        node_id=node.id, hostname=node_name(node, node.id), generation=task.meta.created_version, is_rebuilding=True
+        node_id=node.id, hostname=node_name(node, node.id), rank=task.meta.created_version, is_rebuilding=True
     )
     lost = (each for each in view.tasks_of_service(service.id) if each.slot == task.slot and each.is_wanted)
-    catalog = Catalog(view)
-    for source in sources_of(view.revision_of(task).spec, service.id, task.slot):
-        catalog.accept(source.name, node.id)
     return [
-        *catalog.plan(),
         MEMBERS.put(view, service.id, replace(before, homes=before.homes | {task.slot: home})),
         *(
             PatchTask(id=each.id, desired_state=TaskState.SHUTDOWN)

@@ -6,10 +6,12 @@ import re
 
 from shoal.core.cluster.feature_levels import has_level
 from shoal.core.data.volumes.companions import Companions
-from shoal.core.data.volumes.homes import Homes, labelled_home, may_run_on
+from shoal.core.data.volumes.first_decision import labelled_home
+from shoal.core.data.volumes.homes import Homes
 from shoal.core.data.volumes.moves.groups import holders
 from shoal.core.data.volumes.sharing import stack_label
 from shoal.core.images.pins import images_that_ran, with_pins
+from shoal.core.services.constraint import may_run_on
 from shoal.core.services.data_sources import (
     expanded_source,
     is_of_node,

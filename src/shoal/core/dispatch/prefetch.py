@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from shoal.core.data.volumes.homes import may_run_on
 from shoal.core.images.pins import pins_of
 from shoal.core.images.shared import images_of
+from shoal.core.services.constraint import may_run_on
 from shoal.core.services.defaults import is_job
 from shoal.core.view import SwarmView
 from shoal.model.containers.spec import ContainerSpec

@@ -5,14 +5,14 @@ What this step leaves is placed by load.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
 from copy import copy
 
 from shoal.core.cluster.shutdown import has_said_goodbye
 from shoal.core.data.members.homes import nodes_of_other_members
 from shoal.core.data.rebuilds import Rebuild, plan_rebuild, rebuilding
 from shoal.core.data.volumes.companions import Companions
-from shoal.core.data.volumes.homes import Home, Homes, may_run_on
+from shoal.core.data.volumes.first_decision import Home
+from shoal.core.data.volumes.homes import Homes
 from shoal.core.data.volumes.missing import MissingData, missing_wait, new_place, unrestored_notice
 from shoal.core.data.volumes.moves.groups import may_be_running
 from shoal.core.data.volumes.moves.placement import (
@@ -22,8 +22,8 @@ from shoal.core.data.volumes.moves.placement import (
     reason_to_hold,
     with_availability,
 )
-from shoal.core.data.volumes.one_copy import waits_for_data
 from shoal.core.data.volumes.ordering import awaited_slot, has_ordered_slots
+from shoal.core.data.volumes.records import bind_task, update_bindings, update_waits
 from shoal.core.data.volumes.sharing import is_spread
 from shoal.core.data.volumes.writers import Writers
 from shoal.core.members.quorum import has_members
@@ -33,16 +33,22 @@ from shoal.core.placement.place import explain, place
 from shoal.core.placement.requests import avoided_nodes, request_for
 from shoal.core.schedule.plan import ASSIGNED_MESSAGE, keep_pending, placement_patch
 from shoal.core.schedule.stranded_peers import STRANDED_PEER_DELAY_NS, stranded_peer
-from shoal.core.services.data_sources import DataSource, has_one_slot, read_volumes, runs_once, sources_of
+from shoal.core.services.constraint import may_run_on
+from shoal.core.services.data_sources import (
+    DataSource,
+    has_one_slot,
+    mounted_volumes,
+    read_volumes,
+    runs_once,
+    sources_of,
+)
 from shoal.core.services.label_proxies import is_label_proxy
 from shoal.core.services.scheduled_runs import has_scheduled_runs
 from shoal.core.services.stateful import failover_delay_ns
 from shoal.core.settings.service import BACKUP_EXTERNAL, FAILOVER, HOME, STATEFUL
 from shoal.core.tasks import data_texts
 from shoal.core.tasks.reachability import is_down
-from shoal.core.tasks.waits import (
-    new_wait,
-)
+from shoal.core.tasks.waits import new_wait
 from shoal.core.view import SwarmView
 from shoal.language.texts import duration_text
 from shoal.model.actions import Action, PatchTask
@@ -61,7 +67,6 @@ class Homing:
 
     Attributes:
         patches: the decisions.
-        rebuilds: what must be written with them for members that start empty.
         others: the tasks that may go to any node.
         crowded: the tasks that only lack room at home, which the task before them may leave.
         wake_at_ns: when the next wait for a node ends.
@@ -77,7 +82,10 @@ class Homing:
         self._writers = Writers(view)
         self._moves = tuple(MOVES.all(view).values())
         self.patches: list[PatchTask] = []
-        self.rebuilds: list[Action] = []
+        self._rebuilds: list[Action] = []
+        # the sources whose records this round changes
+        self._bound: set[str] = set()
+        self._service_ids: set[str] = set()
         # service and node of the members that this round has placed
         self._placed_members: set[tuple[str, str]] = set()
         self._is_serving: dict[str, bool] = {}  # by service id
@@ -85,8 +93,9 @@ class Homing:
         self.crowded: list[Task] = []
         self.wake_at_ns: int | None = None
 
-    def decide(self, tasks: Iterable[Task]) -> None:
+    def decide(self, tasks: list[Task]) -> None:
         """Decide for pending tasks. Those with a home come first, so that no other task takes their room."""
+        self._update_bindings(tasks)
         homeless: list[tuple[Task, Service, tuple[DataSource, ...]]] = []
         for task in tasks:
             service, spec = self._view.service(task.service_id), self._view.revision_of(task).spec
@@ -111,7 +120,13 @@ class Homing:
                 self._writers_for(task)
                 or self._companions.group_of(service)
                 or (is_label_proxy(service.spec) and has_one_slot(service.spec))
-                or (sources and (has_one_slot(service.spec) or self._homes.lost(task, service, sources)))
+                or (
+                    sources
+                    and (
+                        has_one_slot(service.spec)
+                        or self._homes.lost(service, task.slot, (each.name for each in sources))
+                    )
+                )
             ):
                 homeless.append((task, service, sources))
             else:
@@ -122,6 +137,34 @@ class Homing:
         ):
             self._find_first_home(task, service, sources)
 
+    def with_bindings(self, patches: list[PatchTask]) -> list[Action]:
+        """Return the round's final patches, together with what the same entry says about their data."""
+        later = {task.id: task for task in (*self.others, *self.crowded)}
+        for patch in patches:
+            if patch.node_id and patch.id in later:
+                self._bind(later[patch.id], patch.node_id)
+        if not self._bound:
+            return [*self._rebuilds, *patches]
+        for service_id in self._service_ids:
+            update_waits(self._view, self._homes.catalog, service_id)
+        return [*self._homes.catalog.plan(sorted(self._bound)), *self._rebuilds, *patches]
+
+    def _update_bindings(self, tasks: list[Task]) -> None:
+        """The loop that stores changed labels may not have run yet."""
+        for task in {(each.service_id, each.spec_version): each for each in tasks}.values():
+            names = mounted_volumes(self._view.revision_of(task).spec, task.service_id, task.slot)
+            self._service_ids |= {
+                task.service_id,
+                *(each.id for name in names for each in self._homes.writers_of(name)),
+            }
+        for service_id in sorted(self._service_ids):
+            update_bindings(self._view, self._homes.catalog, service_id)
+
+    def _bind(self, task: Task, node_id: str) -> None:
+        for source in sources_of(self._view.revision_of(task).spec, task.service_id, task.slot):
+            if bind_task(self._view, self._homes.catalog, task, source.name, node_id):
+                self._bound.add(source.name)
+
     def _find_first_home(self, task: Task, service: Service, sources: tuple[DataSource, ...]) -> None:
         if (home := self._home_of(task, service, sources)) is not None:
             self._go_home(task, service, sources, home)
@@ -130,8 +173,7 @@ class Homing:
         specs = [service.spec, *(each.spec for each in (*self._writers_for(task), *self._companions.group_of(service)))]
         common = {id_: info for id_, info in self._infos.items() if all(may_run_on(each, info.node) for each in specs)}
         if node_id := self._place_with_stack(task, service, common if common and len(specs) > 1 else self._infos):
-            read = (DataSource(name=name) for name in read_volumes(service.spec, service.id, task.slot))
-            self._homes.note_placed((*sources, *read), node_id)
+            self._homes.placed_readers |= dict.fromkeys(read_volumes(service.spec, service.id, task.slot), node_id)
 
     def _place_with_stack(self, task: Task, service: Service, infos: dict[str, NodeInfo]) -> str:
         """Place a task that has no home: with the users of its volumes, or else near the other data of its stack."""
@@ -156,13 +198,6 @@ class Homing:
         spec = self._view.revision_of(task).spec
         names = read_volumes(spec, task.service_id, task.slot)
         return [each for name in names if not is_spread(spec) for each in self._homes.writers_of(name)]
-
-    def _is_stateful(self, service: Service, sources: tuple[DataSource, ...], home: Home) -> bool:
-        """Whether a task waits for its home. One that only reads there does if the writer does."""
-        is_reader = not STATEFUL.is_set(service.spec.labels) and all(each.name != home.source for each in sources)
-        writers = self._homes.writers_of(home.source) if is_reader else []
-        slots = [(service.spec, sources), *((each.spec, sources_of(each.spec, each.id, 1)) for each in writers)]
-        return any(waits_for_data(self._view, self._homes.catalog, *each) for each in slots)
 
     def _waits_for_lower_slot(self, task: Task, service: Service) -> bool:
         """Hold the first task of a stateful slot while a lower one is starting; return whether it is held."""
@@ -207,9 +242,12 @@ class Homing:
             return
         infos = {node_id: self._infos[node_id] for node_id in rebuild.node_ids}
         # one in each round, so that the next sees it
-        if not self.rebuilds and (node_id := self._place(task, infos, REBUILD_MESSAGE)):
+        if not self._rebuilds and (node_id := self._place(task, infos, REBUILD_MESSAGE)):
             self.patches[-1] = replace(self.patches[-1], data_notice="", expected_data=(), refused_damage={})
-            self.rebuilds = rebuilding(self._view, task, service, infos[node_id].node)
+            self._rebuilds = rebuilding(self._view, task, service, infos[node_id].node)
+            for source in sources_of(self._view.revision_of(task).spec, service.id, task.slot):
+                self._homes.catalog.accept(source.name, node_id)
+                self._bound.add(source.name)
 
     def _home_infos(self, task: Task, service: Service, home: Home) -> dict[str, NodeInfo]:
         """Return the nodes of a home. A task that was only interrupted may return to one that takes no new tasks."""
@@ -228,7 +266,10 @@ class Homing:
         infos = self._home_infos(task, service, home)
         request = request_for(task, self._view.revision_of(task), service)
         is_resuming = bool(task.replaces) and STATEFUL.of(service.spec.labels) is not False
-        is_bound = is_moving or is_resuming or self._is_stateful(service, sources, home)
+        is_bound = is_moving or is_resuming or self._homes.waits(service, task.slot, sources)
+        if not STATEFUL.is_set(service.spec.labels) and all(each.name != home.source for each in sources):
+            # a task that only reads there waits if the writer does
+            is_bound |= any(map(self._homes.waits, self._homes.writers_of(home.source)))
         usable = {node_id: info for node_id, info in infos.items() if first_failure(request, info) is None}
         if not infos and is_bound and HOME.is_set(service.spec.labels):
             # its folders would be created anew, and those of its other services on yet other nodes
@@ -240,7 +281,7 @@ class Homing:
         elif len(usable) == 1 and (damage := self._missing.damage_on(task, min(usable))):
             self._hold(task, damage)
         elif usable:
-            self._homes.note_placed(sources, self._place(task, usable, HOME_MESSAGE))
+            self._place(task, usable, HOME_MESSAGE)
             if (left := home.left) is not None:
                 notice = data_texts.data_notice(left.source, self._view.node(left.node_ids[0]), left.node_ids[0])
                 self.patches[-1] = replace(self.patches[-1], data_notice=notice)
@@ -300,17 +341,21 @@ class Homing:
             self.crowded.append(task)
         elif service is not None:
             self._companions.note_placed(service, found.node_ids[0])
+            self._bind(task, found.node_ids[0])
         return found.node_ids[0] if found.node_ids else ""
 
     def _loss_notice(self, task: Task, service: Service | None, node_id: str) -> str:
         sources = sources_of(self._view.revision_of(task).spec, task.service_id, task.slot)
         if service is None or not sources or BACKUP_EXTERNAL.of(service.spec.labels):
             return ""
-        missing, lost = self._missing.of_task(task), self._homes.lost(task, service, sources)
-        if lost is not None and not missing:
-            if (node := self._view.node(lost.node_id)) is None:
-                return data_texts.data_notice(lost.source, None, lost.node_id)
-            return data_texts.loss_notice(lost.source, node, lost.node_id)
+        missing, lost = (
+            self._missing.of_task(task),
+            self._homes.lost(service, task.slot, (each.name for each in sources)),
+        )
+        if lost and not missing:
+            if (node := self._view.node(lost[0].node_id)) is None:
+                return data_texts.data_notice(lost[0].source, None, lost[0].node_id)
+            return data_texts.loss_notice(lost[0].source, node, lost[0].node_id)
         return unrestored_notice(self._view, task, missing, node_id)
 
     def _hold(self, task: Task, reason: Wait | str, awaited: Node | None = None) -> None:
@@ -340,7 +385,7 @@ class Homing:
             return False
         can_wait = not has_said_goodbye(node) and self._can_wait(task)
         delay_ns = failover_delay_ns(self._view.cluster(), has_data=has_data, can_wait=can_wait)
-        if peer := stranded_peer(self._view, task, node):
+        if peer := stranded_peer(self._view, self._homes, task, node):
             delay_ns = max(delay_ns, STRANDED_PEER_DELAY_NS)
         stranded = {other.id for other in self._slot_of(task) if other.is_wanted and other.node_id == node.id}
         earlier = [other.meta.created_at_ns for other in self._slot_of(task) if other.stands_in_for in stranded]

@@ -6,10 +6,8 @@ task beside the database would then turn a working task into one that fails its 
 
 from __future__ import annotations
 
-from shoal.core.allocate.attachments import is_attachment
+from shoal.core.data.volumes.homes import Homes
 from shoal.core.dispatch.ingress import is_serving
-from shoal.core.services.data_sources import sources_of
-from shoal.core.services.stateful import is_stateful
 from shoal.core.settings.service import FAILOVER
 from shoal.core.view import SwarmView
 from shoal.lib.units import SECOND_NS
@@ -20,17 +18,17 @@ from shoal.model.states import HostState
 STRANDED_PEER_DELAY_NS = 600 * SECOND_NS
 
 
-def stranded_peer(view: SwarmView, stand_in: Task, node: Node) -> str:
+def stranded_peer(view: SwarmView, homes: Homes, stand_in: Task, node: Node) -> str:
     """Return the name of a stateful service that stays on a node that is down, and shares a network with the task."""
     if node.status.host != HostState.UP or not stand_in.stands_in_for:
         return ""
     networks = {each.target for each in view.revision_of(stand_in).spec.task_template.networks}
     for peer in filter(is_serving, view.tasks_of_node(node.id)):
-        if is_attachment(peer):
+        if (service := view.service(peer.service_id)) is None:
             continue
-        spec = view.revision_of(peer).spec
+        spec = service.spec
         shares_network = any(each.network_id in networks for each in peer.attachments)
-        stays = is_stateful(spec, sources_of(spec, peer.service_id, peer.slot), view.cluster())
+        stays = homes.waits(service, peer.slot)
         if peer.service_id != stand_in.service_id and shares_network and stays and not FAILOVER.of(spec.labels):
             return spec.name
     return ""

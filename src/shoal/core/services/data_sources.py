@@ -90,6 +90,10 @@ def sources_of(spec: ServiceSpec, service_id: str, slot: int) -> tuple[DataSourc
     return tuple(each for each in found if each.is_plain or not FAILOVER.of(spec.labels))
 
 
+def has_source(service: Service | None, slot: int, source: str) -> bool:
+    return service is not None and any(each.name == source for each in sources_of(service.spec, service.id, slot))
+
+
 def mounted_volumes(spec: ServiceSpec, service_id: str, slot: int) -> frozenset[str]:
     """Return the plain volumes of a slot or a global service, including those that it only reads."""
     container = spec.task_template.container_spec

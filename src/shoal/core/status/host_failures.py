@@ -8,14 +8,13 @@ from shoal.core.cluster.sick_nodes import can_vote
 from shoal.core.data.backups.inventory import DataItem, inventory
 from shoal.core.data.volumes.companions import Companions
 from shoal.core.data.volumes.homes import Homes
-from shoal.core.data.volumes.one_copy import waits_for_data
 from shoal.core.members.primary import primary_of
 from shoal.core.members.quorum import has_members, ready_members
 from shoal.core.placement.filters import first_failure, takes_tasks
 from shoal.core.placement.nodes import NodeInfo, survey
 from shoal.core.placement.requests import request_for
 from shoal.core.routes.labels import routing_of
-from shoal.core.services.data_sources import has_one_slot, sources_of
+from shoal.core.services.data_sources import has_one_slot
 from shoal.core.services.defaults import is_job, restart_policy, wanted_replicas
 from shoal.core.settings.service import (
     DEPENDS_ON,
@@ -112,8 +111,7 @@ def _reason_to_stop(view: SwarmView, service: Service, task: Task, costs_majorit
     homes = Homes(view)
     group = Companions(view, homes).group_of(service)
     for each in group or [service]:
-        sources = sources_of(each.spec, each.id, task.slot)
-        if waits_for_data(view, homes.catalog, each.spec, sources) and not FAILOVER.of(each.spec.labels):
+        if homes.waits(each, task.slot) and not FAILOVER.of(each.spec.labels):
             return (
                 "it waits for its data"
                 if group or has_one_slot(spec)

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 
-from shoal.core.data.volumes.homes import labelled_home, may_run_on
+from shoal.core.data.volumes.first_decision import labelled_home
 from shoal.core.data.volumes.sharing import mounts_of
+from shoal.core.services.constraint import may_run_on
 from shoal.core.services.defaults import is_replicated, replicas_of
 from shoal.core.services.drivers import drivers_of, missing_driver
 from shoal.core.services.privileges import parse_privileges, powers_of

@@ -18,11 +18,11 @@ from shoal.core.allocate.plan import (
 )
 from shoal.core.cluster.shutdown import shutdown_stage
 from shoal.core.confinement import Confinement, may_hold
-from shoal.core.data.volumes.homes import Homes
+from shoal.core.data.copies.catalog import Catalog
 from shoal.core.data.volumes.kept_from_pruning import awaits_inheritance
 from shoal.core.data.volumes.moves.placement import lingering_nodes
 from shoal.core.data.volumes.ordering import has_ordered_slots
-from shoal.core.data.volumes.records import missing_records, plan_records
+from shoal.core.data.volumes.records import plan_records, update_bindings
 from shoal.core.dispatch.ingress import awaits_health
 from shoal.core.floating_address.job import on_holder
 from shoal.core.images.pins import with_known_images
@@ -449,7 +449,7 @@ def scheduler(store: Store, clock: Clock) -> Reconciler:
         wake_at_ns = min(filter(None, (homing.wake_at_ns, *ends_of_waits_ns(pending, view, now_ns))), default=None)
         # one key carries the plan, but the wait that ends may be that of any
         waking = ReconcileResult(wake_at_ns=wake_at_ns)
-        decided = replace(waking, actions=[*homing.rebuilds, *patches], why=why, errors=confinement.errors)
+        decided = replace(waking, actions=homing.with_bindings(patches), why=why, errors=confinement.errors)
         return dict.fromkeys(results, waking) | {ALL if ALL in results else min(results): decided}
 
     return Reconciler(
@@ -477,6 +477,10 @@ def home_recorder(store: Store, clock: Clock) -> Reconciler:
         value = change.new or change.old
         if isinstance(value, Record):
             return (all_data,) if value.topic == NODE_STAMPS.topic else ()
+        if change.kind == "cluster":
+            return all_keys(view)
+        if isinstance(change.new, Service):
+            return (change.id,)
         if isinstance(value, Node) and _node_matters(change):
             return (all_data, *(task.service_id for task in view.tasks_of_node(value.id) if _keeps_data(view, task)))
         return (change.new.service_id,) if isinstance(change.new, Task) and _keeps_data(view, change.new) else ()
@@ -495,7 +499,10 @@ def home_recorder(store: Store, clock: Clock) -> Reconciler:
         name="home recorder",
         store=store,
         clock=clock,
-        kinds=("task", "node", "record"),
+        kinds=("task", "node", "record", "service", "cluster"),
+        only=lambda change: (
+            change.kind != "service" or (isinstance(change.old, Service) and may_hold(keeps_data, change.old.spec))
+        ),
         keys_of_change=keys_of_change,
         all_keys=all_keys,
         plan=plan,
@@ -535,6 +542,8 @@ def _is_pending(task: Task) -> bool:
 
 def reaper(store: Store, clock: Clock) -> Reconciler:
     """Delete old tasks beyond the history limit, and removed tasks that have stopped."""
+    # services whose tasks have yet to make their bindings firm
+    unrecorded: dict[str, None] = {}
 
     def keys_of_change(view: View, change: Change) -> Iterable[str]:
         old, new = change.old, change.new
@@ -542,20 +551,20 @@ def reaper(store: Store, clock: Clock) -> Reconciler:
             # a new task may push an old one out of the history
             matters = old is None or new.desired_state > TaskState.RUNNING or new.inherited_volumes
             return (new.service_id,) if matters else ()
-        if isinstance(old, Node) and isinstance(new, Node):
-            return _services_of_node(view, new) if old.data_homes != new.data_homes else ()
+        if change.kind in ("node", "record"):
+            return tuple(unrecorded)
         if change.kind == "cluster":
             return _services_and_orphans(view)
         return (change.id,) if change.kind == "service" and old is not None else ()
 
     def plan(view: View, keys: Iterable[str], _now_ns: int) -> dict[str, ReconcileResult]:
-        limit, homes = task_history_limit(view.cluster()), Homes(view)
+        limit, catalog = task_history_limit(view.cluster()), Catalog(view)
         results: dict[str, ReconcileResult] = {}
         for key in keys:
             removals = plan_reaping(view.get(Service, key), view.tasks_of_service(key), limit, view.revision_of)
-            if removals and any(missing_records(view, homes, key)):
-                # so far only these tasks say where the data is
-                removals = ()
+            unrecorded.pop(key, None)
+            if removals and (sources := update_bindings(view, catalog, key)) and catalog.plan(sources):
+                removals, unrecorded[key] = (), None
             if removals and any(map(awaits_inheritance, view.tasks_of_service(key))):
                 removals = ()
             results[key] = ReconcileResult(
@@ -567,7 +576,7 @@ def reaper(store: Store, clock: Clock) -> Reconciler:
         name="reaper",
         store=store,
         clock=clock,
-        kinds=("task", "service", "node", "cluster"),
+        kinds=("task", "service", "node", "cluster", "record"),
         only=lambda change: change.kind != "service" or bool(store.view.tasks_of_service(change.id)),
         keys_of_change=keys_of_change,
         all_keys=_services_and_orphans,

@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from shoal.core.data.copies.node_lists import with_volumes
-from shoal.core.data.volumes.records import plan_stamps
+from shoal.core.data.volumes.records import plan_stamps, plan_volume_list
 from shoal.errors import OutOfSequence
-from shoal.model.actions import Action, PatchNode, PatchTask, Replace
+from shoal.model.actions import Action, PatchNode, PatchTask
 from shoal.model.base import replace
 from shoal.model.messages import DescribeNode, OpenSession, TaskReport
 from shoal.model.objects import NodeDescription, NodeStatus, Task
@@ -41,8 +40,8 @@ async def write_node_report(
         node = view.node(node_id)
         if node is None or (node.volumes == volumes and _newer_fields(node.description) == _newer_fields(description)):
             return [*ends, *stamps, PatchNode(id=node_id, status=status, description=description)]
-        changed = replace(with_volumes(view, node, volumes), description=description, status=status or node.status)
-        return [*ends, *stamps, Replace(object=changed, expected_version=node.meta.version)]
+        changed = replace(node, volumes=volumes, description=description, status=status or node.status)
+        return [*ends, *stamps, *plan_volume_list(view, node, changed)]
 
     for attempt in range(1, MAX_ATTEMPTS + 1):
         try:

@@ -24,7 +24,7 @@ class DataCopy(Struct):
     Attributes:
         hostname, daemon_id: of the node, which the record outlives.
         former_node_ids: the ids that its host had before it left the swarm and joined again.
-        users: the slots that have kept their data in it.
+        users: its firm bindings, repeated for managers of Shoal 0.5.
         generation, service_ids: from the last stamp that was in order; 0 if there was none.
         is_accepted: a person has asked for whatever is there, so the next generation counts without a comparison.
     """
@@ -46,8 +46,38 @@ class DataCopy(Struct):
         return self.state == CopyState.OUTDATED and self.damage != Damage.NONE
 
 
+class Binding(Struct):
+    """Says that a slot has its data on a node. It names the service, so it outlives the service's removal.
+
+    Attributes:
+        source: the name of a volume, or the path of a bind mount.
+        rank: a raft index. Of a slot's firm bindings, the highest is in force, and the others lead to outdated copies.
+        waits: the slot would rather wait than start without this data. None if an earlier manager has bound it.
+        task_id: the task that was sent there, until it has used the data.
+        home_label: the value that `shoal.home` had for its last task.
+        former_homes: values of that label which mean this node, since a move has brought the data here.
+        is_restored: the data has come from a backup or was chosen, so a user has given up the earlier copies.
+    """
+
+    source: str
+    service_name: str
+    slot: int
+    node_id: str
+    rank: int
+    waits: bool | None = None
+    task_id: str = ""
+    home_label: str = ""
+    former_homes: tuple[str, ...] = ()
+    is_restored: bool = False
+
+    @property
+    def is_provisional(self) -> bool:
+        return bool(self.task_id)
+
+
 class DataRecord(Struct):
     copies: tuple[DataCopy, ...]
+    bindings: tuple[Binding, ...] = ()
 
 
 # by the volume's name or the folder's path

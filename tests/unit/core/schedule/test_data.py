@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from shoal.api.views.task import shown_texts
-from shoal.core.data.copies.node_lists import with_volumes
 from shoal.core.data.volumes.findings import data_findings
+from shoal.core.data.volumes.records import plan_volume_list
 from shoal.core.services.data_sources import reported_volumes, sources_of
 from shoal.core.services.earlier_versions import check_managers_know
 from shoal.core.services.stateful import overlap_warning
@@ -55,7 +55,7 @@ def set_cluster(swarm, **changes) -> None:
 
 
 def report_volumes(swarm, node_id, *names) -> None:
-    swarm.apply(Replace(object=with_volumes(swarm.view, swarm.node(node_id), names)))
+    swarm.apply(*plan_volume_list(swarm.view, swarm.node(node_id), replace(swarm.node(node_id), volumes=names)))
 
 
 def started(spec, new_swarm=True):
@@ -234,6 +234,7 @@ def test_a_stateful_task_waits_for_its_node(fault, spec, new_swarm) -> None:
 def test_other_tasks_move_after_a_while_and_say_where_their_data_is(spec, new_swarm, labels) -> None:
     swarm, id_ = started(spec, new_swarm)
     set_cluster(swarm, spec=ClusterSpec(labels=labels))
+    swarm.settle()
     assert [level for level, _ in findings(swarm)] == ([] if spec.labels else ["note"])
     lose(swarm)
     swarm.pass_seconds(19)

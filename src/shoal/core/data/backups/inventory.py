@@ -72,9 +72,8 @@ def inventory(view: SwarmView) -> list[DataItem]:
     homes, backed_up = Homes(view), {each.key: each for each in subjects(view)}
     savers: dict[str, list[tuple[str, Subject]]] = {}
     for subject in backed_up.values():
-        service_id = subject.service.id if subject.service is not None else ""
         for name in subject.saved_volumes:
-            savers.setdefault(_place(homes, service_id, subject.name, subject.slot, name), []).append((name, subject))
+            savers.setdefault(_place(homes, subject.name, subject.slot, name), []).append((name, subject))
     found, external = {}, {service.id: until_ns for service, until_ns in saved_times(view)}
     for service in view.services():
         for item in (*_mounted(view, homes, service), *_anonymous(view, service)):
@@ -143,7 +142,7 @@ def _mounted(view: SwarmView, homes: Homes, service: Service) -> Iterator[DataIt
                 if is_replicated(spec)
                 else NOT_REPLICATED
             )
-            places = [_place(homes, service.id, spec.name, slot, source.name)] if has_slots(spec) else ran_on
+            places = [_place(homes, spec.name, slot, source.name)] if has_slots(spec) else ran_on
             for node_id in dict.fromkeys(places if places and not is_remote else [""]):
                 name = source.name.replace("{{.Node.ID}}", node_id)
                 name = name.replace("{{.Node.Hostname}}", node_name(view.node(node_id), node_id))
@@ -170,10 +169,10 @@ def _anonymous(view: SwarmView, service: Service) -> Iterator[DataItem]:
             )
 
 
-def _place(homes: Homes, service_id: str, service_name: str, slot: int, source: str) -> str:
+def _place(homes: Homes, service_name: str, slot: int, source: str) -> str:
     """Return the node on which a slot has last had a source, even if it is gone there."""
-    copies = homes.copies(service_id, service_name, slot, source)
-    return copies[-1].node_id if copies else ""
+    binding = homes.catalog.binding(service_name, slot, source)
+    return binding.node_id if binding else ""
 
 
 def _with_backups(view: SwarmView, item: DataItem, savers: list[tuple[str, Subject]]) -> DataItem:

@@ -10,7 +10,7 @@ from shoal.core.data.backups.losses import refuse_after_loss
 from shoal.core.data.backups.subjects import Subject
 from shoal.core.data.copies.damage import damage_obstacle
 from shoal.core.data.volumes.homes import Homes
-from shoal.core.data.volumes.moves.groups import current_node, data_of_task, tasks_using
+from shoal.core.data.volumes.moves.groups import data_of_task, tasks_using
 from shoal.core.data.volumes.moves.obstacles import node_obstacle, reason_to_wait, rival
 from shoal.core.data.volumes.moves.steps import replacing
 from shoal.core.members.quorum import has_members, interrupting, reason_to_keep_any
@@ -57,7 +57,7 @@ def readiness(view: SwarmView, subject: Subject, service: Service, state: Backup
     if settings.command:
         node_id = running[-1].node_id if running else ""
     else:
-        node_id = current_node(homes, service.id, service.spec.name, subject.slot, volumes[0])
+        node_id = homes.catalog.node_id(service.spec.name, subject.slot, volumes[0])
     node = view.node(node_id)
     if node is None:
         return Readiness(waits_for="its task isn't running")
@@ -86,10 +86,9 @@ def longest_stop_ns(view: SwarmView, volumes: tuple[str, ...], node_id: str) -> 
 def _refuse_outdated(view: SwarmView, homes: Homes, subject: Subject, service: Service, node_id: str) -> None:
     if obstacle := damage_obstacle(view, subject.volumes, node_id):
         raise Conflict(obstacle)
-    for name in subject.volumes:
-        newest = homes.copies(service.id, subject.name, subject.slot, name)[-1:]
-        if newest and newest[0].is_gone and newest[0].node_id != node_id:
-            raise Conflict(f"only an outdated copy of {source_text(name)} is left: see shoal status")
+    for lost in homes.lost(service, subject.slot, subject.volumes):
+        if lost.node_id != node_id:
+            raise Conflict(f"only an outdated copy of {source_text(lost.source)} is left: see shoal status")
 
 
 def unsuitable_folders(subject: Subject, state: BackupState, found: FoldersFound, repository: str) -> dict[str, str]:

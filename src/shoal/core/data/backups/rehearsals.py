@@ -9,7 +9,6 @@ from shoal.core.data.backups.origins import of_complete_runs, of_one_swarm
 from shoal.core.data.backups.settings import CHECK_FILES
 from shoal.core.data.backups.subjects import Subject
 from shoal.core.data.volumes.homes import Homes
-from shoal.core.data.volumes.moves.groups import current_node
 from shoal.core.orchestrate.plan import Plan
 from shoal.core.services.cron import counted_from_ns, due_runs
 from shoal.core.services.data_sources import is_folder, runs_once
@@ -57,7 +56,7 @@ def rehearsal_node(view: SwarmView, homes: Homes, subject: Subject, chosen_id: s
     """Return the chosen node, or the one with the slot's data: that has its image and whatever else it mounts."""
     service = subject.service
     assert service is not None, "only the data of services is rehearsed"
-    places = [current_node(homes, service.id, subject.name, subject.slot, volume) for volume in subject.volumes]
+    places = [homes.catalog.node_id(subject.name, subject.slot, volume) for volume in subject.volumes]
     places += [task.node_id for task in homes.slots_of(service.id).get(subject.slot, ()) if task.is_wanted]
     return view.node(chosen_id or next(filter(None, places), ""))
 

@@ -12,6 +12,7 @@ from shoal.core.data.backups.loading import loader_of
 from shoal.core.data.backups.origins import of_complete_runs, of_one_swarm
 from shoal.core.data.backups.rehearsals import version_obstacle
 from shoal.core.data.backups.subjects import Subject
+from shoal.core.data.copies.catalog import Catalog
 from shoal.core.data.copies.damage import damage_obstacle
 from shoal.core.data.members.restored import has_other_data
 from shoal.core.data.volumes.homes import Homes
@@ -226,7 +227,7 @@ def refuse_strangers(view: SwarmView, draft: Move, volumes: Iterable[str], targe
 def _lacks_current_copy(view: SwarmView, node: Node, volume: str, filled_folders: Collection[str]) -> bool:
     if is_folder(volume) and volume not in filled_folders:
         return True
-    return not has_volume(view, node, volume) or is_outdated(view, Homes(view), node, volume)
+    return not has_volume(view, node, volume) or is_outdated(Catalog(view), node, volume)
 
 
 def _check_without_snapshot(view: SwarmView, name: str, restored: str, target: Node) -> None:

@@ -12,7 +12,6 @@ from shoal.core.confinement import UNCONFINED, Confinement, may_hold
 from shoal.core.data.backups.repository import parse_repository
 from shoal.core.data.backups.settings import BackupSettings, backup_settings
 from shoal.core.data.volumes.homes import Homes
-from shoal.core.data.volumes.moves.groups import current_node
 from shoal.core.data.volumes.one_copy import keeps_one_copy
 from shoal.core.services.data_sources import (
     is_folder,
@@ -138,7 +137,7 @@ def subjects(view: SwarmView, confinement: Confinement = UNCONFINED) -> Iterator
 def _unsaved_subjects(view: SwarmView, homes: Homes, service: Service, saved: dict[str, set[str]]) -> Iterator[Subject]:
     """Yield the slots of a service that have something left to save, and add their volumes to `saved`."""
     for subject in subjects_of(view, service):
-        places = {name: current_node(homes, service.id, subject.name, subject.slot, name) for name in subject.volumes}
+        places = {name: homes.catalog.node_id(subject.name, subject.slot, name) for name in subject.volumes}
         is_default = not _has_own_settings(service.spec)
         if is_default and not any(places.values()) and BACKUPS.get(view, subject.key) is None:
             continue

@@ -106,7 +106,7 @@ def _of_node(view: SwarmView, homes: Homes, node: Node, survey: Sequence[FoundVo
         slots = [(user.service.spec.name, user.slot) for user in users if volume in user.volumes]
         running = {view.revision_of(task).spec.name for task in tasks if volume in data_of_task(view, task)}
         copy = homes.catalog.copy_on(volume, node.id)
-        is_left = copy is not None and copy.state == CopyState.OUTDATED and not copy.is_damaged and not running
+        is_left = copy.state == CopyState.OUTDATED and not copy.is_damaged and not running
         states = (BACKUPS.get(view, slot_key(*slot)) for slot in slots if not is_left)
         times_ns = (each.at_ns for state in states if state for each in state.snapshots if each.volume == volume)
         yield ListedVolume(
@@ -126,6 +126,6 @@ def _note(view: SwarmView, catalog: Catalog, node: Node, volume: str, has_answer
         if volume in move.volumes and node.id == move.source_id and not move.has_ended:
             target = node_name(view.node(move.target_id), move.target_id)
             return f"being {move.participle} on {target}" if move.is_restore else f"moving to {target}"
-    if (copy := catalog.copy_on(volume, node.id)) is not None and copy.is_damaged:
+    if (copy := catalog.copy_on(volume, node.id)).is_damaged:
         return f"damaged ({copy.damage})"
     return "" if has_answered else "node is down" if is_down(node) else "node did not answer"

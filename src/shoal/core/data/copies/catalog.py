@@ -8,19 +8,31 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from functools import cached_property
+from itertools import filterfalse
+from typing import NamedTuple
 
 from shoal.core.cluster.feature_levels import can_store_records
+from shoal.core.data.copies.earlier_managers import converted, listed_bindings, with_lists, with_users
 from shoal.core.data.copies.generations import accepted, with_stamp
-from shoal.core.data.copies.node_lists import listed_users, may_have, plan_lists
+from shoal.core.data.copies.provisional import may_have, settled
 from shoal.core.tasks.reachability import is_down
 from shoal.core.tasks.waits import FOR_MISSING_DATA, wait_of
 from shoal.core.view import SwarmView
-from shoal.model.actions import Action
+from shoal.model.actions import Action, Replace
 from shoal.model.base import replace
 from shoal.model.objects import DataHome, Node, node_name
 from shoal.model.states import TaskState
-from shoal.model.volumes.records import DATA_RECORDS, NODE_STAMPS, CopyState, DataCopy, DataRecord
+from shoal.model.volumes.records import DATA_RECORDS, NODE_STAMPS, Binding, CopyState, DataCopy, DataRecord
 from shoal.model.volumes.stamps import Damage, NodeStamps, Stamp
+
+_NO_RECORD = DataRecord(copies=())
+
+
+class _Entry(NamedTuple):
+    """A record while it is worked on: its copies by node, and its bindings by service name and slot."""
+
+    copies: dict[str, DataCopy]
+    slots: dict[tuple[str, int], list[Binding]]
 
 
 class Catalog:
@@ -28,7 +40,8 @@ class Catalog:
 
     def __init__(self, view: SwarmView) -> None:
         self._view = view
-        self._copies: dict[str, tuple[DataCopy, ...]] = {}
+        self._entries: dict[str, _Entry] = {}
+        self._judged: dict[str, dict[str, DataCopy]] = {}
 
     def sources(self) -> list[str]:
         """Return the names of all volumes and the paths of all folders that may have copies."""
@@ -36,35 +49,68 @@ class Catalog:
         stamped = (source for report in self._reports.values() for source in report.stamps)
         return sorted({*stored, *stamped, *self._listed})
 
-    def copies(self, source: str) -> tuple[DataCopy, ...]:
-        if source not in self._copies:
-            self._copies[source] = self._judged(source, self._with_rejoined_hosts(source, self._known(source)))
-        return self._copies[source]
+    # -- bindings
 
-    def copy_on(self, source: str, node_id: str) -> DataCopy | None:
-        return next((copy for copy in self.copies(source) if copy.node_id == node_id), None)
+    def history(self, service_name: str, slot: int, source: str) -> list[Binding]:
+        """Return a slot's bindings, the one in force last."""
+        return self._entry(source).slots.get((service_name, slot), [])
 
-    def users(self, source: str) -> list[tuple[DataCopy, DataHome]]:
-        return [(copy, user) for copy in self.copies(source) for user in copy.users]
+    def binding(self, service_name: str, slot: int, source: str) -> Binding | None:
+        return next(reversed(self.history(service_name, slot, source)), None)
 
-    def users_on(self, source: str, node_id: str) -> tuple[DataHome, ...]:
-        copy = self.copy_on(source, node_id)
-        return copy.users if copy is not None else ()
+    def place(self, service_name: str, slot: int, source: str) -> Binding | None:
+        """Like `binding`, but if that copy is gone, return the newest that is left."""
+        return next(filterfalse(self.is_gone, reversed(self.history(service_name, slot, source))), None)
 
-    def users_of_node(self, node_id: str) -> list[DataHome]:
+    def node_id(self, service_name: str, slot: int, source: str) -> str:
+        place = self.place(service_name, slot, source)
+        return place.node_id if place is not None else ""
+
+    def places(self, source: str) -> list[Binding]:
+        return list(filter(None, (self.place(*slot, source) for slot in sorted(self._entry(source).slots))))
+
+    def is_gone(self, binding: Binding) -> bool:
+        """Whether its volume or its node has been removed."""
+        node = self._view.node(binding.node_id)
+        return node is None or not (binding.is_provisional or may_have(node, binding.source))
+
+    def users(self, *sources: str) -> list[Binding]:
+        """Return the firm bindings of all slots, oldest first."""
+        bindings = (each for name in sources for history in self._entry(name).slots.values() for each in history)
+        return sorted((each for each in bindings if not each.is_provisional), key=lambda each: each.rank)
+
+    def in_force(self, source: str) -> list[Binding]:
+        return list({(each.service_name, each.slot): each for each in self.users(source)}.values())
+
+    def users_on(self, source: str, node_id: str) -> list[Binding]:
+        return [each for each in self.users(source) if each.node_id == node_id]
+
+    def users_of_node(self, node_id: str) -> list[Binding]:
         return [user for source in self.sources() for user in self.users_on(source, node_id)]
 
-    def used_by(self, service_name: str) -> Iterator[tuple[DataCopy, DataHome]]:
-        """Yield the copies of the data that services of this name have kept on the present nodes."""
-        for source, by_node in self._listed.items():
-            if any(user.service_name == service_name for users in by_node.values() for user in users):
-                yield from ((copy, user) for copy, user in self.users(source) if user.service_name == service_name)
+    def used_by(self, service_name: str) -> list[Binding]:
+        sources = set(DATA_RECORDS.keys_mentioning(self._view, service_name))
+        sources.update(
+            home.source for each in self._listed.values() for _, home in each if home.service_name == service_name
+        )
+        return [each for each in self.users(*sorted(sources)) if each.service_name == service_name]
+
+    # -- copies
+
+    def copies(self, source: str) -> tuple[DataCopy, ...]:
+        return tuple(self._copies(source).values())
+
+    def copy_on(self, source: str, node_id: str) -> DataCopy:
+        """A copy that the record doesn't have counts as lost."""
+        return self._copies(source).get(node_id, DataCopy(node_id=node_id, state=CopyState.LOST))
+
+    def copy_of(self, binding: Binding) -> DataCopy:
+        return self.copy_on(binding.source, binding.node_id)
 
     def holder(self, source: str, node_id: str) -> str:
         """Return the node that has a node's copy now: another one if the host left the swarm and joined again."""
-        if not _is_away(self._view.node(node_id)):
-            return node_id
-        return next((copy.node_id for copy in self.copies(source) if node_id in copy.former_node_ids), node_id)
+        copies = self._entry(source).copies.values()
+        return next((copy.node_id for copy in copies if node_id in copy.former_node_ids), node_id)
 
     def stamp(self, source: str, node_id: str) -> Stamp:
         report = self._reports.get(node_id)
@@ -72,72 +118,79 @@ class Catalog:
 
     # -- changes
 
-    def add_user(self, node_id: str, user: DataHome) -> None:
-        copy = self.copy_on(user.source, node_id) or DataCopy(node_id=node_id)
-        others = (each for each in copy.users if _slot(each) != _slot(user))
-        self._put(user.source, replace(copy, users=(*others, user)))
+    def set_history(self, service_name: str, slot: int, source: str, bindings: list[Binding]) -> None:
+        self._entry(source).slots[service_name, slot] = bindings
+        self._judged.pop(source, None)
 
-    def release(self, source: str, node_id: str) -> None:
-        """Record that no slot has its data in a copy any more."""
-        if (copy := self.copy_on(source, node_id)) is not None:
-            self._put(source, replace(copy, users=()))
+    def bind(self, binding: Binding) -> None:
+        key = (binding.service_name, binding.slot, binding.source)
+        self.set_history(*key, settled(self._view, (*self.history(*key), binding)))
+
+    def release(self, *bindings: Binding) -> None:
+        for binding in bindings:
+            key = (binding.service_name, binding.slot, binding.source)
+            self.set_history(*key, [each for each in self.history(*key) if each != binding])
 
     def accept(self, source: str, node_id: str) -> None:
         """Record that whatever a node has now is what its tasks should get."""
-        if (copy := self.copy_on(source, node_id)) is not None:
-            self._put(source, accepted(copy, self.stamp(source, node_id)))
+        self._entry(source).copies[node_id] = accepted(self.copy_on(source, node_id), self.stamp(source, node_id))
+        del self._judged[source]
 
-    def plan(self) -> list[Action]:
-        """Return the writes that store all records which were read or changed."""
-        view, nodes = self._view, list(self._view.nodes())
-        if not can_store_records(view):
-            # then only the list of its former node leads to a host that has joined again
-            return plan_lists([node for node in nodes if not is_down(node)], self._copies)
-        actions = plan_lists(nodes, self._copies)
-        for source, copies in self._copies.items():
-            if copies != self._stored(source):
-                record = DataRecord(copies=copies)
-                actions.append(DATA_RECORDS.put(view, source, record) if copies else DATA_RECORDS.remove(view, source))
+    def plan(self, sources: Iterable[str] | None = None, changed_nodes: Iterable[Node] = ()) -> list[Action]:
+        """Return the writes that store these records, or all that were read. An entry can write a node only once."""
+        view, can_store = self._view, can_store_records(self._view)
+        records = {source: self._record(source) for source in (self._entries if sources is None else sources)}
+        # without records, only the list of its former node leads to a host that has joined again
+        nodes = {node.id: node for node in view.nodes() if can_store or not is_down(node)}
+        nodes |= {node.id: node for node in changed_nodes}
+        actions: list[Action] = [
+            Replace(object=node, expected_version=node.meta.version)
+            for node in with_lists(nodes.values(), records)
+            if node is not view.node(node.id)
+        ]
+        for source, record in records.items():
+            if can_store and record != self._stored(source):
+                is_empty = record == _NO_RECORD
+                actions.append(
+                    DATA_RECORDS.remove(view, source) if is_empty else DATA_RECORDS.put(view, source, record)
+                )
         return actions
 
-    def _put(self, source: str, copy: DataCopy) -> None:
-        others = (each for each in self.copies(source) if each.node_id != copy.node_id)
-        self._copies[source] = self._judged(source, [*others, copy])
+    def _record(self, source: str) -> DataRecord:
+        bindings = (each for _, history in sorted(self._entry(source).slots.items()) for each in history)
+        kept = tuple(each for each in bindings if each.is_provisional or each.node_id in self._copies(source))
+        return with_users(DataRecord(copies=self.copies(source), bindings=kept))
 
     # -- bringing a record up to date
 
-    def _stored(self, source: str) -> tuple[DataCopy, ...]:
-        record = DATA_RECORDS.get(self._view, source)
-        return record.copies if record is not None else ()
+    def _stored(self, source: str) -> DataRecord:
+        return DATA_RECORDS.get(self._view, source) or _NO_RECORD
 
-    def _known(self, source: str) -> dict[str, DataCopy]:
-        copies = {copy.node_id: copy for copy in self._stored(source)}
-        listed = self._listed.get(source, {})
-        stamped = (node_id for node_id in self._reports if self._reports_intact_stamp(source, node_id))
-        for node_id in sorted({*copies, *listed, *stamped}):
-            if self._view.node(node_id) is not None:
-                copy = copies.get(node_id) or DataCopy(node_id=node_id)
-                copies[node_id] = replace(copy, users=tuple(listed.get(node_id, ())))
-        return copies
+    def _entry(self, source: str) -> _Entry:
+        if source not in self._entries:
+            record = self._stored(source)
+            entry = self._entries[source] = _Entry({copy.node_id: copy for copy in record.copies}, {})
+            for binding in converted(self._view, record, self._listed.get(source, [])):
+                entry.slots.setdefault((binding.service_name, binding.slot), []).append(binding)
+            entry.slots.update({slot: settled(self._view, bindings) for slot, bindings in entry.slots.items()})
+            for node_id in sorted({each.node_id for each in self.users(source)}):
+                if (node := self._view.node(node_id)) is None or is_down(node):
+                    self._follow_rejoined_host(source, entry.copies.get(node_id, DataCopy(node_id=node_id)))
+        return self._entries[source]
 
-    def _reports_intact_stamp(self, source: str, node_id: str) -> bool:
-        stamp = self.stamp(source, node_id)
-        return bool(stamp.generation) and not stamp.damage and not is_down(self._view.node(node_id))
-
-    def _with_rejoined_hosts(self, source: str, copies: dict[str, DataCopy]) -> list[DataCopy]:
-        for old in [each for each in copies.values() if each.users and _is_away(self._view.node(each.node_id))]:
-            nodes = (node for node in self._view.nodes() if not is_down(node) and may_have(node, source))
-            if (node := next((each for each in nodes if self._is_same_host(source, old, each)), None)) is None:
-                continue
-            new = copies.get(node.id) or DataCopy(node_id=node.id)
-            users = {_slot(each): each for each in sorted((*old.users, *new.users), key=lambda each: each.generation)}
-            former_ids = tuple(sorted({*old.former_node_ids, *new.former_node_ids, old.node_id}))
-            continued = new if new.users else old
-            copies[node.id] = replace(
-                continued, node_id=node.id, users=tuple(users.values()), former_node_ids=former_ids
-            )
-            del copies[old.node_id]
-        return list(copies.values())
+    def _follow_rejoined_host(self, source: str, old: DataCopy) -> None:
+        nodes = (node for node in self._view.nodes() if not is_down(node) and may_have(node, source))
+        if (node := next((each for each in nodes if self._is_same_host(source, old, each)), None)) is None:
+            return
+        copies = self._entries[source].copies
+        new = copies.get(node.id, DataCopy(node_id=node.id))
+        former_ids = tuple(sorted({*old.former_node_ids, *new.former_node_ids, old.node_id}))
+        continued = new if self.users_on(source, node.id) else old
+        copies[node.id] = replace(continued, node_id=node.id, former_node_ids=former_ids)
+        copies.pop(old.node_id, None)
+        for binding in self.users_on(source, old.node_id):
+            self.release(binding)
+            self.bind(replace(binding, node_id=node.id))
 
     def _is_same_host(self, source: str, copy: DataCopy, node: Node) -> bool:
         stamp, former = self.stamp(source, node.id), self._view.node(copy.node_id)
@@ -148,19 +201,26 @@ class Catalog:
             return bool(stamp.generation) and self._reports[node.id].daemon_id == copy.daemon_id
         return _name_and_address(former) == _name_and_address(node) and source in (node.volumes or ())
 
-    def _judged(self, source: str, copies: Iterable[DataCopy]) -> tuple[DataCopy, ...]:
-        """Return copies with their states, leaving out the lost ones that no slot misses."""
-        copies = sorted(copies, key=lambda each: each.node_id)
-        users = sorted((user for copy in copies for user in copy.users), key=lambda each: each.generation)
-        newest = {_slot(user): user.generation for user in users}
-        judged = []
-        for copy in (self._as_reported(source, each) for each in copies):
-            is_needed = any(user.generation == newest[_slot(user)] for user in copy.users)
-            if copy.state != CopyState.LOST and copy.users and not is_needed:
-                judged.append(replace(copy, state=CopyState.OUTDATED))
-            elif is_needed or (copy.state != CopyState.LOST and self.stamp(source, copy.node_id).generation):
-                judged.append(copy)
-        return tuple(judged)
+    def _copies(self, source: str) -> dict[str, DataCopy]:
+        if source not in self._judged:
+            self._judged[source] = {copy.node_id: copy for copy in self._with_states(source)}
+        return self._judged[source]
+
+    def _with_states(self, source: str) -> Iterator[DataCopy]:
+        """Yield the copies, leaving out the lost ones that no slot misses."""
+        known = self._entry(source).copies
+        used, needed = ({each.node_id for each in some} for some in (self.users(source), self.in_force(source)))
+        stamped = (node_id for node_id in self._reports if self._reports_intact_stamp(source, node_id))
+        for node_id in sorted({*known, *used, *stamped}):
+            copy = self._as_reported(source, known.get(node_id, DataCopy(node_id=node_id)))
+            if copy.state != CopyState.LOST and node_id in used - needed:
+                yield replace(copy, state=CopyState.OUTDATED)
+            elif node_id in needed or (copy.state != CopyState.LOST and self.stamp(source, node_id).generation):
+                yield copy
+
+    def _reports_intact_stamp(self, source: str, node_id: str) -> bool:
+        stamp = self.stamp(source, node_id)
+        return bool(stamp.generation) and not stamp.damage and not is_down(self._view.node(node_id))
 
     def _as_reported(self, source: str, copy: DataCopy) -> DataCopy:
         if (node := self._view.node(copy.node_id)) is None:
@@ -176,7 +236,8 @@ class Catalog:
 
     def _is_loss_announced(self, source: str, copy: DataCopy) -> bool:
         """Whether a task says that it starts without a lost copy, or that it will once somebody creates another."""
-        for service in filter(None, (self._view.service_named(user.service_name) for user in copy.users)):
+        names = {each.service_name for each in self.users_on(source, copy.node_id)}
+        for service in filter(None, map(self._view.service_named, names)):
             for task in self._view.tasks_of_service(service.id):
                 wait = wait_of(task, *FOR_MISSING_DATA)
                 is_starting_there = task.node_id == copy.node_id and task.status.state < TaskState.RUNNING
@@ -185,20 +246,12 @@ class Catalog:
         return False
 
     @cached_property
-    def _listed(self) -> dict[str, dict[str, list[DataHome]]]:
-        return listed_users(self._view)
+    def _listed(self) -> dict[str, list[tuple[str, DataHome]]]:
+        return listed_bindings(self._view)
 
     @cached_property
     def _reports(self) -> dict[str, NodeStamps]:
         return NODE_STAMPS.all(self._view)
-
-
-def _slot(user: DataHome) -> tuple[str, int]:
-    return user.service_name, user.slot
-
-
-def _is_away(node: Node | None) -> bool:
-    return node is None or is_down(node)
 
 
 def _name_and_address(node: Node) -> tuple[str, str]:

@@ -28,6 +28,6 @@ def damage_obstacle(view: SwarmView, sources: Iterable[str], node_id: str) -> st
     """Return why a node's data must not be backed up or moved: the result would pass for the current data."""
     catalog = Catalog(view)
     for source in sources:
-        if (copy := catalog.copy_on(source, node_id)) is not None and copy.is_damaged:
+        if (copy := catalog.copy_on(source, node_id)).is_damaged:
             return "; ".join(damage_and_remedy(view, source, copy))
     return ""

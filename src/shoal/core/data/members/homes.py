@@ -32,8 +32,10 @@ def _inherited(view: SwarmView, service: Service) -> dict[int, MemberHome]:
 
 
 def surviving_data(view: SwarmView, members: Members) -> set[str]:
-    used = Catalog(view).used_by(members.service_name)
-    return {user.source for copy, user in used if copy.state != CopyState.LOST}
+    catalog = Catalog(view)
+    return {
+        each.source for each in catalog.used_by(members.service_name) if catalog.copy_of(each).state != CopyState.LOST
+    }
 
 
 def awaits_heir(view: SwarmView, members: Members) -> bool:
@@ -65,9 +67,9 @@ def plan_homes(view: SwarmView, service: Service) -> list[Action]:
     for task in view.tasks_of_service(service.id):
         node, home = view.node(task.node_id), homes.get(task.slot)
         if node is not None and task.is_wanted and task.running_since_ns:
-            generation = home.generation if home and home.node_id == node.id else task.meta.created_version
-            if home is None or generation >= home.generation:
-                homes[task.slot] = MemberHome(node_id=node.id, hostname=node_name(node, node.id), generation=generation)
+            rank = home.rank if home and home.node_id == node.id else task.meta.created_version
+            if home is None or rank >= home.rank:
+                homes[task.slot] = MemberHome(node_id=node.id, hostname=node_name(node, node.id), rank=rank)
     unseeded = tuple(slot for slot in before.unseeded if slot not in ready_members(view, service))
     after = replace(before, homes=homes, service_name=service.spec.name, unseeded=unseeded)
     return [MEMBERS.put(view, service.id, after)] if homes and after != MEMBERS.get(view, service.id) else []

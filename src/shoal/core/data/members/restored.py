@@ -6,7 +6,7 @@ from shoal.core.cluster.recovery import holds_backups
 from shoal.core.data.copies.catalog import Catalog
 from shoal.core.data.members.homes import members_of
 from shoal.core.members.quorum import has_members
-from shoal.core.services.data_sources import planned_slots, sources_of
+from shoal.core.services.data_sources import has_source, planned_slots
 from shoal.core.settings.service import BACKUP_EXTERNAL
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
@@ -21,10 +21,11 @@ from shoal.model.volumes.records import CopyState
 
 def has_other_data(view: SwarmView, service: Service, slot: int) -> bool:
     """Whether another member has a current copy. After a recovery, the hosts that are down won't return."""
-    for copy, user in Catalog(view).used_by(service.spec.name):
-        is_given_up = holds_backups(view) and is_down(view.node(copy.node_id))
-        is_mounted = any(each.name == user.source for each in sources_of(service.spec, service.id, user.slot))
-        if user.slot != slot and is_mounted and copy.state == CopyState.CURRENT and not is_given_up:
+    catalog = Catalog(view)
+    for user in catalog.used_by(service.spec.name):
+        is_given_up = holds_backups(view) and is_down(view.node(user.node_id))
+        is_mounted = has_source(service, user.slot, user.source)
+        if user.slot != slot and is_mounted and catalog.copy_of(user).state == CopyState.CURRENT and not is_given_up:
             return True
     return False
 

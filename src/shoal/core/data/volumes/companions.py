@@ -7,9 +7,10 @@ from collections.abc import Iterator
 from functools import cached_property
 
 from shoal.core.cluster.shutdown import shutdown_stage
-from shoal.core.data.volumes.homes import Homes, may_run_on
-from shoal.core.data.volumes.one_copy import disk_volumes, keeps_one_copy, waits_for_data
+from shoal.core.data.volumes.homes import Homes
+from shoal.core.data.volumes.one_copy import disk_volumes, keeps_one_copy
 from shoal.core.data.volumes.sharing import asks_for_copies, memory_volumes, sharing_groups, stack_label
+from shoal.core.services.constraint import may_run_on
 from shoal.core.services.data_sources import has_named_volumes, has_one_slot, runs_once, sources_of
 from shoal.core.services.label_proxies import is_label_proxy, is_site, proxies_and_sites
 from shoal.core.tasks.reachability import is_down
@@ -86,7 +87,7 @@ class Companions:
         """Yield the nodes of a group's data, and then those on which its other tasks are going to stay."""
         view = self._view
         for service in group:
-            if waits_for_data(view, self._homes.catalog, service.spec, sources_of(service.spec, service.id, 1)):
+            if self._homes.waits(service):
                 yield self._homes.node_of(service)
         for service in group:
             yield self._placed.get(service.id, "")

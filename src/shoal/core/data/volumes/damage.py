@@ -11,7 +11,7 @@ from shoal.core.data.volumes.extra_copies import plan_choice
 from shoal.core.data.volumes.homes import Homes
 from shoal.core.data.volumes.moves.steps import replacing
 from shoal.core.orchestrate.plan import NewId
-from shoal.core.services.data_sources import is_part_of, sources_of
+from shoal.core.services.data_sources import has_source, is_part_of
 from shoal.core.settings.service import STATEFUL
 from shoal.core.tasks.data_texts import source_text
 from shoal.core.tasks.waits import FOR_DAMAGED_DATA, wait_of
@@ -55,15 +55,12 @@ def _finding(view: SwarmView, service: Service, source: str, copy: DataCopy) -> 
 
 def _services(view: SwarmView, catalog: Catalog, source: str, copy: DataCopy) -> list[Service]:
     """Return the services that write to a copy, or will with their next task."""
-    ids = {task.service_id for task in _writers(view, source, copy.node_id)}
-    users = sorted(catalog.users(source), key=lambda each: each[1].generation)
-    places = {(user.service_name, user.slot): each.node_id for each, user in users}
-    for (name, slot), node_id in places.items():
-        service = view.service_named(name)
-        sources = sources_of(service.spec, service.id, slot) if service is not None else ()
-        if service is not None and node_id == copy.node_id and any(each.name == source for each in sources):
-            ids.add(service.id)
-    return list(filter(None, map(view.service, sorted(ids))))
+    slots = [(view.service_named(each.service_name), each) for each in catalog.in_force(source)]
+    services = [
+        service for service, each in slots if each.node_id == copy.node_id and has_source(service, each.slot, source)
+    ]
+    services += [view.service(task.service_id) for task in _writers(view, source, copy.node_id)]
+    return list({each.id: each for each in filter(None, services)}.values())
 
 
 def _writers(view: SwarmView, source: str, node_id: str) -> list[Task]:

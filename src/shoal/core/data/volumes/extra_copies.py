@@ -7,11 +7,13 @@ from collections.abc import Iterator
 
 from shoal.core.cluster.node_references import node_reference
 from shoal.core.data.volumes.companions import Companions
-from shoal.core.data.volumes.homes import Homes, may_run_on
-from shoal.core.data.volumes.moves.groups import current_node, tasks_using
-from shoal.core.data.volumes.moves.steps import newest_user, replacing
+from shoal.core.data.volumes.homes import Homes
+from shoal.core.data.volumes.moves.groups import tasks_using
+from shoal.core.data.volumes.moves.steps import replacing
+from shoal.core.data.volumes.records import overriding_binding
 from shoal.core.data.volumes.sharing import asks_for_copies, local_volumes, memory_volumes
 from shoal.core.orchestrate.plan import NewId
+from shoal.core.services.constraint import may_run_on
 from shoal.core.services.data_sources import is_volume_name, sources_of
 from shoal.core.settings.service import STATEFUL
 from shoal.core.tasks.data_texts import removal_advice, source_text
@@ -28,7 +30,7 @@ from shoal.model.volumes.moves import MOVES
 from shoal.model.volumes.records import CopyState
 
 
-def stray_findings(view: SwarmView, homes: Homes) -> Iterator[Finding]:
+def extra_copy_findings(view: SwarmView, homes: Homes) -> Iterator[Finding]:
     moving = {name for move in MOVES.all(view).values() if not move.is_tidy for name in move.volumes}
     for volume in (each for each in homes.catalog.sources() if is_volume_name(each) and each not in moving):
         slots = _slots_by_node(view, homes, volume)
@@ -45,13 +47,12 @@ def stray_findings(view: SwarmView, homes: Homes) -> Iterator[Finding]:
 def _slots_by_node(view: SwarmView, homes: Homes, volume: str) -> dict[str, list[tuple[Service, int]]]:
     """Return the slots that expect a volume to be one volume. Those that scaling has removed have left data too."""
     slots: dict[str, list[tuple[Service, int]]] = {}
-    for copy, user in homes.catalog.users(volume):
+    for user in homes.catalog.places(volume):
         service = view.service_named(user.service_name)
         if service is None or asks_for_copies(service.spec) or volume not in local_volumes(service.spec):
             continue
-        node_id = current_node(homes, service.id, user.service_name, user.slot, volume)
-        if copy.state != CopyState.LOST and node_id == copy.node_id:
-            slots.setdefault(node_id, []).append((service, user.slot))
+        if not user.is_provisional and homes.catalog.copy_of(user).state != CopyState.LOST:
+            slots.setdefault(user.node_id, []).append((service, user.slot))
     return slots
 
 
@@ -84,7 +85,7 @@ def _split(
 def _unused(view: SwarmView, homes: Homes, volume: str, home_id: str, service: Service) -> Iterator[Finding]:
     """Yield a risk for each copy that no task has made, such as one that `docker run` has filled on a manager."""
     for node in (each for each in view.nodes() if volume in (each.volumes or ())):
-        if homes.catalog.copy_on(volume, node.id) is None and not tasks_using(view, (volume,), node.id):
+        if homes.catalog.copy_on(volume, node.id).state == CopyState.LOST and not tasks_using(view, (volume,), node.id):
             name, home = node_name(node, node.id), node_name(view.node(home_id), home_id)
             yield Finding(
                 kind=DATA_RISK,
@@ -137,13 +138,12 @@ def plan_choice(view: SwarmView, homes: Homes, volume: str, node: Node, new_id: 
             if not may_run_on(service.spec, node):
                 raise Conflict(f"the constraints of service {service.spec.name} exclude node {name}: change them first")
             for source in (each.name for each in sources_of(service.spec, service.id, slot)):
-                copy = homes.catalog.copy_on(source, node.id)
-                if source != volume and (copy is None or copy.state != CopyState.CURRENT):
+                if source != volume and homes.catalog.copy_on(source, node.id).state != CopyState.CURRENT:
                     raise Conflict(
                         f"service {service.spec.name} also uses {source_text(source)}, of which node {name} has no "
                         "current copy: copy the files to the node that has both, and choose that"
                     )
-                users.append(newest_user(view, homes, service.spec.name, slot, source))
+                users.append(overriding_binding(view, homes.catalog, service.spec.name, slot, source, node.id))
     for user in users:
-        homes.catalog.add_user(node.id, replace(user, is_restored=True))
+        homes.catalog.bind(replace(user, is_restored=True))
     return [*homes.catalog.plan(), *replacing(view, tasks, new_id, now_ns)]

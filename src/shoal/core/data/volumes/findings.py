@@ -7,10 +7,9 @@ from collections.abc import Iterator
 from itertools import islice
 
 from shoal.core.data.volumes.damage import damage_findings
-from shoal.core.data.volumes.extra_copies import stray_findings
+from shoal.core.data.volumes.extra_copies import extra_copy_findings
 from shoal.core.data.volumes.homes import Homes
 from shoal.core.data.volumes.missing import MissingData, missing_wait
-from shoal.core.data.volumes.one_copy import waits_for_data
 from shoal.core.data.volumes.sharing import is_spread
 from shoal.core.members.quorum import has_members
 from shoal.core.services.data_sources import (
@@ -55,7 +54,7 @@ def data_findings(view: SwarmView) -> tuple[Finding, ...]:
             found += islice(_blocked(view, missing, service, is_explained), 1)
             found += islice(_reading_elsewhere(view, homes, service), 1)
         if sources_of(service.spec, service.id, 1):
-            found += _at_risk(view, homes, service)
+            found += _at_risk(homes, service)
             lost: list[Finding] = []
             for slot, tasks in sorted(homes.slots_of(service.id).items()):
                 found += _waiting(view, service, slot, tasks)
@@ -63,7 +62,7 @@ def data_findings(view: SwarmView) -> tuple[Finding, ...]:
                 lost += _left_behind(view, homes, service, slot, tasks) if not has_members(service) else []
             # earlier versions know one such finding for each service, and would announce the end of any other key
             found += (*(replace(each, subject_id=service.id) for each in lost[:1]), *lost[1:])
-    return (*found, *stray_findings(view, homes))
+    return (*found, *extra_copy_findings(view, homes))
 
 
 def _blocked(view: SwarmView, missing: MissingData, service: Service, has_damage_finding: bool) -> Iterator[Finding]:
@@ -103,13 +102,13 @@ def _reading_elsewhere(view: SwarmView, homes: Homes, service: Service) -> Itera
                 yield _risk(service, "reader", text, remedy)
 
 
-def _at_risk(view: SwarmView, homes: Homes, service: Service) -> Iterator[Finding]:
+def _at_risk(homes: Homes, service: Service) -> Iterator[Finding]:
     spec = service.spec
     sources = sources_of(spec, service.id, 1)
     if warning := overlap_warning(spec):
         text, _, remedy = warning.partition("; ")
         yield _risk(service, "overlap", text, remedy)
-    if STATEFUL.is_set(spec.labels) or waits_for_data(view, homes.catalog, spec, sources):
+    if STATEFUL.is_set(spec.labels) or homes.waits(service):
         return
     remedy = f"to make it wait for its node: docker service update --label-add {STATEFUL}=true {spec.name}"
     if owns_volume(spec, sources):
@@ -174,11 +173,11 @@ def _left_behind(view: SwarmView, homes: Homes, service: Service, slot: int, tas
     # the text and the remedy, by what was left
     losses: dict[str, tuple[str, str]] = {}
     for source in sources_of(service.spec, service.id, slot):
-        copies = homes.copies(service.id, name, slot, source.name) if is_volume_name(source.name) else []
+        copies = homes.catalog.history(name, slot, source.name) if is_volume_name(source.name) else []
         # what a restore has replaced was left on purpose, and is listed as outdated
         copies = copies[max((index for index, copy in enumerate(copies) if copy.is_restored), default=0) :]
-        holders = [copy.node_id for copy in copies if copy.is_recorded and not copy.is_gone]
-        for node_id in (each for each in dict.fromkeys(holders) if each != holders[-1]):
+        holders = [copy.node_id for copy in copies if not copy.is_provisional and not homes.catalog.is_gone(copy)]
+        for node_id in holders[:-1]:
             there, here = (node_name(view.node(each), each) for each in (node_id, holders[-1]))
             text = (
                 f"it went on with another {source_text(source.name)} on node {here}: "

@@ -9,7 +9,8 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Mapping, Sequence
 
 from shoal.core.data.volumes.companions import Companions
-from shoal.core.data.volumes.homes import Homes, labelled_home, may_run_on
+from shoal.core.data.volumes.first_decision import labelled_home
+from shoal.core.data.volumes.homes import Homes
 from shoal.core.data.volumes.one_copy import can_keep_one_copy, disk_volumes
 from shoal.core.data.volumes.sharing import (
     bound_paths,
@@ -25,6 +26,7 @@ from shoal.core.data.volumes.sharing import (
 from shoal.core.placement.filters import first_failure, takes_tasks
 from shoal.core.placement.nodes import NodeInfo
 from shoal.core.placement.requests import request_of
+from shoal.core.services.constraint import may_run_on
 from shoal.core.services.data_sources import has_one_slot, has_slots, is_volume_name, keeps_data, runs_once, sources_of
 from shoal.core.services.earlier_versions import earlier_manager
 from shoal.core.services.label_proxies import is_site
@@ -139,7 +141,9 @@ class Folders:
         is_created = any(path in made or path not in existing for path in paths)
         is_scarce = len(suitable) == 1 and any(node_id in self._found for node_id in set(allowed) - set(suitable))
         is_away = is_tied and any(node_id not in self._found for node_id in anchors)
-        if not (is_created or is_shared or is_scarce or is_away):
+        # a stack that was removed gets the home again that its folders had
+        was_tied = not present and any(each.home_label for each in self._homes.catalog.users(*paths))
+        if not (was_tied or is_created or is_shared or is_scarce or is_away):
             return ""
         if anchors or (len(allowed) == 1 and allowed[0] not in self._found):
             return (anchors or allowed)[0]
@@ -182,9 +186,7 @@ class Folders:
         present = self._view.service_named(spec.name)
         service = Service(id=present.id if present is not None else spec.name, spec=spec)
         task = Task(id="", service_id=service.id, spec_version=0, slot=int(spec.mode.replicated_job is None))
-        homes = (
-            self._homes.by_history(task, service, spec, (each,)) for each in sources_of(spec, service.id, task.slot)
-        )
+        homes = (self._homes.of_data(task, service, spec, (each,)) for each in sources_of(spec, service.id, task.slot))
         found = [(home.node_ids[0], home.source) for home in homes if home is not None]
         found.sort(key=lambda pair: not is_volume_name(pair[1]))
         if present is not None and (node := labelled_home(present.spec, self._view)) is not None:

@@ -6,9 +6,10 @@ from shoal.core.data.copies.catalog import Catalog
 from shoal.core.services.data_sources import has_named_volumes, mounted_volumes, planned_slots
 from shoal.core.tasks.container_config import task_volumes
 from shoal.core.view import SwarmView
-from shoal.model.objects import DataHome, Node, Revision, Task
+from shoal.model.objects import Node, Revision, Task
 from shoal.model.states import TaskState
 from shoal.model.volumes.moves import MOVES
+from shoal.model.volumes.records import Binding
 
 
 def needed_volumes(view: SwarmView, node_id: str) -> frozenset[str]:
@@ -31,7 +32,7 @@ def needed_volumes(view: SwarmView, node_id: str) -> frozenset[str]:
     return frozenset(names)
 
 
-def _is_mounted_by_a_revision(view: SwarmView, home: DataHome) -> bool:
+def _is_mounted_by_a_revision(view: SwarmView, home: Binding) -> bool:
     service = view.service_named(home.service_name)
     revisions = view.revisions_of(service.id) if service is not None else ()
     return any(home.source in mounted_volumes(each.spec, each.service_id, home.slot) for each in revisions)

@@ -12,11 +12,14 @@ from shoal.core.cluster.node_references import node_reference
 from shoal.core.cluster.recovery import recovery_of
 from shoal.core.data.copies.damage import wait_for_copy
 from shoal.core.data.copies.generations import refused_damage
-from shoal.core.data.volumes.homes import Certainty, Home, Homes, may_run_on
-from shoal.core.data.volumes.one_copy import keeps_one_copy, waits_for_data
+from shoal.core.data.volumes.first_decision import Home
+from shoal.core.data.volumes.homes import Homes
+from shoal.core.data.volumes.one_copy import keeps_one_copy
 from shoal.core.data.volumes.sharing import created_paths, is_spread
+from shoal.core.services.constraint import may_run_on
 from shoal.core.services.data_sources import (
     has_one_slot,
+    has_source,
     is_folder,
     mounted_data,
     mounted_volumes,
@@ -35,12 +38,12 @@ from shoal.core.view import SwarmView
 from shoal.language.host_paths import is_data_folder
 from shoal.model.backups import BACKUPS, slot_key
 from shoal.model.base import Struct
-from shoal.model.objects import DataHome, Node, Service, Task, node_name
+from shoal.model.objects import Node, Service, Task, node_name
 from shoal.model.specs import ServiceSpec
 from shoal.model.states import NodeState
 from shoal.model.status.waits import Wait, WaitKind
 from shoal.model.volumes.moves import MOVES, Phase
-from shoal.model.volumes.records import DataCopy
+from shoal.model.volumes.records import Binding, DataCopy
 
 
 class MissingVolume(Struct):
@@ -59,6 +62,7 @@ class MissingData:
     def __init__(self, view: SwarmView, homes: Homes) -> None:
         self._view = view
         self._homes = homes
+        self._catalog = homes.catalog
         self._by_name: dict[str, list[MissingVolume]] = {}
         self._is_expected: dict[tuple[str, str], bool] = {}
 
@@ -75,12 +79,12 @@ class MissingData:
 
         def concerns(missing: MissingVolume) -> bool:
             is_own = missing.service.id == task.service_id
-            if is_own and (missing.slot == task.slot or not keeps_one_copy(self._view, self._homes.catalog, spec)):
+            if is_own and (missing.slot == task.slot or not keeps_one_copy(self._view, self._catalog, spec)):
                 return missing.slot == task.slot
             if task.node_id:
                 return task.node_id == missing.node_id
-            copies = self._homes.copies(task.service_id, spec.name, task.slot, missing.name)
-            if copies and not copies[-1].is_gone and self._view.node(copies[-1].node_id) is not None:
+            binding = self._catalog.binding(spec.name, task.slot, missing.name)
+            if binding is not None and not self._catalog.is_gone(binding):
                 return False  # it has a volume of that name on another node
             return not missing.node_id or may_run_on(spec, self._view.node(missing.node_id))
 
@@ -102,7 +106,7 @@ class MissingData:
             there = node_name(node, node.id)
             if node.status.state == NodeState.UNKNOWN:
                 return new_wait(WaitKind.VOLUME_REPORT, name, node=there)
-            is_known = self._homes.catalog.users_on(name, node.id) or self._is_made_by_task(name, node.id)
+            is_known = self._catalog.users_on(name, node.id) or self._is_made_by_task(name, node.id)
             if name in (node.volumes or ()) and not is_known:
                 return new_wait(WaitKind.CHOICE_OF_COPY, name, node=here, other=there)
         return None
@@ -131,20 +135,16 @@ class MissingData:
         spec = self._view.revision_of(task).spec
         own = (each.name for each in sources_of(spec, task.service_id, task.slot))
         for name in sorted({*own, *mounted_data(spec, task.service_id, task.slot)}):
-            copy = self._homes.catalog.copy_on(name, node_id)
-            if copy is not None and copy.users and any(self._owners(name)):
-                yield name, copy
+            if any(self._owners(name)) and self._catalog.users_on(name, node_id):
+                yield name, self._catalog.copy_on(name, node_id)
 
     def _has_used(self, name: str, service: Service, slot: int, node_id: str) -> bool:
         """Whether this very service has. Removing a stack and its data, and deploying it again, is how people reset."""
         if BACKUP_EXTERNAL.of(service.spec.labels):
             return False  # it fills an empty volume by itself
-        copies = self._homes.copies(service.id, service.spec.name, slot, name)
         return (has_one_slot(service.spec) and self._was_saved(name, service, slot)) or any(
-            each.node_id == node_id
-            and each.certainty == Certainty.HAS_RUN
-            and each.generation > service.meta.created_version
-            for each in copies
+            each.node_id == node_id and not each.is_provisional and each.rank > service.meta.created_version
+            for each in self._catalog.history(service.spec.name, slot, name)
         )
 
     def _owners(self, name: str) -> Iterator[tuple[Service, int]]:
@@ -152,36 +152,33 @@ class MissingData:
         for service in self._homes.writers_of(name):
             spec = service.spec
             is_saved = BACKUPS.get(self._view, slot_key(spec.name, 1)) is not None and not STATEFUL.is_set(spec.labels)
-            if is_saved or waits_for_data(self._view, self._homes.catalog, spec, sources_of(spec, service.id, 1)):
-                for slot in planned_slots(service):
-                    if any(each.name == name for each in sources_of(spec, service.id, slot)):
-                        yield service, slot
+            if is_saved or self._homes.waits(service):
+                yield from ((service, slot) for slot in planned_slots(service) if has_source(service, slot, name))
 
     def _of_slot(self, name: str, service: Service, slot: int) -> MissingVolume | None:
-        view, copies = self._view, self._homes.copies(service.id, service.spec.name, slot, name)
-        node = view.node(copies[-1].node_id) if copies else None
-        if node is not None:
-            is_missing = copies[-1].is_gone
-        elif copies:
+        view, binding = self._view, self._catalog.binding(service.spec.name, slot, name)
+        node_id, rank = "", binding.rank if binding else 0
+        if binding is None:
+            is_missing = self._was_saved(name, service, slot)
+        elif view.node(binding.node_id) is not None:
+            node_id, is_missing = binding.node_id, self._catalog.is_gone(binding)
+        else:
             # without backups, removing its node is how a user gives the data up
             is_missing = BACKUPS.get(view, slot_key(service.spec.name, slot)) is not None
-        else:
-            is_missing = self._was_saved(name, service, slot)
         if not is_missing or BACKUP_EXTERNAL.of(service.spec.labels):
             return None
-        generation = copies[-1].generation if copies else 0
 
-        def is_other_data(home: DataHome) -> bool:
-            return home.generation < generation or home.service_name == service.spec.name
+        def is_other_data(other: Binding) -> bool:
+            return other.rank < rank or other.service_name == service.spec.name
 
         having = (each for each in view.nodes() if name in (each.volumes or ()) and may_run_on(service.spec, each))
         found_on = frozenset(
             each.id
             for each in having
-            if not any(map(is_other_data, self._homes.catalog.users_on(name, each.id)))
+            if not any(map(is_other_data, self._catalog.users_on(name, each.id)))
             and not self._is_made_by_task(name, each.id)
         )
-        return MissingVolume(name=name, service=service, slot=slot, node_id=node.id if node else "", found_on=found_on)
+        return MissingVolume(name=name, service=service, slot=slot, node_id=node_id, found_on=found_on)
 
     def _is_made_by_task(self, name: str, node_id: str) -> bool:
         """Whether a node has a volume only because a global service, or a reader that is tied to it, mounts one."""

@@ -12,10 +12,10 @@ from collections.abc import Collection, Iterator, Sequence
 from functools import cached_property
 
 from shoal.core.data.copies.catalog import Catalog
-from shoal.core.data.volumes.homes import may_run_on
 from shoal.core.data.volumes.moves.groups import may_be_running
 from shoal.core.data.volumes.one_copy import keeps_one_copy
 from shoal.core.data.volumes.sharing import stack_label
+from shoal.core.services.constraint import may_run_on
 from shoal.core.services.data_sources import (
     exclusive_mounts,
     has_one_slot,
@@ -123,7 +123,7 @@ def split_warnings(view: SwarmView, service_name: str) -> list[str]:
         return []
     spec, warnings = service.spec, []
     for name in (each for each in mounted_data(spec, "", 1, written=True) if each in mounted_data(spec, "", 2)):
-        homes = [(node, home) for copy, home in Catalog(view).users(name) if (node := view.node(copy.node_id))]
+        homes = [(node, home) for home in Catalog(view).users(name) if (node := view.node(home.node_id))]
         own = [
             node for node, home in homes if home.service_name == spec.name or not view.service_named(home.service_name)
         ]

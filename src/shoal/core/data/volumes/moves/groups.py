@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 
 from shoal.core.data.copies.catalog import Catalog
-from shoal.core.data.volumes.homes import Homes, labelled_home
+from shoal.core.data.volumes.first_decision import labelled_home
+from shoal.core.data.volumes.homes import Homes
 from shoal.core.services.data_sources import has_slots, is_folder, mounted_data, outermost, overlap, planned_slots
 from shoal.core.settings.service import FAILOVER, HOME
 from shoal.core.view import SwarmView
@@ -85,23 +86,13 @@ def users_on(view: SwarmView, homes: Homes, node_id: str) -> Iterator[User]:
                 yield User(service=service, slot=slot, volumes=volumes, seen=seen)
 
 
-def _places(view: SwarmView, homes: Homes, service: Service, slot: int, volumes: Iterable[str]) -> Iterator[str]:
+def _places(view: SwarmView, homes: Homes, service: Service, slot: int, volumes: frozenset[str]) -> Iterator[str]:
     """Yield the nodes to which a slot is tied, even by a volume that is gone; an empty id for data that is nowhere."""
     for volume in volumes:
-        yield current_node(homes, service.id, service.spec.name, slot, volume)
-        for last in homes.copies(service.id, service.spec.name, slot, volume)[-1:]:
-            if view.node(last.node_id) is None:
-                yield ""
-            elif last.is_gone:
-                yield last.node_id
+        yield homes.catalog.node_id(service.spec.name, slot, volume)
+    yield from (each.node_id if view.node(each.node_id) else "" for each in homes.lost(service, slot, volumes))
     if HOME.is_set(service.spec.labels):
         yield node.id if (node := labelled_home(service.spec, view)) is not None else ""
-
-
-def current_node(homes: Homes, service_id: str, service_name: str, slot: int, volume: str) -> str:
-    """Return the node with a slot's newest copy of a volume, empty if it has none."""
-    copies = [copy for copy in homes.copies(service_id, service_name, slot, volume) if not copy.is_gone]
-    return copies[-1].node_id if copies else ""
 
 
 def group_of(view: SwarmView, volumes: Iterable[str], node_id: str) -> Group:
@@ -120,19 +111,15 @@ def has_volume(view: SwarmView, node: Node, name: str) -> bool:
     return bool(Catalog(view).users_on(name, node.id)) if is_folder(name) else name in (node.volumes or ())
 
 
-def is_outdated(view: SwarmView, homes: Homes, node: Node, volume: str) -> bool:
+def is_outdated(catalog: Catalog, node: Node, volume: str) -> bool:
     """Whether slots have used a node's volume, and all of them have gone on with another copy."""
-    places = set()
-    for home in homes.catalog.users_on(volume, node.id):
-        service = view.service_named(home.service_name)
-        places.add(current_node(homes, service.id if service else "", home.service_name, home.slot, volume))
-    return bool(places) and node.id not in places
+    return bool(catalog.users_on(volume, node.id)) and all(each.node_id != node.id for each in catalog.places(volume))
 
 
 def holders(view: SwarmView, volume: str) -> list[Node]:
     """Return the nodes that have a volume's data. Copies that no slot uses count only if there are no others."""
     homes, having = Homes(view), [node for node in view.nodes() if has_volume(view, node, volume)]
-    current = [node for node in having if not is_outdated(view, homes, node, volume)]
+    current = [node for node in having if not is_outdated(homes.catalog, node, volume)]
     users = {node.id: [home.service_name for home in homes.catalog.users_on(volume, node.id)] for node in current}
     used = [node for node in current if users[node.id]]
     return [node for node in used if any(map(view.service_named, users[node.id]))] or used or current

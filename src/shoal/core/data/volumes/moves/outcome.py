@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from shoal.core.data.volumes.homes import may_run_on
 from shoal.core.data.volumes.moves.groups import may_be_running
 from shoal.core.data.volumes.moves.placement import carried_data, may_move
 from shoal.core.members.quorum import has_members
 from shoal.core.orchestrate.slots import age_key, has_ended_by_itself, has_run
 from shoal.core.placement.filters import takes_tasks
+from shoal.core.services.constraint import may_run_on
 from shoal.core.settings.service import DEPENDS_ON
 from shoal.core.tasks.reachability import is_down
 from shoal.core.tasks.waits import (

@@ -7,11 +7,12 @@ from collections.abc import Iterable, Iterator
 from shoal.core.cluster.feature_levels import has_level, manager_below_level
 from shoal.core.data.members.homes import nodes_of_other_members
 from shoal.core.data.volumes.companions import Companions
-from shoal.core.data.volumes.homes import Home, Homes, may_run_on
+from shoal.core.data.volumes.first_decision import Home
+from shoal.core.data.volumes.homes import Homes
 from shoal.core.data.volumes.moves.groups import has_volume
 from shoal.core.data.volumes.moves.obstacles import slot_obstacle
-from shoal.core.data.volumes.one_copy import waits_for_data
 from shoal.core.data.volumes.sharing import created_paths, is_spread
+from shoal.core.services.constraint import may_run_on
 from shoal.core.services.data_sources import (
     is_folder,
     is_part_of,
@@ -98,7 +99,7 @@ def leaves_by_move(view: SwarmView, service: Service, slot: int, node: Node) -> 
     if not sources:
         return _reads_what_moves(view, service, slot, node) or _accompanies_what_moves(view, service, node)
     homes = Homes(view)
-    if not _moves_unasked(view, service, slot) or not waits_for_data(view, homes.catalog, spec, sources):
+    if not _moves_unasked(view, service, slot) or not homes.waits(service, slot):
         return False
     if not mounted_data(spec, service.id, slot, written=True):
         # it takes a volume along even if the writer has no task, as after a job that has collected static files

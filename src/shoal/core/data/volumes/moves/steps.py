@@ -8,11 +8,12 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from shoal.core.data.members.homes import members_of
+from shoal.core.data.copies.catalog import Catalog
 from shoal.core.data.members.restored import plan_seed
 from shoal.core.data.volumes.companions import Companions
 from shoal.core.data.volumes.homes import Homes
-from shoal.core.data.volumes.moves.groups import current_node, tasks_using
+from shoal.core.data.volumes.moves.groups import tasks_using
+from shoal.core.data.volumes.records import overriding_binding
 from shoal.core.data.volumes.sharing import memory_volumes
 from shoal.core.images.pins import with_known_images
 from shoal.core.members.quorum import interrupting
@@ -20,18 +21,17 @@ from shoal.core.orchestrate.plan import NewId, new_task
 from shoal.core.orchestrate.slots import age_key, is_dirty
 from shoal.core.services.data_sources import has_slots, is_folder, is_part_of, keeps_data, sources_of
 from shoal.core.services.label_proxies import is_label_proxy, is_site
-from shoal.core.settings.service import HOME
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
 from shoal.errors import Conflict
 from shoal.model.actions import Action, Create, PatchTask
 from shoal.model.backups import BACKUPS, slot_key
 from shoal.model.base import replace
-from shoal.model.objects import DataHome, Node, Task, node_name
+from shoal.model.objects import Node, Task, node_name
 from shoal.model.specs import ServiceSpec
 from shoal.model.states import TaskState
 from shoal.model.volumes.moves import MOVES, Move, Phase
-from shoal.model.volumes.records import CopyState
+from shoal.model.volumes.records import Binding, CopyState
 
 
 def replacing(view: SwarmView, tasks: Iterable[Task], new_id: NewId, now_ns: int) -> list[Action]:
@@ -112,19 +112,18 @@ def cancelling(view: SwarmView, move: Move, now_ns: int) -> list[Action]:
 
 def completing(view: SwarmView, move: Move, target: Node, now_ns: int) -> list[Action]:
     """End a move whose target has the volumes, and make that node the home of their slots. Raises Conflict."""
-    homes = Homes(view)
-    catalog = homes.catalog
-    for name in () if move.is_restore else move.volumes:
-        if (copy := catalog.copy_on(name, move.source_id)) is not None and copy.is_damaged:
+    catalog = Catalog(view)
+    for name in move.volumes:
+        if (copy := catalog.copy_on(name, move.source_id)).is_damaged and not move.is_restore:
             raise Conflict(f"{name} was damaged on node {copy.hostname} meanwhile: see shoal status")
-    users = [_arriving(view, homes, move, *each) for each in _slots_with_data(view, homes, move)]
+    users = [_arriving(view, catalog, move, *each) for each in _slots_with_data(view, catalog, move)]
     for user in users:
-        catalog.add_user(target.id, user)
+        catalog.bind(user)
     for source in (each for each in catalog.sources() if is_part_of(each, move.volumes)):
         catalog.accept(source, target.id)
         # after a restore, the source keeps its volumes as outdated copies: they may have newer data than the backup
         if not move.is_restore:
-            catalog.release(source, move.source_id)
+            catalog.release(*catalog.users_on(source, move.source_id))
     done = replace(move, phase=Phase.DONE, ended_at_ns=now_ns, is_tidy=move.is_restore)
     actions = [MOVES.put(view, move.id, done), *catalog.plan(), *_following(view, move), *plan_seed(view, move)]
     keys = [slot_key(name, slot) for name, slot in move.slots if move.is_restore]
@@ -132,23 +131,9 @@ def completing(view: SwarmView, move: Move, target: Node, now_ns: int) -> list[A
     return actions + [BACKUPS.put(view, key, replace(state, restored_at_ns=now_ns)) for key, state in states if state]
 
 
-def newest_user(view: SwarmView, homes: Homes, name: str, slot: int, volume: str) -> DataHome:
-    """Return an entry for the record that outranks a slot's other copies, and the labels that name their nodes."""
-    service = view.service_named(name)
-    generations = [copy.generation for copy in homes.copies(service.id if service else "", name, slot, volume)]
-    labels: set[str] = set()
-    if service is not None:
-        member = members_of(view, service).homes.get(slot)
-        generations += [service.meta.created_version, member.generation if member else 0]
-        labels = {HOME.of(each.spec.labels) for each in view.revisions_of(service.id) if HOME.is_set(each.spec.labels)}
-    return DataHome(
-        service_name=name, slot=slot, source=volume, generation=max(generations) + 1, former_homes=tuple(sorted(labels))
-    )
-
-
-def _arriving(view: SwarmView, homes: Homes, move: Move, name: str, slot: int, volume: str) -> DataHome:
-    user = newest_user(view, homes, name, slot, volume)
-    earlier = [each for each in homes.catalog.users_on(volume, move.source_id) if each.service_name == name]
+def _arriving(view: SwarmView, catalog: Catalog, move: Move, name: str, slot: int, volume: str) -> Binding:
+    user = overriding_binding(view, catalog, name, slot, volume, move.target_id)
+    earlier = [each for each in catalog.users_on(volume, move.source_id) if each.service_name == name]
     if move.source_id == move.target_id:
         user = replace(user, former_homes=earlier[0].former_homes if earlier else ())
     return replace(user, is_restored=move.is_restore or any(each.is_restored and each.slot == slot for each in earlier))
@@ -168,20 +153,19 @@ def _has_other_tie(spec: ServiceSpec) -> bool:
     return bool(memory_volumes(spec)) or is_site(spec) or is_label_proxy(spec)
 
 
-def _slots_with_data(view: SwarmView, homes: Homes, move: Move) -> list[tuple[str, int, str]]:
+def _slots_with_data(view: SwarmView, catalog: Catalog, move: Move) -> list[tuple[str, int, str]]:
     """Return service, slot and volume for all whose data has moved, including services that were removed."""
     found = set()
     for name, slot in move.slots:
         if (service := view.service_named(name)) is not None:
             written = {each.name for each in sources_of(service.spec, service.id, slot)}
             found |= {(name, slot, volume) for volume in written if volume in move.volumes or is_folder(volume)}
-    for home in homes.catalog.users_of_node(move.source_id):
-        service = view.service_named(home.service_name)
-        place = current_node(homes, service.id if service else "", home.service_name, home.slot, home.source)
-        if is_part_of(home.source, move.volumes) and place == move.source_id:
-            found.add((home.service_name, home.slot, home.source))
-    for volume in move.volumes if move.is_restore else ():
+    places = (
+        each for source in catalog.sources() if is_part_of(source, move.volumes) for each in catalog.places(source)
+    )
+    users = [each for each in places if each.node_id == move.source_id]
+    if move.is_restore:
         # a service that is deployed again must not miss what a restore has brought back
-        lost = (user for copy, user in homes.catalog.users(volume) if copy.state == CopyState.LOST)
-        found |= {(user.service_name, user.slot, volume) for user in lost if not view.service_named(user.service_name)}
-    return sorted(found)
+        lost = (each for each in catalog.users(*move.volumes) if catalog.copy_of(each).state == CopyState.LOST)
+        users += [each for each in lost if not view.service_named(each.service_name)]
+    return sorted(found | {(each.service_name, each.slot, each.source) for each in users})
