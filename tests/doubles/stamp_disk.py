@@ -20,7 +20,7 @@ class FakeStampDisk:
     def load(self) -> list[LocalStamp]:
         return list(self.stored.values())
 
-    async def inspect(self, source: str, mounted_at: Sequence[tuple[int, str]]) -> Directory:
+    async def inspect(self, source: str, mounted_at: Sequence[tuple[int, str]], sampled: bytes) -> Directory:
         if not self.exists(source):
             return Directory()
         generation, has_files = self.marks.get(source, 0), self.has_files(source)

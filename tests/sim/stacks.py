@@ -40,6 +40,7 @@ from tests.sim.hash_seed import fix_hash_seed
 RULES = {
     "sees-every-write": "a task sees every write that was acknowledged before it started, or there is a finding",
     "damage-is-reported": "a service whose data has lost rows has a finding, even if no task starts",
+    "heals-as-in-compose": "an application that empties its own directory runs again without a person",
     "stack-recovers": "once its data is in order, every task runs and no finding about data remains",
 }
 STEPS, REST_SECONDS, REPORT_SECONDS = 4, 200.0, 20.0
@@ -83,6 +84,8 @@ class StackWorld(DataWorld):
         self._count, self._managers_at_first = 4, 1
         self._acknowledged = defaultdict(set)
         self._specs = random_stack(self.chance)
+        # accepted for good, so nothing is promised about their rows
+        self._spools: set[str] = set()
 
     # -- what really happens
 
@@ -98,7 +101,11 @@ class StackWorld(DataWorld):
         self.loop.call_later(REPORT_SECONDS / 2, judge, context=self.loop.neutral)
 
     def _lacking(self, host: DataHost, names: Any) -> list[str]:
-        return [name for name in sorted(names) if not self._acknowledged[name] <= set(host.volumes.rows.get(name, ()))]
+        return [
+            name
+            for name in sorted(set(names) - self._spools)
+            if not self._acknowledged[name] <= set(host.volumes.rows.get(name, ()))
+        ]
 
     def _alarms(self) -> list[Finding]:
         return [each for each in data_findings(self.judge.store.view) if each.needs_person]
@@ -127,7 +134,7 @@ class StackWorld(DataWorld):
         await self._insist(self._deploy)
         await self._rest()
         planned = [self._scale, self._release, self._deploy_anew, self._move, self._drain]
-        accidents = [self._restore_host, self._empty, self._rejoin, self._clone]
+        accidents = [self._restore_host, self._empty, self._rejoin, self._clone, self._clear_own]
         for step in self.chance.choices([*planned, *accidents], k=STEPS):
             self.say(f"-- step: {step.__name__}")
             is_disturbed = step in planned and self.chance.random() < 0.5
@@ -233,8 +240,11 @@ class StackWorld(DataWorld):
 
     async def _empty(self) -> None:
         await self.pass_time(SNAPSHOT_AGE_SECONDS)
-        volumes, rows, *rest = disk_of(host := self._data_host())
-        await self._damage(host, (volumes, rows | {self.chance.choice(sorted(self._written_on(host))): []}, *rest))
+        volumes, rows, origins, stamps, marks = disk_of(host := self._data_host())
+        # as after an orderly shutdown
+        stamps = {name: replace(each, is_in_use=False) for name, each in stamps.items()}
+        rows = rows | {self.chance.choice(sorted(self._written_on(host))): []}
+        await self._damage(host, (volumes, rows, origins, stamps, marks))
 
     async def _damage(self, host: DataHost, disk: tuple[dict[str, Any], ...]) -> None:
         """Give a host a disk that lacks rows. Then follow a remedy: put the right one back, or accept the loss."""
@@ -255,6 +265,31 @@ class StackWorld(DataWorld):
         for name in lacking:
             self._acknowledged[name] = set(host.volumes.rows.get(name, ()))
             await self._insist(lambda term, name=name: requests.accept_copy(term.leader.data_work, name, "", ""))
+
+    async def _clear_own(self) -> None:
+        """An application clears its directory, and ends before it fills it again. It does so again the next day."""
+        written = [(host, name) for host in self.hosts for name in sorted(self._written_on(host))]
+        host, name = self.chance.choice([each for each in written if not each[1].startswith("member")])
+        for _ in range(2):
+            await self.pass_time(SNAPSHOT_AGE_SECONDS)
+            slots = sorted(map(slot_of, self._runs()))
+            host.volumes.rows[name], self._acknowledged[name] = [], set()
+            if (code := self.chance.choice([0, 1, None])) is None:
+                self._boot_with(host, disk_of(host))
+            for run in host.volumes.writers(name):
+                host.engine.finish(run.container_id, code)
+            await self.pass_time(3 * REPORT_SECONDS)
+            is_reported = any(f" {name} " in each.text for each in self._alarms())
+            is_healed = sorted(map(slot_of, self._runs())) == slots and not (is_reported and name in self._spools)
+            self.check("heals-as-in-compose", is_healed, f"{name} was cleared before an exit with {code}")
+            self.check("damage-is-reported", is_reported or name in self._spools, f"{name} was cleared")
+            if self.broken:
+                return
+            if is_reported and self.chance.random() < 0.5:
+                await self._insist(lambda term: requests.accept_copy(term.leader.data_work, name, "", ""))
+            elif is_reported:
+                self._spools.add(name)
+                await self._insist(lambda term: requests.set_replaceable(term.leader.data_work, name, True, ""))
 
     async def _join(self, host: DataHost, disk: tuple[dict[str, Any], ...]) -> None:
         number = 100 + next(self._numbers)

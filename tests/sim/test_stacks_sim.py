@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from shoal.core.data.copies import generations
+from shoal.core.data.copies.care import Care
 from shoal.core.data.copies.catalog import Catalog
 from shoal.model.volumes.stamps import Damage
 from tests.sim.stacks import RULES, run
@@ -14,6 +15,7 @@ NO_COMPARISON = (generations, "_damage", lambda *_: Damage.NONE)
 MUTATIONS = {
     "sees-every-write": NO_COMPARISON,
     "damage-is-reported": NO_COMPARISON,
+    "heals-as-in-compose": (Catalog, "care", lambda *_: Care.PRECIOUS),
     "stack-recovers": (Catalog, "_is_same_host", lambda *_: False),
 }
 

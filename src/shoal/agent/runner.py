@@ -24,7 +24,7 @@ from shoal.core.containers.volume import accompanying_volumes, anonymous_volumes
 from shoal.core.data.copies.stamps import stamped_mounts
 from shoal.core.data.volumes.leases import EXPIRED_TEXT
 from shoal.core.dispatch.routes import exposed_port
-from shoal.core.services.data_sources import exclusive_mounts, runs_once, written_mounts
+from shoal.core.services.data_sources import exclusive_mounts, written_mounts
 from shoal.core.services.privileges import parse_privileges
 from shoal.core.services.update_order import may_overlap
 from shoal.core.settings.service import FAILOVER, is_routed
@@ -321,7 +321,7 @@ class TaskRunner:
             exit_status = await self._end_unhealthy(container.id)
         else:
             exit_status = await self._while_wanted(self._parts.engine.wait(container.id))
-        await self._parts.stamps.end(self.task.id, is_orderly=exit_status.code == 0 and not is_unhealthy)
+        await self._parts.stamps.end(self.task.id)
         if exit_status.code == 0 and self._was_stopped_by_shutdown(exit_status):
             known = ContainerStatus(container_id=container.id, exit_code=0)
             self._advance(TaskEvent.EXITED_WITH_ERROR, Detail(err=SHUT_DOWN_TEXT, container=known))
@@ -366,7 +366,7 @@ class TaskRunner:
                     exit_status = await self._parts.engine.wait(container.id)
                     code = exit_status.code if exit_status.code is not None else -1
                     detail = Detail(container=ContainerStatus(container_id=container.id, exit_code=code))
-        await self._parts.stamps.end(self.task.id, is_orderly=True)
+        await self._parts.stamps.end(self.task.id)
         self._advance(TaskEvent.STOPPED, detail)
 
     async def drain(self) -> None:
@@ -393,7 +393,7 @@ class TaskRunner:
         """Release the network. The container stays, for its log, until the task is removed."""
         # recorded first: otherwise a daemon killed now would restart the task in a namespace that no longer exists
         await self._remembered()
-        await self._parts.stamps.end(self.task.id, is_orderly=False)
+        await self._parts.stamps.end(self.task.id)
         await self._detach()
 
     async def remove(self) -> None:
@@ -415,7 +415,7 @@ class TaskRunner:
 
     def _as_writer(self, container: Container) -> Writer:
         mounts = stamped_mounts(self.revision.spec, self.task.service_id, self.task.slot)
-        return Writer(self.task.service_id, container.id, mounts, runs_once(self.revision.spec))
+        return Writer(self.task.service_id, container.id, mounts)
 
     async def _attach(self, host_ports: tuple[PortConfig, ...]) -> tuple[SandboxRequest, Sandbox]:
         """Create the task's namespace; return the request and the result."""

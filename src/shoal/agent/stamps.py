@@ -9,17 +9,18 @@ from typing import NamedTuple
 
 import structlog
 
-from shoal.core.data.copies.stamps import Occasion, begins_generation, checked, next_generation
+from shoal.core.data.copies.earlier_stamps import as_loaded, as_saved
+from shoal.core.data.copies.stamps import Occasion, begins_generation, checked, leaves_mark, next_generation
 from shoal.core.services.data_sources import MAX_VOLUMES_REPORTED, is_part_of
 from shoal.engine.protocol import Engine
-from shoal.errors import NotFound
+from shoal.errors import Conflict, NotFound
 from shoal.lib.clock import Clock
 from shoal.lib.locks import NamedLocks
 from shoal.lib.supervise import cancel_and_wait
 from shoal.lib.units import SECOND_NS
 from shoal.model.base import replace
 from shoal.model.containers.spec import Mount
-from shoal.model.volumes.stamps import Damage, LocalStamp, NodeStamps
+from shoal.model.volumes.stamps import Damage, LocalStamp, NodeStamps, Stamp
 
 _log = structlog.get_logger(__name__)
 
@@ -34,7 +35,6 @@ class Writer(NamedTuple):
     service_id: str
     container_id: str
     mounts: Mapping[str, Mount]
-    runs_once: bool = False
 
 
 class DataStamps:
@@ -44,7 +44,7 @@ class DataStamps:
         self._engine = engine
         self._disk = engine.volumes.stamps
         self._clock = clock
-        self._stamps = {each.source: each for each in self._disk.load()}
+        self._stamps = {each.source: as_loaded(each) for each in self._disk.load()}
         self._writers: dict[str, Writer] = {}
         self._locks = NamedLocks()
         self._looks: set[asyncio.Task[None]] = set()
@@ -68,24 +68,32 @@ class DataStamps:
         finally:
             await cancel_and_wait(*self._looks)
 
-    async def check(self, sources: Collection[str]) -> dict[str, Damage]:
-        """Return the damage of those that have a stamp."""
+    async def check(self, sources: Collection[str]) -> dict[str, Stamp]:
+        """Look at those that have a stamp."""
         await self._look_at((each for each in sources if each in self._stamps), Occasion.CHECK)
-        return {each: self._stamps[each].stamp.damage for each in sources if each in self._stamps}
+        return {each: self._stamps[each].stamp for each in sources if each in self._stamps}
+
+    async def refuse_damaged(self, sources: Collection[str]) -> None:
+        """Raises Conflict. The leader knows only what this node saw when it last looked."""
+        for name, stamp in (await self.check(sources)).items():
+            if stamp.damage not in (Damage.NONE, Damage.MISSING):
+                raise Conflict(
+                    f"{name} is not as its last task has left it ({stamp.damage}): see shoal status; "
+                    "a copy that you have accepted counts once a task has started on it"
+                )
 
     async def begin(self, task_id: str, writer: Writer) -> None:
         """Note that a task is about to write, whatever it will find."""
-        occasion = Occasion.JOB_START if writer.runs_once else Occasion.START
-        await self._look_at(writer.mounts, occasion, writer.service_id)
+        await self._look_at(writer.mounts, Occasion.START, writer.service_id)
         self.resume(task_id, writer)
 
     def resume(self, task_id: str, writer: Writer) -> None:
         if writer.mounts:
             self._writers[task_id] = writer
 
-    async def end(self, task_id: str, *, is_orderly: bool) -> None:
+    async def end(self, task_id: str) -> None:
         if (writer := self._writers.get(task_id)) is not None:
-            await self._look_at(writer.mounts, Occasion.ORDERLY_END if is_orderly else Occasion.FAILURE)
+            await self._look_at(writer.mounts, Occasion.END)
             del self._writers[task_id]
 
     async def note_arrival(self, sources: Collection[str]) -> None:
@@ -132,17 +140,22 @@ class DataStamps:
         before, now_ns = self._stamps.get(source), self._clock.now_ns()
         if before is None and len(self._stamps) >= MAX_VOLUMES_REPORTED:
             return
-        found = await self._disk.inspect(source, self._mounts_of(source, writers))
-        local = checked(before, found, self._disk.daemon_id, bool(writers)) if before else LocalStamp(source=source)
+        local = before or LocalStamp(source=source)
+        found = await self._disk.inspect(source, self._mounts_of(source, writers), local.settled_write.path)
+        if before is not None:
+            local = checked(before, found, self._disk.daemon_id, bool(writers))
+        local = replace(local, is_in_use=occasion == Occasion.START or len(writers) > (occasion == Occasion.END))
         if begins_generation(local, found, occasion):
             local = next_generation(local, found, occasion, service_id, now_ns)
-            local = replace(local, is_marked=await self._disk.mark(source, local.stamp.generation))
-            await self._disk.save(local)
+            if before is None or leaves_mark(occasion):
+                is_marked = await self._disk.mark(source, local.stamp.generation)
+                local = replace(local, marked_generation=local.stamp.generation if is_marked else 0)
+            await self._disk.save(as_saved(local))
             self._stamps[source] = local
         elif before is not None and local != before:
             # damage counts even if the disk is too full to note it
             self._stamps[source] = local
-            await self._disk.save(local)
+            await self._disk.save(as_saved(local))
         elif local.stamp.damage == Damage.MISSING and local.stamp.generation + MISSING_KEPT_NS < now_ns:
             del self._stamps[source]
             await self._disk.forget(source)

@@ -198,8 +198,11 @@ class StampDisk(Protocol):
     def load(self) -> list[LocalStamp]:
         """Return all stamps."""
 
-    async def inspect(self, source: str, mounted_at: Sequence[tuple[int, str]]) -> Directory:
-        """Look at a directory. `mounted_at`: the processes that should have it mounted, each with the path."""
+    async def inspect(self, source: str, mounted_at: Sequence[tuple[int, str]], sampled: bytes) -> Directory:
+        """Look at a directory, and a sample of its files that includes the path `sampled`.
+
+        `mounted_at`: the processes that should have it mounted, each with the path.
+        """
 
     async def mark(self, source: str, generation: int) -> bool:
         """Attach a generation to the directory itself, durably; return whether its filesystem allows that."""

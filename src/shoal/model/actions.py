@@ -40,6 +40,8 @@ SITES_LEVEL = 5
 ARCHIVES_LEVEL = 6
 # of managers that carry deployments through; no log entry needs it
 DEPLOYMENTS_LEVEL = 7
+# of managers that know which data is replaceable
+REPLACEABLE_LEVEL = DEPLOYMENTS_LEVEL
 HIGHEST_FEATURE_LEVEL = DEPLOYMENTS_LEVEL
 
 

@@ -80,6 +80,8 @@ class Call(Generic[T]):
 class Done(Struct, tag="done"):
     """The response to a call that has no result, and the end of a series of responses."""
 
+    warning: str = ""
+
 
 if TYPE_CHECKING:
 

@@ -87,7 +87,7 @@ def test_missing_data_with_copies(swarm, reader, command):
     swarm.has_rows()
 
 
-@pytest.mark.parametrize(("command", "rows"), [("restore", ROWS), ("accept", [])])
+@pytest.mark.parametrize(("command", "rows"), [("restore", ROWS), ("accept data", []), ("--always", [])])
 def test_damaged_data(swarm, reader, command, rows):
     host = swarm.database(is_backed_up=True)
     swarm.pass_seconds(70)
@@ -119,7 +119,7 @@ def test_damaged_self_saved_data(swarm, reader, is_removed):
         assert f"docker volume rm {volume}" in reader.remedy
         lose_volume(swarm, host, volume)
     else:
-        reader.follow("accept")
+        reader.follow(f"accept {volume}")
     reader.ends()
     swarm.until(lambda: len(swarm.places("db")) == 3)
 

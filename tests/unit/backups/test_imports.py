@@ -7,11 +7,13 @@ import tarfile
 
 import pytest
 
+from shoal.cli.volumes.compression import compressed
 from shoal.cli.volumes.sources import open_source
 from shoal.core.data.backups.imports import new_import
 from shoal.core.data.volumes.moves.outcome import MAX_EARLY_FAILURES, restart_error
 from shoal.core.data.volumes.moves.requests import beginning
 from shoal.core.data.volumes.stack_removal import stack_volumes
+from shoal.engine.images.layers.compression import compression_of
 from shoal.engine.volumes.transfer.archives import unpack_volume
 from shoal.errors import Conflict, InvalidArgument, ShoalError
 from shoal.language.stack_labels import NAMESPACE_LABEL
@@ -91,7 +93,7 @@ def archive(name="a"):
 
 
 def unpack(data, directory, replaced=None):
-    unpack_volume(io.BufferedReader(io.BytesIO(data)), directory, replaced, lambda _: None)
+    return unpack_volume(io.BufferedReader(io.BytesIO(data)), directory, replaced, lambda _: None)
 
 
 @pytest.mark.parametrize(
@@ -165,3 +167,26 @@ def test_an_import_does_not_replace_a_volume_of_that_name_which_another_service_
         swarm.change_node(node, volumes=(), data_homes=())
     with pytest.raises(Conflict, match="service agent uses another one of that name on node n2"):
         begin(swarm, "data", node="n2")
+
+
+def test_an_archive_whose_files_lie_too_deep_is_noticed(tmp_path):
+    deep, top = archive("uploads/logo"), tarfile.TarInfo(".")
+    top.type, top.mode, top.uid, top.gid = tarfile.DIRTYPE, 0o755, os.getuid(), os.getgid()
+    flat, nested = tmp_path / "flat", tmp_path / "nested"
+    assert not unpack(archive("logo"), flat)
+    assert "'uploads'" in unpack(deep, nested)
+    assert not unpack(deep, tmp_path / "same", nested)
+    assert not unpack(top.tobuf() + deep, tmp_path / "meant")
+    assert "'uploads'" in unpack(top.tobuf() + deep, tmp_path / "changed", flat)
+    with pytest.raises(InvalidArgument, match="tar -C"):
+        unpack(deep, tmp_path / "hidden", flat)
+
+
+@pytest.mark.parametrize(
+    ("name", "kind"),
+    [("a.tar", ""), ("a.tar.gz", "gzip"), ("A.TGZ", "gzip"), ("a.xz", "xz"), ("a.bz2", "bzip2"), ("a.zst", "zstd")],
+)
+def test_an_export_is_compressed_as_its_name_says(tmp_path, name, kind):
+    (tmp_path / name).write_bytes(data := b"".join(compressed(iter([archive()[:700], archive()[700:]]), name)))
+    unpack(data, tmp_path / "new")
+    assert (compression_of(tmp_path / name), (tmp_path / "new" / "a").read_bytes()) == (kind, b"x" * 512)

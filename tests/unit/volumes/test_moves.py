@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from shoal.core.data.backups.volume_listing import list_volumes
+from shoal.core.data.volumes.damage import plan_acceptance
 from shoal.core.data.volumes.findings import data_findings
 from shoal.core.data.volumes.moves import requests, steps
 from shoal.core.data.volumes.moves.obstacles import late_obstacle, reason_to_wait
@@ -27,7 +28,7 @@ ON_N1 = Placement(constraints=("node.id==n1",))
 
 
 def test_a_task_waits_during_the_last_pass_and_then_has_a_new_home() -> None:
-    swarm = DataSwarm(spec_of(restart_policy=RestartPolicy(condition="none")))
+    swarm = DataSwarm(spec_of(labels={"backup.repository": "backups"}, restart_policy=RestartPolicy(condition="none")))
     move = swarm.begin("n2")
     swarm.settle()
     assert swarm.places() == ["n1"]
@@ -195,6 +196,16 @@ def test_a_job_is_waited_for_or_else_run_again() -> None:
     assert reason_to_wait(swarm.view, move.volumes, "n1") == "job job is running"
     swarm.carry_out(move)
     assert [(task.node_id, task.desired_state) for task in swarm.wanted("s-job")] == [("n2", TaskState.COMPLETE)]
+
+
+def test_a_task_that_is_never_restarted_is_waited_for_and_gets_no_successor() -> None:
+    swarm = DataSwarm(spec_of(restart_policy=RestartPolicy(condition="none")))
+    assert "give it a restart policy" in reason_to_wait(swarm.view, ("data",), "n1")
+    swarm.list_volumes("n3", add=["data"])
+    with pytest.raises(Conflict, match="when it has ended"):
+        plan_acceptance(swarm.view, "data", swarm.node("n3"), swarm.new_id, swarm.now_ns)
+    swarm.carry_out(swarm.begin("n2"))
+    assert not swarm.places()
 
 
 def test_a_scheduled_run_is_waited_for_like_a_job() -> None:

@@ -15,10 +15,12 @@ from shoal.agent.stamps import DataStamps, Writer
 from shoal.core.data.copies.stamps import Occasion, checked, stamped_mounts
 from shoal.engine.volumes import stamp_files
 from shoal.engine.volumes.local_volumes import LocalVolumes
+from shoal.errors import Conflict
 from shoal.lib.clock import SystemClock
 from shoal.model.base import replace
 from shoal.model.containers.spec import BindOptions, Mount
-from shoal.model.volumes.stamps import Damage, Directory, LocalStamp
+from shoal.model.volumes.records import damage_word
+from shoal.model.volumes.stamps import EMPTIED_IN_USE, Damage, Directory, LocalStamp
 from tests.unit.volumes.swarm import mount, spec_of
 
 
@@ -27,7 +29,6 @@ class Host:
 
     def __init__(self, root: Path, kind: str) -> None:
         self.root, self.kind = root, kind
-        self.runs_once = False
         self.path = root / "volumes" / "data" / "_data" if kind == "volume" else root / "disk" / "folder"
         self.source = str(self.path) if kind == "folder" else "data"
         (root / "volumes").mkdir()
@@ -47,7 +48,7 @@ class Host:
         self.stamps = DataStamps(engine, SystemClock())
 
     def writer(self, seen: Path) -> Writer:
-        return Writer("db", "container", {self.source: Mount(target=str(seen))}, self.runs_once)
+        return Writer("db", "container", {self.source: Mount(target=str(seen))})
 
     def start(self) -> None:
         asyncio.run(self.stamps.begin("task", self.writer(self.path)))
@@ -55,15 +56,15 @@ class Host:
     def run_task(self, name: str = "rows") -> None:
         self.start()
         (self.path / name).touch()
-        asyncio.run(self.stamps.end("task", is_orderly=True))
+        asyncio.run(self.stamps.end("task"))
 
     def pass_minutes(self, count: int) -> None:
         for _ in range(count):
             asyncio.run(self.stamps._look(self.source, Occasion.RUNNING))
 
-    def damage(self) -> Damage:
+    def damage(self) -> str:
         self.boot()
-        return asyncio.run(self.stamps.check([self.source]))[self.source]
+        return damage_word(asyncio.run(self.stamps.check([self.source]))[self.source])
 
 
 @pytest.fixture(params=["volume", "folder", "bound volume"])
@@ -98,37 +99,76 @@ def test_an_older_or_another_directory_is_noticed_until_the_right_one_is_back(ho
 
 
 @pytest.mark.parametrize("minutes", [0, 1])
-def test_a_directory_that_is_emptied_after_a_power_cut_is_noticed(host, minutes) -> None:
+def test_a_directory_that_is_empty_after_a_power_cut_is_noticed(host, minutes) -> None:
     host.start()
     (host.path / "rows").touch()
     host.pass_minutes(minutes)
     (host.path / "rows").unlink()
-    assert host.damage() == Damage.EMPTIED
+    assert host.damage() == host.damage() == EMPTIED_IN_USE
     host.start()
-    assert host.stamps.report().stamps[host.source].ignored_damage == Damage.EMPTIED
+    assert host.stamps.report().stamps[host.source].emptied_generation
     assert not host.damage()
 
 
 @pytest.mark.parametrize(
-    ("name", "minutes", "is_orderly", "damage"),
-    [("rows", 1, False, Damage.EMPTIED), ("rows", 2, False, ""), ("rows", 0, True, ""), ("db.pid", 0, False, "")],
+    ("name", "minutes", "damage"), [("rows", 0, EMPTIED_IN_USE), ("rows", 2, EMPTIED_IN_USE), ("db.pid", 0, "")]
 )
-def test_an_application_may_remove_its_own_files(host, name, minutes, is_orderly, damage) -> None:
+def test_files_that_go_while_a_task_runs_are_missed_until_they_are_back(host, name, minutes, damage) -> None:
     host.run_task(name)
     host.start()
     (host.path / name).unlink()
     host.pass_minutes(minutes)
-    asyncio.run(host.stamps.end("task", is_orderly=is_orderly))
+    asyncio.run(host.stamps.end("task"))
     assert host.damage() == damage
+    (host.path / name).touch()
+    assert not host.damage()
+    assert not host.stamps.report().stamps[host.source].emptied_generation
 
 
-@pytest.mark.parametrize(("runs_once", "third_time"), [(True, Damage.NONE), (False, Damage.EMPTIED)])
-def test_only_a_jobs_directory_may_be_emptied_once_that_was_accepted_twice(host, runs_once, third_time) -> None:
-    host.runs_once = runs_once
-    for damage in (Damage.EMPTIED, Damage.EMPTIED, third_time):
+def test_new_files_of_the_running_task_do_not_hide_that_it_was_empty(host) -> None:
+    host.run_task()
+    host.start()
+    (host.path / "rows").unlink()
+    with pytest.raises(Conflict, match="emptied"):
+        asyncio.run(host.stamps.refuse_damaged([host.source]))
+    (host.path / "new").touch()
+    assert not host.damage()
+    assert host.stamps.report().stamps[host.source].emptied_generation
+
+
+@pytest.mark.parametrize("is_older", [True, False])
+def test_a_running_task_gets_no_marks_but_a_step_back_after_a_power_cut_is_noticed(host, is_older) -> None:
+    host.start()
+    mark = os.getxattr(host.path, stamp_files.ATTRIBUTE)
+    (file := host.path / "base" / "rows").parent.mkdir()
+    file.touch()
+    for each in (host.path, file.parent):
+        os.utime(each, (1, 1))
+    host.pass_minutes(2)
+    assert os.getxattr(host.path, stamp_files.ATTRIBUTE) == mark
+    assert not host.stamps._disk.load()[0].is_marked, "Shoal 0.5 would take the mark for an old one"
+    os.utime(file, (2, 2)) if is_older else file.unlink()
+    assert host.damage() == (Damage.OLDER if is_older else "")
+
+
+def test_rsync_may_remove_the_attribute_under_a_running_task(host) -> None:
+    host.start()
+    os.setxattr(host.path, stamp_files.ATTRIBUTE, b"")
+    host.pass_minutes(1)
+    assert not host.damage()
+
+
+@pytest.mark.parametrize(("may_be_empty", "damage"), [(False, Damage.EMPTIED), (True, EMPTIED_IN_USE)])
+def test_files_that_go_between_tasks_are_missed_every_time_also_with_an_earlier_stamp(
+    host, may_be_empty, damage
+) -> None:
+    for _ in range(3):
         host.run_task()
+        (local,) = host.stamps._disk.load()
+        asyncio.run(host.stamps._disk.save(replace(local, marked_generation=0, may_be_empty=may_be_empty)))
         (host.path / "rows").unlink()
         assert host.damage() == damage
+        assert host.stamps._stamps[host.source].marked_generation == local.marked_generation
 
 
 def test_a_disk_that_is_not_mounted_is_noticed_without_attributes(host, monkeypatch) -> None:

@@ -35,6 +35,7 @@ class NodeArchives:
         self, engine: RuncEngine, parts: NodeParts, places: StagedCopies, end: NodeEnd, receive: Receive
     ) -> None:
         self._engine = engine
+        self._stamps = parts.stamps
         self._places = places
         self._end = end
         self._receive = receive
@@ -44,22 +45,26 @@ class NodeArchives:
 
     async def handle(self, call: ArchiveCall) -> None:
         """Raises ShoalError."""
+        warning = ""
         try:
-            await (self._unpack(call) if isinstance(call, calls.UnpackArchive) else self._pack(call))
+            if isinstance(call, calls.UnpackArchive):
+                warning = await self._unpack(call)
+            else:
+                await self._pack(call)
         except OSError as error:
             raise ShoalError(f"on {socket.gethostname()}: {error}") from None
-        await self._end.send(Done())
+        await self._end.send(Done(warning=warning))
 
-    async def _unpack(self, call: calls.UnpackArchive) -> None:
+    async def _unpack(self, call: calls.UnpackArchive) -> str:
         directory, replaced = self._places.of_move(call.move_id) / copy_name(call.volume), None
         directory.mkdir()
         with contextlib.suppress(NotFound):
             replaced = Path(plain_volume(self._engine, call.volume).mountpoint)
         writing, reading = socket.socketpair()
 
-        def unpack() -> None:
+        def unpack() -> str:
             with reading, reading.makefile("rb") as stream:
-                unpack_volume(stream, directory / DATA, replaced, self._places.staging_area.check_space)
+                return unpack_volume(stream, directory / DATA, replaced, self._places.staging_area.check_space)
 
         unpacking = asyncio.gather(in_own_thread(unpack), return_exceptions=True)
         try:
@@ -69,9 +74,10 @@ class NodeArchives:
                 while data := await self._next_piece():
                     await asyncio.get_running_loop().sock_sendall(writing, data)
         finally:
-            (error,) = await uninterrupted(unpacking)
-        if error is not None:
-            raise error
+            (outcome,) = await uninterrupted(unpacking)
+        if isinstance(outcome, BaseException):
+            raise outcome
+        return outcome
 
     async def _next_piece(self) -> bytes:
         await self._end.send(Done())
@@ -84,6 +90,8 @@ class NodeArchives:
         source = Path(plain_volume(self._engine, call.volume).mountpoint)
         if is_folder(call.volume) and (obstacle := HostFolders(places.staging_area).obstacle(call.volume)):
             raise Conflict(f"{call.volume} can't be exported: {obstacle}")
+        if call.is_checked:
+            await self._stamps.refuse_damaged(names)
         size_bytes, is_live = await self._copies.size_bytes(names), call.consistency == LIVE
         async with contextlib.AsyncExitStack() as stack:
             await stack.enter_async_context(self._meter.reported(self._end, lambda now: calls.Working(progress=now)))

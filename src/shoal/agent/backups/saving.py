@@ -29,7 +29,6 @@ from shoal.model.backups import DUMP, FILES, LIVE, Snapshot
 from shoal.model.base import Done, replace
 from shoal.model.containers.container import TASK_ID_LABEL, RunStatus
 from shoal.model.volumes import calls
-from shoal.model.volumes.stamps import Damage
 from shoal.rpc.relay import NodeEnd
 
 BackupCall = (
@@ -99,21 +98,12 @@ class NodeBackups:
                 await restores.fetch(call)
         return None
 
-    async def _refuse_damaged(self, names: list[str]) -> None:
-        """The leader knows only what this node saw when it last looked."""
-        for name, damage in (await self._parts.stamps.check(names)).items():
-            if damage not in (Damage.NONE, Damage.MISSING):
-                raise Conflict(
-                    f"{name} is not as its last task has left it ({damage}): see shoal status; "
-                    "a copy that you have accepted is backed up once a task has started on it"
-                )
-
     async def _save(self, end: NodeEnd, restic: Restic, call: calls.SaveSnapshots) -> tuple[Snapshot, ...]:
         if not call.is_open:
             await restic.open(creates=True)
         await restic.unlock()
         kind, names = call.wanted[0].kind, [each.volume for each in call.wanted]
-        await self._refuse_damaged(names)
+        await self._parts.stamps.refuse_damaged(set(names).difference(call.unchecked))
         is_live = kind == FILES and call.consistency == LIVE
         async with contextlib.AsyncExitStack() as space, self._places.for_backup() as place:
             directories = [place / str(number) for number in range(len(names))]

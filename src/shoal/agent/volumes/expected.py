@@ -11,6 +11,7 @@ from shoal.core.tasks.waits import damage_wait, new_wait
 from shoal.model.objects import Task
 from shoal.model.specs import ServiceSpec
 from shoal.model.status.waits import Wait, WaitKind
+from shoal.model.volumes.records import damage_word
 
 
 class ExpectedData:
@@ -22,9 +23,9 @@ class ExpectedData:
 
     async def reason_to_wait(self) -> Wait | None:
         hostname = self._parts.description.hostname
-        for source, damage in (await self._parts.stamps.check(self._refused_damage)).items():
-            if damage in self._refused_damage[source]:
-                return damage_wait(source, hostname, damage, is_self_saved=self._is_self_saved)
+        for source, stamp in (await self._parts.stamps.check(self._refused_damage)).items():
+            if damage_word(stamp) in self._refused_damage[source]:
+                return damage_wait(source, hostname, damage_word(stamp), is_self_saved=self._is_self_saved)
         for source in self._must_exist:
             if command := self._command_to_create(source):
                 # the remedy says that creating it starts the task without its data

@@ -95,13 +95,14 @@ async def export(request: web.Request) -> web.StreamResponse:
     work, name, consistency = await _work(request), _name(request), request.query.get("consistency", STOP)
     if consistency not in (STOP, PAUSE, LIVE):
         raise InvalidArgument(f'--consistency "{consistency}": use {STOP}, {PAUSE} or {LIVE}')
-    node_id = archives.node_to_export(work.store.view, name, request.query.get("node", ""), consistency)
+    as_is = flag(request, "as-is")
+    node_id = archives.node_to_export(work.store.view, name, request.query.get("node", ""), consistency, as_is)
     response = web.StreamResponse(headers={"Content-Type": MULTIPLEXED})
     await response.prepare(request)
 
     async def send() -> None:
         try:
-            async with aclosing(archives.export(work, name, node_id, consistency)) as items:
+            async with aclosing(archives.export(work, name, node_id, consistency, as_is)) as items:
                 async for item in items:
                     await response.write(
                         frame("stdout", item)
@@ -142,6 +143,14 @@ async def accept(request: web.Request) -> web.Response:
 
     body = await read_body(request, AcceptRequest)
     await accept_copy(await _work(request), _name(request), body.node, actor_of(request))
+    return empty_response(204)
+
+
+async def set_replaceable(request: web.Request) -> web.Response:
+    """Accept all later changes of a volume; with DELETE, guard it again."""
+    from shoal.manager.volumes import requests
+
+    await requests.set_replaceable(await _work(request), _name(request), request.method == "POST", actor_of(request))
     return empty_response(204)
 
 
@@ -237,6 +246,8 @@ ROUTES = (
     Route("POST", "/shoal/volumes/{name}/move", move, ADMIN, Scope.LEADER),
     Route("POST", "/shoal/volumes/{name}/restore", restore, ADMIN, Scope.LEADER),
     Route("POST", "/shoal/volumes/{name}/accept", accept, ADMIN, Scope.LEADER),
+    Route("POST", "/shoal/volumes/{name}/replaceable", set_replaceable, ADMIN, Scope.LEADER),
+    Route("DELETE", "/shoal/volumes/{name}/replaceable", set_replaceable, ADMIN, Scope.LEADER),
     Route("POST", "/shoal/volumes/{name}/cancel", cancel, ADMIN, Scope.LEADER),
     Route("POST", "/shoal/volumes/{name}/backup", back_up, DEPLOY, Scope.LEADER),
     Route("POST", "/shoal/volumes/{name}/rehearse", rehearse, ADMIN, Scope.LEADER),

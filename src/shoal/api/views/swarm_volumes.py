@@ -56,6 +56,7 @@ def move_view(view: View, move: Move, progress: Progress | None) -> Json:
         "SpareDown": is_down(view.node(move.spare_id)),
         "Error": move.error,
         "Starting": awaited_start(view, move),
+        "Warnings": list(move.warnings),
         "StartError": restart_error(view, move),
         "Progress": progress_view(progress),
     }

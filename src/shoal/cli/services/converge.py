@@ -25,7 +25,7 @@ from shoal.cli.services.progress import (
 )
 from shoal.cli.services.scheduled import awaits_next_run, has_scheduled_runs
 from shoal.client.connection import Client
-from shoal.core.tasks.waits import parse_wait
+from shoal.core.tasks.waits import FOR_DAMAGED_DATA, FOR_MISSING_DATA, parse_wait
 from shoal.errors import ShoalError
 from shoal.language.texts import ellipsis
 from shoal.lib.json_types import Json
@@ -35,6 +35,13 @@ from shoal.model.status.waits import WaitKind
 POLL_SECONDS = 0.2
 # right after the change that ends a wait, the task still shows it
 RECONSIDER_SECONDS = 1.0
+_ANNOUNCED_WAITS = (
+    WaitKind.HEALTH,
+    WaitKind.OTHER_WRITER,
+    WaitKind.CHOICE_OF_COPY,
+    *FOR_DAMAGED_DATA,
+    *FOR_MISSING_DATA,
+)
 WIDE_BAR = 50
 WIDE_TERMINAL = 110
 
@@ -205,10 +212,10 @@ class ServiceWatch:
             text = f"{service_name}.{slot.name}: {slot.error}"
             if slot.state == "running":
                 self._warnings[text] = None
-            elif slot.state == "starting" and text not in self._announced:
+            elif text not in self._announced:
                 # at once and even with --quiet, since the wait may go on for minutes
                 self._announced.add(text)
-                if (wait := parse_wait(slot.error)) is not None and wait.kind == WaitKind.HEALTH:
+                if (wait := parse_wait(slot.error)) is not None and wait.kind in _ANNOUNCED_WAITS:
                     click.echo(f"warning: {text}", err=True)
 
     def _all_tasks(self) -> list[Json]:

@@ -104,18 +104,22 @@ def _leased(client: Client, service_id: str) -> Iterator[None]:
 
 
 def _wait_for_task(client: Client, service_id: str, states: tuple[str, ...], seconds: float) -> Json:
-    began_at = time.monotonic()
+    began_at, told = time.monotonic(), {""}
 
     def look() -> Json:
         tasks = wait_for(
             lambda: client.get("/tasks", {"filters": {"service": [service_id]}}), "the task", OUTAGE_SECONDS
         )
-        task: Json = min(tasks, key=lambda each: each["CreatedAt"])
+        # one that hasn't begun may get a successor, as when its data is accepted
+        task: Json = max(tasks, key=lambda each: each["CreatedAt"])
         status = task["Status"]
         if status["State"] in states:
             return task
         if not task.get("NodeID") and status.get("Err") and time.monotonic() - began_at > PLACEMENT_SECONDS:
             raise ShoalError(f"the task cannot start: {status['Err']}")
+        if task.get("NodeID") and status.get("Err", "") not in told:
+            told.add(status["Err"])
+            click.echo(f"warning: the task {status['Err']}", err=True)
         if task.get("NodeID") and client.get(f"/nodes/{task['NodeID']}")["Status"]["State"] == "down":
             raise ShoalError("the task's node is down, so the command's result is unknown")
         return {}

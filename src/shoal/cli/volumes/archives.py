@@ -17,7 +17,9 @@ import click
 
 from shoal.cli.grammar import command, flag
 from shoal.cli.node_lookup import resolve
+from shoal.cli.services.sending import print_warnings
 from shoal.cli.session import connect, needs_current_version
+from shoal.cli.volumes.compression import compressed
 from shoal.cli.volumes.progress import Display, follow_move, full_name, print_replaced, volume_path
 from shoal.cli.volumes.sources import Source, open_source
 from shoal.client.connection import Client, RemoteError
@@ -52,6 +54,7 @@ def import_volumes(words: tuple[str, ...], node: str | None) -> None:
     move = follow_move(client, begun["ID"])
     click.echo(f"Imported {', '.join(move['Volumes'])} on {move['Target']}.")
     print_replaced(move)
+    print_warnings(move)
     if begun["Unused"]:
         click.echo(f"No service mounts {', '.join(begun['Unused'])} yet.")
 
@@ -120,19 +123,20 @@ def _pieces(source: Source) -> Iterator[tuple[bytes, bool]]:
 
 
 @command("export", "[OPTIONS] VOLUME", "Write the files of a volume or folder as a tar archive")
+@flag("--as-is", text="Export a damaged or outdated copy too")
 @flag(
     "--consistency", "string", "How running writers are kept still for a moment (stop, pause, live)", default='"stop"'
 )
 @flag("--node", "string", "Node whose copy is meant (default: the one with the current data)")
-@flag("--output", "string", "Write to a file instead of standard output", short="-o")
+@flag("--output", "string", "Write to a file, compressed if it ends in .gz, .zst, .xz or .bz2", short="-o")
 @click.argument("name", metavar="VOLUME")
-def export(name: str, consistency: str | None, node: str | None, output: str | None) -> None:
+def export(name: str, as_is: bool | None, consistency: str | None, node: str | None, output: str | None) -> None:
     """Export a volume. A file only appears once it is complete."""
     output = "" if output == "-" else output
     if not output and sys.stdout.isatty():
         raise InvalidArgument("an archive is not for a terminal: redirect it, or use --output FILE")
     client, standard_output = connect(), sys.stdout.buffer
-    query = {"consistency": consistency, "node": resolve(client, node or "")}
+    query = {"as-is": as_is, "consistency": consistency, "node": resolve(client, node or "")}
     with (
         needs_current_version(),
         client.stream("POST", volume_path(name, "export"), query) as response,
@@ -140,7 +144,7 @@ def export(name: str, consistency: str | None, node: str | None, output: str | N
     ):
         try:
             if output:
-                write_stream(Path(output), _archive_in(response, name))
+                write_stream(Path(output), compressed(_archive_in(response, name), output))
             else:
                 standard_output.writelines(_archive_in(response, name))
                 standard_output.flush()

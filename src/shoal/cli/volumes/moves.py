@@ -10,9 +10,9 @@ import click
 
 from shoal.cli.grammar import command, flag
 from shoal.cli.node_lookup import resolve
-from shoal.cli.session import connect
+from shoal.cli.session import connect, needs_current_version
 from shoal.cli.volumes.progress import Display, answers, check_move, follow_move, is_over, volume_path
-from shoal.errors import ShoalError
+from shoal.errors import InvalidArgument, ShoalError
 
 
 @command("move", "[OPTIONS] VOLUME NODE", "Move a volume and its tasks to another node")
@@ -53,12 +53,19 @@ def cancel(name: str) -> None:
 
 
 @command("accept", "[OPTIONS] VOLUME", "Make a copy of a volume or folder the current one, as it is")
+@flag("--always", text="Also accept all later changes, as for a cache or a spool; =false takes that back")
 @flag("--node", "string", "Node whose copy is meant, if there are several")
 @click.argument("name", metavar="VOLUME")
-def accept(name: str, node: str | None) -> None:
+def accept(name: str, always: bool | None, node: str | None) -> None:
     """Make a damaged copy the current one."""
     client = connect()
-    client.post(volume_path(name, "accept"), {"Node": resolve(client, node or "")})
+    if always is None:
+        client.post(volume_path(name, "accept"), {"Node": resolve(client, node or "")})
+    elif node:
+        raise InvalidArgument("--always is about the copies on all nodes: leave out --node")
+    else:
+        with needs_current_version():
+            (client.post if always else client.delete)(volume_path(name, "replaceable"))
     click.echo(name)
 
 

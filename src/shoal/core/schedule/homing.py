@@ -8,6 +8,7 @@ from __future__ import annotations
 from copy import copy
 
 from shoal.core.cluster.shutdown import has_said_goodbye
+from shoal.core.data.copies.care import Care
 from shoal.core.data.members.homes import nodes_of_other_members
 from shoal.core.data.rebuilds import Rebuild, plan_rebuild, rebuilding
 from shoal.core.data.volumes.companions import Companions
@@ -104,8 +105,6 @@ class Homing:
                 self._hold(task, reason)
             elif task.node_id and (missing := self._missing.of_task(task)):
                 self._hold(task, missing_wait(self._view, missing[0]))
-            elif task.node_id and (damage := self._missing.damage_on(task, task.node_id)):
-                self._hold(task, damage)
             elif service is None or task.node_id:
                 self.others.append(task)
             elif (
@@ -115,7 +114,7 @@ class Homing:
             ):
                 continue
             elif has_members(service):
-                self._place(task, self._infos, ASSIGNED_MESSAGE)
+                self._place(task, service, self._infos, ASSIGNED_MESSAGE)
             elif (
                 self._writers_for(task)
                 or self._companions.group_of(service)
@@ -139,15 +138,15 @@ class Homing:
 
     def with_bindings(self, patches: list[PatchTask]) -> list[Action]:
         """Return the round's final patches, together with what the same entry says about their data."""
-        later = {task.id: task for task in (*self.others, *self.crowded)}
-        for patch in patches:
-            if patch.node_id and patch.id in later:
-                self._bind(later[patch.id], patch.node_id)
-        if not self._bound:
-            return [*self._rebuilds, *patches]
+        by_load = {task.id: task for task in (*self.others, *self.crowded) if self._mounts_data(task)}
+        final = [self._assigned(by_load[each.id], each) if each.id in by_load else each for each in patches]
         for service_id in self._service_ids:
             update_waits(self._view, self._homes.catalog, service_id)
-        return [*self._homes.catalog.plan(sorted(self._bound)), *self._rebuilds, *patches]
+        return [*self._homes.catalog.plan(sorted(self._bound)), *self._rebuilds, *filter(None, final)]
+
+    def _mounts_data(self, task: Task) -> bool:
+        container = self._view.revision_of(task).spec.task_template.container_spec
+        return container is not None and bool(container.mounts)
 
     def _update_bindings(self, tasks: list[Task]) -> None:
         """The loop that stores changed labels may not have run yet."""
@@ -160,10 +159,24 @@ class Homing:
         for service_id in sorted(self._service_ids):
             update_bindings(self._view, self._homes.catalog, service_id)
 
-    def _bind(self, task: Task, node_id: str) -> None:
+    def _assigned(self, task: Task, patch: PatchTask) -> PatchTask | None:
+        """Bind a task's slot to the node that it gets, and tell the node what to check; or hold it for damage there."""
+        if not (node_id := patch.node_id):
+            return patch
+        is_rebuilt = patch.status is not None and patch.status.message == REBUILD_MESSAGE
+        if not is_rebuilt:
+            if damage := self._missing.damage_on(task, node_id):
+                return keep_pending(task, damage, self._now_ns)
+            expected, refused = self._missing.expected_on(task, node_id), self._missing.refused_on(task, node_id)
+            patch = replace(
+                patch, data_notice=self._loss_notice(task, node_id), expected_data=expected, refused_damage=refused
+            )
         for source in sources_of(self._view.revision_of(task).spec, task.service_id, task.slot):
-            if bind_task(self._view, self._homes.catalog, task, source.name, node_id):
+            if bind_task(self._view, self._homes.catalog, task, source.name, node_id) or is_rebuilt:
                 self._bound.add(source.name)
+            if is_rebuilt:
+                self._homes.catalog.accept(source.name, node_id)
+        return patch
 
     def _find_first_home(self, task: Task, service: Service, sources: tuple[DataSource, ...]) -> None:
         if (home := self._home_of(task, service, sources)) is not None:
@@ -175,7 +188,9 @@ class Homing:
         if node_id := self._place_with_stack(task, service, common if common and len(specs) > 1 else self._infos):
             self._homes.placed_readers |= dict.fromkeys(read_volumes(service.spec, service.id, task.slot), node_id)
 
-    def _place_with_stack(self, task: Task, service: Service, infos: dict[str, NodeInfo]) -> str:
+    def _place_with_stack(
+        self, task: Task, service: Service, infos: dict[str, NodeInfo], left: Home | None = None
+    ) -> str:
         """Place a task that has no home: with the users of its volumes, or else near the other data of its stack."""
         request = request_for(task, self._view.revision_of(task), service)
         if (node := self._companions.required_node(task, service)) is not None:
@@ -186,8 +201,8 @@ class Homing:
                 return ""
         for node_id in self._companions.preferred_nodes(service):
             if node_id in infos and node_id not in avoided_nodes(task) and not first_failure(request, infos[node_id]):
-                return self._place(task, {node_id: infos[node_id]}, ASSIGNED_MESSAGE)
-        return self._place(task, infos, ASSIGNED_MESSAGE)
+                return self._place(task, service, {node_id: infos[node_id]}, ASSIGNED_MESSAGE, left)
+        return self._place(task, service, infos, ASSIGNED_MESSAGE, left)
 
     def _home_of(self, task: Task, service: Service, sources: tuple[DataSource, ...]) -> Home | None:
         home = self._homes.of_task(task, service, sources) if sources else None
@@ -242,12 +257,8 @@ class Homing:
             return
         infos = {node_id: self._infos[node_id] for node_id in rebuild.node_ids}
         # one in each round, so that the next sees it
-        if not self._rebuilds and (node_id := self._place(task, infos, REBUILD_MESSAGE)):
-            self.patches[-1] = replace(self.patches[-1], data_notice="", expected_data=(), refused_damage={})
+        if not self._rebuilds and (node_id := self._place(task, service, infos, REBUILD_MESSAGE)):
             self._rebuilds = rebuilding(self._view, task, service, infos[node_id].node)
-            for source in sources_of(self._view.revision_of(task).spec, service.id, task.slot):
-                self._homes.catalog.accept(source.name, node_id)
-                self._bound.add(source.name)
 
     def _home_infos(self, task: Task, service: Service, home: Home) -> dict[str, NodeInfo]:
         """Return the nodes of a home. A task that was only interrupted may return to one that takes no new tasks."""
@@ -275,16 +286,11 @@ class Homing:
             # its folders would be created anew, and those of its other services on yet other nodes
             self._hold(task, _wait_for_home(service, home, home.node_ids[0], "is not in the swarm"))
         elif not infos or (not is_bound and self._homes.has_lost_directory(task, home)):
-            self._leave(task, service, home)
+            self._place_with_stack(task, service, self._infos, home)
         elif (stopping := self._writer_stopping(task, service, infos)) is not None:
             self._hold(task, new_wait(WaitKind.STOPPING_WRITER, home.source, task=stopping.id))
-        elif len(usable) == 1 and (damage := self._missing.damage_on(task, min(usable))):
-            self._hold(task, damage)
         elif usable:
-            self._place(task, usable, HOME_MESSAGE)
-            if (left := home.left) is not None:
-                notice = data_texts.data_notice(left.source, self._view.node(left.node_ids[0]), left.node_ids[0])
-                self.patches[-1] = replace(self.patches[-1], data_notice=notice)
+            self._place(task, service, usable, HOME_MESSAGE, home.left)
         elif any(self._will_have_capacity(task, service, info.node) for info in infos.values()):
             self._hold(task, explain(request, infos))
             self.crowded.append(task)
@@ -301,20 +307,13 @@ class Homing:
         elif is_bound and (home.is_own or self._companions.group_of(service) or not takes_tasks(node)):
             self._hold(task, _wait_for_home(service, home, name, _obstacle(node, lack)), node)
         elif not self._waits_for_return(task, node, has_data=True):
-            self._leave(task, service, home)
+            self._place_with_stack(task, service, self._infos, home)
 
-    def _leave(self, task: Task, service: Service, home: Home) -> None:
-        node_id = home.node_ids[0]
-        notice = data_texts.data_notice(home.source, self._view.node(node_id), node_id)
-        chosen = self._place_with_stack(task, service, self._infos)
-        is_restored = self._view.node(node_id) is None and BACKUP_EXTERNAL.of(service.spec.labels)
-        if chosen and chosen not in home.node_ids and not is_restored:
-            self.patches[-1] = replace(self.patches[-1], data_notice=notice)
-
-    def _place(self, task: Task, infos: dict[str, NodeInfo], message: str) -> str:
-        """Give a task the best of these nodes and return it, or say why there is none."""
-        revision, service = self._view.revision_of(task), self._view.service(task.service_id)
-        if service is not None and has_members(service) and message != HOME_MESSAGE:
+    def _place(
+        self, task: Task, service: Service, infos: dict[str, NodeInfo], message: str, left: Home | None = None
+    ) -> str:
+        """Give a task the best of these nodes and return it, or say why there is none. `left`: where its data is."""
+        if has_members(service) and message != HOME_MESSAGE:
             taken = nodes_of_other_members(self._view, service, task.slot)
             infos = {
                 id_: info
@@ -324,39 +323,36 @@ class Homing:
             if not any(takes_tasks(info.node) for info in infos.values()):
                 self._hold(task, new_wait(WaitKind.FREE_NODE, service.spec.name))
                 return ""
-        found = place(request_for(task, revision, service), 1, infos, avoided_nodes(task))
-        self._placed_members.update((task.service_id, node_id) for node_id in found.node_ids)
-        patch = placement_patch(task, found, 0, message, self._now_ns)
-        if patch is not None and patch.node_id:
-            expected = self._missing.expected_on(task, patch.node_id)
-            patch = replace(
-                patch,
-                data_notice=self._loss_notice(task, service, patch.node_id),
-                expected_data=expected,
-                refused_damage=self._missing.refused_on(task, patch.node_id),
-            )
-        if patch is not None:
-            self.patches.append(patch)
+        found = place(request_for(task, self._view.revision_of(task), service), 1, infos, avoided_nodes(task))
         if not found.node_ids:
+            self._hold(task, found.explanation)
             self.crowded.append(task)
-        elif service is not None:
-            self._companions.note_placed(service, found.node_ids[0])
-            self._bind(task, found.node_ids[0])
-        return found.node_ids[0] if found.node_ids else ""
-
-    def _loss_notice(self, task: Task, service: Service | None, node_id: str) -> str:
-        sources = sources_of(self._view.revision_of(task).spec, task.service_id, task.slot)
-        if service is None or not sources or BACKUP_EXTERNAL.of(service.spec.labels):
             return ""
-        missing, lost = (
-            self._missing.of_task(task),
-            self._homes.lost(service, task.slot, (each.name for each in sources)),
+        patch = placement_patch(task, found, 0, message, self._now_ns)
+        if patch is None or (patch := self._assigned(task, patch)) is None:
+            return ""
+        node_id = patch.node_id or ""
+        if left is not None and node_id not in left.node_ids:
+            notice = data_texts.data_notice(left.source, self._view.node(left.node_ids[0]), left.node_ids[0])
+            patch = replace(patch, data_notice=notice)
+        self.patches.append(patch)
+        self._placed_members.add((task.service_id, node_id))
+        self._companions.note_placed(service, node_id)
+        return node_id
+
+    def _loss_notice(self, task: Task, node_id: str) -> str:
+        service, sources = (
+            self._view.service(task.service_id),
+            sources_of(self._view.revision_of(task).spec, task.service_id, task.slot),
         )
-        if lost and not missing:
-            if (node := self._view.node(lost[0].node_id)) is None:
-                return data_texts.data_notice(lost[0].source, None, lost[0].node_id)
-            return data_texts.loss_notice(lost[0].source, node, lost[0].node_id)
-        return unrestored_notice(self._view, task, missing, node_id)
+        names = [each.name for each in sources if self._homes.catalog.care(each.name) != Care.REPLACEABLE]
+        if service is None or not names or BACKUP_EXTERNAL.of(service.spec.labels):
+            return ""
+        missing, lost = self._missing.of_task(task), self._homes.lost(service, task.slot, names)
+        if missing or not lost:
+            return unrestored_notice(self._view, task, missing, node_id)
+        node = self._view.node(lost[0].node_id)
+        return (data_texts.loss_notice if node else data_texts.data_notice)(lost[0].source, node, lost[0].node_id)
 
     def _hold(self, task: Task, reason: Wait | str, awaited: Node | None = None) -> None:
         if (patch := keep_pending(task, reason, self._now_ns, awaited.id if awaited else "")) is not None:

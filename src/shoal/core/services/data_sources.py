@@ -10,9 +10,11 @@ from functools import lru_cache
 from shoal.core.containers.volume import ANONYMOUS, LOCAL_DRIVER
 from shoal.core.services.defaults import is_job, is_replicated, replicas_of, restart_policy, wanted_replicas
 from shoal.core.services.placeholders import Context, expand_name
-from shoal.core.settings.service import FAILOVER, HOME, ONE_OFF
+from shoal.core.settings.service import BACKUP_SETTINGS, FAILOVER, HOME, ONE_OFF
+from shoal.core.settings.setting import Setting
 from shoal.errors import InvalidArgument
-from shoal.language.host_paths import is_data_folder, is_host_interface, is_within
+from shoal.language.host_paths import is_data_folder, is_host_interface, is_within, mount_point
+from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.model.base import Struct
 from shoal.model.containers.spec import Driver, Mount
 from shoal.model.containers.volume import Volume
@@ -140,6 +142,18 @@ def may_hold_data(mount: Mount) -> bool:
     """Whether a mount is a writable named volume or host path."""
     is_stored = mount.type == "volume" or (mount.type in ("", "bind") and not is_host_interface(mount.source))
     return bool(mount.source) and is_stored and not mount.read_only and _driver(mount).options.get("type") != "tmpfs"
+
+
+def is_listed_in(setting: Setting[tuple[str, ...]], spec: ServiceSpec, mount: Mount) -> bool:
+    """Whether a service has a mount in a label: by its mount point, its source, or its name in the file."""
+    words = set(map(posixpath.normpath, setting.of(spec.labels)))
+    in_file = mount.source.removeprefix(f"{spec.labels.get(NAMESPACE_LABEL)}_")
+    names = ("all", mount_point(mount.target), mount.source, in_file)
+    return not words.isdisjoint(posixpath.normpath(each) for each in names if each)
+
+
+def has_own_backup(spec: ServiceSpec) -> bool:
+    return any(each.is_set(spec.labels) for each in BACKUP_SETTINGS if each.label in spec.labels)
 
 
 def exclusive_mounts(spec: ServiceSpec, service_id: str, slot: int) -> dict[str, Mount]:

@@ -76,6 +76,9 @@ FAILOVER = Setting(SERVICE, "shoal.stateful.failover", duration_ns("5s"), "never
     replaces_tasks=True)
 SHARED_DATA = Setting(SERVICE, "shoal.shared-data", switch, "false", "--shared-data",
     "Let a similar service write to the same volumes", level=2)
+REPLACEABLE = Setting(SERVICE, "shoal.replaceable", values.mounts, "none", "",
+    "Mounts that may be emptied or replaced at any time (all, or /cache,/spool)", unset=(), level=7,
+    replaces_tasks=True)
 HOME = Setting(SERVICE, "shoal.home", str, "none", "--home string",
     "Id or host name of the node that has the service's data", unset="", level=2)
 

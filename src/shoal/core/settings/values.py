@@ -87,6 +87,16 @@ def words(text: str) -> tuple[str, ...]:
     return tuple(filter(None, map(str.strip, text.split(","))))
 
 
+def mounts(text: str) -> tuple[str, ...]:
+    for word in words(text):
+        if not re.fullmatch(r"/.*|[\w.-]*", word):
+            raise ValueError(
+                f'"{word}" is neither the name of a volume nor an absolute path: '
+                "list names or mount points with commas between them, or write all"
+            )
+    return words(text)
+
+
 def command(text: str) -> str:
     if not text.strip() or "\0" in text:
         raise ValueError("it is no command: give one, or remove it")

@@ -12,7 +12,7 @@ from shoal.core.tasks.data_texts import removal_advice, source_text, way_out
 from shoal.model.objects import Task
 from shoal.model.states import TaskState
 from shoal.model.status.waits import Wait, WaitKind
-from shoal.model.volumes.stamps import Damage
+from shoal.model.volumes.stamps import EMPTIED_IN_USE, Damage
 
 
 class _Meaning(NamedTuple):
@@ -26,6 +26,7 @@ class _Meaning(NamedTuple):
 _WAY_OUT = way_out("{service}")
 _MISSING = "waits for its {data}, which is missing on {place}"
 _DAMAGED = "waits because its {data} on node {node} {damage}"
+_FOR_GOOD = "; if that is normal, as for a cache or a spool: shoal volume accept --always {quoted}"
 _RESTORE = "to get it back: shoal volume restore {options}{quoted}; to start without that data: {command}"
 _MEANINGS: dict[str, _Meaning] = {
     WaitKind.DATA_NODE: _Meaning(
@@ -47,13 +48,13 @@ _MEANINGS: dict[str, _Meaning] = {
     WaitKind.DAMAGED_DATA: _Meaning(
         _DAMAGED,
         "to keep all data, {repair}; to go on from the last backup: shoal volume restore {quoted}; "
-        "to go on with what is there now: shoal volume accept {quoted}",
+        "to go on with what is there now: shoal volume accept {quoted}" + _FOR_GOOD,
         needs_person=True,
     ),
     WaitKind.DAMAGED_SELF_SAVED_DATA: _Meaning(
         _DAMAGED,
         "to keep all data, {repair}; to have the service fetch its latest data from its other members or its own "
-        "backups, on {node}: {removal}; to let it start on what is there now: shoal volume accept {quoted}",
+        "backups, on {node}: {removal}; to let it start on what is there now: shoal volume accept {quoted}" + _FOR_GOOD,
         needs_person=True,
     ),
     WaitKind.VOLUME_REPORT: _Meaning("waits for node {node} to say whether it has a newer volume {subject}"),
@@ -107,9 +108,10 @@ _MEANINGS: dict[str, _Meaning] = {
     ),
 }
 # what has happened, and how it is undone
-_DAMAGES = {
+_DAMAGES: dict[str, tuple[str, str]] = {
     Damage.UNMOUNTED: ("is on a disk that is not mounted", "mount that disk"),
     Damage.EMPTIED: ("has been emptied", "put its files back"),
+    EMPTIED_IN_USE: ("has been emptied while a task was using it", "put its files back, and accept them if this stays"),
     Damage.REPLACED: ("has been replaced by another directory", "put back or mount the original directory"),
     Damage.OLDER: ("has gone back in time", "bring back the disk or directory that a snapshot or copy has replaced"),
     Damage.DETACHED: (
@@ -126,7 +128,7 @@ def new_wait(kind: WaitKind, subject: str, **details: str) -> Wait:
     return Wait(kind=kind.value, subject=subject, details=details)
 
 
-def damage_wait(source: str, node: str, damage: Damage, *, is_self_saved: bool = False) -> Wait:
+def damage_wait(source: str, node: str, damage: str, *, is_self_saved: bool = False) -> Wait:
     """`is_self_saved`: its service has `shoal.backup.external`, so Shoal has no backup to restore."""
     text, repair = _DAMAGES[damage]
     if is_self_saved:

@@ -9,6 +9,7 @@ import contextlib
 import hashlib
 import os
 from collections.abc import Iterator, Sequence
+from itertools import islice
 from pathlib import Path
 
 import msgspec
@@ -20,9 +21,10 @@ from shoal.lib.disk.set_aside import read_records
 from shoal.lib.files import make_private_directory, sync_directory, write_atomically
 from shoal.lib.threads import in_own_thread
 from shoal.model.base import replace
-from shoal.model.volumes.stamps import Directory, LocalStamp
+from shoal.model.volumes.stamps import Directory, LocalStamp, Write
 
 ATTRIBUTE = "trusted.shoal.stamp"
+SAMPLE_SIZE = 500
 _NO_DATA_SUFFIXES = (".pid", ".lock", "lost+found")
 _DIRECTORY_FLAGS = os.O_RDONLY | os.O_DIRECTORY
 
@@ -38,8 +40,8 @@ class StampFiles:
     def load(self) -> list[LocalStamp]:
         return list(read_records(self._root.glob("*.json"), LocalStamp).values())
 
-    async def inspect(self, source: str, mounted_at: Sequence[tuple[int, str]]) -> Directory:
-        return await in_own_thread(self._inspect, source, mounted_at)
+    async def inspect(self, source: str, mounted_at: Sequence[tuple[int, str]], sampled: bytes) -> Directory:
+        return await in_own_thread(self._inspect, source, mounted_at, sampled)
 
     async def mark(self, source: str, generation: int) -> bool:
         return await in_own_thread(self._mark, source, generation)
@@ -50,7 +52,7 @@ class StampFiles:
     async def forget(self, source: str) -> None:
         await in_own_thread(self._file(source).unlink)
 
-    def _inspect(self, source: str, mounted_at: Sequence[tuple[int, str]]) -> Directory:
+    def _inspect(self, source: str, mounted_at: Sequence[tuple[int, str]], sampled: bytes) -> Directory:
         path, volumes_root = self._path(source), self._volumes.copies_root.parent
         # the disk of a volume that was removed is still mounted
         real = Path(os.path.realpath(path or volumes_root))
@@ -70,6 +72,7 @@ class StampFiles:
             has_entries=has_entries,
             modified_at_ns=status.st_mtime_ns,
             root_inode=volumes_root.stat().st_ino if path.is_relative_to(volumes_root) else 0,
+            last_write=_last_write(path, sampled),
             open_inode=next(others, 0),
         )
 
@@ -124,6 +127,33 @@ def _read_entries(path: Path) -> tuple[bool, bool]:
             if is_stored and not entry.name.endswith(_NO_DATA_SUFFIXES):
                 return True, True
     return has_entries, False
+
+
+def _last_write(root: Path, sampled: bytes) -> Write:
+    """If `sampled` was removed or renamed, a directory above it is newer. So the time only falls if the data does."""
+    known, times = Path(os.fsdecode(sampled)), [(0, "")]
+    for name in (*map(str, (known, *known.parents)), *islice(_top_down(root), SAMPLE_SIZE)):
+        with contextlib.suppress(OSError):
+            status = os.lstat(f"{root}/{name}")
+            # a program may have set a time in the future
+            times.append((min(status.st_mtime_ns, status.st_ctime_ns), name))
+    at_ns, name = max(times)
+    return Write(at_ns=at_ns, path=os.fsencode(name))
+
+
+def _top_down(root: Path) -> Iterator[str]:
+    """Yield the relative paths in a directory's own filesystem, level by level, and leave their access times alone."""
+    folders, device = ["."], root.stat().st_dev
+    for folder in folders:
+        with contextlib.suppress(OSError), contextlib.ExitStack() as stack:
+            descriptor = os.open(f"{root}/{folder}", _DIRECTORY_FLAGS | os.O_NOFOLLOW | os.O_NOATIME)
+            stack.callback(os.close, descriptor)
+            for entry in stack.enter_context(os.scandir(descriptor)):
+                if entry.is_dir(follow_symlinks=False):
+                    if entry.stat(follow_symlinks=False).st_dev != device:
+                        continue
+                    folders.append(f"{folder}/{entry.name}")
+                yield f"{folder}/{entry.name}"
 
 
 def _marked_mounts(mounted_at: Sequence[tuple[int, str]]) -> Iterator[os.stat_result]:

@@ -60,7 +60,7 @@ from shoal.model.objects import Network, Node, Record, Revision, Service, Task
 from shoal.model.specs import Resources
 from shoal.model.states import Availability, TaskState
 from shoal.model.volumes.moves import MOVES
-from shoal.model.volumes.records import DATA_RECORDS, NODE_STAMPS
+from shoal.model.volumes.records import DATA_RECORDS, NODE_STAMPS, REPLACEABLE_DATA
 from shoal.store.apply import Change
 from shoal.store.store import Store
 from shoal.store.view import View
@@ -430,7 +430,12 @@ def scheduler(store: Store, clock: Clock) -> Reconciler:
             is_step = change.old.desired_state == new.desired_state and new.status.state < TaskState.RUNNING
             return () if is_step and not awaits_health(new) else (ALL,)
         if isinstance(record := new or change.old, Record):
-            return (ALL,) if record.topic in (MOVES.topic, MEMBERS.topic, PRIMARIES.topic, DATA_RECORDS.topic) else ()
+            return (
+                (ALL,)
+                if record.topic
+                in (MOVES.topic, MEMBERS.topic, PRIMARIES.topic, DATA_RECORDS.topic, REPLACEABLE_DATA.topic)
+                else ()
+            )
         return (ALL,) if change.kind != "node" or _node_matters(change) else ()
 
     def plan(view: View, keys: Iterable[str], now_ns: int) -> dict[str, ReconcileResult]:

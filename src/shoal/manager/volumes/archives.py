@@ -7,6 +7,8 @@ from collections.abc import AsyncGenerator
 from shoal.core.data.backups.imports import new_import, present_node
 from shoal.core.data.backups.readiness import longest_stop_ns, stopping_writers
 from shoal.core.data.backups.restores import known_spelling
+from shoal.core.data.copies.catalog import Catalog
+from shoal.core.data.copies.damage import damage_obstacle, unchecked
 from shoal.core.data.volumes.moves.groups import tasks_using
 from shoal.core.data.volumes.moves.requests import beginning, refuse_rival
 from shoal.core.members.quorum import reason_to_keep_any
@@ -20,6 +22,7 @@ from shoal.model.backups import LIVE
 from shoal.model.base import Done
 from shoal.model.volumes import calls
 from shoal.model.volumes.moves import Move, Progress
+from shoal.model.volumes.records import CopyState
 from shoal.model.volumes.requests import ImportRequest
 from shoal.rpc.relay import expect
 from shoal.store.store import Planned
@@ -45,10 +48,11 @@ async def begin_import(work: DataWork, request: ImportRequest) -> Move:
         raise
 
 
-async def relay_upload(work: DataWork, move: Move) -> None:
-    """Have the node unpack what the client sends. That can't be repeated, so no failure is a passing one."""
+async def relay_upload(work: DataWork, move: Move) -> tuple[str, ...]:
+    """Have the node unpack what the client sends; return warnings. That can't be repeated, so any failure is final."""
     if (upload := work.uploads.get(move.id)) is None:
         raise Conflict(f"the swarm has a new leader, so {INTERRUPTED}")
+    warnings = []
     try:
         for volume in move.volumes:
             async with stream_to(work, move.target_id) as end:
@@ -58,28 +62,40 @@ async def relay_upload(work: DataWork, move: Move) -> None:
                         await end.send(calls.CopyPiece(data=data[start : start + FRAME_BYTES]))
                         expect(await end.receive(), Done)
                 await end.send(calls.CopyPiece(data=b""))
-                expect(await end.receive(), Done)
+                if warning := expect(await end.receive(), Done).warning:
+                    warnings.append(f"{volume}: {warning}")
     except Unavailable as error:
         raise Conflict(f"{error.message}, so {INTERRUPTED}") from None
+    return tuple(warnings)
 
 
-def node_to_export(view: View, volume: str, node_reference: str, consistency: str) -> str:
+def node_to_export(view: View, volume: str, node_reference: str, consistency: str, as_is: bool = False) -> str:
     node = find_node(view, node_reference) if node_reference else present_node(view, (volume,), None)
     if node is None:
         raise NotFound(f"no node has the data of {volume}: see shoal volume ls --swarm, or name one with --node")
     refuse_rival(view, (volume,), ())
+    doubt = damage_obstacle(view, (volume,), node.id)
+    if not node_reference and Catalog(view).copy_on(volume, node.id).state == CopyState.OUTDATED:
+        doubt = doubt or "only an outdated copy is left"
+    if doubt and not as_is:
+        raise Conflict(f"cannot export {volume}: {doubt}; to export it all the same, add --as-is")
     if consistency != LIVE and (reason := reason_to_keep_any(view, tasks_using(view, (volume,), node.id))):
         raise Conflict(f"cannot export {volume} now: {reason}")
     return node.id
 
 
-async def export(work: DataWork, volume: str, node_id: str, consistency: str) -> AsyncGenerator[bytes | Progress, None]:
+async def export(
+    work: DataWork, volume: str, node_id: str, consistency: str, as_is: bool = False
+) -> AsyncGenerator[bytes | Progress, None]:
     def stop(view: View) -> Planned[None]:
         return Planned(stopping_writers(view, (volume,), node_id, work.ids.new, work.store.clock.now_ns()), None)
 
     stop_seconds = longest_stop_ns(work.store.view, (volume,), node_id) / SECOND_NS
+    is_checked = not as_is and not unchecked(work.store.view, (volume,), node_id)
     async with stream_to(work, node_id) as end:
-        await end.send(calls.PackArchive(volume=volume, consistency=consistency, stop_seconds=stop_seconds))
+        await end.send(
+            calls.PackArchive(volume=volume, consistency=consistency, stop_seconds=stop_seconds, is_checked=is_checked)
+        )
         while not isinstance(frame := await end.receive(), Done):
             if isinstance(frame, calls.StopWanted):
                 await work.store.update_with_retries(stop)

@@ -12,7 +12,7 @@ from shoal.core.data.backups.loading import after_load
 from shoal.core.data.backups.subjects import find_repository
 from shoal.core.data.volumes.moves import steps
 from shoal.core.data.volumes.moves.groups import has_volume, tasks_using
-from shoal.core.data.volumes.moves.obstacles import late_obstacle, reason_to_wait
+from shoal.core.data.volumes.moves.obstacles import late_obstacle, reason_to_wait, unfinished_work
 from shoal.core.members.quorum import reason_to_keep_any
 from shoal.core.orchestrate.restart import STUCK_STOP_NS
 from shoal.core.services.data_sources import is_folder
@@ -56,7 +56,7 @@ class MoveDriver:
         self._store = work.store
         self._id = move.id
         self._has_ended = move.has_ended
-        self._has_upload = False
+        self._upload_warnings: tuple[str, ...] | None = None
 
     async def run(self) -> None:
         """Return when this driver's part is done. Raises NotLeader, and Unavailable if a failure can't be stored."""
@@ -121,32 +121,34 @@ class MoveDriver:
 
     async def _copy(self, move: Move) -> None:
         def reason(view: View) -> str:
-            return reason_to_wait(view, move.volumes, move.source_id)
+            # A restore doesn't wait for an update: one that hangs may be the very reason for it.
+            return (unfinished_work if move.is_restore else reason_to_wait)(view, move.volumes, move.source_id)
 
         if not move.is_import:
             await (self._fetch(move) if move.is_restore else self._make_passes(move))
-        elif not self._has_upload:
+        elif self._upload_warnings is None:
             self._report("unpacking")
-            await relay_upload(self._work, move)
-            self._has_upload = True
+            self._upload_warnings = await relay_upload(self._work, move)
         untouched = await self._load_dump(move) if move.dump_id else ()
-        # A restore doesn't wait: an update that hangs may be the very reason for it.
-        if not move.is_restore and reason(self._store.view):
+        if reason(self._store.view):
             await self._until(reason, MAX_WAIT_SECONDS)
-            await self._make_passes(move)
+            if not move.is_restore:
+                await self._make_passes(move)
 
         def plan(view: View) -> Sequence[Action]:
             now_ns = self._store.clock.now_ns()
             if obstacle := late_obstacle(view, move, now_ns):
                 raise Conflict(obstacle)
+            if begun := unfinished_work(view, move.volumes, move.source_id):
+                raise OutOfSequence(begun)
             if not move.is_restore and (
                 kept := reason_to_keep_any(view, tasks_using(view, move.volumes, move.source_id))
             ):
                 # a member has failed during the last passes, so this phase starts over
                 raise OutOfSequence(kept)
-            return steps.stopping(
-                view, after_load(view, move, untouched) if untouched else move, self._work.ids.new, now_ns
-            )
+            copied = after_load(view, move, untouched) if untouched else move
+            copied = replace(copied, warnings=self._upload_warnings or ())
+            return steps.stopping(view, copied, self._work.ids.new, now_ns)
 
         await self._write(move, plan)
 

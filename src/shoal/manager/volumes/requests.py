@@ -11,7 +11,7 @@ from shoal.core.data.backups.loading import loader_of, saved_and_restored_names
 from shoal.core.data.backups.origins import in_order_of_saving, saving_id
 from shoal.core.data.backups.subjects import find_repository, repository_for
 from shoal.core.data.backups.volume_listing import ListedVolume, list_data, list_volumes
-from shoal.core.data.volumes.damage import plan_acceptance
+from shoal.core.data.volumes.damage import plan_acceptance, plan_replaceable
 from shoal.core.data.volumes.moves import requests, steps
 from shoal.core.data.volumes.moves.drain import failed_drains
 from shoal.core.data.volumes.moves.groups import holders
@@ -109,6 +109,14 @@ async def accept_copy(work: DataWork, volume: str, node_reference: str, actor: s
         node = find_node(view, node_reference) if node_reference else None
         requests.refuse_rival(view, (volume,), ())
         return Planned(plan_acceptance(view, volume, node, work.ids.new, work.store.clock.now_ns()), None)
+
+    await work.store.update_with_retries(plan, actor)
+
+
+async def set_replaceable(work: DataWork, volume: str, is_replaceable: bool, actor: str) -> None:
+    def plan(view: View) -> Planned[None]:
+        requests.refuse_rival(view, (volume,), ())
+        return Planned(plan_replaceable(view, volume, is_replaceable, work.ids.new, work.store.clock.now_ns()), None)
 
     await work.store.update_with_retries(plan, actor)
 

@@ -205,6 +205,8 @@ class PackArchive(Struct, Call[Done], tag="pack-archive"):
     volume: str
     consistency: str
     stop_seconds: float
+    # the node refuses it if its stamp shows damage
+    is_checked: bool = False
 
 
 class RemoveVolumes(Struct, Call[Done], tag="remove-volumes"):
@@ -298,6 +300,8 @@ class SaveSnapshots(Struct, Call[SnapshotsFound], tag="save-snapshots"):
     command: str = ""
     content: bytes = b""
     is_open: bool = False
+    # the volumes and folders that are saved whatever their stamps say
+    unchecked: tuple[str, ...] = ()
 
 
 class ForgetSnapshots(Struct, Call[Done], tag="forget-snapshots"):

@@ -55,6 +55,7 @@ class Move(Struct):
     ended_at_ns: int = 0
     error: str = ""
     is_tidy: bool = False
+    warnings: tuple[str, ...] = ()
 
     @property
     def is_restore(self) -> bool:

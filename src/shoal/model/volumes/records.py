@@ -7,7 +7,7 @@ from enum import StrEnum
 from shoal.model.base import Struct
 from shoal.model.objects import DataHome
 from shoal.model.records import RecordKind
-from shoal.model.volumes.stamps import Damage, NodeStamps
+from shoal.model.volumes.stamps import EMPTIED_IN_USE, Damage, NodeStamps, Stamp
 
 
 class CopyState(StrEnum):
@@ -27,6 +27,8 @@ class DataCopy(Struct):
         users: its firm bindings, repeated for managers of Shoal 0.5.
         generation, service_ids: from the last stamp that was in order; 0 if there was none.
         is_accepted: a person has asked for whatever is there, so the next generation counts without a comparison.
+        is_emptied_in_use: its only damage is that it became empty while a task ran.
+        intact_generation: the last before that.
     """
 
     node_id: str
@@ -39,11 +41,17 @@ class DataCopy(Struct):
     generation: int = 0
     service_ids: tuple[str, ...] = ()
     is_accepted: bool = False
+    is_emptied_in_use: bool = False
+    intact_generation: int = 0
 
     @property
     def is_damaged(self) -> bool:
         """Whether a task would find something there, but not what the last one has left."""
         return self.state == CopyState.OUTDATED and self.damage != Damage.NONE
+
+
+def damage_word(state: DataCopy | Stamp) -> str:
+    return EMPTIED_IN_USE if state.is_emptied_in_use else state.damage
 
 
 class Binding(Struct):
@@ -80,7 +88,12 @@ class DataRecord(Struct):
     bindings: tuple[Binding, ...] = ()
 
 
-# by the volume's name or the folder's path
+class Replaceable(Struct):
+    """Says that a person has accepted all later changes. Managers of Shoal 0.5 would drop a field of the record."""
+
+
+# both by the volume's name or the folder's path
 DATA_RECORDS = RecordKind("data", DataRecord)
+REPLACEABLE_DATA = RecordKind("replaceable-data", Replaceable)
 # by node: what it has last reported
 NODE_STAMPS = RecordKind("data-stamps", NodeStamps)

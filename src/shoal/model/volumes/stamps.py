@@ -8,6 +8,8 @@ from shoal.model.base import Struct
 
 # A leader that has missed more generations than this can't tell whether they follow its own, and assumes that they do.
 GENERATIONS_KEPT = 8
+# In `Task.refused_damage`. It is no `Damage`, since Shoal 0.5 couldn't decode a report with a further one.
+EMPTIED_IN_USE = "emptied-in-use"
 
 
 class Damage(StrEnum):
@@ -32,6 +34,8 @@ class Stamp(Struct):
         service_ids: the services that have last written there.
         damage: what is wrong with the directory now.
         ignored_damage, ignored_generation: the last damage on which a task has started nevertheless, and when.
+        is_emptied_in_use: the damage is that it became empty while a task ran.
+        emptied_generation: the last with which a task has gone on after that.
     """
 
     generations: tuple[int, ...] = ()
@@ -39,6 +43,8 @@ class Stamp(Struct):
     damage: Damage = Damage.NONE
     ignored_damage: Damage = Damage.NONE
     ignored_generation: int = 0
+    is_emptied_in_use: bool = False
+    emptied_generation: int = 0
 
     @property
     def generation(self) -> int:
@@ -52,6 +58,13 @@ class NodeStamps(Struct):
     stamps: dict[str, Stamp] = {}
 
 
+class Write(Struct):
+    """When something was last changed, and its path below a volume or folder."""
+
+    at_ns: int = 0
+    path: bytes = b""
+
+
 class Directory(Struct):
     """What a node sees at the path of a volume or folder.
 
@@ -62,6 +75,7 @@ class Directory(Struct):
         mount_points: the paths at and above it on which a filesystem is mounted, innermost first.
         root_inode: for a volume, that of the directory of all volumes.
         open_inode: of a marked directory that a container has mounted instead of this one.
+        last_write: the newest in a sample of its files.
     """
 
     inode: int = 0
@@ -73,6 +87,7 @@ class Directory(Struct):
     mount_points: tuple[str, ...] = ()
     root_inode: int = 0
     open_inode: int = 0
+    last_write: Write = Write()
 
 
 class LocalStamp(Struct):
@@ -80,9 +95,10 @@ class LocalStamp(Struct):
 
     Attributes:
         directory: as it was at the newest generation.
-        is_marked: its filesystem has taken the extended attribute.
-        expects_files: it has had files, and its application isn't known to have removed them.
-        may_be_empty: its application has emptied it before, as that of a queue does.
+        marked_generation: the one in its extended attribute; 0 if it has none.
+        settled_write: one since that mark, which is old enough to survive a power cut.
+        is_in_use: a task was writing there when the node last looked.
+        is_marked, expects_files, may_be_empty: for Shoal 0.5 (`core/data/copies/earlier_stamps.py`).
         written_inode: of another directory, which has newer data than this one.
     """
 
@@ -93,3 +109,6 @@ class LocalStamp(Struct):
     expects_files: bool = False
     may_be_empty: bool = False
     written_inode: int = 0
+    marked_generation: int = 0
+    settled_write: Write = Write()
+    is_in_use: bool = False

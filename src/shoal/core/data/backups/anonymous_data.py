@@ -4,9 +4,8 @@ from __future__ import annotations
 
 import shlex
 
-from shoal.core.data.backups.subjects import is_skipped
 from shoal.core.orchestrate.slots import is_dirty
-from shoal.core.services.data_sources import runs_once
+from shoal.core.services.data_sources import is_listed_in, runs_once
 from shoal.core.settings.service import BACKUP_SKIP
 from shoal.core.tasks.as_in_compose import keeps_anonymous_volumes
 from shoal.core.view import SwarmView
@@ -20,7 +19,7 @@ NAMING = "mount a named volume exactly there, which starts empty, and copy the f
 def anonymous_targets(task: Task, spec: ServiceSpec) -> list[str]:
     """Return where a task has an anonymous volume, unless that is known to be empty or declared dispensable."""
     used = (each for each in task.anonymous_volumes if each not in task.status.unused_volumes)
-    return [each for each in used if not is_skipped(spec, Mount(target=each))]
+    return [each for each in used if not is_listed_in(BACKUP_SKIP, spec, Mount(target=each))]
 
 
 def abandoned_data(view: SwarmView, before: Service, after: Service) -> list[str]:

@@ -7,12 +7,13 @@ from collections.abc import Iterator
 
 from shoal.core.data.backups.anonymous_data import NAMING
 from shoal.core.data.backups.external import saved_times
-from shoal.core.data.backups.subjects import Subject, is_skipped, subjects
+from shoal.core.data.backups.subjects import Subject, subjects
 from shoal.core.data.volumes.homes import Homes
 from shoal.core.data.volumes.moves.groups import may_be_running
 from shoal.core.services.data_sources import (
     has_slots,
     is_folder,
+    is_listed_in,
     is_of_node,
     is_part_of,
     planned_slots,
@@ -153,7 +154,7 @@ def _mounted(view: SwarmView, homes: Homes, service: Service) -> Iterator[DataIt
                     name=name if node_id else source.name,
                     target=mount.target,
                     node_id=node_id,
-                    gap=OPTED_OUT if is_skipped(spec, mount) else gap,
+                    gap=OPTED_OUT if is_listed_in(BACKUP_SKIP, spec, mount) else gap,
                 )
 
 
@@ -163,7 +164,11 @@ def _anonymous(view: SwarmView, service: Service) -> Iterator[DataItem]:
             if target in task.status.unused_volumes:
                 continue
             # a job isn't expected to keep anything
-            gap = OPTED_OUT if is_skipped(service.spec, Mount(target=target)) or is_job(service.spec) else UNNAMED
+            gap = (
+                OPTED_OUT
+                if is_listed_in(BACKUP_SKIP, service.spec, Mount(target=target)) or is_job(service.spec)
+                else UNNAMED
+            )
             yield DataItem(
                 service=service, slot=task.slot, kind=ANONYMOUS, name=name, target=target, node_id=task.node_id, gap=gap
             )

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 import shlex
 from collections.abc import Iterator
 from posixpath import normpath
@@ -14,7 +13,9 @@ from shoal.core.data.backups.settings import BackupSettings, backup_settings
 from shoal.core.data.volumes.homes import Homes
 from shoal.core.data.volumes.one_copy import keeps_one_copy
 from shoal.core.services.data_sources import (
+    has_own_backup,
     is_folder,
+    is_listed_in,
     keeps_data,
     mounted_data,
     outermost,
@@ -23,6 +24,7 @@ from shoal.core.services.data_sources import (
     written_mounts,
 )
 from shoal.core.services.defaults import is_replicated
+from shoal.core.settings import values
 from shoal.core.settings.service import (
     BACKUP_COMMAND,
     BACKUP_KEEP,
@@ -34,11 +36,8 @@ from shoal.core.settings.service import (
 from shoal.core.settings.swarm import BACKUP_ALL, SWARM_REPOSITORY
 from shoal.core.view import SwarmView
 from shoal.errors import InvalidArgument, NotFound
-from shoal.language.host_paths import mount_point
-from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.model.backups import BACKUPS, DUMP, FILES, STATE, Repository, Snapshot, slot_key
 from shoal.model.base import Struct, replace
-from shoal.model.containers.spec import Mount
 from shoal.model.objects import Secret, Service
 from shoal.model.specs import ClusterSpec, ServiceSpec
 
@@ -46,7 +45,6 @@ from shoal.model.specs import ClusterSpec, ServiceSpec
 SWARM = "(swarm)"
 # of a swarm that backs up all data and names no schedule
 DEFAULT_SCHEDULE = "0 3 * * *"
-_SKIPPED = re.compile(r"/.*|[\w.-]*")
 
 
 class SecretsView(SwarmView, Protocol):
@@ -84,7 +82,9 @@ class Subject(Struct):
         if self.settings.command:
             return outermost([name for name in names if not is_folder(name)] or names)
         skipped = {
-            name for name, mount in written_mounts(spec, service_id, self.slot).items() if is_skipped(spec, mount)
+            name
+            for name, mount in written_mounts(spec, service_id, self.slot).items()
+            if is_listed_in(BACKUP_SKIP, spec, mount)
         }
         return tuple(
             name
@@ -127,9 +127,7 @@ def subjects(view: SwarmView, confinement: Confinement = UNCONFINED) -> Iterator
         yield Subject(settings=settings)
     # the nodes on which earlier subjects save each volume; for a slot that hasn't run, any node will do
     saved: dict[str, set[str]] = {}
-    for service in sorted(
-        view.services(), key=lambda each: (not may_hold(_has_own_settings, each.spec), each.spec.name)
-    ):
+    for service in sorted(view.services(), key=lambda each: (not may_hold(has_own_backup, each.spec), each.spec.name)):
         with confinement.to(service.id):
             yield from _unsaved_subjects(view, homes, service, saved)
 
@@ -138,7 +136,7 @@ def _unsaved_subjects(view: SwarmView, homes: Homes, service: Service, saved: di
     """Yield the slots of a service that have something left to save, and add their volumes to `saved`."""
     for subject in subjects_of(view, service):
         places = {name: homes.catalog.node_id(subject.name, subject.slot, name) for name in subject.volumes}
-        is_default = not _has_own_settings(service.spec)
+        is_default = not has_own_backup(service.spec)
         if is_default and not any(places.values()) and BACKUPS.get(view, subject.key) is None:
             continue
         omitted = tuple(
@@ -159,22 +157,10 @@ def _unsaved_subjects(view: SwarmView, homes: Homes, service: Service, saved: di
 def subjects_of(view: SwarmView, service: Service) -> Iterator[Subject]:
     """Yield the slots of a service that are backed up. It need not be stored yet."""
     spec = service.spec
-    may_have_data = _has_own_settings(spec) or (bool(_swarm_defaults(view)) and keeps_data(spec))
+    may_have_data = has_own_backup(spec) or (bool(_swarm_defaults(view)) and keeps_data(spec))
     if may_have_data and is_replicated(spec) and (settings := _stored(_with_defaults(view, spec.labels))) is not None:
         found = (Subject(settings=settings, service=service, slot=slot) for slot in planned_slots(service))
         yield from (each for each in found if each.volumes or settings.command)
-
-
-def is_skipped(spec: ServiceSpec, mount: Mount) -> bool:
-    """Whether a service says that a mount needs no backup: by its mount point, its source, or its name in the file."""
-    words = set(map(normpath, BACKUP_SKIP.of(spec.labels)))
-    in_file = mount.source.removeprefix(f"{spec.labels.get(NAMESPACE_LABEL)}_")
-    names = ("all", mount_point(mount.target), mount.source, in_file)
-    return not words.isdisjoint(normpath(each) for each in names if each)
-
-
-def _has_own_settings(spec: ServiceSpec) -> bool:
-    return any(each.is_set(spec.labels) for each in BACKUP_SETTINGS if each.label in spec.labels)
 
 
 def _swarm_defaults(view: SwarmView) -> dict[str, str]:
@@ -235,13 +221,11 @@ def find_repository(view: SecretsView, name: str) -> Repository:
 
 def check_service_backups(view: SecretsView, spec: ServiceSpec) -> None:
     """Refuse labels with which no backup could succeed. Raises InvalidArgument."""
-    for word in BACKUP_SKIP.of(spec.labels):
-        if not _SKIPPED.fullmatch(word):
-            raise BACKUP_SKIP.refusal(
-                f'"{word}" is neither the name of a volume nor an absolute path: '
-                "list names or mount points with commas between them, or write all"
-            )
-    if not _has_own_settings(spec) or (settings := backup_settings(_with_defaults(view, spec.labels))) is None:
+    try:
+        values.mounts(BACKUP_SKIP.text(spec.labels))
+    except ValueError as error:
+        raise BACKUP_SKIP.refusal(str(error)) from None
+    if not has_own_backup(spec) or (settings := backup_settings(_with_defaults(view, spec.labels))) is None:
         return
     if not is_replicated(spec):
         raise BACKUP_REPOSITORY.refusal("only replicated services are backed up, no jobs or global services")

@@ -12,6 +12,7 @@ from itertools import filterfalse
 from typing import NamedTuple
 
 from shoal.core.cluster.feature_levels import can_store_records
+from shoal.core.data.copies.care import Care, care_for
 from shoal.core.data.copies.earlier_managers import converted, listed_bindings, with_lists, with_users
 from shoal.core.data.copies.generations import accepted, with_stamp
 from shoal.core.data.copies.provisional import may_have, settled
@@ -41,6 +42,7 @@ class Catalog:
     def __init__(self, view: SwarmView) -> None:
         self._view = view
         self._entries: dict[str, _Entry] = {}
+        self._cares: dict[str, Care] = {}
         self._judged: dict[str, dict[str, DataCopy]] = {}
 
     def sources(self) -> list[str]:
@@ -111,6 +113,14 @@ class Catalog:
         """Return the node that has a node's copy now: another one if the host left the swarm and joined again."""
         copies = self._entry(source).copies.values()
         return next((copy.node_id for copy in copies if node_id in copy.former_node_ids), node_id)
+
+    def care(self, source: str) -> Care:
+        if source not in self._cares:
+            named = map(self._view.service_named, {name for name, _ in self._entry(source).slots})
+            # global services have no bindings
+            ids = {each for node_id in self._reports for each in self.stamp(source, node_id).service_ids}
+            self._cares[source] = care_for(self._view, source, filter(None, (*named, *map(self._view.service, ids))))
+        return self._cares[source]
 
     def stamp(self, source: str, node_id: str) -> Stamp:
         report = self._reports.get(node_id)
@@ -227,6 +237,8 @@ class Catalog:
             return replace(copy, state=CopyState.LOST)
         stamp = self.stamp(source, node.id)
         copy = with_stamp(self._view, source, copy, self._reports.get(node.id))
+        if copy.damage and self.care(source) == Care.REPLACEABLE:
+            copy = accepted(copy, stamp)
         copy = replace(copy, hostname=node_name(node, node.id))
         if may_have(node, source) and Damage.MISSING not in (copy.damage, stamp.damage):
             return replace(copy, state=CopyState.OUTDATED if copy.damage else CopyState.CURRENT)

@@ -1,22 +1,44 @@
-"""What users are told about a damaged copy."""
+"""Whether a damaged copy may be used, and what users are told about it."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable
 
+from shoal.core.data.copies.care import Care
 from shoal.core.data.copies.catalog import Catalog
+from shoal.core.data.copies.generations import counted_damage
 from shoal.core.settings.service import BACKUP_EXTERNAL
 from shoal.core.tasks.data_texts import source_text
 from shoal.core.tasks.waits import damage_wait, wait_remedy
 from shoal.core.view import SwarmView
 from shoal.model.status.waits import Wait
-from shoal.model.volumes.records import DataCopy
+from shoal.model.volumes.records import DataCopy, damage_word
+from shoal.model.volumes.stamps import EMPTIED_IN_USE, Damage
+
+
+def refused_damage(view: SwarmView, catalog: Catalog, source: str, node_id: str) -> tuple[str, ...]:
+    """Return the damage on which a task that waits for its data must not start."""
+    counted = counted_damage(view, catalog.copy_on(source, node_id))
+    return (
+        (*counted, EMPTIED_IN_USE) if Damage.EMPTIED in counted and catalog.care(source) == Care.PRECIOUS else counted
+    )
+
+
+def unchecked(view: SwarmView, sources: Iterable[str], node_id: str) -> tuple[str, ...]:
+    """Return what counts as the data although its node may see damage."""
+    catalog = Catalog(view)
+    return tuple(
+        each
+        for each in sources
+        if catalog.care(each) == Care.REPLACEABLE
+        or (catalog.stamp(each, node_id).is_emptied_in_use and catalog.copy_on(each, node_id).is_accepted)
+    )
 
 
 def wait_for_copy(view: SwarmView, source: str, copy: DataCopy) -> Wait:
     writers = filter(None, map(view.service, copy.service_ids))
     is_self_saved = any(BACKUP_EXTERNAL.of(each.spec.labels) for each in writers)
-    return damage_wait(source, copy.hostname, copy.damage, is_self_saved=is_self_saved)
+    return damage_wait(source, copy.hostname, damage_word(copy), is_self_saved=is_self_saved)
 
 
 def damage_and_remedy(view: SwarmView, source: str, copy: DataCopy) -> tuple[str, str]:

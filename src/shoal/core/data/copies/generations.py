@@ -13,42 +13,56 @@ _ACCIDENTS = (Damage.UNMOUNTED, Damage.OLDER, Damage.DETACHED)
 _RESETS = (Damage.EMPTIED, Damage.REPLACED)
 
 
-def refused_damage(view: SwarmView, copy: DataCopy) -> tuple[Damage, ...]:
-    """Return the kinds of damage that nobody can have intended for a copy."""
+def counted_damage(view: SwarmView, copy: DataCopy) -> tuple[Damage, ...]:
+    """Return the kinds of damage after which a copy doesn't count as the data."""
     if copy.is_accepted or not copy.generation:
         return ()
-    return (*_ACCIDENTS, *_RESETS) if copy.is_damaged or _is_needed(view, copy) else _ACCIDENTS
+    return (*_ACCIDENTS, *_RESETS) if copy.is_damaged or _would_be_missed(view, copy) else _ACCIDENTS
 
 
 def accepted(copy: DataCopy, stamp: Stamp) -> DataCopy:
-    """Return a copy whose present content counts as the data."""
-    return replace(copy, is_accepted=True, damage=Damage.NONE, generation=stamp.generation)
+    """Return a copy whose present content counts as the data. One that was filled again is guarded at once."""
+    is_pending = bool(stamp.damage) or not copy.is_emptied_in_use
+    return replace(
+        copy,
+        is_accepted=is_pending,
+        damage=Damage.NONE,
+        generation=stamp.generation,
+        is_emptied_in_use=False,
+        intact_generation=0,
+    )
 
 
 def with_stamp(view: SwarmView, source: str, copy: DataCopy, report: NodeStamps | None) -> DataCopy:
     """Return a copy with its node's newest generation, or with the damage because of which that doesn't count."""
     if report is None or (source not in report.stamps and report.daemon_id != copy.daemon_id):
         # the node's version has no stamps, or a recovery has given its id to another host
-        return replace(copy, generation=0, damage=Damage.NONE)
-    stamp = report.stamps.get(source, Stamp())
-    if copy.is_accepted or not copy.generation:
+        return replace(accepted(copy, Stamp()), is_accepted=copy.is_accepted)
+    stamp, counted = report.stamps.get(source, Stamp()), counted_damage(view, copy)
+    if not counted:
         if stamp.damage or stamp.generation in (0, copy.generation):
             return copy
     elif damage := _damage(copy, stamp):
-        counts = _is_needed(view, copy) if damage == Damage.MISSING else damage in refused_damage(view, copy)
-        return replace(copy, damage=damage) if counts else accepted(copy, stamp)
+        counts = _would_be_missed(view, copy) if damage == Damage.MISSING else damage in counted
+        return replace(copy, damage=damage, is_emptied_in_use=False) if counts else accepted(copy, stamp)
+    # Tasks may go on with a copy that they have emptied, so its generations are still followed.
+    intact_generation = copy.intact_generation or copy.generation
+    was_used_empty = stamp.emptied_generation > intact_generation
+    is_emptied = Damage.EMPTIED in counted and (was_used_empty or stamp.is_emptied_in_use)
     return replace(
         copy,
         daemon_id=report.daemon_id,
         generation=stamp.generation,
         service_ids=stamp.service_ids,
-        damage=Damage.NONE,
+        damage=Damage.EMPTIED if is_emptied else Damage.NONE,
+        is_emptied_in_use=is_emptied,
+        intact_generation=intact_generation if is_emptied else 0,
         is_accepted=False,
     )
 
 
 def _damage(copy: DataCopy, stamp: Stamp) -> Damage:
-    if stamp.damage:
+    if stamp.damage and not stamp.is_emptied_in_use:
         return stamp.damage
     if stamp.ignored_generation > copy.generation:
         return stamp.ignored_damage
@@ -63,7 +77,7 @@ def _damage(copy: DataCopy, stamp: Stamp) -> Damage:
     return Damage.NONE if is_far_ahead else Damage.OLDER
 
 
-def _is_needed(view: SwarmView, copy: DataCopy) -> bool:
+def _would_be_missed(view: SwarmView, copy: DataCopy) -> bool:
     """Whether a service can't do without it. A member that could restore itself must still not outvote the others."""
     labels = (each.spec.labels for each in map(view.service, copy.service_ids) if each is not None)
     return any(QUORUM.of(each) or not BACKUP_EXTERNAL.of(each) for each in labels)

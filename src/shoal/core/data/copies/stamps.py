@@ -10,7 +10,7 @@ from shoal.language.host_paths import is_data_folder
 from shoal.model.base import replace
 from shoal.model.containers.spec import BindOptions, Mount
 from shoal.model.specs import ServiceSpec
-from shoal.model.volumes.stamps import GENERATIONS_KEPT, Damage, Directory, LocalStamp
+from shoal.model.volumes.stamps import GENERATIONS_KEPT, Damage, Directory, LocalStamp, Write
 
 MAX_SERVICES_KEPT = 8
 
@@ -20,16 +20,10 @@ class Occasion(Enum):
 
     CHECK = auto()
     START = auto()
-    # of a task that does something and ends
-    JOB_START = auto()
     RUNNING = auto()
-    ORDERLY_END = auto()
-    FAILURE = auto()
+    END = auto()
     # a move or a restore has brought it
     ARRIVAL = auto()
-
-
-_STARTS = (Occasion.START, Occasion.JOB_START)
 
 
 def stamped_mounts(spec: ServiceSpec, service_id: str, slot: int) -> dict[str, Mount]:
@@ -47,6 +41,9 @@ def stamped_mounts(spec: ServiceSpec, service_id: str, slot: int) -> dict[str, M
 
 def checked(local: LocalStamp, found: Directory, daemon_id: str, is_in_use: bool) -> LocalStamp:
     """Return a stamp with the damage that its directory has now."""
+    if is_in_use and not local.stamp.damage and found.inode == local.directory.inode and not found.marked_by:
+        # a program such as `rsync -X` has removed the attribute from the directory that the task has
+        local = replace(local, marked_generation=0)
     written_inode = found.open_inode or local.written_inode
     if written_inode == found.inode and not found.open_inode:
         written_inode = 0
@@ -55,23 +52,32 @@ def checked(local: LocalStamp, found: Directory, daemon_id: str, is_in_use: bool
         damage = Damage.UNMOUNTED
     elif written_inode and found.inode:
         damage = Damage.DETACHED
-    return replace(local, stamp=replace(local.stamp, damage=damage), written_inode=written_inode)
+    # Nobody has seen a task end in a power cut. And what Shoal 0.5 allowed to be empty must not begin to wait.
+    was_in_use = (
+        local.stamp.is_emptied_in_use if local.stamp.damage else is_in_use or local.is_in_use or local.may_be_empty
+    )
+    stamp = replace(local.stamp, damage=damage, is_emptied_in_use=was_in_use and damage == Damage.EMPTIED)
+    return replace(local, stamp=stamp, written_inode=written_inode)
 
 
 def _damage(local: LocalStamp, found: Directory, daemon_id: str, is_in_use: bool) -> Damage:
     if not found.inode:
         return Damage.MISSING
-    if local.is_marked and found.marked_by != daemon_id:
+    if local.marked_generation and found.marked_by != daemon_id:
         is_shared_with_other_node = found.marked_by and is_folder(local.source)
         # the stamp was copied together with the data, by a program that drops extended attributes
         is_copied_with_stamp = found.root_inode != local.directory.root_inode
         if not is_shared_with_other_node and not is_copied_with_stamp:
             return Damage.REPLACED
-    elif local.is_marked and found.marked_generation < local.stamp.generation:
+    elif found.marked_generation < local.marked_generation:
         return Damage.OLDER
-    if is_in_use or local.may_be_empty or found.has_files:
-        return Damage.NONE
-    return Damage.EMPTIED if local.expects_files or _has_had_entries(local, found) else Damage.NONE
+    if not is_in_use and found.last_write.at_ns < local.settled_write.at_ns:
+        return Damage.OLDER
+    if found.has_files:
+        # what a running task has written since is not what was lost
+        return Damage.EMPTIED if local.stamp.is_emptied_in_use and local.is_in_use else Damage.NONE
+    has_had_files = local.directory.has_files or (not is_in_use and _has_had_entries(local, found))
+    return Damage.EMPTIED if has_had_files else Damage.NONE
 
 
 def _has_had_entries(local: LocalStamp, found: Directory) -> bool:
@@ -83,9 +89,16 @@ def _has_had_entries(local: LocalStamp, found: Directory) -> bool:
 
 def begins_generation(local: LocalStamp, found: Directory, occasion: Occasion) -> bool:
     """A damaged directory keeps its generation, so that putting the right one back ends the damage."""
-    if not found.inode or occasion == Occasion.CHECK:
-        return False
-    return not local.stamp.damage or occasion in (*_STARTS, Occasion.ARRIVAL)
+    if occasion in (Occasion.START, Occasion.ARRIVAL):
+        return bool(found.inode)
+    if local.stamp.damage:
+        return local.stamp.is_emptied_in_use and found.has_files
+    return bool(found.inode) and occasion != Occasion.CHECK
+
+
+def leaves_mark(occasion: Occasion) -> bool:
+    """A mark changes the directory's ctime, which makes a `tar` that is reading it fail."""
+    return occasion not in (Occasion.CHECK, Occasion.RUNNING)
 
 
 def next_generation(
@@ -93,28 +106,23 @@ def next_generation(
 ) -> LocalStamp:
     stamp = local.stamp
     generation = max(now_ns, stamp.generation + 1)
-    if stamp.damage and occasion in _STARTS:
+    if stamp.is_emptied_in_use and occasion != Occasion.ARRIVAL:
+        stamp = replace(stamp, emptied_generation=generation)
+    elif stamp.damage and occasion == Occasion.START:
         stamp = replace(stamp, ignored_damage=stamp.damage, ignored_generation=generation)
     if service_id and service_id not in stamp.service_ids:
         stamp = replace(stamp, service_ids=(*stamp.service_ids, service_id)[-MAX_SERVICES_KEPT:])
-    is_other_data = bool(stamp.damage) or occasion == Occasion.ARRIVAL
-    return LocalStamp(
-        source=local.source,
-        stamp=replace(stamp, generations=(*stamp.generations, generation)[-GENERATIONS_KEPT:], damage=Damage.NONE),
+    return replace(
+        local,
+        stamp=replace(
+            stamp,
+            generations=(*stamp.generations, generation)[-GENERATIONS_KEPT:],
+            damage=Damage.NONE,
+            is_emptied_in_use=False,
+        ),
         directory=found,
-        expects_files=found.has_files or (local.expects_files and not is_other_data),
-        may_be_empty=local.may_be_empty or _is_emptied_on_purpose(local, found, occasion),
+        written_inode=0,
+        settled_write=Write()
+        if leaves_mark(occasion)
+        else min(local.directory.last_write, found.last_write, key=lambda each: each.at_ns),
     )
-
-
-def _is_emptied_on_purpose(local: LocalStamp, found: Directory, occasion: Occasion) -> bool:
-    """A database whose files are deleted fails soon. A program that goes on, or ends well, doesn't miss them."""
-    if found.has_files:
-        return False
-    if occasion == Occasion.JOB_START:
-        # for the second time, as with an outbox, which another program clears
-        return local.stamp.damage == local.stamp.ignored_damage == Damage.EMPTIED
-    if occasion == Occasion.RUNNING:
-        was_empty_before = local.expects_files and not local.directory.has_files
-        return was_empty_before or _has_had_entries(local, found)
-    return occasion == Occasion.ORDERLY_END and local.expects_files

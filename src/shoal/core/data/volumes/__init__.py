@@ -1,5 +1,4 @@
-"""Where the data of tasks is, and what that means for them.
+"""What the records mean for tasks: `first_decision.py` chooses a binding, `records.py` stores it, `homes.py` reads it.
 
-A slot's home follows from the records in `core/data/copies`. To the API, a renamed service is a new one, so renames are
-recognized by similarity. The scheduler holds back tasks whose data is missing or damaged, and the node checks again.
+The scheduler holds back tasks whose data is missing or damaged, and the node checks again.
 """

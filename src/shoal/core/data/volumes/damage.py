@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
+from shoal.core.cluster.feature_levels import check_swarm_has_level
 from shoal.core.data.copies.catalog import Catalog
 from shoal.core.data.copies.damage import damage_and_remedy
 from shoal.core.data.copies.stamps import stamped_mounts
 from shoal.core.data.volumes.extra_copies import plan_choice
 from shoal.core.data.volumes.homes import Homes
+from shoal.core.data.volumes.moves.groups import must_finish
 from shoal.core.data.volumes.moves.steps import replacing
 from shoal.core.orchestrate.plan import NewId
 from shoal.core.services.data_sources import has_source, is_part_of
@@ -17,13 +19,13 @@ from shoal.core.tasks.data_texts import source_text
 from shoal.core.tasks.waits import FOR_DAMAGED_DATA, wait_of
 from shoal.core.view import SwarmView
 from shoal.errors import InvalidArgument, NotFound
-from shoal.model.actions import Action
+from shoal.model.actions import REPLACEABLE_LEVEL, Action
 from shoal.model.objects import Node, Service, Task
 from shoal.model.states import TaskState
 from shoal.model.status.finding import FAILURE, RISK, Finding
 from shoal.model.status.kinds import DATA
 from shoal.model.volumes.moves import MOVES
-from shoal.model.volumes.records import DataCopy
+from shoal.model.volumes.records import REPLACEABLE_DATA, DataCopy, Replaceable
 
 
 def damage_findings(view: SwarmView, catalog: Catalog) -> Iterator[Finding]:
@@ -43,8 +45,8 @@ def _finding(view: SwarmView, service: Service, source: str, copy: DataCopy) -> 
         subject_id=f"{service.id}/{source}/{copy.node_id}",
         subject=name,
         severity=RISK if STATEFUL.of(service.spec.labels) is False else FAILURE,
-        since_ns=copy.generation,
-        occurrence=copy.generation,
+        since_ns=copy.intact_generation or copy.generation,
+        occurrence=copy.intact_generation or copy.generation,
         text=f"data of {name}: {text}",
         remedy=remedy,
         over_text=f"{source_text(source)} on node {copy.hostname} was put back, restored or accepted",
@@ -86,14 +88,35 @@ def plan_acceptance(view: SwarmView, source: str, node: Node | None, new_id: New
     if len(damaged) > 1:
         names = ", ".join(sorted(each.hostname for each in damaged))
         raise InvalidArgument(f"{source_text(source)} is damaged on {names}: choose one of them with --node")
-    node_id = damaged[0].node_id
-    catalog.accept(source, node_id)
-    # Tasks that were told to refuse the damage need successors, and only a start ends the damage on the node.
-    told = (task for task in view.tasks_of_node(node_id) if source in task.refused_damage)
-    tasks = [task for task in told if task.status.state < TaskState.RUNNING]
-    if catalog.stamp(source, node_id).damage:
-        tasks += _writers(view, source, node_id)
-    return [*catalog.plan(), *replacing(view, tasks, new_id, now_ns)]
+    return _accepting(view, catalog, source, damaged, new_id, now_ns)
+
+
+def plan_replaceable(view: SwarmView, source: str, is_replaceable: bool, new_id: NewId, now_ns: int) -> list[Action]:
+    """Accept all copies for good, or take that back. Raises NotFound, InvalidArgument."""
+    check_swarm_has_level("--always", view.cluster(), view.nodes(), REPLACEABLE_LEVEL)
+    catalog = Catalog(view)
+    if not (copies := catalog.copies(source)):
+        raise NotFound(f"no task has written to {source_text(source)}: see shoal volume ls --swarm")
+    if not is_replaceable:
+        return [REPLACEABLE_DATA.remove(view, source)]
+    return [
+        REPLACEABLE_DATA.put(view, source, Replaceable()),
+        *_accepting(view, catalog, source, copies, new_id, now_ns),
+    ]
+
+
+def _accepting(
+    view: SwarmView, catalog: Catalog, source: str, copies: Iterable[DataCopy], new_id: NewId, now_ns: int
+) -> list[Action]:
+    tasks: list[Task] = []
+    for node_id in (each.node_id for each in copies):
+        catalog.accept(source, node_id)
+        # Tasks that were told to refuse the damage need successors, and only a start ends most damage on the node.
+        told = (task for task in view.tasks_of_node(node_id) if source in task.refused_damage)
+        tasks += [task for task in told if task.status.state < TaskState.RUNNING]
+        if (stamp := catalog.stamp(source, node_id)).damage and not stamp.is_emptied_in_use:
+            tasks += _writers(view, source, node_id)
+    return [*catalog.plan(), *replacing(view, (each for each in tasks if not must_finish(view, each)), new_id, now_ns)]
 
 
 def _is_awaited(view: SwarmView, source: str, node_id: str) -> bool:

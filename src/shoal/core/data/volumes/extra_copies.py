@@ -9,6 +9,7 @@ from shoal.core.cluster.node_references import node_reference
 from shoal.core.data.volumes.companions import Companions
 from shoal.core.data.volumes.homes import Homes
 from shoal.core.data.volumes.moves.groups import tasks_using
+from shoal.core.data.volumes.moves.obstacles import unfinished_work
 from shoal.core.data.volumes.moves.steps import replacing
 from shoal.core.data.volumes.records import overriding_binding
 from shoal.core.data.volumes.sharing import asks_for_copies, local_volumes, memory_volumes
@@ -132,6 +133,8 @@ def plan_choice(view: SwarmView, homes: Homes, volume: str, node: Node, new_id: 
         return []
     users, tasks, name = [], [], node_name(node, node.id)
     for node_id, slots in elsewhere.items():
+        if reason := unfinished_work(view, (volume,), node_id):
+            raise Conflict(f"{reason}: try again when it has ended")
         using = tasks_using(view, (volume,), node_id)
         tasks += [task for task in using if not asks_for_copies(view.revision_of(task).spec)]
         for service, slot in slots:

@@ -10,8 +10,8 @@ from collections.abc import Iterator, Sequence
 
 from shoal.core.cluster.node_references import node_reference
 from shoal.core.cluster.recovery import recovery_of
-from shoal.core.data.copies.damage import wait_for_copy
-from shoal.core.data.copies.generations import refused_damage
+from shoal.core.data.copies.care import Care
+from shoal.core.data.copies.damage import refused_damage, wait_for_copy
 from shoal.core.data.volumes.first_decision import Home
 from shoal.core.data.volumes.homes import Homes
 from shoal.core.data.volumes.one_copy import keeps_one_copy
@@ -43,7 +43,7 @@ from shoal.model.specs import ServiceSpec
 from shoal.model.states import NodeState
 from shoal.model.status.waits import Wait, WaitKind
 from shoal.model.volumes.moves import MOVES, Phase
-from shoal.model.volumes.records import Binding, DataCopy
+from shoal.model.volumes.records import Binding, damage_word
 
 
 class MissingVolume(Struct):
@@ -122,21 +122,20 @@ class MissingData:
 
     def refused_on(self, task: Task, node_id: str) -> dict[str, tuple[str, ...]]:
         """Return the damage for which a node must look before it starts a task."""
-        return {name: refused_damage(self._view, copy) for name, copy in self._guarded_copies(task, node_id)}
+        spec = self._view.revision_of(task).spec
+        own = (each.name for each in sources_of(spec, task.service_id, task.slot))
+        return {
+            name: refused_damage(self._view, self._catalog, name, node_id)
+            for name in sorted({*own, *mounted_data(spec, task.service_id, task.slot)})
+            if any(self._owners(name)) and self._catalog.users_on(name, node_id)
+        }
 
     def damage_on(self, task: Task, node_id: str) -> Wait | None:
         """Return why a task must not start on the data that a node is known to have."""
-        for name, copy in self._guarded_copies(task, node_id):
-            if copy.is_damaged:
+        for name, refused in self.refused_on(task, node_id).items():
+            if (copy := self._catalog.copy_on(name, node_id)).is_damaged and damage_word(copy) in refused:
                 return wait_for_copy(self._view, name, copy)
         return None
-
-    def _guarded_copies(self, task: Task, node_id: str) -> Iterator[tuple[str, DataCopy]]:
-        spec = self._view.revision_of(task).spec
-        own = (each.name for each in sources_of(spec, task.service_id, task.slot))
-        for name in sorted({*own, *mounted_data(spec, task.service_id, task.slot)}):
-            if any(self._owners(name)) and self._catalog.users_on(name, node_id):
-                yield name, self._catalog.copy_on(name, node_id)
 
     def _has_used(self, name: str, service: Service, slot: int, node_id: str) -> bool:
         """Whether this very service has. Removing a stack and its data, and deploying it again, is how people reset."""
@@ -149,6 +148,8 @@ class MissingData:
 
     def _owners(self, name: str) -> Iterator[tuple[Service, int]]:
         """Yield the slots that write to a source, and would rather wait than start without it."""
+        if self._catalog.care(name) == Care.REPLACEABLE:
+            return
         for service in self._homes.writers_of(name):
             spec = service.spec
             is_saved = BACKUPS.get(self._view, slot_key(spec.name, 1)) is not None and not STATEFUL.is_set(spec.labels)

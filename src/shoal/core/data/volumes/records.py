@@ -16,7 +16,7 @@ from shoal.core.view import SwarmView
 from shoal.model.actions import Action
 from shoal.model.base import replace
 from shoal.model.objects import Node, Service, Task
-from shoal.model.volumes.records import NODE_STAMPS, Binding
+from shoal.model.volumes.records import NODE_STAMPS, REPLACEABLE_DATA, Binding
 from shoal.model.volumes.stamps import NodeStamps
 
 # The record of a volume ends with the volume. Of folders and lost copies, this many users whose services are gone are
@@ -104,7 +104,9 @@ def plan_records(view: SwarmView, service_ids: Iterable[str], *, of_all_data: bo
         return catalog.plan()
     _limit_unused(view, catalog)
     reporters = map(NODE_STAMPS.key_of, view.records(NODE_STAMPS.topic))
-    return [*catalog.plan(), *(NODE_STAMPS.remove(view, each) for each in reporters if view.node(each) is None)]
+    # a later volume of that name is other data
+    ended = (REPLACEABLE_DATA.remove(view, each) for each in REPLACEABLE_DATA.all(view) if not catalog.copies(each))
+    return [*catalog.plan(), *ended, *(NODE_STAMPS.remove(view, each) for each in reporters if view.node(each) is None)]
 
 
 def given_records(view: SwarmView, service: Service, slots: Mapping[int, str]) -> list[Action]:

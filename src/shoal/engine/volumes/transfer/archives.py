@@ -30,25 +30,26 @@ _TAR = (
 
 def unpack_volume(
     stream: io.BufferedReader, directory: Path, replaced: Path | None, check_space: Callable[[int], None]
-) -> None:
-    """Fill a new directory. Blocking; raises ShoalError, OSError.
+) -> str:
+    """Fill a new directory, and return a warning if its files may lie too deep. Blocking; raises ShoalError, OSError.
 
     If the archive has no entry for the directory itself, that gets the owner of the one that it will replace, or else
     that of the first entry.
     """
     directory.mkdir()
     directory.chmod(0o755)
-    has_owner, has_files = replaced is not None, False
+    has_owner, has_files, has_top = replaced is not None, False, False
     if replaced is not None:
         found = replaced.stat()
         os.chown(directory, found.st_uid, found.st_gid)
         directory.chmod(stat.S_IMODE(found.st_mode))
 
     def note(member: tarfile.TarInfo) -> None:
-        nonlocal has_owner, has_files
+        nonlocal has_owner, has_files, has_top
         if not has_owner:
             os.chown(directory, *mapped_owner(member.uid, member.gid))
         has_owner, has_files = True, has_files or bool(split_name(member.name))
+        has_top = has_top or not split_name(member.name)
         parts = cast("list[tuple[int, int]]", member.sparse) if member.issparse() else [(0, member.size)]
         check_space(sum(size for _, size in parts))
 
@@ -59,6 +60,22 @@ def unpack_volume(
     if not has_files:
         # what tar writes if it may not read its directory
         raise InvalidArgument("the source has no files: check its path, and that you may read it")
+    return _check_depth(directory, replaced, has_top)
+
+
+def _check_depth(directory: Path, replaced: Path | None, has_top: bool) -> str:
+    """Refuse an archive that was packed from outside its folder, if it would hide files. `has_top`: it has `.`."""
+    only, *others = directory.iterdir()
+    if others or only.is_symlink() or not only.is_dir() or (replaced is not None and (replaced / only.name).is_dir()):
+        return ""
+    text = (
+        f"all files of the source lie in the folder {only.name!r}, which the volume didn't have; "
+        "if they belong at the top, unpack the archive and import that folder, or pack it with: tar -C FOLDER -c ."
+    )
+    hides_files = replaced is not None and any(replaced.iterdir())
+    if hides_files and not has_top:
+        raise InvalidArgument(f"{text}; to keep the folder, do that with the one above it")
+    return text if hides_files or not has_top else ""
 
 
 async def pack_volume(directory: Path, send: Callable[[bytes], Awaitable[None]], *, may_change: bool) -> bytes:

@@ -7,8 +7,19 @@ from collections.abc import Iterable, Iterator
 from shoal.core.data.copies.catalog import Catalog
 from shoal.core.data.volumes.first_decision import labelled_home
 from shoal.core.data.volumes.homes import Homes
-from shoal.core.services.data_sources import has_slots, is_folder, mounted_data, outermost, overlap, planned_slots
+from shoal.core.services.data_sources import (
+    has_own_backup,
+    has_slots,
+    is_folder,
+    mounted_data,
+    outermost,
+    overlap,
+    planned_slots,
+    runs_once,
+)
+from shoal.core.services.scheduled_runs import has_scheduled_runs
 from shoal.core.settings.service import FAILOVER, HOME
+from shoal.core.tasks.waits import FOR_DAMAGED_DATA, FOR_MISSING_DATA, wait_of
 from shoal.core.view import SwarmView
 from shoal.model.base import Struct
 from shoal.model.objects import Node, Service, Task
@@ -38,6 +49,13 @@ class Group(Struct):
 def may_be_running(task: Task) -> bool:
     """Whether a node has been given a task, and hasn't reported its end."""
     return TaskState.ASSIGNED <= task.status.state <= TaskState.RUNNING
+
+
+def must_finish(view: SwarmView, task: Task) -> bool:
+    """Whether a task may have begun work that is done once. A service with its own backup has agreed to be stopped."""
+    spec = view.revision_of(task).spec
+    has_begun = task.is_wanted and may_be_running(task) and wait_of(task, *FOR_DAMAGED_DATA, *FOR_MISSING_DATA) is None
+    return has_begun and (has_scheduled_runs(spec) or (runs_once(spec) and not has_own_backup(spec)))
 
 
 def data_of_task(view: SwarmView, task: Task, *, written: bool = False) -> tuple[str, ...]:

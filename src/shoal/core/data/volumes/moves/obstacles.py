@@ -6,15 +6,16 @@ from collections.abc import Iterable
 
 from shoal.core.cluster.feature_levels import has_level
 from shoal.core.data.members.homes import nodes_of_other_members
-from shoal.core.data.volumes.moves.groups import Group, anonymous_beside, group_of, has_volume, tasks_using
+from shoal.core.data.volumes.moves.groups import Group, anonymous_beside, group_of, has_volume, must_finish, tasks_using
 from shoal.core.members.quorum import reason_to_keep_any
 from shoal.core.orchestrate.phase import is_under_way
 from shoal.core.placement.filters import first_failure
 from shoal.core.placement.nodes import survey
 from shoal.core.placement.requests import request_of
 from shoal.core.services.data_sources import MAX_VOLUMES_REPORTED, has_slots, overlap, sources_of
+from shoal.core.services.defaults import is_job
 from shoal.core.services.scheduled_runs import has_scheduled_runs
-from shoal.core.settings.service import HOME
+from shoal.core.settings.service import HOME, ONE_OFF
 from shoal.core.tasks.data_texts import removal_advice, source_text
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
@@ -69,6 +70,8 @@ def placement_obstacle(view: SwarmView, group: Group, source_id: str, target: No
     info = survey([target], view, now_ns)[target.id]
     for user in group.users:
         service = user.service
+        if ONE_OFF.is_set(service.spec.labels):
+            continue  # the move waits for its end
         if obstacle := slot_obstacle(service, user.slot):
             return obstacle
         if target.id in nodes_of_other_members(view, service, user.slot):
@@ -119,15 +122,26 @@ def rival(view: SwarmView, volumes: tuple[str, ...], node_ids: tuple[str, ...]) 
     return None
 
 
+def unfinished_work(view: SwarmView, volumes: tuple[str, ...], node_id: str) -> str:
+    for task in tasks_using(view, volumes, node_id):
+        if must_finish(view, task) and not is_down(view.node(node_id)):
+            spec = view.revision_of(task).spec
+            is_declared = is_job(spec) or has_scheduled_runs(spec) or ONE_OFF.is_set(spec.labels)
+            return f"job {spec.name} is running" + (
+                "" if is_declared else "; if it is no job, give it a restart policy"
+            )
+    return ""
+
+
 def reason_to_wait(view: SwarmView, volumes: tuple[str, ...], node_id: str) -> str:
     """Return why the tasks that use volumes on a node shouldn't be stopped just now."""
+    if reason := unfinished_work(view, volumes, node_id):
+        return reason
     for task in tasks_using(view, volumes, node_id):
         service = view.service(task.service_id)
         if service is None or not task.is_wanted:
             continue
         name, tasks = service.spec.name, view.tasks_of_service(service.id)
-        if service.job_status is not None or has_scheduled_runs(service.as_running.spec):
-            return f"job {name} is running"
         wanted = sum(other.slot == task.slot and other.is_wanted for other in tasks) if has_slots(service.spec) else 1
         if is_under_way(service) or wanted > 1:
             return f"service {name} is being updated"

@@ -12,7 +12,7 @@ from shoal.core.data.copies.catalog import Catalog
 from shoal.core.data.members.restored import plan_seed
 from shoal.core.data.volumes.companions import Companions
 from shoal.core.data.volumes.homes import Homes
-from shoal.core.data.volumes.moves.groups import tasks_using
+from shoal.core.data.volumes.moves.groups import must_finish, tasks_using
 from shoal.core.data.volumes.records import overriding_binding
 from shoal.core.data.volumes.sharing import memory_volumes
 from shoal.core.images.pins import with_known_images
@@ -35,7 +35,7 @@ from shoal.model.volumes.records import Binding, CopyState
 
 
 def replacing(view: SwarmView, tasks: Iterable[Task], new_id: NewId, now_ns: int) -> list[Action]:
-    """Stop tasks, and in the same entry create their successors, whatever the restart policy says.
+    """Stop tasks, and in the same entry create their successors, except for work that is done once.
 
     A successor is no step of an update: if the task that it `replaces` is outdated, it has the same revision.
     """
@@ -45,7 +45,9 @@ def replacing(view: SwarmView, tasks: Iterable[Task], new_id: NewId, now_ns: int
     for task in {(task.service_id, task.slot): task for task in stopped.values()}.values():
         service, tasks = view.service(task.service_id), view.tasks_of_service(task.service_id)
         has_other = any(other.slot == task.slot and other.is_wanted and other.id not in stopped for other in tasks)
-        if service is not None and has_slots(service.spec) and not has_other:
+        # a job is only stopped if its node is down, and then has yet to complete
+        is_over = task.job_iteration is None and must_finish(view, task)
+        if service is not None and has_slots(service.spec) and not has_other and not is_over:
             is_outdated = is_dirty(task, service, view.revision_of, view.node(task.node_id))
             successor = new_task(
                 new_id(),
@@ -146,7 +148,11 @@ def _following(view: SwarmView, move: Move) -> list[Action]:
     services = (each for service in moved for each in companions.group_of(service))
     ids = {each.id for each in services if _has_other_tie(each.spec) and not keeps_data(each.spec)}
     tasks = view.tasks_of_node(move.source_id) if move.source_id not in ("", move.target_id) else ()
-    return [PatchTask(id=each.id, desired_state=TaskState.SHUTDOWN) for each in tasks if each.service_id in ids]
+    return [
+        PatchTask(id=each.id, desired_state=TaskState.SHUTDOWN)
+        for each in tasks
+        if each.service_id in ids and not must_finish(view, each)
+    ]
 
 
 def _has_other_tie(spec: ServiceSpec) -> bool:
