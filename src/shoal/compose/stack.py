@@ -74,6 +74,9 @@ class Stack(Struct):
     # sources of bind mounts with `:rw`
     written_paths: frozenset[str] = frozenset()
     relative_folders: dict[str, str] = {}
+    external_volumes: tuple[str, ...] = ()
+    # sources of bind mounts, each with a variable in it that is not set
+    incomplete_paths: dict[str, str] = {}
     warnings: tuple[str, ...] = ()
     # values of variables that a plan must not print
     passwords: frozenset[str] = frozenset()
@@ -102,9 +105,8 @@ def make_stack(
         kind: _objects(conversion, top, kind, partial(_payload, kind, data_of=data_of)) for kind in ("secret", "config")
     }
     networks = _objects(conversion, top, "network", partial(_network, warn=conversion.warn))
-    conversion.volumes = {
-        key: (each.name, each.body) for key, each in _objects(conversion, top, "volume", _volume).items()
-    }
+    volumes = _objects(conversion, top, "volume", _volume)
+    conversion.volumes = {key: (each.name, each.body) for key, each in volumes.items()}
     conversion.networks = {key: each.name for key, each in networks.items()}
     conversion.payloads = {kind: {key: each.name for key, each in found.items()} for kind, found in payloads.items()}
     services = _services(conversion, _section(top, "services"), project)
@@ -127,6 +129,8 @@ def make_stack(
         ),
         external_secrets=tuple(each.name for each in payloads["secret"].values() if each.is_external),
         external_configs=tuple(each.name for each in payloads["config"].values() if each.is_external),
+        external_volumes=tuple(each.name for each in volumes.values() if each.is_external),
+        incomplete_paths=project.incomplete_paths,
         folders=creatable_folders(services.values(), conversion.folders),
         written_paths=frozenset(conversion.written_paths),
         warnings=tuple(conversion.warnings),

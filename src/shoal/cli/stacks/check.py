@@ -11,6 +11,7 @@ from typing import NamedTuple
 import msgspec
 
 from shoal.cli.session import STATUS_NOT_FOUND
+from shoal.cli.stacks.empty_data import empty_data
 from shoal.cli.windows import local_path
 from shoal.client.connection import Client, RemoteError
 from shoal.compose.converting.folders import with_created_folders
@@ -62,6 +63,7 @@ def check_with_swarm(client: Client, stack: Stack, removed: Sequence[str]) -> tu
     obstacles, warnings = (msgspec.convert(response[key], list[Remark]) for key in ("Obstacles", "Warnings"))
     warnings += _about_empty_folders(response["Folders"])
     obstacles = [_with_advice_for_file(each, response.get("MissingPaths", ())) for each in obstacles]
+    obstacles += empty_data(stack, response)
     stack = replace(stack, services=services)
     findings = Findings(obstacles, warnings, _shortages(response["Fits"]), list(folders))
     return _for_earlier_version(stack) if "EarlierManager" in response else stack, findings

@@ -18,15 +18,15 @@ from shoal.model.base import replace
 
 
 def with_stack_folders(client: Client, project: Project, stack: Stack) -> Stack:
-    services = copy.deepcopy(stack.services)
+    services, known = copy.deepcopy(stack.services), _names_of_paths(project)
     mounts = [(spec, each) for spec in services.values() for each in bind_mounts(spec)]
-    mounts = [(spec, each) for spec, each in mounts if each["Source"] in project.relative_paths]
+    mounts = [(spec, each) for spec, each in mounts if each["Source"] in known]
     written = [each for _, each in mounts if not each.get("ReadOnly")]
     outer = {each["Source"] for each in written if looks_like_folder(each["Source"], each["Target"])}
     mounts = [(spec, each) for spec, each in mounts if any(is_within(each["Source"], path) for path in outer)]
     if not mounts:
         return stack
-    names = {each["Source"]: posixpath.relpath(each["Source"], project.directory) for _, each in mounts}
+    names = {each["Source"]: known[each["Source"]] for _, each in mounts}
     folders = [
         {
             "Name": names[each["Source"]],
@@ -53,12 +53,22 @@ def with_stack_folders(client: Client, project: Project, stack: Stack) -> Stack:
                 err=True,
             )
         elif paths[own] != own:
-            click.echo(f"Folder ./{name} stays at {paths[own]}")
+            click.echo(f"Folder {name if name.startswith('~') else f'./{name}'} stays at {paths[own]}")
     for _, mount in mounts:
         mount["Source"] = paths[mount["Source"]]
     return replace(
         stack,
         services=services,
         folders=tuple(paths.get(each, each) for each in stack.folders),
+        incomplete_paths={paths.get(own, own): name for own, name in stack.incomplete_paths.items()},
         relative_folders={name: paths[own] for own, name in names.items()},
     )
+
+
+def _names_of_paths(project: Project) -> dict[str, str]:
+    names = {path: posixpath.relpath(path, project.directory) for path in project.relative_paths}
+    taken = set(names.values())
+    for path, name in project.personal_paths.items():
+        # ${PWD}/data is not ./data if the file is in another folder
+        names.setdefault(path, posixpath.relpath(path, project.directory) if name in taken else name)
+    return names

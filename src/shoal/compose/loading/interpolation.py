@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import contextlib
 import re
 from collections.abc import Mapping
 from typing import Any
 
 from shoal.compose.loading.documents import Map, Position, Seq
+from shoal.compose.loading.paths import split_mount
 from shoal.compose.problems import Problems
 from shoal.errors import InvalidArgument
 
@@ -15,6 +17,7 @@ _OPERATORS = (":-", ":?", ":+", "-", "?", "+")
 MAX_DEPTH = 16
 # for all replacements in one file together
 MAX_REPLACED_CHARACTERS = 16 << 20
+_MOUNT = re.compile(r"services\..*\.volumes\[\d+\](\.source)?")
 _BRACES = (re.compile(r"\{|\}"), re.compile(r"\$\{|\}"))
 
 
@@ -30,6 +33,9 @@ class Variables:
         self.unset: list[str] = []
         self._known_unset: set[str] = set()
         self._characters = 0
+        # the sources of mounts, each with the variables that it was made of
+        self.mount_sources: dict[str, set[str]] = {}
+        self._used: set[str] = set()
 
     def interpolate(self, value: Any, path: str, position: Position) -> Any:
         """Return a value with the variables in all its strings replaced, but not those in keys.
@@ -54,7 +60,10 @@ class Variables:
         if not isinstance(value, str) or "$" not in value:
             return value
         try:
-            return self.text(value)
+            text = self.text(value)
+            if _MOUNT.fullmatch(path):
+                self._note_source(value)
+            return text
         except ValueError as error:
             line = f"{position.file}:{position.line}"
             if self._problems is None or self._characters > MAX_REPLACED_CHARACTERS:
@@ -87,6 +96,13 @@ class Variables:
             else:
                 parts.append("$")
 
+    def _note_source(self, mount: str) -> None:
+        self._used = set()
+        # the split can't follow deeply nested variables
+        with contextlib.suppress(ValueError):
+            source = self.text(split_mount(mount)[0]).partition(":")[0]
+            self.mount_sources.setdefault(source, set()).update(self._used)
+
     def _counted(self, text: str) -> str:
         self._characters += len(text)
         if self._characters > MAX_REPLACED_CHARACTERS:
@@ -96,6 +112,7 @@ class Variables:
         return text
 
     def _value(self, name: str) -> str:
+        self._used.add(name)
         if name not in self.values and name not in self._known_unset:
             self._known_unset.add(name)
             self.unset.append(name)
@@ -117,7 +134,7 @@ class Variables:
         if operator.endswith("+"):
             return self.text(word, depth + 1) if is_set else ""
         if is_set:
-            return value or ""
+            return self._value(name[0])
         if operator.endswith("?"):
             reason = self.text(word, depth + 1) or "set it in the environment or in .env"
             raise ValueError(f"required variable {name[0]} is missing a value: {reason}")

@@ -26,6 +26,7 @@ SECTIONS = ("services", "networks", "volumes", "secrets", "configs")
 TOP_KEYS = frozenset({*SECTIONS, "version", "name", "include", "models"})
 NAME_VARIABLE = "COMPOSE_PROJECT_NAME"
 PROFILES_VARIABLE = "COMPOSE_PROFILES"
+_PERSONAL_FOLDERS = {"HOME": "~", "PWD": "."}
 MAX_INCLUDE_DEPTH = 16
 MAX_EXTENDS_DEPTH = 64
 
@@ -45,6 +46,10 @@ class Project(Struct):
     # the folder of the first file, and the paths that were written as relative ones; all are absolute here
     directory: str = "/"
     relative_paths: frozenset[str] = frozenset()
+    # paths below `~` or `${PWD}`, each with a name that is the same for everybody
+    personal_paths: dict[str, str] = {}
+    # sources of mounts, each with a variable in it that is not set
+    incomplete_paths: dict[str, str] = {}
     # all Compose files and env files, in the order in which they were read
     files: tuple[str, ...] = ()
     inactive_services: tuple[str, ...] = ()
@@ -87,6 +92,8 @@ class Loader:
         self._directory = directory
         self._name = name
         self._relative_paths: set[str] = set()
+        self._personal_paths: dict[str, str] = {}
+        self._incomplete_paths: dict[str, str] = {}
         self._files: dict[str, None] = {}
         self._warnings: dict[str, None] = {}
         self._included_variables: dict[str, str] = {}
@@ -121,6 +128,8 @@ class Loader:
             name_in_files=name_in_files,
             directory=self._absolute(directory),
             relative_paths=frozenset(self._relative_paths),
+            personal_paths=self._personal_paths,
+            incomplete_paths=self._incomplete_paths,
             files=tuple(self._files),
             inactive_services=tuple(each for each in whole.get("services") or () if each not in found["services"]),
         )
@@ -135,9 +144,21 @@ class Loader:
             found = absolute_path(path, self._absolute(directory), self._environment.get("HOME", ""))
             if not path.startswith(("/", "~")):
                 self._relative_paths.add(found)
+            elif path.startswith("~") and found != path:
+                self._personal_paths[found] = posixpath.normpath(path)
             return found
 
         return resolve
+
+    def _note_mount_sources(self, variables: Variables, directory: str) -> None:
+        for source, names in variables.mount_sources.items():
+            path = absolute_path(source, self._absolute(directory), self._environment.get("HOME", ""))
+            for name in sorted(names):
+                if (value := variables.values.get(name)) is None:
+                    self._incomplete_paths[path] = name
+                elif name in _PERSONAL_FOLDERS and value.startswith("/") and source.startswith(value):
+                    below = posixpath.relpath(path, value)
+                    self._personal_paths[path] = posixpath.normpath(f"{_PERSONAL_FOLDERS[name]}/{below}")
 
     # -- files
 
@@ -209,6 +230,7 @@ class Loader:
             merged = merge(merged, self._extended(document, path, variables))
         for variable in variables.unset:
             self._warn(f"the variable {variable} is not set; using an empty string")
+        self._note_mount_sources(variables, directory)
         merged = with_absolute_paths(without_resets(merged), self._resolver(directory))
         return self._with_environments(merged, values)
 

@@ -55,7 +55,7 @@ CHANGES = {
     },
     "volume": {
         "name": ({"name": "other", "driver_opts": TMPFS}, APPLIED, "not copied"),
-        "external": ({"external": True}, APPLIED, "not copied"),
+        "external": ({"external": True}, REFUSED, "no node has it"),
         "driver": ({"driver": "other"}, REFUSED, "driver can't"),
         "driver_opts": ({"driver_opts": TMPFS}, REFUSED, "driver_opts can't"),
         "labels": ({"labels": {"a": "b"}}, REFUSED, "labels can't"),

@@ -430,3 +430,46 @@ def test_a_folder_that_an_interrupted_deployment_has_added_keeps_its_path(swarm,
     deploy_from(swarm, "ann", folders=folders)
     swarm.apply(STACK_FOLDERS.put(swarm.view, "shop", before))
     assert deploy_from(swarm, "bob", folders=folders)[1] == ["ann/db", "ann/media"]
+
+
+@pytest.mark.parametrize("start", ["~", "${HOME}", "${PWD}", "${DATA:-$PWD}"])
+def test_a_personal_folder_keeps_its_first_path(swarm, disks, monkeypatch, start):
+    for user in ("ann", "bob"):
+        for variable in ("HOME", "PWD"):
+            monkeypatch.setenv(variable, str(swarm.directory / user))
+        assert deploy_from(swarm, user, folders=[f"{start}/db:/data"])[1] == ["ann/db"]
+    monkeypatch.setenv("CHOSEN", f"{swarm.directory}/bob")
+    assert deploy_from(swarm, "bob", folders=["${CHOSEN}/db:/data"])[1] == ["bob/db"]
+
+
+@pytest.mark.parametrize("mount", ["'/srv/${STAGE}db:/data'", "{type: bind, source: '${STAGE}/srv/db', target: /data}"])
+def test_an_unset_variable_gives_no_new_folder(swarm, disks, mount):
+    service = f"db: {{image: good, volumes: [{mount}]}}"
+    assert "STAGE is not set, so /srv/db would be" in deploy(swarm, service).err
+    assert not disks.having("/srv/db")
+    assert deploy(swarm, DB.replace("/data", "/data$STAGE")).code == deploy(swarm, service).code == 0
+
+
+def test_an_external_volume_must_exist_unless_it_is_in_use(swarm, disks):
+    def deploy_with(name, is_external):
+        text = file("db: {image: good, volumes: ['v:/v']}").replace(
+            "v: ", f"v: {{name: {name}, external: {is_external}}}"
+        )
+        return swarm.stack("deploy", text, "--resolve-image", "never")
+
+    assert "shoal volume import rows" in deploy_with("rows", True).err
+    assert not list(swarm.view.services())
+    assert deploy_with("rows", False).code == deploy_with("rows", True).code == 0
+    swarm.apply(Replace(object=replace(swarm.node("n2"), volumes=("listed",))))
+    assert deploy_with("listed", True).code == 0
+
+
+def test_a_folder_that_all_nodes_have_keeps_its_home_after_its_stack_was_removed(swarm, disks):
+    deploy(swarm, DB)
+    (home,) = nodes(swarm, "db")
+    swarm.shoal("service", "rm", "shop_db")
+    swarm.settle()
+    for paths in disks.paths.values():
+        paths.add("/srv/db")
+    deploy(swarm, DB)
+    assert swarm.service(swarm.id_of("shop_db")).spec.labels["shoal.home"] == home

@@ -37,6 +37,16 @@ def volume_patterns(spec: ServiceSpec) -> set[str]:
     return {_PLACEHOLDER.sub("*", name) for name in requested_volumes(spec)}
 
 
+def new_volumes(
+    view: SwarmView, specs: Sequence[ServiceSpec], found: Mapping[str, Sequence[Volume]]
+) -> tuple[str, ...]:
+    """Return the volumes that no node has and no service mounts so far. `found`: as for `volume_conflicts`."""
+    names = {name for spec in specs for name in requested_volumes(spec) if "{{" not in name}
+    names -= {volume.name for volumes in found.values() for volume in volumes}
+    listed = (node.volumes or () for node in view.nodes())
+    return tuple(sorted(names.difference(*listed, *(requested_volumes(each.spec) for each in view.services()))))
+
+
 def volume_conflicts(
     view: SwarmView, specs: Sequence[ServiceSpec], found: Mapping[str, Sequence[Volume]]
 ) -> list[VolumeConflict]:

@@ -47,14 +47,14 @@ def _within(known: Mapping[str, str], name: str) -> str:
     for outer in sorted(known, key=len, reverse=True):
         if f"{name}/".startswith(f"{outer}/") or outer == ".":
             rest = name if outer == "." else name[len(outer) + 1 :]
-            if ".." not in rest.split("/"):
+            if {"..", "~"}.isdisjoint(rest.split("/")):
                 return posixpath.normpath(posixpath.join(known[outer], rest))
     return ""
 
 
 def _earlier_paths(view: SwarmView, catalog: Catalog, folder: RelativeFolder) -> Iterator[str]:
     """Yield the paths that a deployment without a record may have given a folder, the latest first."""
-    ending = "".join(f"/{part}" for part in folder.name.split("/") if part not in (".", ".."))
+    ending = "".join(f"/{part}" for part in folder.name.split("/") if part not in (".", "..", "~"))
     if (service := view.service_named(folder.service)) is not None:
         mounts = list(mounts_of(service.spec, "bind"))
         paths = [each.source for each in mounts if mount_point(each.target) == mount_point(folder.target)]
@@ -66,7 +66,7 @@ def _earlier_paths(view: SwarmView, catalog: Catalog, folder: RelativeFolder) ->
 
 def _is_taken(view: SwarmView, catalog: Catalog, stack: str, folder: RelativeFolder) -> bool:
     """Whether the same service of another stack keeps its data there. The project and what is outside it are shared."""
-    if folder.is_shared or folder.name.split("/")[0] in (".", ".."):
+    if folder.is_shared or folder.name.split("/")[0] in (".", "..", "~"):
         return False
     names = {user.service_name for user in catalog.users(folder.path)}
     for spec in (each.spec for each in view.services()):

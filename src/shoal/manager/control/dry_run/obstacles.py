@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 
-from shoal.core.data.volumes.changes import replaced_volumes, volume_conflicts
+from shoal.core.data.volumes.changes import new_volumes, replaced_volumes, volume_conflicts
 from shoal.core.data.volumes.folders import Folders, PathSurvey, ServiceFolders
 from shoal.core.data.volumes.sharing import bound_paths
 from shoal.core.data.volumes.writers import second_writers
@@ -58,6 +58,8 @@ class StackCheck(Spec):
     # the sources of bind mounts that none of the nodes has that have answered
     missing_paths: tuple[str, ...]
     earlier_manager: str = ""
+    # the volumes that no node has, and no service mounts so far
+    new_volumes: tuple[str, ...] = ()
 
 
 async def check_stack(
@@ -74,6 +76,7 @@ async def check_stack(
     volumes = await volumes_of(view, containers, valid)
     check = await PLANNING_THREADS.run(_judge, view, request, responses, near_node_id, now_ns)
     obstacles, warnings = await PLANNING_THREADS.run(_judge_changes, view, request, volumes)
+    check = replace(check, new_volumes=await PLANNING_THREADS.run(new_volumes, view, valid, volumes))
     return replace(check, obstacles=(*invalid, *obstacles, *check.obstacles), warnings=(*check.warnings, *warnings))
 
 
