@@ -433,6 +433,9 @@ class FakeEngine:
         """Return all containers, newest first."""
         return tuple(reversed(self._containers.values()))
 
+    def has_spare_memory(self) -> bool:
+        return True
+
     def source_on_host(self, source: str) -> str:
         """Return the same path."""
         return source

@@ -15,7 +15,8 @@ from tests.sim.rollouts.search import search
 IN_CI = [
     each
     for each in all_configurations()
-    if (each.action, each.kind, each.slots, each.flaw)
+    if each.strategy != "defaults"
+    and (each.action, each.kind, each.slots, each.flaw)
     in {
         ("rollback", "replicated", 3, "none"),
         ("pause", "replicated", 2, "crashes"),
@@ -24,9 +25,15 @@ IN_CI = [
         ("continue", "quorum", 3, "none"),
     }
 ]
+# spares start in any order, so three slots have too many states for CI
+IN_CI += [Configuration("defaults", "rollback", "replicated", 2, flaw) for flaw in ("none", "crashes")]
 ORCHESTRATE = "core.orchestrate"
 # a configuration that shows the fault, and the fault
 FAULTS = {
+    "spares get traffic at once": (
+        "defaults,rollback,replicated,2,none",
+        Mutation("trial-limits", f"{ORCHESTRATE}.spares:start", "withheld=False", "withheld=True"),
+    ),
     "an unready canary is promoted": (
         "timed-canary,rollback,global,1,none",
         Mutation("trial-limits", f"{ORCHESTRATE}.rollout_failure:_has_faltered", "False or", "was_unready or"),

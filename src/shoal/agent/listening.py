@@ -10,11 +10,21 @@ import asyncio
 import math
 from collections.abc import Awaitable, Callable
 
-from shoal.core.settings.service import is_routed
-from shoal.core.tasks.listening import reported_ports, resolved, target_ports, waiting_message
+from shoal.core.settings.service import PRIMARY, is_routed
+from shoal.core.tasks.listening import (
+    IMAGE_PORT,
+    MAX_PORTS_REPORTED,
+    found_port,
+    reported_ports,
+    resolved,
+    route_ports,
+    target_ports,
+    waiting_message,
+)
 from shoal.lib.units import SECOND_NS
 from shoal.model.base import replace
 from shoal.model.objects import Task, TaskStatus
+from shoal.model.routes import HTTP_PORT
 from shoal.model.specs import ServiceSpec
 
 # the pause between two polls, as a share of the time since the first
@@ -45,48 +55,72 @@ class PortWatch:
     ) -> None:
         self._targets = frozenset(target_ports(spec).values())
         self._has_routes = is_routed(spec.labels)
+        # A health check doesn't show that the route's port is right. Only a standby may keep that port closed.
+        self._required = frozenset[int]() if PRIMARY.is_set(spec.labels) else route_ports(spec)
+        self._first_opened_at = math.inf
         self._read = read
         self._task = task
         self._set_status = set_status
         # lacks the ports that an earlier daemon has reported, which count as lasting
         self._opened_at: dict[int, float] = {}
 
-    async def wait(self, is_running: Callable[[], bool]) -> None:
+    async def wait(self, is_running: Callable[[], bool], is_healthy: bool = False) -> None:
         """Return when the task listens on its awaited ports, has had its time for that, or has exited."""
         task, loop = self._task(), asyncio.get_running_loop()
-        awaited, began_at = resolved(task.awaited_ports, task), loop.time()
-        while is_running() and (ports := await self.poll()) is not None and not awaited <= ports:
-            waited_seconds = loop.time() - began_at
-            if task.ports_timeout_ns is not None and waited_seconds * SECOND_NS >= task.ports_timeout_ns:
+        awaited, began_at = frozenset(task.awaited_ports), loop.time()
+        if is_healthy:
+            awaited &= self._required if task.ports_timeout_ns is None else frozenset()
+        while awaited and is_running() and (ports := await self.poll()) is not None:
+            missing, waited_seconds = resolved(awaited, self._task()) - ports, loop.time() - began_at
+            is_late = task.ports_timeout_ns is not None and waited_seconds * SECOND_NS >= task.ports_timeout_ns
+            if not missing or is_late:
                 return
-            self._set_status(replace(self._task().status, message=waiting_message(awaited - ports)))
+            self._set_status(replace(self._task().status, message=waiting_message(missing, ports)))
             await asyncio.sleep(_pause_seconds(waited_seconds, MIN_WAITING_POLL_SECONDS))
 
     async def follow(self) -> None:
         """Keep the status current, so that no successor waits for a port that was open only for a while."""
         loop = asyncio.get_running_loop()
-        targets, began_at = resolved(self._targets, self._task()), loop.time()
+        began_at = loop.time()
         while (ports := await self.poll()) is not None:
+            task = self._task()
+            targets = resolved(self._targets, task)
             pause_seconds = _pause_seconds(loop.time() - began_at, MIN_WATCHING_POLL_SECONDS)
-            is_serving = targets <= ports or (targets & ports and pause_seconds == MAX_POLL_SECONDS)
+            is_sure = not self._is_searching(task) or task.status.exposed_port == HTTP_PORT
+            is_serving = (is_sure and targets <= ports) or (targets & ports and pause_seconds == MAX_POLL_SECONDS)
             await asyncio.sleep(SERVING_POLL_SECONDS if is_serving else pause_seconds)
 
     async def poll(self) -> frozenset[int] | None:
         """Read and return the open ports; None if no client is sent to the task, or they can't be read."""
         ports = await self._read(self._task().id, self._has_routes) if self._targets else None
-        task = self._task()
-        targets, known = resolved(self._targets, task), task.status.listening_ports
         if ports is None:
             return None
+        task = self._with_found_port(self._task(), ports)
+        targets, known = resolved(self._targets, task), task.status.listening_ports
         now, reported = asyncio.get_running_loop().time(), targets.intersection(known or ())
         self._opened_at |= dict.fromkeys((targets & ports) - reported, now)
         used = ports | {port for port in reported if self._opened_at.get(port, -math.inf) + LASTING_SECONDS <= now}
         # Each report is a write to the log, and other ports than the targets may come and go all the time.
         # A task that has closed them all is broken or ending, which must not lower the bar for its successor.
-        if not known or (task.is_wanted and targets & ports and targets & used != reported):
+        has_moved = task.status.exposed_port != self._task().status.exposed_port
+        if not known or has_moved or (task.is_wanted and targets & ports and targets & used != reported):
             dropped = tuple(sorted(reported.union(task.status.dropped_ports) - used))
             self._set_status(replace(task.status, listening_ports=reported_ports(used, targets), dropped_ports=dropped))
+        elif not reported and not ports.issubset(known) and len(known) < MAX_PORTS_REPORTED:
+            # its route may be corrected to any of these
+            self._set_status(replace(task.status, listening_ports=reported_ports(ports.union(known), targets)))
         return ports
+
+    def _is_searching(self, task: Task) -> bool:
+        return task.status.finds_its_port and IMAGE_PORT in self._targets
+
+    def _with_found_port(self, task: Task, ports: frozenset[int]) -> Task:
+        if not ports or not task.status.finds_its_port:
+            return task
+        now = asyncio.get_running_loop().time()
+        self._first_opened_at = min(self._first_opened_at, now)
+        port = found_port(task, ports, round((now - self._first_opened_at) * SECOND_NS))
+        return replace(task, status=replace(task.status, exposed_port=port))
 
 
 def _pause_seconds(elapsed_seconds: float, least_seconds: float) -> float:

@@ -52,6 +52,7 @@ from shoal.model.containers.container import (
 from shoal.model.netstate import Sandbox, SandboxRequest
 from shoal.model.node_port import AttachResponse
 from shoal.model.objects import ContainerStatus, Revision, Task, TaskStatus
+from shoal.model.routes import HTTP_PORT
 from shoal.model.specs import PortConfig
 from shoal.model.states import TaskState
 from shoal.network.free_ports import find_free_port
@@ -225,6 +226,8 @@ class TaskRunner:
         parts = self._parts
         container = self._find_container()
         if container is None:
+            if self.task.began_as_spare and not parts.engine.has_spare_memory():
+                raise Conflict("its node lacks the memory to start it before its turn")
             spec = self.revision.spec.task_template.container_spec
             await self._while_wanted(parts.policy.check(parse_privileges(self.revision.spec.labels)))
             payloads = await self._while_wanted(parts.payloads.for_container(spec))
@@ -258,7 +261,8 @@ class TaskRunner:
             self._set(replace(self.status, anonymous_volumes=anonymous, unused_volumes=unused))
         if is_routed(self.revision.spec.labels):
             image = parts.engine.images.of_container(container.image_id)
-            self._set(replace(self.status, exposed_port=exposed_port(image.exposed_ports)))
+            port = exposed_port(image.exposed_ports)
+            self._set(replace(self.status, exposed_port=port or HTTP_PORT, finds_its_port=not port))
         detail = Detail(container=ContainerStatus(container_id=container.id), host_ports=host_ports)
         self._advance(TaskEvent.PREPARED, detail)
 
@@ -292,12 +296,12 @@ class TaskRunner:
         self._advance(TaskEvent.STARTED, Detail(container=status, image=image))
 
     async def _becomes_ready(self, container: Container) -> bool:
-        """Wait until a container is healthy (without a check: listens) and ready; False if it fails first."""
-        if container.state.health is None:
-            await self._ports.wait(self._is_running)
-            return self._is_running() and await self._checks.wait_until_ready(container.id)
-        is_healthy = await self._checks.wait_until_healthy(self.task, container)
-        return is_healthy and await self._checks.wait_until_ready(container.id)
+        """Wait until a container is healthy, listens and is ready; False if it fails first."""
+        has_check = container.state.health is not None
+        if has_check and not await self._checks.wait_until_healthy(self.task, container):
+            return False
+        await self._ports.wait(self._is_running, is_healthy=has_check)
+        return self._is_running() and await self._checks.wait_until_ready(container.id)
 
     def _is_running(self) -> bool:
         container = self._find_container()

@@ -303,6 +303,9 @@ class RuncEngine:
         """Return the path that is mounted if a container asks for this one."""
         return source_on_host(self._layout, source)
 
+    def has_spare_memory(self) -> bool:
+        return self.pressure.is_half_empty
+
     def device_names(self) -> tuple[str, ...]:
         """Return the devices that containers can request by name. Blocking."""
         return device_names(self._layout.cdi_directories)

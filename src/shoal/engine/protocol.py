@@ -492,5 +492,8 @@ class Engine(Protocol):
     def source_on_host(self, source: str) -> str:
         """Return the path that is mounted if a container asks for this one: the same, unless it is one of Docker's."""
 
+    def has_spare_memory(self) -> bool:
+        """Whether the node could run each of its containers twice."""
+
     def device_names(self) -> tuple[str, ...]:
         """Return the devices that containers can request by name. Blocking."""

@@ -13,7 +13,7 @@ from shoal.model.base import Struct, replace
 from shoal.model.containers.spec import ImagePin
 from shoal.model.netstate import DEFAULT_FIRST_VNI, WIREGUARD_PORT
 from shoal.model.node_port import JoinTokens
-from shoal.model.rollouts import Rollout
+from shoal.model.rollouts import Rollout, UpdateDefaults
 from shoal.model.specs import (
     ClusterSpec,
     ConfigSpec,
@@ -218,6 +218,8 @@ class Service(Struct, tag="service"):
     update_status: UpdateStatus | None = None
     # read it through `core/orchestrate/phase.py`, since managers of earlier versions drop it or leave it behind
     rollout: Rollout | None = None
+    # chosen when a deployment writes it; see core/deployments/safe_updates.py
+    update_defaults: UpdateDefaults = UpdateDefaults.DOCKER
     job_status: JobStatus | None = None
     # a requested rebalancing of its tasks isn't finished yet
     rebalancing: bool = False
@@ -308,6 +310,8 @@ class TaskStatus(Struct):
     warning: str = ""
     # if its service has routes: the port that they use unless a label names one, going by its image
     exposed_port: int = 0
+    # its image names no single port, so `exposed_port` follows the port that it opens
+    finds_its_port: bool = False
     # if it has routes or published ports: the TCP ports that it was seen to listen on; None: its node doesn't say
     listening_ports: tuple[int, ...] | None = None
     # if its spec names a tag that may move: the image that it got
@@ -391,6 +395,7 @@ class Task(Struct, tag="task"):
     inherited_volumes: dict[str, str] = {}
     # for updates that switch all traffic at once: the task gets no traffic before that
     withheld: bool = False
+    began_as_spare: bool = False  # see core/orchestrate/spares.py
     # the number of consecutive failures in its slot, and since when no task there has been running (0: first failure)
     failures_before: int = 0
     trying_since_ns: int = 0
@@ -413,6 +418,8 @@ class Task(Struct, tag="task"):
     # without a health check, it is STARTING until it listens on these ports, or for so long; None: without a limit
     awaited_ports: tuple[int, ...] = ()
     ports_timeout_ns: int | None = None
+    # the ports on which routes have reached the task before it
+    former_ports: tuple[int, ...] = ()
     # The images of its release's other tasks. It uses them if the registry fails or, if it is pinned, in any case.
     known_images: tuple[ImagePin, ...] = ()
     is_pinned: bool = False

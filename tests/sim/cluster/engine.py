@@ -117,7 +117,7 @@ class SimulatedEngine(FakeEngine):
             self._later(self._chance.uniform(0.5, 4.0), run, lambda: self.exit(run, 0))
         if "PORT" in told and flaw != "deaf":
             seconds = 0.1 if record.state.health is not None else self._chance.choice([0.1, 0.1, 2.0, 6.0])
-            self._later(seconds, run, lambda: setattr(run, "port", int(told["PORT"])))
+            self._later(float(told.get("LISTENS_IN", seconds)), run, lambda: setattr(run, "port", int(told["PORT"])))
         if record.state.health is not None:
             seconds = SICK_SECONDS if flaw == "sick" else self._chance.choice([0.7, 0.7, 1.5, 7.0])
             self._later(seconds, run, lambda: self._check_health(run, is_sick=flaw == "sick"))

@@ -6,7 +6,8 @@ import itertools
 from collections.abc import Iterator
 from typing import NamedTuple
 
-STRATEGIES = ("stop-first", "start-first", "canary", "timed-canary", "blue-green")
+# "defaults": a service with a port and no update config, as `shoal deploy` sends it
+STRATEGIES = ("stop-first", "start-first", "canary", "timed-canary", "blue-green", "defaults")
 ACTIONS = ("pause", "rollback", "continue")
 KINDS = ("replicated", "global", "quorum")
 # what every task of the release B does by itself
@@ -48,6 +49,8 @@ class Configuration(NamedTuple):
 def all_configurations() -> Iterator[Configuration]:
     for values in itertools.product(STRATEGIES, ACTIONS, KINDS, range(1, MAX_SLOTS + 1), FLAWS):
         each = Configuration(*values)
+        if each.strategy == "defaults" and each.action != "rollback":
+            continue
         # Shoal refuses to run two tasks of a member, and fewer than three members have no majority to keep
         if each.kind != "quorum" or (each.slots == MAX_SLOTS and each.strategy not in ("start-first", "blue-green")):
             yield each

@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from typing import NamedTuple
 
+from shoal.language.stack_labels import CHECKED_DEPLOYMENT
 from shoal.manager.control.service_plans import ServiceUpdate, previous_spec, promotion_of, updated_service
 from shoal.model.actions import PatchNode, PatchTask, Replace
 from shoal.model.base import replace
@@ -133,7 +134,12 @@ class Events:
 
     def _send(self, change: Change, rollback: str = "") -> None:
         world = self._world
-        update = ServiceUpdate(version=world.service.meta.version, spec=change(world.service.spec), rollback=rollback)
+        update = ServiceUpdate(
+            version=world.service.meta.version,
+            spec=change(world.service.spec),
+            rollback=rollback,
+            deployment_id=CHECKED_DEPLOYMENT,
+        )
         world.apply(Replace(object=updated_service(world.view, world.service, update, world.now_ns)))
 
     def _edit(self, change: Change) -> None:

@@ -55,6 +55,9 @@ class Sight(NamedTuple):
     def serving(self) -> set[str]:
         return {each.release for each in self.replicas if each.serves}
 
+    def without_withheld(self) -> Sight:
+        return self._replace(replicas=tuple(each for each in self.replicas if not each.is_withheld))
+
     def places_of(self, release: str) -> set[int | str]:
         return {each.place for each in self.replicas if each.release == release}
 
@@ -122,6 +125,8 @@ def _judge_spread(configuration: Configuration, ledger: Ledger, before: Sight, a
         is_withheld = all(each.is_withheld for each in after.replicas if each.release == release)
         check("trial-limits", is_withheld, f"{release} gets traffic")
         return
+    if configuration.strategy == "defaults":
+        before, after = before.without_withheld(), after.without_withheld()
     goes_on = configuration.action == "continue" and ledger.is_troubled and not configuration.has_canary
     if after.places_of(release) - before.places_of(release) and not goes_on:
         places = {each.place for each in after.replicas if each.release == release and each.is_reachable}
@@ -131,6 +136,8 @@ def _judge_spread(configuration: Configuration, ledger: Ledger, before: Sight, a
 def judge_end(configuration: Configuration, ledger: Ledger, sight: Sight, is_whole: bool) -> None:
     """Judge a state that a calm swarm never leaves, or keeps returning to. `is_whole`: no node is down."""
     what = f"{sight.release} stays {sight.state or 'without a status'}"
+    if configuration.strategy == "defaults" and sight.state not in UNDER_WAY:
+        check("completed-works", sight == sight.without_withheld(), "a spare task is left over")
     is_shrinking = len({each.place for each in sight.replicas}) > sight.size
     if not sight.size or (configuration.kind == "quorum" and (is_shrinking or not is_whole)):
         # members wait for their majority without a deadline, and a finding says so

@@ -16,7 +16,7 @@ from shoal.manager.loops.reconcilers import orchestrator
 from shoal.model.actions import Action, Create, LogEntry, PatchTask, Remove
 from shoal.model.base import replace
 from shoal.model.objects import Service, Task
-from shoal.model.specs import RestartPolicy, ServiceSpec, UpdateConfig
+from shoal.model.specs import EndpointSpec, PortConfig, RestartPolicy, ServiceSpec, UpdateConfig
 from shoal.model.states import NodeState, TaskState
 from shoal.store.apply import apply_entry
 from shoal.store.events import EventRing
@@ -46,12 +46,16 @@ def spec_of(configuration: Configuration) -> ServiceSpec:
     order = "start-first" if configuration.starts_first else "stop-first"
     config = UpdateConfig(parallelism=1, monitor=40 * SECOND, order=order, failure_action=configuration.action)
     labels = LABELS.get(configuration.strategy, {}) | LABELS.get(configuration.kind, {})
-    return replace(
+    spec = replace(
         service_spec("web", replicas, "a", restart_policy=RestartPolicy(delay=SECOND)),
         labels=labels | {"shoal.update.progress-deadline": "85s"},
         update_config=config,
         rollback_config=replace(config, failure_action="pause"),
     )
+    if configuration.strategy != "defaults":
+        return spec
+    endpoint = EndpointSpec(ports=(PortConfig(target_port=80, published_port=8080),))
+    return replace(spec, update_config=None, rollback_config=None, endpoint_spec=endpoint)
 
 
 def place_of(task: Task) -> int | str:

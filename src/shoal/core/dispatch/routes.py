@@ -10,6 +10,7 @@ from shoal.core.dispatch.ingress import is_serving
 from shoal.core.dispatch.traffic import tasks_for_traffic
 from shoal.core.orchestrate.comparison import replaces_all_tasks
 from shoal.core.orchestrate.phase import is_canary_phase
+from shoal.core.orchestrate.route_ports import routed_revisions
 from shoal.core.routes.addresses import Address
 from shoal.core.routes.labels import Routing, routing_of
 from shoal.core.routes.logins import logins_of
@@ -92,12 +93,10 @@ def _completed(view: RouteView, spec: ServiceSpec, step: Step) -> Step:
 
 
 def exposed_port(exposed_ports: Sequence[str]) -> int:
-    """Return the only port for TCP that an image exposes, else 80."""
+    """Return the only port for TCP that an image exposes, else 0."""
     numbers = {each.removesuffix("/tcp") for each in exposed_ports if "/" not in each.removesuffix("/tcp")}
     text = numbers.pop() if len(numbers) == 1 else ""
-    return (
-        int(text) if text.isascii() and text.isdecimal() and len(text) <= 5 and 0 < int(text) < 1 << 16 else HTTP_PORT
-    )
+    return int(text) if text.isascii() and text.isdecimal() and len(text) <= 5 and 0 < int(text) < 1 << 16 else 0
 
 
 def _mesh_address(task: Task) -> str:
@@ -108,19 +107,10 @@ def _mesh_address(task: Task) -> str:
 
 def _outdated(view: RouteView, service: Service, tasks: Sequence[Task]) -> dict[str, Mapping[str, str]]:
     """Return the labels of the tasks that belong to another release than the service's, by their ids."""
-    specs = {task.spec_version: view.revision_of(task).spec for task in tasks}
-    others = {
-        version: _last_of_release(view, service, spec)
-        for version, spec in specs.items()
-        if replaces_all_tasks(spec, service.spec)
-    }
+    revision_of, examples = routed_revisions(view, service), {task.spec_version: task for task in tasks}
+    specs = {version: revision_of(task).spec for version, task in examples.items()}
+    others = {version: spec for version, spec in specs.items() if replaces_all_tasks(spec, service.spec)}
     return {task.id: others[task.spec_version].labels for task in tasks if task.spec_version in others}
-
-
-def _last_of_release(view: RouteView, service: Service, spec: ServiceSpec) -> ServiceSpec:
-    """Return the newest spec with the same tasks. A route's port may have been corrected without replacing them."""
-    specs = (revision.spec for revision in reversed(view.revisions_of(service.id)))
-    return next((each for each in specs if not replaces_all_tasks(spec, each)), spec)
 
 
 def _options_of_release(address: Address, routing: Routing, old_labels: Mapping[str, str] | None) -> RouteOptions:

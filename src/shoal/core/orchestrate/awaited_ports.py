@@ -9,10 +9,9 @@ from shoal.core.orchestrate.comparison import replaces_all_tasks
 from shoal.core.orchestrate.phase import is_rollback, is_under_way
 from shoal.core.orchestrate.plan import map_new_tasks
 from shoal.core.orchestrate.slots import RevisionOf, Slot, group
-from shoal.core.routes.labels import routing_of
 from shoal.core.services.defaults import is_replicated
 from shoal.core.settings.service import AUTOSCALE
-from shoal.core.tasks.listening import ports_to_await, target_ports
+from shoal.core.tasks.listening import ports_to_await, resolved, route_ports, target_ports
 from shoal.lib.units import SECOND_NS
 from shoal.model.actions import Action
 from shoal.model.base import replace
@@ -37,6 +36,9 @@ def with_awaited_ports(
         slot = slots().get(task.node_id if by_node else task.slot)
         if slot is None:
             return _in_new_slot(task, service, peers(), revision_of)
+        before = _predecessor(slot)
+        served = resolved(route_ports(revision_of(before).spec), before) & {*(before.status.listening_ports or ())}
+        task = replace(task, former_ports=tuple(sorted(served)) or before.former_ports)
         return _in_slot(task, service, slot, revision_of)
 
     return map_new_tasks(actions, completed)
@@ -72,8 +74,8 @@ def _in_new_slot(task: Task, service: Service, peers: Collection[Task], revision
     spec = revision_of(task).spec
     if not peers:
         # a sleeping service is woken to try its release, and has no task to compare it with
-        routing = routing_of(spec.labels) if AUTOSCALE.is_set(spec.labels) and is_under_way(service) else None
-        return _awaiting(task, set(routing.ports.values()) if routing else (), None)
+        is_woken = AUTOSCALE.is_set(spec.labels) and is_under_way(service)
+        return _awaiting(task, route_ports(spec) if is_woken else (), None)
     ports = frozenset.intersection(*(ports_to_await(spec, peer, revision_of(peer).spec) for peer in peers))
     is_restart = any(peer.running_since_ns and not replaces_all_tasks(revision_of(peer).spec, spec) for peer in peers)
     return _awaiting(task, ports, RESTART_TIMEOUT_NS if is_restart else None)

@@ -10,6 +10,7 @@ from shoal.core.orchestrate.rollout import RolloutStep
 from shoal.core.orchestrate.rollout_adoption import rollout_of
 from shoal.core.orchestrate.slot_release import fields_of_new_slots
 from shoal.core.orchestrate.slots import RevisionOf, Slot, group, should_restart
+from shoal.core.orchestrate.spares import set_apart
 from shoal.core.orchestrate.update_context import (
     NO_LOOKUPS,
     Lookups,
@@ -42,13 +43,16 @@ def plan(
     result = Plan()
     tasks = tuple(tasks)
     plan_orphans(result, tasks, nodes, now_ns)
+    tasks, spares = set_apart(tasks)
     placement = service.spec.task_template.placement
     constraints = constraint.parse(placement.constraints) if placement else ()
     slots = group(tasks, by_node=True)
     updatable, unavailable = _sort_slots(result, slots, nodes, constraints)
     rollout = rollout_of(service, tasks, revision_of)
     context = replace(
-        make_update_context(service, rollout, updatable, nodes, revision_of, now_ns, lookups), unavailable=unavailable
+        make_update_context(service, rollout, updatable, nodes, revision_of, now_ns, lookups),
+        unavailable=unavailable,
+        spares=spares,
     )
     result.depends_on_progress = depends_on_progress(context)
     step = RolloutStep(result, context)

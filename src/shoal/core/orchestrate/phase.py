@@ -110,7 +110,7 @@ def advance(rollout: Rollout, event: Event, now_ns: int, message: str = STARTED_
 
 
 def without_verdicts(rollout: Rollout) -> Rollout:
-    return replace(rollout, trials=(), passed=(), failed=(), blocked_since_ns=0)
+    return replace(rollout, trials=(), passed=(), failed=(), blocked_since_ns=0, has_started_spares=False)
 
 
 def status_of(rollout: Rollout) -> UpdateStatus | None:
@@ -196,7 +196,8 @@ def starts_beside(service: Service) -> bool:
     """Whether new tasks start while the old ones are still running: start-first, and the update isn't paused."""
     if withholds(service):
         return True
-    return not is_halted(service) and update_config(service.spec, is_rollback(service)).order == "start-first"
+    config = update_config(service.spec, is_rollback(service), service.update_defaults)
+    return not is_halted(service) and config.order == "start-first"
 
 
 def withholds(service: Service) -> bool:

@@ -20,6 +20,7 @@ from shoal.core.orchestrate.rollout import RolloutStep
 from shoal.core.orchestrate.rollout_adoption import rollout_of
 from shoal.core.orchestrate.slot_release import fields_of_new_slots, release_ranks
 from shoal.core.orchestrate.slots import RevisionOf, Slot, group, is_node_gone, should_restart
+from shoal.core.orchestrate.spares import set_apart
 from shoal.core.orchestrate.steady import steady_slots
 from shoal.core.orchestrate.update_context import (
     NO_LOOKUPS,
@@ -60,8 +61,9 @@ def plan(
         return result
     steady = steady_slots(service, tasks, nodes, revision_of, crowded_out)
     tasks = tuple(task for task in tasks if task.slot not in steady)
-    rollout = rollout_of(service, tasks, revision_of)
     plan_orphans(result, tasks, nodes, now_ns)
+    tasks, spares = set_apart(tasks)
+    rollout = rollout_of(service, tasks, revision_of)
     filled = _keep_filled(result, group(tasks, by_node=False, nodes=nodes), revision_of)
     surplus = len(steady) + len(filled) - wanted
     context = make_update_context(service, rollout, filled, nodes, revision_of, now_ns, lookups, in_order)
@@ -73,7 +75,11 @@ def plan(
     updatable = {place: slot for place, slot in filled.items() if place not in unavailable}
     leaving = (task for place, slot in context.slots.items() if place not in filled for task in slot.active)
     context = replace(
-        context, slots=updatable, unavailable=unavailable, leaving=tuple(filter(result.is_wanted, leaving))
+        context,
+        slots=updatable,
+        unavailable=unavailable,
+        spares=spares,
+        leaving=tuple(filter(result.is_wanted, leaving)),
     )
     result.depends_on_progress = depends_on_progress(context) or any(slot.stranded for slot in filled.values())
     step = RolloutStep(result, context)

@@ -6,7 +6,7 @@ has passed. An update is complete only when enough tasks work. A canary waits fo
 
 from __future__ import annotations
 
-from shoal.core.orchestrate import blue_green
+from shoal.core.orchestrate import blue_green, spares
 from shoal.core.orchestrate.phase import (
     FINISHED,
     IN_DOUBT,
@@ -60,6 +60,7 @@ class RolloutStep:
         plan, context = self._plan, self.context
         for due_ns in (due_ns for slot in self._progress.slots for due_ns in slot.due_ns):
             plan.wait_until(due_ns, context.now_ns)
+        spares.drop_useless(plan, context)
         is_blocked = awaits_dependency and is_recovering(plan, context.slots.values())
         rollout = _wait_for_dependency(plan, context) if is_blocked else _step(plan, context, self._progress, new_id)
         if not awaits_dependency:
@@ -107,8 +108,8 @@ def _wait_for_dependency(plan: Plan, context: UpdateContext) -> Rollout:
 
 
 def _step(plan: Plan, context: UpdateContext, progress: UpdateProgress, new_id: NewId) -> Rollout:
-    rollout = context.rollout
     notice = plan_replacements(plan, context, progress, new_id)
+    rollout = spares.start(plan, context, progress, new_id)
     # what this plan does to tasks doesn't show in the progress yet, and causes the next plan
     is_settled = not plan.actions and not progress.among(Standing.BUSY, Standing.QUEUED, Standing.WATCHED)
     if rollout.phase == Phase.AWAITING_PROMOTION and is_settled:

@@ -34,7 +34,7 @@ def rollout_of(service: Service, tasks: Collection[Task], revision_of: RevisionO
     return replace(
         rollout,
         stable_version=max(earlier_versions, default=0),
-        committed=() if updates_start_first(service.spec) else committed,
+        committed=() if updates_start_first(service.spec, service.update_defaults) else committed,
     )
 
 

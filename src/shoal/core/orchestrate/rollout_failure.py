@@ -7,7 +7,7 @@ from shoal.core.orchestrate.trial import has_failed
 from shoal.core.orchestrate.update_context import RollbackTarget, UpdateContext
 from shoal.core.orchestrate.update_progress import MAX_SETBACKS, SlotProgress, Standing, UpdateProgress, places_of
 from shoal.core.settings.service import PRIMARY, PROGRESS_DEADLINE
-from shoal.core.tasks.listening import WAITING_MESSAGE
+from shoal.core.tasks.listening import WAITING_MESSAGE, is_at_former_port, resolved, waiting_message
 from shoal.core.tasks.reachability import is_down
 from shoal.model.actions import Action, Replace
 from shoal.model.base import Struct, replace
@@ -51,6 +51,9 @@ def _failure_of(context: UpdateContext, slot: SlotProgress) -> Failure:
         return Failure(reason=f"due to failure or early termination of task {task.id}", error=task.status.err)
     if slot.standing != Standing.OVERDUE:
         return Failure(reason=f"because task {task.id} failed its readiness check", error=task.status.unready_because)
+    if is_at_former_port(task):
+        ports = waiting_message(resolved(task.awaited_ports, task), task.status.listening_ports or ())
+        return Failure(reason=f"because task {task.id} {ports}: correct the port of its route")
     deadline = PROGRESS_DEADLINE.text(spec.labels)
     return Failure(reason=f"because task {task.id} did not start within {deadline}: {_cause(context, slot)}")
 

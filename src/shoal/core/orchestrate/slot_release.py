@@ -10,7 +10,6 @@ from shoal.core.orchestrate.phase import IN_DOUBT, withholds
 from shoal.core.orchestrate.slots import Slot, suits
 from shoal.core.orchestrate.trial import has_worked_for
 from shoal.core.orchestrate.update_context import UpdateContext
-from shoal.core.services.update_order import updates_start_first
 from shoal.core.settings.service import CANARY
 from shoal.model.objects import Revision, Task
 from shoal.model.rollouts import SlotKey
@@ -64,7 +63,7 @@ def version_to_restore(context: UpdateContext, slot: Slot) -> int | None:
     if context.rollout.phase != Phase.PAUSED or slot.is_working or slot.latest.withheld or context.has_outdated(slot):
         return None
     may_be_starting = any(TaskState.ASSIGNED <= task.status.state <= TaskState.RUNNING for task in slot.wanted)
-    if may_be_starting and not updates_start_first(context.service.spec):
+    if may_be_starting and not context.starts_first:
         return None
     version = version_for(context, slot.place)
     return None if version in (context.service.spec_version, slot.latest.spec_version) else version

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from shoal.core.members.primary import claims
-from shoal.core.orchestrate import blue_green
+from shoal.core.orchestrate import blue_green, spares
 from shoal.core.orchestrate.evacuation import replacements
 from shoal.core.orchestrate.phase import HALTED, PAUSED, is_canary_phase, withholds
 from shoal.core.orchestrate.plan import NewId, Plan, task_label
@@ -64,7 +64,7 @@ def capacity(context: UpdateContext, progress: UpdateProgress) -> int:
         is_sound = all(slot.is_working for slot in progress.outdated)
         busy = progress.among(Standing.BUSY, Standing.QUEUED) if is_sound else progress.among(Standing.BUSY)
         limits.append(parallelism - len(busy))
-        if context.rollout.phase == Phase.TRIAL and len(context.rollout.passed) < parallelism and progress.is_undecided:
+        if context.is_trial and len(context.rollout.passed) < parallelism and progress.is_undecided:
             limits.append(parallelism - progress.reached_count)
     if is_canary_phase(context.service):
         limits.append(trial_size(context, len(context.all_slots)) - len(progress.slots))
@@ -78,6 +78,9 @@ def _next_batch(plan: Plan, context: UpdateContext, progress: UpdateProgress) ->
     # slots with data are scaled away from the highest, which must take a doubtful release first
     is_descending = context.in_order or keeps_data(context.service.spec)
     slots = sorted(_unplanned(plan, progress.outdated), key=lambda slot: slot.place, reverse=is_descending)
+    if context.spares:
+        # these slots free the room that the others lack
+        slots.sort(key=lambda slot: spares.spare_of(context, slot) is None)
     if context.rollout.phase == Phase.TRIAL:
         slots.sort(key=lambda slot: has_stable(context, slot))
     if context.in_order:
@@ -89,6 +92,9 @@ def _next_batch(plan: Plan, context: UpdateContext, progress: UpdateProgress) ->
 
 def _start_successor(plan: Plan, context: UpdateContext, progress: UpdateProgress, slot: Slot, new_id: NewId) -> None:
     if any(_keeps_member(plan, context, progress, task) for task in slot.active):
+        return
+    if slot.is_running and (spare := spares.spare_of(context, slot)):
+        spares.take(plan, context, spare)
         return
     order = context.config.order
     desired = TaskState.RUNNING if order == "start-first" and slot.is_running else TaskState.READY
@@ -146,9 +152,9 @@ def _frees_capacity(context: UpdateContext, new: Task, outdated: list[Task]) -> 
 def _may_stop_first(context: UpdateContext, new: Task, leaving: Task) -> bool:
     """Whether a task may give up its room for a successor that hasn't shown that it works.
 
-    With start-first that is only so for a rollback, which must end, or if no amount of room would help.
+    If the user has asked for start-first, that is only so for a rollback, which must end, or if no room would help.
     """
-    if context.config.order != "start-first" or context.is_rollback:
+    if context.config.order != "start-first" or context.is_rollback or context.service.update_defaults:
         return True
     on_node = sum(task.node_id == leaving.node_id for slot in context.slots.values() for task in slot.active)
     return new.status.state != TaskState.NEW and excludes_overlap(context.service.spec, on_node)

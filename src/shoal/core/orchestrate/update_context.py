@@ -8,13 +8,14 @@ from shoal.core.orchestrate.phase import ROLLBACK, is_unfinished, with_rollout
 from shoal.core.orchestrate.slots import RevisionOf, Slot, is_dirty
 from shoal.core.orchestrate.trial import judge
 from shoal.core.services.defaults import update_config
+from shoal.core.services.update_order import updates_start_first
 from shoal.core.settings.service import PROGRESS_DEADLINE
 from shoal.core.tasks.reachability import is_down
 from shoal.model.base import Struct, replace
 from shoal.model.objects import Node, Revision, Service, Task
 from shoal.model.rollouts import Rollout, SlotKey
 from shoal.model.specs import ServiceSpec, UpdateConfig
-from shoal.model.states import TaskState, Verdict
+from shoal.model.states import Phase, TaskState, Verdict
 
 
 class RollbackTarget(Struct):
@@ -62,6 +63,7 @@ class UpdateContext(Struct):
     unavailable: Mapping[SlotKey, Slot] = {}
     in_order: bool = False
     leaving: tuple[Task, ...] = ()
+    spares: tuple[Task, ...] = ()
 
     def is_dirty(self, task: Task) -> bool:
         """Whether a task is outdated."""
@@ -97,6 +99,16 @@ class UpdateContext(Struct):
         return self.rollout.phase in ROLLBACK
 
     @property
+    def starts_first(self) -> bool:
+        return updates_start_first(self.service.spec, self.service.update_defaults)
+
+    @property
+    def is_trial(self) -> bool:
+        """Whether the first batch must pass before the next begins, as in a return to a release that never worked."""
+        phase = self.rollout.phase
+        return phase == Phase.TRIAL or (phase == Phase.ROLLING_BACK and not self.rollout.is_trusted)
+
+    @property
     def word(self) -> str:
         """The word used in messages."""
         return "rollback" if self.is_rollback else "update"
@@ -113,7 +125,7 @@ def make_update_context(
     in_order: bool = False,
 ) -> UpdateContext:
     """Return the context for a step, with the update's settings or, for a rollback, the rollback's."""
-    config = update_config(service.spec, rollout.phase in ROLLBACK)
+    config = update_config(service.spec, rollout.phase in ROLLBACK, service.update_defaults)
     return UpdateContext(
         service=service,
         rollout=rollout,

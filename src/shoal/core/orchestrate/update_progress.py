@@ -14,8 +14,9 @@ from shoal.core.orchestrate.slots import Slot, age_key, has_ended_by_itself, has
 from shoal.core.orchestrate.trial import has_started, has_succeeded
 from shoal.core.orchestrate.update_context import UpdateContext
 from shoal.core.services.data_sources import keeps_data
-from shoal.core.services.update_order import stop_duration_ns, updates_start_first
+from shoal.core.services.update_order import stop_duration_ns
 from shoal.core.settings.service import PRIMARY
+from shoal.core.tasks.listening import OPENING_NS, is_at_former_port
 from shoal.core.tasks.reachability import is_down
 from shoal.lib.units import SECOND_NS
 from shoal.model.base import Struct, replace
@@ -153,6 +154,11 @@ def _measure_slot(
         trial = _next_trial(context, before or replace(fresh, verdict=Verdict.PASSED), task, verdict)
     else:
         trial = replace(_next_trial(context, before or fresh, task, verdict), ready_at_ns=task.ready_since_ns)
+    if task.former_ports and is_at_former_port(task):
+        # with stop-first, a mistyped port would keep the site down until the progress deadline
+        given_up_ns = min(task.status.applied_at_ns + OPENING_NS, trial.waiting_since_ns + context.progress_deadline_ns)
+        standing = Standing.OVERDUE if given_up_ns <= context.now_ns else Standing.BUSY
+        return SlotProgress(task=task, trial=trial, standing=standing, due_ns=(given_up_ns,))
     due_ns = (
         trial.waiting_since_ns + context.progress_deadline_ns,
         trial.ready_at_ns + context.config.delay,
@@ -215,7 +221,7 @@ def _recorded(context: UpdateContext, progress: UpdateProgress) -> Rollout:
     tried = {trial.place for trial in rollout.trials}
     passing = set(places_of(progress.judged(Verdict.PASSED)))
     committed = passing.union(rollout.committed)
-    if not updates_start_first(spec):
+    if not context.starts_first:
         committed.update(each.trial.place for each in progress.slots if has_started(each.task))
     places = {*context.slots, *context.unavailable}
     # data outlives its slot, and the slot of a global service outlives a drain

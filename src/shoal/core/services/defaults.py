@@ -6,6 +6,7 @@ from shoal.core.settings.service import AUTOSCALE
 from shoal.lib.units import SECOND_NS
 from shoal.model.base import Struct, replace
 from shoal.model.objects import Cluster, Service
+from shoal.model.rollouts import UpdateDefaults
 from shoal.model.specs import ServiceSpec, TaskSpec, UpdateConfig
 
 RESTART_DELAY_NS = 5 * SECOND_NS
@@ -43,15 +44,17 @@ def restart_policy(spec: TaskSpec) -> Restart:
     )
 
 
-def update_config(spec: ServiceSpec, rollback: bool) -> UpdateConfig:
+def update_config(spec: ServiceSpec, rollback: bool, defaults: UpdateDefaults = UpdateDefaults.DOCKER) -> UpdateConfig:
     """Return the settings of an update or rollback. In an explicit config, a parallelism of 0 means all at once.
 
     A rollback without an order of its own has that of updates.
     """
     config = spec.rollback_config if rollback else spec.update_config
-    order = (spec.update_config.order if spec.update_config is not None else "") or "stop-first"
+    order = (spec.update_config.order if spec.update_config is not None else defaults.value) or "stop-first"
     if config is None:
-        return replace(DEFAULT_UPDATE_CONFIG, order=order)
+        return replace(
+            DEFAULT_UPDATE_CONFIG, order=order, failure_action="rollback" if defaults and not rollback else "pause"
+        )
     return replace(
         config,
         failure_action=config.failure_action or "pause",

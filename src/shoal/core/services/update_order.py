@@ -5,12 +5,16 @@ from __future__ import annotations
 from shoal.core.services.defaults import STOP_GRACE_SECONDS, update_config
 from shoal.core.settings.service import BLUE_GREEN, STRATEGY, drain_time_ns
 from shoal.lib.units import SECOND_NS
+from shoal.model.rollouts import UpdateDefaults
 from shoal.model.specs import ServiceSpec
 
 
-def updates_start_first(spec: ServiceSpec) -> bool:
+def updates_start_first(spec: ServiceSpec, defaults: UpdateDefaults = UpdateDefaults.DOCKER) -> bool:
     """Whether the updates of a service start a new task before they stop the old one."""
-    return STRATEGY.of(spec.labels) == BLUE_GREEN or update_config(spec, rollback=False).order == "start-first"
+    return (
+        STRATEGY.of(spec.labels) == BLUE_GREEN
+        or update_config(spec, rollback=False, defaults=defaults).order == "start-first"
+    )
 
 
 def may_overlap(spec: ServiceSpec) -> bool:

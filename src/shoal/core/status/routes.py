@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 
 from shoal.core.cluster.feature_levels import has_level
+from shoal.core.orchestrate.route_ports import routed_revisions
 from shoal.core.routes.findings import GATEWAY_RETRIES, CertificateStatus, certificate_finding
 from shoal.core.routes.labels import routing_of
 from shoal.core.routes.levels import has_new_routes
@@ -17,7 +18,13 @@ from shoal.core.status.notifications.waits import Waits
 from shoal.core.status.planned import is_maintained
 from shoal.core.status.reports import stored_problems
 from shoal.core.status.requests import FAILING_ROUTES, SLOW_ROUTES, FailingRoute, culprit_text
-from shoal.core.tasks.listening import IMAGE_PORT, resolved
+from shoal.core.tasks.listening import (
+    IMAGE_PORT,
+    listens_elsewhere,
+    resolved,
+    target_ports,
+    unopened_ports,
+)
 from shoal.core.tasks.reachability import all_as_reachable, is_down
 from shoal.core.view import SwarmView
 from shoal.model.actions import SITES_LEVEL
@@ -68,8 +75,8 @@ def _of_service(
 ) -> Iterator[Finding]:
     name, tasks = service.spec.name, all_as_reachable(view.tasks_of_service(service.id), view)
     running = [task for task in tasks if task.is_wanted and task.status.state == TaskState.RUNNING]
-    never_listening = _never_listening(view, running) if addresses else {}
-    closed = {**never_listening, **closed}
+    never_listening = _never_listening(view, service, running) if addresses else {}
+    closed = {**never_listening, **_still_closed(view, service, running, closed)}
     if addresses and (broken := next(broken_references(view, service.spec), None)):
         yield _finding(service, addresses, f"it refuses everybody: {broken[0]}", broken[1])
     elif addresses and HTTPS_MAINTENANCE.of(service.spec.labels):
@@ -83,6 +90,9 @@ def _of_service(
         remedy = f"see `shoal service logs {name}`; {restart if has_listened else 'it may still be starting'}"
         if addresses:
             remedy += "; its server must listen on 0.0.0.0, on the port in shoal.https.port"
+        if deaf[0].id in never_listening and (others := deaf[0].status.listening_ports):
+            cause += listens_elsewhere(others)
+            remedy = f"set shoal.https.port in its file, or `shoal service update --https-port {others[0]} {name}`"
         found = _finding(service, addresses, cause, remedy)
         # without a health check, a first task counts as running while its server is still starting
         yield replace(
@@ -101,6 +111,19 @@ def _of_service(
         each: failing[each] for each in addresses if each in failing and failing[each].service_id == service.id
     }:
         yield _failing(view, service, bad, running)
+
+
+def _still_closed(
+    view: SwarmView, service: Service, running: list[Task], reported: Mapping[str, Problem]
+) -> dict[str, Problem]:
+    """Leave out the reports about ports to which nobody is sent any more. Their nodes withdraw them only later."""
+    found, revision_of = {}, routed_revisions(view, service)
+    for task in running:
+        if (problem := reported.get(task.id)) is not None:
+            ports = resolved(target_ports(revision_of(task).spec).values(), task)
+            if IMAGE_PORT in ports or any(str(port) in problem.text.split(", ") for port in ports):
+                found[task.id] = problem
+    return found
 
 
 def _failing(view: SwarmView, service: Service, bad: Mapping[str, FailingRoute], running: list[Task]) -> Finding:
@@ -168,15 +191,11 @@ def _hanging(view: SwarmView, closed: Mapping[str, Problem]) -> Iterator[Finding
         )
 
 
-def _never_listening(view: SwarmView, running: Iterable[Task]) -> dict[str, Problem]:
+def _never_listening(view: SwarmView, service: Service, running: Iterable[Task]) -> dict[str, Problem]:
     """Return the tasks that have opened no port of their routes. Their status shows that before their node's check."""
-    found = {}
+    found, revision_of = {}, routed_revisions(view, service)
     for task in running:
-        routing, listening = routing_of(view.revision_of(task).spec.labels), task.status.listening_ports
-        ports = resolved(routing.ports.values() if routing else (), task)
-        # a node of an earlier version doesn't say which port the image exposes
-        has_none = listening == () if IMAGE_PORT in ports else listening is not None and ports.isdisjoint(listening)
-        if ports and has_none:
+        if ports := unopened_ports(task, revision_of(task).spec):
             found[task.id] = replace(closed_ports(task.id, ports), since_ns=task.running_since_ns)
     return found
 

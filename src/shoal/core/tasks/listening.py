@@ -9,13 +9,18 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable
 
 from shoal.core.routes.labels import routing_of
+from shoal.lib.units import SECOND_NS
 from shoal.model.objects import Task
+from shoal.model.routes import HTTP_PORT
 from shoal.model.specs import ServiceSpec
+from shoal.model.states import TaskState
 
 # stands for the port that the task's image exposes, which only its node finds out
 IMAGE_PORT = 0
 # limits the size of a task's status
 MAX_PORTS_REPORTED = 32
+# a server that opens several ports is given this long between them
+OPENING_NS = 10 * SECOND_NS
 WAITING_MESSAGE = "accepts no connections on port"
 
 
@@ -29,6 +34,11 @@ def target_ports(spec: ServiceSpec) -> dict[str, int]:
     }
     routing = routing_of(spec.labels)
     return ports | {f"route {address}": port for address, port in (routing.ports.items() if routing else ())}
+
+
+def route_ports(spec: ServiceSpec) -> frozenset[int]:
+    routing = routing_of(spec.labels)
+    return frozenset(routing.ports.values() if routing else ())
 
 
 def resolved(ports: Iterable[int], task: Task) -> frozenset[int]:
@@ -60,5 +70,41 @@ def reported_ports(listening: Collection[int], targets: Collection[int]) -> tupl
     return tuple(sorted(listening, key=lambda port: (port not in targets, port))[:MAX_PORTS_REPORTED])
 
 
-def waiting_message(missing: Collection[int]) -> str:
-    return f"{WAITING_MESSAGE} {', '.join(map(str, sorted(missing)))}"
+def found_port(task: Task, open_ports: frozenset[int], open_for_ns: int) -> int:
+    """Return the port for routes that name none, in a task whose image names none either."""
+    present = task.status.exposed_port
+    for port in (HTTP_PORT, present, *task.former_ports):
+        if port in open_ports:
+            return port
+    # what is left when a server has closed its port, or comes before it opens the usual one, may be for metrics
+    has_served = present in (task.status.listening_ports or ())
+    is_early = task.former_ports and open_for_ns < OPENING_NS
+    return min(open_ports) if len(open_ports) == 1 and not has_served and not is_early else present
+
+
+def unopened_ports(task: Task, spec: ServiceSpec) -> frozenset[int]:
+    """Return the ports of a task's routes if it has opened none of them."""
+    ports, listening = resolved(route_ports(spec), task), task.status.listening_ports
+    # a node of an earlier version doesn't say which port the image exposes
+    has_none = listening == () if IMAGE_PORT in ports else listening is not None and ports.isdisjoint(listening)
+    return ports if has_none else frozenset()
+
+
+def is_at_former_port(task: Task) -> bool:
+    """Whether a starting task has opened a port that its routes have left, but not the one that they lead to now."""
+    listening, awaited = frozenset(task.status.listening_ports or ()), resolved(task.awaited_ports, task)
+    left = frozenset(task.former_ports) - awaited
+    return task.status.state == TaskState.STARTING and bool(left & listening) and not awaited <= listening
+
+
+def ports_text(ports: Iterable[int]) -> str:
+    return ", ".join(map(str, sorted(ports)))
+
+
+def listens_elsewhere(listening: Collection[int]) -> str:
+    """Return the end of a sentence about a closed port."""
+    return f" (it listens on {ports_text(listening)})" if listening else ""
+
+
+def waiting_message(missing: Collection[int], listening: Collection[int] = ()) -> str:
+    return f"{WAITING_MESSAGE} {ports_text(missing)}{listens_elsewhere(listening)}"

@@ -110,7 +110,7 @@ class Admission:
             return
         is_updating = service.update_status is not None and service.update_status.state == UpdateState.UPDATING
         may_fail = is_updating or replaces_all_tasks(stored.spec, spec)
-        rolls_back = update_config(spec, rollback=False).failure_action == "rollback"
+        rolls_back = update_config(spec, rollback=False, defaults=service.update_defaults).failure_action == "rollback"
         if may_fail and rolls_back and (needs := self.unmet_needs(service.previous_spec)):
             raise Refused(f"service {spec.name} would roll back to more than this token may have", needs)
 

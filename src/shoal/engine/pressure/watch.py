@@ -42,6 +42,8 @@ class PressureWatch:
         self._kills = {name: self._cgroup(name).kills() for name in BACKGROUND_CGROUPS}
         self._uses: dict[Owner, int] = {}
         self._capacity_bytes = layout.host.memory_bytes
+        # at the last poll, the node had the memory to run each of its containers twice
+        self.is_half_empty = True
         self._hog_id = ""
         # those killed for the node's memory: since the last poll with their peaks, and in the present shortage
         self._new_victims: dict[Owner, int] = {}
@@ -113,6 +115,7 @@ class PressureWatch:
         used_bytes, limit_bytes = common.used(MEMORY), common.limit(MEMORY) or host_bytes
         possible_bytes = used_bytes + (_kernel_counter("/proc/meminfo", "MemAvailable:") << 10)
         capacity_bytes = min(limit_bytes, possible_bytes)
+        self.is_half_empty = 2 * used_bytes <= capacity_bytes
         is_tight = self._new_victims or used_bytes >= capacity_bytes * TIGHT_SHARE
         measured = self._measure() if is_tight else {}
         self._put_hog_first(measured, capacity_bytes)

@@ -8,6 +8,7 @@ from shoal.core.data.backups.anonymous_data import abandoned_data
 from shoal.core.data.backups.coverage import ended_backups
 from shoal.core.data.backups.subjects import check_service_backups
 from shoal.core.data.volumes.changes import ignored_volume_options
+from shoal.core.deployments.safe_updates import safe_defaults
 from shoal.core.images.auto_update import check_following
 from shoal.core.images.pins import pins_of, with_pins
 from shoal.core.networks.kinds import NO_DRIVER, PREDEFINED, driver_of
@@ -20,6 +21,7 @@ from shoal.core.orchestrate.phase import (
     with_rollout,
 )
 from shoal.core.orchestrate.rollout_requests import CurrentRelease, as_rollback, promotion
+from shoal.core.orchestrate.route_ports import with_port_on_trial
 from shoal.core.routes.admission import with_route_labels, without_withdrawn_routes
 from shoal.core.routes.guards import ended_guards
 from shoal.core.routes.settings import settings_of
@@ -34,6 +36,7 @@ from shoal.core.settings.service import AUTOSCALE, SERVICE, is_routed
 from shoal.core.tasks.container_config import check_placeholders
 from shoal.core.validation.service import check_replicas, prepare_service
 from shoal.errors import InvalidArgument, Unimplemented
+from shoal.language.stack_labels import CHECKED_DEPLOYMENT
 from shoal.manager.control.runnable import check_runnable
 from shoal.manager.control.service_images import (
     auth_to_keep,
@@ -57,6 +60,7 @@ from shoal.manager.routes.checks import check_routes
 from shoal.model.actions import PatchService
 from shoal.model.base import Struct, replace
 from shoal.model.objects import JobStatus, Network, Node, Revision, Service
+from shoal.model.rollouts import UpdateDefaults
 from shoal.model.specs import NetworkAttachmentConfig, ServiceMode, ServiceSpec
 from shoal.store.apply import KEPT_REVISIONS
 from shoal.store.view import View
@@ -119,6 +123,9 @@ def updated_service(view: View, service: Service, update: ServiceUpdate, now_ns:
     if mode_word(spec.mode) != mode_word(service.spec.mode):
         raise Unimplemented("service mode change is not allowed")
     spec = _resolved(view, service, spec, update.is_run)
+    service = replace(service, update_defaults=_update_defaults(view, service, spec, update.deployment_id))
+    if spec.labels != service.spec.labels:
+        spec = with_port_on_trial(service.spec, replace(service, spec=spec), view.tasks_of_service(service.id))
     check_runnable(view, spec, service.spec)
     is_asked_for = not update.is_run and scheduled_runs.is_asked_for(service.spec, update.spec, update.deployment_id)
     if is_asked_for:
@@ -126,6 +133,13 @@ def updated_service(view: View, service: Service, update: ServiceUpdate, now_ns:
     changed = with_spec(view, service, spec, now_ns, is_run=update.is_run, is_asked_for=is_asked_for)
     due_ns = service.payloads_due_ns if update.is_run else 0
     return replace(changed, job_status=next_run(changed, now_ns), payloads_due_ns=due_ns)
+
+
+def _update_defaults(view: View, service: Service, spec: ServiceSpec, deployment_id: str) -> UpdateDefaults:
+    """A release from another command than Shoal's deployment has Docker's defaults. Scaling keeps those it finds."""
+    is_kept = service.update_defaults and is_same_release(service.spec, spec)
+    is_safe = is_kept or deployment_id.startswith(CHECKED_DEPLOYMENT)
+    return safe_defaults(view, service, spec) if is_safe else UpdateDefaults.DOCKER
 
 
 def _resolved(view: View, service: Service, spec: ServiceSpec, is_run: bool) -> ServiceSpec:
@@ -202,6 +216,9 @@ def _with_revision(view: View, service: Service, spec: ServiceSpec, now_ns: int,
     is_scaled = spec.mode != service.spec.mode and is_replicated(spec) and is_same_release(service.spec, spec)
     scaled_replicas = replicas_of(spec) if is_scaled and not AUTOSCALE.is_set(spec.labels) else service.scaled_replicas
     is_changed = spec != service.spec
+    if service.update_defaults:
+        # a rollback, too, may bring a volume
+        service = replace(service, update_defaults=safe_defaults(view, service, spec))
     changed = replace(
         service,
         spec=spec if is_changed else service.spec,

@@ -35,6 +35,7 @@ from shoal.core.orchestrate.plan import NewId
 from shoal.core.orchestrate.plan import Plan as OrchestrationPlan
 from shoal.core.orchestrate.reap import plan_reaping
 from shoal.core.orchestrate.restart import plan_orphans
+from shoal.core.orchestrate.route_ports import routed_revisions
 from shoal.core.orchestrate.scheduled import for_stored_service, nodes_for_run
 from shoal.core.orchestrate.slots import is_node_gone
 from shoal.core.orchestrate.update_context import NO_LOOKUPS, Lookups
@@ -187,6 +188,7 @@ def _is_progress(change: Change) -> bool:
     return (
         any(old.status.state < mark <= new.status.state for mark in _MARKS)
         or awaits_health(new) > awaits_health(old)
+        or old.status.listening_ports != new.status.listening_ports
         or (
             new.status.state <= TaskState.PENDING
             and old.status != new.status
@@ -317,7 +319,7 @@ def _plan_tasks(
         )
         result = plan(service, tasks, nodes, view.revision_of, now_ns, new_id, lookups, crowded_out, waits)
         if result.actions:
-            actions = with_awaited_ports(result.actions, service, tasks, view.revision_of)
+            actions = with_awaited_ports(result.actions, service, tasks, routed_revisions(view, service))
             result.actions = with_known_images(actions, service, tasks, view.revision_of)
         if (until_ns := health_wait(service, view).until_ns) > now_ns:
             result.wake(until_ns)
