@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Sequence
 from pathlib import Path
+from types import SimpleNamespace
 
 from shoal.api.context import HostFacts
 from shoal.builder.kept_contexts import KeptContexts
@@ -17,6 +18,7 @@ from shoal.errors import Conflict, NotFound, Unavailable, Unimplemented
 from shoal.lib.clock import Clock, ManualClock, SystemClock
 from shoal.lib.ids import Ids
 from shoal.manager.control.requests import Control
+from shoal.manager.deployments.turns import Turns
 from shoal.manager.group.root_change import Signer
 from shoal.manager.sessions.remote_containers import RemoteContainers
 from shoal.model.actions import HIGHEST_FEATURE_LEVEL, Create
@@ -138,6 +140,7 @@ class MemoryManager:
         self.store = store
         self.control = control
         self.is_leader = True
+        self.leader = SimpleNamespace(turns=Turns(store.clock))
         self.has_quorum = True
         self.leader_node_id = node_id
         self.remote_containers = RemoteContainers(self.open_stream)

@@ -75,7 +75,7 @@ class PortWatch:
             is_late = task.ports_timeout_ns is not None and waited_seconds * SECOND_NS >= task.ports_timeout_ns
             if not missing or is_late:
                 return
-            self._set_status(replace(self._task().status, message=waiting_message(missing, ports)))
+            self._set_status(replace(self._task().status, message=waiting_message(missing, ports - awaited)))
             await asyncio.sleep(_pause_seconds(waited_seconds, MIN_WAITING_POLL_SECONDS))
 
     async def follow(self) -> None:

@@ -17,7 +17,7 @@ from shoal.core.usage.periods import LONG_PERIOD_SECONDS, long_point
 from shoal.errors import ShoalError
 from shoal.lib.clock import Clock
 from shoal.lib.units import SECOND_NS
-from shoal.model.usage import DiskUsage, ReadUsage, UsagePoint, UsageRead
+from shoal.model.status.usage import DiskUsage, ReadUsage, UsagePoint, UsageRead
 
 # over less time, the kernel's counters say little
 MIN_APART_SECONDS = 1.0

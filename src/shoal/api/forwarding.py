@@ -11,7 +11,9 @@ from aiohttp import web
 from shoal.api.context import CONTEXT
 from shoal.api.requests import IS_FORWARDED
 from shoal.api.routing import Handler
-from shoal.errors import NotLeader
+from shoal.errors import Conflict, NotLeader
+from shoal.language.stack_labels import DEPLOYMENT_HEADER
+from shoal.model.deployments import ENDED_WRITES
 
 LEADER_HANDLERS: web.AppKey[set[Handler]] = web.AppKey("shoal_leader_handlers")
 
@@ -21,7 +23,16 @@ async def route_to_leader(request: web.Request, handler: Handler) -> web.StreamR
     """Forward requests for leader-only routes to the leader; handle all others here."""
     if request.match_info.handler not in request.app[LEADER_HANDLERS]:
         return await handler(request)
+    if DEPLOYMENT_HEADER in request.headers:
+        _check_may_write(request)
     return await run_on_leader(request, handler)
+
+
+def _check_may_write(request: web.Request) -> None:
+    """Refuse a laptop that wakes up, and goes on with its deployment where it fell asleep."""
+    manager = request.app[CONTEXT].manager()
+    if manager is not None and (ended := ENDED_WRITES.get(manager.store.view, request.headers[DEPLOYMENT_HEADER])):
+        raise Conflict(f"deployment {ended.deployment_key} was ended while this command was away: deploy again")
 
 
 async def run_on_leader(request: web.Request, handler: Handler) -> web.StreamResponse:

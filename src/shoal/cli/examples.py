@@ -141,6 +141,8 @@ EXAMPLES: dict[str, str] = {
     "service run": "shoal service run shop_web ./manage.py migrate",
     "service scale": "shoal service scale web=5 worker=2",
     "service update": "shoal service update --image nginx:1.27 --update-order start-first web",
+    "deploy": "shoal deploy",
+    "rollback": "shoal rollback --to 3",
     "stack build": "shoal stack build shop",
     "stack run": "shoal stack run shop web ./manage.py migrate",
     "stack config": "shoal stack config --compose-file compose.yaml",

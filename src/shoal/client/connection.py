@@ -101,6 +101,8 @@ class Client:
             dialers = {each: make_dialer(each, tls, has_others=True) for each in (host, *others)}
             self._failover = FailoverDialer(dialers, warn)
         self.dialer = dialer or self._failover or make_dialer(host, tls)
+        # sent with every request but GET
+        self.write_headers: dict[str, str] = {}
         self._warn = warn
         self._name = name
         self._host_header = "shoal" if host.startswith((UNIX_SCHEME, "ssh://")) else urlsplit(host).netloc
@@ -249,7 +251,7 @@ class Client:
         target = quote(path, safe="/@:+") + (f"?{urlencode(given, doseq=True)}" if given else "")
         version = "" if self._name else f"/v{API_VERSION}"
         if method != "GET":
-            headers = {AUTHOR_HEADER: quote(author(), safe="@", errors="replace"), **headers}
+            headers = {AUTHOR_HEADER: quote(author(), safe="@", errors="replace"), **self.write_headers, **headers}
         response = self._send(method, version + target, body, headers, timeout_seconds)
         if response.status >= 400:
             with self._reading(response):

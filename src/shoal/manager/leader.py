@@ -19,6 +19,8 @@ from shoal.lib.clock import Clock
 from shoal.lib.ids import Ids
 from shoal.lib.supervise import cancel_and_wait, supervise
 from shoal.manager.control.payload_rollout import late_payloads
+from shoal.manager.deployments.loop import deployments
+from shoal.manager.deployments.turns import Turns
 from shoal.manager.external_calls import ExternalCalls
 from shoal.manager.group.membership import MemberControl
 from shoal.manager.images.auto_update import AutoUpdate
@@ -109,6 +111,7 @@ class Leader:
         self.notifier = Notifier(store, outside.post, outside.read_output)
         self.heartbeat = Heartbeat(store, self.notifier, outside.ping)
         self.one_offs = OneOffs(store)
+        self.turns = Turns(store.clock)
         self.scaler = Scaler(store, links)
         checks, disks = NodeChecks(store, links), DiskRecorder(store)
         self.floating_address = FloatingAddress(store, links, ids)
@@ -125,6 +128,7 @@ class Leader:
             late_payloads(store, store.clock),
             cron(store, clock),
             self.one_offs.loop,
+            deployments(store, self.turns, ids.new),
             rebalancer(store, store.clock, ids.new),
             CertificateLoop(store, clock, orders).loop,
             disks.loop,

@@ -11,8 +11,8 @@ from shoal.core.data.volumes.companions import Companions
 from shoal.core.data.volumes.homes import Homes
 from shoal.core.images.pins import with_known_images
 from shoal.core.members.quorum import has_members
-from shoal.core.orchestrate.awaited_ports import with_awaited_ports
 from shoal.core.orchestrate.plan import NewId
+from shoal.core.orchestrate.ports.awaited_ports import with_awaited_ports
 from shoal.core.orchestrate.rebalance import is_rebalanced, move_task, next_move_at_ns, unmet_requirements
 from shoal.core.placement.filters import takes_tasks
 from shoal.core.placement.nodes import survey

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from enum import StrEnum
+
 from shoal.model.base import Spec, Struct
 from shoal.model.records import RecordKind
 from shoal.model.specs import ServiceSpec
@@ -12,38 +14,134 @@ class ServiceChange(Struct):
 
     before: ServiceSpec | None
     after: ServiceSpec | None = None
+    # if `before` was still on trial or had failed: what last worked
+    stable: ServiceSpec | None = None
 
 
-class StackDeployment(Struct):
-    """A deployment or a rollback. It is stored before its first write, so an interrupted one can be undone too."""
+class DeploymentPhase(StrEnum):
+    """See the table in core/deployments/phases.py."""
+
+    WRITING = "writing"
+    WATCHING = "watching"
+    UNDOING = "undoing"
+    LIVE = "live"
+    FAILED = "failed"
+    REPLACED = "replaced"
+    UNDONE = "undone"
+
+
+class DeploymentFailure(Struct):
+    """`service` is empty if the writes have failed. `task_id`: the task whose log says more."""
+
+    reason: str
+    service: str = ""
+    task_id: str = ""
+
+    @property
+    def text(self) -> str:
+        return f"{self.service}: {self.reason}" if self.service else self.reason
+
+
+class DeploymentState(Struct):
+    """How far a deployment has got. Services are given by their names."""
+
+    phase: DeploymentPhase = DeploymentPhase.WRITING
+    phase_since_ns: int = 0
+    # this stays after a rollback, which can itself be rolled back
+    was_live: bool = False
+    # the command that writes it; empty for that of an earlier version
+    client_id: str = ""
+    # the leader undoes it with no more rights than this caller has
+    actor: str = ""
+    undoes_failure: bool = False
+    follows_failure: bool = False
+    # these must work, and those among them had never worked when it began
+    watched: tuple[str, ...] = ()
+    broken_before: tuple[str, ...] = ()
+    failure: DeploymentFailure | None = None
+
+    # the way back: its goal, the services that have taken it, and the reasons of those that stay
+    returns_to: int = 0
+    returned: tuple[str, ...] = ()
+    kept: dict[str, str] = {}
+    # why it was neither completed nor undone
+    obstacle: str = ""
+    # a person's rollback has left these as they are, since they run once
+    accepted_runs: tuple[str, ...] = ()
+
+
+class DeploymentHead(Struct):
+    """A stored deployment without its specs, which take long to decode."""
 
     stack: str
     number: int
     at_ns: int
     author: str
-    changes: dict[str, ServiceChange]
+    # its writes have ended
     is_finished: bool = False
     note: str = ""
     # the node that the check has chosen for some of the stack's data; the rest prefers it
     home_id: str = ""
+    state: DeploymentState = DeploymentState()
+    commit: str = ""
+    commit_subject: str = ""
+    has_uncommitted_files: bool = False
+    # the names of the variables and optional env files that gave its project a value
+    inputs: tuple[str, ...] = ()
 
     @property
     def key(self) -> str:
         return f"{self.stack}/{self.number}"
 
 
+class StackDeployment(DeploymentHead):
+    """A deployment or a rollback. It is stored before its first write, so an interrupted one can be undone too."""
+
+    changes: dict[str, ServiceChange] = {}
+
+
+class TurnRequest(Spec):
+    """Body of `POST /shoal/stacks/{name}/turn`."""
+
+    client_id: str = ""
+    author: str = ""
+
+
 class DeploymentStart(Spec):
-    """Body of `POST /shoal/stacks/{name}/deployments`: who deploys, and the services that will be written."""
+    """Body of `POST /shoal/stacks/{name}/deployments`: who deploys, and the services that will be written.
+
+    `unchanged`: the other services of its files. `after`: the last deployment when the client got its turn.
+    """
 
     author: str = ""
     services: tuple[str, ...] = ()
     home_id: str = ""
+    unchanged: tuple[str, ...] = ()
+    client_id: str = ""
+    after: int | None = None
+    undoes_failure: bool = False
+    commit: str = ""
+    commit_subject: str = ""
+    has_uncommitted_files: bool = False
+    inputs: tuple[str, ...] = ()
 
 
 class DeploymentEnd(Spec):
-    """Body of `POST /shoal/stacks/{name}/deployments/{number}/finish`: the paths that relative folders have got."""
+    """Body of `POST /shoal/stacks/{name}/deployments/{number}/finish`.
+
+    `folders`: the paths that relative folders have got. `error`: why not everything was written. `awaits_verdict`: the
+    deployment stays in the history even if it has changed no spec.
+    """
 
     folders: dict[str, str] = {}
+    error: str = ""
+    awaits_verdict: bool = False
+
+
+class EndedWrites(Struct):
+    """Says that a deployment was ended while its client could still be writing."""
+
+    deployment_key: str
 
 
 class RelativeFolder(Spec):
@@ -69,6 +167,9 @@ class StackFolders(Struct):
 
 
 DEPLOYMENTS = RecordKind("stack-deployments", StackDeployment)
+DEPLOYMENT_HEADS = RecordKind(DEPLOYMENTS.topic, DeploymentHead)
+# by the id of that client
+ENDED_WRITES = RecordKind("ended-deployments", EndedWrites)
 STACK_FOLDERS = RecordKind("stack-folders", StackFolders)
 
 

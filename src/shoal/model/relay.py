@@ -25,7 +25,7 @@ from shoal.model.containers.container import (
 from shoal.model.containers.streams import AttachOptions, ContainerStats, ExecConfig, ExecRecord, ProcessTable
 from shoal.model.containers.volume import Volume
 from shoal.model.routes import ReadRouteLog, RouteLogRead
-from shoal.model.usage import ReadUsage, UsageRead
+from shoal.model.status.usage import ReadUsage, UsageRead
 from shoal.model.volumes.calls import CopyFrame, DataCall, DataResponse
 
 # unacknowledged pieces of input; beyond this the client has to wait

@@ -1,12 +1,19 @@
 """The services of a small project, and what its visitors would be answered."""
 
 import contextlib
+import json
+import re
+from pathlib import Path
+from unittest import mock
 
+from shoal.client.connection import Client
 from tests.sim.cluster.engine import slot_of
+
+DATA = {"volumes": ["data:/data"]}
 
 
 def service(release, flaw="", variables=(), **settings):
-    environment = [f"RELEASE={release}", *variables, *([f"FLAW={flaw}"] if flaw else [])]
+    environment = [f"RELEASE={release}", "STOPS_IN=0.1", *variables, *([f"FLAW={flaw}"] if flaw else [])]
     return {"image": "busybox", "environment": environment, **settings}
 
 
@@ -48,3 +55,34 @@ def watching(swarm):
     look()
     yield seen
     timers[-1].cancel()
+
+
+def write(**services):
+    secrets = {"key": {"file": "key"}} if Path("key").exists() else {}
+    project = {"name": "shop", "services": services, "volumes": {"data": {}}, "secrets": secrets}
+    Path("compose.yaml").write_text(json.dumps(project))
+
+
+def deploy(swarm, flags="", *, fails=False, **services):
+    write(**services)
+    return swarm.shoal(f"deploy --resolve-image never {flags}", fails=fails)
+
+
+def outcomes(swarm):
+    return [each["Outcome"] for each in reversed(swarm.get("/shoal/stacks/shop/deployments"))]
+
+
+@contextlib.contextmanager
+def at_request(pattern, happen, skip=0, *, lasts=False):
+    """Let something happen before a request, such as `POST /services/create`; if it `lasts`, before all later ones."""
+    send, matches = Client._send, []
+
+    def intercepted(_client, method, target, *rest):
+        is_match = re.match(pattern, f"{method} {target}")
+        matches.extend([target] if is_match else [])
+        if len(matches) > skip if lasts else is_match and len(matches) == skip + 1:
+            happen()
+        return send(method, target, *rest)
+
+    with mock.patch.object(Client, "_send", intercepted):
+        yield

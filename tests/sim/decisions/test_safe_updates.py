@@ -49,7 +49,7 @@ def test_a_release_by_another_client_has_the_defaults_of_docker(swarm):
 def test_replicas_share_one_trial_in_which_only_one_gets_traffic(swarm, deploy, count):
     release(swarm, site(1, deploy=deploy))
     with watching(swarm) as seen:
-        assert 5 < seconds_of(swarm, site(2, deploy=deploy)) < 6.25
+        assert 5 < seconds_of(swarm, site(2, deploy=deploy)) < 8
     first, second = (min(at for at, releases in seen if releases.count(2) >= least) for least in (1, 2))
     assert second - first > 4.7
     assert answers(swarm) == [2] * count

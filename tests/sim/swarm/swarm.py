@@ -45,8 +45,8 @@ class Swarm:
 
     # -- commands
 
-    def shoal(self, line: str, content: str = "", *, fails: bool = False) -> str:
-        """Run a command that has to succeed, or with `fails` to fail, and return all that it prints."""
+    def shoal(self, line: str, content: str = "", *, fails: bool | None = False) -> str:
+        """Run a command that has to succeed, or with `fails` to fail (None: either), and return all that it prints."""
         print(f"{self.world.loop.now:.0f} s: shoal {line}")
         given = io.TextIOWrapper(io.BytesIO(content.encode()), encoding="utf-8")
         screen = io.TextIOWrapper(io.BytesIO(), encoding="utf-8", write_through=True)
@@ -59,7 +59,7 @@ class Swarm:
         finally:
             printed = screen.buffer.getvalue().decode()
             print(printed, end="")
-        assert bool(end.value.code) is fails, f"shoal {line} has ended with {end.value.code}:\n{printed}"
+        assert fails in (None, bool(end.value.code)), f"shoal {line} has ended with {end.value.code}:\n{printed}"
         return printed
 
     def deploy(self, stack: str, compose_file: str, flags: str = "--wait", *, fails: bool = False) -> str:
@@ -208,6 +208,8 @@ def running_swarm() -> Iterator[Swarm]:
             patches.setattr(Client, "_send", Api(world).send)
             patches.setattr(time, "sleep", world.pass_seconds)
             patches.setattr(time, "monotonic", world.loop.time)
+            # its thread follows the real clock
+            patches.setattr("shoal.cli.stacks.history.turn.RENEW_SECONDS", None)
             yield swarm
         assert not world.judge.broken, world.judge.broken
     finally:

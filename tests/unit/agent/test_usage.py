@@ -13,7 +13,7 @@ from shoal.core.usage.periods import WEEK_SECONDS, long_point
 from shoal.lib.clock import ManualClock
 from shoal.lib.supervise import cancel_and_wait
 from shoal.model.base import replace
-from shoal.model.usage import DiskUsage, ReadUsage, UsagePoint
+from shoal.model.status.usage import DiskUsage, ReadUsage, UsagePoint
 from tests.doubles.swarm import PureSwarm, service_spec
 
 START = 3_600_000

@@ -165,6 +165,6 @@ def test_stack_config_refuses_invalid_settings(capsys, tmp_path, labels, said):
 def test_the_help_leads_to_daily_work(capsys):
     for words in DAILY:
         assert run(capsys, *words.split(), "--help")[0] == 0
-    for word, real in (("deploy", "stack"), ("backup", "volume"), ("rollback", "stack")):
+    for word, real in (("run", "service"), ("backup", "volume")):
         assert f"Did you mean `shoal {real} {word}`?" in run(capsys, word)[2]
     assert "\nData and backups:\n      --backup-check" in run(capsys, "service", "create", "--help")[1]

@@ -188,4 +188,4 @@ def test_wildcards_cover_one_level() -> None:
 
 def test_the_port_of_an_image() -> None:
     exposed = (["3000/tcp", "53/udp"], ["3000"], [], ["1/tcp", "2/tcp"], ["8000-8010/tcp"], ["0/tcp"])
-    assert [exposed_port(each) for each in exposed] == [3000, 3000, 80, 80, 80, 80]
+    assert [exposed_port(each) for each in exposed] == [3000, 3000, 0, 0, 0, 0]

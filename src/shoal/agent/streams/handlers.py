@@ -18,7 +18,7 @@ from shoal.model.base import Done, replace
 from shoal.model.containers.container import Container
 from shoal.model.relay import ToNode
 from shoal.model.routes import ReadRouteLog, RouteLogRead
-from shoal.model.usage import ReadUsage, UsageRead
+from shoal.model.status.usage import ReadUsage, UsageRead
 from shoal.model.volumes.calls import DataCall
 from shoal.rpc.relay import NodeEnd
 

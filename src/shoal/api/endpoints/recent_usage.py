@@ -21,8 +21,8 @@ from shoal.errors import InvalidArgument
 from shoal.lib.json_types import Json
 from shoal.manager.lookup import find_node, find_service
 from shoal.model.objects import Node, node_name
+from shoal.model.status.usage import ReadUsage, UsagePoint, UsageRead
 from shoal.model.tokens import ADMIN, VIEW
-from shoal.model.usage import ReadUsage, UsagePoint, UsageRead
 
 RESPONSE_TIMEOUT_SECONDS = 3.0
 

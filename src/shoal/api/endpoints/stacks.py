@@ -1,4 +1,4 @@
-"""`/shoal/stacks/{name}/…`: the history of a stack, and its rollback. Not in Docker's API."""
+"""`/shoal/stacks/{name}/…`: the deployments of a stack, and its rollback. Not in Docker's API."""
 
 from __future__ import annotations
 
@@ -8,17 +8,27 @@ from shoal.api.context import CONTEXT
 from shoal.api.requests import actor_of, flag, read_body, read_view, require_manager
 from shoal.api.responses import empty_response, json_response
 from shoal.api.routing import Route, Scope
-from shoal.api.views.shared import time_text
-from shoal.core.cluster.feature_levels import can_store_records
+from shoal.api.views.deployments import deployment_view, progress_view
+from shoal.core.cluster.feature_levels import can_store_records, manager_below_level
 from shoal.core.data.volumes.relative_folders import folder_paths, plan_folder_record
 from shoal.core.deployments import history
-from shoal.errors import InvalidArgument, NotFound
-from shoal.lib.json_types import Json
+from shoal.core.deployments.earlier_versions import with_state
+from shoal.core.deployments.phases import OUTCOMES
+from shoal.errors import Conflict, InvalidArgument, NotFound
 from shoal.lib.threads import PLANNING_THREADS
-from shoal.manager.control.stack_rollback import RollbackStep, plan_stack_rollback, unused_project_files
-from shoal.model.actions import Action
+from shoal.manager.deployments.requests import plan_beginning, plan_end_of_writes, plan_rollback
+from shoal.manager.deployments.restoring import RollbackStep, unused_project_files
+from shoal.model.actions import DEPLOYMENTS_LEVEL, Action
 from shoal.model.base import replace
-from shoal.model.deployments import DEPLOYMENTS, DeploymentEnd, DeploymentStart, FolderRequest, StackDeployment
+from shoal.model.deployments import (
+    DEPLOYMENT_HEADS,
+    DEPLOYMENTS,
+    DeploymentEnd,
+    DeploymentPhase,
+    DeploymentStart,
+    FolderRequest,
+    TurnRequest,
+)
 from shoal.model.tokens import DEPLOY, VIEW, token_name_of
 from shoal.store.store import Planned
 from shoal.store.view import View
@@ -29,20 +39,41 @@ async def list_deployments(request: web.Request) -> web.Response:
     view, stack = await read_view(request), request.match_info["name"]
     if not history.has_services(view, stack):
         raise NotFound(f"nothing found in stack: {stack}")
-    return json_response([_deployment_view(each) for each in reversed(history.history_of(view, stack))])
+    return json_response([deployment_view(each) for each in reversed(history.history_of(view, stack))])
 
 
-def _deployment_view(deployment: StackDeployment) -> Json:
-    return {
-        "Number": deployment.number,
-        "CreatedAt": time_text(deployment.at_ns),
-        "Author": deployment.author,
-        "Note": deployment.note if deployment.is_finished else "unfinished",
-        "Services": {
-            name: "created" if not each.before else "updated" if each.after or not deployment.is_finished else "removed"
-            for name, each in deployment.changes.items()
-        },
-    }
+async def show_progress(request: web.Request) -> web.Response:
+    """Return one deployment, with what its services do at present."""
+    view, stack, number = await read_view(request), request.match_info["name"], request.match_info["number"]
+    if (head := DEPLOYMENT_HEADS.get(view, f"{stack}/{number}")) is None:
+        raise NotFound(f"stack {stack} has no deployment {number}: see `shoal stack history {stack}`")
+    now_ns = require_manager(request).store.clock.now_ns()
+    return json_response(await view.examine(lambda copy: progress_view(copy, with_state(head), now_ns)))
+
+
+async def take_turn(request: web.Request) -> web.Response:
+    """Reserve a stack for a client's deployment, for another 20 seconds. Otherwise, say whose turn it is."""
+    body, stack = await read_body(request, TurnRequest), request.match_info["name"]
+    view, author = await read_view(request), _author(request, body.author)
+    if other := require_manager(request).leader.turns.take(view, stack, body.client_id, author):
+        return json_response({"WaitsFor": other.author})
+    heads = history.heads_of(view, stack)
+    own = heads if history.has_services(view, stack) else []
+    standing = [each for each in own if each.state.phase != DeploymentPhase.UNDONE]
+    return json_response(
+        {
+            "Last": heads[-1].number if heads else 0,
+            "Outcome": OUTCOMES[own[-1].state.phase] if own else "",
+            "Inputs": standing[-1].inputs if standing else (),
+            "CanUndo": manager_below_level(view.cluster(), view.managers(), DEPLOYMENTS_LEVEL) is None,
+        }
+    )
+
+
+async def give_turn_back(request: web.Request) -> web.Response:
+    manager = require_manager(request)
+    manager.leader.turns.give_back(manager.store.view, request.match_info["name"], request.query.get("clientID", ""))
+    return empty_response()
 
 
 def _author(request: web.Request, claimed: str) -> str:
@@ -57,9 +88,9 @@ async def begin(request: web.Request) -> web.Response:
     stack, author = request.match_info["name"], _author(request, body.author)
 
     def plan(view: View) -> Planned[int]:
-        record = history.begun(view, stack, body.services, author, store.clock.now_ns())
-        record = replace(record, home_id=body.home_id if view.node(body.home_id) else "")
-        return Planned(history.plan_storing(view, record), record.number)
+        if other := require_manager(request).leader.turns.take(view, stack, body.client_id, author):
+            raise Conflict(f"{other.author} is deploying stack {stack}: deploy again afterwards")
+        return plan_beginning(view, stack, replace(body, author=author), actor_of(request), store.clock.now_ns())
 
     number = await store.update_with_retries(plan) if can_store_records(await read_view(request)) else 0
     return json_response({"Number": number}, status=201)
@@ -75,7 +106,7 @@ async def finish(request: web.Request) -> web.Response:
         if record is None or record.is_finished:
             raise NotFound(f"stack {stack} has no such unfinished deployment")
         return [
-            *history.plan_storing(view, history.finished(view, record)),
+            *plan_end_of_writes(view, record, body.error, body.awaits_verdict, store.clock.now_ns()),
             *unused_project_files(view, stack),
             *plan_folder_record(view, stack, body.folders),
         ]
@@ -97,19 +128,19 @@ async def find_folders(request: web.Request) -> web.Response:
 async def forget(request: web.Request) -> web.Response:
     """Delete the history of a stack."""
     store, stack = require_manager(request).store, request.match_info["name"]
-    await store.update(lambda view: [DEPLOYMENTS.remove(view, each.key) for each in history.history_of(view, stack)])
+    await store.update(lambda view: history.plan_forgetting(view, history.heads_of(view, stack)))
     return empty_response()
 
 
 async def roll_back(request: web.Request) -> web.Response:
-    """Undo the last deployment, or all after the one in `to`. With `dryRun`, only say what that would do."""
+    """Return to the last deployment that was live, or to that in `to`. With `dryRun`, only say what that would do."""
     store, stack, text = require_manager(request).store, request.match_info["name"], request.query.get("to")
     if text is not None and not (text.isdecimal() and len(text) < 20):
         raise InvalidArgument(f"to: use a number from `shoal stack history {stack}`")
     author, ids = _author(request, request.query.get("author", "")), request.app[CONTEXT].ids
 
     def plan(view: View) -> Planned[tuple[int, list[RollbackStep]]]:
-        return plan_stack_rollback(view, stack, int(text) if text else None, author, ids.new, store.clock.now_ns())
+        return plan_rollback(view, stack, int(text) if text else None, author, ids.new, store.clock.now_ns())
 
     view = await read_view(request)
     if flag(request, "dryRun"):
@@ -124,6 +155,9 @@ ROUTES = (
     Route("POST", "/shoal/stacks/{name}/deployments", begin, DEPLOY, Scope.LEADER),
     Route("DELETE", "/shoal/stacks/{name}/deployments", forget, DEPLOY, Scope.LEADER),
     Route("POST", "/shoal/stacks/{name}/deployments/{number}/finish", finish, DEPLOY, Scope.LEADER),
+    Route("GET", "/shoal/stacks/{name}/deployments/{number}", show_progress, VIEW),
+    Route("POST", "/shoal/stacks/{name}/turn", take_turn, DEPLOY, Scope.LEADER),
+    Route("DELETE", "/shoal/stacks/{name}/turn", give_turn_back, DEPLOY, Scope.LEADER),
     Route("POST", "/shoal/stacks/{name}/folders", find_folders, DEPLOY),
     Route("POST", "/shoal/stacks/{name}/rollback", roll_back, DEPLOY, Scope.LEADER),
 )

@@ -10,6 +10,7 @@ from typing import Any
 import click
 
 from shoal.cli.grammar import command, flag
+from shoal.cli.project_names import container_name
 from shoal.cli.screen import redraws
 from shoal.cli.session import Column, connect, print_list
 from shoal.cli.terminal import join_streams, window_size
@@ -35,6 +36,7 @@ CLEAR_SCREEN = "\x1b[2J\x1b[H"
 @click.argument("words", nargs=-1, required=True, metavar="COMMAND")
 def execute(container: str, words: tuple[str, ...], **given: Any) -> None:
     """Run a command in a container, and exit with its code."""
+    container = container_name(container)
     client = connect()
     has_terminal, sends_input = bool(given["tty"]), bool(given["interactive"])
     if has_terminal and sends_input and not sys.stdin.isatty():

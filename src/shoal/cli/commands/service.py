@@ -9,6 +9,7 @@ from typing import Any
 import click
 
 from shoal.cli.grammar import LazyGroup, command, flag
+from shoal.cli.project_names import service_argument
 from shoal.cli.screen import share_colour
 from shoal.cli.services.tasks_table import arrange, columns, ports_text
 from shoal.cli.session import (
@@ -123,7 +124,7 @@ def print_services(found: Sequence[Mapping[str, Any]], template: str | None, *, 
 @command("inspect", "[OPTIONS] SERVICE [SERVICE...]", "Show service details")
 @flag("--format", "string", "json, or a template such as {{.Spec.Name}}", short="-f")
 @flag("--pretty", text="Print in a human-friendly format")
-@click.argument("names", metavar="SERVICE", nargs=-1, required=True)
+@service_argument("names", many=True)
 def inspect(names: tuple[str, ...], format: str | None, pretty: bool | None) -> None:  # noqa: A002
     """Show service details."""
     if pretty and format:
@@ -151,7 +152,7 @@ def inspect(names: tuple[str, ...], format: str | None, pretty: bool | None) -> 
 @flag("--no-resolve", text="Show ids instead of names")
 @flag("--no-trunc", text="Don't truncate output")
 @flag("--quiet", text="Only show ids", short="-q")
-@click.argument("names", metavar="SERVICE", nargs=-1, required=True)
+@service_argument("names", many=True)
 def list_tasks(names: tuple[str, ...], filter: tuple[str, ...], **given: Any) -> None:  # noqa: A002
     """List tasks, then report missing services."""
     client = connect()

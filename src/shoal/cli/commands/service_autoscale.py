@@ -5,12 +5,13 @@ from __future__ import annotations
 import click
 
 from shoal.cli.grammar import command
+from shoal.cli.project_names import service_argument
 from shoal.cli.session import connect
 from shoal.lib.safe_text import printable_line
 
 
 @command("autoscale", "SERVICE", "Show why a service that scales by load has its number of replicas")
-@click.argument("name", metavar="SERVICE")
+@service_argument("name")
 def autoscale(name: str) -> None:
     """Print the leader's present reasoning, and the last step."""
     client = connect()

@@ -10,6 +10,7 @@ from typing import Any
 import click
 
 from shoal.cli.grammar import command
+from shoal.cli.project_names import service_argument
 from shoal.cli.registry_logins import read_logins
 from shoal.cli.services.converge import wait_until_converged
 from shoal.cli.services.flags import CREATE, UPDATE
@@ -72,7 +73,7 @@ def _resolve_image(client: Client, spec: dict[str, Any], headers: Mapping[str, s
 
 @command("update", "[OPTIONS] SERVICE", "Update a service")
 @UPDATE
-@click.argument("name", metavar="SERVICE")
+@service_argument("name")
 def update(name: str, **given: Any) -> None:
     """Update a service and wait for it to converge."""
     client = connect()

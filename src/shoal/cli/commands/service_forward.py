@@ -9,6 +9,7 @@ from contextlib import suppress
 import click
 
 from shoal.cli.grammar import command
+from shoal.cli.project_names import service_argument
 from shoal.cli.session import connect, needs_current_version
 from shoal.client.local_listener import serve, splice
 from shoal.errors import InvalidArgument, ShoalError
@@ -17,7 +18,7 @@ LOOPBACK = "127.0.0.1"
 
 
 @command("forward", "SERVICE[.SLOT] [LOCAL_PORT:]PORT", "Forward a local port to a service, until Ctrl-C")
-@click.argument("name", metavar="SERVICE")
+@service_argument("name")
 @click.argument("ports", metavar="PORT")
 def forward(name: str, ports: str) -> None:
     """The manager chooses a task for each connection, so the forward outlasts releases."""

@@ -13,6 +13,7 @@ from shoal.cli.commands.service import find_service_or_task
 from shoal.cli.grammar import command, flag, flags
 from shoal.cli.log_output import log_query, print_raw
 from shoal.cli.moments import SINCE_HELP
+from shoal.cli.project_names import service_argument, stack_and_rest
 from shoal.cli.session import connect, needs_current_version
 from shoal.client.connection import Client, RemoteError
 from shoal.client.streams import STDERR, parse_details, read_frames
@@ -36,7 +37,7 @@ _FLAGS = flags(
 
 @command("logs", "[OPTIONS] SERVICE|TASK", "Show the logs of a service or a task")
 @_FLAGS
-@click.argument("name", metavar="SERVICE|TASK")
+@service_argument("name", "SERVICE|TASK")
 def logs(name: str, **given: Any) -> None:
     """Show logs."""
     client = connect()
@@ -48,12 +49,13 @@ def logs(name: str, **given: Any) -> None:
     _print_log(f"/{kind}/{found['ID']}/logs", given, has_terminal=bool(has_terminal))
 
 
-@command("logs", "[OPTIONS] STACK [SERVICE...]", "Show the logs of a stack's services, merged by time")
+@command("logs", "[OPTIONS] [STACK] [SERVICE...]", "Show the logs of a stack's services, merged by time")
 @_FLAGS
-@click.argument("name", metavar="STACK")
+@click.argument("name", metavar="STACK", required=False)
 @click.argument("services", metavar="SERVICE", nargs=-1)
-def stack_logs(name: str, services: tuple[str, ...], **given: Any) -> None:
+def stack_logs(name: str | None, services: tuple[str, ...], **given: Any) -> None:
     """Show logs."""
+    name, services = stack_and_rest(name, services, given)
     with needs_current_version():
         _print_log(f"/shoal/stacks/{name}/logs", given, services)
 

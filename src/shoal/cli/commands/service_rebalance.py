@@ -9,6 +9,7 @@ from typing import Any
 import click
 
 from shoal.cli.grammar import command, flag
+from shoal.cli.project_names import service_argument
 from shoal.cli.session import connect
 from shoal.language.texts import shorten_id
 
@@ -18,7 +19,7 @@ POLL_SECONDS = 0.5
 @command("rebalance", "[OPTIONS] SERVICE", "Move tasks of a replicated service to nodes that run fewer")
 @flag("--detach", text="Don't wait for the tasks to move", short="-d")
 @flag("--dry-run", text="Only show what would move")
-@click.argument("name", metavar="SERVICE")
+@service_argument("name")
 def rebalance(name: str, detach: bool | None, dry_run: bool | None) -> None:
     """Rebalance a service. Each task runs on its new node before it stops on the old one."""
     client = connect()

@@ -9,6 +9,7 @@ from typing import Any
 import click
 
 from shoal.cli.grammar import command, flag
+from shoal.cli.project_names import service_argument
 from shoal.cli.services.converge import wait_until_converged
 from shoal.cli.services.sending import print_warnings
 from shoal.cli.session import Column, connect, print_list
@@ -28,7 +29,7 @@ def _age(item: Mapping[str, Any]) -> str:
 
 @command("history", "[OPTIONS] SERVICE", "List the stored revisions of a service")
 @flag("--format", "string", "json, or a template such as {{.Revision}}")
-@click.argument("name", metavar="SERVICE")
+@service_argument("name")
 def history(name: str, format: str | None) -> None:  # noqa: A002
     """List revisions, newest first."""
     shown = [
@@ -46,7 +47,7 @@ def history(name: str, format: str | None) -> None:  # noqa: A002
 @command("promote", "[OPTIONS] SERVICE", "Promote a service's canaries: update the remaining tasks")
 @flag("--detach", text="Don't wait for the service to converge", short="-d")
 @flag("--quiet", text="Suppress progress output", short="-q")
-@click.argument("name", metavar="SERVICE")
+@service_argument("name")
 def promote(name: str, detach: bool | None, quiet: bool | None) -> None:
     """Promote."""
     client = connect()
@@ -61,7 +62,7 @@ def promote(name: str, detach: bool | None, quiet: bool | None) -> None:
 @flag("--detach", text="Don't wait for the service to converge", short="-d")
 @flag("--quiet", text="Suppress progress output", short="-q")
 @flag("--to", "uint", "Revision to return to, see `history` (default: the previous one)", parse=parse_uint)
-@click.argument("name", metavar="SERVICE")
+@service_argument("name")
 def rollback(name: str, detach: bool | None, quiet: bool | None, to: int | None) -> None:
     """Roll back."""
     client = connect()

@@ -7,6 +7,7 @@ from typing import Any
 import click
 
 from shoal.cli.grammar import command, flag
+from shoal.cli.project_names import service_argument
 from shoal.cli.services.one_off import one_off_flags, one_off_request, run_one_off
 from shoal.cli.session import connect
 
@@ -14,7 +15,7 @@ from shoal.cli.session import connect
 @command("run", "[OPTIONS] SERVICE COMMAND [ARG...]", "Run a command in a one-off task", flags_end_at_argument=True)
 @one_off_flags
 @flag("--with-volumes", text="Also mount the volumes and folders that the service writes to")
-@click.argument("name", metavar="SERVICE")
+@service_argument("name")
 @click.argument("words", nargs=-1, required=True, metavar="COMMAND")
 def run(name: str, words: tuple[str, ...], **given: Any) -> None:
     """Run a command, and exit with its code."""

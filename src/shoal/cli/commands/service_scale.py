@@ -7,6 +7,7 @@ from functools import partial
 import click
 
 from shoal.cli.grammar import command, flag
+from shoal.cli.project_names import service_name
 from shoal.cli.services.converge import NotConverged, wait_until_converged
 from shoal.cli.services.sending import print_warnings
 from shoal.cli.session import connect, fail_with
@@ -30,7 +31,7 @@ def scale(scales: tuple[str, ...], detach: bool | None) -> None:
     scaled, errors = [], []
     for name, count in wanted:
         try:
-            found = client.change(f"/services/{name}", partial(_scaled, name, count), always=True)
+            found = client.change(f"/services/{service_name(name)}", partial(_scaled, name, count), always=True)
         except RemoteError as error:
             errors.append(f"{name}: {error.text}")
         except InvalidArgument as error:

@@ -11,6 +11,7 @@ import click
 
 from shoal.cli.commands.service import print_services, print_tasks
 from shoal.cli.grammar import LazyGroup, command, flag
+from shoal.cli.project_names import stack_name
 from shoal.cli.session import Column, confirm, connect, fail_with, filter_query, needs_current_version, print_list
 from shoal.cli.stacks.objects import KINDS, found_by_stack, id_of
 from shoal.client.connection import Client, RemoteError
@@ -32,7 +33,7 @@ stack = LazyGroup(
         "plan": (f"{_HERE}_deploy:plan", "Show what a deployment would change"),
         "ps": (f"{_HERE}:list_tasks", "List the tasks of a stack"),
         "rm": (f"{_HERE}:remove", "Remove stacks"),
-        "rollback": (f"{_HERE}_history:rollback", "Undo the last deployment of a stack"),
+        "rollback": (f"{_HERE}_history:rollback", "Return to the last deployment that was live"),
         "run": (f"{_HERE}_deploy:run", "Run a one-off command with a service as the files describe it now"),
         "services": (f"{_HERE}:list_services", "List the services of a stack"),
     },
@@ -59,29 +60,30 @@ def list_stacks(format: str | None) -> None:  # noqa: A002
     print_list(shown, sorted(services.items()), format)
 
 
-@command("ps", "[OPTIONS] STACK", "List the tasks of a stack")
+@command("ps", "[OPTIONS] [STACK]", "List the tasks of a stack")
 @flag("--filter", "filter", "Filter the list", short="-f", many=True)
 @flag("--format", "string", "json, or a template such as {{.Name}}")
 @flag("--no-resolve", text="Show ids instead of names")
 @flag("--no-trunc", text="Don't truncate output")
 @flag("--quiet", text="Only show ids", short="-q")
-@click.argument("name", metavar="STACK")
-def list_tasks(name: str, filter: tuple[str, ...], **given: Any) -> None:  # noqa: A002
+@click.argument("name", metavar="STACK", required=False)
+def list_tasks(name: str | None, filter: tuple[str, ...], **given: Any) -> None:  # noqa: A002
     """List tasks."""
-    client = connect()
+    client, name = connect(), stack_name(name)
     tasks = client.get("/tasks", filter_query(filter, label=[f"{NAMESPACE_LABEL}={name}"]))
     if not tasks:
         raise ShoalError(f"nothing found in stack: {name}")
     print_tasks(client, tasks, given)
 
 
-@command("services", "[OPTIONS] STACK", "List the services of a stack")
+@command("services", "[OPTIONS] [STACK]", "List the services of a stack")
 @flag("--filter", "filter", "Filter the list", short="-f", many=True)
 @flag("--format", "string", "json, or a template such as {{.Name}}")
 @flag("--quiet", text="Only show ids", short="-q")
-@click.argument("name", metavar="STACK")
-def list_services(name: str, filter: tuple[str, ...], format: str | None, quiet: bool | None) -> None:  # noqa: A002
+@click.argument("name", metavar="STACK", required=False)
+def list_services(name: str | None, filter: tuple[str, ...], format: str | None, quiet: bool | None) -> None:  # noqa: A002
     """List services by name."""
+    name = stack_name(name)
     query = filter_query(filter, label=[f"{NAMESPACE_LABEL}={name}"])
     found = connect().get("/services", {"status": True, **query})
     if not found:
@@ -90,17 +92,21 @@ def list_services(name: str, filter: tuple[str, ...], format: str | None, quiet:
     print_services(found, format, quiet=bool(quiet))
 
 
-@command("rm", "[OPTIONS] STACK [STACK...]", "Remove stacks")
+@command("rm", "[OPTIONS] [STACK...]", "Remove stacks")
 @flag("--detach", text="Do not wait for their tasks (default)", short="-d")
-@flag("--force", text="Don't ask before removing volumes", short="-f")
+@flag("--force", text="Don't ask before removing volumes, or a stack that isn't named", short="-f")
 @flag("--volumes", text="Also remove their volumes with all data, on all nodes", short="-v")
 @flag("--wait", text="Wait until their tasks have gone")
-@click.argument("names", metavar="STACK", nargs=-1, required=True)
+@click.argument("names", metavar="STACK", nargs=-1)
 def remove(
     names: tuple[str, ...], detach: bool | None, wait: bool | None, volumes: bool | None, force: bool | None
 ) -> None:
     """Remove services, secrets, configs and networks of stacks; errors are reported at the end."""
     client, errors = connect(), []
+    if not names:
+        # a script whose variable is empty must not remove the project
+        names = (stack_name(None),)
+        _confirm_removal(f"WARNING! This will remove the stack {names[0]}.", force=bool(force))
     doomed = _confirmed_volumes(client, names, force=bool(force)) if volumes else {}
     for name in names:
         found = {kind: found_by_stack(client, kind, name) for kind in KINDS}
@@ -139,12 +145,16 @@ def _confirmed_volumes(client: Client, stacks: tuple[str, ...], *, force: bool) 
             else:
                 doomed.setdefault(name, []).append(each["Name"])
                 lines.append(f"  {each['Name']} on node {each['Node']}")
+    _confirm_removal("\n".join(lines), force=force or not doomed)
+    return doomed
+
+
+def _confirm_removal(warning: str, *, force: bool) -> None:
     try:
-        confirm("\n".join(lines), force=force or not doomed)
+        confirm(warning, force=force)
     except SystemExit:
         # a job in CI has nobody to answer, and must not seem to have cleaned up
         raise ShoalError("nothing was removed: answer y, or use --force") from None
-    return doomed
 
 
 def _has_live_tasks(client: Client, service_ids: set[str]) -> bool:

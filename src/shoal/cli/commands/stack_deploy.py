@@ -1,4 +1,4 @@
-"""`shoal stack deploy`, `plan`, `config`, `build` and `run`: Compose files on the swarm.
+"""`shoal deploy`, and `shoal stack deploy`, `plan`, `config`, `build` and `run`: Compose files on the swarm.
 
 Importing their code takes about as long as an SSH login, so the login begins first.
 """
@@ -9,7 +9,8 @@ from typing import Any
 
 import click
 
-from shoal.cli.grammar import command, flag
+from shoal.cli.grammar import WrongWords, command, flag, flags
+from shoal.cli.project_names import stack_and_rest, stack_name
 from shoal.cli.services.one_off import one_off_flags
 from shoal.cli.session import connect
 from shoal.language.values import parse_positive_duration
@@ -26,40 +27,58 @@ def _files(function: Any) -> Any:
     return function
 
 
-@command("deploy", "[OPTIONS] STACK", "Create or update a stack")
-@_files
+_DEPLOYMENT_FLAGS = flags(
+    _files,
+    flag("--dry-run", text="Show what would change, and change nothing"),
+    flag("--prune", text="Remove services of the stack that the files do not have"),
+    flag("--quiet", text="Show no progress while waiting", short="-q"),
+    flag("--renew-recipes", text="Build the images of providers again, with the latest fixes"),
+    flag("--resolve-image", "string", 'When to ask the registry for digests ("always", "changed", "never")'),
+    flag("--with-registry-auth", text="Send registry credentials to the nodes"),
+)
+
+
+@command("deploy", "[OPTIONS] [STACK]", "Build and deploy this project, and undo that if it fails")
+@_DEPLOYMENT_FLAGS
+@flag("--build", text="Build all images first (default; =false: none)")
+@flag("--timeout", "duration", "Stop waiting after this time; the deployment goes on", parse=parse_positive_duration)
+@click.argument("name", metavar="STACK", required=False)
+def deploy_safely(name: str | None, **given: Any) -> None:
+    """Deploy, and print the leader's verdict."""
+    connect().dialer.prepare()
+    from shoal.cli.deployments.project import deploy_project
+
+    deploy_project(given, name)
+
+
+@command("deploy", "[OPTIONS] [STACK]", "Create or update a stack")
+@_DEPLOYMENT_FLAGS
 @flag("--build", text="Build all images first, not only unnamed ones (=false: none)")
 @flag("--detach", text="Don't wait for the services to converge (default)", short="-d")
-@flag("--dry-run", text="Show what would change, and change nothing")
-@flag("--prune", text="Remove services of the stack that the files do not have")
-@flag("--quiet", text="Show no progress while waiting", short="-q")
-@flag("--renew-recipes", text="Build the images of providers again, with the latest fixes")
-@flag("--resolve-image", "string", 'When to ask the registry for digests ("always", "changed", "never")')
 @flag("--timeout", "duration", "How long to wait for the services", parse=parse_positive_duration, default="10m")
 @flag("--wait", text="Wait until the services have converged")
-@flag("--with-registry-auth", text="Send registry credentials to the nodes")
-@click.argument("name", metavar="STACK")
-def deploy(name: str, **given: Any) -> None:
+@click.argument("name", metavar="STACK", required=False)
+def deploy(name: str | None, **given: Any) -> None:
     """Deploy the stack that the files describe. If a write is refused, the earlier ones are undone."""
     connect().dialer.prepare()
     from shoal.cli.stacks.workflow import deploy_stack
 
-    deploy_stack(given, name)
+    deploy_stack(given, stack_name(name, given))
 
 
-@command("plan", "[OPTIONS] STACK", "Show what a deployment would change")
+@command("plan", "[OPTIONS] [STACK]", "Show what a deployment would change")
 @_files
 @flag("--build", text="Plan for images that --build would build")
 @flag("--prune", text="Include the removal of services that the files do not have")
 @flag("--resolve-image", "string", 'When to ask the registry for digests ("always", "changed", "never")')
 @flag("--with-registry-auth", text="Use your credentials to ask registries")
-@click.argument("name", metavar="STACK")
-def plan(name: str, **given: Any) -> None:
+@click.argument("name", metavar="STACK", required=False)
+def plan(name: str | None, **given: Any) -> None:
     """Show a plan."""
     connect().dialer.prepare()
     from shoal.cli.stacks.workflow import prepare_deployment, show_plan
 
-    show_plan(prepare_deployment(given, name))
+    show_plan(prepare_deployment(given, stack_name(name, given)))
 
 
 @command("config", "[OPTIONS]", "Show the files as one, with variables replaced")
@@ -72,23 +91,23 @@ def config(skip_interpolation: bool | None, **given: Any) -> None:
     print_project(given, skip_interpolation=bool(skip_interpolation))
 
 
-@command("build", "[OPTIONS] STACK [SERVICE...]", "Build the images of a stack, and deploy nothing")
+@command("build", "[OPTIONS] [STACK] [SERVICE...]", "Build the images of a stack, and deploy nothing")
 @_files
 @flag("--no-cache", text="Don't use the build cache")
 @flag("--pull", text="Look for newer base images")
-@click.argument("name", metavar="STACK")
+@click.argument("name", metavar="STACK", required=False)
 @click.argument("services", metavar="SERVICE", nargs=-1)
-def build(name: str, services: tuple[str, ...], **given: Any) -> None:
+def build(name: str | None, services: tuple[str, ...], **given: Any) -> None:
     """Build images."""
     connect().dialer.prepare()
     from shoal.cli.stacks.before_release import build_stack
 
-    build_stack(given, name, services)
+    build_stack(given, *stack_and_rest(name, services, given))
 
 
 @command(
     "run",
-    "[OPTIONS] STACK SERVICE [COMMAND] [ARG...]",
+    "[OPTIONS] [STACK] SERVICE [COMMAND] [ARG...]",
     "Run a one-off command with a service as the files describe it now",
     flags_end_at_argument=True,
 )
@@ -96,12 +115,14 @@ def build(name: str, services: tuple[str, ...], **given: Any) -> None:
 @one_off_flags
 @flag("--build", text="Build the image first, even if the file names one (=false: never)")
 @flag("--with-registry-auth", text="Send registry credentials to the nodes")
-@click.argument("name", metavar="STACK")
-@click.argument("service", metavar="SERVICE")
+@click.argument("first", metavar="STACK")
 @click.argument("words", metavar="COMMAND", nargs=-1)
-def run(name: str, service: str, words: tuple[str, ...], **given: Any) -> None:
+def run(first: str, words: tuple[str, ...], **given: Any) -> None:
     """Run a command, and exit with its code."""
     connect().dialer.prepare()
     from shoal.cli.stacks.before_release import run_from_files
 
-    run_from_files(given, name, service, words)
+    stack, words = stack_and_rest(first, words, given)
+    if not words:
+        raise WrongWords(f"name the service of {stack} to run", click.get_current_context())
+    run_from_files(given, stack, words[0], words[1:])

@@ -8,6 +8,7 @@ from typing import NamedTuple
 from shoal.core.settings.service import CANARY, STRATEGY
 from shoal.core.tasks.waits import (
     FOR_DEPENDENCY,
+    LISTENS_ELSEWHERE,
     parse_wait,
 )
 from shoal.lib.json_types import ReadOnlyJson
@@ -235,7 +236,9 @@ def _is_newer(one: ReadOnlyJson, other: ReadOnlyJson) -> bool:
 
 
 def _slot(name: str, task: ReadOnlyJson) -> Slot:
-    return Slot(name=name, state=task["Status"]["State"], error=task["Status"].get("Err", ""))
+    status = task["Status"]
+    message = status.get("Message", "") if status["State"] == "starting" else ""
+    return Slot(name, status["State"], status.get("Err") or (message if LISTENS_ELSEWHERE in message else ""))
 
 
 def describe(progress: ServiceProgress, bar_width: int = 0) -> list[str]:

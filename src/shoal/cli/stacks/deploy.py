@@ -25,7 +25,7 @@ from shoal.compose.stack import Stack
 from shoal.core.routes.guards import guards_left_behind
 from shoal.errors import ShoalError
 from shoal.language.image_reference import has_registry
-from shoal.language.stack_labels import DEPLOYMENT_HEADER, IMAGE_LABEL
+from shoal.language.stack_labels import IMAGE_LABEL
 from shoal.lib.json_types import ReadOnlyJson
 
 
@@ -196,8 +196,7 @@ def _remove_service(current: CurrentStack, name: str, undo: _Undo) -> None:
     item = current.by_kind["service"][name]
     click.echo(f"Removing service {name}")
     current.client.delete(f"/services/{item['ID']}")
-    headers = {DEPLOYMENT_HEADER: current.deployment_id}
-    undo.add(f"Creating service {name}", lambda: current.client.post("/services/create", item["Spec"], headers=headers))
+    undo.add(f"Creating service {name}", lambda: current.client.post("/services/create", item["Spec"]))
 
 
 def _write_payload(current: CurrentStack, change: PlannedChange, stack: Stack, undo: _Undo) -> None:
@@ -238,7 +237,6 @@ def _write_service(current: CurrentStack, desired: ReadOnlyJson, logins: Logins 
     spec = with_ids(current, desired)
     item = current.by_kind["service"].get(name)
     headers = logins.headers(spec["Labels"][IMAGE_LABEL]) if logins is not None else {}
-    headers = {**headers, DEPLOYMENT_HEADER: current.deployment_id}
     if item is None:
         made = _create(client, "service", name, spec, undo, headers)
         print_warnings(made)

@@ -78,8 +78,9 @@ def load_project(
         NotFound: a file doesn't exist.
     """
     paths = [posix_path(part) for each in files for part in each.split(",") if part]
-    # an env file may be a pipe, and is needed both to choose the files and to load them
-    read = cache(read_file)
+    # a file may be a pipe, and a command may load the project for its name before it deploys it
+    context = click.get_current_context(silent=True)
+    read = (context.meta if context else {}).setdefault("read_file", cache(read_file))
     chosen = select_files(Selection(paths, env_files), os.environ, Disk(read, _is_file, os.pathsep))
     loader = Loader(
         read,

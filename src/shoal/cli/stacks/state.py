@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Collection
 from functools import partial
 
@@ -12,7 +11,7 @@ from shoal.client.parallel import in_parallel
 from shoal.compose.stack import Stack
 from shoal.core.networks.kinds import PREDEFINED
 from shoal.core.validation.payload import template_driver_refusal
-from shoal.language.stack_labels import CHECKED_DEPLOYMENT
+from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.lib.json_types import Json, ReadOnlyJson
 from shoal.model.deployments import Remark
 
@@ -33,14 +32,17 @@ class CurrentStack:
 
     def __init__(self, client: Client, stack: Stack, built: Collection[str] = frozenset()) -> None:
         self.client = client
-        self.deployment_id = CHECKED_DEPLOYMENT + os.urandom(8).hex()
         self.built = built
         self.renewed: Collection[str] = frozenset()
         self.obstacles: list[Remark] = []
         self.unchanged_at: dict[str, str] = {}
-        reads = (partial(found_by_stack, client, kind, stack.name) for kind in KINDS)
+        kinds = [kind for kind in KINDS if kind != "network"]
+        reads = (partial(found_by_stack, client, kind, stack.name) for kind in kinds)
         networks, *found = in_parallel(partial(client.get, "/networks"), *reads)
-        self.by_kind: dict[str, Json] = dict(zip(KINDS, found, strict=True))
+        self.by_kind: dict[str, Json] = dict(zip(kinds, found, strict=True))
+        self.by_kind["network"] = {
+            item["Name"]: item for item in networks if (item.get("Labels") or {}).get(NAMESPACE_LABEL) == stack.name
+        }
         self.networks = {network_id: network.spec.name for network_id, network in PREDEFINED.items()}
         self.networks |= {str(item["Id"]): str(item["Name"]) for item in networks}
         self._ids: dict[tuple[str, str], str] = {}

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import math
 import time
-from collections.abc import Mapping
-from contextlib import suppress
+from collections.abc import Collection, Mapping
 from datetime import datetime
 from functools import partial
 
@@ -15,22 +14,21 @@ from shoal.cli.services.converge import POLL_SECONDS, NotConverged, ProgressScre
 from shoal.cli.services.findings import findings_about, print_findings
 from shoal.cli.services.progress import update_state
 from shoal.cli.stacks.recipes import role_of
+from shoal.cli.stacks.task_logs import last_log_lines, recipe_notes
 from shoal.client.connection import Client
 from shoal.client.parallel import in_parallel
-from shoal.client.streams import read_frames
 from shoal.compose.converting.start_order import COMPLETED
 from shoal.compose.recipes.postgres import APPLY, CHECK
 from shoal.core.settings.service import DEPENDS_ON, QUORUM
+from shoal.core.tasks.waits import LISTENS_ELSEWHERE
 from shoal.errors import ShoalError
 from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.language.texts import duration_text
 from shoal.lib.json_types import Json
 from shoal.lib.safe_text import printable_line
 from shoal.model.status.kinds import ROUTE
-from shoal.recipes.postgres.records import NOTE
 
 DEFAULT_WAIT_NS = 600_000_000_000
-LOG_LINES = 10
 # for the server behind a route, without `--timeout`; the first tasks of a service count as running before it listens
 MAX_LISTEN_WAIT_SECONDS = 240.0
 FINDINGS_POLL_SECONDS = 1.0
@@ -52,7 +50,7 @@ class StackWait:
         service_ids: Mapping[str, str],
         unchanged_at: Mapping[str, str],
         *,
-        is_rollback: bool = False,
+        rolled_back: Collection[str] = (),
     ) -> None:
         self._client = client
         self._stack = stack
@@ -62,9 +60,10 @@ class StackWait:
         self._warnings: list[str] = []
         self._notes: list[str] = []
         self._watches = {
-            name: ServiceWatch(client, each, is_rollback, self._failures) for name, each in service_ids.items()
+            name: ServiceWatch(client, each, name in rolled_back, self._failures) for name, each in service_ids.items()
         }
         self._pending = dict(self._watches)
+        self._updated: dict[str, None] = {}
         # the name of its service, for each task that ran when the wait for that service ended
         self._verified_tasks: dict[str, str] = {}
 
@@ -95,6 +94,7 @@ class StackWait:
             click.echo(note, err=True)
         for warning in self._warnings:
             click.echo(f"warning: {warning}", err=True)
+        self._warn_of_mixture()
         print_findings(findings, quiet=quiet)
         for name in (*self._failures, *self._pending):
             error = self._print_last_log(name)
@@ -107,11 +107,11 @@ class StackWait:
         while True:
             findings = findings_about(self._client, self._ids)
             starting = {
-                each["Subject"] for each in _with_previews(findings) if each["Kind"] == ROUTE and each.get("Expected")
+                each["Subject"]: _deaf_text(each)
+                for each in _with_previews(findings)
+                if each["Kind"] == ROUTE and each.get("Expected")
             }
-            screen.show(
-                [f"{name}: {'not listening yet' if name in starting else self._summary(name)}" for name in self._ids]
-            )
+            screen.show([f"{name}: {starting.get(name) or self._summary(name)}" for name in self._ids])
             if not starting or self._failures or time.monotonic() > deadline:
                 return findings
             time.sleep(FINDINGS_POLL_SECONDS)
@@ -132,6 +132,8 @@ class StackWait:
             # for one that was removed, this raises the daemon's error
             service = by_id.get(self._ids[name]) or get(f"/services/{self._ids[name]}")
             own = [task for task in tasks if task["ServiceID"] == service["ID"]]
+            if update_state(service) and name not in self._unchanged_at and not watch.is_rollback:
+                self._updated[name] = None
             watch.must_complete = name in awaited
             if name in self._unchanged_at:
                 watch.stable_seconds = _stable_seconds(service, own, self._unchanged_at[name])
@@ -143,7 +145,7 @@ class StackWait:
                     del self._pending[name]
                     self._verified_tasks |= {each["ID"]: name for each in own if each["Status"]["State"] == "running"}
                     if own and role_of(service["Spec"]) == APPLY and name not in self._unchanged_at:
-                        self._read_notes(name, own)
+                        self._notes += recipe_notes(self._client, name, own)
             except NotConverged as error:
                 self._failures[name] = error.message
                 del self._pending[name]
@@ -183,32 +185,37 @@ class StackWait:
     def _summary(self, name: str) -> str:
         return "failed" if name in self._failures else self._watches[name].summary
 
+    def _tasks_of_release(self, service_id: str) -> list[Json]:
+        """Return the tasks since the last update began, even if it was rolled back; without one, the current ones."""
+        began = ((self._client.find(f"/services/{service_id}") or {}).get("UpdateStatus") or {}).get("StartedAt")
+        filters = {"service": [service_id], **({} if began else {"_up-to-date": ["true"]})}
+        tasks = self._client.find("/tasks", {"filters": filters}) or []
+        at = datetime.fromisoformat
+        return [each for each in tasks if not began or at(each["CreatedAt"]) >= at(began)]
+
+    def _warn_of_mixture(self) -> None:
+        updated = [name for name in self._updated if name not in self._failures]
+        if updated and any(name in self._updated for name in self._failures):
+            remedy = f"`shoal stack rollback {self._stack}` undoes the whole deployment"
+            click.echo(f"warning: the new release stays in {', '.join(updated)}; {remedy}", err=True)
+
     def _print_last_log(self, name: str) -> str:
         """Print the end of the log of the task that failed last, or is still starting; return the last error."""
-        tasks = self._client.find("/tasks", {"filters": {"service": [self._ids[name]]}}) or []
+        tasks = self._tasks_of_release(self._ids[name])
         tasks.sort(key=lambda task: datetime.fromisoformat(task["CreatedAt"]), reverse=True)
         suspects = [each for each in tasks if each["Status"].get("Err")] + [
             each for each in tasks if each["Status"]["State"] == "starting"
         ]
         if not suspects:
             return ""
-        for line in self._last_log_lines(suspects[0]):
+        for line in last_log_lines(self._client, suspects[0]):
             click.echo(f"{name} | {line}", err=True)
         return str(suspects[0]["Status"].get("Err", ""))
 
-    def _last_log_lines(self, task: Json) -> list[str]:
-        query = {"stdout": True, "stderr": True, "tail": LOG_LINES}
-        with suppress(ShoalError), self._client.stream("GET", f"/containers/{task['ID']}/logs", query) as response:
-            has_terminal = task["Spec"]["ContainerSpec"].get("TTY")
-            output = response.read() if has_terminal else b"".join(data for _, data in read_frames(response))
-            return [printable_line(line) for line in output.decode(errors="replace").splitlines()]
-        return []
 
-    def _read_notes(self, name: str, tasks: list[Json]) -> None:
-        """Keep what the job of a recipe says about the data that it has brought."""
-        last = max(tasks, key=lambda task: datetime.fromisoformat(task["CreatedAt"]))
-        notes = (line.removeprefix(NOTE) for line in self._last_log_lines(last) if line.startswith(NOTE))
-        self._notes += [f"{name.removesuffix(f'-{APPLY}')}: {note}" for note in notes]
+def _deaf_text(finding: Json) -> str:
+    _, found, ports = finding["Text"].partition(LISTENS_ELSEWHERE)
+    return f"not listening yet{found}{ports}{': check shoal.https.port' if found else ''}"
 
 
 def _with_previews(findings: Mapping[str, list[Json]]) -> list[Json]:

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from contextlib import ExitStack
 from typing import Any, NamedTuple, NoReturn
 
 import click
@@ -14,15 +15,19 @@ from shoal.cli.stacks.build_images import build_images
 from shoal.cli.stacks.check import Findings, check_with_swarm
 from shoal.cli.stacks.deploy import apply_changes, specs_to_send
 from shoal.cli.stacks.files import load_project, load_stack
+from shoal.cli.stacks.history.checkout import read_checkout
+from shoal.cli.stacks.history.recording import Recording
+from shoal.cli.stacks.history.turn import turn_for
+from shoal.cli.stacks.lost_variables import check_variables
 from shoal.cli.stacks.plan import plan_deploy
 from shoal.cli.stacks.ports import opened_databases, opened_ports
 from shoal.cli.stacks.project_files import with_project_files
 from shoal.cli.stacks.recipes import recipe_builds, recipe_obstacles
-from shoal.cli.stacks.recording import recorded
 from shoal.cli.stacks.relative_folders import with_stack_folders
 from shoal.cli.stacks.state import CurrentStack
 from shoal.cli.stacks.validation import split_invalid
 from shoal.cli.stacks.waiting import StackWait
+from shoal.client.connection import Client, DaemonUnreachable, RemoteError
 from shoal.compose.builds import ImageBuild, image_builds
 from shoal.compose.converting.aliases import scoped_name
 from shoal.compose.loading.project import Project
@@ -47,6 +52,28 @@ class PreparedDeployment(NamedTuple):
     changes: list[PlannedChange]
     findings: Findings
     logins: Logins | None
+    project: Project
+
+    def announce(self) -> None:
+        """Print the warnings. Raises InvalidArgument if there are obstacles."""
+        self.warn(self.findings.warnings)
+        if self.findings.obstacles:
+            raise InvalidArgument("\n".join(["nothing was deployed:", *self.lines(self.findings.obstacles)]))
+        # nodes may be added or labelled later, so these tasks just wait
+        self.warn(self.findings.shortages)
+        for path, where in self.findings.folders:
+            click.echo(f"Creating folder {path} on {where}")
+
+    def write(self, recording: Recording) -> dict[str, str]:
+        """Carry out the changes, and return the ids of the stack's services by their names."""
+        services = (each.name for each in self.changes if each.kind == "service")
+        written = [each for each in services if each not in self.current.unchanged_at]
+        with recording.writing(self.project, self.desired, written):
+            return apply_changes(self.current, self.desired, self.specs, self.changes, self.logins)
+
+    def announce_ports(self) -> None:
+        for phrase in opened_ports(self.current, self.desired):
+            click.echo(f"Publishing {phrase}")
 
     def warn(self, remarks: Iterable[Remark]) -> None:
         for line in without_repeats(self.lines(remarks)):
@@ -57,8 +84,18 @@ class PreparedDeployment(NamedTuple):
         return list(dict.fromkeys(map(self.desired.places.describe, remarks)))
 
 
-def prepare_deployment(given: dict[str, Any], name: str, *, will_deploy: bool = False) -> PreparedDeployment:
-    """Compare the files with the swarm, after building images if that is asked for and the plan is carried out."""
+def prepare_deployment(
+    given: dict[str, Any],
+    name: str,
+    *,
+    will_deploy: bool = False,
+    deployed_inputs: Collection[str] | None = None,
+    build: Callable[[Client, Sequence[ImageBuild]], frozenset[str]] | None = None,
+) -> PreparedDeployment:
+    """Compare the files with the swarm, after building images if that is asked for and the plan is carried out.
+
+    With `deployed_inputs`, refuse to empty a variable that has a value in the swarm.
+    """
     resolve = given["resolve_image"] or "always"
     if resolve not in RESOLVES:
         raise InvalidArgument(f'--resolve-image "{resolve}": use {", ".join(RESOLVES)}')
@@ -74,6 +111,8 @@ def prepare_deployment(given: dict[str, Any], name: str, *, will_deploy: bool = 
     try:
         builds += tuple(recipe_builds(connect(), project, renews=bool(given.get("renew_recipes"))))
         current = CurrentStack(connect(), desired, {each.image for each in builds})
+        if deployed_inputs is not None:
+            check_variables(project.inputs, deployed_inputs, current, desired)
         current.obstacles += recipe_obstacles(project, desired, current)
         removed = _pruned(project, desired, current, given["prune"])
         desired = with_project_files(project, desired, current)
@@ -93,7 +132,7 @@ def prepare_deployment(given: dict[str, Any], name: str, *, will_deploy: bool = 
             f"to remove the stack, use `shoal stack rm {name}`"
         )
     if will_deploy and not current.obstacles:
-        current.renewed = build_images(current.client, builds)
+        current.renewed = (build or build_images)(current.client, builds)
     logins = read_logins() if given["with_registry_auth"] else None
     specs = specs_to_send(current, desired, resolve=resolve, logins=logins, quiet=not will_deploy)
     changes, refusals = plan_deploy(current, desired, specs, logins, removed=removed)
@@ -102,7 +141,7 @@ def prepare_deployment(given: dict[str, Any], name: str, *, will_deploy: bool = 
     # The manager's dry run would repeat these obstacles. A real deployment gets its errors from the writes.
     if not findings.obstacles and not will_deploy:
         findings = findings._replace(obstacles=refusals)
-    return PreparedDeployment(desired, current, specs, changes, findings, logins)
+    return PreparedDeployment(desired, current, specs, changes, findings, logins, project)
 
 
 def _pruned(project: Project, stack: Stack, current: CurrentStack, wanted: bool | None) -> list[str]:
@@ -188,27 +227,23 @@ def _print_changes(changes: list[PlannedChange]) -> None:
 
 
 def deploy_stack(given: dict[str, Any], name: str) -> None:
-    plan = prepare_deployment(given, name, will_deploy=not given["dry_run"])
     if given["dry_run"]:
-        show_plan(plan)
+        show_plan(prepare_deployment(given, name))
         return
-    plan.warn(plan.findings.warnings)
-    if plan.findings.obstacles:
-        raise InvalidArgument("\n".join(["nothing was deployed:", *plan.lines(plan.findings.obstacles)]))
-    # nodes may be added or labelled later, so these tasks just wait
-    plan.warn(plan.findings.shortages)
-    for path, where in plan.findings.folders:
-        click.echo(f"Creating folder {path} on {where}")
-    services = (each.name for each in plan.changes if each.kind == "service")
-    with recorded(
-        plan.current.client, plan.desired, [each for each in services if each not in plan.current.unchanged_at]
-    ):
-        touched = apply_changes(plan.current, plan.desired, plan.specs, plan.changes, plan.logins)
-    for phrase in opened_ports(plan.current, plan.desired):
-        click.echo(f"Publishing {phrase}")
-    if given["wait"] or given["detach"] is False:
-        wait = StackWait(plan.current.client, name, touched, plan.current.unchanged_at)
-        wait.run(given["timeout"], quiet=bool(given["quiet"]))
+    with ExitStack() as held:
+        try:
+            turn = held.enter_context(turn_for(connect(), name, given["timeout"]))
+        except (DaemonUnreachable, RemoteError):
+            # the errors of the files come first, and need no swarm
+            prepare_deployment(given, name)
+            raise
+        plan = prepare_deployment(given, name, will_deploy=True)
+        plan.announce()
+        touched = plan.write(Recording(connect(), turn, read_checkout(plan.project.directory), undoes_failure=False))
+        plan.announce_ports()
+        if given["wait"] or given["detach"] is False:
+            wait = StackWait(plan.current.client, name, touched, plan.current.unchanged_at)
+            wait.run(given["timeout"], quiet=bool(given["quiet"]))
 
 
 def print_project(given: dict[str, Any], *, skip_interpolation: bool) -> None:

@@ -6,6 +6,7 @@ import re
 from collections import ChainMap
 from collections.abc import Callable, Mapping
 
+from shoal.compose.loading.inputs import Inputs
 from shoal.compose.loading.interpolation import Variables
 from shoal.errors import InvalidArgument
 from shoal.language.confidential import looks_confidential
@@ -26,7 +27,11 @@ def split_lines(text: str) -> list[str]:
 
 
 def parse_env_file(
-    text: str, file: str, environment: Mapping[str, str], warn: Callable[[str], None] = lambda _: None
+    text: str,
+    file: str,
+    environment: Mapping[str, str],
+    warn: Callable[[str], None] = lambda _: None,
+    inputs: Inputs | None = None,
 ) -> dict[str, str]:
     """Parse an env file like Compose does.
 
@@ -38,13 +43,14 @@ def parse_env_file(
         file: its name for messages.
         environment: variables for values and for names without one; takes precedence over earlier lines.
         warn: called for each variable that is used but not set.
+        inputs: notes the variables that are used.
 
     Raises:
         InvalidArgument: a malformed line or an unclosed quote; names file and line.
     """
     text = "\n".join(split_lines(text))
     found: dict[str, str] = {}
-    variables = Variables(ChainMap(dict(environment), found))
+    variables = Variables(ChainMap(dict(environment), found), inputs=inputs)
     position, counted, line = 0, 0, 1
     while True:
         position = _next_statement(text, position)

@@ -8,6 +8,7 @@ from shoal.compose.loading.cursor import Cursor
 from shoal.compose.loading.documents import Map, decode_text
 from shoal.compose.loading.encryption import SOPS_CHECKSUM, STILL_ENCRYPTED, is_encrypted
 from shoal.compose.loading.env_files import parse_env_file, parse_raw_env_file
+from shoal.compose.loading.inputs import Inputs
 from shoal.compose.problems import Problems
 from shoal.errors import NotFound, ShoalError
 
@@ -26,8 +27,14 @@ class EnvironmentFiles:
     """
 
     def __init__(
-        self, read: ReadFile, variables: Mapping[str, str], warn: Callable[[str], None], problems: Problems
+        self,
+        read: ReadFile,
+        variables: Mapping[str, str],
+        warn: Callable[[str], None],
+        problems: Problems,
+        inputs: Inputs,
     ) -> None:
+        self._inputs = inputs
         self._problems = problems
         self._read = read
         self._variables = variables
@@ -49,6 +56,8 @@ class EnvironmentFiles:
             positions = own.value.positions if own is not None and own.is_mapping else {}
             values = own.pairs() if own is not None else {}
             if key == "environment":
+                for name in (name for name, value in values.items() if value is None):
+                    self._inputs.note(name, self._variables.get(name))
                 values = {name: self._variables.get(name) if value is None else value for name, value in values.items()}
             if files is not None:
                 known = {name: value for name, value in values.items() if value is not None}
@@ -81,8 +90,15 @@ class EnvironmentFiles:
                 raise path.error(error.message) from None
             if is_required:
                 self._problems.add(f"{path.where}: {error.message}; create it, or remove this entry")
+            else:
+                self._inputs.note_file(name, None)
             return {}
-        found = parse_raw_env_file(text, variables) if is_raw else parse_env_file(text, name, variables, self._warn)
+        self._inputs.note_file(name, text)
+        found = (
+            parse_raw_env_file(text, variables)
+            if is_raw
+            else parse_env_file(text, name, variables, self._warn, self._inputs)
+        )
         if any(is_encrypted(value) for key, value in found.items() if key not in own and key != SOPS_CHECKSUM):
             self._problems.add(f"{name} {STILL_ENCRYPTED}")
             return {}

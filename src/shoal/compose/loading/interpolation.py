@@ -8,6 +8,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from shoal.compose.loading.documents import Map, Position, Seq
+from shoal.compose.loading.inputs import Inputs
 from shoal.compose.loading.paths import split_mount
 from shoal.compose.problems import Problems
 from shoal.errors import InvalidArgument
@@ -27,7 +28,10 @@ class Variables:
     `problems` gets the errors of single values in documents.
     """
 
-    def __init__(self, values: Mapping[str, str], problems: Problems | None = None) -> None:
+    def __init__(
+        self, values: Mapping[str, str], problems: Problems | None = None, inputs: Inputs | None = None
+    ) -> None:
+        self._inputs = inputs or Inputs()
         self._problems = problems
         self.values = values
         self.unset: list[str] = []
@@ -59,17 +63,19 @@ class Variables:
             return elements
         if not isinstance(value, str) or "$" not in value:
             return value
+        known_count = len(self._inputs.missing)
         try:
             text = self.text(value)
             if _MOUNT.fullmatch(path):
                 self._note_source(value)
-            return text
         except ValueError as error:
             line = f"{position.file}:{position.line}"
             if self._problems is None or self._characters > MAX_REPLACED_CHARACTERS:
                 raise InvalidArgument(f"{line}: {path}: {error}") from None
             self._problems.add_unknown_value(line, f"{path}: {error}")
             return ""
+        self._inputs.note_gap(path, text, self._inputs.missing[known_count:])
+        return text
 
     def text(self, text: str, depth: int = 0) -> str:
         """Replace the variables in a string; a `$` before neither a name nor `{` is literal. Raises ValueError."""
@@ -116,6 +122,7 @@ class Variables:
         if name not in self.values and name not in self._known_unset:
             self._known_unset.add(name)
             self.unset.append(name)
+        self._inputs.note(name, self.values.get(name))
         return self.values.get(name, "")
 
     def _braced(self, inner: str, depth: int) -> str:
@@ -130,6 +137,7 @@ class Variables:
             raise ValueError(f'"${{{inner}}}": the name must be followed by }} or one of {" ".join(_OPERATORS)}')
         word = rest[len(operator) :]
         value = self.values.get(name[0])
+        self._inputs.note(name[0], value, default=word if operator.endswith("-") else "")
         is_set = value is not None and (value != "" or not operator.startswith(":"))
         if operator.endswith("+"):
             return self.text(word, depth + 1) if is_set else ""

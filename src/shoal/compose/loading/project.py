@@ -10,11 +10,14 @@ import re
 from collections.abc import Mapping, Sequence
 from typing import Any
 
+import msgspec
+
 from shoal.compose.loading.cursor import Cursor
 from shoal.compose.loading.documents import Map, Position, decode_text, parse_document
 from shoal.compose.loading.env_files import parse_env_file
 from shoal.compose.loading.environment import EnvironmentFiles, ReadFile
 from shoal.compose.loading.expansion_limit import VALUES_PER_FILE, ExpansionLimit
+from shoal.compose.loading.inputs import Inputs
 from shoal.compose.loading.interpolation import Variables
 from shoal.compose.loading.merging import merge, normalized_service, without_resets
 from shoal.compose.loading.paths import Resolve, absolute_path, service_with_absolute_paths, with_absolute_paths
@@ -53,6 +56,7 @@ class Project(Struct):
     # all Compose files and env files, in the order in which they were read
     files: tuple[str, ...] = ()
     inactive_services: tuple[str, ...] = ()
+    inputs: Inputs = msgspec.field(default_factory=Inputs)
 
 
 class Loader:
@@ -96,6 +100,7 @@ class Loader:
         self._incomplete_paths: dict[str, str] = {}
         self._files: dict[str, None] = {}
         self._warnings: dict[str, None] = {}
+        self._inputs = Inputs()
         self._included_variables: dict[str, str] = {}
 
     def load(self, paths: Sequence[str], *, env_files: Sequence[str] | None = None) -> Project:
@@ -110,6 +115,7 @@ class Loader:
             NotFound: a file does not exist.
         """
         directory = posixpath.dirname(paths[0]) if paths[0] != "-" else ""
+        self._inputs.directory = self._absolute(directory)
         values = self._variables(directory, env_files, self._environment)
         documents = [(path, self._document(path)) for path in paths]
         stated = values.get(NAME_VARIABLE) or _name_in([each for _, each in documents], values)
@@ -131,6 +137,7 @@ class Loader:
             personal_paths=self._personal_paths,
             incomplete_paths=self._incomplete_paths,
             files=tuple(self._files),
+            inputs=self._inputs,
             inactive_services=tuple(each for each in whole.get("services") or () if each not in found["services"]),
         )
 
@@ -219,7 +226,7 @@ class Loader:
         """Merge documents, with variables replaced, and included and extended services resolved."""
         if depth > MAX_INCLUDE_DEPTH:
             raise InvalidArgument(f"{documents[0][0]}: the file includes itself, or includes are nested too deeply")
-        merged, variables = Map(), Variables(values, self._problems)
+        merged, variables = Map(), Variables(values, self._problems, self._inputs)
         for path, raw in documents:
             document = self._replaced(raw, path, variables)
             document.pop("name", None)
@@ -282,7 +289,7 @@ class Loader:
         services = values.get("services")
         if not isinstance(services, Map) or not self._replaces_variables:
             return values
-        files = EnvironmentFiles(self._read, variables, self._warn, self._problems)
+        files = EnvironmentFiles(self._read, variables, self._warn, self._problems, self._inputs)
         complete = Map(positions=services.positions)
         for name, service in services.items():
             position = services.positions.get(name, Position())

@@ -1,1 +1,1 @@
-"""What people do with deployed services: one-off tasks, and the history of a stack."""
+"""What people do with deployed services: deployments and their history (ADR 15), and one-off tasks."""

@@ -1,37 +1,79 @@
-"""Records the deployments of a stack, and finds what a rollback must restore."""
+"""Reads and writes the stored deployments of a stack."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
+from shoal.core.deployments.earlier_versions import with_state
 from shoal.core.images.pins import images_that_ran, with_pins
 from shoal.core.orchestrate.comparison import is_same_spec
 from shoal.core.view import SwarmView
-from shoal.errors import InvalidArgument
 from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.model.actions import Action
 from shoal.model.base import replace
-from shoal.model.deployments import DEPLOYMENTS, ServiceChange, StackDeployment
+from shoal.model.deployments import (
+    DEPLOYMENT_HEADS,
+    DEPLOYMENTS,
+    ENDED_WRITES,
+    DeploymentHead,
+    DeploymentState,
+    EndedWrites,
+    ServiceChange,
+    StackDeployment,
+)
+from shoal.model.objects import Record, Service
 from shoal.model.specs import ServiceSpec
 
 KEPT_DEPLOYMENTS = 10
+# while none of those was live
+MAX_KEPT_DEPLOYMENTS = 30
+
+
+def _records_by_stack(view: SwarmView) -> dict[str, list[Record]]:
+    keyed = ((DEPLOYMENTS.key_of(each).rpartition("/"), each) for each in view.records(DEPLOYMENTS.topic))
+    found: dict[str, list[Record]] = {}
+    for (stack, _, _), record in sorted(keyed, key=lambda pair: int(pair[0][2])):
+        found.setdefault(stack, []).append(record)
+    return found
 
 
 def history_of(view: SwarmView, stack: str) -> list[StackDeployment]:
     """Return the stored deployments, oldest first."""
-    records = (each for each in view.records(DEPLOYMENTS.topic) if DEPLOYMENTS.key_of(each).startswith(f"{stack}/"))
-    return sorted(map(DEPLOYMENTS.decode, records), key=lambda each: each.number)
+    return [with_state(DEPLOYMENTS.decode(each)) for each in _records_by_stack(view).get(stack, ())]
+
+
+def heads_of(view: SwarmView, stack: str) -> list[DeploymentHead]:
+    return [with_state(DEPLOYMENT_HEADS.decode(each)) for each in _records_by_stack(view).get(stack, ())]
+
+
+def last_deployment(view: SwarmView, stack: str) -> DeploymentHead | None:
+    records = _records_by_stack(view).get(stack)
+    return with_state(DEPLOYMENT_HEADS.decode(records[-1])) if records else None
+
+
+def last_deployments(view: SwarmView) -> list[DeploymentHead]:
+    return [with_state(DEPLOYMENT_HEADS.decode(records[-1])) for records in _records_by_stack(view).values()]
+
+
+def whole(view: SwarmView, head: DeploymentHead) -> StackDeployment:
+    deployment = DEPLOYMENTS.get(view, head.key)
+    assert deployment is not None, "the head is from this view"
+    return replace(deployment, state=head.state)
+
+
+def services_of(view: SwarmView, stack: str) -> Iterator[Service]:
+    return (each for each in view.services() if each.spec.labels.get(NAMESPACE_LABEL) == stack)
 
 
 def has_services(view: SwarmView, stack: str) -> bool:
-    return any(each.spec.labels.get(NAMESPACE_LABEL) == stack for each in view.services())
+    return any(services_of(view, stack))
 
 
 def recorded_specs(view: SwarmView) -> Iterator[ServiceSpec]:
     """Yield the specs to which a stack may be rolled back."""
-    return (
-        change.before for each in DEPLOYMENTS.all(view).values() for change in each.changes.values() if change.before
-    )
+    for deployment in DEPLOYMENTS.all(view).values():
+        for change in deployment.changes.values():
+            yield from filter(None, (change.before, change.stable))
 
 
 def current_spec(view: SwarmView, name: str) -> ServiceSpec | None:
@@ -45,10 +87,10 @@ def is_same(one: ServiceSpec | None, other: ServiceSpec | None) -> bool:
 
 def begun(view: SwarmView, stack: str, names: Iterable[str], author: str, now_ns: int) -> StackDeployment:
     """Return the record of a deployment that is about to write these services."""
-    earlier = history_of(view, stack) if has_services(view, stack) else []
+    earlier = heads_of(view, stack) if has_services(view, stack) else []
     changes = {name: ServiceChange(before=_as_it_runs(view, name)) for name in names}
     number = earlier[-1].number + 1 if earlier else 1
-    return StackDeployment(stack=stack, number=number, at_ns=now_ns, author=author[:200], changes=changes)
+    return StackDeployment(stack=stack, number=number, at_ns=now_ns, author=author, changes=changes)
 
 
 def _as_it_runs(view: SwarmView, name: str) -> ServiceSpec | None:
@@ -59,41 +101,34 @@ def _as_it_runs(view: SwarmView, name: str) -> ServiceSpec | None:
 
 def finished(view: SwarmView, deployment: StackDeployment) -> StackDeployment:
     """Return the record with the services that have really changed."""
+    if deployment.is_finished:
+        return deployment
     changes = {name: replace(each, after=current_spec(view, name)) for name, each in deployment.changes.items()}
     changes = {name: each for name, each in changes.items() if not is_same(each.before, each.after)}
     return replace(deployment, changes=changes, is_finished=True)
 
 
 def plan_storing(view: SwarmView, deployment: StackDeployment) -> list[Action]:
-    """Store a record unless it is empty. Drop the oldest, and those of an earlier stack of the same name."""
-    if not deployment.changes:
-        return [DEPLOYMENTS.remove(view, deployment.key)]
-    history = history_of(view, deployment.stack)
+    """Store the newest record. Drop the oldest, and those of an earlier stack of the same name."""
+    heads, number = heads_of(view, deployment.stack), deployment.number
     if deployment.is_finished:
-        dropped = [each for each in history if each.number <= deployment.number - KEPT_DEPLOYMENTS]
+        last_live = max((each.number for each in heads if each.state.was_live), default=number)
+        newest_dropped = max(min(number - KEPT_DEPLOYMENTS, last_live - 1), number - MAX_KEPT_DEPLOYMENTS)
+        dropped = [each for each in heads if each.number <= newest_dropped]
     else:
-        dropped = [each for each in history if each.number > deployment.number]
-    return [
-        DEPLOYMENTS.put(view, deployment.key, deployment),
-        *(DEPLOYMENTS.remove(view, each.key) for each in dropped),
-    ]
+        dropped = [each for each in heads if each.number > number]
+    return [DEPLOYMENTS.put(view, deployment.key, deployment), *plan_forgetting(view, dropped)]
 
 
-def to_undo(view: SwarmView, stack: str, to: int | None) -> tuple[int, dict[str, ServiceChange]]:
-    """Return the deployment to return to, and the combined changes of all later ones. Raises InvalidArgument."""
-    history = history_of(view, stack) if has_services(view, stack) else []
-    if not history:
-        raise InvalidArgument(f"stack {stack} has no history: only `shoal stack deploy` records one")
-    to = history[-1].number - 1 if to is None else to
-    if not history[0].number - 1 <= to < history[-1].number:
-        raise InvalidArgument(f"--to {to}: choose an earlier deployment from `shoal stack history {stack}`")
-    changes: dict[str, ServiceChange] = {}
-    for deployment in (each if each.is_finished else finished(view, each) for each in history if each.number > to):
-        for name, change in deployment.changes.items():
-            changes[name] = replace(changes.get(name, change), after=change.after)
-    present = (each.spec.name for each in view.services() if each.spec.labels.get(NAMESPACE_LABEL) == stack)
-    if not any(each.before for each in changes.values()) and changes.keys() >= set(present):
-        raise InvalidArgument(
-            f"that would undo the first deployment; to remove the stack, use `shoal stack rm {stack}`"
-        )
-    return to, changes
+def plan_state(view: SwarmView, deployment: StackDeployment, state: DeploymentState) -> list[Action]:
+    """Store a new state that the deployment's client hasn't asked for. From then on, that client may not write."""
+    actions = [DEPLOYMENTS.put(view, deployment.key, replace(finished(view, deployment), state=state))]
+    if state.client_id and not deployment.is_finished:
+        actions.append(ENDED_WRITES.put(view, state.client_id, EndedWrites(deployment_key=deployment.key)))
+    return actions
+
+
+def plan_forgetting(view: SwarmView, deployments: Iterable[DeploymentHead]) -> list[Action]:
+    keys = [each.key for each in deployments]
+    client_ids = (id_ for id_, each in ENDED_WRITES.all(view).items() if each.deployment_key in keys)
+    return [*(DEPLOYMENTS.remove(view, key) for key in keys), *(ENDED_WRITES.remove(view, id_) for id_ in client_ids)]

@@ -10,7 +10,7 @@ from shoal.core.dispatch.ingress import is_serving
 from shoal.core.dispatch.traffic import tasks_for_traffic
 from shoal.core.orchestrate.comparison import replaces_all_tasks
 from shoal.core.orchestrate.phase import is_canary_phase
-from shoal.core.orchestrate.route_ports import routed_revisions
+from shoal.core.orchestrate.ports.route_ports import routed_revisions
 from shoal.core.routes.addresses import Address
 from shoal.core.routes.labels import Routing, routing_of
 from shoal.core.routes.logins import logins_of

@@ -95,13 +95,18 @@ def plan(
         for part in slot.by_traffic():
             restarts.plan(part)
     if surplus < 0:
-        free = (number for number in range(1, wanted + 1) if number not in filled and number not in steady)
-        for place, fields in fields_of_new_slots(
-            growth_context, list(islice(free, min(-surplus, MAX_NEW_SLOTS)))
-        ).items():
-            result.create(service, new_id, now_ns, TaskState.RUNNING, f"scaled up to {wanted}", int(place), **fields)
+        _scale_up(result, growth_context, {*filled, *steady}, -surplus, new_id)
     step.go_on(new_id, awaits_dependency)
     return result
+
+
+def _scale_up(result: Plan, context: UpdateContext, taken: Collection[SlotKey], count: int, new_id: NewId) -> None:
+    service, wanted = context.service, wanted_replicas(context.service)
+    free = (number for number in range(1, wanted + 1) if number not in taken)
+    for place, fields in fields_of_new_slots(context, list(islice(free, min(count, MAX_NEW_SLOTS)))).items():
+        result.create(
+            service, new_id, context.now_ns, TaskState.RUNNING, f"scaled up to {wanted}", int(place), **fields
+        )
 
 
 def _scale_down(result: Plan, context: UpdateContext, tasks: Iterable[Task], count: int) -> dict[SlotKey, Slot]:

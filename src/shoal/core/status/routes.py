@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 
 from shoal.core.cluster.feature_levels import has_level
-from shoal.core.orchestrate.route_ports import routed_revisions
+from shoal.core.orchestrate.ports.route_ports import routed_revisions
 from shoal.core.routes.findings import GATEWAY_RETRIES, CertificateStatus, certificate_finding
 from shoal.core.routes.labels import routing_of
 from shoal.core.routes.levels import has_new_routes
 from shoal.core.routes.references import broken_references
 from shoal.core.services.defaults import is_asleep, is_replicated, wanted_replicas
-from shoal.core.settings.service import HTTPS_MAINTENANCE
+from shoal.core.settings.service import HTTPS_MAINTENANCE, is_routed
 from shoal.core.status.causes import affecting
 from shoal.core.status.doctor.problems import closed_ports
 from shoal.core.status.notifications.waits import Waits
@@ -121,7 +121,11 @@ def _still_closed(
     for task in running:
         if (problem := reported.get(task.id)) is not None:
             ports = resolved(target_ports(revision_of(task).spec).values(), task)
-            if IMAGE_PORT in ports or any(str(port) in problem.text.split(", ") for port in ports):
+            if (
+                not is_routed(service.spec.labels)
+                or IMAGE_PORT in ports
+                or any(str(port) in problem.text.split(", ") for port in ports)
+            ):
                 found[task.id] = problem
     return found
 

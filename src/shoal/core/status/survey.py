@@ -11,6 +11,7 @@ from shoal.core.data.backups.findings import backup_findings, rehearsal_findings
 from shoal.core.data.backups.inventory import unprotected_findings
 from shoal.core.data.volumes.findings import data_findings
 from shoal.core.data.volumes.moves.drain import drain_findings
+from shoal.core.deployments.findings import deployment_findings, with_accepted_runs
 from shoal.core.deployments.hidden_sites import hidden_site_findings
 from shoal.core.routes.findings import CertificateStatus
 from shoal.core.services.public_ports import exposure_findings
@@ -63,6 +64,7 @@ def survey(
         "subnets": lambda: subnet_findings(networks, view.nodes()),
         "routes": lambda: route_findings(view, certificates, seen_here, waits, wall_ns),
         "proxies": lambda: hidden_site_findings(view),
+        "deployments": lambda: deployment_findings(view),
         "tokens": lambda: token_findings(view, wall_ns),
         "volumes": lambda: data_findings(view),
         "data without backups": lambda: unprotected_findings(view),
@@ -86,6 +88,8 @@ def survey(
                 found += service_findings(view, service, waits, now_ns)
                 found += member_findings(view, service, waits)
                 found += exposure_findings(service)
+    with confinement.to("deployments"):
+        found = with_accepted_runs(view, found)
     found = [lowered_for_previews(view, each) for each in found]
     if confinement.errors:
         found = [*_about_unexamined(view, confinement.errors), *found]

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable
 
 from shoal.core.routes.labels import routing_of
+from shoal.core.tasks.waits import LISTENS_ELSEWHERE
 from shoal.lib.units import SECOND_NS
 from shoal.model.objects import Task
 from shoal.model.routes import HTTP_PORT
@@ -103,7 +104,7 @@ def ports_text(ports: Iterable[int]) -> str:
 
 def listens_elsewhere(listening: Collection[int]) -> str:
     """Return the end of a sentence about a closed port."""
-    return f" (it listens on {ports_text(listening)})" if listening else ""
+    return f"{LISTENS_ELSEWHERE}{ports_text(listening)})" if listening else ""
 
 
 def waiting_message(missing: Collection[int], listening: Collection[int] = ()) -> str:

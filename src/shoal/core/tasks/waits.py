@@ -119,6 +119,8 @@ _DAMAGES: dict[str, tuple[str, str]] = {
         "scale its services to 0, stop shoald, and put the original directory back",
     ),
 }
+# in the message of a task that waits for one port, and has opened others
+LISTENS_ELSEWHERE = " (it listens on "
 FOR_DEPENDENCY = (WaitKind.DEPENDENCY, WaitKind.UNDONE_DEPENDENCY)
 FOR_DAMAGED_DATA = (WaitKind.DAMAGED_DATA, WaitKind.DAMAGED_SELF_SAVED_DATA)
 FOR_MISSING_DATA = (WaitKind.MISSING_DATA, WaitKind.MISSING_DATA_WITH_COPIES)

@@ -6,7 +6,7 @@ from array import array
 from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple
 
-from shoal.model.usage import UsagePoint
+from shoal.model.status.usage import UsagePoint
 
 PERIOD_SECONDS = 30
 PERIODS_KEPT = 120

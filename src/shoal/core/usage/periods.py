@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator
 
 from shoal.core.usage.hour import HOST, MAX_SERVICES, Amounts, Reading, point_of
 from shoal.model.base import replace
-from shoal.model.usage import UsagePoint
+from shoal.model.status.usage import UsagePoint
 
 LONG_PERIOD_SECONDS = 300
 WEEK_SECONDS = 7 * 86_400

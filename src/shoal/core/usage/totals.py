@@ -9,7 +9,7 @@ from shoal.core.view import SwarmView
 from shoal.lib.units import SECOND_NS
 from shoal.model.base import replace
 from shoal.model.objects import Node, Service
-from shoal.model.usage import UsagePoint
+from shoal.model.status.usage import UsagePoint
 
 MAX_NODES_QUERIED = 100
 

@@ -20,8 +20,8 @@ from shoal.core.orchestrate.phase import (
     is_unfinished,
     with_rollout,
 )
+from shoal.core.orchestrate.ports.route_ports import with_port_on_trial
 from shoal.core.orchestrate.rollout_requests import CurrentRelease, as_rollback, promotion
-from shoal.core.orchestrate.route_ports import with_port_on_trial
 from shoal.core.routes.admission import with_route_labels, without_withdrawn_routes
 from shoal.core.routes.guards import ended_guards
 from shoal.core.routes.settings import settings_of

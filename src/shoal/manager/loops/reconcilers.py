@@ -30,12 +30,12 @@ from shoal.core.members.guard import MajorityGuard
 from shoal.core.members.quorum import has_members
 from shoal.core.networks.keys import order_rotation, rotation_due_ns
 from shoal.core.orchestrate import global_, jobs, replicated
-from shoal.core.orchestrate.awaited_ports import with_awaited_ports
 from shoal.core.orchestrate.plan import NewId
 from shoal.core.orchestrate.plan import Plan as OrchestrationPlan
+from shoal.core.orchestrate.ports.awaited_ports import with_awaited_ports
+from shoal.core.orchestrate.ports.route_ports import routed_revisions
 from shoal.core.orchestrate.reap import plan_reaping
 from shoal.core.orchestrate.restart import plan_orphans
-from shoal.core.orchestrate.route_ports import routed_revisions
 from shoal.core.orchestrate.scheduled import for_stored_service, nodes_for_run
 from shoal.core.orchestrate.slots import is_node_gone
 from shoal.core.orchestrate.update_context import NO_LOOKUPS, Lookups

@@ -1,1 +1,1 @@
-"""Findings, their kinds, and the facts that `shoal doctor` gathers."""
+"""Findings, their kinds, the facts that `shoal doctor` gathers, and what nodes have used."""

@@ -60,7 +60,7 @@ def test_ten_times_the_services_take_ten_times_the_calls(swarm):
     [
         ("shoal.manager.control.dry_run.obstacles.plan_fit", "stack plan -c compose.yaml --resolve-image never shop"),
         ("shoal.manager.control.dry_run.forecast.Stage", "stack plan -c compose.yaml --resolve-image never shop"),
-        ("shoal.manager.control.stack_rollback.Stage", "stack rollback --detach shop"),
+        ("shoal.manager.deployments.restoring.Stage", "stack rollback --detach shop"),
         ("shoal.manager.control.payloads.plan_payload_update", "secret update backups secret"),
         ("shoal.api.findings.survey_store", "status"),
     ],

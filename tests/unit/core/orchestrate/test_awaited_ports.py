@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from shoal.core.dispatch.ingress import publish
-from shoal.core.orchestrate.awaited_ports import RESTART_TIMEOUT_NS, with_awaited_ports
+from shoal.core.orchestrate.ports.awaited_ports import RESTART_TIMEOUT_NS, with_awaited_ports
 from shoal.core.tasks.listening import IMAGE_PORT, MAX_PORTS_REPORTED, ports_to_await, reported_ports
 from shoal.model.actions import Create
 from shoal.model.base import replace

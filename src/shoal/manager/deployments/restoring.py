@@ -1,31 +1,38 @@
-"""Plans the rollback of a stack as one log entry, so that it is applied completely or not at all."""
+"""Plans the writes that give the services of a stack their earlier specs."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Collection, Iterable, Mapping
 
 from shoal.core.data.volumes.reused_data import returning_data
 from shoal.core.data.volumes.writers import as_deployed
 from shoal.core.deployments import history
 from shoal.core.networks.aliases import plan_late_aliases
+from shoal.core.orchestrate.phase import is_rollback, stored_rollout, storing
 from shoal.core.routes.admission import without_withdrawn_routes
 from shoal.core.scaling.specs import first_scaling
 from shoal.core.services.defaults import is_job, restart_policy
 from shoal.core.services.scheduled_runs import has_scheduled_runs, leaves_run_alone, without_run
 from shoal.core.settings.service import DEPENDS_ON
-from shoal.errors import InvalidArgument
+from shoal.errors import Forbidden, InvalidArgument
 from shoal.language.file_archive import PROJECT_FILE_LABEL
 from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.manager.control.dry_run.stage import Stage
 from shoal.manager.control.service_payloads import versions_of
-from shoal.manager.control.service_plans import check_restorable, ended_protections, mode_word, start_rollback
+from shoal.manager.control.service_plans import (
+    check_restorable,
+    ended_protections,
+    mode_word,
+    start_rollback,
+    with_spec,
+)
 from shoal.model.actions import Action, Create, Remove, Replace
 from shoal.model.base import Spec, replace
 from shoal.model.deployments import ServiceChange
 from shoal.model.objects import Endpoint, JobStatus, Revision, Secret, Service
 from shoal.model.specs import ServiceSpec
 from shoal.model.states import TaskState
-from shoal.store.store import Planned
+from shoal.model.tokens import token_name_of
 from shoal.store.view import View
 
 
@@ -37,44 +44,90 @@ class RollbackStep(Spec):
     id: str = ""
     starts_tasks: bool = False
     warnings: tuple[str, ...] = ()
+    # its release has never passed, so it gets an update with a trial
+    is_trial: bool = False
+
+    @property
+    def is_refused(self) -> bool:
+        return self.outcome == "kept" and bool(self.warnings)
 
 
-def plan_stack_rollback(
-    view: View, stack: str, to: int | None, author: str, new_id: Callable[[], str], now_ns: int
-) -> Planned[tuple[int, list[RollbackStep]]]:
-    """Return the actions, with the deployment to which they return and what they do. Raises InvalidArgument."""
-    to, changes = history.to_undo(view, stack, to)
-    stage = Stage(view, now_ns)
-    actions: list[Action] = []
-    steps, deployment_id = [], new_id()
-    # removals first; a service that needs the port or route of another is tried again after that one
-    left = sorted(changes, key=lambda name: changes[name].before is not None)
-    while left:
-        refusals = {}
-        for name in left:
-            try:
-                step, service = _undo(stage.view, name, changes[name], new_id, now_ns)
-                planned = _actions(stage.view, step, service and as_deployed(stage.view, service, deployment_id))
-                stage.apply(planned)
-            except InvalidArgument as error:
-                refusals[name] = f"{name}: {error.message}"
-                continue
-            actions += planned
-            if service is not None:
-                step = replace(step, warnings=(*step.warnings, *returning_data(view, service, now_ns)))
-            if planned and not history.is_same(history.current_spec(view, name), changes[name].after):
-                step = replace(
-                    step, warnings=(*step.warnings, "it was changed after the deployment; that is undone too")
-                )
-            starts_tasks = service is not None and not is_job(service.spec) and not has_scheduled_runs(service.spec)
-            steps.append(replace(step, starts_tasks=starts_tasks))
-        if len(refusals) == len(left):
-            raise InvalidArgument("\n".join(["nothing was rolled back:", *refusals.values()]))
-        left = list(refusals)
-    if actions:
-        record = history.finished(stage.view, history.begun(view, stack, changes, author, now_ns))
-        actions += history.plan_storing(view, replace(record, note=f"rollback to {to}"))
-    return Planned(actions, (to, steps))
+class Restoring:
+    """Collects the actions of one log entry, and tries each on a copy of the store.
+
+    `actor`: whose rights limit them, if the leader writes that entry in its own name.
+    """
+
+    def __init__(self, view: View, new_id: Callable[[], str], now_ns: int, actor: str = "") -> None:
+        self._stored, self._new_id, self._now_ns, self._actor = view, new_id, now_ns, actor
+        self._stage: Stage | None = None
+        self.actions: list[Action] = []
+        self.steps: list[RollbackStep] = []
+        self.refusals: list[str] = []
+
+    @property
+    def view(self) -> View:
+        return self._stored if self._stage is None else self._stage.view
+
+    def restore(self, changes: Mapping[str, ServiceChange], unproven: Collection[str] = ()) -> None:
+        deployment_id = self._new_id()
+        # removals first; a service that needs the port or route of another is tried again after that one
+        left = sorted(changes, key=lambda name: changes[name].before is not None)
+        while left:
+            refusals = {}
+            for name in left:
+                try:
+                    self.steps.append(self._restore(name, changes[name], deployment_id, is_trial=name in unproven))
+                except (InvalidArgument, Forbidden) as error:
+                    if isinstance(error, Forbidden) and not self._actor:
+                        raise
+                    refusals[name] = f"{name}: {error.message}"
+            if len(refusals) == len(left):
+                self.refusals += refusals.values()
+                return
+            left = list(refusals)
+
+    def _restore(self, name: str, change: ServiceChange, deployment_id: str, *, is_trial: bool) -> RollbackStep:
+        view, now_ns = self.view, self._now_ns
+        step, service = _undo(view, name, change, self._new_id, now_ns)
+        if is_trial and service is not None and (present := view.service(service.id)) is not None:
+            service = replace(with_spec(view, present, service.spec, now_ns), endpoint=service.endpoint)
+        planned = _actions(view, step, service and as_deployed(view, service, deployment_id))
+        if planned and (token_name := token_name_of(self._actor)):
+            from shoal.core.tokens.admission import check_write
+
+            check_write(view, token_name, planned, now_ns)
+        self._add(planned)
+        warnings = [*step.warnings, *(returning_data(self._stored, service, now_ns) if service else ())]
+        if planned and not history.is_same(history.current_spec(self._stored, name), change.after):
+            warnings.append("it was changed after the deployment; that is undone too")
+        starts_tasks = service is not None and not is_job(service.spec) and not has_scheduled_runs(service.spec)
+        return replace(step, warnings=tuple(warnings), starts_tasks=starts_tasks, is_trial=is_trial and starts_tasks)
+
+    def withdraw_payloads(self, names: Iterable[str]) -> None:
+        """Keep new secrets and configs from the services that a deployment has never got to write."""
+        for service in filter(None, map(self.view.service_named, names)):
+            if service.payloads_due_ns:
+                self._add([Replace(object=replace(service, payloads_due_ns=0), expected_version=service.meta.version)])
+
+    def blame(self, names: Iterable[str], cause: str) -> None:
+        """Give the first of these services that is rolled back a cause, which makes that a finding."""
+        for service in filter(None, map(self.view.service_named, names)):
+            if is_rollback(service) and (rollout := stored_rollout(service)):
+                self._add([storing(service, replace(rollout, cause=cause))] if not rollout.cause else [])
+                return
+
+    def accept(self, names: Iterable[str]) -> None:
+        """End the findings about releases that were rolled back."""
+        for service in filter(None, map(self.view.service_named, dict.fromkeys(names))):
+            if (rollout := stored_rollout(service)) and rollout.cause:
+                self._add([storing(service, replace(rollout, cause=""))])
+
+    def _add(self, actions: list[Action]) -> None:
+        if actions:
+            self._stage = self._stage or Stage(self._stored, self._now_ns)
+            self._stage.apply(actions)
+            self.actions += actions
 
 
 def _actions(view: View, step: RollbackStep, service: Service | None) -> list[Action]:
@@ -115,6 +168,7 @@ def _undo(
     changed = replace(
         start_rollback(view, service, spec, "rollback of its stack", now_ns),
         endpoint=_without_released_ports(service, spec),
+        payloads_due_ns=0,
     )
     warnings = tuple(ended_protections(view, service, changed))
     return RollbackStep(name=name, outcome="restored", id=service.id, warnings=warnings), changed

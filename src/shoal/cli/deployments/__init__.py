@@ -1,0 +1,1 @@
+"""`shoal deploy`: builds and writes a project, and then shows what the leader makes of it."""

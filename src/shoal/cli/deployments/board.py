@@ -1,0 +1,111 @@
+"""Shows one line for each part of a deployment: in place on a terminal, and elsewhere each new text once."""
+
+from __future__ import annotations
+
+import io
+import shutil
+import sys
+import textwrap
+import time
+from collections.abc import Iterable
+from typing import NamedTuple
+
+import click
+
+from shoal.cli.screen import GREEN, RED, YELLOW, paint, redraws, terminal_width
+from shoal.language.texts import ellipsis
+from shoal.lib.safe_text import printable_line
+
+DONE, FAILED, NOTED, WORKING = "✓", "✗", "!", " "
+_COLOURS = {DONE: GREEN, FAILED: RED, NOTED: YELLOW, WORKING: ""}
+TEXT_COLUMNS, SECONDS_COLUMNS = 32, 7
+
+
+class Row(NamedTuple):
+    name: str
+    text: str
+    mark: str = WORKING
+
+
+class Board:
+    def __init__(self, names: Iterable[str], *, quiet: bool) -> None:
+        self._stream, self._quiet = sys.stdout, quiet
+        self._width = terminal_width() if redraws() else None
+        self._name_width = max(map(len, names), default=0)
+        self._began_at = time.monotonic()
+        # when each row first appeared, in seconds since the beginning
+        self._seen: dict[Row, int] = {}
+        self._drawn: list[str] = []
+
+    @property
+    def is_live(self) -> bool:
+        return self._width is not None
+
+    def show(self, rows: list[Row]) -> None:
+        new = [row for row in rows if row not in self._seen]
+        self._seen |= dict.fromkeys(new, self._seconds())
+        if self._quiet:
+            return
+        if self._width is None:
+            for row in new:
+                click.echo(f"  {row.name:{self._name_width}}  {printable_line(row.text)}", self._stream)
+            return
+        # what has scrolled away can't be overwritten
+        height = max(shutil.get_terminal_size().lines - 2, 1)
+        rows = rows if len(rows) <= height else sorted(rows, key=lambda row: row.mark == DONE)[:height]
+        self._draw([self._line(row, ellipsis(printable_line(row.text), self._text_width)) for row in rows])
+
+    def close(self, rows: list[Row]) -> None:
+        """Show the rows for the last time, with all their text."""
+        self.show(rows)
+        if self._width is None or self._quiet:
+            return
+        lines = []
+        for row in rows:
+            first, *rest = _wrapped(printable_line(row.text), self._text_width)
+            lines += [self._line(row, first), *(" " * (self._name_width + 4) + each for each in rest)]
+        self._draw(lines)
+        self._drawn = []
+
+    @property
+    def _text_width(self) -> int:
+        return max((self._width or 0) - self._name_width - SECONDS_COLUMNS - 5, 10)
+
+    def _seconds(self) -> int:
+        return round(time.monotonic() - self._began_at)
+
+    def _line(self, row: Row, text: str) -> str:
+        seconds = f"{self._seconds() if row.mark == WORKING else self._seen[row]} s"
+        mark, text = paint(row.mark, _COLOURS[row.mark], self._stream), text.ljust(min(TEXT_COLUMNS, self._text_width))
+        return f"{mark} {row.name:{self._name_width}}  {text}{seconds:>{SECONDS_COLUMNS}}"
+
+    def _draw(self, lines: list[str]) -> None:
+        if lines != self._drawn:
+            up = f"\x1b[{len(self._drawn)}A" if self._drawn else ""
+            written = "".join(f"\x1b[2K{line}\n" for line in lines)
+            click.echo(f"\r{up}{written}\x1b[J".encode(self._stream.encoding, "replace"), self._stream, nl=False)
+            self._drawn = lines
+
+
+class LastLine(io.StringIO):
+    """Keeps the output of a step, and shows its last line as that step's row."""
+
+    def __init__(self, board: Board, name: str) -> None:
+        super().__init__()
+        self._board, self._name = board, name
+
+    def write(self, text: str) -> int:
+        count = super().write(text)
+        if lines := text.strip().splitlines():
+            self._board.show([Row(self._name, lines[-1].strip())])
+        return count
+
+
+def say(text: str) -> None:
+    """Print a sentence; on a terminal, wrap it at words."""
+    width = terminal_width()
+    click.echo("\n".join(_wrapped(printable_line(text), width - 1) if width else [printable_line(text)]))
+
+
+def _wrapped(text: str, width: int) -> list[str]:
+    return textwrap.wrap(text, width, break_long_words=False, break_on_hyphens=False) or [""]

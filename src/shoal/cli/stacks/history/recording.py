@@ -1,0 +1,84 @@
+"""Enters a deployment in the history of its stack."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from http import HTTPStatus
+
+import click
+
+from shoal.cli.stacks.history.checkout import Checkout
+from shoal.cli.stacks.history.outages import OUTAGE_SECONDS, despite_outages
+from shoal.cli.stacks.history.turn import Turn
+from shoal.client.author import author
+from shoal.client.connection import Client, RemoteError
+from shoal.compose.loading.project import Project
+from shoal.compose.stack import Stack
+from shoal.core.settings.service import HOME
+from shoal.errors import ShoalError
+from shoal.language.stack_labels import DEPLOYMENT_HEADER
+from shoal.lib.json_types import Json
+
+
+class Recording:
+    """`number` is 0 while nothing is recorded. `undoes_failure`: the leader is to undo all if a part fails."""
+
+    def __init__(self, client: Client, turn: Turn, checkout: Checkout, *, undoes_failure: bool) -> None:
+        self._client, self._turn, self._checkout, self._undoes_failure = client, turn, checkout, undoes_failure
+        self.number = 0
+
+    @contextmanager
+    def writing(self, project: Project, stack: Stack, services: Sequence[str]) -> Iterator[None]:
+        """Record what the block does to these services."""
+        path, outcome = f"/shoal/stacks/{stack.name}/deployments", self._turn.last_outcome
+        # after a failure, it is news that the files and the swarm agree
+        needs_verdict = outcome != "live" if self._undoes_failure else outcome in ("failed", "undone")
+        if services or needs_verdict:
+            self._begin(path, project, stack, services)
+        self._client.write_headers[DEPLOYMENT_HEADER] = self._turn.client_id
+        error = "it was interrupted before everything was written"
+        try:
+            yield
+            error = ""
+        except ShoalError as refusal:
+            error = refusal.message.partition("\n")[0]
+            raise
+        finally:
+            del self._client.write_headers[DEPLOYMENT_HEADER]
+            end = {"Folders": stack.relative_folders, "Error": error, "AwaitsVerdict": self._undoes_failure}
+            if self.number:
+                self._finish(f"{path}/{self.number}/finish", end)
+
+    def _finish(self, path: str, end: Json) -> None:
+        """Without this, the leader takes the deployment for an incomplete one. So it has to outlast an election."""
+        try:
+            despite_outages(lambda: self._client.post(path, end), 0 if end["Error"] else OUTAGE_SECONDS)
+        except ShoalError as error:
+            if not end["Error"]:
+                click.echo(f"warning: the swarm hasn't confirmed this deployment: {error.message}", err=True)
+
+    def _begin(self, path: str, project: Project, stack: Stack, services: Sequence[str]) -> None:
+        homes = (HOME.of(spec["Labels"]) for spec in stack.services.values() if HOME.is_set(spec["Labels"]))
+        start = {
+            "Author": author(),
+            "Services": services,
+            "HomeID": next(homes, ""),
+            "Unchanged": sorted(stack.services.keys() - services),
+            "ClientID": self._turn.client_id,
+            "After": self._turn.last_number,
+            "UndoesFailure": self._undoes_failure,
+            "Commit": self._checkout.commit,
+            "CommitSubject": self._checkout.subject,
+            "HasUncommittedFiles": self._checkout.has_uncommitted_files,
+            "Inputs": sorted(project.inputs.given),
+        }
+        try:
+            self.number = self._client.post(path, start)["Number"]
+        except RemoteError as error:
+            if self._undoes_failure or error.http_status == HTTPStatus.CONFLICT:
+                raise
+            # an earlier version has no history at all
+            if error.http_status != HTTPStatus.NOT_FOUND:
+                warning = f"`stack rollback` won't be able to undo this deployment: {error.message}"
+                click.echo(f"warning: {warning}", err=True)

@@ -1,0 +1,78 @@
+"""Waits until nobody else deploys a stack, and keeps the others waiting."""
+
+from __future__ import annotations
+
+import os
+import threading
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from typing import NamedTuple
+
+import click
+
+from shoal.cli.session import STATUS_NOT_FOUND
+from shoal.client.author import author
+from shoal.client.connection import Client, RemoteError
+from shoal.errors import ShoalError
+from shoal.language.stack_labels import CHECKED_DEPLOYMENT
+from shoal.lib.json_types import Json
+from shoal.lib.safe_text import printable_line
+
+POLL_SECONDS, RENEW_SECONDS, MAX_WAIT_SECONDS = 0.5, 4.0, 1800.0
+
+
+class Turn(NamedTuple):
+    """With the number, the outcome and the inputs of the last deployment. A manager of Shoal 0.5 tells none of them."""
+
+    client_id: str
+    last_number: int | None = None
+    last_outcome: str = ""
+    inputs: tuple[str, ...] = ()
+    can_undo: bool = False
+
+
+@contextmanager
+def turn_for(client: Client, stack: str, timeout_ns: int | None) -> Iterator[Turn]:
+    """It begins before the build, since two builds would take each other's tags. Raises ShoalError."""
+    client_id, path = CHECKED_DEPLOYMENT + os.urandom(8).hex(), f"/shoal/stacks/{stack}/turn"
+    body = {"ClientID": client_id, "Author": author()}
+    found = _wait(client, path, body, stack, timeout_ns / 1e9 if timeout_ns else MAX_WAIT_SECONDS)
+    if found is None:
+        yield Turn(client_id)
+        return
+    is_over = threading.Event()
+
+    def renew() -> None:
+        while not is_over.wait(RENEW_SECONDS):
+            # if the turn is lost, the manager refuses the next write
+            with suppress(ShoalError):
+                client.post(path, body)
+
+    threading.Thread(target=renew, daemon=True).start()
+    try:
+        yield Turn(client_id, found["Last"], found["Outcome"], tuple(found["Inputs"]), found["CanUndo"])
+    finally:
+        is_over.set()
+        with suppress(ShoalError):
+            client.delete(path, {"clientID": client_id})
+
+
+def _wait(client: Client, path: str, body: Json, stack: str, seconds: float) -> Json | None:
+    deadline, announced = time.monotonic() + seconds, None
+    while True:
+        try:
+            found: Json = client.post(path, body)
+        except RemoteError as error:
+            if error.http_status != STATUS_NOT_FOUND:
+                raise
+            return None
+        if "WaitsFor" not in found:
+            return found
+        other = printable_line(found["WaitsFor"])
+        if time.monotonic() > deadline:
+            raise ShoalError(f"nothing was deployed, because {other} is still deploying {stack}: try again later")
+        if other != announced:
+            click.echo(f"Waiting for the deployment of {stack} by {other}", err=True)
+            announced = other
+        time.sleep(POLL_SECONDS)

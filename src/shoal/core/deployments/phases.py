@@ -1,0 +1,50 @@
+"""The phases of a deployment: the table of transitions, and the outcome that people see."""
+
+from __future__ import annotations
+
+from enum import StrEnum
+
+from shoal.model.base import replace
+from shoal.model.deployments import DeploymentPhase as Phase
+from shoal.model.deployments import DeploymentState
+
+
+class Event(StrEnum):
+    """What moves a deployment on. The values appear in the manual."""
+
+    WRITTEN = "the client has written everything"
+    SUCCEED = "all its services work"
+    FAIL = "it fails, and isn't undone"
+    UNDO = "it fails, and `shoal deploy` has made it"
+    REPLACE = "the next deployment begins"
+    ROLL_BACK = "somebody rolls it back"
+
+
+_ENDS = {Event.FAIL: Phase.FAILED, Event.REPLACE: Phase.REPLACED, Event.ROLL_BACK: Phase.UNDONE}
+
+# An event that a phase doesn't list changes nothing.
+TRANSITIONS: dict[Phase, dict[Event, Phase]] = {
+    Phase.WRITING: {Event.WRITTEN: Phase.WATCHING, Event.UNDO: Phase.UNDOING, **_ENDS},
+    Phase.WATCHING: {Event.SUCCEED: Phase.LIVE, Event.UNDO: Phase.UNDOING, **_ENDS},
+    Phase.UNDOING: {Event.SUCCEED: Phase.UNDONE, **_ENDS},
+    Phase.LIVE: {Event.ROLL_BACK: Phase.UNDONE},
+    # what it lacked, such as a node or an image, may come later
+    Phase.FAILED: {Event.SUCCEED: Phase.LIVE, Event.ROLL_BACK: Phase.UNDONE},
+    Phase.REPLACED: {},
+    Phase.UNDONE: {},
+}
+RUNNING = (Phase.WRITING, Phase.WATCHING, Phase.UNDOING)
+OUTCOMES = {
+    **dict.fromkeys(RUNNING, "running"),
+    Phase.LIVE: "live",
+    Phase.FAILED: "failed",
+    Phase.REPLACED: "undone",
+    Phase.UNDONE: "undone",
+}
+
+
+def advance(state: DeploymentState, event: Event, now_ns: int) -> DeploymentState:
+    if (phase := TRANSITIONS[state.phase].get(event)) is None:
+        return state
+    moved = replace(state, phase=phase, phase_since_ns=now_ns)
+    return replace(moved, was_live=True, failure=None) if phase == Phase.LIVE else moved

@@ -1,0 +1,84 @@
+"""Finds the deployment to which a stack returns, and the changes that lie between."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+
+from shoal.core.deployments.history import finished, has_services, history_of, services_of
+from shoal.core.view import SwarmView
+from shoal.errors import InvalidArgument
+from shoal.model.base import Struct, replace
+from shoal.model.deployments import DeploymentPhase, ServiceChange, StackDeployment
+
+
+class StackTarget(Struct):
+    """`changes` lead from deployment `number` to the present. `unproven`: their release there has never passed."""
+
+    number: int
+    changes: dict[str, ServiceChange]
+    unproven: tuple[str, ...] = ()
+
+
+def requested_target(view: SwarmView, stack: str, to: int | None) -> StackTarget:
+    """Return the target of a user's rollback: `to`, or the last live deployment. Raises InvalidArgument."""
+    history = history_of(view, stack) if has_services(view, stack) else []
+    if not history:
+        raise InvalidArgument(f"stack {stack} has no history: only `shoal deploy` and `shoal stack deploy` record one")
+    number = _last_live(history) if to is None else to
+    if not history[0].number - 1 <= number < history[-1].number:
+        raise InvalidArgument(f"--to {to}: choose an earlier deployment from `shoal stack history {stack}`")
+    later = (each if to is not None else _without_kept(each) for each in history if each.number > number)
+    changes = _combined(view, later)
+    present = {each.spec.name for each in services_of(view, stack)}
+    if not any(each.before for each in changes.values()) and changes.keys() >= present:
+        raise InvalidArgument(
+            f"no earlier deployment was live: name one from `shoal stack history {stack}` with --to"
+            if to is None and len(history) > 1
+            else f"that would undo the first deployment; to remove the stack, use `shoal stack rm {stack}`"
+        )
+    target = next((each for each in history if each.number == number and not each.state.was_live), None)
+    if target is None:
+        return StackTarget(number=number, changes=changes)
+    # its releases may have been rolled back before the next deployment began
+    for name, change in target.changes.items():
+        changes[name] = ServiceChange(before=change.after, after=changes.get(name, change).after)
+    return StackTarget(number=number, changes=changes, unproven=tuple(target.changes))
+
+
+def _last_live(history: Sequence[StackDeployment]) -> int:
+    # a deployment that has only run a job again leaves nothing to undo
+    present = max((each.number for each in history if each.changes or not each.state.was_live), default=0)
+    earlier = [each for each in history if each.number < present]
+    live = [each for each in earlier if each.state.was_live]
+    unjudged = [each for each in earlier if each.state.phase == DeploymentPhase.REPLACED and not each.state.failure]
+    return max((each.number for each in live or unjudged), default=history[0].number - 1)
+
+
+def _without_kept(deployment: StackDeployment) -> StackDeployment:
+    """What Shoal has refused to undo, such as the upgrade of a database, needs `--to`."""
+    kept = deployment.state.kept
+    return replace(deployment, changes={name: each for name, each in deployment.changes.items() if name not in kept})
+
+
+def automatic_target(view: SwarmView, deployment: StackDeployment) -> StackTarget:
+    """Return what ran before a failed deployment, and before those that it has cut short.
+
+    That needn't have been live: one broken service must not take the others back by weeks.
+    """
+    earlier = [each for each in history_of(view, deployment.stack) if each.number < deployment.number]
+    undone = [deployment]
+    # nothing ran before the first one
+    while len(earlier) > 1 and earlier[-1].state.phase == DeploymentPhase.REPLACED:
+        undone.insert(0, _without_kept(earlier.pop()))
+    standing = [each for each in earlier if each.state.phase in (DeploymentPhase.LIVE, DeploymentPhase.FAILED)]
+    number = max((each.number for each in standing or earlier[:1]), default=0)
+    return StackTarget(number=number, changes=_combined(view, undone))
+
+
+def _combined(view: SwarmView, deployments: Iterable[StackDeployment]) -> dict[str, ServiceChange]:
+    changes: dict[str, ServiceChange] = {}
+    for deployment in deployments:
+        for name, change in finished(view, deployment).changes.items():
+            first = changes.get(name) or ServiceChange(before=change.stable or change.before)
+            changes[name] = replace(first, after=change.after)
+    return changes

@@ -1,0 +1,105 @@
+"""Plans the next step of a deployment that its client has written, or has left."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from itertools import islice
+
+from shoal.core.deployments import history
+from shoal.core.deployments.phases import Event, advance
+from shoal.core.deployments.rollback_target import automatic_target
+from shoal.core.deployments.undoing import sort_out
+from shoal.core.deployments.verdict import find_failure, have_passed, reports_on
+from shoal.core.orchestrate.comparison import is_same_release
+from shoal.lib.units import SECOND_NS
+from shoal.manager.deployments.restoring import Restoring
+from shoal.model.actions import Action
+from shoal.model.base import replace
+from shoal.model.deployments import DeploymentFailure, DeploymentHead, DeploymentPhase, DeploymentState, StackDeployment
+from shoal.store.view import View
+
+LOST_CLIENT = "its client was lost before it had written everything"
+# the removal of a new service takes its logs along, so the client gets this time to read them
+EVIDENCE_NS = 2 * SECOND_NS
+# for one log entry, whose plan holds up the event loop
+MAX_RESTORED = 25
+
+
+def next_step(
+    view: View, head: DeploymentHead, new_id: Callable[[], str], now_ns: int, *, has_client: bool
+) -> list[Action]:
+    if head.state.phase == DeploymentPhase.UNDOING:
+        return _undo(view, history.whole(view, head), new_id, now_ns)
+    is_lost = head.state.phase == DeploymentPhase.WRITING and not has_client
+    state = broken_off(head.state, LOST_CLIENT, now_ns) if is_lost else judged(view, head, now_ns)
+    return [] if state == head.state else history.plan_state(view, history.whole(view, head), state)
+
+
+def broken_off(state: DeploymentState, reason: str, now_ns: int) -> DeploymentState:
+    """Return the state of a deployment that wasn't written completely."""
+    state = _failed(state, DeploymentFailure(reason=reason), now_ns)
+    return replace(state, obstacle=reason) if state.phase == DeploymentPhase.FAILED else state
+
+
+def _failed(state: DeploymentState, failure: DeploymentFailure, now_ns: int) -> DeploymentState:
+    # a service that was broken before must not keep every fix of the others out
+    undoes = state.undoes_failure and failure.service not in state.broken_before
+    return advance(replace(state, failure=failure), Event.UNDO if undoes else Event.FAIL, now_ns)
+
+
+def judged(view: View, head: DeploymentHead, now_ns: int) -> DeploymentState:
+    """Return the state of a deployment with the verdict that its services allow by now."""
+    state = head.state
+    if state.phase not in (DeploymentPhase.WATCHING, DeploymentPhase.FAILED) or state.obstacle:
+        return state
+    reports = reports_on(view, head, state.watched, now_ns)
+    if state.phase == DeploymentPhase.FAILED:
+        has_recovered = have_passed(reports) and _has_its_releases(view, history.whole(view, head))
+        return advance(state, Event.SUCCEED, now_ns) if has_recovered else state
+    if have_passed(reports):
+        return advance(state, Event.SUCCEED, now_ns)
+    failure = find_failure(view, head, reports, now_ns)
+    return state if failure is None else _failed(state, failure, now_ns)
+
+
+def _has_its_releases(view: View, deployment: StackDeployment) -> bool:
+    pairs = ((history.current_spec(view, name), each.after) for name, each in deployment.changes.items())
+    return all(after is None or (spec is not None and is_same_release(spec, after)) for spec, after in pairs)
+
+
+def _undo(view: View, deployment: StackDeployment, new_id: Callable[[], str], now_ns: int) -> list[Action]:
+    state, target = deployment.state, automatic_target(view, deployment)
+    if not history.has_services(view, deployment.stack) and any(each.after for each in target.changes.values()):
+        return history.plan_state(view, deployment, advance(state, Event.FAIL, now_ns))
+    failure = state.failure or DeploymentFailure(reason="")
+    of_culprit = target.changes.get(failure.service)
+    if of_culprit and of_culprit.before is None and now_ns < state.phase_since_ns + EVIDENCE_NS:
+        return []
+    left = {name: each for name, each in target.changes.items() if name not in (*state.returned, *state.kept)}
+    undoing = sort_out(view, deployment, left, now_ns)
+    restoring = Restoring(view, new_id, now_ns, state.actor)
+    # removals first, since they free ports and routes
+    ordered = sorted(undoing.returning.items(), key=lambda item: item[1].before is not None)
+    restoring.restore(dict(islice(ordered, MAX_RESTORED)))
+    restoring.withdraw_payloads(state.watched)
+    refused = {step.name: f"isn't undone: {step.warnings[0]}" for step in restoring.steps if step.is_refused}
+    returned = [step.name for step in restoring.steps if not step.is_refused]
+    state = replace(
+        state, returns_to=target.number, returned=(*state.returned, *returned), kept=state.kept | undoing.kept | refused
+    )
+    if not deployment.state.returned and failure.service not in state.kept:
+        restoring.blame([failure.service, *returned], f"with deployment {deployment.number}: {failure.text}")
+    if not restoring.steps and not undoing.undecided:
+        state = _concluded(view, replace(deployment, state=state), "; ".join(restoring.refusals), now_ns)
+    return restoring.actions + ([] if state == deployment.state else history.plan_state(view, deployment, state))
+
+
+def _concluded(view: View, deployment: StackDeployment, obstacle: str, now_ns: int) -> DeploymentState:
+    """End the way back once the earlier releases work, or fail in their turn."""
+    state = deployment.state
+    reports = reports_on(view, deployment, state.returned, now_ns)
+    if failure := find_failure(view, deployment, reports, now_ns):
+        obstacle = f"the earlier release fails too: {failure.text}"
+    elif not have_passed(reports):
+        return state
+    return advance(replace(state, obstacle=obstacle), Event.FAIL if obstacle else Event.SUCCEED, now_ns)
