@@ -19,6 +19,8 @@ from pathlib import Path
 
 CLIENTS = 2
 TIMEOUT_SECONDS = 5.0
+# Without a pause, clients and servers take every core. `network/test_changes_under_load.py` looks for shorter gaps.
+PAUSE_SECONDS = 0.01
 
 
 class Asked:
@@ -55,7 +57,7 @@ def asking(namespace: str, address: str, port: int) -> Iterator[Asked]:
 
 
 def _ask(address: str, port: int, answers: list[tuple[float, float, str, bool]], stop: threading.Event) -> None:
-    while not stop.is_set():
+    while not stop.wait(PAUSE_SECONDS):
         begin = time.monotonic()
         try:
             connection = http.client.HTTPConnection(address, port, timeout=TIMEOUT_SECONDS)

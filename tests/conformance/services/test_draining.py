@@ -1,10 +1,10 @@
 """No request is lost: what has begun is finished, and nothing new comes to a task that is to stop."""
 
 import subprocess
-import threading
 
 import pytest
 
+from tests.system.asking import asking
 from tests.waiting import wait_for
 
 pytestmark = pytest.mark.root
@@ -66,25 +66,11 @@ def test_updates_under_load_fail_no_request(daemon, docker):
     create(docker, *words, "busybox", "sh", "-c", page + SERVE)
     docker("service", "scale", "-d", "web=3")
     wait_for(lambda: "web 3/3" in docker("service", "ls", "--format", "{{.Name}} {{.Replicas}}"), "three run")
-    stop, answers, failures = threading.Event(), [], []
-
-    def load():
-        while not stop.is_set():
-            done = daemon.execute("curl", "-sS", "--max-time", "5", "http://127.0.0.1:8090/", check=False)
-            (answers if done.returncode == 0 else failures).append(done.stdout.strip() or done.stderr)
-
-    clients = [threading.Thread(target=load) for _ in range(4)]
-    for client in clients:
-        client.start()
-    try:
+    with asking(f"/run/netns/{daemon.netns}", "127.0.0.1", 8090) as asked:
         for turn in range(2):
             docker("service", "update", "-d", "--env-add", f"TURN={turn}", "web")
             wait_for(lambda: docker(*STATE).strip() == "completed", "it is updated", 60)
         docker("service", "scale", "-d", "web=1")
         wait_for(lambda: len(docker("ps", "-q").split()) == 1, "one is left", 60)
-    finally:
-        stop.set()
-        for client in clients:
-            client.join()
-    assert failures == []
-    assert len(set(answers)) > 3
+    assert asked.failures() == []
+    assert len(set(asked.texts())) > 3

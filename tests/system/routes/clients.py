@@ -1,4 +1,4 @@
-"""Clients that never repeat a request: `clients.py ROOTS HOST ADDRESS…`, on a node of a lab.
+"""Clients that never repeat a request: `clients.py ROOTS PAUSE HOST ADDRESS…`, on a node of a lab.
 
 They send POSTs over HTTP/1.1 and HTTP/2, slow and streamed requests, and messages over websockets. Each line of the
 input is answered by what has been counted so far. At its end, they finish what they have begun.
@@ -16,9 +16,9 @@ import h2.connection
 import h2.events
 import uvloop
 
-ROOTS, HOST, *ADDRESSES = sys.argv[1:]
+ROOTS, PAUSE, HOST, *ADDRESSES = sys.argv[1:]
 REQUEST_SECONDS = 120
-PAUSE_SECONDS = 0.004
+PAUSE_SECONDS = float(PAUSE)
 counts = collections.Counter()
 failures = collections.Counter()
 # the tasks whose websockets have ended, and the releases in the order in which one client has seen them

@@ -69,7 +69,7 @@ def test_a_stack_gets_its_certificate_although_the_leader_dies_and_renews_it(tmp
             web.until(200, f"https://{HOST}/", through=node)
         lab.node("m1").start()
         web.until(200, f"https://{HOST}/", through="m1")
-        with web.load(HOST, "m1", "w1") as load:
+        with web.load(HOST, "m1", "w1", pause_seconds=0.004) as load:
             wait_for(lambda: len(load.go_on(10)["serials"]) >= 3, "it is renewed twice, unasked", 3 * SETTLE_SECONDS)
             assert not load.end()["failures"]
         assert web.routes()[HOST]["Certificate"]["Failures"] == 0
@@ -131,7 +131,7 @@ def test_no_request_fails_in_releases_a_drain_a_renewal_new_routes_and_restarts(
             "scaling down": lambda: update("--replicas=1"),
             "stop-first update of the only task": lambda: update("--env-add=RELEASE=4"),
         }
-        with web.load(HOST, "m1", "w1") as load:
+        with web.load(HOST, "m1", "w1", pause_seconds=0.004) as load:
             for name, step in steps.items():
                 ended_before = len(load.so_far()["ended"])
                 step()

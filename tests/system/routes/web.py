@@ -97,9 +97,11 @@ class Web:
         wait_for(has_them, f"{address} has {count} tasks", SETTLE_SECONDS)
 
     @contextlib.contextmanager
-    def load(self, host: str, *through: str) -> Iterator[Load]:
+    def load(self, host: str, *through: str, pause_seconds: float = 0.04) -> Iterator[Load]:
         addresses = [self.lab.node(name).address for name in through]
-        command = self.client.command_line(sys.executable, str(HERE / "clients.py"), str(self.roots), host, *addresses)
+        command = self.client.command_line(
+            sys.executable, str(HERE / "clients.py"), str(self.roots), str(pause_seconds), host, *addresses
+        )
         with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
             try:
                 yield Load(process)
