@@ -31,7 +31,8 @@ from shoal.cli.install.installed_files import ERASE_DATA, PACKAGED, make_files
 
 REPOSITORY = Path(__file__).resolve().parents[1]
 DEBIAN = Path(__file__).with_name("debian")
-WHEELS = REPOSITORY / ".cache" / "wheels"
+# shared by all clones: only wheels with the hashes of the lock file are used
+WHEELS = Path.home() / ".cache" / "shoal-wheels"
 PYTHONS = ("3.11", "3.12", "3.13", "3.14")
 # Debian's name of an architecture, and the name in wheels' file names
 ARCHITECTURES = {"amd64": "x86_64", "arm64": "aarch64"}

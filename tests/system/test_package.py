@@ -23,7 +23,7 @@ def build(folder: Path, architecture: str) -> Path:
         check=False,
     )
     if done.returncode == NO_LIBRARIES:
-        pytest.skip("the libraries are not in .cache/wheels, and the package index does not answer")
+        pytest.skip("the libraries are not in ~/.cache/shoal-wheels, and the package index does not answer")
     assert done.returncode == 0, done.stderr
     return Path(done.stdout.strip())
 
