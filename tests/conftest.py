@@ -18,6 +18,9 @@ pytest_plugins = [
     f"tests.suite.{name}" for name in ("tiers", "durations", "order", "branches", "evidence", "results", "skips")
 ]
 
+# as in the daemon, and before the tests are collected
+gc.set_threshold(50_000, 20, 50)
+
 # no deadlines: how long an example takes depends on what else the machine does
 settings.register_profile("fixed", deadline=None, derandomize=True, database=None)
 settings.register_profile("random", deadline=None, print_blob=True)
@@ -33,8 +36,6 @@ def pytest_collection_finish() -> None:
     """Spare each later garbage collection the thousands of tests and their modules."""
     gc.collect()
     gc.freeze()
-    # as in the daemon
-    gc.set_threshold(50_000, 20, 50)
 
 
 @pytest.fixture(scope="session", autouse=True)

@@ -158,7 +158,10 @@ def open_browser(*arguments: str) -> Iterator[WebDriver]:
     )
     # without a graphics card, animations take a whole core
     thrifty = ("--disable-gpu", "--force-prefers-reduced-motion")
-    for argument in (*defaults, *alone, *thrifty, *arguments):
+    # each new page would get a new process, and the browser's own controls are pages too
+    unused = "--disable-features=BackForwardCache,RenderDocument,SpareRendererForSitePerProcess,WebUIOmniboxPopup"
+    unused += ",WebUIOmniboxAimPopup,InitialWebUI,PreloadTopChromeWebUI"
+    for argument in (*defaults, *alone, *thrifty, unused, *arguments):
         options.add_argument(argument)
     options.set_capability("goog:loggingPrefs", {"browser": "ALL"})
     driver = webdriver.Chrome(options=options, service=Service("/usr/bin/chromedriver"))

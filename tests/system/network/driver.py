@@ -1,8 +1,15 @@
 """A daemon in small: a NodeNetwork driven by JSON lines on stdin, so that a test can kill it with -9."""
 
+import gc
+import sys
+
+if __name__ == "__main__":
+    # the tests start hundreds of drivers, which spend most of their time on imports
+    gc.set_threshold(50_000)
+    sys.modules["rich"] = None
+
 import asyncio
 import json
-import sys
 from pathlib import Path
 
 import msgspec
@@ -61,4 +68,5 @@ async def main(exec_root, daemon_id, settings):
 
 
 if __name__ == "__main__":
+    gc.freeze()
     asyncio.run(main(*sys.argv[1:]))

@@ -97,7 +97,7 @@ class Hosts(Place):
 
     def ask_whole(self, namespace, address, packet_bytes):
         """Send a UDP packet of this length that must not be cut up; return the length of what arrived."""
-        done = run("nsenter", f"--net={namespace}", sys.executable, str(HERE / "peer.py"), "whole", address, "53",
+        done = run("nsenter", f"--net={namespace}", sys.executable, "-S", str(HERE / "peer.py"), "whole", address, "53",
                    str(packet_bytes))  # fmt: skip
         return done.stdout.strip()
 

@@ -119,7 +119,7 @@ class Place:
 
     def start(self, namespace, *arguments, **keywords):
         child = subprocess.Popen(
-            ["nsenter", f"--net={namespace}", sys.executable, str(HERE / "peer.py"), *map(str, arguments)],
+            ["nsenter", f"--net={namespace}", sys.executable, "-S", str(HERE / "peer.py"), *map(str, arguments)],
             stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, **keywords,
         )  # fmt: skip
         self.children.append(child)
@@ -155,7 +155,7 @@ class Place:
 
     def ask(self, namespace, kind, address, port_number, count=1):
         """Return how often each answer came."""
-        done = run("nsenter", f"--net={namespace}", sys.executable, str(HERE / "peer.py"), kind, address,
+        done = run("nsenter", f"--net={namespace}", sys.executable, "-S", str(HERE / "peer.py"), kind, address,
                    str(port_number), str(count))  # fmt: skip
         return Counter(done.stdout.splitlines())
 

@@ -89,7 +89,7 @@ class ThreeHosts(Place):
 
     def command(self, namespace, *arguments):
         """Run peer.py to its end; return the lines it wrote."""
-        done = run("nsenter", f"--net={namespace}", sys.executable, str(HERE / "peer.py"), *map(str, arguments))
+        done = run("nsenter", f"--net={namespace}", sys.executable, "-S", str(HERE / "peer.py"), *map(str, arguments))
         return done.stdout.splitlines()
 
     def close(self):
