@@ -7,6 +7,9 @@ The project has 33 MB in 5,000 files, which compress to a third, and three servi
 web server on each of three nodes. Updates have the default settings. Each round is a fresh checkout, with new times.
 Shoal's laptop has a token. Docker's laptop has its own engine with a warm cache; it builds once, and only its push
 takes the slow link. Docker's nodes pull at the same time, just before the deployment.
+
+For the time until the verdict, the web server has one or three replicas behind the routing mesh instead. The commands
+are `shoal deploy`, an earlier Shoal's `stack deploy --build --wait`, and `docker stack deploy --detach=false`.
 """
 
 from __future__ import annotations
@@ -19,7 +22,7 @@ import random
 import subprocess
 import tempfile
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -33,6 +36,7 @@ FILES, FILE_BYTES = 5000, 6600
 DOCKERFILE = 'FROM busybox\nCOPY . /www\nSTOPSIGNAL KILL\nCMD ["httpd", "-f", "-h", "/www"]\n'
 HOST_ADDRESS, LAPTOP_ADDRESS = "192.0.2.1", "192.0.2.2"
 SERVED, BYTES = "until three nodes serve it, s", "on the link, both ways, MB"
+REPLICA_COUNTS = (1, 3)
 Figures = dict[str, float]
 
 
@@ -50,9 +54,14 @@ def write_project(folder: Path) -> None:
     (folder / ".dockerignore").write_text(".git\n**/__pycache__\n**/*.pyc\nDockerfile\ncompose.yaml\n")
 
 
-def check_out(folder: Path, version: str, source: dict[str, str]) -> None:
-    web = {"deploy": {"mode": "global"}, "ports": [{"mode": "host", "published": PORT, "target": 80}]}
-    services = {"web": {**source, **web}, "worker": source, "clock": source}
+def check_out(folder: Path, version: str, source: dict[str, str], replicas: int = 0) -> None:
+    web: dict[str, object] = {
+        "deploy": {"mode": "global"},
+        "ports": [{"mode": "host", "published": PORT, "target": 80}],
+    }
+    if replicas:
+        web = {"deploy": {"replicas": replicas}, "ports": [f"{PORT + 1}:80"]}
+    services = {"site" if replicas else "web": {**source, **web}, "worker": source, "clock": source}
     (folder / "compose.yaml").write_text(json.dumps({"version": "3.8", "services": services}))
     (folder / "version").write_text(version)
     for path in folder.rglob("*"):
@@ -98,6 +107,14 @@ def laptop_beside(on_host: list[str]) -> Iterator[list[str]]:
         run("ip", "netns", "delete", name)
 
 
+def verdicts(seconds_of: Callable[[int], float], rounds: int) -> Iterator[Figures]:
+    for replicas in REPLICA_COUNTS:
+        # this one only changes the number of replicas
+        seconds_of(replicas)
+        for _ in range(rounds):
+            yield {f"until the verdict, {replicas} replica{'s' * (replicas > 1)}, s": seconds_of(replicas)}
+
+
 def with_shoal(programs: Path, folder: Path, rate: str, rounds: int) -> Iterator[Figures]:
     with lab_of(programs, 1, NODES - 1) as lab, laptop_beside(lab.node("m1").command_line()) as on_laptop:
         node = lab.node("m1")
@@ -105,7 +122,7 @@ def with_shoal(programs: Path, folder: Path, rate: str, rounds: int) -> Iterator
         swarm = Swarm(manager, {each.address: each.command_line() for each in lab.nodes})
         admin = (programs / "shoal", "-H", node.host)
         run(*admin, "swarm", "update", "--api-port=2376")
-        grants = ("--role=deploy", "--stack=shop", f"--port={PORT}", f"--endpoint={node.address}")
+        grants = ("--role=deploy", "--stack=shop", f"--port={PORT}", f"--port={PORT + 1}", f"--endpoint={node.address}")
         variables = os.environ | {"SHOAL_TOKEN": run(*admin, "token", "create", "ci", "--base64", *grants)}
         wait_until(lambda: ":2376" in node.execute("ss", "-ltn").stdout, "the port is open")
 
@@ -126,11 +143,19 @@ def with_shoal(programs: Path, folder: Path, rate: str, rounds: int) -> Iterator
             print(flag, figures, flush=True)
             return figures
 
+        def until_verdict(replicas: int) -> float:
+            check_out(folder, str(time.time_ns()), {"build": "."}, replicas)
+            words = ["deploy"] if programs == versions()["Shoal"] else ["stack", "deploy", "--build", "--wait"]
+            command, begun = [*on_laptop, programs / "shoal", *words, "--prune", "shop"], time.monotonic()
+            subprocess.run(command, cwd=folder, env=variables, check=True, stdout=subprocess.DEVNULL)
+            return time.monotonic() - begun
+
         yield {"the first deployment, MB": deploy("--detach")[BYTES]}
         yield {"with `--wait`, MB": deploy("--wait")[BYTES]}
         for inside in (on_laptop, node.command_line()):
             slow_down(inside, "slow", rate)
         yield from (deploy("--detach") for _ in range(rounds))
+        yield from verdicts(until_verdict, rounds)
 
 
 def with_docker(folder: Path, rate: str, rounds: int) -> Iterator[Figures]:
@@ -142,15 +167,18 @@ def with_docker(folder: Path, rate: str, rounds: int) -> Iterator[Figures]:
     ):
         *nodes, laptop = hosts.engines
 
-        def deploy() -> Figures:
+        def deploy(replicas: int = 0) -> Figures:
             version = str(time.time_ns())
-            check_out(folder, version, {"image": (image := f"{REGISTRY}/shop:{version}")})
+            check_out(folder, version, {"image": (image := f"{REGISTRY}/shop:{version}")}, replicas)
             sent, begun = link_megabytes(on_laptop, "lo"), time.monotonic()
             docker(laptop, "build", "-t", image, str(folder))
             docker(laptop, "push", image)
             pushed = time.monotonic() - begun
             list(pool.map(lambda node: node.call("POST", f"/images/create?fromImage={image}"), nodes))
-            docker(swarm.manager, "stack", "deploy", "--detach", "-c", str(folder / "compose.yaml"), "shop")
+            flags = (f"--detach={not replicas}", "--prune", "-c", str(folder / "compose.yaml"))
+            docker(swarm.manager, "stack", "deploy", *flags, "shop")
+            if replicas:
+                return {SERVED: time.monotonic() - begun}
             wait_until_served(swarm, version)
             figures = {SERVED: time.monotonic() - begun, BYTES: link_megabytes(on_laptop, "lo") - sent}
             wait_until_updated(swarm)
@@ -160,6 +188,7 @@ def with_docker(folder: Path, rate: str, rounds: int) -> Iterator[Figures]:
         run(*on_laptop, "ip", "link", "set", "lo", "mtu", "1500")
         slow_down(on_laptop, "lo", rate)
         yield from (deploy() for _ in range(rounds))
+        yield from verdicts(lambda replicas: deploy(replicas)[SERVED], rounds)
 
 
 def cells_of(results: Iterator[Figures]) -> dict[str, str]:
