@@ -1,7 +1,7 @@
-"""Measures which branches of the pure decisions the unit and property tests take, and enforces the level.
+"""Measures which branches of the pure decisions their own tests take, and enforces the level.
 
 As a plugin of pytest it records into the directory SHOAL_BRANCHES; `python -m tests.suite.branches` judges them.
-Other tests aren't measured: a branch that only a daemon or a simulation happens to take has no test of its own.
+Other tests aren't measured: a branch that only a daemon or a random simulation happens to take has no test of its own.
 """
 
 from __future__ import annotations
@@ -18,7 +18,13 @@ import pytest
 from shoal.lib import threads
 
 SOURCE = Path(__file__).resolve().parents[2] / "src" / "shoal"
-MEASURED_TESTS = ("tests/unit/", "tests/property/")
+MEASURED_TESTS = (
+    "tests/unit/",
+    "tests/property/",
+    "tests/sim/decisions/test_deployments",
+    "tests/sim/decisions/test_safe_updates",
+    "tests/sim/decisions/test_identity",
+)
 # Measuring makes these slow tests two to three times slower, and other tests take their branches too.
 UNMEASURED_TESTS = (
     "tests/property/test_convergence",

@@ -9,10 +9,11 @@ from typing import TYPE_CHECKING
 from shoal.agent.node_parts import NodeParts
 from shoal.agent.volumes.pieces import Receive
 from shoal.engine.engine import RuncEngine
-from shoal.errors import InvalidArgument
+from shoal.errors import InvalidArgument, ShoalError
+from shoal.lib.threads import in_own_thread
 from shoal.model.base import Done
 from shoal.model.migrate import TakeoverCall
-from shoal.model.volumes.calls import DataCall, GrantLeases, OfferLeases
+from shoal.model.volumes.calls import CompareMounts, DataCall, GrantLeases, MountsCompared, OfferLeases
 from shoal.rpc.relay import NodeEnd
 
 if TYPE_CHECKING:
@@ -35,6 +36,9 @@ class DataRequests:
         if isinstance(call, OfferLeases | GrantLeases):
             await handle_leases(self._parts, end, receive)
             return
+        if isinstance(call, CompareMounts):
+            await end.send(await in_own_thread(self._compare, call))
+            return
         if isinstance(call, TakeoverCall):
             from shoal.agent.migrate import handle
 
@@ -49,6 +53,13 @@ class DataRequests:
             await NodeArchives(self._engine, self._parts, self._moves.places, end, receive).handle(call)
         else:
             await self._moves.handle(end, receive, call)
+
+    def _compare(self, call: CompareMounts) -> MountsCompared:
+        try:
+            answers = [self._engine.filled_mount(each.source, each.name).answer(each) for each in call.mounts]
+        except OSError as error:
+            raise ShoalError(f"cannot read {error.filename}: {error.strerror}") from None
+        return MountsCompared(mounts=tuple(filter(None, answers)))
 
     async def sweep(self) -> None:
         """Remove the copies that are no longer needed, forever."""

@@ -25,6 +25,10 @@ from shoal.language.image_reference import has_registry, parse_reference
 from shoal.language.registry_auth import auth_for_image
 from shoal.lib.supervise import shielded
 from shoal.model.base import replace
+from shoal.model.containers.project_files import (
+    SentFiles,
+    sent_files,
+)
 from shoal.model.containers.spec import ContainerSpec, ImagePin
 from shoal.model.objects import Revision, Task
 
@@ -78,6 +82,9 @@ class ImageSource:
         """
         spec = revision.spec.task_template.container_spec
         assert spec is not None, "nodes only receive revisions with a container"
+        for files in sent_files(spec.labels).values():
+            if files.is_mounted:
+                await self.find_files(files)
         known = task.known_images if task is not None else ()
         pins = pins_of(revision.spec) or (known if task is not None and task.is_pinned else ())
         if any(references := references_for(spec.image, pins, self._machine)):
@@ -100,6 +107,13 @@ class ImageSource:
             if failure is not None:
                 raise NotFound(f"No such image: {spec.image}: {failure.message}") from error
             raise
+
+    async def find_files(self, files: SentFiles) -> str:
+        """Return the id of the image with these files of a project. No registry has it. Raises ShoalError."""
+        with contextlib.suppress(NotFound):
+            if found := self._local(files.image) or (self._swarm and await self._swarm.find(files.image, ())):
+                return str(found)
+        raise NotFound(f"no node that is up has the project's files of ./{files.name}: deploy the stack again")
 
     async def prefetch(self, revision: Revision) -> None:
         """Get an image before any task needs it. If that fails, the first task asks the registry again."""

@@ -11,6 +11,7 @@ import math
 from collections.abc import Awaitable, Callable
 
 from shoal.core.settings.service import PRIMARY, is_routed
+from shoal.core.tasks.identity import MAX_FINISHING_NS
 from shoal.core.tasks.listening import (
     IMAGE_PORT,
     MAX_PORTS_REPORTED,
@@ -26,11 +27,13 @@ from shoal.model.base import replace
 from shoal.model.objects import Task, TaskStatus
 from shoal.model.routes import HTTP_PORT
 from shoal.model.specs import ServiceSpec
+from shoal.model.states import Lifetime
 
 # the pause between two polls, as a share of the time since the first
 POLL_SHARE = 0.02
 MIN_WAITING_POLL_SECONDS = 0.025
 MIN_WATCHING_POLL_SECONDS = 0.2
+MIN_SERVER_POLL_SECONDS = 1.0
 MAX_POLL_SECONDS = 5.0
 # for a task that serves, which rarely opens or closes a port
 SERVING_POLL_SECONDS = 30.0
@@ -82,6 +85,12 @@ class PortWatch:
         """Keep the status current, so that no successor waits for a port that was open only for a while."""
         loop = asyncio.get_running_loop()
         began_at = loop.time()
+        while self._task().status.lifetime == Lifetime.MAY_FINISH:
+            # a server that exits with 0, as PostgreSQL does when it is told to stop, must come back
+            seconds = loop.time() - began_at
+            if self._targets or seconds * SECOND_NS > MAX_FINISHING_NS or await self._read(self._task().id, False):
+                self._set_status(replace(self._task().status, lifetime=Lifetime.ENDLESS))
+            await asyncio.sleep(_pause_seconds(seconds, MIN_SERVER_POLL_SECONDS))
         while (ports := await self.poll()) is not None:
             task = self._task()
             targets = resolved(self._targets, task)

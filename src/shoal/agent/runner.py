@@ -19,6 +19,7 @@ from shoal.agent.stamps import Writer
 from shoal.agent.task_checks import TaskChecks
 from shoal.agent.task_sandbox import as_host_ports, mesh_of, sandbox_request, with_service_names
 from shoal.agent.volumes.expected import ExpectedData
+from shoal.agent.volumes.project_files import filling_warnings, fillings_of
 from shoal.core.containers.hosts import with_host_gateway
 from shoal.core.containers.volume import accompanying_volumes, anonymous_volumes, data_of, with_inherited
 from shoal.core.data.copies.stamps import stamped_mounts
@@ -32,6 +33,7 @@ from shoal.core.standalone.network import port_conflict
 from shoal.core.status.causes import failing_output
 from shoal.core.tasks.container_config import container_config, task_name
 from shoal.core.tasks.draining import any_active, drain_seconds
+from shoal.core.tasks.identity import MAX_FINISHING_NS
 from shoal.core.tasks.state_machine import Detail, Instruction, TaskEvent, advance, decide
 from shoal.core.tasks.waits import (
     wait_message,
@@ -54,7 +56,7 @@ from shoal.model.node_port import AttachResponse
 from shoal.model.objects import ContainerStatus, Revision, Task, TaskStatus
 from shoal.model.routes import HTTP_PORT
 from shoal.model.specs import PortConfig
-from shoal.model.states import TaskState
+from shoal.model.states import Lifetime, TaskState
 from shoal.network.free_ports import find_free_port
 
 _log = structlog.get_logger(__name__)
@@ -228,18 +230,23 @@ class TaskRunner:
         if container is None:
             if self.task.began_as_spare and not parts.engine.has_spare_memory():
                 raise Conflict("its node lacks the memory to start it before its turn")
+            if self.task.lifetime:
+                self._set(replace(self.status, hostname=self.task.hostname, lifetime=self.task.lifetime))
             spec = self.revision.spec.task_template.container_spec
             await self._while_wanted(parts.policy.check(parse_privileges(self.revision.spec.labels)))
             payloads = await self._while_wanted(parts.payloads.for_container(spec))
             image_id = await self._while_wanted(parts.images.find(self.revision, self.task))
             await self._await_data()
+            fillings = await self._while_wanted(fillings_of(parts, self.revision))
             await self._acquire_permit()
             host_ports = self._settle_host_ports()
             wanted = as_host_ports(host_ports, self.revision.spec)
             if wanted and (conflict := port_conflict(wanted, parts.engine.list())):
                 raise Conflict(conflict)
             request, sandbox = await self._attach(host_ports)
-            config = container_config(self.task, self.revision, parts.node_id, parts.description, image_id, payloads)
+            task = replace(self.task, hostname="" if request.host_network else self.status.hostname)
+            config = container_config(task, self.revision, parts.node_id, parts.description, image_id, payloads)
+            config = replace(config, fillings=fillings)
             host_address = "127.0.0.1" if request.host_network else parts.network.host_address()
             config = replace(
                 config,
@@ -283,6 +290,10 @@ class TaskRunner:
                     # the host may have rebooted since the container was created, which removes the namespace
                     await self._attach(self.status.host_ports)
                 container = await self._parts.engine.start(container.id)
+        if container.config.fillings and (
+            left := await asyncio.to_thread(filling_warnings, self._parts, container.config)
+        ):
+            self._set(replace(self.status, warning="; ".join(filter(None, (self.status.warning, *left)))))
         status = ContainerStatus(container_id=container.id, pid=container.state.pid)
         if container.state.health is not None or self.task.awaited_ports or self._checks.ready_command:
             # the task stays STARTING until it works, but its container is reported now
@@ -330,6 +341,8 @@ class TaskRunner:
             known = ContainerStatus(container_id=container.id, exit_code=0)
             self._advance(TaskEvent.EXITED_WITH_ERROR, Detail(err=SHUT_DOWN_TEXT, container=known))
         elif exit_status.code == 0 and not is_unhealthy:
+            if self.status.lifetime and exit_status.finished_at_ns - container.state.started_at_ns > MAX_FINISHING_NS:
+                self._set(replace(self.status, lifetime=Lifetime.ENDLESS))
             known = ContainerStatus(container_id=container.id, exit_code=0)
             self._advance(TaskEvent.EXITED_CLEANLY, Detail(container=known))
         else:

@@ -21,13 +21,10 @@ if TYPE_CHECKING:
     from shoal.compose.loading.project import Project
 
 
-def read_project(given: Mapping[str, Any]) -> Project:
-    """Load the project for its names. Whoever deploys it reports its errors. Raises ShoalError."""
-    from shoal.cli.stacks.files import load_project
-    from shoal.compose.problems import Problems
+def _project(given: Mapping[str, Any]) -> Project:
+    from shoal.cli.stacks.files import read_project
 
-    files = (given.get(key, ()) for key in ("compose_file", "env_file", "profile"))
-    return load_project(*files, problems=Problems())
+    return read_project(given)
 
 
 def _may_be_in_project(given: Mapping[str, Any]) -> bool:
@@ -42,7 +39,7 @@ def stack_name(name: str | None, given: Mapping[str, Any] | None = None) -> str:
         return name
     if not _may_be_in_project(given or {}):
         raise InvalidArgument("no Compose file found here: run this in the project's folder, or name the stack")
-    if not (found := read_project(given or {}).name_in_files):
+    if not (found := _project(given or {}).name_in_files):
         raise InvalidArgument("this folder's name has no letter or digit for a stack: put `name: NAME` into the file")
     return found
 
@@ -51,7 +48,7 @@ def stack_and_rest(first: str | None, rest: tuple[str, ...], given: Mapping[str,
     """Split `[STACK] [SERVICE...]`."""
     with suppress(ShoalError):
         if first is not None and _may_be_in_project(given) and not _is_deployed(first):
-            project = read_project(given)
+            project = _project(given)
             is_service = first in (*(project.values.get("services") or ()), *project.inactive_services)
             # `stack build app` may be about to create the stack `app`
             if is_service and _is_deployed(project.name_in_files):

@@ -18,6 +18,7 @@ from shoal.compose.converting.folders import creatable_folders
 from shoal.compose.converting.services import KEYS, PREDEFINED_NETWORKS, convert_service, service_fields
 from shoal.compose.converting.start_order import order_services
 from shoal.compose.converting.surprises import warn_of_surprises
+from shoal.compose.file_choices import file_choices
 from shoal.compose.loading.cursor import Cursor
 from shoal.compose.loading.documents import Position
 from shoal.compose.loading.encryption import STILL_ENCRYPTED, encrypted_values, is_encrypted
@@ -46,6 +47,7 @@ _POOL_KEYS = frozenset({"subnet", "ip_range", "gateway", "aux_addresses"})
 # drivers for a single node, and prefixes of their options
 _LOCAL_DRIVERS = frozenset({"bridge", "default"})
 _BRIDGE_OPTIONS = ("com.docker.network.bridge.", "com.docker.network.container_iface_prefix")
+_KEYS_OF_SERVERS = frozenset({"deploy", "scale", "ports", "expose", "healthcheck"})
 _VOLUME_KEYS = frozenset({"name", "driver", "driver_opts", "external", "labels"})
 _SECRET_KEYS = frozenset(
     {"name", "file", "environment", "content", "external", "labels", "driver", "driver_opts", "template_driver"}
@@ -74,10 +76,16 @@ class Stack(Struct):
     # sources of bind mounts with `:rw`
     written_paths: frozenset[str] = frozenset()
     relative_folders: dict[str, str] = {}
+    # those of these paths that get the project's files, and what `x-shoal-files` says about paths in this checkout
+    filled_paths: tuple[str, ...] = ()
+    file_choices: dict[str, str] = {}
     external_volumes: tuple[str, ...] = ()
     # sources of bind mounts, each with a variable in it that is not set
     incomplete_paths: dict[str, str] = {}
     warnings: tuple[str, ...] = ()
+    notes: tuple[str, ...] = ()
+    # the services that have finished if they exit with 0 (core/tasks/identity.py)
+    may_finish: tuple[str, ...] = ()
     # values of variables that a plan must not print
     passwords: frozenset[str] = frozenset()
 
@@ -104,7 +112,7 @@ def make_stack(
     payloads = {
         kind: _objects(conversion, top, kind, partial(_payload, kind, data_of=data_of)) for kind in ("secret", "config")
     }
-    networks = _objects(conversion, top, "network", partial(_network, warn=conversion.warn))
+    networks = _objects(conversion, top, "network", partial(_network, note=conversion.note))
     volumes = _objects(conversion, top, "volume", _volume)
     conversion.volumes = {key: (each.name, each.body) for key, each in volumes.items()}
     conversion.networks = {key: each.name for key, each in networks.items()}
@@ -112,9 +120,10 @@ def make_stack(
     services = _services(conversion, _section(top, "services"), project)
     full = f"{name}_{DEFAULT_NETWORK}"
     for key in sorted(set(networks) - conversion.networks_used):
-        conversion.warn(f"{_section(top, 'networks')[key].where}: no service uses this network, so it is not created")
-    networks.setdefault(DEFAULT_NETWORK, _Object(full, _network(top, full, name, {}, conversion.warn)))
+        conversion.note(f"network {key} is unused, and is not created")
+    networks.setdefault(DEFAULT_NETWORK, _Object(full, _network(top, full, name, {}, conversion.note)))
     used = [each for key, each in networks.items() if key in conversion.networks_used]
+    choices = file_choices(project, conversion.problems)
     if problems is None:
         conversion.problems.raise_any()
     return Stack(
@@ -132,7 +141,10 @@ def make_stack(
         external_volumes=tuple(each.name for each in volumes.values() if each.is_external),
         incomplete_paths=project.incomplete_paths,
         folders=creatable_folders(services.values(), conversion.folders),
+        file_choices=choices,
         written_paths=frozenset(conversion.written_paths),
+        notes=tuple(conversion.notes),
+        may_finish=tuple(conversion.may_finish),
         warnings=tuple(conversion.warnings),
         passwords=frozenset(passwords_in(project.variables)),
     )
@@ -160,7 +172,9 @@ def _services(conversion: Conversion, cursors: Mapping[str, Cursor], project: Pr
     specs = {key: convert_service(conversion, key, cursor, fields[key]) for key, cursor in cursors.items()}
     add_aliases(conversion, fields, specs, (conversion.stack, project.name_in_files))
     order = order_services(conversion, fields, specs)
-    warn_of_surprises(conversion, cursors, fields, specs)
+    warn_of_surprises(conversion, fields, specs)
+    left_open = (specs[key] for key in specs if _KEYS_OF_SERVERS.isdisjoint(fields[key]))
+    conversion.may_finish = [each["Name"] for each in left_open if "RestartPolicy" not in each["TaskTemplate"]]
     return {specs[key]["Name"]: specs[key] for key in order}
 
 
@@ -222,16 +236,13 @@ def _labels(fields: Mapping[str, Cursor], stack: str) -> dict[str, str]:
     return (fields["labels"].labels() if "labels" in fields else {}) | {NAMESPACE_LABEL: stack}
 
 
-def _network(_cursor: Cursor, name: str, stack: str, fields: Fields, warn: Callable[[str], None]) -> Json:
+def _network(_cursor: Cursor, name: str, stack: str, fields: Fields, note: Callable[[str], None]) -> Json:
     body: Json = {"Name": name, "Driver": "overlay", "Labels": _labels(fields, stack)}
     if "driver" in fields and fields["driver"].value:
         body["Driver"] = fields["driver"].text()
     options = fields["driver_opts"].labels() if "driver_opts" in fields else {}
     if body["Driver"] in _LOCAL_DRIVERS:
-        warn(
-            f"{fields['driver'].where}: the network becomes an overlay network: "
-            f"{body['Driver']} networks don't span nodes"
-        )
+        note("bridge networks become overlay networks")
         body["Driver"] = "overlay"
         options = {option: value for option, value in options.items() if not option.startswith(_BRIDGE_OPTIONS)}
     if options:
@@ -244,6 +255,9 @@ def _network(_cursor: Cursor, name: str, stack: str, fields: Fields, warn: Calla
         body["Scope"] = "swarm"
     if "ipam" in fields:
         body["IPAM"] = _ipam(fields["ipam"])
+        if not body.get("EnableIPv6"):
+            # Docker's bridges ignore such a subnet
+            body["IPAM"]["Config"] = [each for each in body["IPAM"]["Config"] if ":" not in each.get("Subnet", "")]
     return body
 
 

@@ -13,6 +13,10 @@ from typing import Any, NamedTuple
 from shoal.language.stack_labels import IMAGE_LABEL, NAMESPACE_LABEL
 from shoal.language.texts import duration_text, size_text
 from shoal.lib.json_types import ReadOnlyJson
+from shoal.model.containers.project_files import (
+    LABEL_PREFIX,
+    sent_files,
+)
 
 HIDDEN = "•••"
 _CONTAINER = "TaskTemplate.ContainerSpec"
@@ -145,7 +149,10 @@ def with_network_names(spec: ReadOnlyJson, networks: Mapping[str, str]) -> ReadO
 def _walk(value: Any, path: str, key: str) -> Iterator[Setting]:
     field = path.rpartition(".")[2]
     if isinstance(value, Mapping) and field in _MAPPINGS:
-        yield from (Setting(f"{key}.{name}", str(text) or '""') for name, text in value.items())
+        files = sent_files(value) if path == f"{_CONTAINER}.Labels" else {}
+        yield from (Setting(f"files at {target}", f"./{each.name}", "", each.content) for target, each in files.items())
+        own = ((name, text) for name, text in value.items() if not name.startswith(LABEL_PREFIX))
+        yield from (Setting(f"{key}.{name}", str(text) or '""') for name, text in own)
     elif isinstance(value, Mapping):
         for name, each in value.items():
             below = f"{path}.{name}".lstrip(".")

@@ -38,6 +38,7 @@ from shoal.engine.logs.tags import check_log_tag
 from shoal.engine.plugins.node_plugins import NodePlugins
 from shoal.engine.plugins.store import PluginStore
 from shoal.engine.pressure.watch import PressureWatch
+from shoal.engine.project_files.filled_mount import FilledMount
 from shoal.engine.protocol import Images
 from shoal.engine.runs import ContainerRuns, WillRestart
 from shoal.engine.runtime.apparmor import with_apparmor
@@ -302,6 +303,9 @@ class RuncEngine:
     def source_on_host(self, source: str) -> str:
         """Return the path that is mounted if a container asks for this one."""
         return source_on_host(self._layout, source)
+
+    def filled_mount(self, source: str, name: str) -> FilledMount:
+        return FilledMount(self._layout.data_root, source, name)
 
     def has_spare_memory(self) -> bool:
         return self.pressure.is_half_empty

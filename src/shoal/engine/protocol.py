@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any, NamedTuple, Protocol
 
 from shoal.engine.events import NodeEvents
+from shoal.engine.project_files.filled_mount import FilledMount
 from shoal.language.platform import Platform
 from shoal.model.base import Struct
 from shoal.model.containers.container import (
@@ -491,6 +492,9 @@ class Engine(Protocol):
 
     def source_on_host(self, source: str) -> str:
         """Return the path that is mounted if a container asks for this one: the same, unless it is one of Docker's."""
+
+    def filled_mount(self, source: str, name: str) -> FilledMount:
+        """Return the source of a bind mount that has this name in its project."""
 
     def has_spare_memory(self) -> bool:
         """Whether the node could run each of its containers twice."""

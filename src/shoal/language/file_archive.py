@@ -13,7 +13,7 @@ import msgspec
 from shoal.errors import InvalidArgument
 
 # As the UID of a secret's target, this says that the data is an archive. Docker's client keeps that field, and earlier
-# versions refuse the value instead of mounting the archive as a file.
+# versions refuse the value instead of mounting the archive as a file. The GID then has the user who owns the files.
 ARCHIVE_UID = "archive"
 # of such a secret: the path in the project
 PROJECT_FILE_LABEL = "shoal.project-file"

@@ -88,6 +88,8 @@ class DeploymentHead(Struct):
     has_uncommitted_files: bool = False
     # the names of the variables and optional env files that gave its project a value
     inputs: tuple[str, ...] = ()
+    # the services whose files say neither that they are restarted, nor that they serve
+    may_finish: tuple[str, ...] = ()
 
     @property
     def key(self) -> str:
@@ -124,6 +126,7 @@ class DeploymentStart(Spec):
     commit_subject: str = ""
     has_uncommitted_files: bool = False
     inputs: tuple[str, ...] = ()
+    may_finish: tuple[str, ...] = ()
 
 
 class DeploymentEnd(Spec):
@@ -134,6 +137,7 @@ class DeploymentEnd(Spec):
     """
 
     folders: dict[str, str] = {}
+    filled: tuple[str, ...] = ()
     error: str = ""
     awaits_verdict: bool = False
 
@@ -164,6 +168,8 @@ class StackFolders(Struct):
     """The paths of a stack's relative folders, by their names. This outlives the stack, as the folders do."""
 
     paths: dict[str, str] = {}
+    # the paths that Shoal has created for the files of the project, or has been allowed to write to
+    filled: tuple[str, ...] = ()
 
 
 DEPLOYMENTS = RecordKind("stack-deployments", StackDeployment)

@@ -144,6 +144,8 @@ class OverlayService(Struct):
     endpoints: tuple[OverlayEndpoint, ...] = ()
     stack: str = ""
     alias_ranks: tuple[tuple[str, int], ...] = ()
+    # it stands for one container of Compose, so its task gets its own address for these names
+    is_single: bool = False
 
 
 class Overlay(Struct):

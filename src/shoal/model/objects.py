@@ -26,7 +26,7 @@ from shoal.model.specs import (
     SecretSpec,
     ServiceSpec,
 )
-from shoal.model.states import HostState, NodeState, Promotion, TaskState, UpdateState
+from shoal.model.states import HostState, Lifetime, NodeState, Promotion, TaskState, UpdateState
 from shoal.model.status.waits import Wait
 
 
@@ -335,6 +335,9 @@ class TaskStatus(Struct):
     dropped_ports: tuple[int, ...] = ()
     # if it has failed for being unhealthy: what its health check printed
     health_output: str = ""
+    # what it passes on to the next task of its slot; see core/tasks/identity.py
+    hostname: str = ""
+    lifetime: Lifetime = Lifetime.UNKNOWN
 
 
 class NetworkAttachment(Struct):
@@ -432,6 +435,14 @@ class Task(Struct, tag="task"):
     # only as sent to its node: how long it may drain according to its service's current spec; None: unknown
     drain_ns: int | None = None
     follows_compose: bool = False  # only as sent to its node: see core/tasks/as_in_compose.py
+    # likewise: what its node enters into its status
+    hostname: str = ""
+    lifetime: Lifetime = Lifetime.UNKNOWN
+
+    @property
+    def has_finished(self) -> bool:
+        """Whether it has done its work, although nothing in its spec says that it would end."""
+        return self.status.state == TaskState.COMPLETE and self.status.lifetime == Lifetime.MAY_FINISH
 
     @property
     def is_wanted(self) -> bool:

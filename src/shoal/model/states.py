@@ -148,3 +148,11 @@ class LocalNodeState(StrEnum):
     ACTIVE = "active"
     ERROR = "error"
     LOCKED = "locked"
+
+
+class Lifetime(StrEnum):
+    """Whether a task without a restart policy has finished when it exits with 0 (core/tasks/identity.py)."""
+
+    UNKNOWN = ""
+    MAY_FINISH = "may-finish"
+    ENDLESS = "endless"

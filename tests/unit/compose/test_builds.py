@@ -75,4 +75,4 @@ def test_a_stack_uses_what_is_built() -> None:
     assert image_builds(files.project(), "st", only_unnamed=True)
     named = Files({"c.yml": "services: {a: {build: ., image: app}}"})
     assert not image_builds(named.project(), "st", only_unnamed=True)
-    assert "use `shoal stack deploy --build`" in named.stack().warnings[0]
+    assert "--build" in named.stack().notes[0]

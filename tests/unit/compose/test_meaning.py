@@ -178,14 +178,14 @@ OWN_NAME = "healthcheck: {test: 'curl http://a:80/'}"
         ("entrypoint: []", "the image's entrypoint still runs"),
         (OWN_NAME, ""),
         (f"{OWN_NAME}, scale: 2", "the name a may lead to another task"),
-        (f"{OWN_NAME}, deploy: {{update_config: {{order: start-first}}}}", "use localhost"),
+        (f"{OWN_NAME}, deploy: {{update_config: {{order: start-first}}}}", ""),
         ("healthcheck: {test: 'a ping'}, scale: 2", ""),
         ("ipc: host, shm_size: 1g", "shm_size is ignored"),
         ("pid: 'service:b'", "pid is ignored"),
         ("security_opt: ['label:disable']", "label:disable is ignored"),
         ("depends_on: {b: {restart: true}}", "an update of b restarts no other service"),
         ("depends_on: {b: {restart: false}}", ""),
-        ("restart: always", "services.b: it is started again whenever it exits"),
+        ("restart: always", ""),
         ("volumes: [{type: bind, source: /a, target: /a, tmpfs: {size: 1m}}]", "tmpfs is ignored for a mount of type"),
         ("volumes: [{type: bind, source: /a, target: /a, bind: {selinux: z}}]", "selinux is ignored"),
         ("tmpfs: '/t:odd'", 'the unknown option "odd" is ignored'),
@@ -196,8 +196,10 @@ def test_what_must_differ_is_said(settings, warning):
     assert [warning in each for each in warnings] == [True] * bool(warning)
 
 
-def test_a_preparing_step_without_a_restart_policy_is_pointed_out():
-    assert 'set restart to "no"' in stack("db-init: {image: i}").warnings[0]
+def test_only_a_service_that_neither_restarts_nor_serves_may_finish():
+    keys = ("restart: always", "deploy: {replicas: 1}", "ports: [80]", "expose: [80]", "healthcheck: {test: a}")
+    made = stack("base: {image: i}", *(f"s{number}: {{image: i, {key}}}" for number, key in enumerate(keys)))
+    assert [name.partition("_")[2] for name in made.may_finish] == ["base"]
 
 
 def test_the_number_of_errors_is_limited():

@@ -243,7 +243,8 @@ services:
   b: {image: i}
 networks: {spare: {}}
 """
-    warnings = "\n".join(Files({"c.yml": text}).stack().warnings)
+    stack = Files({"c.yml": text}).stack()
+    warnings = "\n".join((*stack.warnings, *stack.notes))
     for word in ("build", "userns_mode", "ipv4_address", "spare"):
         assert warnings.count(word) >= 1, word
 
@@ -294,7 +295,14 @@ def test_a_bridge_becomes_an_overlay_network() -> None:
     stack = Files({"c.yml": text}).stack()
     assert stack.networks["st_n"]["Driver"] == "overlay"
     assert stack.networks["st_n"]["Options"] == {"com.docker.network.driver.mtu": "1400"}
-    assert stack.warnings[0].startswith("/p/c.yml:2: networks.n.driver: the network becomes an overlay network")
+    assert (stack.warnings, stack.notes) == ((), ("bridge networks become overlay networks",))
+
+
+@pytest.mark.parametrize("is_enabled", [False, True])
+def test_an_ipv6_subnet_counts_only_with_ipv6(is_enabled) -> None:
+    network = f"{{enable_ipv6: {is_enabled}, ipam: {{config: [{{subnet: 'fd00::/64'}}]}}}}"
+    stack = Files({"c.yml": f"services: {{a: {{image: i}}}}\nnetworks: {{default: {network}}}"}).stack()
+    assert bool(stack.networks["st_default"]["IPAM"]["Config"]) is is_enabled
 
 
 def test_secrets_and_configs_are_in_the_order_of_their_names() -> None:

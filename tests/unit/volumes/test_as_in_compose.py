@@ -94,8 +94,9 @@ def test_a_site_that_its_proxy_cannot_see_is_reported() -> None:
 )
 def test_a_deployment_says_what_becomes_of_a_site(other, text) -> None:
     hidden = container(labels={"traefik.enable": "false"})(service_spec("db"))
-    (remark,) = proxy_remarks(DataSwarm().view, [other, SITE, hidden])
+    *of_socket, remark = proxy_remarks(DataSwarm().view, [other, SITE, hidden])
     assert text in remark.text
+    assert all("only those of one node" in each.text for each in of_socket)
 
 
 def test_the_labels_of_containers_become_routes_only_on_request() -> None:
@@ -157,8 +158,15 @@ def test_a_task_that_docker_would_have_killed_is_reported_at_once(labels, severi
     assert not found["update"].may_pass
 
 
-@pytest.mark.parametrize(("change", "is_kept"), [(container(env=("A=1",)), True), (container(image="next"), False)])
-def test_an_anonymous_volume_lasts_as_long_as_its_image(change, is_kept) -> None:
+@pytest.mark.parametrize(
+    ("change", "is_kept"),
+    [
+        (container(env=("A=1",)), True),
+        (container(image="next"), True),
+        (container(mounts=(Mount(type="tmpfs", target="/data/"),)), False),
+    ],
+)
+def test_an_anonymous_volume_lasts_until_another_mount_takes_its_place(change, is_kept) -> None:
     swarm = deployed(service_spec("db"))
     report(swarm, swarm.running("s-db")[0], anonymous_volumes={"/data": "abc"}, container=ContainerStatus())
     swarm.create(spec_of("load", labels={"home": "n1"}))

@@ -132,9 +132,11 @@ class Trial:
         if unused := sorted(self.directories.keys() - names.keys()):
             raise Conflict(f"the service doesn't write to {unused[0]}")
         name = f"{self._service.revision.spec.name}-trial-{secrets.token_hex(4)}"
+        spec = self._service.revision.spec
+        own_names = sorted({spec.name, *(alias for each in spec.task_template.networks for alias in each.aliases)})
         self._places.trial_names.add(name)
         try:
-            container = await uninterrupted(engine.create(isolated(config, name, names)))
+            container = await uninterrupted(engine.create(isolated(config, name, names, own_names)))
             scratch = {source: Path((await engine.volumes.get(each)).mountpoint) for source, each in names.items()}
             await uninterrupted(in_own_thread(self._fill, config, scratch, originals | binds))
             yield await engine.start(container.id), scratch

@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import base64
 import contextlib
+from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -27,8 +28,12 @@ from shoal.engine.images.receiving import receive
 from shoal.engine.images.registry.credentials import credentials_in
 from shoal.engine.protocol import RegistryCredentials
 from shoal.errors import InvalidArgument, ShoalError, Unavailable
+from shoal.language.image_reference import parse_reference
 from shoal.lib.json_types import Json
 from shoal.lib.threads import in_own_thread, uninterrupted
+from shoal.model.containers.project_files import (
+    ANY_ARCHITECTURE,
+)
 from shoal.model.tokens import ADMIN, DEPLOY
 
 if TYPE_CHECKING:
@@ -134,6 +139,23 @@ async def build_image(request: web.Request) -> web.StreamResponse:
         return response
 
 
+async def receive_files(request: web.Request) -> web.Response:
+    """Store the files of a project as an image with the name in `t`, and return that name with its digest."""
+    images, name = request.app[CONTEXT].builder.images, parse_reference(request.query.get("t", "")).name
+    async with images.scratch() as directory:
+        archive = (await _receive_context(request, directory)).path
+
+        async def pieces() -> AsyncIterator[bytes]:
+            with archive.open("rb") as file:
+                while piece := await asyncio.to_thread(file.read, 1 << 20):
+                    yield piece
+
+        image = await images.import_root(pieces(), name, platform=f"linux/{ANY_ARCHITECTURE}")
+    digest = images.manifest_of(f"{name}@{image.id}")
+    await images.keep(name, digest)
+    return json_response({"Image": f"{name}@{digest}"}, status=201)
+
+
 async def _receive_context(request: web.Request, directory: Path) -> SavedContext:
     from shoal.builder.context_archive import save_context
     from shoal.builder.context_expansion import expand
@@ -222,6 +244,7 @@ ROUTES = (
     Route("POST", "/session", session, ADMIN),
     Route("POST", "/build", build_image, DEPLOY),
     Route("GET", "/shoal/build/pieces", known_pieces, DEPLOY),
+    Route("POST", "/shoal/build/files", receive_files, DEPLOY),
     Route("POST", "/build/cancel", cancel, ADMIN),
     Route("POST", "/build/prune", prune_cache, ADMIN),
 )

@@ -108,7 +108,7 @@ async def finish(request: web.Request) -> web.Response:
         return [
             *plan_end_of_writes(view, record, body.error, body.awaits_verdict, store.clock.now_ns()),
             *unused_project_files(view, stack),
-            *plan_folder_record(view, stack, body.folders),
+            *plan_folder_record(view, stack, body.folders, body.filled),
         ]
 
     await read_view(request)

@@ -21,6 +21,9 @@ from shoal.core.tokens.scope import OwnedSpec, TokenScope
 from shoal.errors import InvalidArgument, NotFound
 from shoal.lib.threads import PLANNING_THREADS
 from shoal.manager.lookup import find_container, find_object, find_service, find_task
+from shoal.model.containers.project_files import (
+    MountQuestions,
+)
 from shoal.model.deployments import DeploymentStart
 from shoal.model.objects import Config, Network, Secret, Service
 from shoal.model.requests import DeploymentRequest, ExecRequest, StackCheckRequest, StackRunRequest
@@ -130,6 +133,11 @@ async def check_body(request: web.Request, route: Route, view: View, scope: Toke
     elif route.path in ("/shoal/stacks/check", "/shoal/services/fit"):
         check = await read_body(request, StackCheckRequest)
         specs, removed = [*check.services, *check.networks], check.removed
+    elif route.path == "/shoal/stacks/{name}/mounts":
+        # the answers tell what is in a file
+        for mount in (await read_body(request, MountQuestions)).mounts:
+            if not scope.is_granted("bind", mount.source):
+                raise Refused(f"mount {mount.name}", [Need("Mounts.Source", "bind", mount.source)])
     elif route.path == "/shoal/stacks/{name}/deployments":
         names = (await read_body(request, DeploymentStart)).services
     if len(specs) + len(names) + len(removed) <= 1:

@@ -42,12 +42,13 @@ class Board:
         return self._width is not None
 
     def show(self, rows: list[Row]) -> None:
+        said = {row[:2] for row in self._seen}
         new = [row for row in rows if row not in self._seen]
         self._seen |= dict.fromkeys(new, self._seconds())
         if self._quiet:
             return
         if self._width is None:
-            for row in new:
+            for row in (each for each in new if each[:2] not in said):
                 click.echo(f"  {row.name:{self._name_width}}  {printable_line(row.text)}", self._stream)
             return
         # what has scrolled away can't be overwritten

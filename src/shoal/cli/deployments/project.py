@@ -13,10 +13,11 @@ import click
 from shoal.cli.deployments import wording
 from shoal.cli.deployments.board import DONE, FAILED, Board, LastLine, Row, say
 from shoal.cli.deployments.following import follow
-from shoal.cli.project_names import read_project, stack_name
+from shoal.cli.project_names import stack_name
 from shoal.cli.services.findings import findings_about, print_findings
 from shoal.cli.session import connect
 from shoal.cli.stacks.build_images import build_images
+from shoal.cli.stacks.files import read_project
 from shoal.cli.stacks.history.checkout import Checkout, read_checkout
 from shoal.cli.stacks.history.recording import Recording
 from shoal.cli.stacks.history.turn import turn_for

@@ -177,7 +177,10 @@ def measure(service: ReadOnlyJson, tasks: Sequence[ReadOnlyJson], nodes: Sequenc
         return _measure_job(service, tasks, live)
     by_slot: dict[str, ReadOnlyJson] = {}
     # a task that is meant to run once has done its part when it exits with 0
-    once = _newest_in_each_slot(service, tasks) if _restart_condition(service) != "any" else []
+    once = _newest_in_each_slot(service, tasks)
+    if _restart_condition(service) == "any":
+        # a task that is restarted is shut down in the same step in which its successor is created
+        once = [task for task in once if task["DesiredState"] == "shutdown" and "Global" not in mode]
     done = [task for task in once if task["Status"]["State"] == "complete" and task["DesiredState"] != "remove"]
     done_ids = {task["ID"] for task in done}
     for task in tasks:

@@ -12,7 +12,8 @@ from shoal.cli.services.one_off import one_off_request, run_one_off
 from shoal.cli.session import connect
 from shoal.cli.stacks.build_images import build_images
 from shoal.cli.stacks.deploy import apply_changes, uses_payload, with_ids
-from shoal.cli.stacks.files import load_project
+from shoal.cli.stacks.files import load_project, read_project
+from shoal.cli.stacks.project_files.uploads import deployed_files, shown
 from shoal.cli.stacks.workflow import PreparedDeployment, prepare_deployment
 from shoal.compose.builds import image_builds
 from shoal.compose.converting.aliases import scoped_name
@@ -22,6 +23,9 @@ from shoal.language.image_reference import has_registry
 from shoal.language.stack_labels import IMAGE_LABEL
 from shoal.lib.json_types import Json, ReadOnlyJson
 from shoal.model.base import replace
+from shoal.model.containers.project_files import (
+    sent_files,
+)
 
 
 def build_stack(given: Json, stack: str, services: Sequence[str]) -> None:
@@ -44,11 +48,13 @@ def build_stack(given: Json, stack: str, services: Sequence[str]) -> None:
 
 def run_from_files(given: Json, stack: str, service: str, words: tuple[str, ...]) -> None:
     body, name = one_off_request(words, given), scoped_name(stack, service)
+    # as with `docker compose run`, naming a service activates its profile
+    given = {**given, "profile": (*given["profile"], *read_project(given).inactive_services.get(service, ()))}
     # standard output is the command's, which may be a dump
     with redirect_stdout(sys.stderr):
         plan = prepare_deployment({**given, "resolve_image": None, "prune": False}, stack, will_deploy=True)
         if name not in plan.specs:
-            raise InvalidArgument(f"the files have no active service {service}: check its name and --profile")
+            raise InvalidArgument(f"the files have no service {service}: check its name")
         if not plan.current.by_kind["service"]:
             raise InvalidArgument(f"stack {stack} isn't deployed: run `shoal stack deploy {stack}` first")
         if obstacles := plan.lines(plan.findings.obstacles):
@@ -64,6 +70,9 @@ def _provide_objects(plan: PreparedDeployment, spec: ReadOnlyJson) -> None:
     """Create the networks, secrets and configs that are new. Changing one would restart the services that use it."""
     needed = [each for each in plan.changes if _is_needed(each, spec)]
     apply_changes(plan.current, plan.desired, {}, [each for each in needed if each.action == CREATE])
+    for files in sent_files(spec["TaskTemplate"]["ContainerSpec"].get("Labels") or {}).values():
+        if not files.is_mounted and files not in deployed_files(plan.current, files.name):
+            click.echo(f"warning: the command gets {shown(files.name)} as it is before the release", err=True)
     for each in needed:
         if each.has_new_data:
             click.echo(

@@ -70,8 +70,12 @@ def included(context: Path, rules: IgnoreRules) -> Iterator[tuple[str, os.DirEnt
 
 def archive_parts(context: Path, dockerfile: bytes, rules: IgnoreRules) -> Iterator[Part]:
     """Raises ShoalError, also for what can't be read: an OSError would be taken for one of the connection."""
-    start = _header("Dockerfile", tarfile.REGTYPE, 0o644, len(dockerfile)) + dockerfile + _padding(len(dockerfile))
-    start += _header(IGNORE_FILE, tarfile.REGTYPE, 0o644) + _header(SUBDIRECTORY, tarfile.DIRTYPE, 0o755)
+    start = (
+        entry_header("Dockerfile", tarfile.REGTYPE, 0o644, len(dockerfile))
+        + dockerfile
+        + padding_after(len(dockerfile))
+    )
+    start += entry_header(IGNORE_FILE, tarfile.REGTYPE, 0o644) + entry_header(SUBDIRECTORY, tarfile.DIRTYPE, 0o755)
     yield from ((HEADER, start[at : at + PIECE_BYTES]) for at in range(0, len(start), PIECE_BYTES))
     size = 0
     try:
@@ -79,21 +83,21 @@ def archive_parts(context: Path, dockerfile: bytes, rules: IgnoreRules) -> Itera
             status = entry.stat(follow_symlinks=False)
             if (kind := _TYPES.get(stat.S_IFMT(status.st_mode))) is None:
                 continue
-            padding, size = _padding(size), status.st_size if kind == tarfile.REGTYPE else 0
+            padding, size = padding_after(size), status.st_size if kind == tarfile.REGTYPE else 0
             mode = _WINDOWS_MODE if windows.IS_WINDOWS else stat.S_IMODE(status.st_mode)
             # a Path would drop a trailing slash
             link = windows.posix_path(os.readlink(entry)) if kind == tarfile.SYMTYPE else ""  # noqa: PTH115
-            yield HEADER, padding + _header(f"{SUBDIRECTORY}/{path}", kind, mode, size, int(status.st_mtime), link)
+            yield HEADER, padding + entry_header(f"{SUBDIRECTORY}/{path}", kind, mode, size, int(status.st_mtime), link)
             if size:
-                yield from _content(entry.path, size)
+                yield from content_parts(entry.path, size)
     except OSError as error:
         raise ShoalError(
             f"cannot read {error.filename}: {error.strerror}; allow that, or name it in {IGNORE_FILE}"
         ) from None
-    yield HEADER, _padding(size) + bytes(2 * tarfile.BLOCKSIZE)
+    yield HEADER, padding_after(size) + bytes(2 * tarfile.BLOCKSIZE)
 
 
-def _content(path: str, size: int) -> Iterator[Part]:
+def content_parts(path: str, size: int) -> Iterator[Part]:
     descriptor = os.open(path, _READING)
     try:
         while size:
@@ -105,11 +109,11 @@ def _content(path: str, size: int) -> Iterator[Part]:
         os.close(descriptor)
 
 
-def _padding(size: int) -> bytes:
+def padding_after(size: int) -> bytes:
     return bytes(-size % tarfile.BLOCKSIZE)
 
 
-def _header(name: str, kind: bytes, mode: int, size: int = 0, modified: int = 0, link: str = "") -> bytes:
+def entry_header(name: str, kind: bytes, mode: int, size: int = 0, modified: int = 0, link: str = "") -> bytes:
     encoded = name.encode("utf-8", "surrogateescape")
     is_short = len(encoded) <= tarfile.LENGTH_NAME and size < _MAX_OCTAL and 0 <= modified < _MAX_OCTAL
     if kind == tarfile.REGTYPE and is_short:

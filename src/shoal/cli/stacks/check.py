@@ -2,17 +2,14 @@
 
 from __future__ import annotations
 
-import shlex
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Sequence
 from http import HTTPStatus
-from pathlib import Path
 from typing import NamedTuple
 
 import msgspec
 
 from shoal.cli.session import STATUS_NOT_FOUND
 from shoal.cli.stacks.empty_data import empty_data
-from shoal.cli.windows import local_path
 from shoal.client.connection import Client, RemoteError
 from shoal.compose.converting.folders import with_created_folders
 from shoal.compose.stack import Stack
@@ -61,8 +58,6 @@ def check_with_swarm(client: Client, stack: Stack, removed: Sequence[str]) -> tu
         where = f"node {each['Node']}" if "Node" in each else f"each node of service {each['Name']}"
         folders |= {(path, where): None for path in each.get("New", ())}
     obstacles, warnings = (msgspec.convert(response[key], list[Remark]) for key in ("Obstacles", "Warnings"))
-    warnings += _about_empty_folders(response["Folders"])
-    obstacles = [_with_advice_for_file(each, response.get("MissingPaths", ())) for each in obstacles]
     obstacles += empty_data(stack, response)
     stack = replace(stack, services=services)
     findings = Findings(obstacles, warnings, _shortages(response["Fits"]), list(folders))
@@ -78,35 +73,6 @@ def missing_on_nodes(client: Client, stack: Stack, paths: Collection[str]) -> se
             raise
         return set(paths) if error.http_status == HTTPStatus.FORBIDDEN else set()
     return set(paths).intersection(response.get("MissingPaths", ()))
-
-
-def _about_empty_folders(services: Sequence[Json]) -> Iterator[Remark]:
-    for each in services:
-        for path in each.get("New", ()):
-            if _has_files(Path(local_path(path))):
-                text = (
-                    f"{path} has files here, but is on no node, so it is created empty; to send them, mount it with "
-                    f":ro; if the service also writes there: shoal volume import {shlex.join([path, local_path(path)])}"
-                )
-                yield Remark(name=each["Name"], text=text, topic="mount", detail=path)
-
-
-def _with_advice_for_file(obstacle: Remark, missing_paths: Collection[str]) -> Remark:
-    if obstacle.detail not in missing_paths or not Path(local_path(obstacle.detail)).is_file():
-        return obstacle
-    text = (
-        f"{obstacle.detail} doesn't exist on any node, and is not sent; if the service only reads it, keep it in the "
-        "project and mount it with :ro; if it writes to it, mount a folder instead, and fill that with "
-        "`shoal volume import`"
-    )
-    return replace(obstacle, text=text)
-
-
-def _has_files(folder: Path) -> bool:
-    try:
-        return any(each.name not in (".gitkeep", ".gitignore", ".keep") for each in folder.iterdir())
-    except OSError:
-        return False
 
 
 def _check_with_earlier_version(client: Client, stack: Stack, removed: Sequence[str]) -> tuple[Stack, Findings]:

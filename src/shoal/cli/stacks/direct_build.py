@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import json
 import os
+from collections.abc import Callable, Iterable
+from functools import partial
 from http import HTTPStatus
 from pathlib import Path
 
@@ -16,7 +18,7 @@ from shoal.client.connection import Client, Headers, Query, RemoteError
 from shoal.client.exchange import Body
 from shoal.compose.builds import ImageBuild
 from shoal.compose.loading.paths import is_remote
-from shoal.core.build.context_delta import MEDIA_TYPE, encode_delta
+from shoal.core.build.context_delta import MEDIA_TYPE, Part, encode_delta
 from shoal.errors import InvalidArgument, ShoalError
 from shoal.language.image_reference import parse_reference
 from shoal.language.values import parse_bytes
@@ -62,12 +64,19 @@ def build_directly(client: Client, build: ImageBuild) -> bool:
     headers = {"Content-Type": MEDIA_TYPE, **logins.build_headers(dockerfile.decode(errors="replace"))}
     # without the tag, which may be another for each commit
     kept = f"{parse_reference(build.image).name} {build.service}"
+    post = partial(_post, client, build, {**query, "kept": kept}, headers=headers)
+    return send_difference(client, kept, partial(archive_parts, context, dockerfile, rules), post)
+
+
+def send_difference(
+    client: Client, kept: str, parts: Callable[[], Iterable[Part]], post: Callable[[Body], None]
+) -> bool:
+    """Post an archive without what the node has kept of the last one. Return False if its version can't do that."""
     for attempts_left in reversed(range(ATTEMPTS)):
         if (digests := _known_digests(client, kept) if attempts_left else b"") is None:
             return False
-        body = encode_delta(archive_parts(context, dockerfile, rules), digests)
         try:
-            _post(client, build, {**query, "kept": kept}, body, headers)
+            post(encode_delta(parts(), digests))
             break
         except RemoteError as error:
             if error.http_status != HTTPStatus.CONFLICT or not attempts_left:

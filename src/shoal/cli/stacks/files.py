@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import os
 import sys
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from functools import cache
 from pathlib import Path
-from typing import BinaryIO
+from typing import Any, BinaryIO
 
 import click
 
@@ -121,6 +121,8 @@ def load_stack(
         project = with_recipes(project)
         stack = make_stack(project, name or _ANY_NAME, read_file, builds, problems)
         warnings = stack.warnings
+        if stack.notes:
+            click.echo(f"note: {'; '.join(stack.notes)}", err=True)
         return project, stack
     except InvalidArgument as error:
         raise InvalidArgument("\n".join(dict.fromkeys([*problems.messages, *error.message.split("\n")]))) from None
@@ -128,3 +130,9 @@ def load_stack(
         # print them before an error, too: an unset variable is often its cause
         for warning in without_repeats(warnings):
             click.echo(f"warning: {warning}", err=True)
+
+
+def read_project(given: Mapping[str, Any]) -> Project:
+    """Load the project that a command's flags name, for its names. Whoever deploys it reports its errors."""
+    files = (given.get(key, ()) for key in ("compose_file", "env_file", "profile"))
+    return load_project(*files, problems=Problems())

@@ -8,6 +8,7 @@ import msgspec
 
 from shoal.cli.registry_logins import Logins
 from shoal.cli.session import STATUS_NOT_FOUND
+from shoal.cli.stacks.project_files.plan_lines import with_file_names
 from shoal.cli.stacks.state import CurrentStack
 from shoal.client.connection import RemoteError
 from shoal.compose.plan import CREATE, KEEP, REMOVE, PlannedChange, forecast_change, payload_change, service_change
@@ -48,7 +49,7 @@ def plan_deploy(
             item = current.by_kind[kind].get(name)
             changes.append(payload_change(kind, body, item["Spec"] if item else None, payloads.get((kind, name))))
     services = {each["Name"]: each for each in forecast.get("Services", ())}
-    changes += [_service_change(current, stack, name, services.get(name)) for name in names]
+    changes += [with_file_names(_service_change(current, stack, name, services.get(name)), stack) for name in names]
     changes += [forecast_change(each, is_outside=True) for name, each in services.items() if name not in specs]
     return changes, msgspec.convert(forecast.get("Refusals", []), list[Remark])
 

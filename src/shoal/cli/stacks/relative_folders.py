@@ -22,7 +22,13 @@ def with_stack_folders(client: Client, project: Project, stack: Stack) -> Stack:
     mounts = [(spec, each) for spec in services.values() for each in bind_mounts(spec)]
     mounts = [(spec, each) for spec, each in mounts if each["Source"] in known]
     written = [each for _, each in mounts if not each.get("ReadOnly")]
-    outer = {each["Source"] for each in written if looks_like_folder(each["Source"], each["Target"])}
+    outer = {
+        each["Source"]
+        for each in written
+        if each["Source"] in stack.folders or looks_like_folder(each["Source"], each["Target"])
+    }
+    # a folder that is only read may have one inside that is written
+    outer.update(project.relative_paths.intersection(stack.folders))
     mounts = [(spec, each) for spec, each in mounts if any(is_within(each["Source"], path) for path in outer)]
     if not mounts:
         return stack
@@ -61,6 +67,7 @@ def with_stack_folders(client: Client, project: Project, stack: Stack) -> Stack:
         services=services,
         folders=tuple(paths.get(each, each) for each in stack.folders),
         incomplete_paths={paths.get(own, own): name for own, name in stack.incomplete_paths.items()},
+        filled_paths=tuple(each["Path"] for each in found.values() if each.get("IsFilled")),
         relative_folders={name: paths[own] for own, name in names.items()},
     )
 

@@ -5,9 +5,11 @@ from __future__ import annotations
 from collections.abc import Collection
 from functools import partial
 
+from shoal.cli.session import STATUS_NOT_FOUND
 from shoal.cli.stacks.objects import KINDS, found_by_stack, name_of
-from shoal.client.connection import Client
+from shoal.client.connection import Client, RemoteError
 from shoal.client.parallel import in_parallel
+from shoal.compose.converting.folders import bind_mounts
 from shoal.compose.stack import Stack
 from shoal.core.networks.kinds import PREDEFINED
 from shoal.core.validation.payload import template_driver_refusal
@@ -33,6 +35,8 @@ class CurrentStack:
     def __init__(self, client: Client, stack: Stack, built: Collection[str] = frozenset()) -> None:
         self.client = client
         self.built = built
+        self._name = stack.name
+        self._about_files: Json | None = None
         self.renewed: Collection[str] = frozenset()
         self.obstacles: list[Remark] = []
         self.unchanged_at: dict[str, str] = {}
@@ -92,6 +96,43 @@ class CurrentStack:
         else:
             return
         self._note_obstacle("network", name, f'network "{name}" is declared as external, but {text}')
+
+    def bound_paths(self) -> set[str]:
+        return {mount["Source"] for item in self.by_kind["service"].values() for mount in bind_mounts(item["Spec"])}
+
+    def nodes_of(self, services: Collection[str]) -> set[str]:
+        """Return the names of the nodes on which these services run, or last ran."""
+        ids = [item["ID"] for name, item in self.by_kind["service"].items() if name in services]
+        tasks = self.client.get("/tasks", {"filters": {"service": ids}}) if ids else []
+        placed = sorted((each for each in tasks if each.get("NodeID")), key=lambda each: each["CreatedAt"])
+        last = {(each["ServiceID"], each.get("Slot") or each["NodeID"]): each["NodeID"] for each in placed}
+        nodes = self.client.get("/nodes") if last else []
+        return {each["Description"].get("Hostname", "") for each in nodes if each["ID"] in last.values()}
+
+    def compare_mounts(self, questions: list[Json]) -> list[Json]:
+        """Return what the nodes say about the sources of these mounts."""
+        try:
+            found = self.client.post(f"/shoal/stacks/{self._name}/mounts", {"Mounts": questions})
+        except RemoteError as error:
+            if error.http_status != STATUS_NOT_FOUND:
+                raise
+            found = {"Mounts": [], "Images": [], "Outdated": ["all nodes"]}
+        self._about_files = found
+        return list(found["Mounts"])
+
+    def _of_files(self, key: str) -> list[str]:
+        if self._about_files is None:
+            self.compare_mounts([])
+        return list((self._about_files or {})[key])
+
+    def nodes_without_files(self) -> list[str]:
+        """Return the nodes whose version would start a task without the files of its project."""
+        return self._of_files("Outdated")
+
+    @property
+    def shared_images(self) -> list[str]:
+        """The images with this stack's files that some node can still deliver."""
+        return self._of_files("Images")
 
     def id_of_payload(self, kind: str, name: str) -> str:
         """Return the id of a secret or config of the stack."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import ExitStack
+from pathlib import Path
 from typing import Any, NamedTuple, NoReturn
 
 import click
@@ -21,12 +22,15 @@ from shoal.cli.stacks.history.turn import turn_for
 from shoal.cli.stacks.lost_variables import check_variables
 from shoal.cli.stacks.plan import plan_deploy
 from shoal.cli.stacks.ports import opened_databases, opened_ports
-from shoal.cli.stacks.project_files import with_project_files
+from shoal.cli.stacks.project_files.read_only import with_project_files
+from shoal.cli.stacks.project_files.uploads import send_files
+from shoal.cli.stacks.project_files.writable import WritableMounts
 from shoal.cli.stacks.recipes import recipe_builds, recipe_obstacles
 from shoal.cli.stacks.relative_folders import with_stack_folders
 from shoal.cli.stacks.state import CurrentStack
 from shoal.cli.stacks.validation import split_invalid
 from shoal.cli.stacks.waiting import StackWait
+from shoal.cli.windows import local_path
 from shoal.client.connection import Client, DaemonUnreachable, RemoteError
 from shoal.compose.builds import ImageBuild, image_builds
 from shoal.compose.converting.aliases import scoped_name
@@ -37,6 +41,7 @@ from shoal.compose.plan import CREATE, KEEP, REMOVE, UPDATE, PlannedChange
 from shoal.compose.problems import Problems, without_repeats
 from shoal.compose.stack import Stack, check_keys
 from shoal.errors import InvalidArgument, ShoalError
+from shoal.model.base import replace
 from shoal.model.deployments import Remark
 
 RESOLVES = ("always", "changed", "never")
@@ -62,7 +67,7 @@ class PreparedDeployment(NamedTuple):
         # nodes may be added or labelled later, so these tasks just wait
         self.warn(self.findings.shortages)
         for path, where in self.findings.folders:
-            click.echo(f"Creating folder {path} on {where}")
+            click.echo(f"Creating {'file' if Path(local_path(path)).is_file() else 'folder'} {path} on {where}")
 
     def write(self, recording: Recording) -> dict[str, str]:
         """Carry out the changes, and return the ids of the stack's services by their names."""
@@ -115,9 +120,11 @@ def prepare_deployment(
             check_variables(project.inputs, deployed_inputs, current, desired)
         current.obstacles += recipe_obstacles(project, desired, current)
         removed = _pruned(project, desired, current, given["prune"])
-        desired = with_project_files(project, desired, current)
+        desired, uploads = with_project_files(project, desired, current)
         desired = with_stack_folders(current.client, project, desired)
         desired, findings = check_with_swarm(current.client, desired, removed)
+        writable = WritableMounts(project, desired, current, [path for path, _ in findings.folders])
+        desired = replace(desired, filled_paths=tuple(writable.filled))
     except ShoalError:
         _raise_any(problems, desired, invalid)
         raise
@@ -126,18 +133,17 @@ def prepare_deployment(
         _fail_plan(map(desired.places.describe, findings.obstacles))
     if invalid or problems.messages:
         _raise_any(problems, desired, findings.obstacles)
-    if removed and not desired.services:
-        raise InvalidArgument(
-            f"the files have no active service, so --prune would remove all of {name}; "
-            f"to remove the stack, use `shoal stack rm {name}`"
-        )
     if will_deploy and not current.obstacles:
         current.renewed = (build or build_images)(current.client, builds)
+    for upload in (*uploads, *writable.uploads):
+        send_files(current, name, desired.services, upload, is_plan=not will_deploy or bool(writable.obstacles))
     logins = read_logins() if given["with_registry_auth"] else None
     specs = specs_to_send(current, desired, resolve=resolve, logins=logins, quiet=not will_deploy)
     changes, refusals = plan_deploy(current, desired, specs, logins, removed=removed)
     unchanged = {change.name for change in changes if change.kind == "service" and change.action == KEEP}
-    findings = findings.without(unchanged)._replace(warnings=[*findings.warnings, *opened_databases(current, desired)])
+    findings = findings.without(unchanged)
+    warnings = [*findings.warnings, *writable.warnings, *opened_databases(current, desired)]
+    findings = findings._replace(obstacles=[*findings.obstacles, *writable.obstacles], warnings=warnings)
     # The manager's dry run would repeat these obstacles. A real deployment gets its errors from the writes.
     if not findings.obstacles and not will_deploy:
         findings = findings._replace(obstacles=refusals)
@@ -154,9 +160,11 @@ def _pruned(project: Project, stack: Stack, current: CurrentStack, wanted: bool 
             warning = f"not in the files, but left as they are: {', '.join(left)}; --prune removes such services"
             click.echo(f"warning: {warning}", err=True)
         return []
-    if not stack.services:
-        # the deployment refuses that
-        return orphans
+    if orphans and not stack.services:
+        raise InvalidArgument(
+            f"the files have no active service, so --prune would remove all of {stack.name}; "
+            f"to remove the stack, use `shoal stack rm {stack.name}`"
+        )
     for name in sorted(inactive.intersection(orphans)):
         click.echo(f"Keeping service {name}, whose profile is inactive; `shoal service rm {name}` removes it")
     return [each for each in orphans if each not in inactive]

@@ -12,6 +12,7 @@ from shoal.cli.screen import YELLOW
 from shoal.cli.session import Column, connect, print_list
 from shoal.language.texts import age_text, size_text
 from shoal.lib.units import SECOND_NS, parse_time_ns
+from shoal.model.volumes.moves import OLD_COPY_KEPT_NS
 
 SHORT_NAME_CHARACTERS = 12
 
@@ -66,5 +67,6 @@ def _last_backup(item: Mapping[str, Any]) -> str:
 def _status(item: Mapping[str, Any]) -> str:
     if item["KeptUntil"]:
         left = age_text(parse_time_ns(item["KeptUntil"]) / SECOND_NS - time.time())
-        return f"outdated, removed in {left.lower()}"
+        replaced_at = time.gmtime((parse_time_ns(item["KeptUntil"]) - OLD_COPY_KEPT_NS) / SECOND_NS)
+        return f"outdated, removed in {left.lower()}, in use until {time.strftime('%H:%M:%S', replaced_at)} UTC"
     return ", ".join(filter(None, ["outdated" * item["Outdated"], item["Note"]]))

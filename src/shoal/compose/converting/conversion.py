@@ -36,7 +36,13 @@ class Conversion:
         self.networks_used: set[str] = set()
         self.folders: set[str] = set()
         self.written_paths: set[str] = set()
+        self.notes: dict[str, None] = {}
+        self.may_finish: list[str] = []
         self.port_count = 0
+
+    def note(self, text: str) -> None:
+        """Add a remark that needs no edit. All share one line, so it names no place."""
+        self.notes[text] = None
 
     def warn(self, text: str) -> None:
         """Add a warning unless it is there already."""

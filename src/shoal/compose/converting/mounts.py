@@ -41,8 +41,8 @@ def convert_mounts(conversion: Conversion, name: str, fields: Fields) -> list[Js
                 conversion.written_paths.add(mount["Source"])
             if mount["Type"] == "volume" and not mount.get("Source"):
                 warn(
-                    f"{each.where}: this volume has no name, so a task with another image or node starts with an "
-                    f"empty one, unlike with Compose; to keep its data, "
+                    f"{each.where}: this volume has no name, so a task on another node starts with an empty one; "
+                    "to keep its data, "
                     f"write NAME:{mount['Target']} and define the volume"
                 )
     if "tmpfs" in fields:

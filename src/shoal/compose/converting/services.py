@@ -116,8 +116,7 @@ def _with_traefik_labels(labels: dict[str, str], of_container: Mapping[str, str]
 
 def _image(conversion: Conversion, key: str, cursor: Cursor, fields: Fields) -> str:
     if "build" in fields and "image" in fields and not conversion.builds:
-        where = fields["build"].where
-        conversion.warn(f"{where}: build is ignored: to build the image here, use `shoal stack deploy --build`")
+        conversion.note("services with an image are only built with --build")
     if "image" in fields and fields["image"].value:
         return fields["image"].text()
     if "build" in fields:

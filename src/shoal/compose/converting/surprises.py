@@ -6,20 +6,15 @@ import re
 from collections.abc import Mapping
 
 from shoal.compose.converting.conversion import Conversion, Fields
-from shoal.compose.loading.cursor import Cursor
 from shoal.compose.loading.yaml_errors import ODD_SPACE
 from shoal.lib.json_types import Json
 
 # an escaped character, a quoted part, or a sign at which Compose ends a command
 _SHELL_PARTS = re.compile(r"""\\.|'[^']*'|"(?:\\.|[^"\\])*"|([;&|<>])""", re.DOTALL)
-_PREPARES = re.compile(r"(^|[-_.])(init|migrat[a-z]*|setup|seed(er)?|bootstrap)($|[-_.])")
 
 
-def warn_of_surprises(
-    conversion: Conversion, cursors: Mapping[str, Cursor], services: Mapping[str, Fields], specs: Mapping[str, Json]
-) -> None:
+def warn_of_surprises(conversion: Conversion, services: Mapping[str, Fields], specs: Mapping[str, Json]) -> None:
     """Add the warnings for all services."""
-    is_restart_stated = any("restart" in fields for fields in services.values())
     for name, fields in services.items():
         spec = specs[name]
         for key in ("entrypoint", "command"):
@@ -33,12 +28,6 @@ def warn_of_surprises(
                 conversion.warn(
                     f"{fields[key].where}: a no-break or invisible space separates no arguments; retype the spaces"
                 )
-        is_left_open = "RestartPolicy" not in spec["TaskTemplate"] and "deploy" not in fields
-        if is_left_open and (is_restart_stated or _PREPARES.search(name)):
-            conversion.warn(
-                f"{cursors[name].where}: it is started again whenever it exits, unlike with Compose; "
-                'set restart to "no" if it should run once, or else to always'
-            )
         if "healthcheck" in fields and _may_check_another_task(name, spec):
             conversion.warn(
                 f"{fields['healthcheck'].where}: the name {name} may lead to another task of the service, "
@@ -54,6 +43,5 @@ def _shell_sign(command: object) -> str:
 def _may_check_another_task(name: str, spec: Json) -> bool:
     test = " ".join(spec["TaskTemplate"]["ContainerSpec"].get("Healthcheck", {}).get("Test", ()))
     is_alone = spec["Mode"].get("Replicated", {"Replicas": 0}).get("Replicas", 1) == 1
-    overlaps = not is_alone or spec.get("UpdateConfig", {}).get("Order") == "start-first"
     as_host = rf"(//|@|-h ?|--host[ =]){re.escape(name)}(?![\w.-])|(?<![\w./-]){re.escape(name)}[: ][0-9]"
-    return overlaps and re.search(as_host, test) is not None
+    return not is_alone and re.search(as_host, test) is not None

@@ -55,7 +55,8 @@ class Project(Struct):
     incomplete_paths: dict[str, str] = {}
     # all Compose files and env files, in the order in which they were read
     files: tuple[str, ...] = ()
-    inactive_services: tuple[str, ...] = ()
+    # with their profiles
+    inactive_services: dict[str, list[str]] = {}
     inputs: Inputs = msgspec.field(default_factory=Inputs)
 
 
@@ -101,6 +102,7 @@ class Loader:
         self._files: dict[str, None] = {}
         self._warnings: dict[str, None] = {}
         self._inputs = Inputs()
+        self._inactive_services: dict[str, list[str]] = {}
         self._included_variables: dict[str, str] = {}
 
     def load(self, paths: Sequence[str], *, env_files: Sequence[str] | None = None) -> Project:
@@ -138,7 +140,7 @@ class Loader:
             incomplete_paths=self._incomplete_paths,
             files=tuple(self._files),
             inputs=self._inputs,
-            inactive_services=tuple(each for each in whole.get("services") or () if each not in found["services"]),
+            inactive_services=self._inactive_services,
         )
 
     def _absolute(self, directory: str) -> str:
@@ -367,6 +369,8 @@ class Loader:
                 active[name] = found = normalized_service(service)
                 if isinstance(found, Map):
                     found.pop("profiles", None)  # the output would otherwise need them again
+            else:
+                self._inactive_services[name] = list(Cursor(service["profiles"], "", Position()).texts())
         _check_dependencies(active, services)
         complete = Map(values, values.positions)
         complete["services"] = active

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import posixpath
+import re
 import zlib
 from collections.abc import Collection
 from typing import Any
@@ -50,7 +51,9 @@ class PostgresRecipe:
         self._options: Options = read_options(service, self._fields["provider"], secrets)
         self._packages = " ".join(self._options.settings.packages)
         variant = f"-{zlib.crc32(self._packages.encode()):08x}" if self._packages else ""
-        self._image = f"{stack}-{name}-postgres:{REVISION}{variant}".lower()
+        # the name of a project may have spaces and accents
+        prefix = re.sub(r"[^a-z0-9_.-]", "", f"{stack}-{name}".lower()).lstrip("_.-")
+        self._image = f"{prefix}-postgres:{REVISION}{variant}"
         # the key of the volume, and of a network with a way out to the archive
         self._own = f"{name}-members"
         for key in sorted(self._fields.keys() & _REFUSED.keys()):

@@ -11,6 +11,9 @@ from collections.abc import Container, Iterable
 
 from shoal.core.allocate.ipam import free_addresses
 from shoal.core.networks.kinds import PREDEFINED, driver_of, is_overlay
+from shoal.core.services.label_proxies import mounts_engine_socket
+from shoal.core.services.stack import follows_compose, stack_of
+from shoal.core.view import SwarmView
 from shoal.errors import Conflict, Forbidden, InvalidArgument
 from shoal.lib.addresses import version_of
 from shoal.model.objects import AttachedContainer, Network, NetworkAttachment, Task, TaskStatus
@@ -30,6 +33,13 @@ def check_attachable(network: Network, reference: str) -> None:
     if network.id in PREDEFINED or network.spec.ingress or not network.spec.attachable:
         prefix = COULD_NOT.format(name=reference, code="PermissionDenied")
         raise Forbidden(f"{prefix}network {reference} not manually attachable")
+
+
+def is_open_to_its_stack(view: SwarmView, network: Network) -> bool:
+    """Whether a network belongs to a Compose project that starts containers of its own through docker.sock."""
+    stack = stack_of(view, network.spec)
+    own = (each.spec for each in view.services() if stack and stack_of(view, each.spec) == stack)
+    return not network.spec.ingress and any(mounts_engine_socket(each) and follows_compose(view, each) for each in own)
 
 
 def choose_addresses(

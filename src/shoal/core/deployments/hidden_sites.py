@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from shoal.core.data.volumes.sharing import asks_for_copies
-from shoal.core.services.label_proxies import is_label_proxy, is_site, proxies_and_sites
+from shoal.core.services.label_proxies import is_label_proxy, is_site, mounts_engine_socket, proxies_and_sites
 from shoal.core.settings.service import HTTPS, HTTPS_TRAEFIK
 from shoal.core.view import SwarmView
 from shoal.model.deployments import Remark
@@ -19,7 +19,8 @@ _USE_ROUTES = f"set {HTTPS}: HOST or {HTTPS_TRAEFIK}: true in deploy.labels"
 
 
 def proxy_remarks(view: SwarmView, specs: Sequence[ServiceSpec]) -> Iterator[Remark]:
-    """Yield a warning for each service that a deployment turns into such a site."""
+    """Yield a warning for each service that a deployment turns into such a site, or gives the socket."""
+    yield from _socket_remarks(view, specs)
     proxies = [each for each in (*specs, *(service.spec for service in view.services())) if is_label_proxy(each)]
     for spec in filter(is_site, specs):
         stored = view.service_named(spec.name)
@@ -34,6 +35,17 @@ def proxy_remarks(view: SwarmView, specs: Sequence[ServiceSpec]) -> Iterator[Rem
                 "it is kept on the node of its proxy, since docker.sock shows no other; "
                 f"to use all nodes, remove the proxy, and {_USE_ROUTES}"
             )
+        yield Remark(name=spec.name, text=text)
+
+
+def _socket_remarks(view: SwarmView, specs: Sequence[ServiceSpec]) -> Iterator[Remark]:
+    for spec in filter(mounts_engine_socket, specs):
+        stored = view.service_named(spec.name)
+        if is_label_proxy(spec) or (stored is not None and mounts_engine_socket(stored.spec)):
+            continue
+        text = "docker.sock shows containers under the names of tasks, without container_name or Compose's labels"
+        if spec.mode.global_ is None and len(list(view.nodes())) > 1:
+            text += ", and only those of one node; to see all, set deploy.mode to global, or keep the stack on one node"
         yield Remark(name=spec.name, text=text)
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 
 from shoal.core.cluster.feature_levels import has_level
+from shoal.core.data.copies.damage import damage_obstacle
 from shoal.core.data.volumes.companions import Companions
 from shoal.core.data.volumes.first_decision import labelled_home
 from shoal.core.data.volumes.homes import Homes
@@ -29,6 +30,10 @@ from shoal.lib.units import SECOND_NS
 from shoal.model.actions import SITES_LEVEL
 from shoal.model.base import replace
 from shoal.model.containers.container import ATTACHED_LABEL, ONE_OFF_SERVICE_LABEL
+from shoal.model.containers.project_files import (
+    LABEL_PREFIX,
+    sent_files,
+)
 from shoal.model.containers.spec import ContainerSpec, HealthConfig, Mount
 from shoal.model.objects import Service, Task, node_name
 from shoal.model.requests import RunRequest
@@ -106,6 +111,7 @@ def _one_off(
     warnings = [
         f"{each.target} is not mounted, because {spec.name} writes to it; --with-volumes mounts it" for each in omitted
     ]
+    warnings += filter(None, [damage_obstacle(view, [each.source for each in mounts], data_node_id)])
     return ServiceSpec(
         name=name, labels=labels, task_template=template, endpoint_spec=EndpointSpec(mode="dnsrr")
     ), warnings
@@ -121,6 +127,9 @@ def _container(service: Service, container: ContainerSpec, request: RunRequest) 
         return expanded_source(found[0], service.spec, service.id, 1)
 
     own = (re.sub(r"\{\{[^{}]*\.Service\b[^{}]*\}\}", as_in_service, line) for line in container.env)
+    # a writable mount is shared with the running release, so only that release may write its files
+    keys = (LABEL_PREFIX + target for target, each in sent_files(container.labels).items() if each.is_mounted)
+    files = {key: container.labels[key] for key in keys}
     return replace(
         container,
         command=container.command if request.entrypoint is None else (request.entrypoint,),
@@ -132,7 +141,7 @@ def _container(service: Service, container: ContainerSpec, request: RunRequest) 
         open_stdin=request.open_stdin,
         # other tasks resolve the host name, and proxies find containers by their labels
         hostname="",
-        labels={ONE_OFF_SERVICE_LABEL: service.id, **({} if request.detach else {ATTACHED_LABEL: "true"})},
+        labels={**files, ONE_OFF_SERVICE_LABEL: service.id, **({} if request.detach else {ATTACHED_LABEL: "true"})},
         healthcheck=HealthConfig(test=("NONE",)),
     )
 

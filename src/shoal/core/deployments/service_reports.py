@@ -103,7 +103,8 @@ class ServiceReporter:
         away = [each for each in self._present if self._waits_for_lost_node(each)]
         passed = [each for each in self._current if self._has_passed(each, is_monitored)]
         if len(passed) >= self._wanted_count() - (len(away) if passed else 0):
-            return self._as(Condition.PASSED, "completed" if self._must_complete else self._count_text())
+            has_ended = passed and all(each.status.state == TaskState.COMPLETE for each in passed)
+            return self._as(Condition.PASSED, "completed" if has_ended else self._count_text())
         if given_up := [each for each in self._current if has_failed(each, spec) and not each.is_wanted]:
             return self._as(Condition.FAILED, self._end_text(given_up[-1]), given_up[-1])
         crashes = self._crashes()

@@ -13,7 +13,9 @@ from shoal.core.dispatch.ingress import awaits_health, is_placed, is_serving
 from shoal.core.members.primary import primary_of
 from shoal.core.networks.aliases import alias_ranks
 from shoal.core.networks.kinds import overlay_options
-from shoal.core.settings.service import BALANCING, PRIMARY
+from shoal.core.services.defaults import is_replicated, replicas_of
+from shoal.core.services.stack import follows_compose
+from shoal.core.settings.service import AUTOSCALE, BALANCING, PRIMARY, READY
 from shoal.core.tasks.container_config import host_name, task_name
 from shoal.core.tasks.reachability import all_as_reachable
 from shoal.core.view import SwarmView
@@ -59,6 +61,11 @@ def overlay_service(
         return OverlayService(service_id=service_id, endpoints=endpoints) if endpoints else None
     if PRIMARY.is_set(service.spec.labels):
         endpoints = _with_roles(view, service, endpoints, placed)
+    is_single = _is_single(view, service)
+    if is_single and not any(each.serving for each in endpoints):
+        # A database may be healthy only after another service has set it up. `service_healthy` is for those who wait.
+        wanted = {task.id for task in placed if task.is_wanted and not task.withheld}
+        endpoints = tuple(replace(each, serving=each.awaits_health and each.task_id in wanted) for each in endpoints)
     # an alias lasts as long as a task that was created with it serves
     serving = {task.spec_version: task for task in placed if is_serving(task)}
     specs = (service.spec, *(view.revision_of(task).spec for task in serving.values()))
@@ -77,7 +84,15 @@ def overlay_service(
         endpoints=endpoints,
         stack=service.spec.labels.get(NAMESPACE_LABEL, ""),
         alias_ranks=alias_ranks(view, service, network_id, specs),
+        is_single=is_single,
     )
+
+
+def _is_single(view: SwarmView, service: Service) -> bool:
+    spec = service.spec
+    if NAMESPACE_LABEL not in spec.labels or not is_replicated(spec) or replicas_of(spec) != 1:
+        return False
+    return not any(each.is_set(spec.labels) for each in (AUTOSCALE, PRIMARY, READY)) and follows_compose(view, spec)
 
 
 def _with_roles(
@@ -136,7 +151,7 @@ def _aliases(task: Task, hostname: str) -> tuple[str, ...]:
         return (task.container.container_id[:SHORT_ID_LENGTH], *task.container.aliases)
     container = task.status.container
     short_id = container.container_id[:SHORT_ID_LENGTH] if container is not None else ""
-    return tuple(name for name in (short_id, hostname) if name)
+    return tuple(name for name in (short_id, hostname or task.status.hostname) if name)
 
 
 def peer_of(node: Node) -> Peer | None:

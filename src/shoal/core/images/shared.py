@@ -14,6 +14,9 @@ from shoal.core.cluster.shutdown import shutdown_stage
 from shoal.errors import InvalidArgument
 from shoal.language.image_reference import parse_reference
 from shoal.language.platform import Platform, platform_of, unsuitability
+from shoal.model.containers.project_files import (
+    sent_files,
+)
 from shoal.model.containers.spec import PlatformImage
 from shoal.model.objects import Node, SharedImage
 from shoal.model.specs import ServiceSpec
@@ -126,20 +129,27 @@ def copies_to_fetch(nodes: Iterable[Node], needed: Mapping[str, str], node_id: s
     return tuple(wanted)
 
 
+def file_images(spec: ServiceSpec) -> dict[str, str]:
+    """Return the digests of the images that carry a project's files to a service, with their repositories."""
+    container = spec.task_template.container_spec
+    images = (each.image.partition("@") for each in sent_files(container.labels if container else {}).values())
+    return {digest: repository for repository, _, digest in images if digest}
+
+
 def digests_for(spec: ServiceSpec, known: Iterable[SharedImage]) -> frozenset[str]:
     """Return the swarm's own images that a service's tasks may need: those chosen for it, or those of that name."""
     container = spec.task_template.container_spec
     if container is None:
         return frozenset()
     chosen = images_of(spec)
-    return frozenset(image.digest for image in chosen or find_images(known, container.image))
+    return frozenset((*(image.digest for image in chosen or find_images(known, container.image)), *file_images(spec)))
 
 
 def needed_images(specs: Iterable[ServiceSpec]) -> dict[str, str]:
     """Return the digests of the swarm's own images that were chosen for services, with their repositories."""
-    return {
-        image.digest: parse_reference(container.image).name
-        for spec in specs
-        if (container := spec.task_template.container_spec) is not None
-        for image in images_of(spec)
-    }
+    needed: dict[str, str] = {}
+    for spec in specs:
+        if (container := spec.task_template.container_spec) is not None:
+            needed |= {image.digest: parse_reference(container.image).name for image in images_of(spec)}
+            needed |= file_images(spec)
+    return needed

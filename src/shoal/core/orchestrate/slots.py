@@ -114,7 +114,7 @@ def group(tasks: Iterable[Task], by_node: bool, nodes: Mapping[str, Node] | None
 def should_restart(slot: Slot, task: Task, spec: TaskSpec) -> bool:
     """Whether to replace a task that has ended, or lost its node."""
     policy = restart_policy(spec)
-    if policy.condition == "none":
+    if policy.condition == "none" or task.has_finished:
         return False
     is_job = task.job_iteration is not None
     if task.status.state == TaskState.COMPLETE and (policy.condition == "on-failure" or is_job):

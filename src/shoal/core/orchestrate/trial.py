@@ -37,7 +37,7 @@ def has_succeeded(task: Task, spec: ServiceSpec) -> bool:
     """Whether a task that is meant to run once has exited with 0."""
     if task.status.state != TaskState.COMPLETE:
         return False
-    return is_job(spec) or restart_policy(spec.task_template).condition != "any"
+    return task.has_finished or is_job(spec) or restart_policy(spec.task_template).condition != "any"
 
 
 def has_failed(task: Task, spec: ServiceSpec) -> bool:

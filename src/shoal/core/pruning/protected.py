@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator, Mapping
 
 from shoal.core.images.pins import pins_of, with_pins
-from shoal.core.images.shared import images_of
+from shoal.core.images.shared import file_images, images_of
 from shoal.core.tasks.container_config import task_volumes
 from shoal.language.image_reference import has_registry, parse_reference
 from shoal.model.base import Struct
@@ -75,7 +75,8 @@ def image_references(spec: ServiceSpec) -> tuple[str, ...]:
     """Return the names under which a node may have the image of a spec."""
     image = _image_of(spec)
     chosen = tuple(f"{parse_reference(image).name}@{each.digest}" for each in images_of(spec))
-    return chosen if chosen and not has_registry(image) else (*chosen, image, *(pin.id for pin in pins_of(spec)))
+    own = chosen if chosen and not has_registry(image) else (*chosen, image, *(pin.id for pin in pins_of(spec)))
+    return (*own, *(f"{repository}@{digest}" for digest, repository in file_images(spec).items()))
 
 
 def spare_copies(copies: Iterable[ImageRecord], specs: Iterable[ServiceSpec]) -> list[ImageRecord]:
@@ -83,7 +84,7 @@ def spare_copies(copies: Iterable[ImageRecord], specs: Iterable[ServiceSpec]) ->
     digests: set[str] = set()
     repositories: set[str] = set()
     for spec in specs:
-        digests.update(each.digest for each in images_of(spec))
+        digests.update((each.digest for each in images_of(spec)), file_images(spec))
         if not images_of(spec):
             # its tasks get whatever the swarm has under that name
             repositories.add(parse_reference(_image_of(spec)).name)

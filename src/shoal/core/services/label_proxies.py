@@ -18,10 +18,15 @@ _SITE_LABEL = re.compile(r"traefik\..*|caddy(_[0-9]+)?", re.IGNORECASE)
 _READS_SERVICES = re.compile(r"providers.swarm|swarmmode(?!=false)", re.IGNORECASE)
 
 
+def mounts_engine_socket(spec: ServiceSpec) -> bool:
+    container = spec.task_template.container_spec or ContainerSpec()
+    return any(each.source.endswith(("/docker.sock", "/shoal.sock")) for each in container.mounts)
+
+
 def is_label_proxy(spec: ServiceSpec) -> bool:
     """A service that passes the socket on to a proxy counts as one, too."""
     container = spec.task_template.container_spec or ContainerSpec()
-    if not any(each.source.endswith(("/docker.sock", "/shoal.sock")) for each in container.mounts):
+    if not mounts_engine_socket(spec):
         return False
     own_name = spec.name.removeprefix(f"{spec.labels.get(NAMESPACE_LABEL)}_")
     settings = " ".join(

@@ -9,12 +9,13 @@ from shoal.core.orchestrate.phase import is_halted, is_under_way
 from shoal.core.orchestrate.slots import Slot, group, is_dirty
 from shoal.core.orchestrate.trial import has_failed, has_succeeded
 from shoal.core.routes.labels import routing_of
-from shoal.core.services.defaults import is_replicated, wanted_replicas
+from shoal.core.services.defaults import UPDATE_MONITOR_NS, is_replicated, wanted_replicas
 from shoal.core.status.causes import cause_of, down_node_of, is_out_of_memory, last_changed, remedy_for
 from shoal.core.status.jobs import is_batch, job_finding
 from shoal.core.status.notifications.waits import MAX_STABLE_NS, Waits
 from shoal.core.status.planned import is_maintained, is_on_its_way
 from shoal.core.status.releases import release_finding, update_finding
+from shoal.core.tasks.identity import STOPPED_SERVER_NS
 from shoal.core.tasks.reachability import all_as_reachable, is_down
 from shoal.core.view import SwarmView
 from shoal.lib.units import DAY_NS, SECOND_NS
@@ -57,6 +58,28 @@ def service_findings(view: SwarmView, service: Service, waits: Waits, now_ns: in
         yield undecided(REPLICAS, service.id) if is_explained else replicas
     elif is_unstable:
         yield undecided(REPLICAS, service.id)
+    else:
+        yield from _finished_late(service, tasks)
+
+
+def _finished_late(service: Service, tasks: list[Task]) -> Iterator[Finding]:
+    """Report a task that has exited with 0 after its trial. Its deployment has called it running."""
+    last = max(tasks, key=lambda task: task.meta.created_version, default=None)
+    if last is None or not last.has_finished or not last.running_since_ns:
+        return
+    name, ran_ns = service.spec.name, last.status.applied_at_ns - last.running_since_ns
+    if ran_ns >= UPDATE_MONITOR_NS:
+        yield Finding(
+            kind=REPLICAS,
+            subject_id=service.id,
+            subject=name,
+            severity=FAILURE if ran_ns >= STOPPED_SERVER_NS else RISK,
+            since_ns=last.status.applied_at_ns,
+            text=f"service {name} has exited with 0 after {ran_ns // SECOND_NS} s, and stays stopped as with Compose",
+            remedy='in its file, set restart to always if it should keep running, or else to "no"',
+            over_text=f"service {name} is no longer stopped by accident",
+            services=(name,),
+        )
 
 
 def _is_unstable(tasks: list[Task], failed: list[Task], lacks_tasks: bool, waits: Waits, now_ns: int) -> bool:

@@ -5,11 +5,14 @@ None of it is in their specs, since a change there would restart the stacks that
 
 from __future__ import annotations
 
+from shoal.core.services.constraint import may_run_on
 from shoal.core.services.data_sources import has_one_slot, runs_once
 from shoal.core.services.stack import follows_compose
 from shoal.core.services.update_order import may_overlap
 from shoal.core.settings.service import PROGRESS_DEADLINE
+from shoal.core.tasks.identity import host_name_after, lifetime_after, predecessor
 from shoal.core.view import SwarmView
+from shoal.language.host_paths import mount_point
 from shoal.model.base import replace
 from shoal.model.containers.spec import ContainerSpec
 from shoal.model.objects import Task
@@ -23,15 +26,23 @@ def for_its_node(view: SwarmView, task: Task) -> Task:
     if not is_starting or not follows_compose(view, view.revision_of(task).spec):
         return task
     before = volume_giver(view, task)
-    inherited = before.anonymous_volumes if before is not None and before.node_id == task.node_id else {}
-    return replace(task, follows_compose=True, inherited_volumes=task.inherited_volumes or inherited)
+    inherited = (
+        _inherited(view, before, view.revision_of(task).spec)
+        if before is not None and before.node_id == task.node_id
+        else {}
+    )
+    spec, last = view.revision_of(task).spec, predecessor(view, task)
+    return replace(
+        task,
+        follows_compose=True,
+        inherited_volumes=task.inherited_volumes or inherited,
+        hostname=host_name_after(last, task, spec),
+        lifetime=lifetime_after(view, last, spec, task.meta.created_at_ns),
+    )
 
 
 def volume_giver(view: SwarmView, task: Task) -> Task | None:
-    """Return the earlier task whose anonymous volumes a task keeps if it gets the same node, as Redis needs.
-
-    Another image starts afresh, since the volumes would hide its files.
-    """
+    """Return the earlier task whose anonymous volumes a task keeps if it gets the same node, as Redis needs."""
     spec = view.revision_of(task).spec
     if not _may_inherit(view, spec):
         return None
@@ -41,25 +52,30 @@ def volume_giver(view: SwarmView, task: Task) -> Task | None:
         if each.slot == task.slot and each.id != task.id and each.status.container is not None
     )
     before = max(earlier, key=lambda each: each.meta.created_version, default=None)
-    if before is None or not before.anonymous_volumes:
-        return None
-    return before if keeps_anonymous_volumes(view, before, spec) else None
+    return before if before is not None and before.anonymous_volumes else None
 
 
 def keeps_anonymous_volumes(view: SwarmView, before: Task, spec: ServiceSpec) -> bool:
-    """Whether a task's successor on the same node gets its anonymous volumes, if it has this spec."""
-    return _may_inherit(view, spec) and _image_and_mounts(view.revision_of(before).spec) == _image_and_mounts(spec)
+    """Whether a task's successor gets all its anonymous volumes, if it has this spec and may stay on the node."""
+    return (
+        _may_inherit(view, spec)
+        and _inherited(view, before, spec) == before.anonymous_volumes
+        and may_run_on(spec, view.node(before.node_id))
+    )
 
 
 def _may_inherit(view: SwarmView, spec: ServiceSpec) -> bool:
     return follows_compose(view, spec) and has_one_slot(spec) and not runs_once(spec) and not may_overlap(spec)
 
 
-def _image_and_mounts(spec: ServiceSpec) -> tuple[object, ...]:
-    container = spec.task_template.container_spec or ContainerSpec()
-    images = container.pull_options.images if container.pull_options is not None else ()
-    # a forced update is how a tag without a digest gets another image
-    return container.image, images, spec.task_template.force_update, container.mounts, container.user
+def _inherited(view: SwarmView, before: Task, spec: ServiceSpec) -> dict[str, str]:
+    """Return a task's anonymous volumes, except where the file has removed the mount or has another one now."""
+    old, new = (
+        {mount_point(each.target): each for each in (one.task_template.container_spec or ContainerSpec()).mounts}
+        for one in (view.revision_of(before).spec, spec)
+    )
+    gone = (old.keys() - new.keys()) | {target for target, each in new.items() if each.source or each.type != "volume"}
+    return {target: name for target, name in before.anonymous_volumes.items() if mount_point(target) not in gone}
 
 
 def trusts_early_check(task: Task, spec: ServiceSpec, *, writes_data: bool) -> bool:

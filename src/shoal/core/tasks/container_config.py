@@ -18,7 +18,11 @@ from shoal.errors import InvalidArgument
 from shoal.language.device_names import is_device_name
 from shoal.model.base import replace
 from shoal.model.containers.container import SERVICE_NAME_LABEL, TASK_ID_LABEL, ContainerConfig, MoreLimits
-from shoal.model.containers.spec import ContainerSpec, Driver, Mount
+from shoal.model.containers.project_files import (
+    IMAGE_PATH,
+    sent_files,
+)
+from shoal.model.containers.spec import ContainerSpec, Driver, ImageOptions, Mount
 from shoal.model.objects import NodeDescription, Revision, Task
 from shoal.model.specs import Limit, ResourceRequirements, ServiceSpec, TaskSpec
 
@@ -91,9 +95,9 @@ def _config(
         working_dir=spec.dir,
         user=spec.user,
         groups=spec.groups,
-        hostname=expand(spec.hostname, context, "--hostname"),
+        hostname=expand(spec.hostname, context, "--hostname") or task.hostname,
         labels=_container_labels(task, service, spec, context),
-        mounts=tuple(_expand_mount(mount, context) for mount in spec.mounts),
+        mounts=(*(_expand_mount(mount, context) for mount in spec.mounts), *_mounted_files(spec)),
         files=container_files(spec, payloads or Payloads(), context),
         tty=spec.tty,
         open_stdin=spec.open_stdin,
@@ -120,6 +124,13 @@ def _config(
         dns_options=spec.dns_config.options if spec.dns_config else (),
     )
     return _with_limits_and_log(_with_privileges(config, service), service.task_template)
+
+
+def _mounted_files(spec: ContainerSpec) -> Iterator[Mount]:
+    for target, files in sent_files(spec.labels).items():
+        if files.is_mounted:
+            options = ImageOptions(subpath=IMAGE_PATH)
+            yield Mount(type="image", source=files.image, target=target, read_only=True, image_options=options)
 
 
 def _default_oom_score(service: ServiceSpec, spec: ContainerSpec) -> int | None:
@@ -232,6 +243,7 @@ def check_placeholders(spec: ServiceSpec) -> None:
     container = spec.task_template.container_spec
     assert container is not None, "a validated spec has one"
     context = _trial_context(spec)
+    sent_files(container.labels)
     for line in container.env:
         expand(line, context, "--env")
     check_hostname("--hostname", expand_name(container.hostname, context, "--hostname"))

@@ -133,7 +133,8 @@ class _Expander:
 
 def _file(where: str, target: ReferenceFileTarget, directory: str, content: bytes) -> FileInContainer:
     if target.uid == ARCHIVE_UID:
-        return FileInContainer(path=_absolute(target.name, directory), content=content, is_archive=True)
+        owner = _number(where, "gid", target.gid)
+        return FileInContainer(path=_absolute(target.name, directory), content=content, uid=owner, is_archive=True)
     return FileInContainer(
         path=_absolute(target.name, directory),
         content=content,

@@ -16,6 +16,9 @@ from shoal.errors import InvalidArgument
 from shoal.language.image_reference import has_registry, parse_reference
 from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.model.base import replace
+from shoal.model.containers.project_files import (
+    sent_files,
+)
 from shoal.model.containers.spec import ContainerSpec
 from shoal.model.objects import Config, Network, Secret, Service, Task
 from shoal.model.specs import ConfigSpec, NetworkSpec, SecretSpec, ServiceSpec
@@ -150,7 +153,8 @@ def container_of(spec: ServiceSpec) -> ContainerSpec:
 def image_references(spec: ServiceSpec) -> tuple[str, ...]:
     """Return the image that a service runs, and those that it mounts."""
     container = container_of(spec)
-    return (container.image, *(each.source for each in container.mounts if each.type == "image"))
+    files = (each.image for each in sent_files(container.labels).values() if each.image)
+    return (container.image, *(each.source for each in container.mounts if each.type == "image"), *files)
 
 
 def _image_names(spec: ServiceSpec) -> Iterator[str]:

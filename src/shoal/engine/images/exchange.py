@@ -22,6 +22,9 @@ from shoal.language.image_reference import Reference, parse_reference
 from shoal.language.platform import Platform, platform_of, unsuitability
 from shoal.model.base import replace
 from shoal.model.containers.container import ImageRecord
+from shoal.model.containers.project_files import (
+    ANY_ARCHITECTURE,
+)
 from shoal.model.objects import SharedImage
 
 _log = structlog.get_logger(__name__)
@@ -151,7 +154,7 @@ class SwarmExchange(RegistryTransfers):
     def _check_platform(self, record: ImageRecord, name: str) -> None:
         its = Platform(os=record.os, architecture=record.architecture, variant=record.variant)
         ours = platform_of(self._machine)
-        if unsuitability(its, ours) is None:
+        if its.architecture != ANY_ARCHITECTURE and unsuitability(its, ours) is None:
             raise NotFound(f"{parse_reference(name).familiar} was built for {its.text}, and this node is {ours.text}")
 
 

@@ -17,6 +17,7 @@ from shoal.core.containers.volume import is_anonymous
 from shoal.engine import records
 from shoal.engine.full_disk import refuse_if_full
 from shoal.engine.images.images import LocalImages
+from shoal.engine.project_files.filled_mount import FilledMount
 from shoal.engine.runtime.cdi import find_named_devices
 from shoal.engine.runtime.device_edits import add_edits
 from shoal.engine.runtime.devices import find_devices
@@ -29,10 +30,14 @@ from shoal.engine.runtime.root.bind_sources import hand_over_new_folders, prepar
 from shoal.engine.runtime.root.checks import check_spec, repair_mountpoints
 from shoal.engine.runtime.root.mount_sources import make_volumes, mount_image
 from shoal.engine.runtime.users import resolve
-from shoal.errors import NotFound, ShoalError
+from shoal.errors import InvalidArgument, NotFound, ShoalError
 from shoal.lib.disk import syscalls
 from shoal.lib.disk.set_aside import setting_aside
+from shoal.lib.rootless import mapped_owner
 from shoal.model.containers.container import Container
+from shoal.model.containers.project_files import (
+    IMAGE_PATH,
+)
 from shoal.model.containers.runtimes import Runtime
 
 _log = structlog.get_logger(__name__)
@@ -80,6 +85,8 @@ def prepare_run(
     identity = resolve(config.user or image.user, config.groups, passwd, group)
     if config.owns_new_folders and identity.uid:
         hand_over_new_folders(config, identity.uid, identity.gid)
+    _fill_mounts(layout, images, container, (identity.uid, identity.gid))
+    rootfs.hand_over_private_files(layout, container_id, config, (identity.uid, identity.gid))
     binds = rootfs.write_etc_files(layout, container_id, config) + rootfs.file_binds(layout, container_id, config)
     is_first = not container.state.started_at_ns
     directories = make_volumes(layout, volumes, container_id, config, image, root, fills=is_first)
@@ -104,6 +111,25 @@ def prepare_run(
     if not config.tty:
         for name in ("stdout", "stderr"):
             os.mkfifo(bundle / name, 0o600)
+
+
+def _fill_mounts(
+    layout: rootfs.ContainerLayout, images: LocalImages, container: Container, user: tuple[int, int]
+) -> None:
+    mounts = {mount.target: mount for mount in container.config.mounts}
+    # outer folders first
+    for filling in sorted(container.config.fillings, key=lambda each: mounts[each.target].source):
+        mount, files = mounts[filling.target], filling.files
+        layers = layer_directories(images, filling.image_id) if filling.image_id else ()
+        origin = layout.layer_root / layers[-1] / IMAGE_PATH if layers else None
+        # an entry point that starts as root may become the user who owns the checkout
+        owner = mapped_owner(*(user if user[0] else files.owner))
+        try:
+            FilledMount(layout.data_root, mount.source, files.name).fill(
+                filling, origin, owner, may_write=not mount.read_only
+            )
+        except OSError as error:
+            raise InvalidArgument(f"cannot write the project's files to {mount.source}: {error.strerror}") from None
 
 
 def mount_root(layout: rootfs.ContainerLayout, images: LocalImages, container: Container) -> Path:

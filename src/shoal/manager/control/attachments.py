@@ -12,6 +12,7 @@ from shoal.core.allocate.attachments import (
     check_attachable,
     choose_addresses,
     is_attachment,
+    is_open_to_its_stack,
 )
 from shoal.core.networks.kinds import is_overlay
 from shoal.errors import Conflict, NotFound, NotLeader
@@ -52,7 +53,8 @@ class AttachmentControl:
 
         def plan(view: View) -> Planned[tuple[Network, Task]]:
             network = _network(view, call.network)
-            check_attachable(network, call.network)
+            if not is_open_to_its_stack(view, network):
+                check_attachable(network, call.network)
             if view.get(Node, node_id) is None:
                 raise NotFound(f"node {node_id} is no longer part of this swarm")
             used = view.addresses_in_use(network.id)

@@ -11,6 +11,7 @@ from shoal.core.data.volumes.changes import ignored_volume_options
 from shoal.core.deployments.safe_updates import safe_defaults
 from shoal.core.images.auto_update import check_following
 from shoal.core.images.pins import pins_of, with_pins
+from shoal.core.images.shared import file_images
 from shoal.core.networks.kinds import NO_DRIVER, PREDEFINED, driver_of
 from shoal.core.orchestrate.comparison import is_same_release, is_same_spec, replaces_all_tasks
 from shoal.core.orchestrate.phase import (
@@ -32,6 +33,7 @@ from shoal.core.services.cron import check_missed
 from shoal.core.services.defaults import is_job, is_replicated, replicas_of, update_config
 from shoal.core.services.earlier_versions import check_managers_know
 from shoal.core.services.privileges import check_allowed, parse_allowed, parse_privileges
+from shoal.core.services.update_order import updates_start_first
 from shoal.core.settings.service import AUTOSCALE, SERVICE, is_routed
 from shoal.core.tasks.container_config import check_placeholders
 from shoal.core.validation.service import check_replicas, prepare_service
@@ -345,6 +347,10 @@ def as_restored(view: View, service: Service, earlier: ServiceSpec) -> ServiceSp
         InvalidArgument: its labels are for another Traefik than those of the other services.
     """
     spec = without_withdrawn_routes(with_newest_auth(earlier, service.spec), service.spec, view.cluster())
+    if updates_start_first(service.spec) and file_images(spec) != file_images(service.spec):
+        # the old tasks may still be running, and only a start brings their files back
+        template = replace(spec.task_template, force_update=service.spec.task_template.force_update + 1)
+        spec = replace(spec, task_template=template)
     if not is_routed(service.spec.labels):
         return spec
     return with_route_labels(spec, settings_of(view.cluster()), (each.spec for each in view.services()))

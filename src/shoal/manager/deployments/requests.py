@@ -56,6 +56,7 @@ def plan_beginning(view: View, stack: str, start: DeploymentStart, actor: str, n
         commit_subject=start.commit_subject[:MAX_TEXT_CHARACTERS],
         has_uncommitted_files=start.has_uncommitted_files,
         inputs=start.inputs,
+        may_finish=start.may_finish,
     )
     return Planned([*actions, *history.plan_storing(view, record)], record.number)
 
@@ -135,6 +136,7 @@ def plan_rollback(
             commit_subject=origin.commit_subject,
             has_uncommitted_files=origin.has_uncommitted_files,
             inputs=origin.inputs,
+            may_finish=origin.may_finish,
         )
         actions += history.plan_storing(view, record)
     return Planned(actions, (target.number, restoring.steps))

@@ -191,7 +191,7 @@ def _would_run_again(view: View, service: Service | None, spec: ServiceSpec) -> 
     if is_job(spec):
         return service is not None
     if restart_policy(spec.task_template).condition == "any":
-        return False
+        return service is not None and any(task.has_finished for task in view.tasks_of_service(service.id))
     if service is None:
         return restart_policy(spec.task_template).condition == "none"
     is_awaited = any((spec.name, "completed") in DEPENDS_ON.of(each.spec.labels) for each in view.services())

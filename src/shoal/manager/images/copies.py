@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable, Iterator
 
 import structlog
 
-from shoal.core.images.shared import copies_to_fetch, images_of, needed_images
+from shoal.core.images.shared import copies_to_fetch, needed_images
 from shoal.engine.protocol import Images
 from shoal.errors import ShoalError
 from shoal.manager.control.service_plans import previous_spec
@@ -74,7 +74,7 @@ def _matters(change: Change, needed: dict[str, str]) -> bool:
     """Return whether a change may call for copies besides those of the `needed` images."""
     old, new = change.old, change.new
     if isinstance(new, Service):
-        if not images_of(new.spec) or (isinstance(old, Service) and old.spec is new.spec):
+        if isinstance(old, Service) and old.spec is new.spec:
             return False
         return not needed_images((new.spec,)).items() <= needed.items()
     if isinstance(old, Node) and isinstance(new, Node):

@@ -7,7 +7,10 @@ from shoal.core.data.backups.settings import CHECK_FILES, CHECK_HEALTH
 from shoal.core.data.backups.subjects import Subject, subjects
 from shoal.core.images.pins import images_that_ran
 from shoal.core.services.payload_versions import at_version
+from shoal.core.services.stack import follows_compose
+from shoal.core.tasks.identity import host_name_after, predecessor
 from shoal.errors import Conflict
+from shoal.model.base import replace
 from shoal.model.objects import Config, Secret, Task
 from shoal.model.volumes import calls
 from shoal.store.view import View
@@ -32,10 +35,13 @@ def trial_service(view: View, subject: Subject, task_id: str) -> calls.TrialServ
     images = images_that_ran(service.spec, view.tasks_of_service(service.id), view.revision_of)
     secrets = (at_version(view.get(Secret, each.secret_id), each.version) for each in container.secrets)
     configs = (at_version(view.get(Config, each.config_id), each.version) for each in container.configs)
+    task = Task(
+        id=task_id, service_id=service.id, spec_version=service.spec_version, slot=subject.slot, known_images=images
+    )
+    if follows_compose(view, service.spec):
+        task = replace(task, hostname=host_name_after(predecessor(view, task), task, service.spec))
     return calls.TrialService(
-        task=Task(
-            id=task_id, service_id=service.id, spec_version=service.spec_version, slot=subject.slot, known_images=images
-        ),
+        task=task,
         revision=revision,
         secrets=tuple(filter(None, secrets)),
         configs=tuple(filter(None, configs)),

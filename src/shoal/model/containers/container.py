@@ -8,6 +8,9 @@ from typing import Any
 from msgspec import field
 
 from shoal.model.base import Struct
+from shoal.model.containers.project_files import (
+    Filling,
+)
 from shoal.model.containers.spec import HealthConfig, Mount, Ulimit
 from shoal.model.containers.standalone import StandaloneConfig
 from shoal.model.netstate import HostPort, JoinedNetwork
@@ -245,6 +248,7 @@ class ContainerConfig(Struct):
     link_env: tuple[str, ...] = ()
     # ids of the images that are mounted, by the target of the mount
     mounted_images: dict[str, str] = {}
+    fillings: tuple[Filling, ...] = ()
     # creates the volumes that don't exist and name no driver (`--volume-driver`)
     volume_driver: str = ""
     # the plugin of each volume that has one, by the volume's name; decided when the container is created

@@ -8,6 +8,10 @@ from __future__ import annotations
 
 from shoal.model.backups import Repository, Snapshot
 from shoal.model.base import Call, Done, Struct
+from shoal.model.containers.project_files import (
+    MountAnswer,
+    MountQuestion,
+)
 from shoal.model.migrate import EnginesFound, TakeoverCall
 from shoal.model.objects import Config, Revision, Secret, Task
 from shoal.model.volumes.moves import Progress
@@ -338,6 +342,16 @@ class CopyPieceTaken(Struct, tag="copy-piece-taken"):
     """A piece was passed on to rsync."""
 
 
+class MountsCompared(Struct, tag="mounts-compared"):
+    mounts: tuple[MountAnswer, ...]
+
+
+class CompareMounts(Struct, Call[MountsCompared], tag="compare-mounts"):
+    """Asks how the files of a project compare with those of the mounts that the node has."""
+
+    mounts: tuple[MountQuestion, ...]
+
+
 DataCall = (
     SurveyVolumes
     | SurveyFolders
@@ -363,6 +377,7 @@ DataCall = (
     | OfferLeases
     | GrantLeases
     | TakeoverCall
+    | CompareMounts
 )
 CopyFrame = CopyPiece | CopyPieceTaken
 DataResponse = (
@@ -380,4 +395,5 @@ DataResponse = (
     | StopWanted
     | SnapshotsFound
     | EnginesFound
+    | MountsCompared
 )

@@ -109,7 +109,7 @@ class NetworkTable:
         self._reverse: dict[bytes, dict[str, bytes]] = {}
         # the stack of each task that belongs to one
         self._stacks: dict[str, str] = {}
-        # what tasks that await their health check get for the names of their service, while no other task serves
+        # what a task gets for the names of its service if it is the only one, or awaits its health while none serves
         self._own_names: dict[str, dict[bytes, Addresses]] = {}
         self._set_overlay(overlay)
 
@@ -167,7 +167,7 @@ class NetworkTable:
         return merge(*own) if own else None
 
     def find_own(self, name: bytes, task_id: str) -> Addresses | None:
-        """Return a task's own addresses for a name of its service, if its health check could reach no task by it."""
+        """Return a task's own addresses for a name of its service, if it should reach no other task by it."""
         return self._own_names.get(task_id, {}).get(name)
 
     def stack_of(self, task_id: str) -> str:
@@ -190,8 +190,8 @@ class NetworkTable:
         self._contributions[service.service_id] = contribution
         if service.stack:
             self._stacks.update((endpoint.task_id, service.stack) for endpoint in service.endpoints)
-        if not any(endpoint.serving for endpoint in service.endpoints):
-            for endpoint in (each for each in service.endpoints if each.awaits_health):
+        if service.is_single or not any(endpoint.serving for endpoint in service.endpoints):
+            for endpoint in (each for each in service.endpoints if service.is_single or each.awaits_health):
                 self._own_names[endpoint.task_id] = dict.fromkeys(map(fold, service.names), pack(endpoint.addresses))
         for name, addresses in contribution.names.items():
             self._names.setdefault(name, {})[service.service_id] = addresses

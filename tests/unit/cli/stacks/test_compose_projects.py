@@ -142,14 +142,16 @@ def test_decrypted_variables_take_the_place_of_an_encrypted_file(swarm, write, m
 
 
 def test_a_warning_about_many_services_takes_one_line(swarm, write):
-    write({"compose.yaml": json.dumps({"services": {name: {"image": "good", "build": "."} for name in "abc"}})})
+    write(
+        {"compose.yaml": json.dumps({"services": {name: {"image": "good", "userns_mode": "host"} for name in "abc"}})}
+    )
     (line,) = deploy(swarm).err.splitlines()
-    assert line.endswith("(also services.b.build, services.c.build)")
+    assert line.endswith("(also services.b.userns_mode, services.c.userns_mode)")
 
 
 @pytest.fixture
 def disks(swarm, monkeypatch):
-    monkeypatch.setattr("shoal.cli.stacks.project_files._old_nodes", lambda _: "")
+    monkeypatch.setattr("shoal.cli.stacks.project_files.read_only._old_nodes", lambda _: "")
     return Disks(swarm, monkeypatch)
 
 
@@ -158,25 +160,22 @@ def disks(swarm, monkeypatch):
     [
         ("./init.sh:/init.sh", {"init.sh": "true"}, "sent"),
         ("./sites:/etc/nginx/conf.d", {"sites/a.conf": "server {}"}, "sent"),
-        ("./init.sh:/init.sh:rw", {"init.sh": "true"}, "refused"),
-        ({"type": "bind", "source": "./a.sh", "target": "/a.sh", "read_only": False}, {"a.sh": "true"}, "refused"),
-        ("./app.db:/etc/nginx/app.db", {"app.db": "rows"}, "refused"),
-        ("./app.sql:/app.sql", {"app.sql": "SQLite format 3\0"}, "refused"),
-        ("./store:/app/store", {"store": "rows"}, "refused"),
-        ("./users.json:/app/users.json", {"users.json": "{}"}, "refused"),
-        ("./users.yaml:/app/users.yaml", {"users.yaml": ""}, "refused"),
-        ("./certs:/etc/letsencrypt", {"certs/a.pem": "key"}, "created"),
-        ("./uploads:/app/uploads", {"uploads/a.html": "text"}, "created"),
+        ("./init.sh:/init.sh:rw", {"init.sh": "true"}, "filled"),
+        ({"type": "bind", "source": "./a.sh", "target": "/a.sh", "read_only": False}, {"a.sh": "true"}, "filled"),
+        ("./app.db:/etc/nginx/app.db", {"app.db": "rows"}, "filled"),
+        ("./app.sql:/app.sql", {"app.sql": "SQLite format 3\0"}, "filled"),
+        ("./store:/app/store", {"store": "rows"}, "filled"),
+        ("./users.json:/app/users.json", {"users.json": "{}"}, "filled"),
+        ("./users.yaml:/app/users.yaml", {"users.yaml": ""}, "filled"),
+        ("./certs:/etc/letsencrypt", {"certs/a.pem": "key"}, "filled"),
+        ("./uploads:/app/uploads", {"uploads/a.html": "text"}, "filled"),
     ],
 )
-def test_without_ro_only_scripts_and_configuration_are_sent(swarm, disks, write, mount, files, outcome):
+def test_without_ro_only_scripts_and_configuration_are_read_only(swarm, disks, write, mount, files, outcome):
     write({"compose.yaml": web(volumes=[mount]), **files})
-    done = deploy(swarm)
-    assert done.code == (outcome == "refused")
-    assert (":ro" in done.err and "volume import" in done.err) == (outcome != "sent")
-    if outcome != "refused":
-        assert bool(container(swarm).secrets) == (outcome == "sent")
-        assert "Keeping service" in deploy(swarm).out
+    assert deploy(swarm).code == 0
+    assert (bool(container(swarm).secrets), bool(disks.uploads)) == (outcome == "sent", outcome == "filled")
+    assert "Keeping service" in deploy(swarm).out
 
 
 def test_a_file_that_a_node_has_stays_writable_whoever_deploys(swarm, disks, write, tmp_path):

@@ -1,5 +1,7 @@
 """Folders of bind mounts on nodes with separate disks: where they are created, and that they are created only once."""
 
+import secrets
+
 import pytest
 
 from shoal.core.data.volumes.relative_folders import plan_folder_record
@@ -23,8 +25,16 @@ class Disks:
         work = swarm.work
         monkeypatch.setattr(swarm, "work", lambda: self._prepare() | work())
         monkeypatch.setattr(swarm.daemon.the_manager.remote_containers, "find_paths", self._find)
+        # the last upload of each mount, by its name in the project
+        self.uploads = {}
+        monkeypatch.setattr("shoal.cli.stacks.project_files.uploads._upload", self._upload)
+        monkeypatch.setattr("shoal.api.endpoints.project_files.holders", lambda *_: True)
         for node in swarm.view.nodes():
             swarm.apply(Replace(object=replace(node, volumes=())))
+
+    def _upload(self, _client, _stack, upload):
+        self.uploads[upload.files.name] = upload
+        return f"shop-files@sha256:{secrets.token_hex(32)}"
 
     async def _find(self, node_id, paths):
         if node_id in self.swarm.silent:
@@ -335,10 +345,6 @@ def test_the_folder_of_another_service_on_a_node_that_is_down_is_waited_for(swar
     swarm.set_state("n1", NodeState.DOWN)
     deploy(swarm, DB.replace("db: {", "copy: {deploy: {labels: {shoal.shared-data: 'true'}}, ", 1))
     assert "waits for node n1" in swarm.wanted(swarm.id_of("shop_copy"))[0].status.err
-
-
-def test_files_that_are_only_on_the_users_machine_are_pointed_out(swarm, disks):
-    assert "has files here, but is on no node" in deploy(swarm, "app: {image: good, volumes: ['.:/app']}").err
 
 
 def test_what_holds_no_data_ties_nothing(swarm, disks):

@@ -161,7 +161,6 @@ def test_project_files_are_part_of_a_release_and_old_ones_are_removed(swarm):
     ("spoil", "reason"),
     [
         (lambda path: path.symlink_to("../.."), "leads out of the project"),
-        (lambda path: path.write_bytes(bytes(5 << 20)), "build:"),
         (lambda path: path.symlink_to("."), "is not sent"),
     ],
 )

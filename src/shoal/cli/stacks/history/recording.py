@@ -46,7 +46,12 @@ class Recording:
             raise
         finally:
             del self._client.write_headers[DEPLOYMENT_HEADER]
-            end = {"Folders": stack.relative_folders, "Error": error, "AwaitsVerdict": self._undoes_failure}
+            end = {
+                "Folders": stack.relative_folders,
+                "Filled": stack.filled_paths,
+                "Error": error,
+                "AwaitsVerdict": self._undoes_failure,
+            }
             if self.number:
                 self._finish(f"{path}/{self.number}/finish", end)
 
@@ -71,6 +76,7 @@ class Recording:
             "Commit": self._checkout.commit,
             "CommitSubject": self._checkout.subject,
             "HasUncommittedFiles": self._checkout.has_uncommitted_files,
+            "MayFinish": stack.may_finish,
             "Inputs": sorted(project.inputs.given),
         }
         try:

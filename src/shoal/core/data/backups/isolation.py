@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
 
 from shoal.core.containers.oom_score import BACKGROUND_SCORE
 from shoal.core.containers.volume import ANONYMOUS
@@ -36,7 +36,9 @@ def sources_to_replace(config: ContainerConfig, files: Collection[str], volumes:
     )
 
 
-def isolated(config: ContainerConfig, name: str, scratch_names: Mapping[str, str]) -> ContainerConfig:
+def isolated(
+    config: ContainerConfig, name: str, scratch_names: Mapping[str, str], own_names: Sequence[str] = ()
+) -> ContainerConfig:
     """Return a container without network, devices and real data. `scratch_names`: by the sources that they replace."""
     return replace(
         config,
@@ -45,8 +47,9 @@ def isolated(config: ContainerConfig, name: str, scratch_names: Mapping[str, str
         labels={TRIAL_LABEL: ""},
         mounts=tuple(_isolated_mount(each, scratch_names) for each in config.mounts if not _reaches_host(each)),
         network_namespace=None,
-        # so that its own host name resolves
+        # so that its host name and the names of its service resolve
         addresses=("127.0.0.1",),
+        hosts=(*config.hosts, *(f"127.0.0.1 {each}" for each in own_names)),
         privileged=False,
         devices=(),
         named_devices=(),

@@ -8,7 +8,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from shoal.core.data.copies.catalog import Catalog
 from shoal.core.data.volumes.sharing import mounts_of, stack_label
 from shoal.core.view import SwarmView
-from shoal.language.host_paths import mount_point
+from shoal.language.host_paths import is_within, mount_point
 from shoal.model.actions import Action
 from shoal.model.base import Spec
 from shoal.model.deployments import STACK_FOLDERS, RelativeFolder, StackFolders
@@ -21,6 +21,7 @@ class FolderPath(Spec):
 
     path: str
     is_separated: bool = False
+    is_filled: bool = False
 
 
 def folder_paths(view: SwarmView, stack: str, folders: Sequence[RelativeFolder]) -> dict[str, FolderPath]:
@@ -37,7 +38,9 @@ def folder_paths(view: SwarmView, stack: str, folders: Sequence[RelativeFolder])
         if not path and own not in earlier and any(_is_taken(view, catalog, stack, each) for each in mounts):
             paths[name] = FolderPath(path=f"{own}-{stack}", is_separated=True)
         else:
-            paths[name] = FolderPath(path=path or own)
+            paths[name] = FolderPath(
+                path=path or own, is_filled=stored is not None and any(is_within(path, each) for each in stored.filled)
+            )
         known[name] = paths[name].path
     return paths
 
@@ -75,14 +78,17 @@ def _is_taken(view: SwarmView, catalog: Catalog, stack: str, folder: RelativeFol
     return any(name != folder.service and name.endswith(folder.service.removeprefix(stack)) for name in names)
 
 
-def plan_folder_record(view: SwarmView, stack: str, paths: Mapping[str, str]) -> list[Action]:
+def plan_folder_record(
+    view: SwarmView, stack: str, paths: Mapping[str, str], filled: Sequence[str] = ()
+) -> list[Action]:
     """Store the paths that a deployment has used.
 
     Only those count to which the stack writes. A token could otherwise make the next deployment mount any path.
     """
     specs = (each.spec for each in view.services() if stack_label(each.spec) == stack)
     written = {mount.source for spec in specs for mount in mounts_of(spec, "bind") if not mount.read_only}
-    before = (STACK_FOLDERS.get(view, stack) or StackFolders()).paths
-    new = [(name, path) for name, path in paths.items() if name not in before and path in written]
-    after = dict([*before.items(), *new][:MAX_FOLDERS_KEPT])
-    return [STACK_FOLDERS.put(view, stack, StackFolders(paths=after))] if after != before else []
+    before = STACK_FOLDERS.get(view, stack) or StackFolders()
+    new = [(name, path) for name, path in paths.items() if name not in before.paths and path in written]
+    kept = dict([*before.paths.items(), *new][:MAX_FOLDERS_KEPT])
+    after = StackFolders(paths=kept, filled=tuple(sorted({*before.filled, *filled}.intersection(kept.values()))))
+    return [STACK_FOLDERS.put(view, stack, after)] if after != before else []

@@ -44,6 +44,12 @@ def prepare_binds(layout: ContainerLayout, config: ContainerConfig) -> Container
     """Like `with_sources_on_host`, and create missing sources where that is requested. Raises InvalidArgument."""
     config = with_sources_on_host(layout, config)
     missing = [mount for mount in config.mounts if mount.type == "bind" and not Path(mount.source).exists()]
+    # it may be a file, and is created with its content
+    missing = [
+        mount
+        for mount in missing
+        if not (_is_created(mount) and any(each.target == mount.target for each in config.fillings))
+    ]
     # first refuse: an empty folder that is left behind would later be taken for the one with the data
     for mount in missing:
         is_created = any(_is_created(other) and is_within(other.source, mount.source) for other in missing)

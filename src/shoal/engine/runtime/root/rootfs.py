@@ -319,8 +319,26 @@ def put_files(layout: ContainerLayout, container_id: str, config: ContainerConfi
                 path.mkdir()
             else:
                 path.write_bytes(entry.content)
-            os.chown(path, *mapped_owner(file.uid, file.gid))
+            os.chown(path, *mapped_owner(*((0, 0) if file.is_archive else (file.uid, file.gid))))
             path.chmod(entry.mode & 0o7777)
+
+
+def hand_over_private_files(
+    layout: ContainerLayout, container_id: str, config: ContainerConfig, user: tuple[int, int]
+) -> None:
+    """Give the project's private files to the task's user, or else to their owner in the checkout."""
+    dropped, added = (
+        {name.upper().removeprefix("CAP_") for name in each} for each in (config.capability_drop, config.capability_add)
+    )
+    root_reads_all = dropped.isdisjoint({"ALL", "DAC_OVERRIDE"}) or "DAC_OVERRIDE" in added
+    for number, file in enumerate(config.files):
+        top = layout.secrets / container_id / str(number)
+        if file.is_archive and top.exists():
+            owner = (file.uid, file.uid) if not user[0] and root_reads_all else user
+            for path in (top, *top.rglob("*")):
+                needed = 0o005 if path.stat().st_mode & 0o100 else 0o004
+                if path.stat().st_mode & needed != needed:
+                    os.chown(path, *mapped_owner(*owner))
 
 
 def file_binds(layout: ContainerLayout, container_id: str, config: ContainerConfig) -> tuple[FileBind, ...]:

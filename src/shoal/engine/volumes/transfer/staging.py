@@ -24,9 +24,8 @@ from shoal.errors import Conflict
 from shoal.language.texts import size_text
 from shoal.lib.disk.trees import remove_tree
 from shoal.lib.files import sync_directory, write_atomically
-from shoal.lib.units import SECOND_NS
+from shoal.model.volumes.moves import OLD_COPY_KEPT_NS
 
-OLD_COPY_KEPT_NS = 24 * 3600 * SECOND_NS
 # what must stay free beside a copy, for the node's other writers
 SPARE_BYTES = 256 << 20
 

@@ -1,0 +1,247 @@
+"""Sends the files and folders of a project that its services only read.
+
+Each becomes a secret, since such folders hold keys. It is named by its content, so a change replaces the tasks that
+use it, a rollback restores it, and a colleague's copy of the project changes nothing. What is too large for a secret
+becomes an image, which tasks mount.
+"""
+
+from __future__ import annotations
+
+import base64
+import copy
+import posixpath
+from collections.abc import Iterable, Iterator
+from pathlib import Path
+
+import click
+
+from shoal.cli.stacks.check import missing_on_nodes
+from shoal.cli.stacks.project_files.scanning import Scan
+from shoal.cli.stacks.project_files.uploads import TOO_LARGE, Upload, deployed_files, shown
+from shoal.cli.stacks.state import CurrentStack
+from shoal.cli.windows import local_path
+from shoal.compose.converting.folders import bind_mounts, looks_like_folder
+from shoal.compose.converting.read_files import looks_written, may_be_only_read
+from shoal.compose.loading.encryption import is_encrypted
+from shoal.compose.loading.project import Project
+from shoal.compose.stack import Stack
+from shoal.core.project_files.signatures import digest_of
+from shoal.core.validation.payload import MAX_SECRET_BYTES
+from shoal.language.file_archive import ARCHIVE_UID, MAX_ENTRIES, MAX_UNPACKED_BYTES, PROJECT_FILE_LABEL, Entry, pack
+from shoal.language.host_paths import is_data_folder, is_within
+from shoal.language.stack_labels import NAMESPACE_LABEL
+from shoal.lib.json_types import Json
+from shoal.model.base import replace
+from shoal.model.containers.project_files import (
+    SentFiles,
+)
+from shoal.model.status.finding import listed
+
+_EMPTY_FOLDER = [Entry("", 0o755, None)]
+
+
+class _TooLarge(ValueError):
+    """For a secret."""
+
+
+def with_project_files(project: Project, stack: Stack, current: CurrentStack) -> tuple[Stack, list[Upload]]:
+    """Return the stack without those mounts, and the large ones. What can't be sent stays a path on the nodes."""
+    stack = replace(stack, services=copy.deepcopy(stack.services), secrets=dict(stack.secrets))
+    unmarked, uploads = _read_without_saying(project, stack, current), []
+    sources = _sources_to_send(project, stack, current, unmarked)
+    obstacle = _old_nodes(current) if sources else ""
+    for source in sources:
+        try:
+            if obstacle:
+                raise ValueError(obstacle)
+            try:
+                _as_secret(project, stack, current, source)
+            except _TooLarge:
+                uploads.append(_as_image(project, stack, current, source))
+        except (OSError, ValueError, RuntimeError) as error:
+            click.echo(f"warning: {source} is not sent, so the nodes need their own: {error}", err=True)
+    new = {each["Labels"].get(PROJECT_FILE_LABEL) for each in stack.secrets.values() if "Data" in each}
+    if names := [shown(_name(project, each)) for each in sorted(unmarked) if _name(project, each) in new]:
+        click.echo(f"Sending {listed(names)} read-only; if a service writes to it, mount it with :rw")
+    return replace(stack, folders=tuple(sorted({*stack.folders, *_to_fill(project, stack)}))), uploads
+
+
+def _name(project: Project, source: str) -> str:
+    return posixpath.relpath(source, project.directory)
+
+
+def _to_fill(project: Project, stack: Stack) -> Iterator[str]:
+    """Yield the sources that a node can create from the checkout: those that are written to, or overlap with one."""
+    mounts = [each for spec in stack.services.values() for each in bind_mounts(spec)]
+    written = {each["Source"] for each in mounts if not each.get("ReadOnly")} & project.relative_paths
+    for source in {each["Source"] for each in mounts} & project.relative_paths:
+        path = Path(local_path(source))
+        if _overlaps(source, written) and is_data_folder(source) and (path.is_file() or path.is_dir()):
+            yield source
+
+
+def _overlaps(source: str, others: Iterable[str]) -> bool:
+    return any(is_within(source, other) or is_within(other, source) for other in others)
+
+
+def _as_secret(project: Project, stack: Stack, current: CurrentStack, source: str) -> None:
+    path, name = Path(local_path(source)), _name(project, source)
+    entries = _entries(project, source) if path.exists() else _EMPTY_FOLDER
+    data, digest = pack(entries)
+    if len(data) >= MAX_SECRET_BYTES:
+        raise _TooLarge
+    secret = f"{stack.name[:40]}_files-{digest[:16]}"
+    stack.secrets[secret] = {"Name": secret, "Labels": {NAMESPACE_LABEL: stack.name, PROJECT_FILE_LABEL: name}}
+    if secret not in current.by_kind["secret"]:
+        stack.secrets[secret]["Data"] = base64.b64encode(data).decode()
+        if not path.exists():
+            click.echo(f"warning: {shown(name)} doesn't exist, so the folder is empty, as with Compose", err=True)
+        if any(is_encrypted((each.content or b"").decode(errors="replace")) for each in entries):
+            remedy = "decrypt it first, unless the service does that"
+            click.echo(f"warning: {shown(name)} is still encrypted by SOPS; {remedy}", err=True)
+    private = ((path / each.path).stat().st_uid for each in entries if not each.mode & 0o004)
+    owner = str(next(private, 0))
+    for service, target in _remove_mounts(stack, source):
+        # a colleague's user must restart nothing
+        owners = (each["File"]["GID"] for each in _deployed_secrets(current, service) if each["SecretName"] == secret)
+        file = {"Name": target, "UID": ARCHIVE_UID, "GID": next(owners, owner), "Mode": 0o444}
+        container = stack.services[service]["TaskTemplate"]["ContainerSpec"]
+        container.setdefault("Secrets", []).append({"SecretName": secret, "File": file})
+
+
+def _deployed_secrets(current: CurrentStack, service: str) -> list[Json]:
+    item = current.by_kind["service"].get(service)
+    return list(item["Spec"]["TaskTemplate"]["ContainerSpec"].get("Secrets") or ()) if item else []
+
+
+def _as_image(project: Project, stack: Stack, current: CurrentStack, source: str) -> Upload:
+    if outdated := current.nodes_without_files():
+        raise ValueError(f"it is too large for the version on {listed(outdated)}")
+    scan, name = Scan(Path(local_path(source)), Path(local_path(project.directory)), None), _name(project, source)
+    if not scan.read():
+        raise ValueError(f"{TOO_LARGE}; put it into the image with build:")
+    for path, why in scan.left_out.items():
+        raise ValueError(f"{shown(name, path)}: {why}; replace it with a copy")
+    files = SentFiles(name=name, content=f"r{digest_of(scan.files)}", is_mounted=True)
+    return Upload(scan, files, _remove_mounts(stack, source))
+
+
+def _deployed_mounts(current: CurrentStack) -> list[tuple[str, Json]]:
+    return [(name, mount) for name, item in current.by_kind["service"].items() for mount in bind_mounts(item["Spec"])]
+
+
+def _read_without_saying(project: Project, stack: Stack, current: CurrentStack) -> set[str]:
+    """Return the sources that are sent although they lack `:ro`. What a node has stays there, and stays writable."""
+    mounts = [(name, mount) for name, spec in stack.services.items() for mount in bind_mounts(spec)]
+    # by target, since the source is another one in a colleague's checkout
+    deployed = {(name, mount["Target"]) for name, mount in _deployed_mounts(current)}
+    on_nodes = {mount["Source"] for name, mount in mounts if (name, mount["Target"]) in deployed}
+    writable = {mount["Source"] for _, mount in mounts if not mount.get("ReadOnly")}
+    found = {
+        source
+        for source in (writable & project.relative_paths) - on_nodes - stack.written_paths
+        if is_within(source, project.directory) and source not in stack.file_choices
+        if _is_only_read(project, source, [mount for _, mount in mounts if mount["Source"] == source])
+    }
+    labels = (each["Spec"].get("Labels") or {} for each in current.by_kind["secret"].values())
+    sent = found & {f"{project.directory}/{each.get(PROJECT_FILE_LABEL)}" for each in labels}
+    sent |= missing_on_nodes(current.client, stack, found) if sent != found else set()
+    for source in sorted(found - sent):
+        click.echo(
+            f"warning: {source} is taken from a node, and counts as data there; if it is only read, add :ro to send it",
+            err=True,
+        )
+    return sent
+
+
+def _is_only_read(project: Project, source: str, mounts: list[Json]) -> bool:
+    is_folder = Path(local_path(source)).is_dir()
+    # one service may generate the configuration of another
+    if len({(each.get("ReadOnly"), each["Target"] if is_folder else "") for each in mounts}) > 1:
+        return False
+    if not all(may_be_only_read(source, each["Target"], is_folder=is_folder) for each in mounts):
+        return False
+    try:
+        return not looks_written(_entries(project, source))
+    except (OSError, ValueError, RuntimeError):
+        return False
+
+
+def _entries(project: Project, source: str) -> list[Entry]:
+    root = project.directory if is_within(source, project.directory) else source
+    return _within_limits(_read(Path(local_path(source)), "", Path(local_path(root)).resolve()))
+
+
+def _old_nodes(current: CurrentStack) -> str:
+    names = current.client.find("/shoal/stacks/outdated-nodes")
+    return "" if names == [] else f"sending needs the current version on {', '.join(names or ['all nodes'])}"
+
+
+def _sources_to_send(project: Project, stack: Stack, current: CurrentStack, unmarked: set[str]) -> list[str]:
+    mounts = [mount for spec in stack.services.values() for mount in bind_mounts(spec)]
+    written = {mount["Source"] for mount in mounts if not mount.get("ReadOnly")} - {"/"} - unmarked
+    # a deployed stack that reads a node's own folder keeps it
+    on_nodes = {mount["Source"] for _, mount in _deployed_mounts(current) if mount.get("ReadOnly")}
+    sources = [
+        source
+        for source in sorted({mount["Source"] for mount in mounts} & project.relative_paths - on_nodes)
+        if (source in unmarked or source not in stack.folders) and not _overlaps(source, written)
+    ]
+    present = {each for each in sources if Path(local_path(each)).exists()}
+    inside = {each for each in present if is_within(each, project.directory)}
+    # a node's own path goes before one outside the project, and before one that is missing here
+    others = {each for each in sources if each in present or _may_be_empty(project, stack, current, each)} - inside
+    return sorted(inside | (missing_on_nodes(current.client, stack, others) if others else set()))
+
+
+def _may_be_empty(project: Project, stack: Stack, current: CurrentStack, source: str) -> bool:
+    """Compose creates a missing folder. But one that was sent before has only not been built in this checkout."""
+    uses = [
+        (name, each) for name, spec in stack.services.items() for each in bind_mounts(spec) if each["Source"] == source
+    ]
+    sent = (
+        secret["SecretName"]
+        for name, mount in uses
+        for secret in _deployed_secrets(current, name)
+        if secret["File"]["Name"] == mount["Target"]
+    )
+    had_files = any(not each.endswith(pack(_EMPTY_FOLDER)[1][:16]) for each in sent)
+    is_folder = all(looks_like_folder(source, mount["Target"]) for _, mount in uses)
+    return is_folder and not had_files and not deployed_files(current, _name(project, source))
+
+
+def _read(path: Path, name: str, root: Path) -> Iterator[Entry]:
+    if not path.resolve().is_relative_to(root):
+        raise ValueError(f"{path} is a link that leads out of the project; replace it with a copy")
+    # whether others may write depends on a user's umask, and means nothing in a read-only mount
+    mode = path.stat().st_mode & 0o755
+    if path.is_dir():
+        yield Entry(name, mode, None)
+        for child in sorted(each.name for each in path.iterdir()):
+            yield from _read(path / child, f"{name}/{child}".lstrip("/"), root)
+    elif path.is_file():
+        with path.open("rb") as file:
+            content = file.read(MAX_UNPACKED_BYTES + 1)
+        yield Entry(name, mode, content)
+    else:
+        raise ValueError(f"{path} is neither a file nor a folder")
+
+
+def _within_limits(entries: Iterable[Entry]) -> list[Entry]:
+    found, size_bytes = [], 0
+    for entry in entries:
+        found.append(entry)
+        size_bytes += len(entry.content or b"")
+        if len(found) > MAX_ENTRIES or size_bytes > MAX_UNPACKED_BYTES:
+            raise _TooLarge
+    return found
+
+
+def _remove_mounts(stack: Stack, source: str) -> list[tuple[str, str]]:
+    """Return the services that had a mount of this source, each with its target."""
+    users = []
+    for name, spec in stack.services.items():
+        for mount in [each for each in bind_mounts(spec) if each["Source"] == source]:
+            spec["TaskTemplate"]["ContainerSpec"]["Mounts"].remove(mount)
+            users.append((name, mount["Target"]))
+    return users

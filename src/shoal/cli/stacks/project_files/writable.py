@@ -1,0 +1,182 @@
+"""Decides which writable mounts get the project's files, and compares those with what the nodes have."""
+
+from __future__ import annotations
+
+import posixpath
+from collections.abc import Iterator, Mapping, Sequence
+from pathlib import Path
+
+import msgspec
+
+from shoal.cli.stacks.project_files.scanning import DATABASE, IGNORED, NO_GIT, Scan
+from shoal.cli.stacks.project_files.uploads import TOO_LARGE, Upload, deployed_files, shown
+from shoal.cli.stacks.state import CurrentStack
+from shoal.cli.windows import local_path
+from shoal.compose.converting.folders import bind_mounts
+from shoal.compose.file_choices import KEY, SEND
+from shoal.compose.loading.project import Project
+from shoal.compose.stack import Stack
+from shoal.core.project_files.merging import winner_of
+from shoal.core.project_files.signatures import buckets_of, digest_of
+from shoal.language.host_paths import is_data_folder, is_within
+from shoal.model.base import replace
+from shoal.model.containers.project_files import NODE, PROJECT, MountAnswer, MountQuestion, SentFiles
+from shoal.model.deployments import Remark
+from shoal.model.status.finding import listed
+
+# of a checkout whose folder on the node isn't written to, and which may be a copy of all its data
+COMPARED_FILES, COMPARED_BYTES = 5000, 200 << 20
+FILES_PER_REQUEST = 3000
+PATHS_NAMED = 3
+
+
+class WritableMounts:
+    """Plans the relative mounts of a stack. `new`: the paths that this deployment creates on a node.
+
+    Attributes:
+        filled: the paths on the nodes that Shoal keeps up to date from now on.
+    """
+
+    def __init__(self, project: Project, stack: Stack, current: CurrentStack, new: Sequence[str]) -> None:
+        self._project, self._stack, self._current = project, stack, current
+        self.uploads: list[Upload] = []
+        self.filled: list[str] = []
+        self.obstacles: list[Remark] = []
+        self.warnings: list[Remark] = []
+        questions = [
+            MountQuestion(source=source, name=name)
+            for name, source in stack.relative_folders.items()
+            if self._own_path(name) in project.relative_paths and is_data_folder(source)
+        ]
+        answers = self._ask(questions) if questions else []
+        for question in questions:
+            self._plan(question, [each for each in answers if each.source == question.source], question.source in new)
+
+    def _own_path(self, name: str) -> str:
+        return posixpath.normpath(posixpath.join(self._project.directory, name))
+
+    def _ask(self, questions: Sequence[MountQuestion]) -> list[MountAnswer]:
+        return msgspec.convert(self._current.compare_mounts(msgspec.to_builtins(questions)), list[MountAnswer])
+
+    def _plan(self, question: MountQuestion, answers: list[MountAnswer], is_new: bool) -> None:
+        own = self._own_path(question.name)
+        root, choices = Path(local_path(own)), _choices_within(self._stack.file_choices, own)
+        deployed = [each for each in deployed_files(self._current, question.name) if not each.is_mounted]
+        if root.exists() and not deployed and any(each.identity == _identity(root) for each in answers):
+            # the node mounts this very checkout
+            return
+        is_created = is_new and question.source not in self._current.bound_paths()
+        is_allowed = question.source in self._stack.filled_paths or choices.get("") in (SEND, PROJECT)
+        is_filled = is_created or is_allowed or bool(deployed)
+        self.filled += [question.source] if is_filled else []
+        forced = [path for path, choice in choices.items() if choice != NODE]
+        scan = Scan(root, Path(local_path(self._project.directory)), forced)
+        question = replace(question, winners={path: each for path, each in choices.items() if each != SEND})
+        if not root.exists():
+            self._keep_deployed(question, scan, deployed)
+        elif is_filled:
+            self._fill(question, scan, answers, deployed)
+        elif choices.get("") != NODE:
+            self._compare(question, scan)
+
+    def _keep_deployed(self, question: MountQuestion, scan: Scan, deployed: list[SentFiles]) -> None:
+        """A clone in which `./dist` was never built must not delete the site."""
+        if deployed:
+            self.uploads.append(Upload(scan, deployed[0], self._users(question)))
+            text = f"{shown(question.name)} is missing here, so its files stay as they were last deployed"
+            self.warnings.append(self._remark(question, text))
+
+    def _fill(self, question: MountQuestion, scan: Scan, answers: list[MountAnswer], deployed: list[SentFiles]) -> None:
+        name = question.name
+        if not scan.read():
+            text = f"{shown(name)} can't be sent: {TOO_LARGE}; let git ignore its data, and use `shoal volume import`"
+            self.obstacles.append(self._remark(question, text))
+            return
+        if left_out := {path: why for path, why in scan.left_out.items() if winner_of(path, question.winners) != NODE}:
+            self.warnings.append(self._remark(question, _left_out_text(name, left_out)))
+        if not scan.has_files and not deployed:
+            return
+        if outdated := self._current.nodes_without_files():
+            text = f"{shown(name)} can't get the project's files before you upgrade {listed(outdated)}"
+            (self.obstacles if deployed or scan.root.is_file() else self.warnings).append(self._remark(question, text))
+            return
+        status = scan.root.stat()
+        content = digest_of(scan.files | {f"/{path}": each for path, each in question.winners.items()})
+        files = SentFiles(name=name, content=content, owner=(status.st_uid, status.st_gid), winners=question.winners)
+        self.uploads.append(Upload(scan, files, self._users(question)))
+        # Other nodes may have a copy that a move has left behind. One without a ledger has yet to start a task.
+        homes = self._current.nodes_of([service for service, _ in self._users(question)])
+        is_news = all(each.content != content for each in deployed)
+        asked = [each for each in answers if (not homes or each.node in homes) and (each.buckets or is_news)]
+        found = [each for each in self._differences(question, scan.files, asked) if each.conflicts]
+        if conflicts := sorted({shown(name, path) for each in found for path in each.conflicts}):
+            text = (
+                f"both the project and node {found[0].node} have changed {listed(conflicts, PATHS_NAMED)}; to keep one "
+                f"side for good, add `{KEY}: {{{conflicts[0]}: {PROJECT}}}` or `{{{conflicts[0]}: {NODE}}}` to the file"
+            )
+            self.obstacles.append(self._remark(question, text))
+
+    def _compare(self, question: MountQuestion, scan: Scan) -> None:
+        """Say that the project's files don't reach a folder which Shoal hasn't created."""
+        scan.read(COMPARED_FILES, COMPARED_BYTES)
+        name = shown(question.name)
+        files = {path: text for path, text in scan.files.items() if path not in scan.left_out and scan.has_files}
+        answers = self._differences(question, files, None)
+        if different := sorted({shown(question.name, path) for each in answers for path in each.different}):
+            what = f"{listed(different, PATHS_NAMED)} differ{'s' * (len(different) == 1)} from {question.source}"
+        elif IGNORED in scan.left_out.values() and not files:
+            what = f"git ignores the files of {name}, and they may differ from {question.source}"
+        else:
+            return
+        text = (
+            f"{what} on its node, to which Shoal doesn't write; to send your files, add `{KEY}: {{{name}: {SEND}}}` "
+            f"to the file; if they are only for development, write {NODE} instead of {SEND}"
+        )
+        self.warnings.append(self._remark(question, text))
+
+    def _differences(
+        self, question: MountQuestion, files: Mapping[str, str], known: list[MountAnswer] | None
+    ) -> Iterator[MountAnswer]:
+        """Yield the answers about the files that these nodes may not have got yet; with None, of all about all."""
+        buckets = buckets_of(files)
+        due = [number for number, bucket in enumerate(buckets) if _is_due(number, bucket, known)]
+        step = max(FILES_PER_REQUEST * len(buckets) // max(len(files), 1), 1)
+        for numbers in (due[start : start + step] for start in range(0, len(due), step)):
+            some = {path: text for number in numbers for path, text in buckets[number].items()}
+            answers = self._ask([replace(question, buckets=tuple(numbers), files=some)])
+            yield from (each for each in answers if known is None or any(each.node == one.node for one in known))
+
+    def _users(self, question: MountQuestion) -> list[tuple[str, str]]:
+        mounts = ((name, mount) for name, spec in self._stack.services.items() for mount in bind_mounts(spec))
+        return [(name, mount["Target"]) for name, mount in mounts if mount["Source"] == question.source]
+
+    def _remark(self, question: MountQuestion, text: str) -> Remark:
+        return Remark(name=self._users(question)[0][0], text=text, topic="mount", detail=self._own_path(question.name))
+
+
+def _is_due(number: int, bucket: Mapping[str, str], known: list[MountAnswer] | None) -> bool:
+    if known is None:
+        return bool(bucket)
+    return any(each.buckets[number] != digest_of(bucket) if each.buckets else bucket for each in known)
+
+
+def _identity(root: Path) -> str:
+    status = root.stat()
+    return f"{status.st_dev}:{status.st_ino}:{status.st_ctime_ns}"
+
+
+def _choices_within(choices: Mapping[str, str], folder: str) -> dict[str, str]:
+    """Return the choices by their paths in a folder. One for a folder above counts for all of it."""
+    related = sorted(path for path in choices if is_within(path, folder) or is_within(folder, path))
+    return {path[len(folder) + 1 :]: choices[path] for path in related}
+
+
+def _left_out_text(name: str, left_out: Mapping[str, str]) -> str:
+    by_reason = {why: [shown(name, path) for path in left_out if left_out[path] == why] for why in left_out.values()}
+    parts = [f"{listed(paths, PATHS_NAMED)} ({why})" for why, paths in by_reason.items()]
+    ways = []
+    if ignored := by_reason.get(IGNORED) or by_reason.get(NO_GIT):
+        ways.append(f"`{KEY}: {{{ignored[0] if len(ignored) == 1 else shown(name)}: {SEND}}}` in the file sends it")
+    if DATABASE in by_reason:
+        ways.append("`shoal volume import` brings a database")
+    return "; ".join([f"not sent: {', '.join(parts)}", *ways, f"`{KEY}: {{PATH: {NODE}}}` ends this warning"])

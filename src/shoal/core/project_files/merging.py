@@ -1,0 +1,70 @@
+"""Decides what happens to one file of a mount. Shoal replaces or deletes only content that it has put there itself."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from enum import Enum, auto
+
+from shoal.core.project_files.signatures import FOLDER, content_of
+from shoal.model.base import Struct
+from shoal.model.containers.project_files import NODE, PROJECT
+
+# a restore can bring back the file of an earlier deployment
+KEPT_VERSIONS = 12
+# in place of a signature, from before a write until after it
+UNSETTLED = "?"
+
+
+class Ledger(Struct):
+    """What a node has put into one mount.
+
+    `sent`: by path, the signature that the project had at the last write. `own`: all contents that Shoal has put there
+    lately. `identity`: of the folder; a restore or an import makes another. `left`: see `Step.CONFLICT`.
+    """
+
+    content: str = ""
+    identity: str = ""
+    created_at_ns: int = 0
+    sent: dict[str, str] = {}
+    own: dict[str, list[str]] = {}
+    left: tuple[str, ...] = ()
+    # a task that may write has started on it, so the files have their owner
+    is_claimed: bool = False
+
+
+class Step(Enum):
+    KEEP = auto()
+    WRITE = auto()
+    DELETE = auto()
+    # both sides have changed it: a deployment is refused, and a rollback leaves it as it is
+    CONFLICT = auto()
+
+
+def winner_of(path: str, winners: Mapping[str, str]) -> str:
+    """Return the choice for the innermost of the paths that a user has named; empty if there is none."""
+    named = (each for each in winners if not each or f"{path}/".startswith(f"{each}/"))
+    return winners.get(max(named, key=len, default="/"), "")
+
+
+def step_for(ledger: Ledger, path: str, wanted: str | None, found: str | None, winner: str) -> Step:
+    """Decide about a path that has changed in the project. None: the project, or the node, has nothing there."""
+    content, change = content_of(found), Step.DELETE if wanted is None else Step.WRITE
+    if content == content_of(wanted):
+        # only the project's change of a mode is applied: the service may have set its own
+        return change if found != wanted and ledger.sent.get(path, wanted) != wanted else Step.KEEP
+    if winner == PROJECT:
+        return change
+    if content is None:
+        return Step.KEEP if winner == NODE and ledger.sent.get(path, UNSETTLED) != UNSETTLED else change
+    if winner == NODE or (content == FOLDER and wanted is None and content not in ledger.own.get(path, ())):
+        return Step.KEEP
+    return change if content in ledger.own.get(path, ()) else Step.CONFLICT
+
+
+def with_own(own: Mapping[str, list[str]], files: Mapping[str, str]) -> dict[str, list[str]]:
+    """Return `Ledger.own` with the contents of these files."""
+    found = dict(own)
+    for path, text in files.items():
+        content = text.partition(":")[0]
+        found[path] = [*(each for each in own.get(path, ()) if each != content), content][-KEPT_VERSIONS:]
+    return found

@@ -1,0 +1,61 @@
+"""What a task of a Compose project takes over from the one before it, as if one container had been restarted. Pure."""
+
+from __future__ import annotations
+
+import hashlib
+
+from shoal.core.services.data_sources import written_mounts
+from shoal.core.services.label_proxies import mounts_engine_socket
+from shoal.core.services.stack import may_finish
+from shoal.core.view import SwarmView
+from shoal.lib.ids import SHORT_ID_LENGTH
+from shoal.lib.units import SECOND_NS
+from shoal.model.objects import Task
+from shoal.model.specs import ServiceSpec
+from shoal.model.states import Lifetime, TaskState
+
+# A task that Shoal stops after this time had no end in sight. One that ends by itself after the second is a worker that
+# renews itself, or has lost its broker.
+STOPPED_SERVER_NS, MAX_FINISHING_NS = 60 * SECOND_NS, 600 * SECOND_NS
+
+
+def predecessor(view: SwarmView, task: Task) -> Task | None:
+    """Return the last other task of a slot that has got as far as its node."""
+    earlier = (
+        each
+        for each in view.tasks_of_service(task.service_id)
+        if each.id != task.id and (each.slot or each.node_id) == (task.slot or task.node_id)
+        if each.status.container is not None or each.status.lifetime
+    )
+    return max(earlier, key=lambda each: each.meta.created_version, default=None)
+
+
+def host_name_after(before: Task | None, task: Task, spec: ServiceSpec) -> str:
+    """Return a task's host name unless its spec has one; empty for the id of its container.
+
+    RabbitMQ, for one, keeps its queues in a folder of that name.
+    """
+    # such programs ask the engine about themselves by their host name
+    if mounts_engine_socket(spec):
+        return ""
+    if before is None:
+        # the same after `stack rm`, and on new hosts
+        return hashlib.sha256(f"{spec.name}.{task.slot or task.node_id}".encode()).hexdigest()[:SHORT_ID_LENGTH]
+    has_data = written_mounts(spec, task.service_id, task.slot) or before.anonymous_volumes
+    if not has_data and not task.is_restart and before.spec_version != task.spec_version:
+        # the two may run side by side
+        return ""
+    container_id = before.status.container.container_id if before.status.container else ""
+    return before.status.hostname or container_id[:SHORT_ID_LENGTH]
+
+
+def lifetime_after(view: SwarmView, before: Task | None, spec: ServiceSpec, now_ns: int) -> Lifetime:
+    """Return whether a task has finished if it exits with 0. A server stays one, so that a bad release can't finish."""
+    if spec.task_template.restart_policy is not None or not may_finish(view, spec):
+        return Lifetime.ENDLESS
+    if before is None:
+        return Lifetime.MAY_FINISH
+    status = before.status
+    until_ns = status.applied_at_ns if status.state.is_terminal else now_ns
+    was_endless = status.state != TaskState.COMPLETE and 0 < before.running_since_ns <= until_ns - STOPPED_SERVER_NS
+    return Lifetime.MAY_FINISH if status.lifetime == Lifetime.MAY_FINISH and not was_endless else Lifetime.ENDLESS

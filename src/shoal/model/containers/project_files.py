@@ -1,0 +1,91 @@
+"""The files of a project on their way to a mount (ADR 16). Paths are relative to the mount, whose own path is empty."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Annotated
+
+import msgspec
+
+from shoal.errors import InvalidArgument
+from shoal.model.base import Spec, Struct
+
+# of a container, followed by the mount's target; the value is `SentFiles` as JSON
+LABEL_PREFIX = "io.shoal.files:"
+# the platform of images that only carry files, as that of BuildKit's attestations
+ANY_ARCHITECTURE = "unknown"
+# where the files are in such an image
+IMAGE_PATH = "files"
+# whose version of a file stays if both sides have changed it
+PROJECT, NODE = "project", "node"
+_Id = Annotated[int, msgspec.Meta(ge=0, lt=2**32 - 1)]
+_Reference = Annotated[
+    str, msgspec.Meta(pattern=r"\A([a-z0-9]+([./_-][a-z0-9]+)*@sha256:[0-9a-f]{64})?\Z", max_length=250)
+]
+
+
+class SentFiles(Spec):
+    """A file or folder that is `name` in the project. `content` identifies it, and `image` carries it.
+
+    `is_mounted`: the task mounts that image read-only. Otherwise, its node writes the files to the source of a bind
+    mount. `owner`: the user and group in the checkout. `winners`: PROJECT or NODE, by path.
+    """
+
+    name: str
+    content: str
+    image: _Reference = ""
+    is_mounted: bool = False
+    owner: tuple[_Id, _Id] = (0, 0)
+    winners: dict[str, str] = {}
+
+
+def sent_files(labels: Mapping[str, str]) -> dict[str, SentFiles]:
+    """Return what the labels of a container say, by target. Raises InvalidArgument."""
+    found = {}
+    for key, value in labels.items():
+        if key.startswith(LABEL_PREFIX):
+            try:
+                found[key.removeprefix(LABEL_PREFIX)] = msgspec.json.decode(value, type=SentFiles)
+            except msgspec.DecodeError as error:
+                raise InvalidArgument(f"container label {key}: {error}: remove it, and deploy again") from None
+    return found
+
+
+class Filling(Struct):
+    """What a container's start writes to a mount. `image_id` is empty if the node couldn't get the files."""
+
+    target: str
+    files: SentFiles
+    image_id: str
+    # of the revision, so that a task of an earlier one doesn't undo what a later one has written
+    created_at_ns: int
+
+
+class MountQuestion(Spec):
+    """Asks a node about the source of a mount. `files`: the project's signatures of all paths in these `buckets`."""
+
+    source: str
+    name: str
+    buckets: tuple[int, ...] = ()
+    files: dict[str, str] = {}
+    winners: dict[str, str] = {}
+
+
+class MountAnswer(Spec):
+    """`identity`: the same for a checkout that is this very folder. `buckets`: digests of what Shoal has put there.
+
+    Of the files in the question, `different` aren't there as they are, and `conflicts` may not be written.
+    """
+
+    source: str
+    identity: str
+    node: str = ""
+    buckets: tuple[str, ...] = ()
+    different: tuple[str, ...] = ()
+    conflicts: tuple[str, ...] = ()
+
+
+class MountQuestions(Spec):
+    """Body of `POST /shoal/stacks/{name}/mounts`."""
+
+    mounts: tuple[MountQuestion, ...] = ()

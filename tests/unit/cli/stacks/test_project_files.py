@@ -1,0 +1,132 @@
+"""Which files of a project leave the laptop, and what a deployment says about those on the node."""
+
+import json
+import os
+import shutil
+import subprocess
+
+import pytest
+
+from shoal.engine.project_files.filled_mount import FilledMount
+from shoal.model.containers.project_files import Filling, SentFiles
+from shoal.model.volumes.calls import MountsCompared
+from tests.unit.cli.stacks.test_stack_folders import Disks
+
+
+class Project:
+    """`folder`: what the node has for `./app`."""
+
+    def __init__(self, swarm, monkeypatch):
+        self.swarm, self.disks, self.folder = swarm, Disks(swarm, monkeypatch), swarm.directory / "node"
+        self.mount = FilledMount(swarm.directory, str(self.folder), "app")
+        swarm.directory /= "laptop"
+        swarm.directory.mkdir()
+        monkeypatch.setattr(swarm.daemon.the_manager.remote_containers, "request", self._compare)
+
+    async def _compare(self, _node_id, call):
+        return MountsCompared(mounts=tuple(filter(None, map(self.mount.answer, call.mounts))))
+
+    def write(self, files):
+        for name, text in files.items():
+            (self.swarm.directory / name).parent.mkdir(parents=True, exist_ok=True)
+            (self.swarm.directory / name).write_text(text)
+
+    def deploy(self, choices=None, mount="./app:/srv", verb="deploy"):
+        text = json.dumps({"services": {"web": {"image": "good", "volumes": [mount]}}, "x-shoal-files": choices or {}})
+        self.disks.uploads.clear()
+        done = self.swarm.stack(verb, text, "--resolve-image", "never")
+        self.swarm.pass_seconds(20)
+        for upload in self.disks.uploads.values():
+            filling = Filling(target="/srv", files=upload.files, image_id="", created_at_ns=self.swarm.now_ns)
+            self.mount.fill(filling, upload.scan.root, (os.getuid(), os.getgid()), may_write=True)
+        return done
+
+    @property
+    def sent(self):
+        return sorted(filter(None, self.disks.uploads["app"].scan.files))
+
+
+@pytest.fixture
+def project(swarm, monkeypatch):
+    return Project(swarm, monkeypatch)
+
+
+@pytest.mark.parametrize("has_repository", [False, True])
+def test_development_data_stays_on_the_laptop(project, has_repository):
+    databases = {"app/pg/PG_VERSION": "17", "app/store": "SQLite format 3\0"}
+    project.write({".gitignore": "uploads\n", "app/a.py": "", "app/uploads/cat": "", **databases})
+    (project.swarm.directory / "app/away").symlink_to("../.gitignore")
+    (project.swarm.directory / "app/b.py").symlink_to("a.py")
+    if has_repository:
+        subprocess.run(["git", "init", "-q"], cwd=project.swarm.directory, check=True)
+    (line,) = project.deploy().err.splitlines()
+    assert project.sent == ["a.py", "b.py"]
+    assert all(each in line for each in ("./app/pg", "./app/store", "./app/away", "{./app/uploads: send}"))
+    project.deploy({"./app/uploads": "send"})
+    assert project.sent == ["a.py", "b.py", "uploads", "uploads/cat"]
+
+
+@pytest.mark.parametrize(("side", "kept"), [("project", "3"), ("node", "theirs")])
+def test_a_file_that_both_sides_have_changed_needs_one_decision(project, side, kept):
+    project.write({"app/a": "1", "app/b": "1"})
+    project.deploy()
+    (project.folder / "a").write_text("theirs")
+    project.write({"app/b": "2"})
+    assert "./app: new content" in project.deploy(verb="plan").out
+    assert project.deploy().code == 0
+    project.write({"app/a": "2"})
+    assert f"{{./app/a: {side}}}" in project.deploy().err
+    assert not project.disks.uploads
+    for text in "23":
+        (project.folder / "a").write_text("theirs")
+        project.write({"app/a": text})
+        assert project.deploy({"./app/a": side}).code == 0
+    assert [(project.folder / name).read_text() for name in "ab"] == [kept, "2"]
+
+
+def test_a_folder_that_was_there_before_needs_the_users_word(project):
+    project.write({"app/a": "1", "../node/b": "theirs"})
+    project.disks.paths["n1"].add(f"{project.swarm.directory}/app")
+    for _ in range(2):
+        assert "./app/a differs from" in project.deploy().err
+        assert not project.disks.uploads
+    assert not project.deploy({"./app": "node"}).err
+    project.deploy({"./app": "send"})
+    assert sorted(each.name for each in project.folder.iterdir()) == ["a", "b"]
+
+
+def test_a_folder_that_began_empty_is_filled_and_a_missing_one_deletes_nothing(project):
+    project.write({"app/.gitkeep": ""})
+    project.deploy()
+    assert not project.disks.uploads
+    project.write({"app/a": "1"})
+    project.deploy()
+    assert project.sent == ["a"]
+    shutil.rmtree(project.swarm.directory / "app")
+    done = project.deploy()
+    assert ("Keeping service" in done.out, "is missing here" in done.err) == (True, True)
+
+
+def test_a_missing_read_only_folder_is_empty_unless_it_had_files(project):
+    assert "the folder is empty" in project.deploy(mount="./app:/srv:ro").err
+    project.write({"app/a": "1"})
+    assert "./app: new content" in project.deploy(mount="./app:/srv:ro", verb="plan").out
+    project.deploy(mount="./app:/srv:ro")
+    shutil.rmtree(project.swarm.directory / "app")
+    assert project.deploy(mount="./app:/srv:ro").code == 1
+
+
+@pytest.mark.parametrize(("choices", "error"), [({"./app": "mine"}, "use send,"), ({"./ap": "send"}, "no service")])
+def test_a_wrong_choice_is_refused(project, choices, error):
+    assert error in project.deploy(choices).err
+
+
+def test_no_link_on_the_node_leads_out(tmp_path):
+    for name in ("set", "outside", "app"):
+        (tmp_path / name).mkdir()
+    (tmp_path / "set/a").write_text("1")
+    (tmp_path / "app/inner").symlink_to(tmp_path / "outside")
+    filling = Filling(target="/", files=SentFiles(name="", content="1"), image_id="", created_at_ns=1)
+    for name in ("app/inner", "app/inner/deeper"):
+        FilledMount(tmp_path, str(tmp_path / name), name).fill(filling, tmp_path / "set", (0, 0), may_write=False)
+    assert not list((tmp_path / "outside").iterdir())
