@@ -193,3 +193,39 @@ def test_the_ports_of_a_docker_swarm_are_refused_with_free_ones() -> None:
     check_beside_docker(2379, 4789, 1_000_000, lambda *port: port in docker)
     check_beside_docker(2379, 4790, 0, lambda *port: port in docker)
     check_beside_docker(2377, 4789, 0, lambda *port: port == ("udp", 4789))
+
+
+@pytest.mark.parametrize(
+    ("facts", "wish", "reached", "texts"),
+    [
+        ({"firewalls": ("iptables",)}, {}, (), []),
+        ({}, {}, None, ["no Python yet"]),
+        ({}, {"keeps_firewalls": True}, None, ["gets a firewall", "once the firewalls are set"]),
+        ({}, {"keeps_firewalls": True}, (), []),
+        ({"has_docker": True, "has_shoal": True}, {}, (), []),
+        ({"busy_ports": ("2377/tcp",)}, {}, (), ["stop the program"]),
+        ({"busy_ports": ("2377/tcp",), "has_docker": True}, {}, (), ["shoal migrate", "has a Docker Engine"]),
+    ],
+)
+def test_a_plan_only_mentions_what_applies(facts, wish, reached, texts) -> None:
+    made = plan_fleet([host("a", "10.0.0.1", **facts)], replace(WISH, **wish), None, reached)
+    for text, said in zip(texts, (*made.obstacles, *made.notes), strict=True):
+        assert text in said
+
+
+@pytest.mark.parametrize(("has_moved", "was_private"), list(itertools.product((False, True), repeat=2)))
+def test_members_only_need_encryption_when_they_leave_a_private_network(has_moved, was_private) -> None:
+    swarm = ExistingSwarm(node_ids=("B",), is_encrypted=False, has_moved=has_moved, was_private=was_private)
+    made = plan(member("b", "203.0.113.1", is_manager=True), swarm=swarm)
+    assert (made.hosts[0].role, bool(made.obstacles)) == ("manager", has_moved and was_private)
+
+
+def test_a_single_host_takes_its_first_address_and_several_avoid_those_that_repeat() -> None:
+    assert plan(host("a", "203.0.113.1", "10.0.0.1")).hosts[0].address == "203.0.113.1"
+    made = plan(host("a", "172.17.0.1", "10.0.0.1"), host("b", "172.17.0.1", "10.0.0.2"), host("c", "10.0.0.3"))
+    assert [each.address for each in made.hosts] == ["10.0.0.1", "10.0.0.2", "10.0.0.3"]
+
+
+def test_only_managers_need_the_node_port() -> None:
+    made = plan(host("a", "10.0.0.1"), host("b", "10.0.0.2"), closed=("2377/tcp",))
+    assert [each.partition(":")[0] for each in made.obstacles] == ["a"]

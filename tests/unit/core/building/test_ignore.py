@@ -41,3 +41,11 @@ def test_which_files_are_ignored(text: str, path: str, ignored: bool) -> None:
 )
 def test_an_excluded_directory_is_only_entered_for_an_exception(exception: str, may_apply: bool) -> None:
     assert IgnoreRules(("a", exception)).may_include_below("a") is may_apply
+
+
+def test_comments_and_empty_lines_are_no_patterns():
+    assert read_patterns("# a\n\n b\n") == ("b",)
+
+
+def test_only_an_exception_makes_an_ignored_folder_worth_entering():
+    assert [IgnoreRules([each]).may_include_below("a") for each in ("!a/b", "za/b", "!b/a")] == [True, False, False]

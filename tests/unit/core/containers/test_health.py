@@ -86,3 +86,14 @@ def test_when_the_next_check_is_due() -> None:
 def test_output_is_cut() -> None:
     assert shown_output(b"fine\xff") == "fine\ufffd"
     assert shown_output(b"x" * 5000) == "x" * 4096 + "..."
+
+
+@pytest.mark.parametrize("field", ["interval", "timeout", "start_period", "start_interval", "retries"])
+@pytest.mark.parametrize(("own", "of_image", "expected"), [(7, 9, 7), (0, 9, 9)])
+def test_each_number_of_a_check_is_the_containers_or_else_the_images(field, own, of_image, expected):
+    config = merged(HealthConfig(**{field: own}), HealthConfig(test=("true",), **{field: of_image}))
+    assert getattr(check_of(config), field if field == "retries" else f"{field}_ns") == expected
+
+
+def test_output_is_only_marked_if_it_was_cut():
+    assert [shown_output(b"x" * size)[4095:] for size in (4096, 4097)] == ["x", "x..."]

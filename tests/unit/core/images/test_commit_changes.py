@@ -86,3 +86,16 @@ def test_instructions_mean_what_they_mean_in_a_dockerfile(change: str, expected:
 def test_mistakes_are_refused(change: str, text: str) -> None:
     with pytest.raises(InvalidArgument, match=text):
         apply_changes((change,))
+
+
+@pytest.mark.parametrize(
+    ("changes", "settings"),
+    [
+        (("VOLUME /a", "VOLUME /b"), {"Volumes": {"/a": {}, "/b": {}}}),
+        (("EXPOSE 80", "EXPOSE 65000"), {"ExposedPorts": {"80/tcp": {}, "65000/tcp": {}}}),
+        (("WORKDIR a", "WORKDIR b"), {"WorkingDir": "/a/b"}),
+        (("LABEL a=1", "LABEL b=2"), {"Labels": {"a": "1", "b": "2"}}),
+    ],
+)
+def test_a_change_builds_on_the_one_before(changes, settings):
+    assert apply_changes(changes) == settings
