@@ -7,7 +7,7 @@ import ipaddress
 from collections.abc import Collection, Iterable
 from functools import lru_cache
 
-from shoal.core.networks.kinds import LINK_DRIVERS, VNI_OPTION, is_internal, overlay_options
+from shoal.core.networks.kinds import LINK_DRIVERS, VNI_OPTION, is_internal, is_plugin, overlay_options
 from shoal.errors import InvalidArgument, Unavailable
 from shoal.model.base import replace
 from shoal.model.objects import Cluster, Network
@@ -139,7 +139,7 @@ def _first_free(pool: str, size: int, taken: list[tuple[int, int]]) -> ipaddress
 def _vni(network: Network, others: Iterable[Network], mesh_vni: int) -> int:
     """`mesh_vni` is reserved, whichever network is the ingress network."""
     taken = {other.vni: other.spec.name for other in others}
-    requested = overlay_options(network.spec.options).vnis
+    requested = () if is_plugin(network.spec.driver) else overlay_options(network.spec.options).vnis
     if network.spec.ingress:
         if requested not in ((), (mesh_vni,)):
             raise InvalidArgument(f"--opt: VXLAN id {mesh_vni} is reserved for the routing mesh; omit {VNI_OPTION}")

@@ -4,15 +4,18 @@ from __future__ import annotations
 
 import pytest
 
-from shoal.core.networks.kinds import EgressNetwork, choose_egress, is_internal, needs_egress
+from shoal.core.networks.kinds import EgressNetwork, choose_egress, is_internal, needs_egress, uses_plugins
 from shoal.core.networks.validate import prepare_local_network
 from shoal.core.standalone.local_networks import (
     POOLS,
     make_local_network,
     place_container,
+    refuse_same_bridge,
     refuse_shared_parent,
+    shares_addresses,
     update_of,
     with_configuration,
+    with_defaults,
 )
 from shoal.errors import Conflict, Forbidden, InvalidArgument, NotFound, ShoalError, Unimplemented
 from shoal.model.base import replace
@@ -178,3 +181,73 @@ def test_pools_for_both_versions_of_ip():
     asked = replace(spec, ipam=IPAMOptions(config=(IPAMPool(subnet="fd00:1::/64"),)))
     assert make_local_network("c", asked, (), (), 0, pools).subnets == ("10.9.0.0/24", "fd00:1::/64")
     assert make_local_network("d", replace(spec, enable_ipv6=False), (), (), 0, pools).subnets == ("10.9.0.0/24",)
+
+
+def of_driver(driver, *others, name="net", subnet="10.1.0.0/24", **options) -> Network:
+    pool = IPAMPool(
+        subnet=subnet,
+        gateway=subnet.replace("0/24", "1"),
+        auxiliary_addresses={"DefaultGatewayIPv4": subnet.replace("0/24", "9")},
+    )
+    spec = NetworkSpec(name=name, driver=driver, options=options, ipam=IPAMOptions(config=(pool,)))
+    return make_local_network(name, prepare_local_network(spec), others, (), 1)
+
+
+@pytest.mark.parametrize(
+    ("driver", "has_host", "plugin"), [("bridge", True, ""), ("macvlan", False, ""), ("weave", False, "weave")]
+)
+def test_only_a_bridge_is_routed_by_the_host(driver, has_host, plugin) -> None:
+    network = of_driver(driver)
+    sent = update_of(network, (), allows_direct_routing=True).overlay
+    assert (sent.subnets, sent.gateways, sent.plugin) == (("10.1.0.0/24",), ("10.1.0.1",), plugin)
+    assert (sent.has_host, sent.allows_direct_routing, sent.routers) == (has_host, has_host, ("10.1.0.9",) * has_host)
+    assert not update_of(network, ()).overlay.allows_direct_routing
+    assert (uses_plugins(network.spec), network.spec.ipam.driver) == (bool(plugin), "default")
+
+
+def test_the_options_of_a_plugin_mean_nothing_to_shoal() -> None:
+    named = {"com.docker.network.bridge.name": "br0"}
+    network = of_driver("weave", parent="lo", **named, **{"com.docker.network.driver.mtu": "large"})
+    assert update_of(network, ()) == update_of(of_driver("weave"), ())
+    refuse_same_bridge(network.spec, [of_driver("bridge", **named)])
+
+
+def test_a_network_of_all_addresses_has_no_subnet_for_the_kernel() -> None:
+    sent = update_of(replace(of_driver("weave"), subnets=("0.0.0.0/0", "fd00::/64")), ()).overlay
+    assert sent.subnets == sent.gateways == ()
+
+
+def test_only_networks_on_links_of_the_host_share_a_subnet() -> None:
+    first, bridge = of_driver("macvlan", name="first", parent="eth0"), of_driver("bridge")
+    others = (of_driver("ipvlan", first), of_driver("ipvlan", subnet="10.2.0.0/24"), bridge)
+    assert [shares_addresses(first, each) for each in others] == [True, False, False]
+    assert shares_addresses(bridge, bridge)
+    assert update_of(first, ()).overlay.mode == "bridge"
+
+
+def test_the_daemons_default_options_yield_to_the_request() -> None:
+    defaults = {"com.docker.network.enable_ipv6": "false"}
+    for fields in ({"enable_ipv6": True}, {"config_from": FROM}, {"config_only": True}):
+        assert with_defaults(NetworkSpec(name="net", **fields), defaults) == NetworkSpec(name="net", **fields)
+
+
+def test_each_placed_container_serves_under_an_id_of_its_own() -> None:
+    calls = (AttachCall(network="net", container_id=each, name=each) for each in "ab")
+    one, other = (place_container(of_driver("bridge"), each, ())[1].endpoints[0] for each in calls)
+    assert one.serving
+    assert one.task_id != other.task_id
+
+
+@pytest.mark.parametrize(
+    ("fields", "text"),
+    [
+        ({"ingress": True}, "only a swarm network"),
+        ({"driver": "host", "config_from": FROM}, "only one instance"),
+        ({"name": "docker_gwbridge", "enable_ipv4": False, "enable_ipv6": True}, "--ipv4=false of"),
+        ({"ipam": IPAMOptions(config=(IPAMPool(auxiliary_addresses={"a": "10.0.0.1"}),))}, "need a subnet"),
+        ({"ipam": IPAMOptions(config=(IPAMPool(ip_range="10.0.0.0/25"),))}, "need a subnet"),
+    ],
+)
+def test_settings_that_no_local_network_can_have(fields, text) -> None:
+    with pytest.raises(ShoalError, match=text):
+        prepare_local_network(replace(NetworkSpec(name="net"), **fields))
