@@ -135,3 +135,39 @@ def test_a_user_with_sudo_is_admitted_on_every_host(formed, capsys):
         host.needs_sudo, host.failing["gpasswd"] = True, said
     assert up(formed) == ["new logins to b"]
     assert "c: warning: only root may use shoald" in capsys.readouterr().out
+
+
+def test_an_obstacle_that_appears_with_the_installation_stops_the_command(fleet, packages, monkeypatch):
+    forming = Forming([fleet.add(name, version="") for name in "ab"], Wish(managers=("a",), packages=packages))
+    plan = forming.plan()
+    monkeypatch.setattr("shoal.cli.fleet.forming.probe", lambda *_: set())
+    with pytest.raises(ShoalError, match="isn't reached"):
+        forming.install(plan)
+
+
+def test_workers_do_not_count_as_managers(fleet):
+    fleet.add("c", "worker")
+    fleet.spec["Labels"] = None
+    assert Forming([fleet.add("a", "manager")], Wish(managers=("a",))).plan().notes == ()
+
+
+def test_a_node_that_is_merely_cut_off_has_not_moved(formed):
+    formed.answers["/shoal/swarm/session"] = {"Connected": False}
+    assert {each.step for each in Forming(formed.remotes, Wish(managers=("a",))).plan().hosts} == {"stay"}
+
+
+@pytest.mark.parametrize(("is_connected", "text"), [(False, "to find the managers"), (True, "to store its managers")])
+def test_new_addresses_must_take_effect(formed, is_connected, text):
+    def ignore():
+        formed.answers["/shoal/swarm/session"] = {"Connected": is_connected}
+        return {}
+
+    formed.hosts["a"].address, formed.answers["/shoal/swarm/addresses"] = "10.7.0.1", ignore
+    with pytest.raises(ShoalError, match=text):
+        up(formed)
+
+
+def test_a_context_that_cannot_be_written_is_an_error(fleet, monkeypatch):
+    monkeypatch.setenv("DOCKER_CONFIG", "/dev/null")
+    with pytest.raises(ShoalError, match="Not a directory"):
+        write_context("shop", fleet.add("a"))

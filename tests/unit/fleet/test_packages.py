@@ -5,10 +5,14 @@ import os
 import re
 import subprocess
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
+from shoal.cli.fleet import bundle, packages
 from shoal.cli.fleet.packages import COMPANIONS, INSTALL
+from shoal.core.fleet.hosts import parse_package
+from shoal.errors import InvalidArgument
 
 CONTROL = Path(__file__).parents[3] / "packaging" / "debian" / "control"
 
@@ -53,3 +57,28 @@ def test_a_failed_update_is_shown_as_the_cause(tmp_path):
     with pytest.raises(subprocess.CalledProcessError) as failure:
         install(tmp_path, {"apt-get": 'case "$*" in *update) echo "E: no mirror";; esac; exit 100'})
     assert failure.value.stderr == b"apt-get update: no mirror\n"
+
+
+def test_named_packages_come_alone_and_otherwise_the_newest_comes_first(tmp_path, monkeypatch):
+    monkeypatch.setattr(packages, "BUILT", tmp_path)
+    for version in (1, 2):
+        (path := tmp_path / f"shoal_{version}_amd64.deb").touch()
+        os.utime(path, (version, version))
+    newer, older, *bundles = packages.find_packages(())
+    assert (newer.version, tuple(bundles)) == ("2", bundle.own_bundles())
+    assert packages.find_packages([older.path]) == (older,)
+    with pytest.raises(InvalidArgument, match="no such file"):
+        packages.find_packages([str(tmp_path / "shoal_3_amd64.deb")])
+
+
+def test_the_bundle_is_built_for_the_first_host_and_each_says_what_it_lacks(tmp_path, monkeypatch):
+    own = parse_package(str(tmp_path / "shoal_2_amd64.tar.gz"))
+    monkeypatch.setattr(bundle, "own_bundles", lambda: (own,))
+    monkeypatch.setattr(bundle, "build", lambda package: Path(package.path).touch())
+    for is_first in (True, False):
+        remote = Mock(**{"script.return_value": "restic too old\nrsync"})
+        packages.install(remote, own)
+        *building, _, restic, rsync = (call.args[0] for call in remote.say.mock_calls)
+        assert (bool(building), restic[-9:], rsync[-7:]) == (is_first, "(too old)", "volumes")
+        assert remote.script.call_args.args[1:4] == ("bundle", "2", hashlib.sha256().hexdigest())
+        assert [name for name, *_ in remote.shoal.mock_calls] == ["close", "get"]
