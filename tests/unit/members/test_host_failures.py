@@ -12,7 +12,7 @@ from shoal.errors import InvalidArgument
 from shoal.model.base import replace
 from shoal.model.floating_address import HOLDER_KEY, HOLDERS, AddressResponse, Holder
 from shoal.model.objects import ManagerStatus
-from shoal.model.specs import ClusterSpec, Placement
+from shoal.model.specs import ClusterSpec, EndpointSpec, Placement, PortConfig, RestartPolicy
 from shoal.model.states import Availability
 from tests.doubles.swarm import job_spec, service_spec
 from tests.unit.members.swarm import MemberSwarm
@@ -87,7 +87,9 @@ def test_the_job_runs_on_the_holder_and_again_when_that_changes():
     assert next_run_ns(swarm.view, job) == 0
 
 
-@pytest.mark.parametrize("text", ["192.0.2.1/24", "127.0.0.1", "fe80::1", "example.com", "255.255.255.255"])
+@pytest.mark.parametrize(
+    "text", ["192.0.2.1/24", "127.0.0.1", "fe80::1", "224.0.0.1", "0.0.0.0", "example.com", "255.255.255.255"]
+)
 def test_only_the_address_of_a_host_can_float(text):
     with pytest.raises(InvalidArgument, match=r"shoal\.address"):
         prepare_cluster(ClusterSpec(labels={"shoal.address": text}))
@@ -105,3 +107,26 @@ def test_visitors_are_stranded_unless_an_address_follows(label):
     assert stranding() == {True}
     swarm.label_swarm({label: "192.0.2.1"})
     assert stranding() == {False}
+
+
+def test_a_stop_reaches_indirect_dependents():
+    swarm = MemberSwarm()
+    make_managers(swarm, "n1", "n2", "n3")
+    once = swarm.create(service_spec("once", restart_policy=RestartPolicy(condition="none")))
+    for name, needed in (("api", "once"), ("web", "api")):
+        swarm.create(replace(service_spec(name, 3), labels={"shoal.depends-on": needed}))
+    swarm.settle()
+    expected = {"once": "its restart condition is none", "api": "it depends on once", "web": "it depends on once"}
+    assert costs(swarm)[swarm.running(once)[0].node_id][0] == expected
+
+
+def test_visitors_need_a_floating_address_and_a_manager_that_moves_it():
+    def stranding():
+        return [each.node.id for each in host_failures(swarm.view, swarm.now_ns) if each.strands_visitors]
+
+    swarm = MemberSwarm()
+    make_managers(swarm, "n1")
+    swarm.create(replace(service_spec("web"), endpoint_spec=EndpointSpec(ports=(PortConfig(target_port=80),))))
+    assert stranding() == ["n1", "n2", "n3"]
+    swarm.label_swarm({"shoal.address": "192.0.2.1"})
+    assert stranding() == ["n1"]

@@ -8,7 +8,8 @@ import pytest
 
 from shoal.core.routes.request_counts import count_requests
 from shoal.core.status.doctor.problems import closed_ports, host_problems, path_problems, used_published_ports
-from shoal.core.status.reports import plan_report
+from shoal.core.status.notifications.waits import waits_of
+from shoal.core.status.reports import NODE_PROBLEMS, plan_report, report_findings
 from shoal.core.status.requests import next_streaks, plan_failing_routes, stored_streaks
 from shoal.model.actions import Replace
 from shoal.model.base import replace
@@ -167,3 +168,25 @@ def test_counting_requests(now, expected) -> None:
         assert (count.failed, count_requests(after, after, stall, 59)[0].failed) == (0, 0), "it may be a long poll"
         count, _ = count_requests(after, after, stall, 60)
     assert (count.answered, count.failed) == expected
+
+
+@pytest.mark.parametrize(
+    ("problem", "may_pass", "services"),
+    [
+        (blocked(2), True, ()),
+        (Problem(kind="host", about="disk"), True, ()),
+        (Problem(kind="memory", about="service/web"), False, ("web",)),
+        (Problem(kind="memory", about="node"), False, ()),
+    ],
+)
+def test_a_problem_is_undecided_while_its_node_is_silent_and_leaves_no_record(problem, may_pass, services) -> None:
+    swarm = WatchedSwarm(replace(site(), labels={}))
+    swarm.report("n1", problem)
+    for state in (NodeState.UNKNOWN, NodeState.READY):
+        swarm.set_state("n1", state)
+        (found,) = (each for each in report_findings(swarm.view, waits_of(swarm.view), 0) if each.kind == problem.kind)
+        assert (found.may_pass, found.services, found.is_undecided) == (may_pass, services, state != NodeState.READY)
+    is_written = bool(plan_report(swarm.view, "n1", [replace(problem, text="other")], [], swarm.now_ns))
+    assert is_written == (problem.kind == "memory"), "only another kill is news"
+    swarm.report("n1")
+    assert NODE_PROBLEMS.get(swarm.view, "n1") is None

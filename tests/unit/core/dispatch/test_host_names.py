@@ -4,10 +4,12 @@ import msgspec
 import pytest
 
 from shoal.core.dispatch.overlay import overlay_service
+from shoal.model.base import replace
 from shoal.model.containers.spec import ContainerSpec
 from shoal.model.netstate import Overlay, OverlayUpdate
 from shoal.model.objects import (
     ContainerStatus,
+    Endpoint,
     NetworkAttachment,
     Node,
     NodeDescription,
@@ -15,6 +17,7 @@ from shoal.model.objects import (
     Service,
     Task,
     TaskStatus,
+    VirtualIP,
 )
 from shoal.model.specs import NetworkAttachmentConfig, ServiceSpec, TaskSpec
 from shoal.model.states import TaskState
@@ -154,3 +157,29 @@ def test_a_health_check_reaches_its_own_task_by_the_name_of_the_service_until_an
     assert (resolve("db", alone, asker="t8"), resolve("db", alone, asker="other")) == ([8], [])
     # a new member of a cluster must find the others, not itself
     assert resolve("db", service([""], first, task(9)), asker="t7") == [9]
+
+
+def test_a_network_learns_nothing_of_a_services_other_networks():
+    networks = tuple(NetworkAttachmentConfig(target=each, aliases=(f"on-{each}",)) for each in "mn")
+    spec = ServiceSpec(name="db", task_template=TaskSpec(container_spec=ContainerSpec(hostname="h"), networks=networks))
+    virtual_ips = (VirtualIP(network_id="m", address="10.0.1.2/24"), VirtualIP(network_id="n", address="10.0.0.2/24"))
+    both = (NetworkAttachment(network_id="m", addresses=("10.0.1.7/24",)), *task(7).attachments)
+    status = TaskStatus(state=TaskState.RUNNING, container=ContainerStatus(container_id="c" * 64))
+    tasks = [replace(task(7), attachments=both, status=status)]
+    revision = Revision(id="r", service_id="s", spec_version=0, spec=spec)
+    view = view_with(node=lambda _id: NODE, revision_of=lambda _task: revision, record=lambda _id: None)
+    sent = overlay_service(
+        "n", "s", Service(id="s", spec=spec, endpoint=Endpoint(virtual_ips=virtual_ips)), tasks, view
+    )
+    assert (sent.names, sent.virtual_ips) == (("db", "on-n"), ("10.0.0.2",))
+    assert [(each.addresses, each.aliases, each.early_name) for each in sent.endpoints] == [
+        (("10.0.0.7",), ("c" * 12, "h"), "")
+    ]
+
+
+def test_the_tasks_of_a_removed_service_stay_reachable_without_a_name():
+    view = view_with(node=lambda _id: NODE)
+    assert [(each.name, each.serving) for each in overlay_service("n", "s", None, [task(7)], view).endpoints] == [
+        ("", False)
+    ]
+    assert overlay_service("n", "s", None, [], view) is None

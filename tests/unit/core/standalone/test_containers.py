@@ -462,3 +462,26 @@ def test_a_limit_for_the_root_filesystem_is_refused_with_an_alternative():
 def test_nothing_is_published_through_a_bridge_that_the_node_lacks(has_bridge):
     config = replace(asked({}), host_ports=(PortConfig(target_port=80, published_port=8080),))
     assert bool(sandbox_request("id", config, has_bridge).host_ports) is has_bridge
+
+
+@pytest.mark.parametrize(
+    ("body", "text"),
+    [
+        ({"Hostname": "a" * 300}, "--hostname"),
+        ({"Domainname": "a" * 300}, "--domainname"),
+        ({"Image": "", "Entrypoint": "sh"}, "no image"),
+        ({"Image": "", "Cmd": "sh"}, "no image"),
+        ({"HostConfig": {"SecurityOpt": ["seccomp=profile.json"]}}, "invalid --security-opt"),
+        ({"HostConfig": {"NetworkMode": "container:a", "PublishAllPorts": True}}, "port publishing"),
+        ({"HostConfig": {"Links": [""]}}, "empty string"),
+    ],
+)
+def test_a_refusal_names_what_is_wrong(body, text):
+    with pytest.raises(InvalidArgument, match=text):
+        asked(**body)
+
+
+def test_words_that_stand_for_a_default():
+    config = asked({"SecurityOpt": ["seccomp=builtin"], "ExtraHosts": ["h:host-gateway"]}, Entrypoint=[], Cmd=[])
+    assert (config.seccomp_mode, config.hosts) == ("default", ("host-gateway h",))
+    assert config.entrypoint is config.command is None

@@ -172,3 +172,10 @@ def test_labels_of_a_volume_may_have_placeholders() -> None:
     options = VolumeOptions(labels={"of": "{{.Service.Name}}"})
     [mount] = config(mounts=(Mount(type="volume", source="data", target="/data", volume_options=options),)).mounts
     assert mount.volume_options == VolumeOptions(labels={"of": "web"})
+
+
+def test_a_containers_own_settings_win_over_its_images():
+    image = ImageRecord(id="i", command=("serve",), user="web", working_dir="/srv", stop_signal="SIGINT")
+    own = {"command": ("sh",), "user": "me", "working_dir": "/", "stop_signal": "SIGHUP"}
+    found = with_image_settings(ContainerConfig(name="c", image="i", **own), image)
+    assert {field: getattr(found, field) for field in own} == own

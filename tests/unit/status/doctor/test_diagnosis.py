@@ -4,6 +4,7 @@ import re
 
 import pytest
 
+from shoal.core.status.checks import as_check
 from shoal.core.status.doctor.diagnosis import (
     BRIDGE,
     EGRESS_HOOK,
@@ -31,6 +32,7 @@ from shoal.model.status.diagnosis import (
     SwarmFacts,
     WireGuardPeerFacts,
 )
+from shoal.model.status.finding import FOREVER_NS, Finding
 
 GOOD_MACHINE = MachineFacts(
     is_root=True,
@@ -150,3 +152,38 @@ def test_what_is_wrong_with_a_swarm(facts, text, remedy):
     assert finding.level == PROBLEM
     assert text in finding.text
     assert remedy in finding.remedy
+
+
+def test_what_is_good_is_listed_too():
+    swarm = SwarmFacts(
+        state="active",
+        own_address="a",
+        stored_address="a",
+        managers=(ManagerFacts(address="a:2377"),),
+        paths=PathFacts(peers=(PEER,)),
+    )
+    assert [each.level for each in examine_swarm(swarm)] == [GOOD] * 3
+    texts = {each.check: each.text for each in examine_machine(GOOD_MACHINE)}
+    assert {"leftovers", "kernel egress hook"} <= texts.keys()
+    assert "by wireguard-go" in texts["encrypted networks"]
+
+
+def test_what_was_not_seen_is_not_called_good():
+    facts = MachineFacts(is_root=True, leftovers=(Leftover(owner="x", what="a link", removal="remove it"),))
+    good = " ".join(each.check for each in examine_machine(facts) if each.level == GOOD)
+    assert [word for word in ("nft", "egress", "leftovers", "encrypted") if word in good] == []
+
+
+@pytest.mark.parametrize(
+    ("fields", "level", "text"),
+    [
+        ({}, PROBLEM, "full"),
+        ({"severity": "risk"}, NOTE, "full"),
+        ({"severity": "risk", "fails_doctor": True}, PROBLEM, "full"),
+        ({"fails_doctor": True, "silenced_until_ns": 1}, NOTE, "full (silenced)"),
+        ({"silenced_until_ns": FOREVER_NS}, NOTE, "full (accepted)"),
+    ],
+)
+def test_a_finding_of_the_swarm_as_a_check(fields, level, text):
+    result = as_check(Finding(kind="disk", subject_id="id", subject="n1", text="n1: full", **fields))
+    assert (result.check, result.level, result.text) == ("disk n1", level, text)
