@@ -9,6 +9,7 @@ import pytest
 from shoal.cli.stacks.validation import split_invalid
 from shoal.compose.output import project_text
 from shoal.compose.recipes.expansion import with_recipes
+from shoal.compose.recipes.postgres import LEFT_OUT_LABEL
 from shoal.compose.stack import make_stack
 from shoal.errors import InvalidArgument
 from shoal.recipes.postgres.records import Settings, Wish
@@ -170,3 +171,29 @@ def test_flags_of_initdb_that_change_nothing_are_accepted(flags):
 def test_the_check_knows_a_network_of_the_service_that_is_replaced(declared, name):
     services = stack_of(f"networks:\n  default: {declared}", recipe_file())[1].services
     assert f"RECIPE_NETWORK={name}" in services["st_db-check"]["TaskTemplate"]["ContainerSpec"]["Env"]
+
+
+def test_jobs_run_once_and_etcd_follows_the_members_quorum_settings():
+    labels = {"shoal.quorum.replace-after": "2h", "team": "a"}
+    services = stack_of(recipe_file({"members": 3}, deploy={"labels": labels}, command=None))[1].services
+    assert all("ReplicatedJob" in services[f"st_db-{each}"]["Mode"] for each in ("check", "apply"))
+    assert services["st_db-rehearsal"]["Mode"] == {"Replicated": {"Replicas": 0}}
+    assert [services["st_db-etcd"]["Labels"].get(key) for key in ("shoal.quorum", *labels)] == ["true", "2h", None]
+
+
+@pytest.mark.parametrize(
+    ("options", "action", "left_out"), [({}, "rollback", "data"), ({"import": "volume"}, "pause", None)]
+)
+def test_former_data_is_either_guarded_or_imported_without_a_way_back(options, action, left_out):
+    services = stack_of(recipe_file(options, volumes=["data:/pg"], environment={"PGDATA": "/pg"}))[1].services
+    assert services["st_db"]["UpdateConfig"]["FailureAction"] == action
+    assert services["st_db-check"]["Labels"].get(LEFT_OUT_LABEL) == left_out
+    assert "shoal.quorum" not in services["st_db"]["Labels"]
+
+
+def test_psql_in_a_member_needs_no_flags_and_other_packages_make_another_image():
+    assert [variables(recipe_file())[name] for name in ("PGUSER", "PGDATABASE")] == ["app", "app"]
+    assert container(recipe_file())["Init"]
+    assert (
+        container(recipe_file({"packages": ["postgresql-17-pgvector"]}))["Image"] != container(recipe_file())["Image"]
+    )

@@ -127,3 +127,11 @@ def test_networks_are_named():
     spec = {"TaskTemplate": {"Networks": [{"Target": "id", "Aliases": ["db"]}]}}
     assert changes({}, with_network_names(spec, {"id": "back"})) == ["networks: nothing -> back (aliases db)"]
     assert with_network_names({"TaskTemplate": {}}, {}) == {"TaskTemplate": {}}
+
+
+def test_empty_values_are_shown_where_they_mean_something():
+    template = {"ContainerSpec": {"CapabilityAdd": ["B", "A"], "OomScoreAdj": 0, "StopGracePeriod": 0}}
+    spec = {"Name": "web", "Mode": {"Global": {}}, "Labels": {"a": ""}, "TaskTemplate": template}
+    expected = {"deploy.mode": "global", "deploy.labels.a": '""', "cap_add": "A; B", "stop_grace_period": "0s"}
+    assert {each.key: each.text for each in settings_of(spec)} == expected
+    assert unwritten_changes({}, spec) == []
