@@ -7,17 +7,21 @@ import pytest
 from shoal.core.data.backups.readiness import readiness
 from shoal.core.data.backups.subjects import subjects
 from shoal.core.data.backups.volume_listing import list_volumes
+from shoal.core.data.copies.care import Care
 from shoal.core.data.copies.catalog import Catalog
+from shoal.core.data.copies.damage import unchecked
 from shoal.core.data.volumes import records
-from shoal.core.data.volumes.damage import plan_acceptance
+from shoal.core.data.volumes.damage import plan_acceptance, plan_replaceable
 from shoal.core.tasks.waits import damage_wait
 from shoal.errors import Conflict, InvalidArgument, NotFound
+from shoal.manager.volumes.archives import node_to_export
 from shoal.model.actions import PatchTask, Remove
 from shoal.model.backups import BackupState
 from shoal.model.base import replace
 from shoal.model.objects import TaskStatus
+from shoal.model.specs import Placement
 from shoal.model.states import NodeState, TaskState
-from shoal.model.volumes.records import DATA_RECORDS, NODE_STAMPS
+from shoal.model.volumes.records import DATA_RECORDS, NODE_STAMPS, REPLACEABLE_DATA
 from shoal.model.volumes.stamps import Damage, NodeStamps, Stamp
 from tests.unit.backups.test_restores import restore
 from tests.unit.volumes.swarm import DataSwarm, mount, spec_of
@@ -158,6 +162,10 @@ def test_an_outdated_copy_is_not_saved_when_the_current_one_is_lost() -> None:
     assert states(swarm) == {"n1": "outdated", "n2": "lost"}
     with pytest.raises(Conflict, match="only an outdated copy"):
         back_up(swarm)
+    remove_service(swarm)
+    with pytest.raises(Conflict, match="only an outdated copy"):
+        node_to_export(swarm.view, "data", "", "stop")
+    assert node_to_export(swarm.view, "data", "", "stop", as_is=True) == "n1"
 
 
 @pytest.mark.parametrize(("damage", "places"), [(Damage.EMPTIED, ["n1"]), (Damage.UNMOUNTED, [])])
@@ -239,3 +247,91 @@ def test_another_host_does_not_pass_for_a_removed_node(daemon_id, generations) -
     swarm.list_volumes("n3", add=["data"])
     report(swarm, *generations, node_id="n3", daemon_id=daemon_id)
     assert not any("n1" in copy.former_node_ids for copy in Catalog(swarm.view).copies("data"))
+
+
+def bindings(swarm) -> list[tuple[str, bool | None, bool]]:
+    return [(each.node_id, each.waits, each.is_provisional) for each in DATA_RECORDS.get(swarm.view, "data").bindings]
+
+
+@pytest.mark.parametrize("starts", [True, False])
+def test_the_entry_that_assigns_a_task_binds_its_slot_until_it_starts_or_fails(starts) -> None:
+    swarm = DataSwarm()
+    swarm.create(spec_of())
+    while swarm.decide(("orchestrator", "allocator", "scheduler")):
+        pass
+    assert (bindings(swarm), swarm.node("n1").data_homes) == ([("n1", True, True)], ())
+    if starts:
+        swarm.settle()
+        assert bindings(swarm) == [("n1", True, False)]
+    else:
+        swarm.apply(PatchTask(id=swarm.wanted("s-db")[0].id, status=TaskStatus(state=TaskState.REJECTED)))
+        assert Catalog(swarm.view).binding("db", 1, "data") is None
+
+
+def test_the_record_wins_over_the_lists_and_mends_them() -> None:
+    swarm = stamped()
+    listed = swarm.node("n1").data_homes
+    swarm.change_node("n1", data_homes=())
+    swarm.change_node("n2", data_homes=listed, volumes=("data",))
+    assert Catalog(swarm.view).node_id("db", 1, "data") == "n1"
+    swarm.settle()
+    assert (swarm.node("n1").data_homes, swarm.node("n2").data_homes) == (listed, ())
+
+
+@pytest.mark.parametrize("is_listed", [True, False])
+def test_what_an_earlier_leader_has_placed_is_bound_before_its_task_is_deleted(is_listed) -> None:
+    swarm = stamped()
+    swarm.apply(DATA_RECORDS.put(swarm.view, "data", replace(DATA_RECORDS.get(swarm.view, "data"), bindings=())))
+    if not is_listed:
+        swarm.change_node("n1", data_homes=())
+    swarm.scale("s-db", 0)
+    while swarm.decide(("orchestrator", "reaper")) | swarm.work():
+        pass
+    swarm.settle()
+    assert (bindings(swarm), list(swarm.tasks("s-db"))) == ([("n1", True, False)], [])
+
+
+def test_a_copy_that_its_task_has_emptied_is_used_until_it_goes_back_in_time() -> None:
+    swarm = stamped(spec_of())
+    report(swarm, 10, 20, 30, 40, emptied_generation=30)
+    lose_disk(swarm)
+    assert ("has been emptied" in texts(swarm), swarm.places()) == (True, ["n1"])
+    report(swarm, 10, 20, 30, emptied_generation=30, damage=Damage.EMPTIED, is_emptied_in_use=True)
+    lose_disk(swarm)
+    assert ("back in time" in texts(swarm), swarm.places()) == (True, [])
+
+
+@pytest.mark.parametrize(
+    ("other", "care"),
+    [(spec_of("other", READ, labels={"home": "n1"}), Care.REPLACEABLE), (spec_of("other"), Care.ORDINARY)],
+)
+def test_data_is_only_replaceable_if_all_its_writers_say_so(other, care) -> None:
+    assert Catalog(stamped(spec_of(labels={"replaceable": "data"}), other).view).care("data") == care
+
+
+@pytest.mark.parametrize("is_taken_back", [True, False])
+def test_an_acceptance_for_good_ends_with_its_volume_or_when_it_is_taken_back(is_taken_back) -> None:
+    swarm = stamped()
+    with pytest.raises(NotFound):
+        plan_replaceable(swarm.view, "dada", True, swarm.new_id, swarm.now_ns)
+    swarm.apply(*plan_replaceable(swarm.view, "data", True, swarm.new_id, swarm.now_ns))
+    report(swarm, 10, 20, 30)
+    report(swarm, 10, 20, 30, damage=Damage.REPLACED)
+    lose_disk(swarm)
+    assert (swarm.places(), texts(swarm), unchecked(swarm.view, ["data", "wal"], "n1")) == (["n1"], "", ("data",))
+    if is_taken_back:
+        swarm.apply(*plan_replaceable(swarm.view, "data", False, swarm.new_id, swarm.now_ns))
+    else:
+        remove_service(swarm)
+        lose_disk(swarm, "data")
+    assert not REPLACEABLE_DATA.all(swarm.view)
+
+
+def test_a_one_off_command_does_not_start_where_its_volume_was() -> None:
+    swarm, on_n1 = stamped(), Placement(constraints=("node.id==n1",))
+    swarm.create(spec_of("early", labels={"one-off": "detached"}, placement=on_n1))
+    swarm.settle()
+    swarm.stop(move := swarm.begin("n2"))
+    swarm.create(spec_of("late", labels={"one-off": "detached"}, placement=on_n1))
+    swarm.complete(move)
+    assert "run the command again" in swarm.wanted("s-late")[0].status.err

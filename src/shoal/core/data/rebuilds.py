@@ -14,9 +14,7 @@ from shoal.core.services.data_sources import is_folder, is_volume_name, sources_
 from shoal.core.services.defaults import wanted_replicas
 from shoal.core.settings.service import QUORUM, REPLACE_AFTER
 from shoal.core.tasks.reachability import is_down
-from shoal.core.tasks.waits import (
-    new_wait,
-)
+from shoal.core.tasks.waits import new_wait
 from shoal.core.view import SwarmView
 from shoal.language.texts import duration_text
 from shoal.model.actions import Action, PatchTask

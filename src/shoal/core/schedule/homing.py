@@ -8,13 +8,12 @@ from __future__ import annotations
 from copy import copy
 
 from shoal.core.cluster.shutdown import has_said_goodbye
-from shoal.core.data.copies.care import Care
 from shoal.core.data.members.homes import nodes_of_other_members
 from shoal.core.data.rebuilds import Rebuild, plan_rebuild, rebuilding
 from shoal.core.data.volumes.companions import Companions
 from shoal.core.data.volumes.first_decision import Home
 from shoal.core.data.volumes.homes import Homes
-from shoal.core.data.volumes.missing import MissingData, missing_wait, new_place, unrestored_notice
+from shoal.core.data.volumes.missing import MissingData, missing_wait, new_place
 from shoal.core.data.volumes.moves.groups import may_be_running
 from shoal.core.data.volumes.moves.placement import (
     home_after,
@@ -37,6 +36,7 @@ from shoal.core.schedule.stranded_peers import STRANDED_PEER_DELAY_NS, stranded_
 from shoal.core.services.constraint import may_run_on
 from shoal.core.services.data_sources import (
     DataSource,
+    all_mounts,
     has_one_slot,
     mounted_volumes,
     read_volumes,
@@ -46,7 +46,7 @@ from shoal.core.services.data_sources import (
 from shoal.core.services.label_proxies import is_label_proxy
 from shoal.core.services.scheduled_runs import has_scheduled_runs
 from shoal.core.services.stateful import failover_delay_ns
-from shoal.core.settings.service import BACKUP_EXTERNAL, FAILOVER, HOME, STATEFUL
+from shoal.core.settings.service import FAILOVER, HOME, STATEFUL
 from shoal.core.tasks import data_texts
 from shoal.core.tasks.reachability import is_down
 from shoal.core.tasks.waits import new_wait
@@ -84,9 +84,8 @@ class Homing:
         self._moves = tuple(MOVES.all(view).values())
         self.patches: list[PatchTask] = []
         self._rebuilds: list[Action] = []
-        # the sources whose records this round changes
-        self._bound: set[str] = set()
-        self._service_ids: set[str] = set()
+        # service and source of the bindings that this round makes
+        self._bound: set[tuple[str, str]] = set()
         # service and node of the members that this round has placed
         self._placed_members: set[tuple[str, str]] = set()
         self._is_serving: dict[str, bool] = {}  # by service id
@@ -115,18 +114,7 @@ class Homing:
                 continue
             elif has_members(service):
                 self._place(task, service, self._infos, ASSIGNED_MESSAGE)
-            elif (
-                self._writers_for(task)
-                or self._companions.group_of(service)
-                or (is_label_proxy(service.spec) and has_one_slot(service.spec))
-                or (
-                    sources
-                    and (
-                        has_one_slot(service.spec)
-                        or self._homes.lost(service, task.slot, (each.name for each in sources))
-                    )
-                )
-            ):
+            elif self._writers_for(task) or self._companions.group_of(service) or _attracts_others(service, sources):
                 homeless.append((task, service, sources))
             else:
                 self.others.append(task)
@@ -138,42 +126,37 @@ class Homing:
 
     def with_bindings(self, patches: list[PatchTask]) -> list[Action]:
         """Return the round's final patches, together with what the same entry says about their data."""
-        by_load = {task.id: task for task in (*self.others, *self.crowded) if self._mounts_data(task)}
+        view, catalog = self._view, self._homes.catalog
+        by_load = {task.id: task for task in (*self.others, *self.crowded) if all_mounts(view.revision_of(task).spec)}
         final = [self._assigned(by_load[each.id], each) if each.id in by_load else each for each in patches]
-        for service_id in self._service_ids:
-            update_waits(self._view, self._homes.catalog, service_id)
-        return [*self._homes.catalog.plan(sorted(self._bound)), *self._rebuilds, *filter(None, final)]
-
-    def _mounts_data(self, task: Task) -> bool:
-        container = self._view.revision_of(task).spec.task_template.container_spec
-        return container is not None and bool(container.mounts)
+        for service_id in {service_id for service_id, _ in self._bound}:
+            update_waits(view, catalog, service_id)
+        return [*catalog.plan(sorted({source for _, source in self._bound})), *self._rebuilds, *filter(None, final)]
 
     def _update_bindings(self, tasks: list[Task]) -> None:
-        """The loop that stores changed labels may not have run yet."""
-        for task in {(each.service_id, each.spec_version): each for each in tasks}.values():
-            names = mounted_volumes(self._view.revision_of(task).spec, task.service_id, task.slot)
-            self._service_ids |= {
-                task.service_id,
-                *(each.id for name in names for each in self._homes.writers_of(name)),
-            }
-        for service_id in sorted(self._service_ids):
+        """The loop that follows changed labels may not have run yet, for these services or their volumes' writers."""
+        specs = {task.service_id: self._view.revision_of(task).spec for task in tasks}
+        names = {name for id_, spec in specs.items() for name in mounted_volumes(spec, id_, 1)}
+        for service_id in sorted({*specs, *(each.id for name in names for each in self._homes.writers_of(name))}):
             update_bindings(self._view, self._homes.catalog, service_id)
 
-    def _assigned(self, task: Task, patch: PatchTask) -> PatchTask | None:
+    def _wake(self, at_ns: int | None) -> None:
+        self.wake_at_ns = min(filter(None, (at_ns, self.wake_at_ns)), default=None)
+
+    def _assigned(self, task: Task, patch: PatchTask, is_rebuilt: bool = False) -> PatchTask | None:
         """Bind a task's slot to the node that it gets, and tell the node what to check; or hold it for damage there."""
         if not (node_id := patch.node_id):
             return patch
-        is_rebuilt = patch.status is not None and patch.status.message == REBUILD_MESSAGE
         if not is_rebuilt:
             if damage := self._missing.damage_on(task, node_id):
                 return keep_pending(task, damage, self._now_ns)
             expected, refused = self._missing.expected_on(task, node_id), self._missing.refused_on(task, node_id)
             patch = replace(
-                patch, data_notice=self._loss_notice(task, node_id), expected_data=expected, refused_damage=refused
+                patch, data_notice=self._missing.notice(task, node_id), expected_data=expected, refused_damage=refused
             )
         for source in sources_of(self._view.revision_of(task).spec, task.service_id, task.slot):
             if bind_task(self._view, self._homes.catalog, task, source.name, node_id) or is_rebuilt:
-                self._bound.add(source.name)
+                self._bound.add((task.service_id, source.name))
             if is_rebuilt:
                 self._homes.catalog.accept(source.name, node_id)
         return patch
@@ -197,7 +180,7 @@ class Homing:
             infos = {node.id: self._infos[node.id]}
             if node.status.state != NodeState.UNKNOWN and not self._will_have_capacity(task, service, node):
                 details = {"node": node_name(node, node.id), "obstacle": _obstacle(node, explain(request, infos))}
-                self._hold(task, new_wait(WaitKind.COMPANION_NODE, service.spec.name, **details), node)
+                self._hold(task, new_wait(WaitKind.COMPANION_NODE, service.spec.name, **details), node.id)
                 return ""
         for node_id in self._companions.preferred_nodes(service):
             if node_id in infos and node_id not in avoided_nodes(task) and not first_failure(request, infos[node_id]):
@@ -221,15 +204,14 @@ class Homing:
         slot, due_at_ns = awaited_slot(self._view, task, self._homes.slots_of(service.id), self._now_ns)
         if slot:
             self._hold(task, new_wait(WaitKind.LOWER_SLOT, service.spec.name, slot=str(slot)))
-        if due_at_ns is not None:
-            self.wake_at_ns = min(due_at_ns, self.wake_at_ns or due_at_ns)
+        self._wake(due_at_ns)
         return bool(slot)
 
     def _follows_data(self, task: Task, service: Service, sources: tuple[DataSource, ...]) -> bool:
         """Decide for a task whose data is somewhere, or on its way; return whether it is such a task."""
         home = self._home_of(task, service, sources)
         move = move_of(self._moves, task, service, home)
-        if move is not None and (reason := reason_to_hold(self._view, move)):
+        if move is not None and (reason := reason_to_hold(self._view, move, service)):
             self._hold(task, reason)
             return True
         is_member = has_members(service) and (move is None or move.has_ended)
@@ -250,10 +232,9 @@ class Homing:
         return home is not None
 
     def _rebuild(self, task: Task, service: Service, rebuild: Rebuild) -> None:
-        if rebuild.wake_at_ns is not None:
-            self.wake_at_ns = min(rebuild.wake_at_ns, self.wake_at_ns or rebuild.wake_at_ns)
+        self._wake(rebuild.wake_at_ns)
         if rebuild.waits_for:
-            self._hold(task, rebuild.waits_for, Node(id=rebuild.lost.node_id))
+            self._hold(task, rebuild.waits_for, rebuild.lost.node_id)
             return
         infos = {node_id: self._infos[node_id] for node_id in rebuild.node_ids}
         # one in each round, so that the next sees it
@@ -303,9 +284,9 @@ class Homing:
         name = node_name(node, node.id)
         if node.status.state not in (NodeState.READY, NodeState.DOWN):
             # every node is in this state for a moment after a change of the leader
-            self._hold(task, new_wait(WaitKind.DATA_NODE_CONNECTING, home.source, node=name), node)
+            self._hold(task, new_wait(WaitKind.DATA_NODE_CONNECTING, home.source, node=name), node.id)
         elif is_bound and (home.is_own or self._companions.group_of(service) or not takes_tasks(node)):
-            self._hold(task, _wait_for_home(service, home, name, _obstacle(node, lack)), node)
+            self._hold(task, _wait_for_home(service, home, name, _obstacle(node, lack)), node.id)
         elif not self._waits_for_return(task, node, has_data=True):
             self._place_with_stack(task, service, self._infos, home)
 
@@ -329,7 +310,7 @@ class Homing:
             self.crowded.append(task)
             return ""
         patch = placement_patch(task, found, 0, message, self._now_ns)
-        if patch is None or (patch := self._assigned(task, patch)) is None:
+        if patch is None or (patch := self._assigned(task, patch, message == REBUILD_MESSAGE)) is None:
             return ""
         node_id = patch.node_id or ""
         if left is not None and node_id not in left.node_ids:
@@ -340,22 +321,8 @@ class Homing:
         self._companions.note_placed(service, node_id)
         return node_id
 
-    def _loss_notice(self, task: Task, node_id: str) -> str:
-        service, sources = (
-            self._view.service(task.service_id),
-            sources_of(self._view.revision_of(task).spec, task.service_id, task.slot),
-        )
-        names = [each.name for each in sources if self._homes.catalog.care(each.name) != Care.REPLACEABLE]
-        if service is None or not names or BACKUP_EXTERNAL.of(service.spec.labels):
-            return ""
-        missing, lost = self._missing.of_task(task), self._homes.lost(service, task.slot, names)
-        if missing or not lost:
-            return unrestored_notice(self._view, task, missing, node_id)
-        node = self._view.node(lost[0].node_id)
-        return (data_texts.loss_notice if node else data_texts.data_notice)(lost[0].source, node, lost[0].node_id)
-
-    def _hold(self, task: Task, reason: Wait | str, awaited: Node | None = None) -> None:
-        if (patch := keep_pending(task, reason, self._now_ns, awaited.id if awaited else "")) is not None:
+    def _hold(self, task: Task, reason: Wait | str, awaited_node_id: str = "") -> None:
+        if (patch := keep_pending(task, reason, self._now_ns, awaited_node_id)) is not None:
             self.patches.append(patch)
 
     def _waits_for_stranded(self, task: Task, service: Service) -> bool:
@@ -367,7 +334,7 @@ class Homing:
         if STATEFUL.of(labels) is True and (down := next(filter(is_down, lost), None)) is not None:
             # its data is on shared storage, to which the task before it may still be writing
             self._hold(
-                task, new_wait(WaitKind.UNREACHABLE_WRITER, service.spec.name, node=node_name(down, down.id)), down
+                task, new_wait(WaitKind.UNREACHABLE_WRITER, service.spec.name, node=node_name(down, down.id)), down.id
             )
             return True
         if not task.stands_in_for and not failover_delay_ns(self._view.cluster(), has_data=False):
@@ -392,9 +359,9 @@ class Homing:
         why = f": until its shoald is back, a new task can't reach {peer} there" if peer else ""
         service_name = self._view.revision_of(task).spec.name
         self._hold(
-            task, new_wait(WaitKind.NODE_RETURN, service_name, node=name, limit=duration_text(delay_ns) + why), node
+            task, new_wait(WaitKind.NODE_RETURN, service_name, node=name, limit=duration_text(delay_ns) + why), node.id
         )
-        self.wake_at_ns = min(due_at_ns, self.wake_at_ns or due_at_ns)
+        self._wake(due_at_ns)
         return True
 
     def _can_wait(self, task: Task) -> bool:
@@ -431,6 +398,10 @@ class Homing:
         leaving = {other.id for other in self._slot_of(task)}
         info = survey([node], self._view, self._now_ns, lambda each: each.id not in leaving and each.is_wanted)[node.id]
         return first_failure(request_for(task, self._view.revision_of(task), service), info) is None
+
+
+def _attracts_others(service: Service, sources: tuple[DataSource, ...]) -> bool:
+    return has_one_slot(service.spec) and (bool(sources) or is_label_proxy(service.spec))
 
 
 def _wait_for_home(service: Service, home: Home, node: str, obstacle: str) -> Wait:

@@ -14,7 +14,7 @@ from functools import lru_cache
 from shoal.errors import InvalidArgument
 from shoal.model.base import Struct
 from shoal.model.objects import Node
-from shoal.model.specs import ServiceSpec
+from shoal.model.specs import Placement, ServiceSpec
 
 _KEY = re.compile(r"[a-z_][a-z0-9\-_.]+", re.IGNORECASE)
 _VALUE = re.compile(r"[a-z0-9:\-_\s.*()?+\[\]\\^$|/]+", re.IGNORECASE)
@@ -105,8 +105,10 @@ def _matches_address(constraint: Constraint, address: str) -> bool:
     return inside is constraint.equal
 
 
+def placement_of(spec: ServiceSpec) -> Placement:
+    return spec.task_template.placement or Placement()
+
+
 def may_run_on(spec: ServiceSpec, node: Node | None) -> bool:
     """Whether a node exists and satisfies a service's constraints."""
-    placement = spec.task_template.placement
-    constraints = parse(placement.constraints) if placement is not None else ()
-    return node is not None and matches_all(constraints, node)
+    return node is not None and matches_all(parse(placement_of(spec).constraints), node)

@@ -77,15 +77,19 @@ def is_volume_name(source: str) -> bool:
     return not source.startswith("/") and "{{" not in source
 
 
+def all_mounts(spec: ServiceSpec) -> tuple[Mount, ...]:
+    container = spec.task_template.container_spec
+    return container.mounts if container is not None else ()
+
+
 def sources_of(spec: ServiceSpec, service_id: str, slot: int) -> tuple[DataSource, ...]:
     """Return the data of a slot. Global services have none here, since their tasks can't leave it."""
-    container = spec.task_template.container_spec
     # a one-off task only borrows the data of its service
-    if container is None or not container.mounts or not has_slots(spec) or ONE_OFF.is_set(spec.labels):
+    if not all_mounts(spec) or not has_slots(spec) or ONE_OFF.is_set(spec.labels):
         return ()
     # what a service with a home only reads is still nowhere else
     mounts = (
-        each for each in container.mounts if is_of_node(each) and (not each.read_only or HOME.is_set(spec.labels))
+        each for each in all_mounts(spec) if is_of_node(each) and (not each.read_only or HOME.is_set(spec.labels))
     )
     found = _sources(sorted(mounts, key=lambda mount: mount.read_only), spec, service_id, slot)
     # a service that fails over says that its directories are shared storage
@@ -98,19 +102,13 @@ def has_source(service: Service | None, slot: int, source: str) -> bool:
 
 def mounted_volumes(spec: ServiceSpec, service_id: str, slot: int) -> frozenset[str]:
     """Return the plain volumes of a slot or a global service, including those that it only reads."""
-    container = spec.task_template.container_spec
-    mounts = filter(is_of_node, container.mounts if container is not None else ())
+    mounts = filter(is_of_node, all_mounts(spec))
     return frozenset(each.name for each in _sources(mounts, spec, service_id, slot) if each.is_plain and each.is_volume)
 
 
 def mounted_data(spec: ServiceSpec, service_id: str, slot: int, *, written: bool = False) -> tuple[str, ...]:
     """Return the volumes and folders of a slot or a global service that can be copied, or only the `written` ones."""
-    container = spec.task_template.container_spec
-    mounts = (
-        each
-        for each in (container.mounts if container else ())
-        if is_of_node(each) and not (written and each.read_only)
-    )
+    mounts = (each for each in all_mounts(spec) if is_of_node(each) and not (written and each.read_only))
     return tuple(dict.fromkeys(each.name for each in _sources(mounts, spec, service_id, slot) if each.is_portable))
 
 
@@ -132,8 +130,7 @@ def written_mounts(spec: ServiceSpec, service_id: str, slot: int) -> dict[str, M
 
 def writable_sources(spec: ServiceSpec, service_id: str, slot: int) -> Iterator[tuple[DataSource, Mount]]:
     """Yield all named volumes and host paths that a slot can write to, even those of the system."""
-    container = spec.task_template.container_spec
-    for mount in container.mounts if container is not None else ():
+    for mount in all_mounts(spec):
         if may_hold_data(mount):
             yield from ((source, mount) for source in _sources((mount,), spec, service_id, slot))
 
@@ -185,8 +182,7 @@ def writes_data(spec: ServiceSpec) -> bool:
 
 def has_named_volumes(spec: ServiceSpec) -> bool:
     """Whether creating a container for a service would create, mount or fill a volume that has a name."""
-    container = spec.task_template.container_spec
-    return container is not None and any(mount.type == "volume" and mount.source for mount in container.mounts)
+    return any(mount.type == "volume" and mount.source for mount in all_mounts(spec))
 
 
 def has_slots(spec: ServiceSpec) -> bool:

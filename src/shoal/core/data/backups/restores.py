@@ -17,7 +17,7 @@ from shoal.core.data.copies.damage import damage_obstacle
 from shoal.core.data.members.restored import has_other_data
 from shoal.core.data.volumes.homes import Homes
 from shoal.core.data.volumes.missing import MissingData
-from shoal.core.data.volumes.moves.groups import Group, group_of, has_volume, holders, is_outdated, tasks_using
+from shoal.core.data.volumes.moves.groups import Group, group_of, has_volume, holders, tasks_using
 from shoal.core.data.volumes.moves.obstacles import level_obstacle, node_obstacle, placement_obstacle
 from shoal.core.data.volumes.moves.requests import host_names, refuse_rival
 from shoal.core.data.volumes.sharing import bound_paths
@@ -127,21 +127,22 @@ def new_restore(
             dict.fromkeys(sorted(loaded) or [volume], chosen.id),
             replace(draft, dump_id=chosen.id, loader_key=loader.key),
         )
-    snapshots = [each for each in snapshots if each.swarm_id == chosen.swarm_id]
+    snapshots = [each for each in snapshots if each.swarm_id == chosen.swarm_id and each.kind == FILES]
+    run = {each.volume: each.id for each in snapshots if each.run == chosen.run}
+    best = {each.volume: each.id for each in snapshots} | run
     for name in (each for each in group.volumes if each not in ids and _lacks_current_copy(view, target, each, filled)):
-        others = [each for each in snapshots if each.volume == name and each.kind == FILES]
-        others = [each for each in others if each.run == chosen.run] or others
-        if others:
-            ids[name] = others[-1].id
+        if name in best:
+            ids[name] = best[name]
         elif not is_folder(name):
             _check_without_snapshot(view, name, volume, target)
         elif name not in present and draft.source_id != target.id:
             raise Conflict(
                 f"{name} belongs with {volume} but has no snapshot: copy it to that node first, or create it"
             )
-    ids = _damaged(view, group, chosen, snapshots, target) | ids
-    companions = _companions(view, group, chosen, snapshots, volume)
-    ids = {name: each for name, each in companions.items() if group.users or name not in filled} | ids
+    # as when a whole disk has gone back in time
+    ids = {name: run[name] for name in group.volumes if name in run and damage_obstacle(view, (name,), target.id)} | ids
+    if volume == chosen.volume:
+        ids = _companions(view, group, run, filled) | ids
     if any(map(is_folder, ids)) and (obstacle := level_obstacle(view, (target,), "folders")):
         raise Conflict(f"cannot restore volume {volume}: {obstacle}")
     refuse_rival(view, group.volumes, (target.id,))
@@ -174,14 +175,6 @@ def _check_can_load(view: SwarmView, loader: Subject, volume: str, target: Node)
         raise Conflict(f"cannot restore volume {volume}: {obstacle}")
 
 
-def _damaged(
-    view: SwarmView, group: Group, chosen: Snapshot, snapshots: Sequence[Snapshot], node: Node
-) -> dict[str, str]:
-    """Return the other snapshots of a backup whose data is damaged too, as when a whole disk has gone back in time."""
-    run = {each.volume: each.id for each in snapshots if each.run == chosen.run and each.kind == FILES}
-    return {name: run[name] for name in group.volumes if name in run and damage_obstacle(view, (name,), node.id)}
-
-
 def folders_to_survey(view: SwarmView, volume: str, source_id: str, run: Iterable[Snapshot]) -> tuple[str, ...]:
     """Return the folders that a restore may have to bring along. Only their node can tell whether they exist."""
     names = {*group_of(view, (volume,), source_id).volumes, *(each.volume for each in run)}
@@ -196,16 +189,11 @@ def known_spelling(view: SwarmView, name: str) -> str:
     return next((path for path in paths if normpath(path) == normpath(name)), normpath(name))
 
 
-def _companions(
-    view: SwarmView, group: Group, chosen: Snapshot, snapshots: Sequence[Snapshot], volume: str
-) -> dict[str, str]:
+def _companions(view: SwarmView, group: Group, run: dict[str, str], filled: set[str]) -> dict[str, str]:
     """Return the other snapshots of a backup whose data is lost too, although no slot waits for it."""
-    run = {each.volume: each.id for each in snapshots if each.run == chosen.run and each.kind == FILES}
-    if volume != chosen.volume:
-        return {}
     if not group.users:
         # its service is yet to be deployed, and would create the others empty
-        return {name: snapshot_id for name, snapshot_id in run.items() if is_folder(name) or not holders(view, name)}
+        return {name: run[name] for name in sorted(run.keys() - filled) if is_folder(name) or not holders(view, name)}
     states = filter(None, (BACKUPS.get(view, slot_key(*slot)) for slot in group.slots))
     has_started_empty = any(
         each.lost_at_ns > max(each.succeeded_at_ns, each.restored_at_ns) and each.loss.startswith(STARTED_WITHOUT)
@@ -225,9 +213,9 @@ def refuse_strangers(view: SwarmView, draft: Move, volumes: Iterable[str], targe
 
 
 def _lacks_current_copy(view: SwarmView, node: Node, volume: str, filled_folders: Collection[str]) -> bool:
-    if is_folder(volume) and volume not in filled_folders:
-        return True
-    return not has_volume(view, node, volume) or is_outdated(Catalog(view), node, volume)
+    catalog = Catalog(view)
+    is_left = catalog.users_on(volume, node.id) and all(each.node_id != node.id for each in catalog.places(volume))
+    return bool(is_left) or not has_volume(view, node, volume) or (is_folder(volume) and volume not in filled_folders)
 
 
 def _check_without_snapshot(view: SwarmView, name: str, restored: str, target: Node) -> None:

@@ -7,12 +7,15 @@ from enum import Enum, auto
 from shoal.core.services.data_sources import is_folder, is_of_node, writable_sources
 from shoal.core.settings.service import FAILOVER
 from shoal.language.host_paths import is_data_folder
+from shoal.lib.units import SECOND_NS
 from shoal.model.base import replace
 from shoal.model.containers.spec import BindOptions, Mount
 from shoal.model.specs import ServiceSpec
 from shoal.model.volumes.stamps import GENERATIONS_KEPT, Damage, Directory, LocalStamp, Write
 
 MAX_SERVICES_KEPT = 8
+# a copy may have rounded the times of its files
+TIME_PRECISION_NS = 2 * SECOND_NS
 
 
 class Occasion(Enum):
@@ -71,7 +74,7 @@ def _damage(local: LocalStamp, found: Directory, daemon_id: str, is_in_use: bool
             return Damage.REPLACED
     elif found.marked_generation < local.marked_generation:
         return Damage.OLDER
-    if not is_in_use and found.last_write.at_ns < local.settled_write.at_ns:
+    if not is_in_use and found.last_write.at_ns + TIME_PRECISION_NS < local.settled_write.at_ns:
         return Damage.OLDER
     if found.has_files:
         # what a running task has written since is not what was lost

@@ -8,7 +8,7 @@ from fnmatch import fnmatchcase
 from typing import NamedTuple
 
 from shoal.core.containers.volume import LOCAL_DRIVER, options_text
-from shoal.core.services.data_sources import may_hold_data
+from shoal.core.services.data_sources import all_mounts, may_hold_data
 from shoal.core.tasks.data_texts import source_text
 from shoal.core.view import SwarmView
 from shoal.language.host_paths import mount_point
@@ -125,8 +125,7 @@ def replaced_volumes(before: ServiceSpec, after: ServiceSpec) -> list[str]:
 
 
 def _data_by_target(spec: ServiceSpec) -> dict[str, str]:
-    container = spec.task_template.container_spec
-    written = filter(may_hold_data, container.mounts if container else ())
+    written = filter(may_hold_data, all_mounts(spec))
     return {mount_point(mount.target): mount.source for mount in (*_named_mounts(spec), *written)}
 
 
@@ -155,8 +154,7 @@ def requested_volumes(spec: ServiceSpec) -> dict[str, Volume]:
 
 
 def _named_mounts(spec: ServiceSpec) -> list[Mount]:
-    container = spec.task_template.container_spec
-    return [each for each in (container.mounts if container else ()) if each.type == "volume" and each.source]
+    return [each for each in all_mounts(spec) if each.type == "volume" and each.source]
 
 
 def _text(volume: Volume) -> str:

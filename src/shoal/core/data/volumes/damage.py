@@ -20,6 +20,7 @@ from shoal.core.tasks.waits import FOR_DAMAGED_DATA, wait_of
 from shoal.core.view import SwarmView
 from shoal.errors import InvalidArgument, NotFound
 from shoal.model.actions import REPLACEABLE_LEVEL, Action
+from shoal.model.base import replace
 from shoal.model.objects import Node, Service, Task
 from shoal.model.states import TaskState
 from shoal.model.status.finding import FAILURE, RISK, Finding
@@ -37,21 +38,23 @@ def damage_findings(view: SwarmView, catalog: Catalog) -> Iterator[Finding]:
                 yield from (_finding(view, each, source, copy) for each in _services(view, catalog, source, copy))
 
 
+def about_data(service: Service, topic: str, slot: int | None = None) -> Finding:
+    name = service.spec.name
+    check = f"data of {name}" if slot is None else f"data of {name}.{slot}"
+    return Finding(kind=DATA, subject_id=f"{service.id}/{topic}", subject=name, services=(name,), check=check)
+
+
 def _finding(view: SwarmView, service: Service, source: str, copy: DataCopy) -> Finding:
     name = service.spec.name
     text, remedy = damage_and_remedy(view, source, copy)
-    return Finding(
-        kind=DATA,
-        subject_id=f"{service.id}/{source}/{copy.node_id}",
-        subject=name,
+    return replace(
+        about_data(service, f"{source}/{copy.node_id}"),
         severity=RISK if STATEFUL.of(service.spec.labels) is False else FAILURE,
         since_ns=copy.intact_generation or copy.generation,
         occurrence=copy.intact_generation or copy.generation,
         text=f"data of {name}: {text}",
         remedy=remedy,
         over_text=f"{source_text(source)} on node {copy.hostname} was put back, restored or accepted",
-        services=(name,),
-        check=f"data of {name}",
     )
 
 

@@ -6,14 +6,14 @@ import shlex
 from collections.abc import Iterator
 from itertools import islice
 
-from shoal.core.data.volumes.damage import damage_findings
+from shoal.core.data.volumes.damage import about_data, damage_findings
 from shoal.core.data.volumes.extra_copies import extra_copy_findings
 from shoal.core.data.volumes.homes import Homes
 from shoal.core.data.volumes.missing import MissingData, missing_wait
 from shoal.core.data.volumes.sharing import is_spread
 from shoal.core.members.quorum import has_members
 from shoal.core.services.data_sources import (
-    has_slots,
+    all_mounts,
     is_volume_name,
     mounted_data,
     mounted_volumes,
@@ -37,7 +37,7 @@ from shoal.model.base import replace
 from shoal.model.objects import Service, Task, node_name
 from shoal.model.states import TaskState
 from shoal.model.status.finding import FAILURE, RISK, Finding
-from shoal.model.status.kinds import DATA, DATA_RISK
+from shoal.model.status.kinds import DATA_RISK
 from shoal.model.status.waits import WaitKind
 
 
@@ -48,8 +48,7 @@ def data_findings(view: SwarmView) -> tuple[Finding, ...]:
     damaged = {each.subject for each in found}
     missing = MissingData(view, homes)
     for service in view.services():
-        container = service.spec.task_template.container_spec
-        if container is not None and container.mounts:
+        if all_mounts(service.spec):
             is_explained = service.spec.name in damaged
             found += islice(_blocked(view, missing, service, is_explained), 1)
             found += islice(_reading_elsewhere(view, homes, service), 1)
@@ -75,27 +74,25 @@ def _blocked(view: SwarmView, missing: MissingData, service: Service, has_damage
     gone = (each for volume in sorted(mounted_volumes(service.spec, service.id, 1)) for each in missing.named(volume))
     waits += [missing_wait(view, each) for each in gone if each.service.id == service.id and not each.found_on]
     for wait in waits:
-        yield Finding(
-            kind=DATA,
-            subject_id=f"{service.id}/blocked",
-            subject=name,
+        yield replace(
+            about_data(service, "blocked"),
             since_ns=max((task.meta.created_at_ns for task in tasks), default=0),
             text=f"service {name} {wait_text(wait)}",
             remedy=wait_remedy(wait),
             over_text=f"service {name} no longer waits for its data",
-            services=(name,),
-            check=f"data of {name}",
             may_pass=True,
         )
 
 
 def _reading_elsewhere(view: SwarmView, homes: Homes, service: Service) -> Iterator[Finding]:
     spec = service.spec
-    for volume in read_volumes(spec, service.id, 1) if has_slots(spec) and not is_spread(spec) else ():
+    if is_spread(spec):
+        return
+    for volume in read_volumes(spec, service.id, 1):
         written_on = homes.written_on(volume)
-        for task in view.tasks_of_service(service.id) if written_on else ():
+        for task in view.tasks_of_service(service.id):
             is_reading = task.is_wanted and task.node_id and volume in read_volumes(spec, service.id, task.slot)
-            if is_reading and task.node_id not in written_on:
+            if is_reading and written_on and task.node_id not in written_on:
                 here, there = (node_name(view.node(each), each) for each in (task.node_id, written_on[0]))
                 text = f"it reads a volume {volume} on node {here}, but that data is written on node {there}"
                 remedy = f"let it run on {there}, then: docker service update --force {spec.name}"
@@ -121,16 +118,13 @@ def _at_risk(homes: Homes, service: Service) -> Iterator[Finding]:
 
 def _risk(service: Service, topic: str, text: str, remedy: str) -> Finding:
     name = service.spec.name
-    return Finding(
+    return replace(
+        about_data(service, topic),
         kind=DATA_RISK,
-        subject_id=f"{service.id}/{topic}",
-        subject=name,
         severity=RISK,
         since_ns=service.meta.created_at_ns,
         text=f"data of {name}: {text}",
         remedy=remedy,
-        services=(name,),
-        check=f"data of {name}",
     )
 
 
@@ -151,16 +145,12 @@ def _waiting(view: SwarmView, service: Service, slot: int, tasks: list[Task]) ->
             if saved := _saved_data(view, service, slot):
                 restore = f"shoal volume restore --node NODE {shlex.quote(saved)}"
                 remedy = f"to go on from the last backup: {restore}; {remedy}"
-            yield Finding(
-                kind=DATA,
-                subject_id=f"{service.id}/{slot}/waiting",
-                subject=name,
+            yield replace(
+                about_data(service, f"{slot}/waiting", slot),
                 since_ns=task.meta.created_at_ns,
                 text=f"data of {name}.{slot}: {text}",
                 remedy=f"make that node usable again, or, {remedy}",
                 over_text=f"task {name}.{slot} no longer waits for its data",
-                services=(name,),
-                check=f"data of {name}.{slot}",
                 may_pass=True,
             )
 
@@ -195,18 +185,14 @@ def _left_behind(view: SwarmView, homes: Homes, service: Service, slot: int, tas
         )
         losses["notice"] = (notices[-1], remedy)
     return [
-        Finding(
-            kind=DATA,
-            subject_id=f"{service.id}/{slot}/{what}",
-            subject=name,
+        replace(
+            about_data(service, f"{slot}/{what}", slot),
             severity=RISK if STATEFUL.of(service.spec.labels) is False else FAILURE,
             fails_doctor=True,
             since_ns=max((task.meta.created_at_ns for task in tasks if task.data_notice), default=0),
             text=text,
             remedy=remedy,
             over_text=f"the task of service {name} that started without its data has ended, or that data was given up",
-            services=(name,),
-            check=f"data of {name}.{slot}",
         )
         for what, (text, remedy) in losses.items()
     ]

@@ -210,13 +210,10 @@ class Folders:
             self.services[spec.name] = ServiceFolders(name=spec.name, created=tuple(harmless))
             self._check_paths(spec, [path for path in paths if path not in harmless], allowed, "")
             return
-        here, present = self._found.get(home_id), self._view.service_named(spec.name)
-        earlier = labelled_home(present.spec, self._view) if present is not None else None
+        here, earlier = self._found.get(home_id), labelled_home(self._so_far(spec), self._view)
         # a service that moves with its folders must not create them at its earlier home
         kept = self._created_so_far(spec) if earlier is None or earlier.id == home_id else []
-        # while the home is away, a folder that the service has used so far is presumably there
-        known = self._mounted_so_far(spec) if here is None else ()
-        new = [path for path in paths if path in self._creatable and not self._holders(path) and path not in known]
+        new = self._new(spec, paths, here is None)
         created = [path for path in paths if path in new or (path in kept and (here is None or path in here))]
         self.services[spec.name] = ServiceFolders(
             name=spec.name,
@@ -233,8 +230,7 @@ class Folders:
         """Plan for a service without a home. Each of its nodes creates folders of its own."""
         sources = list(dict.fromkeys(mount.source for mount in mounts_of(spec, "bind")))
         kept = {*self._created_so_far(spec), *created_paths(spec)}
-        known = self._mounted_so_far(spec) if len(self._found) < len(self._infos) else ()
-        new = [path for path in sources if path in self._creatable and not self._holders(path) and path not in known]
+        new = self._new(spec, sources, len(self._found) < len(self._infos))
         created = [path for path in sources if path in new or path in kept]
         is_bound = created and has_slots(spec) and self._earlier_manager is None and not STATEFUL.is_set(spec.labels)
         self.services[spec.name] = ServiceFolders(
@@ -246,9 +242,9 @@ class Folders:
         allowed, needed = self._allowed([spec]), [path for path in bound_paths(spec) if path not in created]
         self._check_paths(spec, needed, allowed, "")
         self._check_other_copies(spec, new)
-        for path in needed if is_spread(spec) else ():
+        for path in needed:
             absent = [each for each in allowed if each in self._found and path not in self._found[each]]
-            if absent and len(absent) < len(allowed):
+            if is_spread(spec) and 0 < len(absent) < len(allowed):
                 self._warn(spec, f"{path} doesn't exist on {self._names(absent)}, so no task can run there", path)
 
     def _check_paths(self, spec: ServiceSpec, paths: Sequence[str], node_ids: list[str], home_id: str) -> None:
@@ -373,14 +369,22 @@ class Folders:
         present = self._view.service_named(spec.name)
         return present is not None and any(task.running_since_ns for task in self._view.tasks_of_service(present.id))
 
-    def _mounted_so_far(self, spec: ServiceSpec) -> list[str]:
+    def _so_far(self, spec: ServiceSpec) -> ServiceSpec:
+        """Return the spec that is deployed, or an empty one."""
         present = self._view.service_named(spec.name)
-        return [mount.source for mount in mounts_of(present.spec, "bind")] if present is not None else []
+        return present.spec if present is not None else ServiceSpec()
+
+    def _mounted_so_far(self, spec: ServiceSpec) -> list[str]:
+        return [mount.source for mount in mounts_of(self._so_far(spec), "bind")]
+
+    def _new(self, spec: ServiceSpec, paths: Iterable[str], is_node_away: bool) -> list[str]:
+        """A folder that the service has used so far is presumably on the node that is away."""
+        creatable = self._creatable.difference(self._mounted_so_far(spec) if is_node_away else ())
+        return [path for path in paths if path in creatable and not self._holders(path)]
 
     def _created_so_far(self, spec: ServiceSpec) -> list[str]:
         """Return the sources that the running service creates, and still may. Changing that would replace its tasks."""
-        present = self._view.service_named(spec.name)
-        return [path for path in created_paths(present.spec) if path in self._wished] if present is not None else []
+        return [path for path in created_paths(self._so_far(spec)) if path in self._wished]
 
 
 def _remark(spec: ServiceSpec, text: str, source: str) -> Remark:

@@ -16,7 +16,7 @@ from shoal.core.data.volumes.first_decision import Home
 from shoal.core.data.volumes.homes import Homes
 from shoal.core.data.volumes.one_copy import keeps_one_copy
 from shoal.core.data.volumes.sharing import created_paths, is_spread
-from shoal.core.services.constraint import may_run_on
+from shoal.core.services.constraint import may_run_on, placement_of
 from shoal.core.services.data_sources import (
     has_one_slot,
     has_source,
@@ -28,18 +28,14 @@ from shoal.core.services.data_sources import (
     sources_of,
 )
 from shoal.core.settings.service import BACKUP_EXTERNAL, STATEFUL
+from shoal.core.tasks.data_texts import data_notice, loss_notice
 from shoal.core.tasks.reachability import is_down
-from shoal.core.tasks.waits import (
-    FOR_MISSING_DATA,
-    new_wait,
-    wait_of,
-)
+from shoal.core.tasks.waits import FOR_MISSING_DATA, new_wait, wait_of
 from shoal.core.view import SwarmView
 from shoal.language.host_paths import is_data_folder
 from shoal.model.backups import BACKUPS, slot_key
 from shoal.model.base import Struct
 from shoal.model.objects import Node, Service, Task, node_name
-from shoal.model.specs import ServiceSpec
 from shoal.model.states import NodeState
 from shoal.model.status.waits import Wait, WaitKind
 from shoal.model.volumes.moves import MOVES, Phase
@@ -137,6 +133,26 @@ class MissingData:
                 return wait_for_copy(self._view, name, copy)
         return None
 
+    def notice(self, task: Task, node_id: str) -> str:
+        """Return what is said about a task that starts on data which nobody vouches for; it suspends backups."""
+        view, service, spec = self._view, self._view.service(task.service_id), self._view.revision_of(task).spec
+        sources = sources_of(spec, task.service_id, task.slot)
+        names = [each.name for each in sources if self._catalog.care(each.name) != Care.REPLACEABLE]
+        if service is None or not names or BACKUP_EXTERNAL.of(service.spec.labels):
+            return ""
+        place = node_name(view.node(node_id), node_id)
+        for own in (each for each in self.of_task(task) if each.service.id == service.id):
+            old = f"node {node_name(view.node(own.node_id), own.node_id)}" if own.node_id else "its earlier node"
+            return f"goes on with the volume {own.name} that node {place} has: it no longer exists on {old}"
+        for lost in self._homes.lost(service, task.slot, names):
+            node = view.node(lost.node_id)
+            return (loss_notice if node else data_notice)(lost.source, node, lost.node_id)
+        restores = (move for move in MOVES.all(view).values() if move.is_restore and move.phase == Phase.DONE)
+        restored = (slot for move in restores if move.ended_at_ns >= task.meta.created_at_ns for slot in move.slots)
+        if not wait_of(task, *FOR_MISSING_DATA) or (spec.name, task.slot) in restored:
+            return ""
+        return f"started on node {place} with a volume that was missing and has not been restored, so it may be empty"
+
     def _has_used(self, name: str, service: Service, slot: int, node_id: str) -> bool:
         """Whether this very service has. Removing a stack and its data, and deploying it again, is how people reset."""
         if BACKUP_EXTERNAL.of(service.spec.labels):
@@ -183,22 +199,16 @@ class MissingData:
 
     def _is_made_by_task(self, name: str, node_id: str) -> bool:
         """Whether a node has a volume only because a global service, or a reader that is tied to it, mounts one."""
-        specs = {
-            task.service_id: self._view.revision_of(task).spec
-            for task in self._view.tasks_of_node(node_id)
-            if task.container is None
-        }
-        return any(name in read_volumes(spec, id_, 1) and _is_tied(spec) for id_, spec in specs.items())
+        tasks = (task for task in self._view.tasks_of_node(node_id) if task.container is None)
+        specs = {task.service_id: self._view.revision_of(task).spec for task in tasks}
+        readers = (spec for id_, spec in specs.items() if name in read_volumes(spec, id_, 1))
+        return any(is_spread(spec) or placement_of(spec).constraints for spec in readers)
 
     def _was_saved(self, name: str, service: Service, slot: int) -> bool:
         state = BACKUPS.get(self._view, slot_key(service.spec.name, slot))
-        is_own = state is not None and state.succeeded_at_ns >= service.meta.created_at_ns
-        return state is not None and is_own and any(each.volume == name for each in state.snapshots)
-
-
-def _is_tied(spec: ServiceSpec) -> bool:
-    placement = spec.task_template.placement
-    return is_spread(spec) or (placement is not None and bool(placement.constraints))
+        if state is None or state.succeeded_at_ns < service.meta.created_at_ns:
+            return False
+        return any(each.volume == name for each in state.snapshots)
 
 
 def new_place(view: SwarmView, missing: Sequence[MissingVolume], home: Home | None) -> str:
@@ -228,18 +238,3 @@ def missing_wait(view: SwarmView, missing: MissingVolume) -> Wait:
     details["options"] = f"--node {node_reference(view, home) if home is not None else 'NODE'} "
     details |= {"others": ", ".join(others), "service": missing.service.spec.name}
     return new_wait(WaitKind.MISSING_DATA_WITH_COPIES, name, **details)
-
-
-def unrestored_notice(view: SwarmView, task: Task, missing: Sequence[MissingVolume], node_id: str) -> str:
-    """Return what is said about a task that starts on data which nobody vouches for; it suspends scheduled backups."""
-    place = node_name(view.node(node_id), node_id)
-    if own := [each for each in missing if each.service.id == task.service_id]:
-        old = f"node {node_name(view.node(own[0].node_id), own[0].node_id)}" if own[0].node_id else "its earlier node"
-        return f"goes on with the volume {own[0].name} that node {place} has: it no longer exists on {old}"
-    restores = (move for move in MOVES.all(view).values() if move.is_restore and move.phase == Phase.DONE)
-    slot = (view.revision_of(task).spec.name, task.slot)
-    if wait_of(task, *FOR_MISSING_DATA) and not any(
-        slot in move.slots and move.ended_at_ns >= task.meta.created_at_ns for move in restores
-    ):
-        return f"started on node {place} with a volume that was missing and has not been restored, so it may be empty"
-    return ""

@@ -29,20 +29,14 @@ def bind_task(view: SwarmView, catalog: Catalog, task: Task, source: str, node_i
     spec, service = view.revision_of(task).spec, view.service(task.service_id)
     history = catalog.history(spec.name, task.slot, source)
     newest = max(history, key=lambda each: each.rank, default=None)
-    binding = Binding(
-        source=source,
-        service_name=spec.name,
-        slot=task.slot,
-        node_id=node_id,
-        rank=task.meta.created_version,
-        task_id=task.id,
-        home_label=HOME.of(spec.labels),
-    )
+    rank, is_restored = task.meta.created_version, False
     if newest is not None:
         is_there = newest.node_id == node_id
         if is_there and not newest.is_provisional and (service is None or newest.rank >= service.meta.created_version):
             return False
-        binding = replace(binding, rank=max(binding.rank, newest.rank + 1), is_restored=is_there and newest.is_restored)
+        rank, is_restored = max(rank, newest.rank + 1), is_there and newest.is_restored
+    binding = Binding(source=source, service_name=spec.name, slot=task.slot, node_id=node_id, rank=rank)
+    binding = replace(binding, task_id=task.id, home_label=HOME.of(spec.labels), is_restored=is_restored)
     catalog.set_history(spec.name, task.slot, source, [binding, *history])
     return True
 

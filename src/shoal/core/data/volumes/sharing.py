@@ -6,19 +6,19 @@ import posixpath
 from collections.abc import Callable, Iterable, Iterator, Sequence
 
 from shoal.core.data.volumes.changes import requested_volumes
-from shoal.core.services.data_sources import has_one_slot, has_slots, is_of_node
+from shoal.core.services.constraint import placement_of
+from shoal.core.services.data_sources import all_mounts, has_one_slot, has_slots, is_of_node
 from shoal.core.services.defaults import replicas_of
 from shoal.core.settings.service import QUORUM, STATEFUL
 from shoal.language.host_paths import is_within
 from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.model.containers.spec import Mount
-from shoal.model.specs import Placement, ServiceSpec
+from shoal.model.specs import ServiceSpec
 
 
 def mounts_of(spec: ServiceSpec, kind: str) -> list[Mount]:
     """Return a service's mounts of one type."""
-    container = spec.task_template.container_spec
-    return [mount for mount in (container.mounts if container is not None else ()) if mount.type == kind]
+    return [mount for mount in all_mounts(spec) if mount.type == kind]
 
 
 def bound_paths(spec: ServiceSpec) -> list[str]:
@@ -42,8 +42,7 @@ def is_spread(spec: ServiceSpec) -> bool:
     """Whether a service's tasks are meant for several nodes, each with folders of its own."""
     if not has_slots(spec) or any("{{" in mount.source for mount in mounts_of(spec, "bind")):
         return True
-    placement, ports = spec.task_template.placement, spec.endpoint_spec.ports if spec.endpoint_spec else ()
-    max_per_node = placement.max_replicas if placement is not None else 0
+    max_per_node, ports = placement_of(spec).max_replicas, spec.endpoint_spec.ports if spec.endpoint_spec else ()
     if any(port.publish_mode == "host" and port.published_port for port in ports):
         max_per_node = 1
     return 0 < max_per_node < replicas_of(spec)
@@ -51,8 +50,7 @@ def is_spread(spec: ServiceSpec) -> bool:
 
 def asks_for_copies(spec: ServiceSpec) -> bool:
     """Whether a service says that each of its nodes may have its own copy of a volume."""
-    placement = spec.task_template.placement
-    prefers_spreading = placement is not None and bool(placement.preferences) and not has_one_slot(spec)
+    prefers_spreading = bool(placement_of(spec).preferences) and not has_one_slot(spec)
     return is_spread(spec) or prefers_spreading or STATEFUL.of(spec.labels) is False or QUORUM.of(spec.labels)
 
 
@@ -104,6 +102,6 @@ def needs_chosen_home(group: Sequence[ServiceSpec]) -> bool:
     users = [spec for spec in group if not written.isdisjoint(local_volumes(spec))]
     if has_reader or any(map(asks_for_copies, users)):
         return has_reader
-    constraints = {frozenset((spec.task_template.placement or Placement()).constraints) for spec in users}
+    constraints = {frozenset(placement_of(spec).constraints) for spec in users}
     have_common_volume = any(all(name in local_volumes(spec) for spec in users) for name in written)
     return len(users) > 1 and (len(constraints) > 1 or not have_common_volume)

@@ -213,7 +213,9 @@ def _new_predecessors(view: SwarmView, service: Service) -> Iterator[str]:
     stored = view.service(service.id)
     before = _written(stored) if stored is not None else {}
     gained = {source: mount for source, mount in _written(service).items() if source not in before}
-    for other in view.services() if gained else ():
+    if not gained:
+        return
+    for other in view.services():
         for source, mount in exclusive_mounts(other.spec, other.id, 1).items():
             if source in gained and _is_similar(service.spec, other.spec, _has_same_place(gained[source], mount)):
                 yield other.id

@@ -129,15 +129,9 @@ def has_volume(view: SwarmView, node: Node, name: str) -> bool:
     return bool(Catalog(view).users_on(name, node.id)) if is_folder(name) else name in (node.volumes or ())
 
 
-def is_outdated(catalog: Catalog, node: Node, volume: str) -> bool:
-    """Whether slots have used a node's volume, and all of them have gone on with another copy."""
-    return bool(catalog.users_on(volume, node.id)) and all(each.node_id != node.id for each in catalog.places(volume))
-
-
 def holders(view: SwarmView, volume: str) -> list[Node]:
-    """Return the nodes that have a volume's data. Copies that no slot uses count only if there are no others."""
-    homes, having = Homes(view), [node for node in view.nodes() if has_volume(view, node, volume)]
-    current = [node for node in having if not is_outdated(homes.catalog, node, volume)]
-    users = {node.id: [home.service_name for home in homes.catalog.users_on(volume, node.id)] for node in current}
-    used = [node for node in current if users[node.id]]
-    return [node for node in used if any(map(view.service_named, users[node.id]))] or used or current
+    """Return the nodes that have a volume's data. Copies that no service uses count only if there are no others."""
+    catalog, having = Catalog(view), [node for node in view.nodes() if has_volume(view, node, volume)]
+    places = [each for each in catalog.places(volume) if not each.is_provisional]
+    node_ids = {each.node_id for each in [each for each in places if view.service_named(each.service_name)] or places}
+    return [node for node in having if node.id in node_ids] or having

@@ -23,7 +23,7 @@ from shoal.core.services.data_sources import (
     sources_of,
 )
 from shoal.core.services.defaults import is_replicated
-from shoal.core.settings.service import HOME, ON_DRAIN
+from shoal.core.settings.service import HOME, ON_DRAIN, ONE_OFF
 from shoal.core.tasks.waits import (
     new_wait,
 )
@@ -49,8 +49,11 @@ def move_of(moves: Iterable[Move], task: Task, service: Service, home: Home | No
     return max(found, key=lambda move: (not move.has_ended, move.started_at_ns), default=None)
 
 
-def reason_to_hold(view: SwarmView, move: Move) -> Wait | None:
-    """Return why a move lets no task start; None if it does."""
+def reason_to_hold(view: SwarmView, move: Move, service: Service) -> Wait | str | None:
+    """Return why a move doesn't let a task start; None if it does."""
+    has_left = move.home_id != move.source_id and move.ended_at_ns >= service.meta.created_at_ns
+    if has_left and ONE_OFF.is_set(service.spec.labels):
+        return f"volume {move.volumes[0]} has left the node that it was sent to: run the command again"
     if not move.holds_tasks and (move.has_ended or move.source_id):
         return None
     kind = WaitKind.RESTORE if move.is_restore else WaitKind.MOVE
