@@ -29,6 +29,7 @@ from shoal.model.specs import (
     UpdateConfig,
 )
 from shoal.model.states import Availability, NodeState, TaskState
+from shoal.model.volumes.records import DATA_RECORDS
 from tests.doubles.swarm import BAD_IMAGE, PureSwarm, job_spec, service_spec
 
 VOLUME = Mount(type="volume", source="data", target="/data")
@@ -416,6 +417,7 @@ def test_a_host_that_joins_again_gets_its_task_back() -> None:
 def test_tasks_from_before_an_upgrade_are_not_deleted_before_their_home_is_recorded() -> None:
     swarm, id_ = started(db())
     swarm.apply(Replace(object=replace(swarm.node("n1"), data_homes=())), Remove(kind="service", id=id_))
+    swarm.apply(DATA_RECORDS.remove(swarm.view, "data"))
     while swarm.decide(("orchestrator", "reaper")) | swarm.work():
         pass
     swarm.settle()
@@ -483,3 +485,27 @@ def test_a_stand_in_that_took_over_has_the_data_even_if_it_goes_before_that_is_r
         swarm.scale(id_, 1)
     swarm.settle()
     assert nodes_of(swarm, id_) == {1: stand_in.node_id}
+
+
+def test_a_task_that_takes_over_its_predecessors_room_is_guarded_too() -> None:
+    swarm, id_ = started(SERVICES["no room for two"])
+    update(swarm, id_)
+    swarm.settle()
+    assert "data" in swarm.running(id_)[0].refused_damage
+
+
+def test_a_task_that_does_not_wait_leaves_a_node_that_has_lost_its_folder() -> None:
+    swarm, id_ = started(db(BIND))
+    refusal = TaskStatus(state=TaskState.REJECTED, err="bind source path does not exist")
+    swarm.apply(PatchTask(id=swarm.running(id_)[0].id, status=refusal))
+    swarm.settle()
+    assert "the data is on node n1" in swarm.running(id_)[0].data_notice
+
+
+def test_a_slot_that_comes_back_waits_for_its_last_task_to_stop() -> None:
+    swarm, id_ = started(db())
+    swarm.silent.add("n1")
+    for replicas in (0, 1):
+        swarm.scale(id_, replicas)
+        swarm.pass_seconds(5)
+    assert "to stop" in waiting(swarm, id_)[0]
