@@ -63,7 +63,7 @@ async def relay_upload(work: DataWork, move: Move) -> tuple[str, ...]:
                         expect(await end.receive(), Done)
                 await end.send(calls.CopyPiece(data=b""))
                 if warning := expect(await end.receive(), Done).warning:
-                    warnings.append(f"{volume}: {warning}")
+                    warnings.append(f"warning: {volume}: {warning}")
     except Unavailable as error:
         raise Conflict(f"{error.message}, so {INTERRUPTED}") from None
     return tuple(warnings)
