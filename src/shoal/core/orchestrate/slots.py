@@ -16,7 +16,7 @@ from shoal.model.base import replace
 from shoal.model.objects import Node, Revision, Service, Task
 from shoal.model.rollouts import SlotKey
 from shoal.model.specs import Placement, ServiceSpec, TaskSpec
-from shoal.model.states import Availability, NodeState, TaskState
+from shoal.model.states import Availability, Lifetime, NodeState, TaskState
 
 RevisionOf = Callable[[Task], Revision]
 
@@ -195,6 +195,7 @@ def is_dirty(task: Task, service: Service, revision_of: RevisionOf, node: Node |
         return False
     was, now = comparable_template(old.task_template), comparable_template(new.task_template)
     if was == now:
-        return False
+        # `restart: always` equals the default, but not for a task that may finish
+        return task.status.lifetime == Lifetime.MAY_FINISH and new.task_template.restart_policy is not None
     placement = now.placement or Placement()
     return node is None or replace(was, placement=now.placement) != now or not _fits(placement, node)
