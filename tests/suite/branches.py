@@ -24,6 +24,8 @@ MEASURED_TESTS = (
     "tests/sim/decisions/test_deployments",
     "tests/sim/decisions/test_safe_updates",
     "tests/sim/decisions/test_identity",
+    "tests/sim/decisions/test_one_entry",
+    "tests/sim/decisions/test_schedule_label",
 )
 # Measuring makes these slow tests two to three times slower, and other tests take their branches too.
 UNMEASURED_TESTS = (

@@ -30,7 +30,7 @@ from shoal.core.services.privileges import parse_privileges
 from shoal.core.services.update_order import may_overlap
 from shoal.core.settings.service import FAILOVER, is_routed
 from shoal.core.standalone.network import port_conflict
-from shoal.core.status.causes import failing_output
+from shoal.core.status.failed_tasks import failing_output
 from shoal.core.tasks.container_config import container_config, task_name
 from shoal.core.tasks.draining import any_active, drain_seconds
 from shoal.core.tasks.identity import MAX_FINISHING_NS

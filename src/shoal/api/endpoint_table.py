@@ -50,6 +50,7 @@ MODULES = {
         "payloads",
         "history",
         "stacks",
+        "applications",
         "project_files",
         "one_offs",
         "logs",

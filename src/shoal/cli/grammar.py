@@ -297,6 +297,8 @@ class LazyGroup(click.Group):
             import difflib
 
             near = [f"`{ctx.command_path} {words}`" for words in self._daily if words.endswith(f" {name}")]
+            if (ctx.info_name, name) == ("service", "restart"):
+                near.append(f"`{ctx.command_path} update --force`")
             near += difflib.get_close_matches(name, [*self._lazy, *self.aliases])
             hint = f" Did you mean {near[0]}?" if near else ""
             raise WrongWords(f"unknown command: {ctx.command_path} {name}.{hint}", ctx)

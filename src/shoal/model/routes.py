@@ -121,6 +121,7 @@ class RouteTraffic(Struct):
     `task_responses`: those that its present tasks have begun to send. `tasks`: by their ids.
     `silent_task_ids`: tasks that haven't accepted a connection yet.
     `counted_…`: without the requests for ignored paths.
+    `odd_requests`: those that a task has answered with 501 or 505.
     """
 
     address: str
@@ -137,6 +138,7 @@ class RouteTraffic(Struct):
     silent_task_ids: tuple[str, ...] = ()
     tasks: dict[str, TaskTraffic] = {}
     timing: RouteTiming = RouteTiming()
+    odd_requests: int = 0
 
 
 class LoggedRequest(Struct):

@@ -29,14 +29,15 @@ WAKE_UP_PERIOD_SECONDS = 0.02
 Selector = Callable[[Change], bool]
 
 
-def with_label(label: str) -> Selector:
-    """Select the changes of services that have a label, or had it, so that the loop of an unused feature sleeps."""
+def with_label(*labels: str) -> Selector:
+    """Select the changes of services that have or had one of some labels, so that an unused feature's loop sleeps."""
+    wanted = frozenset(labels)
 
     def select(change: Change) -> bool:
         old: Any = change.old
         new: Any = change.new
         return change.kind == "service" and bool(
-            (new and label in new.spec.labels) or (old and label in old.spec.labels)
+            (new and wanted & {*new.spec.labels}) or (old and wanted & {*old.spec.labels})
         )
 
     return select

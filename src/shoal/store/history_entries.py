@@ -13,7 +13,8 @@ from shoal.core.orchestrate.comparison import is_same_release
 from shoal.core.services.defaults import is_replicated, wanted_replicas
 from shoal.core.services.scheduled_runs import has_scheduled_runs
 from shoal.core.services.stack import stack_of
-from shoal.core.status.causes import cause_of
+from shoal.core.settings.service import ONE_OFF
+from shoal.core.status.failed_tasks import cause_of
 from shoal.core.status.nodes import FULL_DISKS
 from shoal.core.status.silences import SILENCES
 from shoal.model.backups import BACKUPS
@@ -73,6 +74,8 @@ def _of_task(old: Task, new: Task, view: View) -> Iterator[Happening]:
     about = names | {"node": node_name(view.node(new.node_id), new.node_id)}
     if is_complete and has_scheduled_runs(service.spec) and _ends_run(new, service, view):
         yield Happening("service", service.id, RAN, names)
+    if is_complete and ONE_OFF.is_set(service.spec.labels):
+        yield Happening("service", service.id, "exited", about)
     if has_failed:
         failure = {"task": new.id, "revision": str(new.spec_version), "text": _cause(new, view)}
         yield Happening("service", service.id, TASK_FAILED, about | failure | {"output": new.status.health_output})
@@ -157,6 +160,8 @@ def _of_move(_key: str, change: Change, view: View) -> Iterator[Happening]:
         "to": node_name(view.node(move.target_id), move.target_id),
         "text": move.error,
     }
+    if move.is_import:
+        about["origin"] = "import"
     for volume in move.volumes:
         yield Happening("volume", volume, action, about | {"name": volume}, needs_author=not move.has_ended)
 
@@ -198,7 +203,8 @@ def _of_absences(node_id: str, change: Change, view: View) -> Iterator[Happening
 def _incident(key: str, incident: Incident, view: View) -> Happening:
     numbers = {"end": incident.ended_ns, "failed": incident.failed_requests, "requests": incident.requests}
     about = {"name": incident.subject, "finding": incident.kind, "text": incident.text, "remedy": incident.remedy}
-    about |= {name: str(number) for name, number in numbers.items() if number}
+    optional = numbers | {"cause": incident.explained_by, "visitors": incident.visitors}
+    about |= {name: str(value) for name, value in optional.items() if value}
     return Happening(
         INCIDENT, key, incident.severity, about | _about_services(incident.services, view), incident.began_ns
     )

@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from shoal.cli.services.findings import causes_among
 from shoal.core.tasks.waits import wait_of, wait_remedy
 from shoal.model.objects import Task
 from shoal.model.status.finding import Finding
@@ -22,13 +23,19 @@ class Reader:
         self._swarm, self.remedy = swarm, ""
         self._holds: Callable[[], object] = bool
 
-    def finds(self, kind: str, text: str = "") -> None:
-        """Wait for a finding, and check that the commands of all present remedies parse."""
+    def finds(self, cause: str, text: str = "", *, entries: int = 1) -> None:
+        """Wait for a finding, and check that its cause is one entry, and that the commands of all remedies parse."""
 
         def look() -> list[Finding]:
-            return [each for each in self._swarm.findings() if each.kind == kind and each.text and text in each.text]
+            return [
+                each
+                for each in self._swarm.findings()
+                if each.cause == cause and not each.is_undecided and text in each.text
+            ]
 
         found = self._swarm.until(look)[0]
+        alerts = causes_among(self._swarm.get("/shoal/status")["Alerts"])
+        assert len(alerts) <= entries, [each["Text"] for each in alerts]
         self._note(found.remedy, lambda: any(each.key == found.key for each in self._swarm.findings()))
 
     def waits(self, kind: str) -> None:

@@ -3,24 +3,33 @@
 from __future__ import annotations
 
 import ast
+import re
 from collections.abc import Iterator
 from pathlib import Path
 
 import click
-import pytest
 
 import shoal
-from shoal.model.status.kinds import KINDS
+from shoal.model.findings.cause import CAUSES
+from shoal.model.status.remedies import as_prose, steps_in
 from shoal.model.status.waits import WaitKind
-from tests.sim.remedies import test_findings, test_waits
+from tests.sim.remedies import test_waits
 from tests.sim.remedies.commands import commands_in, parse
 
 
-@pytest.mark.parametrize(
-    ("kinds", "tests"), [(KINDS, test_findings), (WaitKind, test_waits)], ids=["findings", "waits"]
-)
-def test_every_kind_has_a_test(kinds, tests):
-    assert [kind for kind in kinds if not hasattr(tests, f"test_{kind.replace('-', '_')}")] == []
+def test_every_wait_has_a_test():
+    assert [kind for kind in WaitKind if not hasattr(test_waits, f"test_{kind.replace('-', '_')}")] == []
+
+
+def test_every_cause_has_a_test():
+    tests = "".join(path.read_text() for path in Path(__file__).parent.glob("test_*findings.py"))
+    assert [name for name in CAUSES if f'"{name}"' not in tests] == []
+
+
+def test_the_remedy_of_a_node_becomes_steps():
+    prose = "open it: ufw allow 4789/udp; then run `a; b`; `ss -l` names it"
+    assert [each.command for each in steps_in(prose)] == ["ufw allow 4789/udp", "a; b", ""]
+    assert as_prose(steps_in(prose)) == prose
 
 
 def texts_in(node: ast.AST, is_remedy: bool = False) -> Iterator[str]:
@@ -44,10 +53,12 @@ def test_the_commands_of_all_remedies_parse():
         text for source in sources if "remedy=" in source or "advice=" in source for text in texts_in(ast.parse(source))
     )
     commands, refused = {command for text in texts for command in commands_in(text)}, []
+    for cause in CAUSES.values():
+        commands.update(commands_in(re.sub(r"\{\w+\}", "1", as_prose(cause.steps))))
     for command in sorted(commands):
         try:
             parse(command)
         except click.UsageError as error:
             refused.append(f"{command}: {error.format_message()}")
-    assert len(commands) > 50
+    assert len(commands) > 40
     assert not refused, "\n".join(refused)

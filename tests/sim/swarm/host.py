@@ -37,6 +37,7 @@ class Reports:
         self.disk = FakeDisk(clock, 100)
         self.problems: list[Problem] | None = []
         self.slow_service: Service | None = None
+        self.status = "2xx"
         self._clock, self._requests = clock, 0
 
     def equip(self, _agent: Agent, link: LeaderLink) -> None:
@@ -61,7 +62,7 @@ class Reports:
             service_id=service.id,
             service_name=service.spec.name,
             requests=self._requests,
-            responses={"2xx": self._requests},
+            responses={self.status: self._requests},
             timing=RouteTiming(responses=self._requests, slow_responses=self._requests),
         )
         return [traffic]

@@ -190,3 +190,17 @@ def test_a_problem_is_undecided_while_its_node_is_silent_and_leaves_no_record(pr
     assert is_written == (problem.kind == "memory"), "only another kill is news"
     swarm.report("n1")
     assert NODE_PROBLEMS.get(swarm.view, "n1") is None
+
+
+def test_a_scanner_s_requests_neither_fail_nor_prove_health() -> None:
+    traffic = RouteTraffic(
+        address="a",
+        service_id="s",
+        service_name="web",
+        requests=13,
+        responses={"5xx": 13},
+        task_responses=13,
+        odd_requests=12,
+    )
+    count, _ = count_requests(None, traffic)
+    assert (count.answered, count.failed) == (0, 1)

@@ -165,7 +165,7 @@ def test_a_reboot_is_quiet_unless_the_host_stays_away() -> None:
     swarm.set_state("n1", NodeState.READY)
     assert swarm.watch(300) == []
     swarm.shut_down("n1")
-    assert swarm.watch(400) == ["node n1 raised", "quorum swarm raised"]
+    assert swarm.watch(400) == ["node n1 raised"]
 
 
 def test_moves_drains_and_slow_starts_are_quiet() -> None:
@@ -189,6 +189,7 @@ def test_two_managers_are_a_risk_whose_acceptance_hides_no_failure() -> None:
     swarm.silence("quorum", "swarm")
     swarm.promote(3)
     swarm.set_state("n3", NodeState.DOWN)
+    swarm.set_availability("n3", Availability.DRAIN)
     assert "quorum swarm raised" in swarm.watch(100)
 
 

@@ -224,4 +224,4 @@ def test_the_remedy_for_a_lost_node_names_the_backup_first() -> None:
     swarm.set_state("n1", NodeState.DOWN)
     swarm.settle()
     (finding,) = data_findings(swarm.view)
-    assert "shoal volume restore --node NODE data; to start elsewhere without" in finding.remedy
+    assert finding.remedy.endswith("old: shoal volume restore --node n2 data")

@@ -189,7 +189,7 @@ def test_every_user_of_a_volume_on_a_dead_node_is_offered_its_backup() -> None:
     note_backup(swarm, "data")
     swarm.set_state(swarm.places("db")[0], NodeState.DOWN)
     swarm.pass_seconds(120)
-    offered = {each.subject for each in data_findings(swarm.view) if "restore --node NODE data" in each.remedy}
+    offered = {each.subject for each in data_findings(swarm.view) if "restore --node n" in each.remedy}
     assert offered == {"db", "worker"}
 
 

@@ -11,7 +11,7 @@ from shoal.core.data.copies.care import Care
 from shoal.core.data.copies.catalog import Catalog
 from shoal.core.data.copies.damage import unchecked
 from shoal.core.data.volumes import records
-from shoal.core.data.volumes.damage import plan_acceptance, plan_replaceable
+from shoal.core.data.volumes.damage import plan_acceptance, plan_rebuilds, plan_replaceable
 from shoal.core.tasks.waits import damage_wait
 from shoal.errors import Conflict, InvalidArgument, NotFound
 from shoal.manager.volumes.archives import node_to_export
@@ -335,3 +335,18 @@ def test_a_one_off_command_does_not_start_where_its_volume_was() -> None:
     swarm.create(spec_of("late", labels={"one-off": "detached"}, placement=on_n1))
     swarm.complete(move)
     assert "run the command again" in swarm.wanted("s-late")[0].status.err
+
+
+@pytest.mark.parametrize(
+    ("labels", "has_files", "is_reported"), [({}, True, False), ({}, False, True), (BACKED_UP, True, True)]
+)
+def test_accepting_a_build_accepts_the_next_unless_it_is_empty_or_precious(labels, has_files, is_reported) -> None:
+    folder = ("/srv/dist",)
+    swarm = stamped(spec_of("db", mount("/srv/dist"), mount("uploads"), labels=labels), sources=folder)
+    report(swarm, 10, 20, sources=folder, damage=Damage.DETACHED, is_rebuilt=True)
+    rebuilds = plan_rebuilds(swarm.view, "/srv/dist")
+    accept(swarm, source="/srv/dist")
+    swarm.apply(*rebuilds)
+    report(swarm, 10, 20, 30, sources=folder, is_rebuilt=True)
+    report(swarm, 10, 20, 30, sources=folder, damage=Damage.DETACHED, is_rebuilt=has_files)
+    assert ("was replaced" in texts(swarm)) is is_reported

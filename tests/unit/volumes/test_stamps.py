@@ -228,3 +228,10 @@ def test_a_removed_volume_is_missing_and_not_unmounted(host) -> None:
 def test_a_directory_that_is_deleted_under_its_task_is_missing() -> None:
     local = checked(LocalStamp(source="data"), Directory(open_inode=7), "d1", is_in_use=True)
     assert local.stamp.damage == Damage.MISSING
+
+
+@pytest.mark.parametrize("has_files", [True, False])
+def test_a_replacement_is_only_a_rebuild_if_it_has_files(has_files) -> None:
+    local = LocalStamp(source="/dist", directory=Directory(inode=1, has_files=True), marked_generation=1)
+    found = Directory(inode=2, open_inode=1, has_files=has_files)
+    assert checked(local, found, "daemon", is_in_use=True).stamp.is_rebuilt is has_files

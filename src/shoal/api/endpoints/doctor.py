@@ -13,6 +13,7 @@ from shoal.core.routes.findings import good_certificates
 from shoal.core.status.checks import as_check
 from shoal.manager.routes.statuses import certificate_statuses
 from shoal.model.status import kinds
+from shoal.model.status.checks import Check, check_of
 from shoal.model.status.diagnosis import CheckResult
 from shoal.model.tokens import ADMIN
 
@@ -31,7 +32,7 @@ async def doctor(request: web.Request) -> web.Response:
         # no ReadIndex: diagnosis must work without a quorum, too
         view, now_ns, findings = manager.store.view, context.clock.now_ns(), await current_findings(request)
         # the swarm's findings cover all routes, and this host has just spoken for itself
-        lines = [each for each in lines if not each["Check"].startswith("route ")]
+        lines = [each for each in lines if check_of(each["Check"]) != Check.ROUTE]
         lines += (
             finding_view(as_check(each)) | {"Kind": each.kind, "Subject": each.subject}
             for each in findings

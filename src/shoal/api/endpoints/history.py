@@ -59,13 +59,14 @@ def _visible_entries(request: web.Request) -> Sequence[Event]:
 
     own = list(filter(is_own, store.history.all()))
     if scope.token.role >= READ:
-        return own
+        # the visitors may be those of other stacks
+        return [_without(each, "visitors") for each in own]
     # findings and the output of programs may contain secrets
-    return [_without_output(each) for each in own if each.kind != INCIDENT]
+    return [_without(each, "output") for each in own if each.kind != INCIDENT]
 
 
-def _without_output(entry: Event) -> Event:
-    return replace(entry, attributes={name: text for name, text in entry.attributes.items() if name != "output"})
+def _without(entry: Event, attribute: str) -> Event:
+    return replace(entry, attributes={name: text for name, text in entry.attributes.items() if name != attribute})
 
 
 def _entry_view(entry: Event) -> Json:
@@ -95,6 +96,9 @@ def _line_view(line: Line) -> Json:
         "By": line.author,
         "FailedRequests": line.failed_requests,
         "Requests": line.requests,
+        "Key": line.key,
+        "ExplainedBy": line.explained_by,
+        "Visitors": line.visitors,
     }
 
 

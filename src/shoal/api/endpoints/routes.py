@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Iterator
 
 from aiohttp import web
 
@@ -15,12 +16,14 @@ from shoal.api.routing import Route, Scope
 from shoal.api.views.route import route_views
 from shoal.core.routes.addresses import parse_host
 from shoal.core.routes.certificates import AUTHORITY
-from shoal.core.routes.labels import INTERNAL
+from shoal.core.routes.labels import INTERNAL, Routing, routing_of
 from shoal.errors import InvalidArgument, NotFound
 from shoal.manager.routes.orders import plan_renewal
 from shoal.manager.routes.statuses import certificate_statuses
+from shoal.model.base import replace
 from shoal.model.routes import ReadRouteLog
 from shoal.model.tokens import ADMIN, READ, VIEW
+from shoal.store.view import View
 
 DEFAULT_TAIL, MAX_TAIL = 1000, 10_000
 LOG_TIMEOUT_SECONDS = 15.0
@@ -51,8 +54,17 @@ async def logs(request: web.Request) -> web.Response:
         address=host.lower() + slash + path,
         service_names=None if scope is None else tuple(each.spec.name for each in scope.own_services),
     )
+    hosts = {each.host for routing in _routings(view, call) for each in routing.ports}
+    is_known = not host or not hosts.isdisjoint((host.lower(), f"*.{host.lower().partition('.')[2]}"))
+    if not is_known and view.service_named(host) and (call.service_names is None or host in call.service_names):
+        call, is_known = replace(call, address=slash + path, service_names=(host,)), True
     by_node = await query_nodes(view.nodes(), lambda node_id: remote.request(node_id, call), LOG_TIMEOUT_SECONDS)
-    return json_response(route_log_view(view, by_node, call.tail))
+    return json_response(route_log_view(view, by_node, call.tail) | {"HasRoute": is_known})
+
+
+def _routings(view: View, call: ReadRouteLog) -> Iterator[Routing]:
+    visible = (each for each in view.services() if call.service_names is None or each.spec.name in call.service_names)
+    return filter(None, (routing_of(each.spec.labels) for each in visible))
 
 
 async def authority(request: web.Request) -> web.Response:

@@ -21,8 +21,9 @@ from shoal.lib.units import format_time, parse_duration_ns
 from shoal.manager.status.task_output import read_output
 from shoal.model.actions import DATA_LEVEL
 from shoal.model.objects import Node, Service, Task
-from shoal.model.status.finding import FAILURE, FOREVER_NS, RISK, UNKNOWN, Finding
+from shoal.model.status.finding import FAILURE, FOREVER_NS, RISK, UNKNOWN, Finding, Summary
 from shoal.model.status.kinds import KINDS
+from shoal.model.status.remedies import Step
 from shoal.model.tokens import ADMIN, READ
 
 # each is a request to a node
@@ -62,15 +63,33 @@ def _finding_view(finding: Finding, output: TaskOutput) -> Json:
         "Subject": finding.subject,
         "Text": output.added_to(finding.text),
         "Remedy": finding.remedy,
-        "Title": KINDS[finding.kind].title,
+        "Title": KINDS[finding.kind],
         "Severity": finding.severity,
         "Since": format_time(finding.since_ns),
         "Services": finding.services,
         "Log": output.log,
         "Expected": 0 < finding.patience_ns < FOREVER_NS,
         "ClosedPort": finding.has_closed_port,
+        "Cause": finding.cause,
+        "Key": finding.key,
+        "ExplainedBy": finding.explained_by,
+        "Steps": _steps_view(finding.steps),
+        "Summary": _summary_view(finding.summary) if finding.summary is not None else None,
         **(_silence_view(finding.silenced_until_ns) if finding.silenced_until_ns else {}),
     }
+
+
+def _summary_view(summary: Summary) -> Json:
+    return {
+        "Visitors": summary.visitors,
+        "Effects": summary.effects,
+        "Steps": _steps_view(summary.steps),
+        "Outages": summary.outages,
+    }
+
+
+def _steps_view(steps: tuple[Step, ...]) -> list[Json]:
+    return [{"Text": each.text, "Command": each.command} for each in steps]
 
 
 def _silence_view(until_ns: int) -> Json:

@@ -142,7 +142,8 @@ async def accept(request: web.Request) -> web.Response:
     from shoal.manager.volumes.requests import accept_copy
 
     body = await read_body(request, AcceptRequest)
-    await accept_copy(await _work(request), _name(request), body.node, actor_of(request))
+    if await accept_copy(await _work(request), _name(request), body.node, actor_of(request), flag(request, "rebuilds")):
+        return json_response({"AcceptsRebuilds": True})
     return empty_response(204)
 
 

@@ -38,10 +38,20 @@ def _network(view: View, scope: TokenScope, shown: Json) -> Json | None:
 
 
 def _status(view: View, scope: TokenScope, status: Json) -> Json:
-    def is_own(finding: Json) -> bool:
-        return bool(finding["Services"]) and all(scope.owns(view.service_named(name)) for name in finding["Services"])
+    def are_own(names: list[str]) -> bool:
+        return all(scope.owns(view.service_named(name)) for name in names)
 
-    own = {key: list(filter(is_own, value)) for key, value in status.items() if isinstance(value, list)}
+    def narrowed(finding: Json) -> Json:
+        """A summary also speaks of the services that depend on the finding's."""
+        is_own = finding.get("Summary") and are_own(finding["Summary"]["Outages"])
+        return finding if is_own else finding | {"Summary": None}
+
+    own: Json = {
+        key: [narrowed(each) for each in value if each["Services"] and are_own(each["Services"])]
+        for key, value in status.items()
+        if isinstance(value, list)
+    }
+    own["SavedUntil"] = {name: time for name, time in status["SavedUntil"].items() if are_own([name])}
     return status | own | {"Services": sum(map(scope.owns, view.services())), "HasHeartbeat": False}
 
 

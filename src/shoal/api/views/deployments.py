@@ -21,10 +21,10 @@ def deployment_view(deployment: StackDeployment) -> Json:
         name: "created" if not each.before else "updated" if each.after or not deployment.is_finished else "removed"
         for name, each in deployment.changes.items()
     }
-    return {**_head_view(deployment), "Services": services}
+    return {**head_view(deployment), "Services": services}
 
 
-def _head_view(deployment: DeploymentHead) -> Json:
+def head_view(deployment: DeploymentHead) -> Json:
     state, failure = deployment.state, deployment.state.failure
     replaced = "replaced before it had passed" if state.phase == DeploymentPhase.REPLACED else ""
     return {
@@ -46,7 +46,7 @@ def progress_view(view: View, deployment: DeploymentHead, now_ns: int) -> Json:
     state, failure = deployment.state, deployment.state.failure
     reports = reports_on(view, deployment, dict.fromkeys((*state.watched, *state.returned)), now_ns)
     return {
-        **_head_view(deployment),
+        **head_view(deployment),
         "Progress": [{"Name": each.name, "Condition": each.condition, "Text": each.text} for each in reports],
         "Failure": failure and {"Service": failure.service, "Reason": failure.reason, "TaskID": failure.task_id},
         "ReturnsTo": state.returns_to,

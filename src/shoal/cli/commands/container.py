@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import sys
 import time
+from collections import defaultdict
+from http import HTTPStatus
 from typing import Any
 
 import click
@@ -14,7 +16,9 @@ from shoal.cli.log_output import log_query, print_raw
 from shoal.cli.moments import SINCE_HELP
 from shoal.cli.screen import state_colour
 from shoal.cli.session import Column, connect, filter_query, labels_text, print_list
+from shoal.client.connection import RemoteError
 from shoal.client.streams import MULTIPLEXED, STDERR, read_frames
+from shoal.errors import ShoalError
 from shoal.language.texts import age_text, ellipsis, shorten_id, size_text, utc_text
 from shoal.language.values import parse_int
 from shoal.lib.json_types import ReadOnlyJson
@@ -124,7 +128,21 @@ def _ports_text(item: ReadOnlyJson) -> str:
 @flag("--timestamps", text="Show timestamps", short="-t")
 @click.argument("name", metavar="CONTAINER")
 def logs(name: str, **given: Any) -> None:
-    """Show logs."""
+    """Show the logs of a container, or else of the service with that name, like `shoal exec`."""
+    try:
+        _print_log(name, given)
+    except RemoteError as error:
+        if error.http_status != HTTPStatus.NOT_FOUND:
+            raise
+        from shoal.cli.commands.service_logs import print_service_log
+
+        try:
+            print_service_log(name, defaultdict(lambda: None, given))
+        except ShoalError:
+            raise error from None
+
+
+def _print_log(name: str, given: dict[str, Any]) -> None:
     with connect().stream("GET", f"/containers/{name}/logs", log_query(given)) as response:
         if response.header("Content-Type") != MULTIPLEXED:
             print_raw(response)

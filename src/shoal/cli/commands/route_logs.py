@@ -17,7 +17,7 @@ from shoal.language.texts import counted
 from shoal.lib.json_types import Json
 
 
-@command("logs", "[OPTIONS] [ADDRESS]", "Show the failed, slow and logged requests of all nodes")
+@command("logs", "[OPTIONS] [ADDRESS|SERVICE]", "Show the failed, slow and logged requests of all nodes")
 @flag("--failed", text="Only those that got a 5xx status or no answer")
 @flag("--format", "string", "json")
 @flag("--since", "string", SINCE_HELP)
@@ -34,6 +34,8 @@ def logs(**given: Any) -> None:
         click.echo(json.dumps(log, indent=4))
     else:
         click.echo(log_text(log, "failed" if given["failed"] else "logged"))
+    if not log.get("HasRoute", True):
+        click.echo(f"warning: no route or service is called {given['address']}; see `shoal route ls`", err=True)
     if log["Missing"]:
         click.echo(f"warning: the requests of these nodes are missing: {', '.join(log['Missing'])}", err=True)
 

@@ -24,6 +24,7 @@ from shoal.cli.session import (
     print_list,
 )
 from shoal.client.connection import Client, RemoteError
+from shoal.core.settings.service import has_schedule
 from shoal.errors import InvalidArgument
 from shoal.language.texts import shorten_id
 
@@ -143,6 +144,10 @@ def inspect(names: tuple[str, ...], format: str | None, pretty: bool | None) -> 
     found, errors = collect(names, find)
     for item in found:
         click.echo("\n".join(service_lines(item, networks, time.time_ns())))
+        if has_schedule(item["Spec"].get("Labels") or {}) and (
+            runs := client.find(f"/shoal/services/{item['ID']}/runs")
+        ):
+            click.echo(f"Schedule:\t{runs['Text']}")
     fail_with(errors)
 
 

@@ -14,12 +14,15 @@ from shoal.cli.grammar import command, flag, flags
 from shoal.cli.log_output import log_query, print_raw
 from shoal.cli.moments import SINCE_HELP
 from shoal.cli.project_names import service_argument, stack_and_rest
+from shoal.cli.screen import paint
 from shoal.cli.session import connect, needs_current_version
 from shoal.client.connection import Client, RemoteError
 from shoal.client.streams import STDERR, parse_details, read_frames
 from shoal.errors import InvalidArgument
 from shoal.language.texts import shorten_id
 
+# neither red nor yellow, which mean trouble
+_COLOURS = ("36", "32", "35", "34")
 _PREFIX = "com.docker.swarm."
 _FLAGS = flags(
     flag("--details", text="Show the log driver's extra attributes"),
@@ -39,7 +42,10 @@ _FLAGS = flags(
 @_FLAGS
 @service_argument("name", "SERVICE|TASK")
 def logs(name: str, **given: Any) -> None:
-    """Show logs."""
+    print_service_log(name, given)
+
+
+def print_service_log(name: str, given: Mapping[str, Any]) -> None:
     client = connect()
     kind, found = find_service_or_task(client, name)
     spec = found["Spec"]["TaskTemplate"] if kind == "services" else found["Spec"]
@@ -83,7 +89,7 @@ def _format(payload: bytes, names: _Names, given: Mapping[str, Any]) -> bytes:
     details = parse_details(details_text.decode(errors="replace"))
     task = names.task(details)
     kept = ",".join(f"{key}={value}" for key, value in sorted(details.items()) if not key.startswith(_PREFIX))
-    parts = [f"{task}    |".encode()]
+    parts = [names.prefix(task).encode()]
     if time:
         parts.insert(0, time)
     if given["details"]:
@@ -98,6 +104,16 @@ class _Names:
         self._get = cache(client.get)
         self._given = given
         self._known: dict[str, str] = {}
+        self._is_terminal, self._width = sys.stdout.isatty(), 0
+        self._colours: dict[str, str] = {}
+
+    def prefix(self, task: str) -> str:
+        """In a terminal, each service has a colour, and prefixes are as wide as the widest so far."""
+        if not self._is_terminal:
+            return f"{task}    |"
+        self._width = max(self._width, len(task))
+        colour = self._colours.setdefault(task.partition(".")[0], _COLOURS[len(self._colours) % len(_COLOURS)])
+        return paint(f"{task:<{self._width}}    |", colour)
 
     def task(self, details: Mapping[str, str]) -> str:
         """Return `web.1.abc@host`."""

@@ -8,6 +8,7 @@ import click
 
 from shoal.cli.grammar import command, flag
 from shoal.cli.project_names import stack_name
+from shoal.cli.screen import terminal_width
 from shoal.cli.services.findings import time_text
 from shoal.cli.session import Column, connect, needs_current_version, print_list
 from shoal.cli.stacks.waiting import StackWait
@@ -41,7 +42,12 @@ def history(name: str | None, format: str | None) -> None:  # noqa: A002
         Column("Reason", "REASON", lambda row: printable_line(row.get("Reason", "")).removeprefix(f"{name}_")),
     ]
     with needs_current_version():
-        print_list(columns, connect().get(f"/shoal/stacks/{name}/deployments"), format)
+        rows = connect().get(f"/shoal/stacks/{name}/deployments")
+    # a terminal would cut a reason short
+    has_reasons_below = format is None and terminal_width() is not None
+    print_list(columns[:-1] if has_reasons_below else columns, rows, format)
+    for row in (each for each in rows if has_reasons_below and each.get("Reason")):
+        click.echo(f"Deployment {row['Number']}: {printable_line(row['Reason'])}")
 
 
 @command("rollback", "[OPTIONS] [STACK]", "Return to the last deployment that was live")

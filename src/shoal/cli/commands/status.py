@@ -10,21 +10,24 @@ import click
 
 from shoal.cli.grammar import command, flag
 from shoal.cli.moments import moment_text
-from shoal.cli.services.findings import HEADINGS, finding_lines, time_text
+from shoal.cli.screen import terminal_width
+from shoal.cli.services.findings import HEADINGS, causes_among, finding_lines, time_text, wrapped
 from shoal.cli.session import connect
 from shoal.cli.timeline import timeline_lines
 from shoal.errors import InvalidArgument, ShoalError
 from shoal.language.texts import counted
 from shoal.lib.json_types import Json
+from shoal.model.status.finding import listed
 
 MAX_NODES_UNASKED = 10
 
 
 @command("status", "[OPTIONS]", "Show what in the swarm needs a person, and fail if anything does")
+@flag("--all", text="In a terminal, show every finding instead of one entry for each cause")
 @flag("--format", "string", "json")
 @flag("--since", "string", "Also list incidents and changes since a time (22:00) or a duration ago (12h, 7d)")
 @flag("--what-if", text="Say for every node what its loss would cost")
-def status(format: str | None, since: str | None, what_if: bool) -> None:  # noqa: A002
+def status(all: bool, format: str | None, since: str | None, what_if: bool) -> None:  # noqa: A002
     """Print the findings, and exit with 1 if one is a failure that nobody has silenced."""
     if format not in (None, "json"):
         raise InvalidArgument(f'--format "{format}" is not supported: use json')
@@ -43,24 +46,46 @@ def status(format: str | None, since: str | None, what_if: bool) -> None:  # noq
         # an earlier version can't tell
         with contextlib.suppress(*(() if what_if else (ShoalError,))):
             found["HostFailures"] = client.get("/shoal/host-failures")
+    width = None if all or what_if or format else terminal_width()
     if format is not None:
         click.echo(json.dumps(found, indent=4, ensure_ascii=False))
+    elif width is not None and found["Alerts"]:
+        _print_emergency(found, width)
     else:
-        _print(found)
-        if since is not None:
-            click.echo("\n".join(("", *timeline_lines(found["Timeline"]))))
-        elif count := found.get("RecentIncidents"):
-            click.echo(f"{counted(count, 'incident')} in the last 24 hours; see `shoal status --since 24h`.", err=True)
-        if hosts := [each for each in found.get("HostFailures", ()) if what_if or each["Stops"] or each["Loses"]]:
-            # unasked it is a hint, so that scripts read what they always did
-            click.echo("\n".join(("", "If a host dies:", *map(_loss_text, hosts))), err=not what_if)
+        _print(found, is_grouped=not all)
+        _print_hints(found, width, what_if=what_if)
+    if since is not None and format is None:
+        click.echo("\n".join(("", *timeline_lines(found["Timeline"], width))))
     if found["Alerts"]:
-        raise ShoalError(counted(len(found["Alerts"]), "alert"))
+        raise ShoalError(counted(len(found["Alerts"] if width is None else causes_among(found["Alerts"])), "alert"))
 
 
-def _print(found: Json) -> None:
+def _print_emergency(found: Json, width: int) -> None:
+    """Whatever can wait shares one line."""
+    nouns = {"Unknown": "unknown state", "Risks": "risk", "Silenced": "silenced finding"}
+    others = [counted(len(found[section]), noun) for section, noun in nouns.items() if found.get(section)]
+    remark = "" if found["Notifies"] else "Nobody is notified. "
+    remark += f"`shoal status --all` also shows {', '.join(others)}." if others else ""
+    click.echo("\n".join((*finding_lines(found["Alerts"], is_red=True), *wrapped(remark, width, ""))))
+
+
+def _print_hints(found: Json, width: int | None, *, what_if: bool) -> None:
+    """Unasked, they go to stderr, so that scripts read what they always did."""
+    if "Timeline" not in found and (count := found.get("RecentIncidents")):
+        click.echo(f"{counted(count, 'incident')} in the last 24 hours; see `shoal status --since 24h`.", err=True)
+    hosts = [each for each in found.get("HostFailures", ()) if what_if or each["Stops"] or each["Loses"]]
+    if hosts and width is not None:
+        text = (
+            f"Services or data depend on {listed([each['Hostname'] for each in hosts])}; see `shoal status --what-if`."
+        )
+        click.echo("\n".join(wrapped(text, width, "")), err=True)
+    elif hosts:
+        click.echo("\n".join(("", "If a host dies:", *map(_loss_text, hosts))), err=not what_if)
+
+
+def _print(found: Json, *, is_grouped: bool) -> None:
     if found["Alerts"]:
-        click.echo("\n".join(finding_lines(found["Alerts"], is_red=True)))
+        click.echo("\n".join(finding_lines(found["Alerts"], is_red=True, is_grouped=is_grouped)))
     else:
         verdict = (
             "No failure is known, but not everything can be seen" if found.get("Unknown") else "Nothing needs a person"
@@ -70,7 +95,7 @@ def _print(found: Json) -> None:
         if findings := found.get(section):
             # for a healthy swarm that was set up before there were heartbeats, scripts still read a single line
             is_hint = section == "Risks" and all(each["Kind"] == "heartbeat" for each in findings)
-            click.echo("\n".join(("", heading, *finding_lines(findings))), err=is_hint)
+            click.echo("\n".join(("", heading, *finding_lines(findings, is_grouped=is_grouped))), err=is_hint)
     for name, moment in sorted(found.get("SavedUntil", {}).items()):
         click.echo(f"The data of {name} is safe up to {time_text(moment)}.")
     if beat := found.get("Heartbeat"):

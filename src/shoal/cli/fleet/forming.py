@@ -25,11 +25,11 @@ from shoal.errors import ShoalError
 from shoal.lib.addresses import host_of, join_address
 from shoal.lib.json_types import Json
 from shoal.model.base import replace
+from shoal.model.status.checks import BETWEEN_NODES, check_of
 from shoal.model.status.diagnosis import PROBLEM
 
 JOIN_SECONDS = 300.0
 PATH_SECONDS = 60.0
-PATH_CHECKS = ("data path", "encrypted path", "manager ")
 # Somebody who has sudo without a password gains nothing by the group.
 ADMIT_USER = """group=$(stat -c %G /run/shoal/shoal.sock)
 if [ "$group" = root ]; then echo no-group
@@ -265,7 +265,7 @@ def examine(remote: Remote) -> int:
         found = remote.shoal.get("/shoal/doctor")["Findings"]
         # a service that fails or is starting is no fault of this host
         problems[:] = (each for each in found if each["Level"] == PROBLEM and each.get("Kind") in (None, "subnet"))
-        return not any(each["Check"].startswith(PATH_CHECKS) for each in problems)
+        return not any(check_of(each["Check"]) in BETWEEN_NODES for each in problems)
 
     try:
         # a new node is ready before its network is, and a moved one before it knows all managers

@@ -17,9 +17,9 @@ from shoal.client.waiting import wait_for
 from shoal.core.fleet.hosts import NOTES, Host
 from shoal.core.fleet.rebooting import RebootNote, host_troubles, pauses, reboot_obstacles, swarm_troubles
 from shoal.core.fleet.upgrading import leader_last
-from shoal.core.status.doctor.host_diagnosis import REBOOT_CHECK
 from shoal.errors import ShoalError
 from shoal.lib.json_types import Json
+from shoal.model.status.checks import Check
 
 NOTE = "reboot"
 BOOT_ID = "/proc/sys/kernel/random/boot_id"
@@ -78,7 +78,7 @@ def _checks(remote: Remote) -> list[Json]:
 def _needs_reboot(remote: Remote) -> bool:
     # the daemons of earlier versions don't look
     is_marked = "is required" in remote.script("[ ! -e /run/reboot-required ] || echo is required")
-    return is_marked or any(each["Check"] == REBOOT_CHECK for each in _checks(remote))
+    return is_marked or any(each["Check"] == Check.REBOOT for each in _checks(remote))
 
 
 def _swarm_troubles(api: Client) -> dict[str, str]:

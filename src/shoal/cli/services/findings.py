@@ -3,21 +3,72 @@
 from __future__ import annotations
 
 import contextlib
+import textwrap
+import time
 from collections.abc import Collection, Iterator, Mapping, Sequence
 
 import click
 
-from shoal.cli.screen import RED, paint
+from shoal.cli.screen import RED, paint, terminal_width
 from shoal.client.connection import Client
 from shoal.errors import ShoalError
+from shoal.language.texts import age_text
 from shoal.lib.json_types import Json
 from shoal.lib.safe_text import printable_line
+from shoal.lib.units import SECOND_NS, parse_time_ns
 from shoal.model.status.finding import RISK
+from shoal.model.status.remedies import Step, steps_in
 
 HEADINGS = {"Unknown": "Unknown:", "Risks": "Risks:", "Silenced": "Silenced or accepted:"}
 
 
-def finding_lines(findings: Sequence[Json], *, is_red: bool = False) -> Iterator[str]:
+def causes_among(findings: Sequence[Json]) -> list[Json]:
+    """Leave out the findings that another one sums up. Those that visitors notice come first."""
+    summaries = {each["Key"]: each["Summary"] for each in findings if each.get("Summary")}
+    causes = [each for each in findings if each.get("ExplainedBy") not in summaries]
+    return sorted(causes, key=lambda each: not summaries.get(each.get("Key"), {}).get("Visitors"))
+
+
+def finding_lines(findings: Sequence[Json], *, is_red: bool = False, is_grouped: bool = True) -> Iterator[str]:
+    """Yield an entry for each cause in a terminal, and otherwise the lines that scripts read."""
+    if (width := terminal_width()) is None:
+        yield from _plain_lines(findings, is_red=is_red)
+        return
+    for each in causes_among(findings) if is_grouped else findings:
+        yield from _entry(each, (each.get("Summary") if is_grouped else None) or {}, width, is_red=is_red)
+
+
+def _entry(finding: Json, summary: Json, width: int, *, is_red: bool) -> Iterator[str]:
+    about = [f"{finding['Kind']} {finding['Subject']}"]
+    if "Since" in finding:
+        about.append(f"for {age_text((time.time_ns() - parse_time_ns(finding['Since'])) / SECOND_NS).lower()}")
+    if "Accepted" in finding:
+        about.append(silence_text(finding))
+    heading, *texts = filter(None, (summary.get("Visitors"), f"{finding['Text']} ({', '.join(about)})"))
+    yield from (paint(line, RED) if is_red else line for line in wrapped(heading, width, ""))
+    for text in (*texts, *summary.get("Effects", ())):
+        yield from wrapped(text, width, "  ")
+    yield from (f"  | {printable_line(line)}" for line in finding.get("Log", ()))
+    steps = [Step(each["Text"], each["Command"]) for each in (summary or finding).get("Steps", ())]
+    for step in steps or steps_in(finding["Remedy"]):
+        yield from wrapped(step.text, width, "  -> ")
+        if step.command:
+            # never wrapped, so that it can be pasted
+            yield f"       {printable_line(step.command)}"
+
+
+def wrapped(text: str, width: int, prefix: str) -> list[str]:
+    return textwrap.wrap(
+        printable_line(text),
+        width,
+        initial_indent=prefix,
+        subsequent_indent=" " * max(len(prefix), 2),
+        break_long_words=False,
+        break_on_hyphens=False,
+    )
+
+
+def _plain_lines(findings: Sequence[Json], *, is_red: bool) -> Iterator[str]:
     width = max((len(each["Kind"]) for each in findings), default=0)
     for each, following in zip(findings, [*findings[1:], {}], strict=False):
         kind = each["Kind"].ljust(width)

@@ -60,7 +60,12 @@ def accept(name: str, always: bool | None, node: str | None) -> None:
     """Make a damaged copy the current one."""
     client = connect()
     if always is None:
-        client.post(volume_path(name, "accept"), {"Node": resolve(client, node or "")})
+        if client.post(volume_path(name, "accept"), {"Node": resolve(client, node or "")}, {"rebuilds": True}):
+            click.echo(
+                "This folder was rebuilt while its task ran. Later builds are accepted too, unless they are empty.\n"
+                f"If it has data, take that back: shoal volume accept --always=false {shlex.quote(name)}",
+                err=True,
+            )
     elif node:
         raise InvalidArgument("--always is about the copies on all nodes: leave out --node")
     else:

@@ -9,6 +9,7 @@ from shoal.compose.converting.conversion import Conversion, Fields
 from shoal.compose.loading.yaml_errors import ODD_SPACE
 from shoal.lib.json_types import Json
 
+SCHEDULE, CRON_ENABLE, CRON_SCHEDULE = "shoal.schedule", "swarm.cronjob.enable", "swarm.cronjob.schedule"
 # an escaped character, a quoted part, or a sign at which Compose ends a command
 _SHELL_PARTS = re.compile(r"""\\.|'[^']*'|"(?:\\.|[^"\\])*"|([;&|<>])""", re.DOTALL)
 
@@ -28,11 +29,29 @@ def warn_of_surprises(conversion: Conversion, services: Mapping[str, Fields], sp
                 conversion.warn(
                     f"{fields[key].where}: a no-break or invisible space separates no arguments; retype the spaces"
                 )
+        if "deploy" in fields and (trap := _schedule_trap(spec)):
+            conversion.warn(f"{fields['deploy'].where}: {trap}")
         if "healthcheck" in fields and _may_check_another_task(name, spec):
             conversion.warn(
                 f"{fields['healthcheck'].where}: the name {name} may lead to another task of the service, "
                 "so the check can pass for a task that doesn't work; use localhost"
             )
+
+
+def _schedule_trap(spec: Json) -> str:
+    labels, policy = spec["Labels"], spec["TaskTemplate"].get("RestartPolicy")
+    remedy = f"replace the labels swarm.cronjob.* with {SCHEDULE}"
+    if SCHEDULE in labels:
+        if policy and policy.get("Condition") != "none" and not policy.get("MaxAttempts"):
+            return (
+                "a scheduled run that fails is repeated without limit; remove its restart policy, or limit the attempts"
+            )
+    elif CRON_SCHEDULE in labels and CRON_ENABLE not in labels:
+        return f"its schedule has no effect without {CRON_ENABLE}; {remedy}"
+    elif labels.get(CRON_ENABLE, "").lower() in ("1", "t", "true") and not policy:
+        when = "has ended" if {"ReplicatedJob", "GlobalJob"}.isdisjoint(spec["Mode"]) else "has failed"
+        return f"its command starts again whenever it {when}, not only on schedule; {remedy}, or set a restart policy"
+    return ""
 
 
 def _shell_sign(command: object) -> str:

@@ -10,12 +10,12 @@ from collections.abc import Iterator
 
 from shoal.core.view import SwarmView
 from shoal.model.base import Struct
+from shoal.model.findings import causes
 from shoal.model.messages import OpenSession
-from shoal.model.objects import Node, node_name
+from shoal.model.objects import Node
 from shoal.model.records import RecordKind
 from shoal.model.states import HostState, NodeState, TaskState
 from shoal.model.status.finding import Finding
-from shoal.model.status.kinds import CLONE
 
 # how long a daemon may take to restart, and how long it is awaited if its containers may still run
 RESTART_SECONDS = 20.0
@@ -57,16 +57,5 @@ def clone_findings(view: SwarmView) -> Iterator[Finding]:
         node = view.node(clone.node_id)
         if node is None:
             continue
-        name, original = node_name(node, node.id), node.status.address
-        yield Finding(
-            kind=CLONE,
-            subject_id=key,
-            subject=name,
-            since_ns=CLONES.created_at_ns(view, key),
-            text=f"two hosts claim to be node {name}: the swarm uses the one at {original}, "
-            f"and refuses the one at {clone.address}",
-            remedy=f"switch {clone.address} off, or run `shoal swarm leave --force` there. To keep that host instead, "
-            f"switch {original} off, then delete swarm/{CLONE_FILE} in the data directory of {clone.address} "
-            "and restart its shoald",
-            over_text=f"the host at {clone.address} is no longer refused as a clone of node {name}",
-        )
+        since_ns, original = CLONES.created_at_ns(view, key), node.status.address
+        yield causes.CLONE.about(node, since_ns, id=key, original=original, clone=clone.address, file=CLONE_FILE)

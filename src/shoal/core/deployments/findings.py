@@ -8,6 +8,7 @@ from shoal.core.deployments.history import has_services, last_deployments
 from shoal.core.view import SwarmView
 from shoal.model.base import replace
 from shoal.model.deployments import DeploymentPhase
+from shoal.model.findings import causes
 from shoal.model.status.finding import RISK, Finding
 from shoal.model.status.kinds import JOB, RELEASE, REPLICAS
 
@@ -18,14 +19,11 @@ def deployment_findings(view: SwarmView) -> Iterator[Finding]:
     for deployment in last_deployments(view):
         stack, state = deployment.stack, deployment.state
         if state.phase == DeploymentPhase.FAILED and state.obstacle and has_services(view, stack):
-            yield Finding(
-                kind=RELEASE,
-                subject_id=f"stack/{stack}",
-                subject=stack,
-                since_ns=state.phase_since_ns,
-                text=f"deployment {deployment.number} has left stack {stack} half changed: {state.obstacle}",
-                remedy=f"deploy again, or `shoal stack rollback {stack}`",
-                over_text=f"stack {stack} is no longer half changed",
+            yield causes.HALF_DEPLOYED.about(
+                stack,
+                state.phase_since_ns,
+                number=deployment.number,
+                why=state.obstacle,
                 services=state.watched,
                 occurrence=deployment.at_ns,
             )

@@ -9,11 +9,11 @@ from shoal.core.services.label_proxies import is_label_proxy, is_site, mounts_en
 from shoal.core.settings.service import HTTPS, HTTPS_TRAEFIK
 from shoal.core.view import SwarmView
 from shoal.model.deployments import Remark
+from shoal.model.findings import causes
 from shoal.model.objects import node_name
 from shoal.model.specs import ServiceSpec
 from shoal.model.states import TaskState
 from shoal.model.status.finding import Finding, listed
-from shoal.model.status.kinds import ROUTE
 
 _USE_ROUTES = f"set {HTTPS}: HOST or {HTTPS_TRAEFIK}: true in deploy.labels"
 
@@ -62,16 +62,12 @@ def hidden_site_findings(view: SwarmView) -> Iterator[Finding]:
     for site, proxies in proxies_by_site.items():
         # of several proxies, only one may be meant
         if (own := nodes_of(site)) and all(nodes_of(each) - own for each in proxies):
-            yield Finding(
-                kind=ROUTE,
-                subject_id=f"{ids[site]}/proxy",
-                subject=site,
-                text=f"proxy {proxies[0]} on {listed(sorted(nodes_of(proxies[0]) - own))} can't find service {site} "
-                f"on {listed(sorted(own))}: docker.sock shows only the containers of one node",
-                remedy=f"bring both to one node, with `shoal service update --force {site}`, "
-                "`shoal volume move VOLUME NODE` or a "
-                f"constraint; or remove the proxy, and {_USE_ROUTES}",
-                over_text=f"service {site} is no longer hidden from its proxy",
+            yield causes.HIDDEN_SITE.about(
+                site,
+                id=ids[site],
+                proxy=proxies[0],
+                proxy_nodes=listed(sorted(nodes_of(proxies[0]) - own)),
+                nodes=listed(sorted(own)),
+                use_routes=_USE_ROUTES,
                 services=(site,),
-                may_pass=True,
             )

@@ -12,6 +12,7 @@ from shoal.core.orchestrate.slots import age_key, is_dirty, is_node_gone
 from shoal.core.orchestrate.trial import has_failed, has_succeeded, judge
 from shoal.core.services.data_sources import runs_once
 from shoal.core.services.defaults import is_job, is_replicated, update_config, wanted_replicas
+from shoal.core.services.run_history import runs_text
 from shoal.core.services.scheduled_runs import has_scheduled_runs
 from shoal.core.settings.service import HTTPS_PORT, PROMOTE_AFTER
 from shoal.core.tasks.listening import WAITING_MESSAGE, unopened_ports, waiting_message
@@ -64,7 +65,7 @@ class ServiceReporter:
     def report(self, *, expects_rollback: bool) -> ServiceReport:
         service, status, phase = self._service, self._service.update_status, phase_of(self._service)
         if has_scheduled_runs(service.spec) or service.ran_elsewhere:
-            return self._as(Condition.PASSED, "ready for its next run")
+            return self._as(Condition.PASSED, runs_text(self._view, service, self._now_ns))
         if status is None:
             return self._by_tasks(is_monitored=False)
         is_own = status.started_at_ns >= self._since_ns

@@ -9,11 +9,11 @@ from shoal.core.fleet.upgrading import node_trouble
 from shoal.lib.json_types import ReadOnlyJson
 from shoal.model.base import Struct
 from shoal.model.status import kinds
+from shoal.model.status.checks import NEEDED_TO_SERVE, check_of
 from shoal.model.status.diagnosis import PROBLEM
 
 # Findings that end as soon as their cause does. One about failed requests, for example, waits for the next visitor.
 _PRESENT_KINDS = (kinds.REPLICAS, kinds.PRIMARY, kinds.GATEWAY, kinds.HOST, kinds.PATH, kinds.DISK, kinds.DATA)
-_SERVING_CHECKS = ("data path", "encrypted path", "firewall")
 
 
 class RebootNote(Struct):
@@ -74,5 +74,5 @@ def _always_runs(service: ReadOnlyJson) -> bool:
 
 def host_troubles(checks: Sequence[ReadOnlyJson]) -> dict[str, str]:
     """Like `swarm_troubles`, from a host's `doctor`. Its firewall, for one, may be another after a reboot."""
-    problems = (each for each in checks if each["Level"] == PROBLEM and each["Check"].startswith(_SERVING_CHECKS))
+    problems = (each for each in checks if each["Level"] == PROBLEM and check_of(each["Check"]) in NEEDED_TO_SERVE)
     return {each["Check"]: f"{each['Check']}: {each['Text']}" for each in problems}

@@ -112,4 +112,6 @@ def _begun(sighting: Sighting) -> Incident:
         remedy=ellipsis(finding.remedy, MAX_TEXT_CHARACTERS),
         services=finding.services,
         occurrence=finding.occurrence,
+        explained_by=finding.explained_by,
+        visitors=finding.summary.visitors if finding.summary is not None else "",
     )

@@ -25,6 +25,7 @@ _SENTENCES = {
     "awaits-promotion": "canaries await promotion",
     "scaled": "scaled from {from} to {to}",
     "removed": "removed",
+    "exited": "exited with 0 on {node}",
     TASK_FAILED: "a task failed on {node}",
     "without-data": "a task started without its data on {node}",
     "availability": "availability set to {to}",
@@ -40,6 +41,9 @@ _SENTENCES = {
     "silenced": "finding {finding} silenced",
     "accepted": "finding {finding} accepted",
 }
+# An import is stored as a restore, which is what programs know.
+_OF_IMPORTS = {"restore-started": "import started", "restored": "imported on {to}", "restore-failed": "import failed"}
+_FIELD_WORDS = {"PullOptions.Images": "Image", "Secrets": "Secrets or project files"}
 
 
 class Line(Struct):
@@ -57,6 +61,9 @@ class Line(Struct):
     author: str = ""
     failed_requests: int = 0
     requests: int = 0
+    key: str = ""
+    explained_by: str = ""
+    visitors: str = ""
 
 
 def timeline(entries: Iterable[Event], since_ns: int) -> list[Line]:
@@ -120,6 +127,9 @@ def _incident(entry: Event) -> Line:
         services=tuple(about["services"].split()),
         failed_requests=int(about["failed"] or 0),
         requests=int(about["requests"] or 0),
+        key=entry.id,
+        explained_by=about["cause"],
+        visitors=about["visitors"],
     )
 
 
@@ -131,7 +141,8 @@ def _with_kind(kind: str, text: str) -> str:
 def _change(entry: Event) -> Line:
     about = defaultdict(str, entry.attributes, kind="settings" if entry.kind == "cluster" else entry.kind)
     sentence = "{count} tasks failed, the first on {node}" if about["count"] else _SENTENCES[entry.action]
-    text = sentence.format_map(about)
+    text = (_OF_IMPORTS[entry.action] if about["origin"] == "import" else sentence).format_map(about)
+    about["fields"] = ", ".join(dict.fromkeys(_FIELD_WORDS.get(each, each) for each in about["fields"].split(", ")))
     if by := entry.author or entry.actor:
         text += f" by {by}"
     for name, part in (("fields", " ({})"), ("text", ": {}"), ("output", "; its health check said: {}")):

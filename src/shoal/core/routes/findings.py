@@ -9,6 +9,7 @@ from shoal.core.settings.service import HTTPS_PORT
 from shoal.lib.units import DAY_NS, HOUR_NS
 from shoal.model.base import Struct
 from shoal.model.routes import RouteTraffic, WebCertificate
+from shoal.model.status.checks import Check
 from shoal.model.status.diagnosis import GOOD, NOTE, PROBLEM, CheckResult
 
 # how early the owner of a certificate from a secret is told to replace it
@@ -74,7 +75,9 @@ def examine_gateway(error: str, traffic: Iterable[RouteTraffic]) -> tuple[CheckR
     return (
         *((CheckResult(check="routes", level=PROBLEM, text=error, remedy=GATEWAY_RETRIES),) if error else ()),
         *(
-            CheckResult(check=f"route {each.address}", level=PROBLEM, text=unreachable_tasks_text(each), remedy=remedy)
+            CheckResult(
+                check=f"{Check.ROUTE} {each.address}", level=PROBLEM, text=unreachable_tasks_text(each), remedy=remedy
+            )
             for each in traffic
             if each.silent_task_ids
         ),

@@ -23,14 +23,17 @@ def count_requests(
     """Return what has happened between two readings of a route's counters, and the stall after them."""
     if before is None or now.requests < before.requests:
         # a new route or process counts from zero
-        before = replace(now, requests=0, responses={}, task_responses=0, tasks={}, timing=RouteTiming())
+        before = replace(
+            now, requests=0, responses={}, task_responses=0, tasks={}, timing=RouteTiming(), odd_requests=0
+        )
     ended = {status: max(0, count - before.responses.get(status, 0)) for status, count in now.responses.items()}
-    failed = ended.pop("5xx", 0)
+    errors = ended.pop("5xx", 0)
+    failed = max(0, errors - max(0, now.odd_requests - before.odd_requests))
     count = RouteCount(
         service_id=now.service_id,
         address=now.address,
         # a stream has its response long before it ends
-        answered=max(sum(ended.values()), now.task_responses - before.task_responses - failed),
+        answered=max(sum(ended.values()), now.task_responses - before.task_responses - errors),
         failed=failed,
         timed=max(0, now.timing.responses - before.timing.responses),
         slow=max(0, now.timing.slow_responses - before.timing.slow_responses),

@@ -15,7 +15,15 @@ from collections.abc import Mapping
 from cronsim import CronSim, CronSimError
 
 from shoal.core.services.due_times import due_seconds
-from shoal.core.settings.service import CRON_ENABLE, CRON_REPLICAS, CRON_SCHEDULE, CRON_SKIP_RUNNING, MISSED, TIME_ZONE
+from shoal.core.settings.service import (
+    CRON_ENABLE,
+    CRON_REPLICAS,
+    CRON_SCHEDULE,
+    CRON_SKIP_RUNNING,
+    MISSED,
+    SCHEDULE,
+    TIME_ZONE,
+)
 from shoal.errors import InvalidArgument
 from shoal.lib.units import SECOND_NS, parse_duration_ns
 from shoal.model.base import Struct, replace
@@ -69,13 +77,18 @@ def cron_settings(labels: Mapping[str, str]) -> CronSettings | None:
     Raises:
         InvalidArgument: an invalid value; the message names the label.
     """
-    if not CRON_ENABLE.parse(labels):
+    is_own = SCHEDULE.is_set(labels)
+    if is_own and (CRON_ENABLE.is_set(labels) or CRON_SCHEDULE.is_set(labels)):
+        raise InvalidArgument(f"{SCHEDULE.subject} replaces {CRON_ENABLE} and {CRON_SCHEDULE}: remove those")
+    if not is_own and not CRON_ENABLE.parse(labels):
         return None
-    if not (schedule := CRON_SCHEDULE.of(labels)):
+    if not is_own and not CRON_SCHEDULE.of(labels):
         raise InvalidArgument(f"{CRON_ENABLE.subject} needs {CRON_SCHEDULE}, such as 0 2 * * *")
+    setting = SCHEDULE if is_own else CRON_SCHEDULE
     return replace(
-        parse_schedule(schedule, labels, CRON_SCHEDULE.subject),
-        skips_running=CRON_SKIP_RUNNING.parse(labels),
+        parse_schedule(setting.of(labels), labels, setting.subject),
+        # swarm-cronjob ends a run halfway when the next is due
+        skips_running=CRON_SKIP_RUNNING.parse(labels) if CRON_SKIP_RUNNING.is_set(labels) else is_own,
         replicas=CRON_REPLICAS.parse(labels),
         catches_up=MISSED.of(labels) == "once",
     )

@@ -6,10 +6,11 @@ from collections.abc import Iterator
 from ipaddress import ip_address
 
 from shoal.core.services.port_addresses import addresses_of
+from shoal.model.findings import causes
 from shoal.model.objects import Service
 from shoal.model.specs import PortConfig, ServiceSpec
-from shoal.model.status.finding import RISK, Finding, listed
-from shoal.model.status.kinds import EXPOSED
+from shoal.model.status.finding import Finding, listed
+from shoal.model.status.remedies import Step
 
 _DATABASES = {
     1433: "SQL Server", 1521: "Oracle", 2379: "etcd", 3306: "MySQL", 5432: "PostgreSQL", 5672: "RabbitMQ",
@@ -44,20 +45,12 @@ def port_text(port: PortConfig) -> str:
 def closing_advice(port: PortConfig) -> str:
     return (
         "other services need no published port, so remove it, "
-        f"or write 127.0.0.1:{port.published_port or ''}:{port.target_port} in a file for `shoal stack deploy STACK`"
+        f"or write 127.0.0.1:{port.published_port or ''}:{port.target_port} in its Compose file"
     )
 
 
 def exposure_findings(service: Service) -> Iterator[Finding]:
     spec = service.spec
     if ports := [port for port in public_ports(spec) if database_at(spec, port)]:
-        yield Finding(
-            kind=EXPOSED,
-            subject_id=service.id,
-            subject=spec.name,
-            severity=RISK,
-            text=f"service {spec.name} publishes {listed([port_text(each) for each in ports])} "
-            f"({database_at(spec, ports[0])}) to everybody, past the hosts' firewalls",
-            remedy=closing_advice(ports[0]),
-            services=(spec.name,),
-        )
+        names, advice = listed([port_text(each) for each in ports]), [Step(closing_advice(ports[0]))]
+        yield causes.EXPOSED.about(service, ports=names, database=database_at(spec, ports[0]), advice=advice)

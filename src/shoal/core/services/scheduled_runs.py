@@ -10,19 +10,29 @@ from collections.abc import Iterable
 
 from shoal.core.services import constraint
 from shoal.core.services.defaults import is_job, is_replicated, replicas_of, restart_policy
-from shoal.core.settings.service import CRON_ENABLE, CRON_REPLICAS, CRON_SCHEDULE, TIME_ZONE
+from shoal.core.settings.service import CRON_ENABLE, CRON_REPLICAS, CRON_SCHEDULE, SCHEDULE, TIME_ZONE, has_schedule
 from shoal.language.stack_labels import CHECKED_DEPLOYMENT
 from shoal.model.base import replace
 from shoal.model.objects import KeptRun, Node, Service
-from shoal.model.specs import ReplicatedService, ServiceMode, ServiceSpec
+from shoal.model.specs import ReplicatedService, RestartPolicy, ServiceMode, ServiceSpec
 from shoal.model.states import Availability
 
 
 def has_scheduled_runs(spec: ServiceSpec) -> bool:
     """Whether a service's tasks end, and it has a schedule. One that is switched off means that nothing should run."""
-    if not CRON_ENABLE.is_set(spec.labels) or not CRON_SCHEDULE.is_set(spec.labels):
+    if not has_schedule(spec.labels):
         return False
     return is_job(spec) or restart_policy(spec.task_template).condition != "any"
+
+
+def with_ending_tasks(spec: ServiceSpec) -> ServiceSpec:
+    """With `shoal.schedule`, a run is only repeated if it has failed, and the user has given a restart policy."""
+    if not SCHEDULE.is_set(spec.labels):
+        return spec
+    policy = spec.task_template.restart_policy or RestartPolicy(condition="none")
+    if policy.condition in ("", "any"):
+        policy = replace(policy, condition="on-failure")
+    return replace(spec, task_template=replace(spec.task_template, restart_policy=policy))
 
 
 def is_asked_for(stored: ServiceSpec, submitted: ServiceSpec, deployment_id: str) -> bool:
@@ -49,7 +59,8 @@ def leaves_run_alone(service: Service, spec: ServiceSpec) -> bool:
     """Whether a change that is no request for a run must wait for the next one."""
     before = service.spec
     if not has_scheduled_runs(before):
-        return has_scheduled_runs(spec) and (is_job(spec) or service.kept_run is not None)
+        would_run_now = is_job(spec) or (SCHEDULE.is_set(spec.labels) and _is_global(spec))
+        return has_scheduled_runs(spec) and (would_run_now or service.kept_run is not None)
     if has_scheduled_runs(spec) or is_job(spec):
         return True
     # it loses its schedule: only a change that also turns it into something else takes effect
@@ -78,7 +89,8 @@ def with_kept_run(before: Service, changed: Service, nodes: Iterable[Node]) -> S
 def without_run(service: Service) -> Service:
     """Return a new service that starts no task before its next scheduled time."""
     spec = _with_replicas(service.spec, 0) if is_replicated(service.spec) else service.spec
-    return replace(service, spec=spec, run_node_ids=() if _is_global(spec) else None)
+    job_status = service.job_status and replace(service.job_status, ran_elsewhere=True)
+    return replace(service, spec=spec, job_status=job_status, run_node_ids=() if _is_global(spec) else None)
 
 
 def nodes_of_run(spec: ServiceSpec, nodes: Iterable[Node]) -> tuple[str, ...] | None:
@@ -93,7 +105,7 @@ def nodes_of_run(spec: ServiceSpec, nodes: Iterable[Node]) -> tuple[str, ...] | 
 
 def next_last_due_ns(service: Service, spec: ServiceSpec) -> int:
     """Return `Service.last_due_ns` with a new spec. Another schedule starts afresh: its past times were never due."""
-    settings = (CRON_ENABLE, CRON_SCHEDULE, TIME_ZONE)
+    settings = (SCHEDULE, CRON_ENABLE, CRON_SCHEDULE, TIME_ZONE)
     if service.last_due_ns and any(each.of(service.spec.labels) != each.of(spec.labels) for each in settings):
         return 0
     return service.last_due_ns

@@ -115,7 +115,10 @@ BACKUP_EXTERNAL = Setting(SERVICE, "shoal.backup.external", values.command, "non
 BACKUP_SKIP = Setting(SERVICE, "shoal.backup.skip", values.words, "none", "--backup-skip list",
     "Mounts that need no backup (all, or /cache,/tmp/work)", unset=(), level=4)
 
-# schedules; the first four labels are those of swarm-cronjob
+# schedules
+SCHEDULE = Setting(SERVICE, "shoal.schedule", str.strip, "none", "--schedule string",
+    'Run the command once at each of these times ("0 2 * * *", @daily)', unset="", level=7)
+# these four are those of swarm-cronjob
 CRON_ENABLE = Setting(SERVICE, "swarm.cronjob.enable", values.go_switch, "false", "",
     "Run on a schedule; set by --cron-schedule", lazy=True)
 CRON_SCHEDULE = Setting(SERVICE, "swarm.cronjob.schedule", str.strip, "none", "--cron-schedule string",
@@ -236,3 +239,8 @@ def check_labels(labels: Labels) -> None:
             f'"{CANARY.text(labels)}": {STRATEGY}={BLUE_GREEN} switches all traffic at once: '
             "use 100% to wait for promotion before that"
         )
+
+
+def has_schedule(labels: Labels) -> bool:
+    """Whether a service has one, even if it is switched off."""
+    return SCHEDULE.is_set(labels) or (CRON_ENABLE.is_set(labels) and CRON_SCHEDULE.is_set(labels))

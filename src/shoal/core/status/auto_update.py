@@ -7,9 +7,9 @@ from collections.abc import Iterator
 from shoal.core.images.auto_update import FOLLOWING, Following
 from shoal.core.settings.service import AUTO_UPDATE
 from shoal.core.view import SwarmView
+from shoal.model.findings import causes
 from shoal.model.objects import Service
-from shoal.model.status.finding import FAILURE, RISK, Finding
-from shoal.model.status.kinds import REGISTRY
+from shoal.model.status.finding import Finding
 
 # registries have bad moments
 MIN_FAILURES = 3
@@ -24,17 +24,7 @@ def followed_tags(view: SwarmView) -> Iterator[tuple[Service, Following]]:
 
 def tag_findings(view: SwarmView) -> Iterator[Finding]:
     for service, state in followed_tags(view):
-        name = service.spec.name
         if state.failures:
-            yield Finding(
-                kind=REGISTRY,
-                subject_id=service.id,
-                subject=name,
-                severity=FAILURE if state.failures >= MIN_FAILURES else RISK,
-                fails_doctor=True,
-                services=(name,),
-                check="auto-update",
-                text=f"service {name} can't follow {state.tag}: {state.error}",
-                remedy=f"to renew credentials, log in and run `shoal service update --with-registry-auth {name}`",
-                over_text=f"service {name} no longer fails to follow its tag",
+            yield causes.UNFOLLOWED_TAG.about(
+                service, tag=state.tag, why=state.error, is_risk=state.failures < MIN_FAILURES
             )

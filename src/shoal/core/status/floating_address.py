@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from functools import partial
 
 from shoal.core.cluster.feature_levels import has_level
 from shoal.core.cluster.shutdown import shutdown_stage
@@ -13,11 +12,12 @@ from shoal.core.status.reports import stored_problems
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
 from shoal.model.actions import SITES_LEVEL
+from shoal.model.findings import causes
 from shoal.model.floating_address import AddressResponse, Holder
 from shoal.model.objects import Node, node_name
 from shoal.model.states import Availability
 from shoal.model.status.finding import Finding
-from shoal.model.status.kinds import ADDRESS, GATEWAY, HOST
+from shoal.model.status.kinds import GATEWAY, HOST
 
 
 def candidates(view: SwarmView, avoided_id: str = "") -> list[str]:
@@ -59,18 +59,7 @@ def choose_holder(view: SwarmView, address: str, responses: Mapping[str, Address
 
 def address_findings(view: SwarmView) -> Iterator[Finding]:
     (address, job_name), holder = address_settings(view), holder_of(view)
-    finding = partial(Finding, kind=ADDRESS, subject=address or job_name, may_pass=True)
     if (address or job_name) and (holder.obstacle or not holder.node_id):
-        yield finding(
-            subject_id="holder",
-            text=f"no node holds the floating address: {holder.obstacle or 'none has been chosen yet'}",
-            remedy="correct it with `shoal swarm update --address ADDRESS`, or remove the cause",
-            over_text="a node holds the floating address again",
-        )
+        yield causes.NO_ADDRESS_HOLDER.about(address or job_name, why=holder.obstacle or "none has been chosen yet")
     if job_name and address_job(view) is None:
-        yield finding(
-            subject_id="job",
-            text=f"nobody is told when the floating address moves: there is no replicated job {job_name}",
-            remedy="deploy that job, or name another with `shoal swarm update --address-job JOB`",
-            over_text="the job of the floating address is no longer missing",
-        )
+        yield causes.NO_ADDRESS_JOB.about(address or job_name, job=job_name)

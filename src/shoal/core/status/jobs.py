@@ -9,8 +9,8 @@ from shoal.core.cluster.feature_levels import manager_below_level
 from shoal.core.orchestrate.slots import Slot, group, has_no_place, is_dirty, should_restart
 from shoal.core.orchestrate.trial import has_failed
 from shoal.core.services.defaults import is_job, restart_policy
-from shoal.core.settings.service import CRON_ENABLE
-from shoal.core.status.causes import cause_of, down_node_of, last_changed, remedy_for
+from shoal.core.settings.service import CRON_ENABLE, SCHEDULE
+from shoal.core.status.failed_tasks import cause_of, down_node_of, last_changed, remedy_for
 from shoal.core.status.notifications.waits import Waits
 from shoal.core.status.planned import awaits_service, is_maintained
 from shoal.core.tasks.reachability import is_down
@@ -18,11 +18,11 @@ from shoal.core.view import SwarmView
 from shoal.lib.units import format_time
 from shoal.model.actions import Action
 from shoal.model.base import Struct, replace
+from shoal.model.findings import causes
 from shoal.model.objects import Service, Task
 from shoal.model.records import RecordKind
 from shoal.model.states import Availability, TaskState
-from shoal.model.status.finding import FAILURE, RISK, Finding
-from shoal.model.status.kinds import JOB, NODE
+from shoal.model.status.finding import Finding
 
 # a run that is retried without limit has failed after so many attempts
 MAX_ATTEMPTS = 3
@@ -45,7 +45,7 @@ BAD_RUNS = RecordKind("bad-run", BadRun)
 def is_batch(service: Service) -> bool:
     """Whether a service's tasks are meant to end: it is a job, or runs on a schedule and isn't always restarted."""
     spec = service.spec
-    is_scheduled = CRON_ENABLE.of(spec.labels)
+    is_scheduled = CRON_ENABLE.of(spec.labels) or SCHEDULE.is_set(spec.labels)
     return is_job(spec) or (is_scheduled and restart_policy(spec.task_template).condition != "any")
 
 
@@ -55,20 +55,15 @@ def job_finding(view: SwarmView, service: Service, waits: Waits, now_ns: int) ->
     if bad is None:
         return None
     task = next((task for task in view.tasks_of_service(service.id) if task.id == bad.task_id), None)
-    remedy = remedy_for(view, task, name) if task is not None else f"see `shoal service ps --no-trunc {name}`"
     allowed_ns = waits.planned_ns if is_maintained(view) else waits.overdue_ns
     lost_on = next(filter(None, (down_node_of(view, slot) for slot in slots)), "")
-    return Finding(
-        kind=JOB,
-        subject_id=service.id,
-        subject=name,
-        severity=FAILURE if bad.is_certain or now_ns - bad.since_ns >= allowed_ns else RISK,
-        since_ns=bad.since_ns,
-        text=f"job {name} {bad.text}",
-        remedy=f"{remedy}; `shoal service update --force {name}` runs it again",
-        over_text=f"job {name} no longer fails",
-        services=(name,),
-        explained_by=f"{NODE}/{lost_on}" if lost_on and not bad.is_certain else "",
+    return causes.FAILED_JOB.about(
+        service,
+        bad.since_ns,
+        why=bad.text,
+        advice=remedy_for(view, task, name),
+        is_risk=not bad.is_certain and now_ns - bad.since_ns < allowed_ns,
+        down_node_id="" if bad.is_certain else lost_on,
         task_id=bad.task_id,
     )
 

@@ -8,10 +8,10 @@ from typing import NamedTuple
 from shoal.core.view import SwarmView
 from shoal.model.actions import Action
 from shoal.model.base import Struct
+from shoal.model.findings import causes
 from shoal.model.objects import node_name
 from shoal.model.records import RecordKind
 from shoal.model.status.finding import Finding
-from shoal.model.status.kinds import LOOP
 
 LASTING_SECONDS = 120.0
 # a loop that fails for every object must not flood the webhook
@@ -55,17 +55,8 @@ def loop_findings(view: SwarmView) -> Iterator[Finding]:
 def loop_finding(view: SwarmView, name: str, object_id: str, reason: str, since_ns: int = 0) -> Finding:
     service = view.service(object_id)
     step = f'"{name}" for {_describe(view, object_id)}' if object_id else f'"{name}"'
-    return Finding(
-        kind=LOOP,
-        subject_id=_key(name, object_id),
-        subject=name,
-        since_ns=since_ns,
-        text=f"the leader keeps failing at {step}: {reason}",
-        remedy="read `journalctl -u shoald` on the leader",
-        over_text=f"the leader no longer fails at {step}",
-        services=(service.spec.name,) if service is not None else (),
-        may_pass=True,
-    )
+    services = (service.spec.name,) if service is not None else ()
+    return causes.FAILING_LOOP.about(name, since_ns, id=_key(name, object_id), step=step, why=reason, services=services)
 
 
 def _key(loop_name: str, object_id: str) -> str:

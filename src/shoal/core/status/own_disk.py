@@ -32,5 +32,6 @@ def unrecorded_disk_notification(
         subject=finding.subject,
         text=finding.text,
         remedy=finding.remedy,
+        steps=finding.steps,
         at_ns=now_ns,
     )

@@ -4,33 +4,32 @@ from __future__ import annotations
 
 from shoal.core.orchestrate.phase import awaits_promotion, is_halted, is_rollback, is_under_way
 from shoal.core.orchestrate.trial import has_failed
-from shoal.core.status.causes import cause_of, last_changed, remedy_for
+from shoal.core.status.failed_tasks import cause_of, last_changed, remedy_for
 from shoal.core.status.notifications.waits import Waits
 from shoal.core.status.planned import awaits_service, fails_health_check, is_unplaceable
 from shoal.core.view import SwarmView
 from shoal.lib.units import SECOND_NS
+from shoal.model.findings import causes
 from shoal.model.objects import Service, Task
 from shoal.model.states import Promotion, TaskState, UpdateState
-from shoal.model.status.finding import FAILURE, RISK, Finding, undecided
-from shoal.model.status.kinds import RELEASE, UPDATE
+from shoal.model.status.finding import Finding, undecided
+from shoal.model.status.kinds import RELEASE
 
 # a rollback begins after the failure that causes it
 FAILED_BEFORE_NS = 60 * SECOND_NS
 
 
 def release_finding(view: SwarmView, service: Service, tasks: list[Task]) -> Finding | None:
-    status, name = service.update_status, service.spec.name
+    status = service.update_status
     if status is None:
         return None
     if status.state == UpdateState.UPDATING:
         # only its end shows whether this release does better than the last
         return undecided(RELEASE, service.id)
     if is_halted(service) and (not awaits_promotion(service) or status.promotion == Promotion.HELD):
-        text = f"service {name}: {status.message}"
-        remedy = f"see `shoal service ps {name}`; then deploy a fix, or `shoal service rollback {name}`"
+        row, text = causes.PAUSED_RELEASE, status.message
     elif is_rollback(service) and status.cause:
-        text = f"a release of service {name} was rolled back {status.cause}"
-        remedy = f"deploy a fix, or accept the earlier release with `shoal service update {name}`"
+        row, text = causes.UNDONE_RELEASE, status.cause
     else:
         return None
     failed = last_changed(
@@ -44,49 +43,29 @@ def release_finding(view: SwarmView, service: Service, tasks: list[Task]) -> Fin
             if failed.status.err and failed.status.err in text
             else f"{text}: {cause}"
         )
-    return Finding(
-        kind=RELEASE,
-        subject_id=service.id,
-        subject=name,
-        since_ns=status.completed_at_ns or status.started_at_ns,
-        services=(name,),
-        task_id=failed.id if failed is not None else "",
-        text=text,
-        remedy=remedy,
-        over_text=f"service {name} no longer has a failed release",
-        # a rollback that fails in its turn is news
-        occurrence=status.started_at_ns + (status.state == UpdateState.ROLLBACK_PAUSED),
-    )
+    # a rollback that fails in its turn is news
+    occurrence = status.started_at_ns + (status.state == UpdateState.ROLLBACK_PAUSED)
+    since_ns = status.completed_at_ns or status.started_at_ns
+    return row.about(service, since_ns, why=text, task_id=failed.id if failed else "", occurrence=occurrence)
 
 
 def update_finding(view: SwarmView, service: Service, tasks: list[Task], waits: Waits, now_ns: int) -> Finding | None:
     """Report an update that gets nowhere, long before its progress deadline makes it fail."""
-    status, name = service.update_status, service.spec.name
+    status = service.update_status
     if status is None:
         return None
     if awaits_promotion(service) and status.promotion == Promotion.AWAITED:
-        severity, since_ns, cause = RISK, status.completed_at_ns, status.message
-        remedy = f"`shoal service promote {name}`"
-    elif is_under_way(service) and (task := _stuck_task(service, tasks, waits, now_ns)) is not None:
-        severity, since_ns = FAILURE, task.meta.created_at_ns
-        why = task.status.err or task.status.unready_because or task.status.message
-        cause = f"a new task is still {task.status.state.word}: {why}"
-        remedy = remedy_for(view, task, name)
-    else:
+        return causes.AWAITED_PROMOTION.about(service, status.completed_at_ns, why=status.message)
+    if not is_under_way(service) or (task := _stuck_task(service, tasks, waits, now_ns)) is None:
         return None
+    why = task.status.err or task.status.unready_because or task.status.message
+    # as urgent as the failed release that it would be in Docker
     unhealthy = next(filter(fails_health_check, tasks), None)
-    return Finding(
-        kind=UPDATE,
-        subject_id=service.id,
-        subject=name,
-        severity=severity,
-        since_ns=since_ns,
-        text=f"the update of service {name} stands still: {cause}",
-        remedy=f"{remedy}; to give it up, `shoal service rollback {name}`",
-        over_text=f"the update of service {name} no longer stands still",
-        services=(name,),
-        # as urgent as the failed release that it would be in Docker
-        may_pass=unhealthy is None,
+    return (causes.STALLED_UPDATE if unhealthy is None else causes.UNHEALTHY_UPDATE).about(
+        service,
+        task.meta.created_at_ns,
+        why=f"a new task is still {task.status.state.word}: {why}",
+        advice=remedy_for(view, task, service.spec.name),
         task_id=unhealthy.id if unhealthy is not None else "",
     )
 

@@ -8,19 +8,21 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 
 from shoal.core.cluster.feature_levels import has_level
-from shoal.core.status.causes import affecting, services_of
-from shoal.core.status.doctor.host_diagnosis import REBOOT_CHECK
+from shoal.core.status.failed_tasks import affecting, services_of
 from shoal.core.status.notifications.waits import Waits
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
 from shoal.model.actions import DATA_LEVEL, RECORDS_LEVEL, Action
 from shoal.model.base import Struct, replace
+from shoal.model.findings import causes
 from shoal.model.monitoring import Problem
 from shoal.model.objects import Node, node_name
 from shoal.model.records import RecordKind
 from shoal.model.states import NodeState
-from shoal.model.status.finding import FAILURE, RISK, UNKNOWN, Finding
+from shoal.model.status.checks import Check
+from shoal.model.status.finding import Finding
 from shoal.model.status.kinds import HOST, MEMORY, PATH, UNCHECKED
+from shoal.model.status.remedies import Step, steps_in
 
 MAX_PROBLEMS = 100
 
@@ -68,7 +70,7 @@ def plan_report(
     wanted = tuple(kept[key] for key in sorted(kept))[:MAX_PROBLEMS]
     # the first record shuts managers of versions without records out, which no risk but a pending reboot is worth
     is_first = not stored and cluster is not None and cluster.feature_level < RECORDS_LEVEL
-    if wanted == stored or (is_first and all(each.is_risk and each.about != REBOOT_CHECK for each in wanted)):
+    if wanted == stored or (is_first and all(each.is_risk and each.about != Check.REBOOT for each in wanted)):
         return []
     return [
         NODE_PROBLEMS.put(view, node_id, NodeProblems(problems=wanted))
@@ -93,61 +95,41 @@ def report_findings(view: SwarmView, waits: Waits, now_ns: int) -> Iterator[Find
 
 
 def _unchecked(node: Node, problems: Iterable[Problem], waits: Waits, now_ns: int) -> Iterator[Finding]:
-    name, severity, since_ns = node_name(node, node.id), UNKNOWN, node.meta.updated_at_ns
-    silence = next((each for each in problems if each.kind == UNCHECKED), None)
-    remedy = "run `shoal doctor` on that node, and read the log of its shoald"
+    cause, since_ns = causes.UNCHECKED_NODE, node.meta.updated_at_ns
     if is_down(node):
         return
     if node.status.state != NodeState.READY:
-        cause = node.status.message or "it hasn't connected to the leader yet"
+        yield cause.about(node, since_ns, why=node.status.message or "it hasn't connected to the leader yet")
     elif not has_level(node, DATA_LEVEL):
-        cause, remedy = "its version doesn't check itself", "upgrade it; until then, run `shoal doctor` there"
-    elif silence is not None:
-        cause, since_ns = "it doesn't answer the leader's checks", silence.since_ns
-        severity = FAILURE if now_ns - since_ns >= waits.planned_ns else UNKNOWN
-    else:
-        return
-    yield Finding(
-        kind=UNCHECKED,
-        subject_id=node.id,
-        subject=name,
-        severity=severity,
-        since_ns=since_ns,
-        text=f"the state of node {name}, its network and its routes is unknown: {cause}",
-        remedy=remedy,
-        over_text=f"node {name} no longer ignores the leader's checks",
-        may_pass=True,
-    )
+        yield cause.about(node, since_ns, why="its version doesn't check itself", advice=[Step("upgrade it")])
+    elif silence := next((each for each in problems if each.kind == UNCHECKED), None):
+        cause = causes.SILENT_NODE if now_ns - silence.since_ns >= waits.planned_ns else cause
+        yield cause.about(node, silence.since_ns, why="it doesn't answer the leader's checks")
 
 
 def _host(node: Node, problem: Problem) -> Finding:
-    name = node_name(node, node.id)
-    return Finding(
-        kind=HOST,
-        subject_id=f"{node.id}/{problem.about}",
-        subject=name,
-        severity=RISK if problem.is_risk else FAILURE,
-        since_ns=problem.since_ns,
-        text=f"{problem.about} on {name}: {problem.text}",
-        remedy=problem.remedy,
-        over_text=f"{problem.about} on {name}: the problem is gone",
-        check=f"{problem.about} on {name}",
-        may_pass=True,
+    return causes.HOST_PROBLEM.about(
+        node,
+        problem.since_ns,
+        check=problem.about,
+        why=problem.text,
+        advice=steps_in(problem.remedy),
+        is_risk=problem.is_risk,
         is_undecided=node.status.state != NodeState.READY,
     )
 
 
 def _memory(node: Node, problem: Problem) -> Finding:
     name, service = node_name(node, node.id), problem.about.partition("/")[2]
-    return Finding(
-        kind=MEMORY,
-        subject_id=f"{node.id}/{problem.about}",
-        subject=service or name,
-        severity=RISK if problem.is_risk else FAILURE,
-        since_ns=problem.since_ns,
-        text=f"node {name} {problem.text}",
-        remedy=problem.remedy,
-        over_text=f"{f'service {service} on ' if service else ''}node {name} no longer runs out of memory",
+    return causes.NO_MEMORY.about(
+        service or name,
+        problem.since_ns,
+        id=f"{node.id}/{problem.about}",
+        node=name,
+        place=f"service {service} on node {name}" if service else f"node {name}",
+        why=problem.text,
+        advice=steps_in(problem.remedy),
+        is_risk=problem.is_risk,
         services=(service,) if service else (),
         is_undecided=node.status.state != NodeState.READY,
     )
@@ -158,15 +140,16 @@ def _path(view: SwarmView, node: Node, peer: Node, problem: Problem) -> Finding:
     ends = (node, peer)
     one, other = sorted(node_name(end, end.id) for end in ends)
     services = services_of(view, (task for end in ends for task in view.tasks_of_node(end.id) if task.attachments))
-    return Finding(
-        kind=PATH,
-        subject_id="/".join(sorted(end.id for end in ends)),
-        subject=f"{one},{other}",
-        since_ns=problem.since_ns,
-        text=f"from node {node_name(node, node.id)} to {node_name(peer, peer.id)}: {problem.text}{affecting(services)}",
-        remedy=problem.remedy,
-        over_text=f"the path between nodes {one} and {other} no longer fails",
+    return causes.BROKEN_PATH.about(
+        f"{one},{other}",
+        problem.since_ns,
+        id="/".join(sorted(end.id for end in ends)),
+        start=node_name(node, node.id),
+        end=node_name(peer, peer.id),
+        ends=f"{one} and {other}",
+        why=problem.text,
+        affected=affecting(services),
+        advice=steps_in(problem.remedy),
         services=services,
-        may_pass=True,
         is_undecided=any(end.status.state != NodeState.READY for end in ends),
     )

@@ -12,8 +12,8 @@ from shoal.core.routes.levels import has_new_routes
 from shoal.core.routes.references import broken_references
 from shoal.core.services.defaults import is_asleep, is_replicated, wanted_replicas
 from shoal.core.settings.service import HTTPS_MAINTENANCE, is_routed
-from shoal.core.status.causes import affecting
 from shoal.core.status.doctor.problems import closed_ports
+from shoal.core.status.failed_tasks import affecting
 from shoal.core.status.notifications.waits import Waits
 from shoal.core.status.planned import is_maintained
 from shoal.core.status.reports import stored_problems
@@ -29,12 +29,14 @@ from shoal.core.tasks.reachability import all_as_reachable, is_down
 from shoal.core.view import SwarmView
 from shoal.model.actions import SITES_LEVEL
 from shoal.model.base import replace
+from shoal.model.findings import causes
 from shoal.model.monitoring import FULL_GATEWAY, HANGING_TASK, Problem
 from shoal.model.objects import Node, Service, Task, node_name
 from shoal.model.states import TaskState
 from shoal.model.status.diagnosis import GOOD, PROBLEM
-from shoal.model.status.finding import FAILURE, FOREVER_NS, RISK, Finding, listed
-from shoal.model.status.kinds import CERTIFICATE, GATEWAY, ROUTE, SLOW
+from shoal.model.status.finding import FOREVER_NS, Finding, listed
+from shoal.model.status.kinds import GATEWAY, ROUTE
+from shoal.model.status.remedies import Step, steps_in
 
 
 def route_findings(
@@ -51,8 +53,7 @@ def route_findings(
         for address in routing.ports if routing is not None else ():
             by_host.setdefault(address.host, []).append(name)
             if (owner := owners.setdefault(str(address), name)) != name:
-                taken = _finding(service, [str(address)], f"service {owner} had this route first", "give it another")
-                yield replace(taken, subject_id=f"{service.id}/{address}", severity=RISK)
+                yield causes.TAKEN_ROUTE.about(service, address=address, owner=owner, addresses=[str(address)])
         if routing is not None or closed:
             addresses = [str(address) for address in routing.ports] if routing is not None else []
             yield from _of_service(view, service, addresses, closed, failing, waits)
@@ -77,40 +78,51 @@ def _of_service(
     running = [task for task in tasks if task.is_wanted and task.status.state == TaskState.RUNNING]
     never_listening = _never_listening(view, service, running) if addresses else {}
     closed = {**never_listening, **_still_closed(view, service, running, closed)}
+    route = _route_text(addresses)
     if addresses and (broken := next(broken_references(view, service.spec), None)):
-        yield _finding(service, addresses, f"it refuses everybody: {broken[0]}", broken[1])
+        yield causes.BROKEN_ROUTE.about(
+            service, route=route, why=broken[0], advice=steps_in(broken[1]), addresses=addresses
+        )
     elif addresses and HTTPS_MAINTENANCE.of(service.spec.labels):
-        remedy = f"`shoal service update --https-maintenance false {name}` ends that"
-        yield replace(_finding(service, addresses, "it shows the maintenance page", remedy), severity=RISK)
+        yield causes.MAINTENANCE.about(service, route=route, addresses=addresses)
     elif deaf := [task for task in running if task.id in closed]:
         problem = closed[deaf[0].id]
         has_listened = any(task.status.listening_ports and task.id not in never_listening for task in deaf)
-        cause = f"{len(deaf)} of its tasks accept{'s' * (len(deaf) == 1)} no connections on port {problem.text}"
-        restart = f"`shoal service update --force {name}` restarts it"
-        remedy = f"see `shoal service logs {name}`; {restart if has_listened else 'it may still be starting'}"
-        if addresses:
-            remedy += "; its server must listen on 0.0.0.0, on the port in shoal.https.port"
-        if deaf[0].id in never_listening and (others := deaf[0].status.listening_ports):
-            cause += listens_elsewhere(others)
-            remedy = f"set shoal.https.port in its file, or `shoal service update --https-port {others[0]} {name}`"
-        found = _finding(service, addresses, cause, remedy)
-        # without a health check, a first task counts as running while its server is still starting
-        yield replace(
-            found,
-            since_ns=problem.since_ns,
+        others = deaf[0].status.listening_ports if deaf[0].id in never_listening else None
+        yield causes.CLOSED_PORT.about(
+            service,
+            problem.since_ns,
+            route=route,
+            check=route if addresses else "",
+            tasks=f"{len(deaf)} of its tasks accept{'s' * (len(deaf) == 1)}",
+            port=problem.text + (listens_elsewhere(others) if others else ""),
+            advice=_port_advice(name, others, has_listened=has_listened, has_route=bool(addresses)),
+            addresses=addresses,
             task_id=deaf[0].id,
-            has_closed_port=True,
+            # without a health check, a first task counts as running while its server is still starting
             patience_ns=0 if has_listened else waits.planned_ns,
         )
     elif addresses and not running and not is_asleep(service):
         is_off = is_replicated(service.spec) and not wanted_replicas(service)
-        remedy = f"`shoal service scale {name}=1`" if is_off else f"see `shoal service ps --no-trunc {name}`"
-        found = _finding(service, addresses, "it has no task", f"{remedy}, or remove the route")
-        yield replace(found, patience_ns=waits.planned_ns if not is_off or is_maintained(view) else 0)
+        patience_ns = waits.planned_ns if not is_off or is_maintained(view) else 0
+        yield causes.ROUTE_WITHOUT_TASKS.about(
+            service, route=route, stopped=name if is_off else "", addresses=addresses, patience_ns=patience_ns
+        )
     elif bad := {
         each: failing[each] for each in addresses if each in failing and failing[each].service_id == service.id
     }:
         yield _failing(view, service, bad, running)
+
+
+def _port_advice(name: str, others: tuple[int, ...] | None, *, has_listened: bool, has_route: bool) -> Iterator[Step]:
+    if others:
+        yield Step("set shoal.https.port in its file, or", f"shoal service update --https-port {others[0]} {name}")
+        return
+    yield Step("see", f"shoal service logs {name}")
+    restart = Step("restart it with", f"shoal service update --force {name}")
+    yield restart if has_listened else Step("it may still be starting")
+    if has_route:
+        yield Step("its server must listen on 0.0.0.0, on the port in shoal.https.port")
 
 
 def _still_closed(
@@ -132,35 +144,29 @@ def _still_closed(
 
 def _failing(view: SwarmView, service: Service, bad: Mapping[str, FailingRoute], running: list[Task]) -> Finding:
     worst = max(bad.values(), key=lambda each: each.failed)
-    cause = f"{'most' if worst.is_mostly_failing else 'some'} requests get a 5xx status or no answer"
-    if worst.last_ns:
-        cause += f": {worst.failed} of {worst.requests}{culprit_text(view, worst)}"
-    remedy = f"see `shoal service logs {service.spec.name}` and `shoal route logs --failed`"
-    return replace(
-        _finding(service, list(bad), cause, remedy),
-        since_ns=min(each.since_ns for each in bad.values()),
+    return causes.FAILING_REQUESTS.about(
+        service,
+        min(each.since_ns for each in bad.values()),
+        route=_route_text(list(bad)),
+        share="most" if worst.is_mostly_failing else "some",
+        counts=f": {worst.failed} of {worst.requests}{culprit_text(view, worst)}" if worst.last_ns else "",
+        addresses=bad,
         task_id=worst.task_id or next((task.id for task in running), ""),
-        may_pass=False,
         patience_ns=0 if any(each.has_lasted for each in bad.values()) else FOREVER_NS,
-        has_own_incident=True,
     )
 
 
 def _slow(view: SwarmView) -> Iterator[Finding]:
     for address, route in SLOW_ROUTES.all(view).items():
         if (service := view.service(route.service_id)) is not None:
-            name = service.spec.name
-            cause = f"it is slow: {route.failed} of {route.requests} timed answers took 5 s or more"
-            remedy = f"`shoal route logs` lists them; if they are long polls, run `shoal finding accept {SLOW} {name}`"
-            yield replace(
-                _finding(service, [address], cause, remedy),
-                kind=SLOW,
-                subject_id=f"{service.id}/{address}",
-                severity=RISK,
-                since_ns=route.since_ns,
+            # without `addresses`, since `route ls` shows the findings of an address as its errors
+            yield causes.SLOW_ROUTE.about(
+                service,
+                route.since_ns,
+                address=address,
+                slow=route.failed,
+                answers=route.requests,
                 last_ns=route.last_ns,
-                # `route ls` shows the findings of an address as its errors
-                addresses=(),
             )
 
 
@@ -183,13 +189,14 @@ def _hanging(view: SwarmView, closed: Mapping[str, Problem]) -> Iterator[Finding
             f"{name}.{task.slot or task.node_id} on {node_name(view.node(task.node_id), task.node_id)}"
             for task in hanging
         )
-        cause = f"requests to {listed(places)} get no answer, so the route prefers the other tasks"
-        remedy = f"see `shoal service logs {name}`; `shoal service update --force {name}` replaces its tasks"
-        yield replace(
-            _finding(service, [str(address) for address in routing.ports], cause, remedy),
-            subject_id=f"{service.id}/{HANGING_TASK}",
-            over_text=f"no task of service {name} hangs any more",
-            since_ns=min(since_ns[task.id] for task in hanging),
+        addresses = [str(address) for address in routing.ports]
+        yield causes.HANGING_TASK.about(
+            service,
+            min(since_ns[task.id] for task in hanging),
+            route=_route_text(addresses),
+            tasks=listed(places),
+            topic=HANGING_TASK,
+            addresses=addresses,
             has_exact_start=True,
             task_id=hanging[0].id,
         )
@@ -204,21 +211,8 @@ def _never_listening(view: SwarmView, service: Service, running: Iterable[Task])
     return found
 
 
-def _finding(service: Service, addresses: list[str], cause: str, remedy: str) -> Finding:
-    name = service.spec.name
-    what = f"route {listed(addresses)}" if addresses else "a published port"
-    return Finding(
-        kind=ROUTE,
-        subject_id=service.id,
-        subject=name,
-        text=f"{what} of service {name}: {cause}",
-        remedy=remedy,
-        over_text=f"{what} of service {name} no longer fails",
-        services=(name,),
-        addresses=tuple(addresses),
-        check=what if addresses else "",
-        may_pass=True,
-    )
+def _route_text(addresses: list[str]) -> str:
+    return f"route {listed(addresses)}" if addresses else "a published port"
 
 
 def _certificate(status: CertificateStatus, services: tuple[str, ...], waits: Waits, now_ns: int) -> Iterator[Finding]:
@@ -226,45 +220,32 @@ def _certificate(status: CertificateStatus, services: tuple[str, ...], waits: Wa
     if result.level != GOOD:
         # what remains is one that has expired although no order has failed, as when the swarm was switched off
         is_first = result.level != PROBLEM and status.certificate is None
-        yield Finding(
-            kind=CERTIFICATE,
-            subject_id=status.host,
-            subject=status.host,
-            severity=RISK if is_first else FAILURE,
-            text=f"{result.check}: {result.text}",
-            remedy=result.remedy or f"wait for its order, or `shoal route renew {status.host}`",
-            over_text=f"the certificate of {status.host} no longer fails",
+        yield causes.BAD_CERTIFICATE.about(
+            status.host,
+            why=result.text,
+            advice=steps_in(result.remedy),
+            ordered="" if result.remedy else status.host,
+            is_risk=is_first,
             services=services,
-            check=result.check,
             patience_ns=0 if result.level == PROBLEM else waits.planned_ns,
         )
 
 
 def _gateway(view: SwarmView, node: Node, services: tuple[str, ...]) -> Iterator[Finding]:
     reported = (each.text for each in stored_problems(view, node.id) if each.kind in (GATEWAY, FULL_GATEWAY))
-    name, cause, remedy = (
-        node_name(node, node.id),
-        node.description.gateway_error or next(reported, ""),
-        GATEWAY_RETRIES,
-    )
+    cause, remedy = node.description.gateway_error or next(reported, ""), GATEWAY_RETRIES
     if services and not has_level(node):
         cause, remedy = "it runs a version without routes", "upgrade it, or let no name point to it"
     elif not cause and not has_level(node, SITES_LEVEL):
         new = sorted(each.spec.name for each in view.services() if has_new_routes(each.spec))
         cause, remedy = f"its version lacks options of the routes of {listed(new)}" if new else "", "upgrade it"
     if cause:
-        yield Finding(
-            kind=GATEWAY,
-            subject_id=node.id,
-            subject=name,
-            severity=FAILURE if has_level(node) else RISK,
-            since_ns=node.meta.updated_at_ns,
-            text=f"node {name} doesn't serve all routes: {cause}",
-            remedy=f"see `shoal doctor` on that node; {remedy}{affecting(services)}",
-            over_text=f"the gateway of node {name} no longer fails",
+        yield causes.BROKEN_GATEWAY.about(
+            node,
+            node.meta.updated_at_ns,
+            why=cause,
+            outlook=remedy + affecting(services),
+            is_risk=not has_level(node),
             services=services,
-            check=f"routes on {name}",
-            fails_doctor=True,
-            may_pass=True,
             is_undecided=is_down(node),
         )

@@ -10,19 +10,22 @@ from shoal.core.orchestrate.slots import Slot, group, is_dirty
 from shoal.core.orchestrate.trial import has_failed, has_succeeded
 from shoal.core.routes.labels import routing_of
 from shoal.core.services.defaults import UPDATE_MONITOR_NS, is_replicated, wanted_replicas
-from shoal.core.status.causes import cause_of, down_node_of, is_out_of_memory, last_changed, remedy_for
+from shoal.core.status.failed_tasks import cause_of, down_node_of, is_out_of_memory, last_changed, remedy_for
 from shoal.core.status.jobs import is_batch, job_finding
 from shoal.core.status.notifications.waits import MAX_STABLE_NS, Waits
 from shoal.core.status.planned import is_maintained, is_on_its_way
 from shoal.core.status.releases import release_finding, update_finding
 from shoal.core.tasks.identity import STOPPED_SERVER_NS
 from shoal.core.tasks.reachability import all_as_reachable, is_down
+from shoal.core.tasks.waits import wait_of, wait_steps, wait_text
 from shoal.core.view import SwarmView
 from shoal.lib.units import DAY_NS, SECOND_NS
+from shoal.model.findings import causes
 from shoal.model.objects import Node, Service, Task
 from shoal.model.states import Availability, TaskState
-from shoal.model.status.finding import FAILURE, RISK, Finding, listed, undecided
-from shoal.model.status.kinds import CRASHES, NODE, REPLICAS
+from shoal.model.status.finding import FAILURE, Finding, listed, undecided
+from shoal.model.status.kinds import CRASHES, REPLICAS
+from shoal.model.status.remedies import Step
 
 # A service keeps crashing after this many failures within the window. Within the day, they are a risk.
 MIN_CRASHES = 3
@@ -67,18 +70,10 @@ def _finished_late(service: Service, tasks: list[Task]) -> Iterator[Finding]:
     last = max(tasks, key=lambda task: task.meta.created_version, default=None)
     if last is None or not last.has_finished or not last.running_since_ns:
         return
-    name, ran_ns = service.spec.name, last.status.applied_at_ns - last.running_since_ns
+    ran_ns = last.status.applied_at_ns - last.running_since_ns
     if ran_ns >= UPDATE_MONITOR_NS:
-        yield Finding(
-            kind=REPLICAS,
-            subject_id=service.id,
-            subject=name,
-            severity=FAILURE if ran_ns >= STOPPED_SERVER_NS else RISK,
-            since_ns=last.status.applied_at_ns,
-            text=f"service {name} has exited with 0 after {ran_ns // SECOND_NS} s, and stays stopped as with Compose",
-            remedy='in its file, set restart to always if it should keep running, or else to "no"',
-            over_text=f"service {name} is no longer stopped by accident",
-            services=(name,),
+        yield causes.STOPPED_SERVER.about(
+            service, last.status.applied_at_ns, seconds=ran_ns // SECOND_NS, is_risk=ran_ns < STOPPED_SERVER_NS
         )
 
 
@@ -115,17 +110,14 @@ def _crashes(view: SwarmView, service: Service, failed: list[Task], is_unstable:
     name, what = service.spec.name, "has run out of memory" if is_out_of_memory(last) else "has crashed repeatedly"
     if is_series and is_unstable:
         what = "can't start its tasks" if last.status.state == TaskState.REJECTED else "keeps crashing"
-    return Finding(
-        kind=CRASHES,
-        subject_id=service.id,
-        subject=name,
-        severity=FAILURE if is_acute and is_unstable else RISK,
-        since_ns=min(task.status.applied_at_ns for task in recent),
+    return causes.CRASHES.about(
+        service,
+        min(task.status.applied_at_ns for task in recent),
+        what=what,
+        why=cause_of(view, last),
+        advice=remedy_for(view, last, name),
+        is_risk=not (is_acute and is_unstable),
         last_ns=last.status.applied_at_ns,
-        text=f"service {name} {what}: {cause_of(view, last)}",
-        remedy=remedy_for(view, last, name),
-        over_text=f"service {name} no longer crashes",
-        services=(name,),
         task_id=last.id,
     )
 
@@ -144,34 +136,35 @@ def _replicas(view: SwarmView, service: Service, tasks: list[Task], failed: list
     if len(running) >= wanted:
         return None
     name, routing = service.spec.name, routing_of(service.spec.labels)
-    text = f"service {name} runs {len(running)} of {wanted} tasks"
     crashed = last_changed(task for slot in missing for task in slot.tasks[-2:] if task in failed)
-    statuses = (slot.latest.status for slot in missing if slot.latest is not crashed)
-    reasons = filter(None, (each.err or each.unready_because for each in statuses))
-    if reason := next(reasons, cause_of(view, crashed) if crashed is not None else ""):
-        text += f": {reason}"
+    reasons = (_why_missing(slot.latest) for slot in missing if slot.latest is not crashed)
+    reason, ways_out = next((each for each in reasons if each[0]), (cause_of(view, crashed) if crashed else "", []))
+    why = f": {reason}" if reason else ""
     if routing is not None and not running:
-        text += f"; nothing answers at {listed([str(address) for address in routing.ports])}"
-    remedy = remedy_for(view, crashed, name) if crashed is not None else f"see `shoal service ps --no-trunc {name}`"
-    if any(not slot.active for slot in missing):
-        remedy += f"; `shoal service update --force {name}` starts it again"
+        why += f"; nothing answers at {listed([str(address) for address in routing.ports])}"
     is_planned = crashed is None and (all(is_on_its_way(slot.latest) for slot in missing) or is_maintained(view))
     lost_on = [down_node_of(view, slot) for slot in missing]
     times = (slot.latest.trying_since_ns or slot.latest.status.applied_at_ns for slot in missing)
-    return Finding(
-        kind=REPLICAS,
-        subject_id=service.id,
-        subject=name,
-        since_ns=min(times, default=0),
-        text=text,
-        remedy=remedy,
-        over_text=f"service {name} no longer lacks tasks",
-        services=(name,),
-        may_pass=True,
+    return (causes.FEW_TASKS if running else causes.NO_TASKS).about(
+        service,
+        min(times, default=0),
+        running=len(running),
+        wanted=wanted,
+        why=why,
+        advice=[*remedy_for(view, crashed, name), *ways_out],
+        stopped=name if any(not slot.active for slot in missing) else "",
         patience_ns=waits.planned_ns if is_planned else 0,
-        explained_by=f"{NODE}/{lost_on[0]}" if lost_on and all(lost_on) and crashed is None else "",
+        down_node_id=lost_on[0] if lost_on and all(lost_on) and crashed is None else "",
         task_id=crashed.id if crashed is not None else "",
     )
+
+
+def _why_missing(task: Task) -> tuple[str, list[Step]]:
+    """Steps that cost data are left to the finding about that data, which knows its backups."""
+    if (wait := wait_of(task)) is None:
+        return task.status.err or task.status.unready_because, []
+    steps = wait_steps(wait)
+    return wait_text(wait), [] if any(each.loss for each in steps) else steps
 
 
 def _needs_task(node: Node | None, slot: Slot) -> bool:

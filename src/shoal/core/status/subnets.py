@@ -7,9 +7,9 @@ from collections import defaultdict
 from collections.abc import Iterable
 
 from shoal.core.networks.kinds import is_overlay
+from shoal.model.findings import causes
 from shoal.model.objects import Network, Node
-from shoal.model.status.finding import FAILURE, RISK, Finding, listed
-from shoal.model.status.kinds import SUBNET
+from shoal.model.status.finding import Finding, listed
 
 MAX_NODES_NAMED = 3
 
@@ -30,25 +30,20 @@ def subnet_findings(networks: Iterable[Network], nodes: Iterable[Node]) -> tuple
         for subnet in (ipaddress.IPv4Network(text) for text in network.subnets if ":" not in text):
             for route, names in routes:
                 if subnet.overlaps(route):
-                    severity = RISK if route.prefixlen < subnet.prefixlen else FAILURE
-                    found.append(_finding(network, subnet, route, sorted(names), severity))
+                    found.append(_finding(network, subnet, route, sorted(names)))
     return tuple(found)
 
 
 def _finding(
-    network: Network, subnet: ipaddress.IPv4Network, route: ipaddress.IPv4Network, names: list[str], severity: str
+    network: Network, subnet: ipaddress.IPv4Network, route: ipaddress.IPv4Network, names: list[str]
 ) -> Finding:
-    return Finding(
-        kind=SUBNET,
-        subject_id=f"{network.id}/{subnet}/{route}",
-        subject=network.spec.name,
-        since_ns=network.meta.created_at_ns,
-        over_text=f"network {network.spec.name} no longer overlaps the route {route}",
-        check=f"network {network.spec.name}",
-        severity=severity,
-        text=f"network {network.spec.name}: its subnet {subnet} overlaps the route {route} of "
-        f"{listed(names, MAX_NODES_NAMED)}: "
-        "its containers can't reach hosts at those addresses",
-        remedy="remove and recreate the network: it gets a subnet that no node has a route to"
-        + (" (docker network create --ingress -d overlay ingress)" if network.spec.ingress else ""),
+    return causes.OVERLAPPING_SUBNET.about(
+        network.spec.name,
+        network.meta.created_at_ns,
+        id=network.id,
+        subnet=subnet,
+        route=route,
+        nodes=listed(names, MAX_NODES_NAMED),
+        ingress=network.spec.name if network.spec.ingress else "",
+        is_risk=route.prefixlen < subnet.prefixlen,
     )

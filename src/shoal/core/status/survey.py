@@ -66,7 +66,7 @@ def survey(
         "proxies": lambda: hidden_site_findings(view),
         "deployments": lambda: deployment_findings(view),
         "tokens": lambda: token_findings(view, wall_ns),
-        "volumes": lambda: data_findings(view),
+        "volumes": lambda: data_findings(view, wall_ns),
         "data without backups": lambda: unprotected_findings(view),
         "drains": lambda: drain_findings(view),
         "backups": lambda: backup_findings(view, wall_ns),
@@ -94,7 +94,10 @@ def survey(
     if confinement.errors:
         found = [*_about_unexamined(view, confinement.errors), *found]
     by_key = {each.key: with_silence(view, _with_start(view, each), now_ns) for each in found}
-    return sorted(explained(by_key.values()), key=_order)
+    found = list(by_key.values())
+    with confinement.to("causes"):
+        found = list(explained(view, found))
+    return sorted(found, key=_order)
 
 
 def _order(finding: Finding) -> tuple[int, bool, str, str, str]:

@@ -6,8 +6,8 @@ from collections.abc import Iterator
 
 from shoal.core.view import SwarmView
 from shoal.lib.units import SECOND_NS, format_time
-from shoal.model.status.finding import FAILURE, RISK, Finding
-from shoal.model.status.kinds import TOKEN
+from shoal.model.findings import causes
+from shoal.model.status.finding import Finding
 from shoal.model.tokens import TOKENS
 
 WARNING_NS = 14 * 86400 * SECOND_NS
@@ -20,13 +20,7 @@ def token_findings(view: SwarmView, now_ns: int) -> Iterator[Finding]:
         left_ns = token.expires_at_ns - now_ns
         is_lasting = token.expires_at_ns - TOKENS.created_at_ns(view, name) > WARNING_NS
         if left_ns <= WARNING_NS:
-            day = format_time(token.expires_at_ns)[:10]
-            yield Finding(
-                kind=TOKEN,
-                subject_id=name,
-                subject=name,
-                severity=FAILURE if is_lasting and left_ns <= ALARM_NS else RISK,
-                text=f"token {name} {'expires' if left_ns > 0 else 'has expired'} on {day}",
-                remedy=f"give its user a new one, then `shoal token rm {name}`",
-                over_text=f"token {name} was removed",
+            expires, day = "expires" if left_ns > 0 else "has expired", format_time(token.expires_at_ns)[:10]
+            yield causes.EXPIRING_TOKEN.about(
+                name, expires=expires, day=day, is_risk=not is_lasting or left_ns > ALARM_NS
             )

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from shoal.core.settings.service import STATEFUL
 from shoal.model.objects import Node, node_name
+from shoal.model.status.remedies import Step
 
 STARTED_WITHOUT = "started without the data of"
 
@@ -32,3 +33,9 @@ def loss_notice(source: str, node: Node | None, node_id: str) -> str:
 def removal_advice(volume: str) -> str:
     """Return how to remove a copy that tasks have left. Their containers keep it in use."""
     return f"docker volume rm {volume} (if it is in use, first: docker ps -aqf volume={volume} | xargs docker rm)"
+
+
+def removal_steps(text: str, volume: str) -> list[Step]:
+    """Like `removal_advice`, as commands that can be pasted."""
+    containers = f"docker ps -aqf volume={volume} | xargs docker rm"
+    return [Step(text, f"docker volume rm {volume}"), Step("if it is in use, first:", containers)]

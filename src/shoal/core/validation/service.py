@@ -13,6 +13,7 @@ from shoal.core.services.cron import cron_settings
 from shoal.core.services.data_sources import keeps_data
 from shoal.core.services.defaults import MAX_REPLICAS, is_replicated
 from shoal.core.services.privileges import parse_privileges
+from shoal.core.services.scheduled_runs import with_ending_tasks
 from shoal.core.services.stateful import overlap_warning
 from shoal.core.services.update_order import may_overlap
 from shoal.core.settings.service import BLUE_GREEN, FAILOVER, HOME, SERVICE, STRATEGY, check_labels
@@ -65,7 +66,7 @@ def prepare_service(spec: ServiceSpec) -> ServiceSpec:
 
 def normalise_service(spec: ServiceSpec) -> ServiceSpec:
     """Return `spec` in canonical form with the defaults Docker stores. Raises InvalidArgument, Unimplemented."""
-    task = _normalise_task(spec.task_template)
+    task = _normalise_task(with_ending_tasks(spec).task_template)
     if not task.networks and spec.networks:
         # the field used by API versions before 1.25
         task = replace(task, networks=spec.networks)

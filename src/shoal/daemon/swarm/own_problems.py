@@ -7,12 +7,13 @@ from collections.abc import Callable
 
 from shoal.agent.monitoring import LeaderLink
 from shoal.core.status.doctor.diagnosis import examine_port_conflicts, examine_set_aside, examine_swarm
-from shoal.core.status.doctor.host_diagnosis import REBOOT_CHECK, examine_host
+from shoal.core.status.doctor.host_diagnosis import examine_host
 from shoal.core.status.doctor.problems import closed_ports, host_problems, path_problems, used_published_ports
 from shoal.daemon.settings.values import Settings
 from shoal.lib.disk.set_aside import things_set_aside
 from shoal.model.monitoring import Problem
 from shoal.model.states import TaskState
+from shoal.model.status.checks import Check
 from shoal.model.status.diagnosis import SwarmFacts
 from shoal.network.node import NodeNetwork
 
@@ -47,7 +48,7 @@ class OwnProblems:
     def _has_news_of_reboot(self) -> bool:
         from shoal.daemon.doctor.host_facts import reboot_reason
 
-        return bool(reboot_reason()) != any(each.about == REBOOT_CHECK for each in self._of_host)
+        return bool(reboot_reason()) != any(each.about == Check.REBOOT for each in self._of_host)
 
     def _examine_host(self) -> list[Problem]:
         from shoal.daemon.doctor.helper_processes import inspect_helpers

@@ -34,7 +34,7 @@ from shoal.core.services.defaults import is_job, is_replicated, replicas_of, upd
 from shoal.core.services.earlier_versions import check_managers_know
 from shoal.core.services.privileges import check_allowed, parse_allowed, parse_privileges
 from shoal.core.services.update_order import updates_start_first
-from shoal.core.settings.service import AUTOSCALE, SERVICE, is_routed
+from shoal.core.settings.service import AUTOSCALE, SCHEDULE, SERVICE, is_routed
 from shoal.core.tasks.container_config import check_placeholders
 from shoal.core.validation.service import check_replicas, prepare_service
 from shoal.errors import InvalidArgument, Unimplemented
@@ -96,7 +96,7 @@ def new_service(view: View, service_id: str, spec: ServiceSpec, registry_auth: s
     prepared = with_versions(prepared, current_versions(view, prepared))
     check_runnable(view, prepared)
     job_status = JobStatus(last_execution_ns=now_ns) if is_job(prepared) else None
-    return Service(
+    service = Service(
         id=service_id,
         spec=prepared,
         spec_version=1,
@@ -104,6 +104,7 @@ def new_service(view: View, service_id: str, spec: ServiceSpec, registry_auth: s
         scaling=first_scaling(prepared),
         run_node_ids=scheduled_runs.nodes_of_run(prepared, view.nodes()),
     )
+    return scheduled_runs.without_run(service) if SCHEDULE.is_set(prepared.labels) else service
 
 
 def updated_service(view: View, service: Service, update: ServiceUpdate, now_ns: int) -> Service:
@@ -190,6 +191,9 @@ def with_spec(
     if not is_run and not is_asked_for and scheduled_runs.leaves_run_alone(service, spec):
         changed = _with_revision(view, service, scheduled_runs.for_next_run(service.spec, spec), now_ns, is_run)
         return scheduled_runs.with_kept_run(service, changed, view.nodes())
+    if SCHEDULE.is_set(spec.labels) and not is_run and not is_asked_for:
+        # it has run all the time until now
+        spec = scheduled_runs.without_run(replace(service, spec=spec)).spec
     changed = _with_revision(view, service, spec, now_ns, is_run)
     return replace(changed, kept_run=None, run_node_ids=scheduled_runs.nodes_of_run(spec, view.nodes()))
 

@@ -12,8 +12,9 @@ from shoal.core.services.cron import (
     is_to_run,
     spec_of_run,
 )
+from shoal.core.services.scheduled_runs import has_scheduled_runs
 from shoal.core.services.stateful import failover_delay_ns
-from shoal.core.settings.service import CRON_ENABLE
+from shoal.core.settings.service import CRON_ENABLE, SCHEDULE
 from shoal.core.status.jobs import plan_due_time
 from shoal.core.tasks.reachability import as_reachable
 from shoal.errors import ShoalError
@@ -38,7 +39,7 @@ def cron(store: Store, clock: Clock) -> Reconciler:
         store=store,
         clock=clock,
         kinds=("service",),
-        only=with_label(CRON_ENABLE.label),
+        only=with_label(SCHEDULE.label, CRON_ENABLE.label),
         keys_of_change=lambda _view, change: (change.id,),
         all_keys=lambda view: [service.id for service in view.find(Service)],
         plan=each_key(plan_runs),
@@ -59,6 +60,9 @@ def plan_runs(view: View, service_id: str, now_ns: int) -> ReconcileResult:
     if due.latest_ns is None:
         return ReconcileResult(wake_at_ns=due.next_ns)
     is_running = any(_may_be_running(view, task, now_ns) for task in view.tasks_of_service(service_id))
+    if service.kept_run is not None and not has_scheduled_runs(service.kept_run.spec) and not service.job_status:
+        # its tasks are from before it had a schedule, and would never end
+        is_running = False
     runs, why = is_to_run(settings, due.latest_ns, now_ns, is_running)
     changed = _run(view, service, settings, now_ns) if runs else service
     written = Replace(object=replace(changed, last_due_ns=due.latest_ns), expected_version=service.meta.version)

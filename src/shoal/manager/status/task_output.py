@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 
-from shoal.core.status.causes import failing_output
+from shoal.core.status.failed_tasks import failing_output
 from shoal.core.status.notifications.formats import TaskOutput
 from shoal.errors import ShoalError
 from shoal.language.texts import ellipsis

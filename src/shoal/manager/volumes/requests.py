@@ -11,7 +11,7 @@ from shoal.core.data.backups.loading import loader_of, saved_and_restored_names
 from shoal.core.data.backups.origins import in_order_of_saving, saving_id
 from shoal.core.data.backups.subjects import find_repository, repository_for
 from shoal.core.data.backups.volume_listing import ListedVolume, list_data, list_volumes
-from shoal.core.data.volumes.damage import plan_acceptance, plan_replaceable
+from shoal.core.data.volumes.damage import plan_acceptance, plan_rebuilds, plan_replaceable
 from shoal.core.data.volumes.moves import requests, steps
 from shoal.core.data.volumes.moves.drain import failed_drains
 from shoal.core.data.volumes.moves.groups import holders
@@ -104,13 +104,19 @@ async def begin_restore(work: DataWork, volume: str, request: RestoreVolumeReque
     return move, restores.partial_restore_warnings(move, chosen, snapshots) if name == replaced else []
 
 
-async def accept_copy(work: DataWork, volume: str, node_reference: str, actor: str) -> None:
-    def plan(view: View) -> Planned[None]:
+async def accept_copy(
+    work: DataWork, volume: str, node_reference: str, actor: str, accepts_rebuilds: bool = False
+) -> bool:
+    """Return whether later builds of that folder are accepted too."""
+
+    def plan(view: View) -> Planned[bool]:
         node = find_node(view, node_reference) if node_reference else None
         requests.refuse_rival(view, (volume,), ())
-        return Planned(plan_acceptance(view, volume, node, work.ids.new, work.store.clock.now_ns()), None)
+        actions = plan_acceptance(view, volume, node, work.ids.new, work.store.clock.now_ns())
+        rebuilds = plan_rebuilds(view, volume) if accepts_rebuilds else []
+        return Planned([*actions, *rebuilds], bool(rebuilds))
 
-    await work.store.update_with_retries(plan, actor)
+    return await work.store.update_with_retries(plan, actor)
 
 
 async def set_replaceable(work: DataWork, volume: str, is_replaceable: bool, actor: str) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from shoal.model.base import Struct
+from shoal.model.status.remedies import Step
 
 # Only a failure makes commands fail and is sent to the webhook.
 FAILURE, UNKNOWN, RISK = "failure", "unknown", "risk"
@@ -13,14 +14,31 @@ FOREVER_NS = 2**63 - 1
 MAX_NAMES_LISTED = 10
 
 
+class Summary(Struct):
+    """What is said about a cause and all the findings that it explains.
+
+    `visitors`: what they notice. `outages`: the services that fail because of it, or are expected to.
+    """
+
+    visitors: str = ""
+    effects: tuple[str, ...] = ()
+    steps: tuple[Step, ...] = ()
+    outages: tuple[str, ...] = ()
+
+
 class Finding(Struct):
-    """One condition of one subject, such as a service or a node. Stored in the ledger of notifications.
+    """One condition of one subject, such as a service or a node. `Cause.about` makes it.
+
+    It repeats what its cause declares, because managers of earlier versions read it from the ledger of notifications.
 
     Attributes:
-        kind: one of `kinds.KINDS`.
+        cause, kind: one of `CAUSES`, and one of `KINDS`.
         subject_id: unique among the findings of its kind; `subject` is the name that people use.
         since_ns: when it began, as far as the swarm's state shows.
-        text, remedy: what is wrong and why, naming the subject; the command that helps.
+        text, effect: what is wrong and why, naming the subject; the same in a few words.
+        steps, remedy: what helps; the same in one line.
+        summary: only of a failure that nothing explains.
+        down_node_id: the node whose absence brings it about.
         over_text: what to say when a failure is over.
         services, addresses: the names of the services, and the routes, that it affects.
         check: its label in `shoal doctor`, if that isn't the kind and the subject.
@@ -61,6 +79,11 @@ class Finding(Struct):
     last_ns: int = 0
     has_own_incident: bool = False
     has_exact_start: bool = False
+    cause: str = ""
+    effect: str = ""
+    steps: tuple[Step, ...] = ()
+    down_node_id: str = ""
+    summary: Summary | None = None
 
     @property
     def key(self) -> str:

@@ -14,6 +14,7 @@ class Incident(Struct):
     """One spell of a finding, or of a route's failed requests. A finding keeps the text with which it began.
 
     `ended_ns`: 0 while it lasts. `failed_requests` of all `requests`, until `last_ns`: only for a route.
+    `explained_by`: the key of its cause. `visitors`: what they noticed, if it is a cause.
     """
 
     kind: str
@@ -28,6 +29,8 @@ class Incident(Struct):
     failed_requests: int = 0
     requests: int = 0
     last_ns: int = 0
+    explained_by: str = ""
+    visitors: str = ""
 
 
 class Absence(Struct):

@@ -89,7 +89,9 @@ class DataRecord(Struct):
 
 
 class Replaceable(Struct):
-    """Says that a person has accepted all later changes. Managers of Shoal 0.5 would drop a field of the record."""
+    """Says that a person has accepted later changes. Managers of Shoal 0.5 would drop a field of the record."""
+
+    only_rebuilds: bool = False
 
 
 # both by the volume's name or the folder's path

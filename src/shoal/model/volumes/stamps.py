@@ -25,6 +25,9 @@ class Damage(StrEnum):
     DETACHED = "detached"
 
 
+REPLACEMENTS = (Damage.REPLACED, Damage.DETACHED)
+
+
 class Stamp(Struct):
     """What a node reports about a volume or folder.
 
@@ -36,6 +39,7 @@ class Stamp(Struct):
         ignored_damage, ignored_generation: the last damage on which a task has started nevertheless, and when.
         is_emptied_in_use: the damage is that it became empty while a task ran.
         emptied_generation: the last with which a task has gone on after that.
+        is_rebuilt: the last damage was another directory in its place, and that had files.
     """
 
     generations: tuple[int, ...] = ()
@@ -45,6 +49,7 @@ class Stamp(Struct):
     ignored_generation: int = 0
     is_emptied_in_use: bool = False
     emptied_generation: int = 0
+    is_rebuilt: bool = False
 
     @property
     def generation(self) -> int:

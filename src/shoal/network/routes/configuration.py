@@ -14,7 +14,7 @@ from shoal.network.routes.supervisor import CHROOT_DIRECTORY
 
 ADMIN_SOCKET = "admin.sock"
 CERTIFICATE_LIST = "certificates.list"
-TIMED_TABLE = "timed"
+TIMED_TABLE, ODD_TABLE = "timed", "odd"
 SCRIPT_FILE = "actions.lua"
 # gets an entry when the process must ask its clients to connect again
 RETIRED_MAP = "retired.map"
@@ -115,7 +115,8 @@ unless is_routed
 
   # No rule sees the errors that HAProxy itself answers, so a request is logged unless its response says otherwise.
   http-request set-log-level info
-  http-request set-var(txn.method) method
+  # as text, since a variable loses the methods that HAProxy has no number for
+  http-request set-var(txn.method) method,concat()
   http-request set-var(txn.began) date(0,ms)
   http-request set-header X-Forwarded-For %[var(txn.client)]
   http-request set-header X-Real-IP %[var(txn.client)]
@@ -150,6 +151,9 @@ if {{ var(txn.flags) -m sub H }}
 
   acl is_slow date(-{slow_milliseconds},ms),sub(txn.began) ge 0
   http-response set-log-level silent unless {{ status ge 500 }} || is_slow || is_logged
+  # these statuses describe the request, such as a scanner's
+  http-response track-sc2 var(txn.backend) table {odd_table} if {{ status 501 505 }}
+  http-response sc-inc-gpc0(2) if {{ status 501 505 }}
   # a busy gateway times only a sample of its responses
   http-response allow if {{ rand(32) gt 0 }} {{ fe_req_rate ge 100 }}
   http-response set-var(txn.took) date(0,ms),sub(txn.began)
@@ -184,6 +188,11 @@ backend counted from base
   timeout connect 1s
   timeout server 1s
   stick-table type string len 16 size 1m store conn_cur,http_req_cnt
+
+backend {odd_table} from base
+  timeout connect 1s
+  timeout server 1s
+  stick-table type string len 16 size 1m store gpc0
 
 # for each route: the timed responses, the slow ones among them, and the sum of their milliseconds
 backend {timed_table} from base
@@ -278,6 +287,7 @@ def render_fixed_part(
         crowded=int(connections * CROWDED_SHARE),
         slow_milliseconds=SLOW_MILLISECONDS,
         timed_table=TIMED_TABLE,
+        odd_table=ODD_TABLE,
         access_line=_ACCESS_LINE,
         hops="".join(_hop_rule(number) for number in range(1, MAX_PROXY_HOPS + 1)),
     )

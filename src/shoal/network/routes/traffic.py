@@ -44,6 +44,10 @@ def timings_by_backend(reply: str) -> dict[str, RouteTiming]:
     }
 
 
+def counts_by_backend(reply: str) -> dict[str, int]:
+    return {key: int(count) for key, count in re.findall(r"key=(\S+) .*gpc0=([0-9]+)", reply)}
+
+
 def backends_of(value: str, options: Mapping[str, str]) -> list[str]:
     """Return the backends of an entry in the map of routes. That for websockets is the last."""
     main = value.partition(":")[0]
@@ -57,6 +61,7 @@ def traffic_of(
     counted: str | None = None,
     options: Mapping[str, str] = {},
     timings: Mapping[str, RouteTiming] = {},
+    odd: Mapping[str, int] = {},
 ) -> RouteTraffic:
     """Return the traffic of a route, given its entry in the map of routes.
 
@@ -87,6 +92,7 @@ def traffic_of(
         response_seconds=_number(max(requests, key=lambda row: _number(row, "stot")), "rtime") / 1000,
         task_responses=sum(each.responses for each in tasks.values()),
         tasks=tasks,
+        odd_requests=odd.get(backend, 0),
         timing=timings.get(backend, RouteTiming()),
         silent_task_ids=tuple(
             row["svname"].partition(".")[0]

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Collection, Iterable, Iterator
 
 from shoal.core.data.backups.retention import retention_warnings
@@ -13,9 +12,11 @@ from shoal.core.services.data_sources import is_volume_name, sources_of
 from shoal.core.view import SwarmView
 from shoal.model.backups import COVERAGES, Coverage, Protection
 from shoal.model.base import replace
+from shoal.model.findings import causes
+from shoal.model.findings.cause import filled
 from shoal.model.objects import Service
 from shoal.model.status.finding import Finding
-from shoal.model.status.kinds import BACKUP_ENDED
+from shoal.model.status.remedies import as_prose
 from shoal.model.volumes.records import CopyState
 
 
@@ -42,17 +43,13 @@ def coverage_findings(view: SwarmView) -> Iterator[Finding]:
     for name, coverage in sorted(COVERAGES.all(view).items()):
         if coverage.current < coverage.best and _may_exist(view, name, coverage):
             what = "the swarm's state" if name == SWARM else f"{name} of service {coverage.service_name}"
-            yield Finding(
-                kind=BACKUP_ENDED,
-                subject_id=name,
-                subject=_subject(name),
-                since_ns=coverage.dropped_at_ns,
-                # a stack may be removed and deployed again
-                may_pass=True,
+            yield causes.ENDED_BACKUPS.about(
+                _subject(name),
+                coverage.dropped_at_ns,
+                id=name,
+                what=what,
+                loss=_loss_text(coverage.current),
                 occurrence=coverage.dropped_at_ns,
-                text=f"{what} {_loss_text(coverage.current)}",
-                remedy=_remedy(name),
-                over_text=f"{what} is backed up again, or was removed",
                 services=() if name == SWARM else (coverage.service_name,),
             )
 
@@ -111,7 +108,4 @@ def _loss_text(current: Protection) -> str:
 
 
 def _remedy(name: str) -> str:
-    return (
-        "set the labels shoal.backup.* again (for a stack, in its file), or confirm it with "
-        f"`shoal finding accept {BACKUP_ENDED} {shlex.quote(_subject(name))}`"
-    )
+    return as_prose(filled(causes.ENDED_BACKUPS.steps, {"name": _subject(name)}))

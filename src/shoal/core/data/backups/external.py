@@ -15,9 +15,9 @@ from shoal.language.texts import age_text
 from shoal.lib.safe_text import printable_line
 from shoal.lib.units import SECOND_NS
 from shoal.model.base import replace
+from shoal.model.findings import causes
 from shoal.model.objects import Service, Task, TaskStatus
-from shoal.model.status.finding import RISK, Finding
-from shoal.model.status.kinds import BACKUP
+from shoal.model.status.finding import Finding
 
 PERIOD_SECONDS, TIMEOUT_SECONDS = 30.0, 20.0
 MAX_AGE_NS = 300 * SECOND_NS
@@ -64,7 +64,7 @@ def _running(view: SwarmView, service: Service) -> list[Task]:
 
 def external_findings(view: SwarmView, now_ns: int) -> Iterator[Finding]:
     for service, until_ns in () if is_rehearsal(view) else saved_times(view):
-        name, running = service.spec.name, _running(view, service)
+        running = _running(view, service)
         if not running:
             continue
         yield from _risks(service, running, now_ns)
@@ -73,28 +73,19 @@ def external_findings(view: SwarmView, now_ns: int) -> Iterator[Finding]:
         if error or now_ns - since_ns > MAX_AGE_NS:
             age = age_text(max(0, now_ns - until_ns) / SECOND_NS).lower()
             state = f"its data is only safe up to {age} ago" if until_ns else "none of its data is known to be safe"
-            yield Finding(
-                kind=BACKUP,
-                subject_id=f"{name}/external",
-                subject=name,
-                since_ns=since_ns,
-                text=": ".join(filter(None, (name, state, error))),
-                remedy=f"remove the cause; see `shoal service logs {name}`",
-                over_text=f"{name} saves its data again",
-                services=(name,),
-                check=f"backup of {name}",
-            )
+            yield causes.UNSAVED_DATA.about(service, since_ns, why=f"{state}: {error}" if error else state)
 
 
 def _risks(service: Service, running: list[Task], now_ns: int) -> Iterator[Finding]:
-    name = service.spec.name
     reports = [each.status.saving_remarks for each in running if each.status.saving_remarks is not None]
     for text in sorted({line.removeprefix(_RISK) for each in reports for line in each if line.startswith(_RISK)}):
         # accepting one risk must not cover the next
-        yield _risk(service, f"{zlib.crc32(text.encode()):08x}", text, f"see `shoal service logs {name}`")
+        yield causes.SAVING_AT_RISK.about(
+            service, service.meta.created_at_ns, why=text, digest=zlib.crc32(text.encode())
+        )
     is_recipe = service.spec.labels.get(RECIPE_LABEL) == RECIPE_MEMBER
     if is_recipe and (text := max((_image_risk(each, now_ns) for each in reports), default="")):
-        yield _risk(service, "image", text, "deploy its stack with --renew-recipes, which restarts the database")
+        yield causes.OLD_RECIPE.about(service, service.meta.created_at_ns, why=text)
 
 
 def _image_risk(remarks: tuple[str, ...], now_ns: int) -> str:
@@ -105,18 +96,3 @@ def _image_risk(remarks: tuple[str, ...], now_ns: int) -> str:
     if age_seconds > MAX_IMAGE_AGE_SECONDS:
         return f"its image was built {age_text(age_seconds).lower()} ago, and lacks the security fixes since"
     return ""
-
-
-def _risk(service: Service, key: str, text: str, remedy: str) -> Finding:
-    name = service.spec.name
-    return Finding(
-        kind=BACKUP,
-        subject_id=f"{name}/external/{key}",
-        subject=name,
-        severity=RISK,
-        since_ns=service.meta.created_at_ns,
-        text=f"{name}: {text}",
-        remedy=remedy,
-        services=(name,),
-        check=f"backup of {name}",
-    )

@@ -14,10 +14,10 @@ from shoal.core.view import SwarmView
 from shoal.language.texts import age_text
 from shoal.lib.units import SECOND_NS
 from shoal.model.backups import BACKUPS, BackupState
-from shoal.model.base import replace
+from shoal.model.findings import causes
 from shoal.model.status.diagnosis import GOOD, CheckResult
 from shoal.model.status.finding import FAILURE, RISK, Finding
-from shoal.model.status.kinds import BACKUP
+from shoal.model.status.remedies import Step
 
 # how long a backup may take, or wait for others
 OVERDUE_NS = 2 * 3600 * SECOND_NS
@@ -36,18 +36,11 @@ def backup_findings(view: SwarmView, now_ns: int) -> Iterator[Finding]:
 
 def _hold_findings(view: SwarmView) -> Iterator[Finding]:
     """Yield why a restored swarm makes no backups."""
-    first = next(subjects(view), None)
-    finding = Finding(kind=BACKUP, subject_id="(restored)", subject="swarm", check="backups of the restored swarm")
     if is_rehearsal(view):
-        text = "this swarm is a rehearsal: it runs no backups, scheduled jobs, certificate orders or notifications"
-        yield replace(finding, severity=RISK, text=text, remedy="when you are done: docker swarm leave --force")
-    elif first is not None:
-        yield replace(
-            finding,
-            text="all backups are on hold, since this swarm was restored and the original may still be running",
-            remedy=f"if this swarm replaces it, restore the volumes, then: {first.backup_command}",
-            over_text="the restored swarm makes backups again",
-        )
+        yield causes.REHEARSED_SWARM.about("swarm")
+    elif (first := next(subjects(view), None)) is not None:
+        step = Step("if this swarm replaces it, restore the volumes, then:", first.backup_command)
+        yield causes.HELD_BACKUPS.about("swarm", advice=[step])
 
 
 def rehearsal_findings(view: SwarmView) -> Iterator[Finding]:
@@ -55,27 +48,21 @@ def rehearsal_findings(view: SwarmView) -> Iterator[Finding]:
     homes = Homes(view)
     for subject, state in backup_states(view):
         settings, name = subject.settings, f"{subject.name}.{subject.slot}"
-        rehearse = f"shoal volume rehearse {subject.names[0]}"
         expects_proof = subject.service is not None and (settings.rehearses_weekly or settings.rehearsal_schedule)
         if state.rehearsal.error:
-            severity, cause = FAILURE, f"the rehearsal of its backup failed: {state.rehearsal.error}"
-            remedy = f"remove the cause (a service that needs a network takes --backup-check files), then: {rehearse}"
+            cause, obstacle = causes.FAILED_REHEARSAL, ""
         elif expects_proof and state.snapshots and not state.proven_at_ns:
-            severity, cause = RISK, "its backup has never been restored"
-            remedy = rehearsal_obstacle(subject, rehearsal_node(view, homes, subject)) or f"try it: {rehearse}"
+            cause, obstacle = causes.UNPROVEN_BACKUP, rehearsal_obstacle(subject, rehearsal_node(view, homes, subject))
         else:
             continue
-        yield Finding(
-            kind=BACKUP,
-            subject_id=f"{name}/rehearsal",
-            subject=f"{name}/rehearsal",
-            severity=severity,
-            since_ns=state.rehearsal.last_due_ns or state.since_ns,
-            text=f"{name}: {cause}",
-            remedy=remedy,
-            over_text=f"rehearsals of the backup of {name} no longer fail",
+        yield cause.about(
+            f"{name}/rehearsal",
+            state.rehearsal.last_due_ns or state.since_ns,
+            slot=name,
+            why=state.rehearsal.error,
+            obstacle=obstacle,
+            volume="" if obstacle else subject.names[0],
             services=(subject.name,),
-            check=f"rehearsal of {name}",
         )
 
 
@@ -116,17 +103,15 @@ def _finding(subject: Subject, state: BackupState, now_ns: int) -> Finding | Non
         return None
     name = f"{subject.name}.{subject.slot}" if subject.slot else "swarm"
     what = name if subject.slot else "the swarm's state"
-    return Finding(
-        kind=BACKUP,
-        subject_id=name,
-        subject=name,
-        severity=severity,
-        since_ns=since_ns,
-        text=f"{what}: {cause}",
-        remedy=f"{advice}: {subject.backup_command}",
-        over_text=f"backups of {what} no longer fail",
-        services=(subject.name,) if subject.slot else (),
+    return causes.FAILED_BACKUP.about(
+        name,
+        since_ns,
+        what=what,
+        why=cause,
         check=_check(subject),
+        advice=[Step(f"{advice}:", subject.backup_command)],
+        is_risk=severity == RISK,
+        services=(subject.name,) if subject.slot else (),
     )
 
 

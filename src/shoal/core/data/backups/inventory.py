@@ -27,9 +27,10 @@ from shoal.errors import NotFound
 from shoal.model.backups import BACKUPS, DUMP, BackupState, slot_key
 from shoal.model.base import Struct, replace
 from shoal.model.containers.spec import Mount
+from shoal.model.findings import causes
 from shoal.model.objects import Service, node_name
-from shoal.model.status.finding import RISK, Finding
-from shoal.model.status.kinds import UNPROTECTED
+from shoal.model.status.finding import Finding
+from shoal.model.status.remedies import Step
 
 VOLUME, FOLDER, ANONYMOUS, REMOTE = "volume", "folder", "anonymous", "remote"
 # why data has no backup
@@ -42,12 +43,12 @@ UNNAMED = "lost with its task"
 NOT_REPLICATED = "of a job or global service"
 NOT_PORTABLE = "not a plain volume or folder"
 _REMEDIES = {
-    NO_BACKUP: "shoal swarm update --backup-repository SECRET --backup-all",
-    LEFT_OUT: "run shoal volume backup, which saves it or says why not",
-    ONLY_DUMP: "back up the files instead, unless the dump has this data",
-    UNNAMED: NAMING,
-    NOT_REPLICATED: "mount it in a replicated service that is backed up",
-    NOT_PORTABLE: "mount a volume without options or a folder instead, or back it up by other means",
+    NO_BACKUP: Step("to back up all data:", "shoal swarm update --backup-repository SECRET --backup-all"),
+    LEFT_OUT: Step("back it up by hand, which saves it or says why not"),
+    ONLY_DUMP: Step("back up the files instead, unless the dump has this data"),
+    UNNAMED: Step(NAMING),
+    NOT_REPLICATED: Step("mount it in a replicated service that is backed up"),
+    NOT_PORTABLE: Step("mount a volume without options or a folder instead, or back it up by other means"),
 }
 
 
@@ -97,21 +98,16 @@ def unprotected_findings(view: SwarmView) -> Iterator[Finding]:
             if (item.name, item.node_id) not in writers:
                 by_service.setdefault(item.service.id, []).append(item)
             writers.setdefault((item.name, item.node_id), []).append(item.service.spec.name)
-    for service_id, items in by_service.items():
-        name = items[0].service.spec.name
+    for items in by_service.values():
         parts = ", ".join(sorted({f"{_item_text(each)} ({each.gap})" for each in items}))
-        remedies = "; ".join(dict.fromkeys(_REMEDIES[each.gap] for each in items))
-        yield Finding(
-            kind=UNPROTECTED,
-            subject_id=service_id,
-            subject=name,
-            severity=RISK,
-            since_ns=items[0].service.meta.created_at_ns,
+        yield causes.UNPROTECTED.about(
+            items[0].service,
+            items[0].service.meta.created_at_ns,
+            data=parts,
+            advice=dict.fromkeys(_REMEDIES[each.gap] for each in items),
             # accepting it must not cover data that the service gets later
             occurrence=zlib.crc32(parts.encode()),
-            text=f"data of {name} is not protected by a backup: {parts}",
-            remedy=f"{remedies}; if it needs no backup, list its mount point in the label {BACKUP_SKIP}",
-            services=tuple(dict.fromkeys(each for item in items for each in writers[item.name, item.node_id])),
+            services=dict.fromkeys(each for item in items for each in writers[item.name, item.node_id]),
         )
 
 
@@ -119,7 +115,7 @@ def check_can_be_saved(view: SwarmView, name: str) -> None:
     """Raises NotFound with the remedy if a volume or folder is left out even by a service that has backups."""
     gaps = {item.gap for item in inventory(view) if item.name == name}
     if gaps and gaps <= {NOT_PORTABLE, NOT_REPLICATED, UNNAMED}:
-        raise NotFound(f"{source_text(name)} can't be backed up ({min(gaps)}): {_REMEDIES[min(gaps)]}")
+        raise NotFound(f"{source_text(name)} can't be backed up ({min(gaps)}): {_REMEDIES[min(gaps)].text}")
 
 
 def _item_text(item: DataItem) -> str:

@@ -15,6 +15,8 @@ from shoal.model.volumes.records import REPLACEABLE_DATA
 class Care(IntEnum):
     # whatever is there counts as the data
     REPLACEABLE = auto()
+    # another directory with files may take its place, as after a build
+    REBUILT = auto()
     ORDINARY = auto()
     # no task starts on it after it has become empty
     PRECIOUS = auto()
@@ -22,10 +24,11 @@ class Care(IntEnum):
 
 def care_for(view: SwarmView, source: str, services: Iterable[Service]) -> Care:
     """If the services that write there disagree, the most careful one counts."""
-    if REPLACEABLE_DATA.get(view, source) is not None:
+    if (accepted := REPLACEABLE_DATA.get(view, source)) is not None and not accepted.only_rebuilds:
         return Care.REPLACEABLE
     stated = (_stated(each, source) for each in services if not ONE_OFF.is_set(each.spec.labels))
-    return max(filter(None, stated), default=Care.ORDINARY)
+    care = max(filter(None, stated), default=Care.ORDINARY)
+    return Care.REBUILT if accepted is not None and care == Care.ORDINARY else care
 
 
 def _stated(service: Service, source: str) -> Care | None:

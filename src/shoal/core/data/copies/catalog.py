@@ -24,7 +24,7 @@ from shoal.model.base import replace
 from shoal.model.objects import DataHome, Node, node_name
 from shoal.model.states import TaskState
 from shoal.model.volumes.records import DATA_RECORDS, NODE_STAMPS, Binding, CopyState, DataCopy, DataRecord
-from shoal.model.volumes.stamps import Damage, NodeStamps, Stamp
+from shoal.model.volumes.stamps import REPLACEMENTS, Damage, NodeStamps, Stamp
 
 _NO_RECORD = DataRecord(copies=())
 
@@ -239,6 +239,8 @@ class Catalog:
         copy = with_stamp(self._view, source, copy, self._reports.get(node.id))
         if copy.damage and self.care(source) == Care.REPLACEABLE:
             copy = accepted(copy, stamp)
+        elif copy.damage in REPLACEMENTS and stamp.is_rebuilt and self.care(source) == Care.REBUILT:
+            copy = replace(accepted(copy, stamp), is_accepted=False)
         copy = replace(copy, hostname=node_name(node, node.id))
         if may_have(node, source) and Damage.MISSING not in (copy.damage, stamp.damage):
             return replace(copy, state=CopyState.OUTDATED if copy.damage else CopyState.CURRENT)

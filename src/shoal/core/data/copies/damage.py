@@ -13,12 +13,14 @@ from shoal.core.tasks.waits import damage_wait, wait_remedy
 from shoal.core.view import SwarmView
 from shoal.model.status.waits import Wait
 from shoal.model.volumes.records import DataCopy, damage_word
-from shoal.model.volumes.stamps import EMPTIED_IN_USE, Damage
+from shoal.model.volumes.stamps import EMPTIED_IN_USE, REPLACEMENTS, Damage
 
 
 def refused_damage(view: SwarmView, catalog: Catalog, source: str, node_id: str) -> tuple[str, ...]:
     """Return the damage on which a task that waits for its data must not start."""
     counted = counted_damage(view, catalog.copy_on(source, node_id))
+    if counted and catalog.care(source) == Care.REBUILT:
+        return tuple(each for each in counted if each not in REPLACEMENTS)
     return (
         (*counted, EMPTIED_IN_USE) if Damage.EMPTIED in counted and catalog.care(source) == Care.PRECIOUS else counted
     )
@@ -31,6 +33,7 @@ def unchecked(view: SwarmView, sources: Iterable[str], node_id: str) -> tuple[st
         each
         for each in sources
         if catalog.care(each) == Care.REPLACEABLE
+        or (catalog.care(each) == Care.REBUILT and catalog.stamp(each, node_id).is_rebuilt)
         or (catalog.stamp(each, node_id).is_emptied_in_use and catalog.copy_on(each, node_id).is_accepted)
     )
 
@@ -41,15 +44,11 @@ def wait_for_copy(view: SwarmView, source: str, copy: DataCopy) -> Wait:
     return damage_wait(source, copy.hostname, damage_word(copy), is_self_saved=is_self_saved)
 
 
-def damage_and_remedy(view: SwarmView, source: str, copy: DataCopy) -> tuple[str, str]:
-    wait = wait_for_copy(view, source, copy)
-    return f"{source_text(source)} on node {copy.hostname} {wait.details['damage']}", wait_remedy(wait)
-
-
 def damage_obstacle(view: SwarmView, sources: Iterable[str], node_id: str) -> str:
     """Return why a node's data must not be backed up or moved: the result would pass for the current data."""
     catalog = Catalog(view)
     for source in sources:
         if (copy := catalog.copy_on(source, node_id)).is_damaged:
-            return "; ".join(damage_and_remedy(view, source, copy))
+            wait = wait_for_copy(view, source, copy)
+            return f"{source_text(source)} on node {copy.hostname} {wait.details['damage']}; {wait_remedy(wait)}"
     return ""

@@ -11,7 +11,7 @@ from shoal.lib.units import SECOND_NS
 from shoal.model.base import replace
 from shoal.model.containers.spec import BindOptions, Mount
 from shoal.model.specs import ServiceSpec
-from shoal.model.volumes.stamps import GENERATIONS_KEPT, Damage, Directory, LocalStamp, Write
+from shoal.model.volumes.stamps import GENERATIONS_KEPT, REPLACEMENTS, Damage, Directory, LocalStamp, Write
 
 MAX_SERVICES_KEPT = 8
 # a copy may have rounded the times of its files
@@ -60,6 +60,8 @@ def checked(local: LocalStamp, found: Directory, daemon_id: str, is_in_use: bool
         local.stamp.is_emptied_in_use if local.stamp.damage else is_in_use or local.is_in_use or local.may_be_empty
     )
     stamp = replace(local.stamp, damage=damage, is_emptied_in_use=was_in_use and damage == Damage.EMPTIED)
+    if damage:
+        stamp = replace(stamp, is_rebuilt=damage in REPLACEMENTS and found.has_files)
     return replace(local, stamp=stamp, written_inode=written_inode)
 
 

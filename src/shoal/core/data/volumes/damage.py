@@ -4,57 +4,56 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from shoal.core.cluster.feature_levels import check_swarm_has_level
+from shoal.core.cluster.feature_levels import check_swarm_has_level, manager_below_level
+from shoal.core.data.copies.care import Care
 from shoal.core.data.copies.catalog import Catalog
-from shoal.core.data.copies.damage import damage_and_remedy
+from shoal.core.data.copies.damage import wait_for_copy
 from shoal.core.data.copies.stamps import stamped_mounts
 from shoal.core.data.volumes.extra_copies import plan_choice
 from shoal.core.data.volumes.homes import Homes
 from shoal.core.data.volumes.moves.groups import must_finish
 from shoal.core.data.volumes.moves.steps import replacing
+from shoal.core.data.volumes.remedies import last_snapshot, with_backup
 from shoal.core.orchestrate.plan import NewId
-from shoal.core.services.data_sources import has_source, is_part_of
+from shoal.core.services.data_sources import has_source, is_folder, is_part_of
 from shoal.core.settings.service import STATEFUL
 from shoal.core.tasks.data_texts import source_text
-from shoal.core.tasks.waits import FOR_DAMAGED_DATA, wait_of
+from shoal.core.tasks.waits import FOR_DAMAGED_DATA, wait_of, wait_steps
 from shoal.core.view import SwarmView
 from shoal.errors import InvalidArgument, NotFound
 from shoal.model.actions import REPLACEABLE_LEVEL, Action
-from shoal.model.base import replace
+from shoal.model.findings import causes
 from shoal.model.objects import Node, Service, Task
 from shoal.model.states import TaskState
-from shoal.model.status.finding import FAILURE, RISK, Finding
-from shoal.model.status.kinds import DATA
+from shoal.model.status.finding import Finding
 from shoal.model.volumes.moves import MOVES
 from shoal.model.volumes.records import REPLACEABLE_DATA, DataCopy, Replaceable
+from shoal.model.volumes.stamps import Damage
 
 
-def damage_findings(view: SwarmView, catalog: Catalog) -> Iterator[Finding]:
+def damage_findings(view: SwarmView, catalog: Catalog, wall_ns: int) -> Iterator[Finding]:
     """Yield a finding for each service whose data is damaged, whether its tasks wait, run or sleep."""
     switching = [name for move in MOVES.all(view).values() if move.holds_tasks for name in move.volumes]
     for source in catalog.sources():
         for copy in catalog.copies(source):
             if copy.is_damaged and not is_part_of(source, switching):
-                yield from (_finding(view, each, source, copy) for each in _services(view, catalog, source, copy))
+                yield from (
+                    _finding(view, each, source, copy, wall_ns) for each in _services(view, catalog, source, copy)
+                )
 
 
-def about_data(service: Service, topic: str, slot: int | None = None) -> Finding:
-    name = service.spec.name
-    check = f"data of {name}" if slot is None else f"data of {name}.{slot}"
-    return Finding(kind=DATA, subject_id=f"{service.id}/{topic}", subject=name, services=(name,), check=check)
-
-
-def _finding(view: SwarmView, service: Service, source: str, copy: DataCopy) -> Finding:
-    name = service.spec.name
-    text, remedy = damage_and_remedy(view, source, copy)
-    return replace(
-        about_data(service, f"{source}/{copy.node_id}"),
-        severity=RISK if STATEFUL.of(service.spec.labels) is False else FAILURE,
-        since_ns=copy.intact_generation or copy.generation,
-        occurrence=copy.intact_generation or copy.generation,
-        text=f"data of {name}: {text}",
-        remedy=remedy,
-        over_text=f"{source_text(source)} on node {copy.hostname} was put back, restored or accepted",
+def _finding(view: SwarmView, service: Service, source: str, copy: DataCopy, wall_ns: int) -> Finding:
+    wait, generation = wait_for_copy(view, source, copy), copy.intact_generation or copy.generation
+    return causes.DAMAGED_DATA.about(
+        service,
+        generation,
+        copy=f"{source_text(source)} on node {copy.hostname}",
+        damage=wait.details["damage"],
+        source=source,
+        node_id=copy.node_id,
+        advice=with_backup(wait_steps(wait), last_snapshot(view, service, 1, source), wall_ns),
+        is_risk=STATEFUL.of(service.spec.labels) is False,
+        occurrence=generation,
     )
 
 
@@ -92,6 +91,18 @@ def plan_acceptance(view: SwarmView, source: str, node: Node | None, new_id: New
         names = ", ".join(sorted(each.hostname for each in damaged))
         raise InvalidArgument(f"{source_text(source)} is damaged on {names}: choose one of them with --node")
     return _accepting(view, catalog, source, damaged, new_id, now_ns)
+
+
+def plan_rebuilds(view: SwarmView, source: str) -> list[Action]:
+    """Whoever accepts a folder that was rebuilt under its running task accepts the next build too, and is told so."""
+    catalog = Catalog(view)
+    is_rebuilt = is_folder(source) and any(
+        each.damage == Damage.DETACHED and catalog.stamp(source, each.node_id).is_rebuilt
+        for each in catalog.copies(source)
+    )
+    may_store = manager_below_level(view.cluster(), view.nodes(), REPLACEABLE_LEVEL) is None
+    is_wanted = is_rebuilt and may_store and catalog.care(source) == Care.ORDINARY
+    return [REPLACEABLE_DATA.put(view, source, Replaceable(only_rebuilds=True))] if is_wanted else []
 
 
 def plan_replaceable(view: SwarmView, source: str, is_replaceable: bool, new_id: NewId, now_ns: int) -> list[Action]:

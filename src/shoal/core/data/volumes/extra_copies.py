@@ -17,16 +17,16 @@ from shoal.core.orchestrate.plan import NewId
 from shoal.core.services.constraint import may_run_on
 from shoal.core.services.data_sources import is_volume_name, sources_of
 from shoal.core.settings.service import STATEFUL
-from shoal.core.tasks.data_texts import removal_advice, source_text
+from shoal.core.tasks.data_texts import source_text
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
 from shoal.errors import Conflict
 from shoal.model.actions import Action
 from shoal.model.base import replace
+from shoal.model.findings import causes
 from shoal.model.objects import Node, Service, node_name
 from shoal.model.states import TaskState
-from shoal.model.status.finding import FAILURE, RISK, Finding
-from shoal.model.status.kinds import DATA, DATA_RISK
+from shoal.model.status.finding import Finding
 from shoal.model.volumes.moves import MOVES
 from shoal.model.volumes.records import CopyState
 
@@ -66,20 +66,14 @@ def _split(
         places.append(f"{node_name(view.node(node_id), node_id)} ({names})")
     # the members of a cluster may be set up like this
     may_be_meant = len(services) == 1 and STATEFUL.of(services[0].spec.labels)
-    return Finding(
-        kind=DATA,
-        subject_id=f"{volume}/copies",
-        subject=volume,
-        severity=RISK if may_be_meant else FAILURE,
-        since_ns=max(each.meta.created_at_ns for each in services),
+    return causes.SPLIT_VOLUME.about(
+        volume,
+        max(each.meta.created_at_ns for each in services),
+        places=" and ".join(sorted(places)),
+        node=min((node_reference(view, each) for each in map(view.node, slots) if each is not None), default=""),
+        is_risk=bool(may_be_meant),
         occurrence=zlib.crc32(" ".join(sorted(slots)).encode()),
-        text=f"volume {volume} has separate copies on {' and '.join(sorted(places))}, "
-        "so its tasks don't see each other's files",
-        remedy=f"copy the files of all to one node, then: shoal volume accept --node NODE {volume}; "
-        f"if each node is meant to have its own: shoal finding accept {DATA} {volume}",
-        over_text=f"volume {volume} has one copy again",
-        services=tuple(sorted(each.spec.name for each in services)),
-        check=f"copies of volume {volume}",
+        services=sorted(each.spec.name for each in services),
     )
 
 
@@ -88,17 +82,15 @@ def _unused(view: SwarmView, homes: Homes, volume: str, home_id: str, service: S
     for node in (each for each in view.nodes() if volume in (each.volumes or ())):
         if homes.catalog.copy_on(volume, node.id).state == CopyState.LOST and not tasks_using(view, (volume,), node.id):
             name, home = node_name(node, node.id), node_name(view.node(home_id), home_id)
-            yield Finding(
-                kind=DATA_RISK,
-                subject_id=f"{volume}/{node.id}",
-                subject=volume,
-                severity=RISK,
-                since_ns=service.meta.created_at_ns,
-                text=f"node {name} has a volume {volume} that no task uses: {service.spec.name} has the one on {home}",
-                remedy=f"to use it instead: shoal volume accept --node {node_reference(view, node)} {volume}; "
-                f"if you don't need it, on {name}: {removal_advice(volume)}",
+            yield causes.UNUSED_COPY.about(
+                volume,
+                service.meta.created_at_ns,
+                node=name,
+                node_id=node.id,
+                reference=node_reference(view, node),
+                service=service.spec.name,
+                home=home,
                 services=(service.spec.name,),
-                check=f"copies of volume {volume}",
             )
 
 
@@ -112,18 +104,9 @@ def _split_in_memory(view: SwarmView, companions: Companions) -> Iterator[Findin
         running = [task for task in tasks if task.status.state == TaskState.RUNNING]
         if len(services) > 1 and len({task.node_id for task in running if not is_down(view.node(task.node_id))}) > 1:
             names = sorted(each.spec.name for each in services)
-            yield Finding(
-                kind=DATA,
-                subject_id=f"{volume}/copies",
-                subject=volume,
-                since_ns=max(task.running_since_ns for task in running),
-                text=f"{' and '.join(names)} share the tmpfs volume {volume}, but run on different nodes",
-                remedy="give them the same constraint, such as node.hostname==NODE",
-                over_text=f"the users of volume {volume} run on one node again",
-                services=tuple(names),
-                check=f"copies of volume {volume}",
-                may_pass=True,
-            )
+            since_ns = max(task.running_since_ns for task in running)
+            place = node_name(view.node(running[0].node_id), running[0].node_id)
+            yield causes.SPLIT_TMPFS.about(volume, since_ns, users=" and ".join(names), node=place, services=names)
 
 
 def plan_choice(view: SwarmView, homes: Homes, volume: str, node: Node, new_id: NewId, now_ns: int) -> list[Action]:

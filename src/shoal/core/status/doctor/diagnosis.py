@@ -6,6 +6,7 @@ from collections.abc import Iterable, Iterator
 
 from shoal.core.status.doctor.host_diagnosis import examine_host
 from shoal.lib.addresses import host_of
+from shoal.model.status.checks import Check
 from shoal.model.status.diagnosis import (
     GOOD,
     NOTE,
@@ -214,7 +215,7 @@ def _managers(facts: SwarmFacts) -> Iterator[CheckResult]:
 
 
 def _manager(manager: ManagerFacts) -> CheckResult:
-    check = f"manager {manager.address}"
+    check = f"{Check.MANAGER} {manager.address}"
     if not manager.refusal:
         return CheckResult(check=check, level=GOOD, text="accepts connections")
     port = manager.address.rpartition(":")[2]
@@ -228,7 +229,7 @@ def _between(facts: SwarmFacts, address: str) -> str:
 
 
 def _peer(peer: PeerFacts, facts: SwarmFacts) -> Iterator[CheckResult]:
-    check = f"data path to node {peer.node_number} ({peer.address})"
+    check = f"{Check.DATA_PATH} to node {peer.node_number} ({peer.address})"
     port = facts.paths.port
     between = _between(facts, peer.address)
     if peer.refusal:
@@ -252,7 +253,7 @@ def _peer(peer: PeerFacts, facts: SwarmFacts) -> Iterator[CheckResult]:
     if peer.skew_ms is not None and abs(peer.skew_ms) > MAX_SKEW_MS:
         text = f"its clock is {abs(peer.skew_ms) / 1000:.1f} s {'ahead of' if peer.skew_ms > 0 else 'behind'} this one"
         remedy = "run a time service (chrony, systemd-timesyncd) on both: certificates and logs depend on it"
-        yield CheckResult(check=f"clock of node {peer.node_number}", level=PROBLEM, text=text, remedy=remedy)
+        yield CheckResult(check=f"{Check.CLOCK} of node {peer.node_number}", level=PROBLEM, text=text, remedy=remedy)
 
 
 def _secret_port(paths: PathFacts) -> Iterator[CheckResult]:
@@ -266,7 +267,7 @@ def _secret_port(paths: PathFacts) -> Iterator[CheckResult]:
 
 
 def _secret_peer(peer: WireGuardPeerFacts, facts: SwarmFacts) -> CheckResult:
-    check = f"encrypted path to node {peer.node_number} ({peer.address})"
+    check = f"{Check.ENCRYPTED_PATH} to node {peer.node_number} ({peer.address})"
     between = _between(facts, peer.address)
     if not peer.has_key:
         text = "that node has announced no key: its tasks on encrypted networks are unreachable"

@@ -5,10 +5,10 @@ from __future__ import annotations
 import re
 from collections.abc import Collection, Iterator
 
+from shoal.model.status.checks import Check
 from shoal.model.status.diagnosis import GOOD, NOTE, PROBLEM, CheckResult, FirewallFacts, HostSetup
 
 LEAST_NEIGHBOURS = 4096
-REBOOT_CHECK = "reboot"
 CLOSED_TO_CONTAINERS = (
     "shoald opens it by default: remove --iptables=false from its flags, or iptables from its daemon.json, and see "
     "its log; a firewall managed by hand must accept traffic from and to the interfaces ingh-*"
@@ -38,11 +38,11 @@ def newer_kernel(running: str, installed: Collection[str]) -> str:
 def examine_reboot(reason: str) -> Iterator[CheckResult]:
     if reason:
         remedy = "run `shoal fleet reboot --if-required HOST...` on your own machine"
-        yield CheckResult(check=REBOOT_CHECK, level=NOTE, text=f"it is pending, because {reason}", remedy=remedy)
+        yield CheckResult(check=Check.REBOOT.value, level=NOTE, text=f"it is pending, because {reason}", remedy=remedy)
 
 
 def _firewall(facts: FirewallFacts) -> Iterator[CheckResult]:
-    check = "firewall"
+    check = Check.FIREWALL.value
     found = [
         CheckResult(
             check=check,

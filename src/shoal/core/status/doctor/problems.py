@@ -5,28 +5,25 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator
 
 from shoal.core.status.doctor.diagnosis import examine_swarm
-from shoal.core.status.doctor.host_diagnosis import REBOOT_CHECK
 from shoal.model.base import replace
 from shoal.model.monitoring import Problem
 from shoal.model.objects import Task
 from shoal.model.specs import ServiceSpec
+from shoal.model.status.checks import NEEDED_BY_CONTAINERS, Check, check_of
 from shoal.model.status.diagnosis import PROBLEM, CheckResult, PathFacts, SwarmFacts
 from shoal.model.status.kinds import HOST, PATH, ROUTE
-
-# With these, containers can't be reached or can't find each other. A swarm may work well with the others.
-FAILING_CHECKS = ("firewall", "keeper", "resolver")
 
 
 def host_problems(results: Iterable[CheckResult]) -> Iterator[Problem]:
     for each in results:
         # a pending reboot doesn't make `shoal doctor` fail
-        if each.level == PROBLEM or each.check == REBOOT_CHECK:
+        if each.level == PROBLEM or each.check == Check.REBOOT:
             yield Problem(
                 kind=HOST,
                 about=each.check,
                 text=each.text,
                 remedy=each.remedy,
-                is_risk=each.check not in FAILING_CHECKS,
+                is_risk=each.check not in NEEDED_BY_CONTAINERS,
             )
 
 
@@ -36,7 +33,8 @@ def path_problems(paths: PathFacts) -> Iterator[Problem]:
     single += [(peer.node_number, replace(paths, peers=(), secret_peers=(peer,))) for peer in paths.secret_peers]
     for number, path in single:
         for each in host_problems(examine_swarm(SwarmFacts(own_address="the first node", paths=path))):
-            yield each if each.about.startswith("clock") else replace(each, kind=PATH, about=str(number), is_risk=False)
+            is_clock = check_of(each.about) == Check.CLOCK
+            yield each if is_clock else replace(each, kind=PATH, about=str(number), is_risk=False)
 
 
 def used_published_ports(task: Task, spec: ServiceSpec) -> set[int]:

@@ -19,6 +19,7 @@ TEST = "test"
 # with up to four bytes each, text and remedy stay below the 4,096 bytes above which ntfy makes an attachment
 MAX_TEXT_CHARACTERS = 700
 MAX_REMEDY_CHARACTERS = 300
+MAX_STEPS = 8
 MAX_NTFY_BYTES = 4095
 # Mattermost and Discord, which take Slack's format, find these even in plain text
 _MENTION = re.compile(r"@(?=(?:channel|here|all|everyone)\b)", re.IGNORECASE)
@@ -47,7 +48,8 @@ def render(format_: str, notification: Notification, swarm_id: str, log: Sequenc
     is_good = notification.state in (RESOLVED, TEST)
     title = "Shoal: test" if notification.state == TEST else f"Shoal: {notification.kind} {notification.state}"
     log = [_safe(line, MAX_REMEDY_CHARACTERS) for line in log]
-    lines = "\n".join(filter(None, (text, remedy, *(f"| {line}" for line in log))))
+    steps = [_safe(line, MAX_REMEDY_CHARACTERS) for step in notification.steps[:MAX_STEPS] for line in step[:2]]
+    lines = "\n".join(filter(None, (text, *(steps or [remedy]), *(f"| {line}" for line in log))))
     headers = {"Content-Type": "application/json", "Idempotency-Key": f'"{swarm_id}-{notification.id}"'}
     if format_ == "ntfy":
         headers |= {
@@ -67,6 +69,8 @@ def render(format_: str, notification: Notification, swarm_id: str, log: Sequenc
         "text": text,
         "remedy": remedy,
     }
+    if commands := list(filter(None, steps[1::2])):
+        document["commands"] = commands
     if log:
         document["log"] = log
     if format_ == "slack":

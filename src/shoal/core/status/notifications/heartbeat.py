@@ -10,9 +10,9 @@ from shoal.core.status.notifications.waits import waits_of
 from shoal.core.view import SwarmView
 from shoal.model.actions import Action
 from shoal.model.base import Struct
+from shoal.model.findings import causes
 from shoal.model.records import RecordKind
-from shoal.model.status.finding import RISK, Finding
-from shoal.model.status.kinds import HEARTBEAT
+from shoal.model.status.finding import Finding
 
 
 class HeartbeatFailure(Struct):
@@ -42,22 +42,8 @@ def plan_result(view: SwarmView, error: str) -> list[Action]:
 def heartbeat_findings(view: SwarmView) -> Iterator[Finding]:
     settings, failure = heartbeat_of(view.cluster()), FAILURES.get(view, _KEY)
     if settings is None and settings_of(view.cluster()) is not None:
-        yield Finding(
-            kind=HEARTBEAT,
-            subject_id="",
-            subject="swarm",
-            severity=RISK,
-            text="the swarm has no heartbeat: if all managers stop, nobody is told",
-            remedy="`shoal swarm update --notify-heartbeat SECRET`",
-        )
+        yield causes.NO_HEARTBEAT.about("swarm")
     elif settings is not None and failure is not None:
-        yield Finding(
-            kind=HEARTBEAT,
-            subject_id="",
-            subject="swarm",
-            since_ns=FAILURES.created_at_ns(view, _KEY),
-            text=f"the heartbeat fails: {failure.error}",
-            remedy=f"check the receiver, or correct its address: `shoal secret update {settings.secret_name} -`",
-            over_text="the heartbeat no longer fails",
-            may_pass=True,
+        yield causes.FAILING_HEARTBEAT.about(
+            "swarm", FAILURES.created_at_ns(view, _KEY), why=failure.error, secret=settings.secret_name
         )

@@ -8,13 +8,16 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from shoal.language.texts import duration_text
+from shoal.language.texts import counted, duration_text
 from shoal.lib.units import SECOND_NS
 from shoal.model.actions import Action
 from shoal.model.base import Struct, replace
+from shoal.model.findings import causes
+from shoal.model.findings.cause import CAUSES
 from shoal.model.records import RecordKind, RecordView
 from shoal.model.status import kinds
-from shoal.model.status.finding import RISK, UNKNOWN, Finding
+from shoal.model.status.finding import RISK, UNKNOWN, Finding, Summary
+from shoal.model.status.remedies import Step, as_prose
 
 RAISED, FLAPPING, RESOLVED = "raised", "flapping", "resolved"
 # An alert flaps when it is raised for the third time within the window. It is then over only after the quiet time.
@@ -68,6 +71,7 @@ class Notification(Struct):
     error: str = ""
     # its output is read when the message is sent, so that no log is stored
     task_id: str = ""
+    steps: tuple[Step, ...] = ()
 
 
 ENTRIES = RecordKind("alert", Entry)
@@ -103,6 +107,7 @@ def plan_notifications(view: RecordView, alerts: Iterable[Finding], after_ns: in
     """Return the actions for one log entry. After it, there may be more to plan."""
     entries = _entries(view)
     present = {alert.key: alert for alert in alerts if alert.severity != RISK and alert.kind != kinds.NOTIFY}
+    present |= _unannounced_outages(present, entries)
     unsent_count = len(view.records(UNSENT.topic))
     actions: list[Action] = []
     for key in sorted(entries.keys() | present.keys()):
@@ -133,6 +138,17 @@ def plan_notifications(view: RecordView, alerts: Iterable[Finding], after_ns: in
         elif entry != before:
             actions.append(_records_for(key).put(view, key, entry))
     return actions
+
+
+def _unannounced_outages(alerts: dict[str, Finding], entries: dict[str, Entry]) -> dict[str, Finding]:
+    """An outage gets a message of its own if the message about its cause has said nothing of that service."""
+    news: dict[str, Finding] = {}
+    for alert in alerts.values():
+        cause = entries.get(alert.explained_by)
+        told = cause.alert.summary if cause is not None and cause.is_told else None
+        if told is not None and CAUSES[alert.cause].visitors and alert.subject not in told.outages:
+            news.setdefault(alert.subject, replace(alert, explained_by="", summary=alerts[alert.explained_by].summary))
+    return {each.key: each for each in news.values()}
 
 
 def plan_forgetting(view: RecordView) -> list[Action]:
@@ -219,7 +235,9 @@ def _told(entry: Entry, state: str, alert: Finding, now_ns: int) -> Entry:
 
 
 def _notification(id_: str, state: str, entry: Entry, alert: Finding, now_ns: int) -> Notification:
-    text, remedy = alert.text, alert.remedy
+    summary = alert.summary or Summary(steps=alert.steps)
+    text = ". ".join(filter(None, (summary.visitors, alert.text, *summary.effects)))
+    remedy = as_prose(summary.steps) or alert.remedy
     if state == FLAPPING:
         text += (
             f". This has happened {FLAPPING_COUNT} times within an hour; "
@@ -241,6 +259,7 @@ def _notification(id_: str, state: str, entry: Entry, alert: Finding, now_ns: in
         remedy=remedy,
         at_ns=now_ns,
         task_id="" if state == RESOLVED else alert.task_id,
+        steps=() if state == RESOLVED else summary.steps,
     )
 
 
@@ -250,11 +269,5 @@ def delivery_finding(view: RecordView) -> Finding | None:
     error = next((each.error for each in unsent.values() if each.error), "")
     if not error:
         return None
-    return Finding(
-        kind=kinds.NOTIFY,
-        since_ns=min(each.at_ns for each in unsent.values()),
-        subject_id="",
-        subject="swarm",
-        text=f"{len(unsent)} notification{'s' if len(unsent) > 1 else ''} could not be delivered yet: {error}",
-        remedy="check the webhook and its secret; `shoal swarm test-notify` tries it",
-    )
+    since_ns = min(each.at_ns for each in unsent.values())
+    return causes.UNDELIVERED.about("swarm", since_ns, notifications=counted(len(unsent), "notification"), why=error)

@@ -14,15 +14,14 @@ from shoal.core.data.volumes.moves.requests import beginning, new_move
 from shoal.core.data.volumes.moves.steps import failing
 from shoal.core.orchestrate.plan import NewId, Plan
 from shoal.core.services.data_sources import keeps_data
-from shoal.core.settings.service import ON_DRAIN
 from shoal.core.view import SwarmView
 from shoal.errors import ShoalError
 from shoal.lib.units import SECOND_NS
 from shoal.model.base import replace
+from shoal.model.findings import causes
 from shoal.model.objects import Node, Service, node_name
 from shoal.model.states import Availability, NodeState, TaskState
 from shoal.model.status.finding import Finding
-from shoal.model.status.kinds import MOVE
 from shoal.model.volumes.moves import MOVES, Move, Phase
 
 # seldom, since an attempt may stop the task for a moment
@@ -123,17 +122,14 @@ def drain_findings(view: SwarmView) -> Iterator[Finding]:
     for node in filter(_is_drained, view.nodes()):
         name = node_name(node, node.id)
         for move in failed_drains(view, node):
-            yield Finding(
-                kind=MOVE,
-                subject_id=f"{node.id}/{move.volumes[0]}",
-                subject=move.volumes[0],
-                since_ns=move.ended_at_ns,
-                services=tuple(dict.fromkeys(service for service, _ in move.slots)),
-                check=f"move of volume {move.volumes[0]}",
-                over_text=f"volume {move.volumes[0]} no longer holds up the drain of node {name}",
-                text=f"move of volume {move.volumes[0]}: it is still on the drained node {name}: {move.error}",
-                remedy=f"remove the cause, then: shoal node drain --wait {node_reference(view, node)}; "
-                f"to stop the task instead, give its service the label {ON_DRAIN}=wait",
+            yield causes.FAILED_MOVE.about(
+                move.volumes[0],
+                move.ended_at_ns,
+                node=name,
+                node_id=node.id,
+                reference=node_reference(view, node),
+                why=move.error,
+                services=dict.fromkeys(service for service, _ in move.slots),
             )
 
 

@@ -12,6 +12,7 @@ from shoal.model.containers.container import KILLED_BELOW_LIMIT, Health
 from shoal.model.objects import Task, node_name
 from shoal.model.states import TaskState
 from shoal.model.status.finding import listed
+from shoal.model.status.remedies import Step
 
 MEBIBYTE = 1 << 20
 MAX_OUTPUT_CHARACTERS = 300
@@ -51,15 +52,16 @@ def _reached_limit_bytes(view: SwarmView, task: Task) -> int:
     return resources.limits.memory_bytes if resources and resources.limits else 0
 
 
-def remedy_for(view: SwarmView, task: Task, service_name: str) -> str:
-    if is_out_of_memory(task) and not _reached_limit_bytes(view, task):
-        node = node_name(view.node(task.node_id), task.node_id)
-        return f"another service may be the cause: `shoal status` names who has used the memory of node {node}"
-    if is_out_of_memory(task):
-        return f"let it use less memory, or `shoal service update --limit-memory SIZE {service_name}`"
-    if task.status.state in (TaskState.FAILED, TaskState.COMPLETE):
-        return f"see `shoal service logs {service_name}`"
-    return f"see `shoal service ps --no-trunc {service_name}`"
+def remedy_for(view: SwarmView, task: Task | None, service_name: str) -> list[Step]:
+    if task is None or task.status.state not in (TaskState.FAILED, TaskState.COMPLETE):
+        return [Step("see", f"shoal service ps --no-trunc {service_name}")]
+    if not is_out_of_memory(task):
+        return [Step("see", f"shoal service logs {service_name}")]
+    if limit_bytes := _reached_limit_bytes(view, task):
+        command = f"shoal service update --limit-memory {2 * limit_bytes // MEBIBYTE}m {service_name}"
+        return [Step("let it use less memory, or double its limit with", command)]
+    node = node_name(view.node(task.node_id), task.node_id)
+    return [Step(f"another service may be the cause: see who has used the memory of node {node} in", "shoal status")]
 
 
 def down_node_of(view: SwarmView, slot: Slot) -> str:

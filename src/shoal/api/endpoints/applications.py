@@ -1,0 +1,84 @@
+"""What the dashboard shows of stacks and their jobs, and the caller's role. Not in Docker's API."""
+
+from __future__ import annotations
+
+from aiohttp import web
+
+from shoal.api.requests import TOKEN_SCOPE, read_object, read_view, require_manager
+from shoal.api.responses import json_response
+from shoal.api.routing import Route
+from shoal.api.views.deployments import head_view, stack_addresses
+from shoal.core.data.backups.inventory import OPTED_OUT, DataItem, inventory
+from shoal.core.deployments.history import heads_of
+from shoal.core.services.run_history import RUNNING, next_run_time, runs_of, runs_text
+from shoal.language.stack_labels import NAMESPACE_LABEL
+from shoal.lib.json_types import Json
+from shoal.lib.units import SECOND_NS, format_time
+from shoal.manager.lookup import find_service
+from shoal.model.objects import node_name
+from shoal.model.tokens import ADMIN, VIEW
+from shoal.store.view import View
+
+
+async def list_applications(request: web.Request) -> web.Response:
+    """Return the caller's stacks with their addresses, deployments and data."""
+    view, scope = await read_view(request), request.get(TOKEN_SCOPE)
+    services = view.services() if scope is None else scope.own_services
+    stacks = sorted(set(filter(None, (each.spec.labels.get(NAMESPACE_LABEL) for each in services))))
+    return json_response(await view.examine(lambda copy: _application_views(copy, stacks)))
+
+
+def _application_views(view: View, stacks: list[str]) -> list[Json]:
+    # several services may write to one volume
+    data = {
+        (each.service.spec.labels.get(NAMESPACE_LABEL), each.name, each.node_id): each
+        for each in sorted(inventory(view), key=lambda each: (each.gap != OPTED_OUT, each.saved_at_ns))
+    }
+    return [
+        {
+            "Name": stack,
+            "Addresses": list(stack_addresses(view, stack)),
+            "Deployments": [head_view(each) for each in sorted(heads_of(view, stack), key=lambda each: -each.number)],
+            "Data": [_data_view(view, item) for (owner, _, _), item in data.items() if owner == stack],
+        }
+        for stack in stacks
+    ]
+
+
+def _data_view(view: View, item: DataItem) -> Json:
+    return {
+        "Name": item.name,
+        "Node": node_name(view.node(item.node_id), item.node_id),
+        "NeedsBackup": item.gap != OPTED_OUT,
+        "LastBackup": format_time(item.saved_at_ns) if item.saved_at_ns and not item.gap else None,
+    }
+
+
+async def list_runs(request: web.Request) -> web.Response:
+    """Return the next run of a service, and those whose tasks are kept."""
+    view, service = await read_object(request, find_service)
+    wall_ns = require_manager(request).store.clock.wall_ns()
+    time = next_run_time(service, wall_ns)
+    runs = [
+        {
+            "Outcome": each.outcome,
+            "Began": format_time(each.began_ns),
+            "Ended": None if each.outcome == RUNNING else format_time(each.changed_ns),
+            "TaskID": each.task_id,
+        }
+        for each in runs_of(view, service)
+    ]
+    next_text = format_time(int(time.timestamp()) * SECOND_NS) if time is not None else None
+    return json_response({"Next": next_text, "Runs": runs, "Text": runs_text(view, service, wall_ns)})
+
+
+async def show_role(request: web.Request) -> web.Response:
+    scope = request.get(TOKEN_SCOPE)
+    return json_response({"Role": (ADMIN if scope is None else scope.token.role).name.lower()})
+
+
+ROUTES = (
+    Route("GET", "/shoal/applications", list_applications, VIEW),
+    Route("GET", "/shoal/services/{id}/runs", list_runs, VIEW),
+    Route("GET", "/shoal/role", show_role, VIEW),
+)

@@ -1,0 +1,46 @@
+"""A remedy: the steps that end a finding or a wait, with the one that keeps the most data first."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable
+from enum import IntEnum
+from typing import NamedTuple
+
+# A command stands in backticks, or fills the rest of its clause.
+_COMMAND = re.compile(r"`([^`]+)`$|(?:^|(?<=: ))((?:shoal|docker|apt-get|sysctl|ufw|firewall-cmd|modprobe) [^`]+)$")
+
+
+class Loss(IntEnum):
+    """What a step gives up of a service's data."""
+
+    NOTHING = 0
+    SINCE_BACKUP = 1
+    EVERYTHING = 2
+
+
+class Step(NamedTuple):
+    """What a person does or reads, and the command that the text leads up to."""
+
+    text: str
+    command: str = ""
+    loss: Loss = Loss.NOTHING
+
+
+def as_prose(steps: Iterable[Step]) -> str:
+    """Return a remedy in one line, as programs and earlier versions read it."""
+    return "; ".join(map(_clause, steps))
+
+
+def _clause(step: Step) -> str:
+    is_bare = not step.command or step.text.endswith(":")
+    return f"{step.text} {step.command if is_bare else f'`{step.command}`'}".strip()
+
+
+def steps_in(prose: str) -> tuple[Step, ...]:
+    """Return the steps of a remedy that was sent in one line, as nodes of all versions send those of their checks."""
+    clauses = ((each, _COMMAND.search(each)) for each in re.split(r"; (?=[^`]*(?:`[^`]*`[^`]*)*$)", prose) if each)
+    return tuple(
+        Step(clause[: found.start()].strip(), found[1] or found[2]) if found else Step(clause)
+        for clause, found in clauses
+    )

@@ -1,0 +1,81 @@
+"""`shoal.schedule` runs a command once at each of its times, and at no other."""
+
+import pytest
+
+from tests.sim.decisions.test_deployments import deploy, service
+
+
+def job(release=1, *flaw, mode="replicated", **more):
+    labels = {"shoal.schedule": "@every 100s"}
+    return service(
+        release, *flaw, variables=[] if flaw else ["EXITS=yes"], deploy={"mode": mode, "labels": labels}, **more
+    )
+
+
+def starts(swarm) -> int:
+    return sum(each.startswith("+shop_report") for each in swarm.journal)
+
+
+@pytest.mark.parametrize(
+    ("mode", "tasks"), [("replicated", 1), ("replicated-job", 1), ("global", 4), ("global-job", 4)]
+)
+def test_only_its_time_or_a_person_starts_a_run(swarm, mode, tasks):
+    assert "next run " in deploy(swarm, report=job(mode=mode))
+    assert "Nothing has changed" in deploy(swarm, report=job(mode=mode))
+    deploy(swarm, report=job(2, mode=mode))
+    swarm.shoal("rollback")
+    swarm.shoal("stack deploy --wait --resolve-image never")
+    swarm.promote("h2", "h3")
+    swarm.change_leader()
+    swarm.pass_seconds(20)
+    assert starts(swarm) == 0
+    swarm.until(lambda: starts(swarm))
+    swarm.pass_seconds(40)
+    assert "the last one succeeded after" in deploy(swarm, report=job(3, mode=mode))
+    assert "the last one succeeded after" in swarm.shoal("service inspect --pretty shop_report")
+    assert starts(swarm) == tasks
+    swarm.shoal("service update --force shop_report")
+    assert starts(swarm) == 2 * tasks
+    swarm.shoal("status")
+
+
+@pytest.mark.parametrize(("policy", "attempts"), [({}, 1), ({"restart": "on-failure:2"}, 3)])
+def test_a_failed_run_is_reported_and_only_repeated_on_request(swarm, policy, attempts):
+    deploy(swarm, report=job(1, "crash:1", **policy))
+    swarm.pass_seconds(180)
+    assert starts(swarm) == attempts
+    assert "job shop_report has failed" in swarm.shoal("status", fails=True)
+    assert [each["Outcome"] for each in swarm.get("/shoal/services/shop_report/runs")["Runs"]] == ["failed"]
+
+
+@pytest.mark.parametrize("mode", ["replicated", "global"])
+def test_a_service_that_gets_the_label_waits_for_its_time(swarm, mode):
+    deploy(swarm, report=service(1, deploy={"mode": mode}))
+    swarm.journal.clear()
+    assert "repeated without limit" in deploy(swarm, report=job(mode=mode, restart="always"))
+    swarm.pass_seconds(60)
+    assert starts(swarm) == 0
+    swarm.pass_seconds(100)
+    assert (starts(swarm), swarm.places("shop_report")) == (4 if mode == "global" else 1, [])
+
+
+def test_a_long_run_is_not_cut_short(swarm):
+    swarm.shoal("service create --no-resolve-image --name shop_report --schedule '@every 20s' busybox")
+    swarm.pass_seconds(70)
+    assert starts(swarm) == 1
+    assert "one is in progress" in swarm.shoal("service inspect --pretty shop_report")
+    assert "replaces swarm.cronjob" in swarm.shoal("service update --cron-schedule @daily shop_report", fails=True)
+    assert "use minute hour" in swarm.shoal("service update --schedule nightly shop_report", fails=True)
+
+
+@pytest.mark.parametrize(
+    ("mode", "enable", "warning"),
+    [
+        ("replicated", "true", "whenever it has ended"),
+        ("replicated-job", "true", "whenever it has failed"),
+        ("replicated", "", "has no effect"),
+    ],
+)
+def test_the_traps_of_swarm_cronjob_get_a_warning(swarm, mode, enable, warning):
+    labels = {"swarm.cronjob.schedule": "@weekly"} | ({"swarm.cronjob.enable": enable} if enable else {})
+    assert warning in deploy(swarm, report=service(1, deploy={"mode": mode, "labels": labels}))

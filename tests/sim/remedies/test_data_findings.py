@@ -1,0 +1,178 @@
+"""Each cause of a finding about data is brought about, and ended by its printed command or its advice."""
+
+from __future__ import annotations
+
+from unittest import mock
+
+import pytest
+
+from shoal.core.cluster.recovery import RECOVERY_KEY
+from shoal.core.data.backups.external import RECIPE_LABEL, RECIPE_MEMBER
+from shoal.errors import Conflict
+from shoal.lib.units import SECOND_NS
+from shoal.model.backups import RECOVERIES, Recovery
+from tests.sim.cluster.light.volumes import Daemon
+from tests.sim.remedies.test_waits import WITH_SOCKET, give_volume, lose_volume, other_worker
+from tests.sim.swarm.swarm import DATA, ROWS
+
+
+def test_data(swarm, reader):
+    swarm.database(is_backed_up=True).power_off()
+    reader.finds("awaited-data")
+    reader.follow("restore")
+    reader.ends()
+    swarm.has_rows()
+
+
+def test_data_that_was_left_behind(swarm, reader):
+    host = swarm.database("--stateful=false")
+    host.power_off()
+    (stand_in,) = swarm.until(lambda: swarm.places("db"))
+    swarm.switch_on(host)
+    swarm.pass_seconds(20)
+    reader.finds("abandoned-data")
+    reader.follow("--constraint-add")
+    stand_in.volumes.lose("data")
+    swarm.reboot(stand_in)
+    swarm.pass_seconds(20)
+    reader.finds("abandoned-data")
+    reader.follow("--force")
+    reader.ends()
+    swarm.has_rows()
+
+
+def test_unprotected(swarm, reader):
+    swarm.database()
+    reader.finds("unprotected")
+    reader.follow("--backup-repository", SECRET="backups", SERVICE="db")
+    reader.ends()
+    swarm.shoal("volume backup data")
+    assert ROWS in [rows for _, rows in swarm.world.repository]
+
+
+@pytest.mark.parametrize("command", ["service update", "swarm update"])
+def test_data_risk(swarm, reader, command):
+    swarm.shoal("swarm update --stateful-by-default=false")
+    swarm.database()
+    reader.finds("unbound-data")
+    reader.follow(command)
+    reader.ends()
+    swarm.has_rows()
+
+
+def test_move(swarm, reader):
+    host = swarm.database()
+    with mock.patch.object(Daemon, "_check_target", side_effect=Conflict("no space")):
+        swarm.shoal(f"node update --availability drain {host.name}")
+        reader.finds("failed-move")
+    reader.follow("node drain")
+    reader.ends()
+    swarm.has_rows()
+    assert swarm.places("db") != [host]
+
+
+def test_backup(swarm, reader):
+    swarm.database("--backup-repository backups")
+    with mock.patch.object(Daemon, "_save_snapshots", side_effect=Conflict("no space")):
+        swarm.shoal("volume backup data", fails=True)
+    reader.finds("failed-backup", "no space")
+    reader.follow("volume backup")
+    reader.ends()
+    assert ROWS in [rows for _, rows in swarm.world.repository]
+
+
+def test_backup_ended(swarm, reader):
+    swarm.database(is_backed_up=True)
+    swarm.shoal("service update --label-rm shoal.backup.repository db")
+    reader.finds("ended-backups")
+    reader.follow("accept")
+    reader.ends()
+    swarm.has_rows()
+
+
+@pytest.mark.parametrize("cause", ["blocked-data", "damaged-data"])
+def test_lost_data_is_offered_its_backup(swarm, reader, cause):
+    host = swarm.database(is_backed_up=True)
+    swarm.pass_seconds(130)
+    host.volumes.rows["data"] = []
+    lose_volume(swarm, host) if cause == "blocked-data" else swarm.reboot(host)
+    swarm.pass_seconds(20)
+    reader.finds(cause)
+    assert "2 minutes old" in reader.remedy
+    assert "without that data" not in reader.remedy
+    reader.follow("restore")
+    reader.ends()
+    swarm.has_rows()
+
+
+def test_a_copy_that_no_task_has_made(swarm, reader):
+    give_volume(swarm, other := other_worker(swarm, swarm.database()))
+    reader.finds("unused-copy")
+    reader.follow("accept")
+    reader.ends()
+    assert swarm.places("db") == [other]
+
+
+@pytest.mark.parametrize(
+    ("cause", "mode", "command"), [("split-volume", "", "--node"), ("distant-reader", ",ro", "--force")]
+)
+def test_users_of_a_volume_that_were_kept_apart(swarm, reader, cause, mode, command):
+    swarm.database("--constraint node.hostname==h2")
+    swarm.start("web", f"{DATA}{mode} --constraint node.hostname==h3")
+    swarm.shoal("service update --constraint-rm node.hostname==h3 web")
+    reader.finds(cause)
+    reader.follow(command)
+    reader.ends()
+    assert swarm.places("web") == swarm.places("db")
+
+
+def test_users_of_a_tmpfs_that_are_kept_apart(swarm, reader):
+    swarm.deploy("shop", WITH_SOCKET)
+    (host,) = swarm.places("shop_db")
+    swarm.shoal(f"service update --constraint-add node.hostname!={host.name} shop_web")
+    swarm.shoal(f"service update --constraint-rm node.hostname!={host.name} shop_web")
+    reader.finds("split-tmpfs")
+    swarm.shoal(f"service update --constraint-add node.hostname=={host.name} shop_web")
+    reader.ends()
+
+
+def test_two_writers_during_updates(swarm, reader):
+    swarm.database("--update-order start-first")
+    reader.finds("overlapping-writers")
+    swarm.shoal("service update --update-order stop-first --rollback-order stop-first db")
+    reader.ends()
+
+
+def test_a_restored_swarm(swarm, reader):
+    swarm.database(is_backed_up=True)
+    for cause in ("rehearsed-swarm", "held-backups"):
+        recovery = Recovery(swarm_id="new", is_rehearsal=cause == "rehearsed-swarm")
+        swarm.apply(RECOVERIES.put(swarm.store.view, RECOVERY_KEY, recovery))
+        reader.finds(cause)
+    reader.follow("volume backup")
+    reader.ends()
+
+
+def test_rehearsals(swarm, reader):
+    swarm.database("--backup-check files --backup-rehearse @yearly", is_backed_up=True)
+    reader.finds("unproven-backup")
+    with mock.patch.object(swarm.world, "repository", []):
+        swarm.shoal("volume rehearse data", fails=True)
+    reader.finds("failed-rehearsal")
+    reader.follow("rehearse")
+    reader.ends()
+
+
+@pytest.mark.parametrize(
+    ("cause", "remark"), [("unsaved-data", None), ("saving-at-risk", "risk: slow"), ("old-recipe", "built: 1")]
+)
+def test_a_service_that_saves_its_own_data(swarm, reader, cause, remark, monkeypatch):
+    async def report(*_):
+        now = swarm.store.clock.wall_ns() // SECOND_NS
+        return ("", "no bucket") if remark is None else (str(now), "", remark or f"built: {now}")
+
+    monkeypatch.setattr("shoal.agent.task_checks.ask_saved_time", report)
+    swarm.database(f"--backup-external saved --label {RECIPE_LABEL}={RECIPE_MEMBER}")
+    reader.finds(cause)
+    remark = ""
+    reader.ends()
