@@ -32,6 +32,11 @@ class Action(Struct):
     is_destructive: bool = False
     limit_seconds: float = COMMAND_SECONDS
 
+    @property
+    def role(self) -> str:
+        """The page shows no button to a token with a lower role, which the manager would refuse."""
+        return "deploy" if self.words[0] in ("service", "stack") or self.words[:2] == ("volume", "backup") else "admin"
+
 
 def _planned(*words: str, program: str = "docker") -> Action:
     return Action(words=("service", *words), program=program, asks=True, has_plan=True)
@@ -48,6 +53,10 @@ ACTIONS: dict[str, Action] = {
     "rollback": _planned("rollback", "--detach", "{service}"),
     "rollback-to": _planned("rollback", "--detach", "--to={revision}", "{service}", program="shoal"),
     "promote": _planned("promote", "--detach", "{service}", program="shoal"),
+    "run-now": Action(words=("service", "update", "--detach", "--force", "{service}"), asks=True),
+    "return-to": Action(
+        words=("stack", "rollback", "--detach", "--to={deployment}", "{stack}"), program="shoal", asks=True
+    ),
     "remove-service": _destructive("service", "rm", "{service}"),
     "remove-stack": _destructive("stack", "rm", "{stack}"),
     "activate": Action(words=("node", "update", "--availability=active", "{node}")),

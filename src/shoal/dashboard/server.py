@@ -32,6 +32,8 @@ KINDS = {".html": "text/html", ".css": "text/css", ".js": "text/javascript", ".s
 # what the page reads of the API as it is, with the parameters that it may give
 PASSED_ON: Mapping[str, tuple[str, tuple[str, ...]]] = {
     "status": ("/shoal/status", ()),
+    "applications": ("/shoal/applications", ()),
+    "role": ("/shoal/role", ()),
     "history": ("/shoal/history", ()),
     "audit": ("/shoal/audit", ("last",)),
     "routes": ("/shoal/routes", ()),
@@ -86,6 +88,7 @@ class Dashboard:
                 web.get("/data/{name}", self._passed_on),
                 web.get(_SERVICE, self._service),
                 web.get(f"{_SERVICE}/tasks", self._tasks),
+                web.get(f"{_SERVICE}/runs", self._runs),
                 web.get(f"{_SERVICE}/usage", self._usage),
                 web.get(f"{_SERVICE}/logs", self._logs),
                 web.get(f"{_SERVICE}/last-lines", self._last_lines),
@@ -145,6 +148,7 @@ class Dashboard:
         state = self.feed.snapshot() | {
             "actions": {} if self._settings.read_only else actions,
             "readOnly": self._settings.read_only,
+            "inLab": self._settings.in_lab,
         }
         response = web.json_response(state, dumps=_compact)
         response.enable_compression()
@@ -181,6 +185,9 @@ class Dashboard:
 
     async def _tasks(self, request: web.Request) -> web.Response:
         return await _respond(lambda: service_tasks(self.feed.client, request.match_info["id"]))
+
+    async def _runs(self, request: web.Request) -> web.Response:
+        return await _respond(lambda: self.feed.client.get(f"/shoal/services/{request.match_info['id']}/runs"))
 
     async def _usage(self, request: web.Request) -> web.Response:
         service_id = request.match_info["id"]
@@ -282,6 +289,7 @@ async def run_command(words: Sequence[str], limit_seconds: float) -> tuple[int, 
 def _action_view(action: Action) -> dict[str, Any]:
     return {
         "words": [action.program, *action.words],
+        "role": action.role,
         "asks": action.asks,
         "hasPlan": action.has_plan,
         "isDestructive": action.is_destructive,

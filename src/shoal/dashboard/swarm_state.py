@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from shoal.core.settings.service import AUTOSCALE
+from shoal.core.settings.service import AUTOSCALE, has_schedule
 from shoal.lib.json_types import Json
 from shoal.lib.units import parse_time_ns
 
@@ -59,6 +59,7 @@ def service_row(service: Json, network_names: Mapping[str, str]) -> Json:
         "networks": [network_names.get(each, each) for each in networks],
         "volumes": [each["Source"] for each in mounts if each.get("Type") == "volume" and each.get("Source")],
         "autoscale": AUTOSCALE.of(spec.get("Labels") or {}),
+        "hasRuns": mode.endswith("Job") or has_schedule(spec.get("Labels") or {}),
         "update": update.get("State", ""),
         "updateMessage": update.get("Message", ""),
         "canRollBack": "PreviousSpec" in service,

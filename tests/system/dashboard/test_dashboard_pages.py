@@ -18,8 +18,11 @@ from tests.system.dashboard.canned_swarm import ago, canned_swarm, node, service
 pytestmark = pytest.mark.root
 
 MARKUP = "<img src=x onerror=alert(1)>"
+OF_SHOP = {"com.docker.stack.namespace": "shop"}
 WITHOUT_DATA = "started without the data of volume data: the data is on node n2"
 PAGES = (
+    "stacks",
+    "stack/shop",
     "overview",
     "services",
     "nodes",
@@ -59,7 +62,11 @@ def usage() -> dict[str, Any]:
 def of_docker() -> dict[str, Any]:
     data = [{"Type": "volume", "Source": "data", "Target": "/data"}]
     web = service(
-        "web", Env=["PASSWORD=hunter2"], Mounts=data, Secrets=[{"SecretName": "key", "File": {"Name": "key"}}]
+        "web",
+        labels=OF_SHOP,
+        Env=["PASSWORD=hunter2"],
+        Mounts=data,
+        Secrets=[{"SecretName": "key", "File": {"Name": "key"}}],
     )
     web["Spec"]["TaskTemplate"]["Resources"] = {"Limits": {"MemoryBytes": 256 << 20}}
     web["Spec"]["TaskTemplate"]["ContainerSpec"]["Healthcheck"] = {"Test": ["CMD", "true"], "Interval": 10**10}
@@ -67,7 +74,7 @@ def of_docker() -> dict[str, Any]:
         "/nodes": [node("n1"), node("n2", "down")],
         "/services": [
             web,
-            service("done", None),
+            service("done", None, labels=OF_SHOP),
             service("sleeper", 0, labels={"shoal.autoscale": "0-3"}),
             service("off", 0),
             service("starter"),
@@ -91,13 +98,32 @@ def of_docker() -> dict[str, Any]:
 
 def of_shoal() -> dict[str, Any]:
     spec = of_docker()["/services"][0]["Spec"]
-    earlier = service("web", 2, Env=["PASSWORD=earlier"])["Spec"]
+    earlier = service("web", 2, labels=OF_SHOP, Env=["PASSWORD=earlier"])["Spec"]
     volume = {"Name": "data", "NodeID": "n1", "Node": "n1", "Size": 41 * 10**6, "Services": ["web"], "Note": ""}
     certificate = {"Source": "acme", "Issuer": "An Authority", "NotAfter": "2099-03-04T12:00:00Z"}
     route = {"Address": "shop.example", "Host": "shop.example", "ServiceID": "web", "Service": "web", "Tasks": [{}]}
     alerts = [alert("crashes", "crasher"), alert("replicas", "nowhere"), alert("disk", "n2"), alert("new", "swarm")]
     alerts.append(alert("data", "empty") | {"Text": f"task empty.1 {WITHOUT_DATA}"})
+    deployments = [
+        {
+            "Number": number,
+            "CreatedAt": ago(600),
+            "Outcome": outcome,
+            "Commit": str(number) * 40,
+            "CommitSubject": MARKUP,
+        }
+        for number, outcome in ((3, "undone"), (2, "live"), (1, "live"))
+    ]
+    data = [{"Name": "data", "Node": "n1", "NeedsBackup": True, "LastBackup": ago(3 * 3600)}]
     return {
+        "/shoal/role": {"Role": "admin"},
+        "/shoal/applications": [
+            {"Name": "shop", "Addresses": ["https://shop.example"], "Deployments": deployments, "Data": data}
+        ],
+        "/shoal/services/done/runs": {
+            "Next": ago(-3.5 * 86400),
+            "Runs": [{"Outcome": "succeeded", "Began": ago(72), "Ended": ago(60), "TaskID": "t"}],
+        },
         "/shoal/status": {"Alerts": alerts, "Notifies": True},
         "/shoal/audit": [
             {
@@ -148,7 +174,7 @@ def answers(served: tuple[Page, str, dict[str, Any]]) -> dict[str, Any]:
 def page(served: tuple[Page, str, dict[str, Any]], answers: dict[str, Any]) -> Iterator[Page]:
     page, address, _ = served
     page.resize(1300, 900)
-    page.driver.get(address)
+    page.driver.get(f"{address}#overview")
     page.wait_until_loaded()
     yield page
     assert page.errors() == []
@@ -350,3 +376,33 @@ def test_a_log_that_has_ended_is_a_complete_response(page: Page) -> None:
     """A browser drops what arrives together with a malformed end, and would say "Loading" for ever."""
     read = "fetch(arguments[0]).then((response) => response.text()).then(arguments[1], (e) => arguments[1](`${e}`))"
     assert page.driver.execute_async_script(read, "/data/services/web/logs?until=1").endswith('{"end":true}\n\n')
+
+
+def test_the_first_page_leads_to_an_application_and_what_a_role_may_do(page: Page, answers: dict[str, Any]) -> None:
+    page.click(".brand")
+    card = page.find(".applications li", "https://shop.example").text
+    assert all(each in card for each in ("healthy", f"2222222 {MARKUP}", "3 hours ago")), card
+    page.click(".applications h2 a")
+    assert "succeeded 12 s" in page.find(".jobs", "in 3 days").text
+    assert page.texts(".deployments .badge") == ["undone", "live", "was live"]
+    assert "shoal stack rollback --detach --to=2 shop" in page.ask("return-to")
+    assert not page.all("main img")
+
+    answers["/shoal/role"] = {"Role": "view"}
+    del answers["/shoal/status"]
+    page.driver.refresh()
+    page.wait_until_loaded()
+    page.find(".heading", "health unknown")
+    assert not page.all("[data-action], .lines")
+
+
+def test_one_cause_is_one_card(page: Page, answers: dict[str, Any]) -> None:
+    summary = {"Visitors": "shop.example is down", "Effects": ["web waits"], "Steps": [{"Text": "", "Command": "mend"}]}
+    answers["/shoal/status"]["Alerts"] = [
+        alert("replicas", "web") | {"ExplainedBy": "node/n2"},
+        alert("node", "n2") | {"Key": "node/n2", "Summary": summary},
+    ]
+    page.driver.refresh()
+    for address in ("stacks", "stack/shop", "service/web"):
+        show(page, address)
+        assert page.texts(".alert :is(h3, .effects, code)") == ["shop.example is down", "web waits", "mend"]

@@ -1,5 +1,6 @@
 // What needs a person: the findings of `shoal status`.
 
+import { copyable } from "./commands.js";
 import { make } from "./elements.js";
 import { failedTasks, failure } from "./failures.js";
 import { plainText } from "./logs.js";
@@ -28,6 +29,19 @@ function located(alert) {
 
 export const allAlerts = () => (loadAlerts().data?.Alerts ?? []).map(located);
 
+// Leaves out the alerts that another one sums up. Those that visitors notice come first.
+export function causesAmong(alerts) {
+  const summed = new Set(alerts.filter((alert) => alert.Summary).map((alert) => alert.Key));
+  return alerts.filter((alert) => !summed.has(alert.ExplainedBy)).sort((one, other) => !one.Summary?.Visitors - !other.Summary?.Visitors);
+}
+
+// A daemon of an earlier version sends no steps.
+function remedy(alert) {
+  const { Steps } = alert.Summary ?? alert;
+  const step = ({ Text, Command }) => make("li", {}, withCode(Text), Command && copyable(Command));
+  return Steps?.length ? make("ul", { class: "steps" }, Steps.map(step)) : make("p", {}, withCode(alert.Remedy));
+}
+
 function place({ Kind, name, service, node, volume }) {
   if (volume) return [address("volume", volume), volume];
   if (service || node) return [service ? address("service", service) : address("node", node), name];
@@ -37,16 +51,18 @@ function place({ Kind, name, service, node, volume }) {
 function entry(alert, showsCause) {
   const [target, name] = place(alert);
   const cause = showsCause && failedTasks(alert.service)[0];
-  return make("li", { class: "alert", key: `${alert.Kind} ${alert.Subject} ${alert.Remedy}`, "data-alert": alert.Kind },
-    make("header", {}, make("h3", {}, word(`alert-${alert.Kind}`, alert.Title ?? alert.Kind)), alert.Since && moment(alert.Since),
+  return make("li", { class: "alert", key: `${alert.Kind} ${alert.Subject}`, "data-alert": alert.Kind },
+    make("header", {}, make("h3", {}, alert.Summary?.Visitors || word(`alert-${alert.Kind}`, alert.Title ?? alert.Kind)), alert.Since && moment(alert.Since),
       target && target !== location.hash && make("a", { href: target }, text("open", { name }))),
-    make("p", {}, withCode(alert.Text)), cause ? failure(cause) : alert.Log?.length > 0 && make("pre", { tabindex: 0 }, plainText(alert.Log.join("\n"))),
-    make("p", { class: "remedy" }, make("b", {}, text("nextStep")), " ", withCode(alert.Remedy)));
+    make("p", {}, withCode(alert.Text)), alert.Summary?.Effects.length > 0 && make("ul", { class: "effects" }, alert.Summary.Effects.map((each) => make("li", {}, each))),
+    cause ? failure(cause) : alert.Log?.length > 0 && make("pre", { tabindex: 0 }, plainText(alert.Log.join("\n"))),
+    make("div", { class: "remedy" }, make("b", {}, text("nextStep")), remedy(alert)));
 }
 
 // The alerts for the page of one service, node or volume.
 export function alertsAbout(isAbout) {
-  const alerts = allAlerts().filter(isAbout);
+  const causes = allAlerts().filter(isAbout).map((alert) => alert.ExplainedBy).filter(Boolean);
+  const alerts = causesAmong(allAlerts().filter((alert) => isAbout(alert) || causes.includes(alert.Key)));
   return alerts.length > 0 && make("ul", { class: "alerts", key: "alerts", "aria-label": text("attention") }, alerts.map((alert) => entry(alert, false)));
 }
 
@@ -60,8 +76,8 @@ function otherSection(name, findings) {
 
 const showAllButton = (n) => make("button", { type: "button", onclick: () => { showsAll = true; } }, text("showAll", { n }));
 
-export function attention() {
-  const alerts = allAlerts();
+export function attention({ hasRisks = true } = {}) {
+  const alerts = causesAmong(allAlerts());
   const explained = alerts.filter((alert) => alert.service && ["release", "crashes"].includes(alert.Kind)).slice(0, CAUSES_SHOWN);
   const status = loadAlerts();
   const shown = showsAll ? alerts : alerts.slice(0, ALERTS_SHOWN);
@@ -71,7 +87,7 @@ export function attention() {
     make("h2", {}, isCalm ? text("allWell") : text("attention"), alerts.length > 0 && make("span", { class: "count" }, alerts.length)),
     make("ul", { class: "alerts" }, shown.map((alert) => entry(alert, explained.includes(alert)))),
     shown.length < alerts.length && showAllButton(alerts.length),
-    Object.keys(OTHER_SECTIONS).map((name) => otherSection(name, status.data?.[name] ?? [])),
+    hasRisks && Object.keys(OTHER_SECTIONS).map((name) => otherSection(name, status.data?.[name] ?? [])),
     status.data?.RecentIncidents > 0 && note(make("a", { href: "#history" }, text("recentIncidents", { n: status.data.RecentIncidents }))),
     loaded(status, ({ Notifies }) => !Notifies && note(withCode(text("nobodyNotified")))));
 }

@@ -3,7 +3,7 @@
 import { draw, make } from "./elements.js";
 import { fetchJson, outdateAll } from "./loading.js";
 import { note } from "./parts.js";
-import { swarm } from "./swarm.js";
+import { hasRole, swarm } from "./swarm.js";
 import { text } from "./texts.js";
 
 const OUTCOMES_SHOWN = 3;
@@ -108,7 +108,7 @@ async function run(action, label, values, effects) {
 
 // A button. `field`: a named input or select in front of it. `effects(values)`: what to say before asking.
 export function actionForm(action, label, values, { field = null, effects = () => [] } = {}) {
-  if (!(action in swarm.actions)) return null;
+  if (!(action in swarm.actions) || !hasRole(swarm.actions[action].role)) return null;
   const given = (form) => ({ ...values, ...Object.fromEntries(new FormData(form)) });
   const describe = ({ currentTarget: form }) => { form.querySelector("button").title = commandText(action, given(form)); };
   return make("form", {

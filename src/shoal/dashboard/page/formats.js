@@ -13,6 +13,13 @@ export function dateTime(date) {
   return (date.getFullYear() === new Date().getFullYear() ? thisYear : otherYear)(date);
 }
 
+// "15 minutes ago", "in 3 days"
+export function age(time) {
+  const minutes = (new Date(time) - Date.now()) / 60000;
+  const [size, unit] = [[1440, "day"], [60, "hour"], [1, "minute"]].find(([each]) => Math.abs(minutes) >= 2 * each) ?? [1 / 60, "second"];
+  return new Intl.RelativeTimeFormat(navigator.language).format(Math.trunc(minutes / size), unit);
+}
+
 export function bytes(size) {
   const units = ["B", "kB", "MB", "GB", "TB"];
   let unit = 0;

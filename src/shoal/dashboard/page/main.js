@@ -1,6 +1,6 @@
 // Draws the page that the address names, such as `#service/ID`, and keeps it up to date.
 
-import { allAlerts } from "./attention.js";
+import { allAlerts, causesAmong } from "./attention.js";
 import { draw, make } from "./elements.js";
 import { keptTasks } from "./failures.js";
 import { clearFilter } from "./filter.js";
@@ -13,16 +13,18 @@ import { heading, note } from "./parts.js";
 import { routesPage } from "./routes.js";
 import { hideValues, servicePage } from "./service.js";
 import { servicesPage } from "./services.js";
-import { followSwarm, swarm } from "./swarm.js";
+import { stackPage, stacksPage } from "./stacks.js";
+import { followSwarm, hasRole, swarm } from "./swarm.js";
 import { text, translatePage } from "./texts.js";
 import { historyPage } from "./timeline.js";
 import { volumePage, volumesPage } from "./volumes.js";
 
 // what was loaded gets old, even if nothing happens
 const TICK_MS = 1000;
-const LISTS = { overview: overviewPage, services: servicesPage, nodes: nodesPage, volumes: volumesPage, routes: routesPage, history: historyPage };
+const LISTS = { stacks: stacksPage, overview: overviewPage, services: servicesPage, nodes: nodesPage, volumes: volumesPage, routes: routesPage, history: historyPage };
 // each with its list
 const DETAILS = {
+  stack: ["stacks", stackPage],
   service: ["services", servicePage],
   logs: ["services", (id, task = "") => logsPage(id, task, keptTasks(id))],
   node: ["nodes", nodePage],
@@ -35,11 +37,13 @@ let trail = [];
 // after a change of the address: the address that was left
 let left = null;
 
+const home = () => (swarm.inLab ? "overview" : "stacks");
+
 function place() {
   const parts = location.hash.slice(1).split("/").map((part) => { try { return decodeURIComponent(part); } catch { return part; } });
   const [name, id] = parts;
   if (Object.hasOwn(DETAILS, name) && id) return { name, tab: DETAILS[name][0], words: parts.slice(1) };
-  return Object.hasOwn(LISTS, name) ? { name, tab: name } : { name: "overview", tab: "overview" };
+  return Object.hasOwn(LISTS, name) ? { name, tab: name } : { name: home(), tab: home() };
 }
 
 function content({ name, tab, words }) {
@@ -50,9 +54,10 @@ function content({ name, tab, words }) {
 }
 
 function drawFrame({ tab }) {
-  const count = allAlerts().length;
-  draw(document.getElementById("tabs"), Object.keys(LISTS).map((name) => make("a", { href: `#${name}`, "aria-current": name === tab ? "page" : null },
-    text(name), name === "overview" && count > 0 && make("span", { class: "count" }, count))));
+  const count = causesAmong(allAlerts()).length;
+  const tabs = Object.keys(LISTS).filter((name) => hasRole("admin") || !["volumes", "routes"].includes(name));
+  draw(document.getElementById("tabs"), tabs.map((name) => make("a", { href: `#${name}`, "aria-current": name === tab ? "page" : null },
+    text(name), name === home() && count > 0 && make("span", { class: "count" }, count))));
   const running = Object.values(swarm.tasks).filter(([, node, , state]) => state === "running" && swarm.nodes[node]?.state !== "down").length;
   draw(document.getElementById("summary"), text("summary", { nodes: Object.keys(swarm.nodes).length, tasks: running }), swarm.readOnly && ` · ${text("readOnly")}`);
   draw(document.getElementById("announcement"), count > 0 && `${text("attention")}: ${count}`);
@@ -78,7 +83,7 @@ function drawPage() {
 }
 
 function navigated(event) {
-  const before = new URL(event.oldURL).hash || "#overview";
+  const before = new URL(event.oldURL).hash || `#${home()}`;
   const isBack = trail.at(-1) === location.hash;
   trail = isBack ? trail.slice(0, -1) : place().words ? [...trail, before] : [];
   left = isBack ? before : "";

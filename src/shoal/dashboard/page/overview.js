@@ -1,4 +1,4 @@
-// The first page: what needs attention, where the tasks are, and what has happened lately.
+// The first page of a lab: what needs attention, where the tasks are, and what has happened lately.
 
 import { attention } from "./attention.js";
 import { copyable } from "./commands.js";

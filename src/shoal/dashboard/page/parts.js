@@ -43,9 +43,9 @@ export function separated(items, separator = ", ") {
   return items.map((item, index) => [index ? separator : null, item]);
 }
 
-// Messages of the swarm have commands between backticks, or at their end.
+// Messages of the swarm have commands between backticks, or at the end of a clause.
 export function withCode(message) {
-  return message.replace(/: ((?:shoal|docker) [^`]+)$/, ": `$1`").split("`").map((part, index) => (index % 2 ? make("code", {}, part) : part));
+  return message.replace(/: ((?:shoal|docker) [^`;]+)(?=;|$)/g, ": `$1`").split("`").map((part, index) => (index % 2 ? make("code", {}, part) : part));
 }
 
 export function facts(pairs) {

@@ -11,6 +11,7 @@ import { logAddress, logLines } from "./logs.js";
 import { badge, facts, heading, link, loaded, moment, note, section, table } from "./parts.js";
 import { routeSummary } from "./routes.js";
 import { removalEffects, tasksText } from "./services.js";
+import { jobSummary } from "./stacks.js";
 import { awaitsPromotion, hasFailed, presentTasks, serviceBadge, taskBadge } from "./states.js";
 import { loadHistory, loadRoutes, nodeName, swarm } from "./swarm.js";
 import { text } from "./texts.js";
@@ -127,6 +128,7 @@ export function servicePage(id) {
         section("past", text("history"), timeline((entry) => isAboutService(entry, service.name), { most: ENTRIES_SHOWN })),
         section("revisions", text("revisions"), revisions(service, details))),
       make("div", {},
+        service.hasRuns && section("jobs", text("runs"), jobSummary(id)),
         routes.length > 0 && section("routes", text("routes"), routes.map(routeSummary)),
         service.volumes.length > 0 && section("volumes", text("volumes"), volumeSummaries(service)),
         settings(id, details))),

@@ -44,6 +44,6 @@ export function servicesPage() {
   const stacks = [...new Set(shown.map(([, each]) => each.stack))].sort(byName);
   const idsOf = (services, stack) => services.filter(([, each]) => each.stack === stack).map(([id]) => id);
   return [heading(text("services"), filterField()), !shown.length && note(text("noneFound")), stacks.map((stack) => make("div", { key: stack },
-    section("stack", stack || text("withoutStack"), serviceTable(idsOf(shown, stack)),
+    section("stack", stack ? link("stack", stack, stack) : text("withoutStack"), serviceTable(idsOf(shown, stack)),
       stack && actionForm("remove-stack", text("removeStack"), { stack }, { effects: () => removalEffects(idsOf(all, stack)) }))))];
 }

@@ -45,7 +45,7 @@ function runOnceState(tasks) {
   return hasFailed(last) ? ["bad", "failed"] : ["good", "complete"];
 }
 
-function serviceState(id) {
+export function serviceState(id) {
   const service = swarm.services[id];
   const tasks = tasksOf("service", id);
   if (service.mode.endsWith("Job")) return runOnceState(tasks);

@@ -1,0 +1,125 @@
+// The first page, which lists the applications, and the page of one.
+
+import { alertsAbout, allAlerts, attention } from "./attention.js";
+import { actionBar, actionForm, copyable } from "./commands.js";
+import { make } from "./elements.js";
+import { keptTasks } from "./failures.js";
+import { age, byName } from "./formats.js";
+import { load } from "./loading.js";
+import { logAddress, logLines } from "./logs.js";
+import { badge, facts, heading, link, loaded, mainLink, moment, note, section, table } from "./parts.js";
+import { removalEffects, serviceTable, tasksText } from "./services.js";
+import { serviceBadge, serviceState } from "./states.js";
+import { hasRole, loadAlerts, swarm } from "./swarm.js";
+import { text } from "./texts.js";
+
+const RUNS_SHOWN = 5;
+const TONES = { live: "good", succeeded: "good", running: "busy", undone: "warn", failed: "bad", replaced: "quiet" };
+
+// the service whose log somebody has chosen
+let chosenLog = null;
+
+const loadApplications = () => load("/data/applications", 5, swarm.changes);
+const applicationOf = (name) => loadApplications().data?.find((each) => each.Name === name);
+const nameOf = (id) => swarm.services[id].name;
+const outcomeBadge = (outcome) => badge(TONES[outcome], text(`result-${outcome}`));
+const liveOf = (application) => application?.Deployments.find((each) => each.Outcome === "live");
+
+function servicesOf(stack) {
+  return Object.keys(swarm.services).filter((id) => swarm.services[id].stack === stack).sort((one, other) => byName(nameOf(one), nameOf(other)));
+}
+
+function concerns(alert, stack) {
+  return servicesOf(stack).some((id) => id === alert.service || alert.Services?.includes(nameOf(id)));
+}
+
+function health(stack) {
+  const status = loadAlerts();
+  const tones = servicesOf(stack).map((id) => serviceState(id)[0]);
+  if (swarm.error) return badge("quiet", text("healthUnknown"));
+  if (tones.includes("bad")) return badge("bad", text("failing"));
+  if (tones.includes("warn") || allAlerts().some((alert) => concerns(alert, stack))) return badge("warn", text("needsAttention"));
+  if (tones.includes("busy")) return badge("busy", text("result-running"));
+  // without the findings, running tasks prove nothing
+  return status.data && !status.error ? badge("good", text("healthy")) : badge("quiet", text("healthUnknown"));
+}
+
+function commit({ Commit, CommitSubject, Uncommitted }) {
+  return Commit && [make("code", {}, Commit.slice(0, 7)), " ", CommitSubject, Uncommitted && [" ", badge("warn", text("uncommitted"))]];
+}
+
+// Of several volumes, the one with the oldest backup counts.
+function backupAge(data) {
+  const times = data.filter((each) => each.NeedsBackup).map((each) => each.LastBackup);
+  if (!times.length) return text("needsNoBackup");
+  return times.includes(null) ? badge("warn", text("notBackedUp")) : age(Math.min(...times.map(Date.parse)));
+}
+
+function summary(stack) {
+  const application = applicationOf(stack);
+  const live = liveOf(application);
+  const site = (each) => make("div", {}, /^https:\/\/[^*]/.test(each) ? make("a", { href: each, target: "_blank", rel: "noreferrer" }, each) : each);
+  return application ? facts([
+    [text("reachedAt"), application.Addresses.length > 0 && application.Addresses.map(site)],
+    [text("liveRelease"), live && [commit(live), note(text("deployment", { n: live.Number }), ", ", age(live.CreatedAt))]],
+    [text("lastBackup"), backupAge(application.Data)],
+  ]) : note(servicesOf(stack).map(nameOf).join(", "));
+}
+
+export function stacksPage() {
+  const stacks = [...new Set(Object.values(swarm.services).map((each) => each.stack))].filter(Boolean).sort(byName);
+  const others = servicesOf("");
+  const hasAlerts = allAlerts().length > 0;
+  const card = (stack) => make("li", { class: "card", key: stack },
+    make("header", {}, make("h2", {}, mainLink("stack", stack, stack)), health(stack)), summary(stack));
+  // risks can wait below the applications, but a failure comes first
+  return [make("h1", { class: "hidden", tabindex: -1 }, text("stacks")), hasAlerts && attention({ hasRisks: false }),
+    stacks.length ? make("ul", { class: "applications" }, stacks.map(card)) : make("p", { class: "card" }, text("noStacks"), copyable("shoal deploy")),
+    !hasAlerts && hasRole("read") && attention(), others.length > 0 && section("listed", text("withoutStack"), serviceTable(others))];
+}
+
+function deployments(stack) {
+  const all = applicationOf(stack)?.Deployments ?? [];
+  const live = liveOf(applicationOf(stack));
+  const item = (each) => make("li", { key: each.Number },
+    make("header", {}, make("b", {}, text("deployment", { n: each.Number })), outcomeBadge(each.Outcome === "live" && each !== live ? "replaced" : each.Outcome),
+      moment(each.CreatedAt), make("div", {}, each.Outcome === "live" && each !== all[0]
+        && actionForm("return-to", text("returnTo"), { stack, deployment: String(each.Number) }, { effects: () => [text("returnEffect", { n: each.Number })] }))),
+    make("p", {}, commit(each)), note([each.Author, each.Note, each.Reason].filter(Boolean).join(" · ")));
+  return loaded(loadApplications(), () => (all.length ? make("ol", { class: "revision-list" }, all.map(item)) : note(text("noDeployments"))));
+}
+
+export function jobSummary(id) {
+  const run = (each) => make("li", { key: each.TaskID }, hasRole("read") ? make("a", { href: logAddress(id, each.TaskID) }, moment(each.Began)) : moment(each.Began),
+    " ", outcomeBadge(each.Outcome), each.Ended && ` ${Math.round((Date.parse(each.Ended) - Date.parse(each.Began)) / 1000)} s`);
+  return make("div", { class: "summary", key: id },
+    make("header", {}, link("service", id, nameOf(id)), actionForm("run-now", text("runNow"), { service: nameOf(id) }, { effects: () => [text("runEffect")] })),
+    loaded(load(`/data/services/${id}/runs`, 10, swarm.changes), ({ Next, Runs }) => facts([
+      [text("nextRun"), Next && [moment(Next), `, ${age(Next)}`]],
+      [text("runs"), Runs.length ? make("ol", {}, Runs.slice(0, RUNS_SHOWN).map(run)) : text("noneYet")]])));
+}
+
+function logs(ids) {
+  const shown = ids.includes(chosenLog) ? chosenLog : ids[0];
+  const choice = make("select", { "aria-label": text("service"), onchange: ({ target }) => { chosenLog = target.value; } },
+    ids.map((id) => make("option", { key: id, value: id, selected: id === shown }, nameOf(id))));
+  return section("log", text("logs"), logLines(shown, keptTasks(shown)), choice);
+}
+
+export function stackPage(stack) {
+  const ids = servicesOf(stack);
+  if (!ids.length) return [heading(text("isGone")), make("a", { href: "#stacks" }, text("stacks"))];
+  const [jobs, servers] = [true, false].map((isJob) => ids.filter((id) => swarm.services[id].hasRuns === isJob));
+  const data = applicationOf(stack)?.Data ?? [];
+  const headings = (...keys) => keys.map((key) => text(key));
+  const serviceRow = (id) => [id, mainLink("service", id, nameOf(id)), serviceBadge(id), tasksText(id)];
+  const dataRow = (each) => [each.Name + each.Node, hasRole("admin") ? link("volume", each.Name, each.Name) : each.Name, each.Node, backupAge([each])];
+  return [heading(stack, health(stack)), alertsAbout((alert) => concerns(alert, stack)), make("div", { class: "card", key: "summary" }, summary(stack)),
+    make("div", { class: "columns", key: "columns" },
+      make("div", {}, section("deployments", text("deployments"), deployments(stack)), hasRole("read") && logs([...servers, ...jobs])),
+      make("div", {},
+        servers.length > 0 && section("listed", text("services"), table(headings("name", "state", "tasks"), servers.map(serviceRow))),
+        jobs.length > 0 && section("jobs", text("jobs"), jobs.map(jobSummary)),
+        data.length > 0 && section("data", text("data"), table(headings("name", "node", "lastBackup"), data.map(dataRow))))),
+    actionBar(actionForm("remove-stack", text("removeStack"), { stack }, { effects: () => removalEffects(ids) }))];
+}
