@@ -49,7 +49,7 @@ def service(host_names, *tasks, name="db", stack=""):
     def revision_of(each):
         return Revision(id="r", service_id=name, spec_version=each.spec_version, spec=specs[each.spec_version])
 
-    view = view_with(node=lambda _id: NODE, revision_of=revision_of, record=lambda _id: None)
+    view = view_with(node=lambda _id: NODE, revision_of=revision_of, record=lambda _id: None, records=lambda _topic: ())
     return overlay_service("n", name, Service(id=name, spec=specs[-1]), tasks, view)
 
 
