@@ -84,12 +84,13 @@ def all_mounts(spec: ServiceSpec) -> tuple[Mount, ...]:
 
 def sources_of(spec: ServiceSpec, service_id: str, slot: int) -> tuple[DataSource, ...]:
     """Return the data of a slot. Global services have none here, since their tasks can't leave it."""
+    container = spec.task_template.container_spec
     # a one-off task only borrows the data of its service
-    if not all_mounts(spec) or not has_slots(spec) or ONE_OFF.is_set(spec.labels):
+    if container is None or not container.mounts or not has_slots(spec) or ONE_OFF.is_set(spec.labels):
         return ()
     # what a service with a home only reads is still nowhere else
     mounts = (
-        each for each in all_mounts(spec) if is_of_node(each) and (not each.read_only or HOME.is_set(spec.labels))
+        each for each in container.mounts if is_of_node(each) and (not each.read_only or HOME.is_set(spec.labels))
     )
     found = _sources(sorted(mounts, key=lambda mount: mount.read_only), spec, service_id, slot)
     # a service that fails over says that its directories are shared storage

@@ -48,10 +48,10 @@ def data_findings(view: SwarmView, wall_ns: int = 0) -> tuple[Finding, ...]:
     damaged = {each.subject for each in found}
     missing = MissingData(view, homes)
     for service in view.services():
-        if all_mounts(service.spec):
-            is_explained = service.spec.name in damaged
-            found += islice(_blocked(view, missing, service, is_explained, wall_ns), 1)
-            found += islice(_reading_elsewhere(view, homes, service), 1)
+        if not all_mounts(service.spec):
+            continue
+        found += islice(_blocked(view, missing, service, service.spec.name in damaged, wall_ns), 1)
+        found += islice(_reading_elsewhere(view, homes, service), 1)
         if sources_of(service.spec, service.id, 1):
             found += _at_risk(homes, service)
             lost: list[Finding] = []
