@@ -23,6 +23,7 @@ from shoal.model.specs import Placement
 from shoal.model.states import NodeState, TaskState
 from shoal.model.volumes.records import DATA_RECORDS, NODE_STAMPS, REPLACEABLE_DATA
 from shoal.model.volumes.stamps import Damage, NodeStamps, Stamp
+from shoal.store.apply import Change
 from tests.unit.backups.test_restores import restore
 from tests.unit.volumes.swarm import DataSwarm, mount, spec_of
 from tests.unit.volumes.test_missing import READ, lose_disk, texts
@@ -266,6 +267,9 @@ def test_the_entry_that_assigns_a_task_binds_its_slot_until_it_starts_or_fails(s
     else:
         swarm.apply(PatchTask(id=swarm.wanted("s-db")[0].id, status=TaskStatus(state=TaskState.REJECTED)))
         assert Catalog(swarm.view).binding("db", 1, "data") is None
+        (task,) = swarm.tasks("s-db")
+        removal = Change(kind="task", id=task.id, old=task, new=None)
+        assert "data" in swarm._loops["home recorder"].keys_of_change(swarm.view, removal)
 
 
 def test_the_record_wins_over_the_lists_and_mends_them() -> None:

@@ -490,7 +490,12 @@ def home_recorder(store: Store, clock: Clock) -> Reconciler:
             return (change.id,)
         if isinstance(value, Node) and _node_matters(change):
             return (all_data, *(task.service_id for task in view.tasks_of_node(value.id) if _keeps_data(view, task)))
-        return (change.new.service_id,) if isinstance(change.new, Task) and _keeps_data(view, change.new) else ()
+        if not isinstance(value, Task):
+            return ()
+        # a provisional binding lapses with its task, which may take the last revision with that source along
+        if change.new is None and DATA_RECORDS.keys_mentioning(view, value.id):
+            return (all_data, value.service_id)
+        return (value.service_id,) if _keeps_data(view, value) else ()
 
     def all_keys(view: View) -> Iterable[str]:
         revisions = (each for each in view.find(Revision) if may_hold(keeps_data, each.spec))
