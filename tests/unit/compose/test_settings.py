@@ -204,3 +204,9 @@ def test_what_follows_from_an_unknown_value_is_not_reported():
     for message in ("c.yml:1: so it is empty", "c.yml:10: another"):
         problems.add(message)
     assert problems.messages == ["c.yml:1: a variable is missing", "c.yml:10: another"]
+
+
+@pytest.mark.parametrize(("secret", "given"), [("{}", "none of them"), ("{file: a, content: b}", "file and content")])
+def test_a_secret_needs_exactly_one_source(secret, given):
+    with pytest.raises(InvalidArgument, match=f"and has {given}"):
+        Files({"c.yml": f"services: {{a: {{image: i, secrets: [s]}}}}\nsecrets: {{s: {secret}}}"}).stack()

@@ -186,3 +186,11 @@ def test_the_secret_describes_the_bucket():
     assert (special.port, special.folder, special.region) == (9000, "a/b/postgres", "north")
     with pytest.raises(Failure, match="lacks AWS_ACCESS_KEY_ID:"):
         Bucket(SECRET.replace("ID=i", "ID=").encode())
+
+
+def test_the_first_failure_after_a_start_is_no_finding_yet(database):
+    database.restart()
+    database.storage.pushes = "waits"
+    for is_told in (False, True):
+        fails_to_tend(database, "piles up")
+        assert primary.FAILURE.exists() == is_told

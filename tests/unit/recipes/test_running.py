@@ -37,3 +37,8 @@ def test_the_disk_is_probed_with_synced_writes_also_after_an_error(three, monkey
         disk_watch.DiskWatch(three.serving).keep_probing()
     assert [name for name, *_ in system.mock_calls] == ["open", "write", "fdatasync", "close"] * 2
     assert three.clock.now == before + disk_watch.ROUND_SECONDS
+
+
+def test_a_restore_waits_for_a_server_that_is_still_recovering(database, monkeypatch):
+    monkeypatch.setattr("shoal.recipes.postgres.server.accepts_clients", Mock(side_effect=[False, False, True]))
+    assert database.restored() == ["first"]

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import pytest
+
 from shoal.core.allocate.ipam import first_free
 from shoal.core.allocate.plan import Claims, Networks, is_allocated, plan_service
-from shoal.core.allocate.ports import DYNAMIC_FIRST, DYNAMIC_LAST, allocate_ports, complete
+from shoal.core.allocate.ports import DYNAMIC_FIRST, DYNAMIC_LAST, allocate_ports, complete, with_numbers
 from shoal.model.actions import Create, Remove
 from shoal.model.base import replace
 from shoal.model.objects import Endpoint, Network, Service
@@ -179,3 +181,9 @@ def test_a_service_says_when_no_dynamic_port_is_left() -> None:
     claims.note_ports(Service(id="other", spec=ServiceSpec()), ports)
     found = plan_service(Service(id="s", spec=publishing("web")), Networks({}.get, None), claims)
     assert (found.patch, found.lacks) == (None, "no dynamic port is free")
+
+
+@pytest.mark.parametrize("count", [1, 2])
+def test_each_dynamic_port_keeps_one_number(count) -> None:
+    given = tuple(PortConfig(target_port=80, published_port=number) for number in (30_000, 32_767))
+    assert with_numbers([PortConfig(target_port=80)] * count, given) == given[:count]

@@ -136,15 +136,7 @@ def test_nodes_are_told_which_stack_networks_and_services_belong_to() -> None:
     assert overlay_of(network).stack == "shop"
     template = TaskSpec(networks=(NetworkAttachmentConfig(target="n"),))
     service = Service(id="s", spec=ServiceSpec(name="shop_db", labels=labels, task_template=template))
-    found = overlay_service(
-        "n",
-        "s",
-        service,
-        (),
-        view_with(
-            records=lambda _topic: (),
-        ),
-    )
+    found = overlay_service("n", "s", service, (), view_with(records=lambda _topic: ()))
     assert found is not None
     assert found.stack == "shop"
 

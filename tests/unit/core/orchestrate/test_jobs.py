@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from shoal.api.views.service import service_status
+from shoal.core.orchestrate.reap import plan_reaping
 from shoal.model.base import replace
 from shoal.model.objects import Task
 from shoal.model.specs import RestartPolicy, ServiceSpec
@@ -199,3 +200,13 @@ def test_a_removed_job_takes_its_completed_tasks_along() -> None:
     swarm.tables.services.delete(id_)
     swarm.settle()
     assert swarm.tasks(id_) == []
+
+
+def test_the_completion_of_an_earlier_run_is_not_kept_beyond_the_history() -> None:
+    swarm, id_ = started(job_spec(1, 1))
+    later = replace(swarm.running(id_)[0], id="t99999", job_iteration=99)
+    finish_all(swarm, id_)
+    earlier = replace(swarm.tasks(id_)[0], desired_state=TaskState.SHUTDOWN)
+    assert [each.id for each in plan_reaping(swarm.service(id_), [earlier, later], 1, swarm.view.revision_of)] == [
+        earlier.id
+    ]
