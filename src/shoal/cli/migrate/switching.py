@@ -12,6 +12,7 @@ from typing import TypeVar
 
 from shoal.cli.fleet.remote import on_each, refuse
 from shoal.cli.migrate import journal
+from shoal.cli.migrate.port_probe import Endpoint, check_ports, silent_among
 from shoal.cli.migrate.sides import DockerSide, ShoalSide
 from shoal.client.connection import Client
 from shoal.client.waiting import wait_for
@@ -70,6 +71,9 @@ class Switch:
             return
         # before anything is changed: every node must answer
         self._each_node("both engines", self._engines)
+        endpoints = self._endpoints()
+        # an interrupted switch may have left the ports held
+        unproven = endpoints if self._state else silent_among(endpoints)
         self._record(journal.SWITCHING)
         try:
             # on its way back, the group may run nowhere
@@ -77,6 +81,7 @@ class Switch:
                 self._forward_with_overlap()
             else:
                 self._forward_with_pause()
+            check_ports(endpoints, unproven, self._order.timeout_seconds, self._report)
         except ShoalError as error:
             self._report(f"failed: {error.message}")
             self._read()
@@ -191,6 +196,17 @@ class Switch:
             self._gate("")
 
     # -- steps
+
+    def _endpoints(self) -> list[Endpoint]:
+        """Return the TCP ports that every node serves. One in host mode moves with its task."""
+        nodes = self._persist("Shoal's nodes", lambda: self._shoal.get("/nodes"))
+        ports = (port for member in self._group.lasting if member.expected_count for port in member.ports)
+        return [
+            (node["Status"]["Addr"], port["PublishedPort"])
+            for port in ports
+            if port["Protocol"] == "tcp" and port.get("PublishedPort") and port.get("PublishMode") != "host"
+            for node in nodes
+        ]
 
     def _record(self, state: str) -> None:
         self._persist(
