@@ -27,16 +27,11 @@ def test_data(swarm, reader):
 def test_data_that_was_left_behind(swarm, reader):
     host = swarm.database("--stateful=false")
     host.power_off()
-    (stand_in,) = swarm.until(lambda: swarm.places("db"))
+    swarm.until(lambda: swarm.places("db"))
     swarm.switch_on(host)
     swarm.pass_seconds(20)
     reader.finds("abandoned-data")
-    reader.follow("--constraint-add")
-    stand_in.volumes.lose("data")
-    swarm.reboot(stand_in)
-    swarm.pass_seconds(20)
-    reader.finds("abandoned-data")
-    reader.follow("--force")
+    reader.follow("volume accept")
     reader.ends()
     swarm.has_rows()
 

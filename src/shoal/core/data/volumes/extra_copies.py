@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import zlib
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
 from shoal.core.cluster.node_references import node_reference
 from shoal.core.data.volumes.companions import Companions
@@ -16,6 +16,7 @@ from shoal.core.data.volumes.sharing import asks_for_copies, local_volumes, memo
 from shoal.core.orchestrate.plan import NewId
 from shoal.core.services.constraint import may_run_on
 from shoal.core.services.data_sources import is_volume_name, sources_of
+from shoal.core.services.defaults import is_replicated, replicas_of
 from shoal.core.settings.service import STATEFUL
 from shoal.core.tasks.data_texts import source_text
 from shoal.core.tasks.reachability import is_down
@@ -25,6 +26,7 @@ from shoal.model.actions import Action
 from shoal.model.base import replace
 from shoal.model.findings import causes
 from shoal.model.objects import Node, Service, node_name
+from shoal.model.specs import ServiceSpec
 from shoal.model.states import TaskState
 from shoal.model.status.finding import Finding
 from shoal.model.volumes.moves import MOVES
@@ -45,12 +47,19 @@ def extra_copy_findings(view: SwarmView, homes: Homes) -> Iterator[Finding]:
     yield from _split_in_memory(view, Companions(view, homes))
 
 
-def _slots_by_node(view: SwarmView, homes: Homes, volume: str) -> dict[str, list[tuple[Service, int]]]:
+def needs_copies(spec: ServiceSpec) -> bool:
+    """Whether a person can't choose one copy for a service. A single replica uses one at a time anyway."""
+    return asks_for_copies(spec) and not (is_replicated(spec) and replicas_of(spec) == 1)
+
+
+def _slots_by_node(
+    view: SwarmView, homes: Homes, volume: str, is_exempt: Callable[[ServiceSpec], bool] = asks_for_copies
+) -> dict[str, list[tuple[Service, int]]]:
     """Return the slots that expect a volume to be one volume. Those that scaling has removed have left data too."""
     slots: dict[str, list[tuple[Service, int]]] = {}
     for user in homes.catalog.places(volume):
         service = view.service_named(user.service_name)
-        if service is None or asks_for_copies(service.spec) or volume not in local_volumes(service.spec):
+        if service is None or is_exempt(service.spec) or volume not in local_volumes(service.spec):
             continue
         if not user.is_provisional and homes.catalog.copy_of(user).state != CopyState.LOST:
             slots.setdefault(user.node_id, []).append((service, user.slot))
@@ -111,7 +120,7 @@ def _split_in_memory(view: SwarmView, companions: Companions) -> Iterator[Findin
 
 def plan_choice(view: SwarmView, homes: Homes, volume: str, node: Node, new_id: NewId, now_ns: int) -> list[Action]:
     """Give all slots the copy on one node; return nothing if they have it. The others stay. Raises Conflict."""
-    elsewhere = {key: each for key, each in _slots_by_node(view, homes, volume).items() if key != node.id}
+    elsewhere = {key: each for key, each in _slots_by_node(view, homes, volume, needs_copies).items() if key != node.id}
     if not elsewhere or volume not in (node.volumes or ()):
         return []
     users, tasks, name = [], [], node_name(node, node.id)
@@ -119,7 +128,7 @@ def plan_choice(view: SwarmView, homes: Homes, volume: str, node: Node, new_id: 
         if reason := unfinished_work(view, (volume,), node_id):
             raise Conflict(f"{reason}: try again when it has ended")
         using = tasks_using(view, (volume,), node_id)
-        tasks += [task for task in using if not asks_for_copies(view.revision_of(task).spec)]
+        tasks += [task for task in using if not needs_copies(view.revision_of(task).spec)]
         for service, slot in slots:
             if not may_run_on(service.spec, node):
                 raise Conflict(f"the constraints of service {service.spec.name} exclude node {name}: change them first")

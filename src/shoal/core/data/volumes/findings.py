@@ -6,12 +6,13 @@ import shlex
 from collections.abc import Iterator
 from itertools import islice
 
+from shoal.core.cluster.node_references import node_reference
 from shoal.core.data.volumes.damage import damage_findings
-from shoal.core.data.volumes.extra_copies import extra_copy_findings
+from shoal.core.data.volumes.extra_copies import extra_copy_findings, needs_copies
 from shoal.core.data.volumes.homes import Homes
 from shoal.core.data.volumes.missing import MissingData, missing_wait
 from shoal.core.data.volumes.remedies import last_snapshot, restore_elsewhere, with_backup
-from shoal.core.data.volumes.sharing import is_spread
+from shoal.core.data.volumes.sharing import is_spread, local_volumes
 from shoal.core.members.quorum import has_members
 from shoal.core.services.data_sources import (
     all_mounts,
@@ -140,9 +141,8 @@ def _left_behind(view: SwarmView, homes: Homes, service: Service, slot: int, tas
                 f"it went on with another {source_text(source.name)} on node {here}: "
                 f"its earlier data is on node {there}"
             )
-            constraint = shlex.quote(f"node.hostname=={there}")
             remedy = [
-                Step("to go back to that data:", f"docker service update --constraint-add {constraint} {name}"),
+                Step("to go back to that data:", _way_back(view, service, source.name, node_id)),
                 Step(f"then remove the copy on {here}"),
                 *removal_steps(f"to give it up, on {there}:", source.name),
             ]
@@ -156,3 +156,12 @@ def _left_behind(view: SwarmView, homes: Homes, service: Service, slot: int, tas
         causes.ABANDONED_DATA.about(service, since_ns, slot=slot, left=left, what=text, advice=remedy, is_risk=is_risk)
         for left, (text, remedy) in losses.items()
     ]
+
+
+def _way_back(view: SwarmView, service: Service, volume: str, node_id: str) -> str:
+    """A constraint is the last resort, because it prevents later moves."""
+    node, spec = view.node(node_id), service.spec
+    if node is None or needs_copies(spec) or volume not in local_volumes(spec):
+        constraint = shlex.quote(f"node.hostname=={node_name(node, node_id)}")
+        return f"docker service update --constraint-add {constraint} {spec.name}"
+    return shlex.join(["shoal", "volume", "accept", "--node", node_reference(view, node), volume])
