@@ -23,15 +23,18 @@ WITH_TOKEN = 'nsenter --net="$OUTSIDE" env SHOAL_TOKEN="$(cat token)"'
 DEPLOY_FILES = "shoal stack deploy --wait --resolve-image never -c files.yaml files"
 DEPLOY_BLOG = f"{WITH_TOKEN} shoal stack deploy --resolve-image never -c blog.yaml blog"
 TASKS = "docker service ls -q | xargs docker service ps --format '{{.Name}} {{.ID}} {{.Node}} {{.CurrentState}}'"
-IN_EACH_CONTAINER = "for n in $MANAGERS; do on $n docker ps -q -f name=%s | on $n xargs -rI@ docker exec @ %s; done"
+IN_EACH_CONTAINER = "for n in $MANAGERS; do on $n docker ps -q -f 'name=%s' | on $n xargs -rI@ docker exec @ %s; done"
 UPDATE_STATE = "docker service inspect -f '{{if .UpdateStatus}}{{.UpdateStatus.State}}{{end}}' blog_web"
 BOX = {"image": "busybox", "init": True, "command": ["sleep", "9999999"]}
 BACKED_UP = {"labels": {"shoal.backup.repository": "backups"}}
+YEARLY = {"swarm.cronjob.enable": "true", "swarm.cronjob.schedule": "@every 8760h"}
 FILES = {
     "services": {
         "folder": {**BOX, "volumes": ["./uploads:/data"], "deploy": BACKED_UP},
         "volume": {**BOX, "volumes": ["notes:/data"], "deploy": BACKED_UP},
         "copies": {**BOX, "volumes": ["own:/data"], "deploy": {"replicas": 3}},
+        "sent": {**BOX, "volumes": ["./site.conf:/etc/site.conf:ro"], "environment": ["EDITION"]},
+        "job": {**BOX, "restart": "no", "deploy": {"replicas": 0, "labels": YEARLY}},
     },
     "volumes": {"notes": {}, "own": {}},
 }
@@ -90,11 +93,11 @@ def fill(swarm: Swarm) -> None:
     swarm.do(DEPLOY)
     swarm.do(f"shoal route authority >root.new && mv root.new {AUTHORITY}")
     # with one to a node, the replicas get three volumes; the file then leaves them free to move
-    swarm.do(f"echo '{json.dumps(FILES)}' >files.yaml")
+    swarm.do(f"echo '{json.dumps(FILES)}' >files.yaml; echo first >site.conf")
     swarm.do("echo 'services: {copies: {deploy: {placement: {max_replicas_per_node: 1}}}}' >spread.yaml")
     swarm.do(DEPLOY_FILES.replace("files.yaml", "files.yaml -c spread.yaml"))
-    swarm.do(DEPLOY_FILES)
-    swarm.write("files_", "$n")
+    swarm.do(f"EDITION=earlier {DEPLOY_FILES} && {DEPLOY_FILES}")
+    swarm.write("files_[fvc]", "$n")
     assert swarm.rows("files_copies") == ["m1", "m2", "m3"]
     swarm.await_orders()
     swarm.do("for name in $PWD/uploads files_notes shop_postgres-1; do shoal volume backup $name || exit; done")
@@ -121,7 +124,7 @@ def test_no_row_is_lost_and_no_task_is_replaced(release: str) -> None:
         swarm = Swarm(stage)
         fill(swarm)
         swarm.await_orders()
-        began, rows = time.monotonic(), swarm.rows("files_")
+        began, rows = time.monotonic(), swarm.rows("files_[fvc]")
         # the bad release's task ends again and again
         tasks = {each for each in swarm.running_tasks() if not each.startswith("blog_")}
         good_tasks = swarm.do("docker service ps blog_web | awk '/Running +Running/ {print $1}'").split()
@@ -131,7 +134,7 @@ def test_no_row_is_lost_and_no_task_is_replaced(release: str) -> None:
             now = swarm.running_tasks()
             assert {each for each in now if not each.startswith("blog_")} == tasks
             assert sum(each.split()[1] in good_tasks for each in now) >= 2
-            assert (swarm.rows("files_"), swarm.do(UPDATE_STATE)) == (rows, "paused")
+            assert (swarm.rows("files_[fvc]"), swarm.do(UPDATE_STATE)) == (rows, "paused")
             swarm.do(f"visit blog.localhost / && within 20 {WITH_TOKEN} shoal service ls")
 
         leader = leader_of(list(stage.lab.nodes))
@@ -145,6 +148,10 @@ def test_no_row_is_lost_and_no_task_is_replaced(release: str) -> None:
             swarm.do(f"{DEPLOY} && {DEPLOY_FILES}")
             check_nothing_has_changed()
             write_shoal_program(stage.shell.directory / "bin")
+
+        swarm.do("shoal deploy --resolve-image never -c files.yaml files")
+        check_nothing_has_changed()
+        swarm.do("shoal stack rollback files && shoal exec files_sent env | grep EDITION=earlier")
 
         restore_earlier_backups(swarm)
         swarm.do(f"echo '{blog('httpd', '-f', '-v', '-h', '/www')}' >blog.yaml; {DEPLOY_BLOG} --wait")
