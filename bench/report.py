@@ -1,7 +1,7 @@
-"""Run the benchmarks that docs/reference/measurements.md names, and write their tables into it.
+"""Run the benchmarks that bench/RESULTS.md names, and write their tables into it.
 
 Run as root on a machine that does nothing else: python bench/report.py [PATTERN]. It takes over an hour; a pattern
-selects commands. CONTRIBUTING.md says what it needs. The daemon that is measured alone is that of the Debian package.
+selects commands. bench/README.md says what it needs. The daemon that is measured alone is that of the Debian package.
 
 In the page, a comment `<!-- run: COMMAND -->` begins a part that this program replaces, up to `<!-- end -->`. With
 `run beside Docker:`, the command gets a real Docker Swarm of one node in DOCKER_PEER_SOCKET; with `run with Docker
@@ -31,7 +31,7 @@ from pathlib import Path
 from versions import EARLIER, versions
 
 REPOSITORY = Path(__file__).resolve().parents[1]
-PAGE = REPOSITORY / "docs" / "reference" / "measurements.md"
+PAGE = REPOSITORY / "bench" / "RESULTS.md"
 PART = re.compile(r"(<!-- run(?P<needs>[\w ]*): (?P<command>.+?) -->\n).*?(<!-- end -->)", re.DOTALL)
 RUN = re.compile(r"(<!-- machine -->\n).*?(<!-- end -->)", re.DOTALL)
 
@@ -100,7 +100,7 @@ def main() -> None:
     parser.add_argument("pattern", nargs="?", default="")
     pattern = parser.parse_args().pattern
     if "DOCKER_PEER" not in os.environ:
-        parser.error("set DOCKER_PEER to the script that manages real Docker hosts: see CONTRIBUTING.md")
+        parser.error("set DOCKER_PEER to the script that manages real Docker hosts: see bench/README.md")
     failed = []
     with tempfile.TemporaryDirectory(prefix="shoal-report-") as scratch:
         package = unpack_package(REPOSITORY, Path(scratch, "this"))

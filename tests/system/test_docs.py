@@ -151,12 +151,24 @@ def test_how_to(name, run_page, lab):
     run_page(DOCS / "how-to" / f"{name}.md", DOCKER_HOST=lab.node("m1").host, SHOAL_LAB=lab.name)
 
 
+def test_schedule_a_job(run_page, lab):
+    page = DOCS / "how-to" / "schedule-a-job.md"
+    project = page.read_text().partition("```yaml")[2].partition("```")[0]
+    commands = "\n".join(re.findall(r"^\$ (.*)", page.read_text(), re.MULTILINE))
+    script = (
+        f"set -e; echo {shlex.quote(project)} >compose.yaml; ({commands}) >out; cat out; grep 'last one succeeded' out"
+    )
+    run_page(
+        page, script.replace("shoal deploy", "shoal deploy --resolve-image never"), DOCKER_HOST=lab.node("m1").host
+    )
+
+
 def test_how_to_lose_a_majority_and_all(run_page, tmp_path):
     with running_lab(managers=3, workers=0) as lab:
         place = {"DOCKER_HOST": lab.node("m1").host, "SHOAL_LAB": lab.name}
         run_page(DOCS / "how-to" / "recover-from-lost-quorum.md", **place)
         shutil.rmtree(tmp_path / "work")
-        run_page(DOCS / "how-to" / "back-up-and-restore.md", **place)
+        run_page(DOCS / "how-to" / "save-the-swarms-state.md", **place)
 
 
 def test_the_chinese_tutorial_runs_the_same_commands():

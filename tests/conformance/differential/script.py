@@ -21,7 +21,7 @@ POLL_SECONDS = 0.3
 API_VERSION = "1.45"
 
 _MASKS: tuple[tuple[str, str], ...] = (
-    # what Docker puts before the texts of its inner services; docs/reference/differences.md has it
+    # what Docker puts before the texts of its inner services; conformance/differences.md has it
     (r"rpc error: code = \w+ desc = ", ""),
     # the command's own help
     (r"\n+Usage:  docker (.|\n)*", "\n"),

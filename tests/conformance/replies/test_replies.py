@@ -26,10 +26,10 @@ from tests.doubles.http import Api, serve
 
 LATER = "what the recording did before this request changed the swarm behind it; the unit tests cover the reply"
 LEFT_OUT = {
-    "err-join-badtoken": "joining is the daemon's part: system/test_many_nodes.py, docs/reference/differences.md",
-    "err-join-noremote": "joining is the daemon's part: system/test_many_nodes.py, docs/reference/differences.md",
-    "err-join-notoken": "joining is the daemon's part: system/test_many_nodes.py, docs/reference/differences.md",
-    "err-join-wrongsecret": "joining is the daemon's part: system/test_many_nodes.py, docs/reference/differences.md",
+    "err-join-badtoken": "joining is the daemon's part: system/test_many_nodes.py, conformance/differences.md",
+    "err-join-noremote": "joining is the daemon's part: system/test_many_nodes.py, conformance/differences.md",
+    "err-join-notoken": "joining is the daemon's part: system/test_many_nodes.py, conformance/differences.md",
+    "err-join-wrongsecret": "joining is the daemon's part: system/test_many_nodes.py, conformance/differences.md",
     "network-create-overlay": LATER,
     "network-create-overlay-opts": LATER,
     "networks-worker": "a worker does not tell which swarm networks it takes part in yet",

@@ -42,7 +42,9 @@ def move_from_the_old_example(site):
         "shoal exec shop_postgres psql -U postgres -c 'create role author login' -c 'create database blog owner author'"
     )
     site.do("shoal exec shop_postgres psql -U author blog -c 'create table posts as select 7'")
-    deploying, moving = blocks(DOCS / "how-to/survive-a-host.md")
+    deploying, moving = blocks(DOCS / "how-to/survive-a-host.md") + blocks(
+        DOCS.parent / "changelog/earlier-versions.md"
+    )
     site.do(moving)
     site.do(deploying)
     assert (orders(site), site.sql("shop", "table posts", "-U author blog")) == ({"1"}, "7")

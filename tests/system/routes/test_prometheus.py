@@ -21,7 +21,7 @@ pytestmark = [pytest.mark.root, pytest.mark.long, pytest.mark.skipif(not PROMETH
 
 
 def test_every_panel_of_the_board_has_data(tmp_path) -> None:
-    page = (REPOSITORY / "docs/how-to/tools.md").read_text()
+    page = (REPOSITORY / "docs/how-to/traefik-portainer-prometheus.md").read_text()
     configuration = textwrap.dedent(re.search(r" +scrape_configs:[^`]+", page)[0])
     panels = json.loads((REPOSITORY / "packaging/grafana-board.json").read_text())["panels"]
     with running_lab(managers=1, workers=2, flags=("--metrics-addr", "0.0.0.0:9323")) as lab:

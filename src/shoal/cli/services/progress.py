@@ -20,7 +20,7 @@ ENDED = ("complete", "shutdown", "failed", "rejected", "remove", "orphaned")
 _RANK = {state: rank for rank, state in enumerate((*STATES, *ENDED), start=1)}
 _DONE = _RANK["complete"]
 MAX_LINES = 20
-# beginning of an update's message while it awaits promotion (docs/reference/extensions.md)
+# beginning of an update's message while it awaits promotion (docs/reference/update-strategies.md)
 AWAITING_PROMOTION = "awaiting promotion"
 DEFAULT_MONITOR_NS = 5_000_000_000
 # in the error of a task that waits for the node with its data, without a time limit
