@@ -103,3 +103,11 @@ def test_housekeeping_waits_for_what_runs_once(swarm, command):
         each.status.state.name for each in swarm.store.view.tasks_of_service(swarm.store.view.service_named(name).id)
     ] == ["FAILED"]
     swarm.has_rows()
+
+
+@pytest.mark.parametrize("flags", ["--health-cmd check", "--publish 5432:5432 --env PORT=5432"])
+def test_a_server_that_is_never_restarted_is_backed_up(swarm, flags):
+    swarm.database(f"--restart-condition none {flags}")
+    swarm.shoal(f"swarm update --backup-all {OWN_BACKUP}")
+    swarm.shoal("volume backup data")
+    swarm.has_rows()
