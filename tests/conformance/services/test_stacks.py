@@ -240,7 +240,7 @@ def test_waiting_ends_when_the_time_is_up(daemon, tmp_path):
     ended = daemon.shoal(*words, check=False)
     assert ended.returncode == 1
     assert "the stack has not converged within 1s" in ended.stderr
-    assert "networks.n.driver: the network becomes an overlay network" in ended.stderr
+    assert "bridge networks become overlay networks" in ended.stderr
     wait_for(lambda: "non-zero exit" in daemon.shoal("service", "ps", "--no-trunc", "shop_a").stdout, "a task fails")
     assert "has not converged within 1s (task: non-zero exit (1))" in daemon.shoal(*words, check=False).stderr
     daemon.shoal("stack", "rm", "--wait", "shop")

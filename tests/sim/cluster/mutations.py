@@ -62,7 +62,7 @@ MUTATIONS = {
         "returning-node-keeps-tasks", "core.orchestrate.slots:is_stranded", "return False"
     ),
     "plain_containers_with_a_revision": Mutation(
-        "no-unexpected-errors", "core.schedule.stranded_peers:stranded_peer", "False", "is_attachment(peer)"
+        "no-unexpected-errors", "core.schedule.stranded_peers:stranded_peer", "is False:", "is None:"
     ),
     "failover_without_delay": Mutation("failover-is-delayed", "core.services.stateful:failover_delay_ns", "return 0"),
     "a_network_that_misses_lost_nodes": Mutation(
