@@ -25,7 +25,7 @@ from shoal.engine.runtime.preparation import (
 )
 from shoal.engine.runtime.root import rootfs
 from shoal.engine.runtime.root.rootfs import ContainerLayout, rewrite_resolv_conf
-from shoal.engine.runtime.root.running import open_bare_root
+from shoal.engine.runtime.root.running import hold_root, open_bare_root
 from shoal.engine.runtime.stopped_root import fill_volumes, mount_stopped
 from shoal.engine.volumes.node_volumes import NodeVolumes
 from shoal.engine.work import ContainerWork
@@ -45,6 +45,8 @@ from shoal.model.containers.container import (
 )
 
 _PIPE_BYTES = 64 * 1024
+# how long the news of an exit may take
+_EXIT_NOTICE_SECONDS = 5.0
 
 
 class ContainerFiles:
@@ -215,8 +217,17 @@ class ContainerFiles:
     ) -> AsyncIterator[Path]:
         """Provide the root of a running container, or mount that of a stopped one, which can't start meanwhile."""
         if live.container.state.status == RunStatus.RUNNING:
-            yield Path(f"/proc/{live.container.state.pid}/root")
-            return
+            held = contextlib.ExitStack()
+            try:
+                if (root := hold_root(live.container.state.pid, held)) is not None:
+                    yield root
+                    return
+            finally:
+                # the last holder unmounts, which may write to the disk
+                await asyncio.to_thread(held.close)
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(_EXIT_NOTICE_SECONDS):
+                    await live.ended.wait()
         async with live.lock:
             container = live.container
             if container.state.status == RunStatus.RUNNING:

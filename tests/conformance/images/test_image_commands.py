@@ -148,3 +148,11 @@ def test_containers_of_an_image_and_of_those_built_on_it(daemon):
     assert shown(daemon, "{{.Image}}", "name=second") == [image]
     daemon.docker("rm", "second")
     daemon.docker("rmi", image)
+
+
+def test_files_are_found_while_their_container_exits(daemon):
+    daemon.docker("run", "--name", "brief", "-v", "/data", "busybox", "sh", "-c", ">/data/file; sleep 0.02")
+    for _ in range(5):
+        daemon.request("POST", "/containers/brief/start")
+        assert {daemon.request("HEAD", "/containers/brief/archive?path=/data/file")[0] for _ in range(20)} == {200}
+    daemon.docker("rm", "-fv", "brief")

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 import structlog
@@ -50,3 +50,13 @@ def bare_root(container_id: str, pid: int) -> Iterator[Path]:
         yield Path(f"/proc/self/fd/{descriptor}")
     finally:
         os.close(descriptor)
+
+
+def hold_root(pid: int, held: ExitStack) -> Path | None:
+    """Return a path to a process's root, which keeps its mounts even if the process exits. None if it has exited."""
+    try:
+        held.callback(os.close, os.open(f"/proc/{pid}/ns/mnt", os.O_RDONLY))
+        held.callback(os.close, root := os.open(f"/proc/{pid}/root", os.O_PATH))
+    except (FileNotFoundError, ProcessLookupError, PermissionError):
+        return None
+    return Path(f"/proc/{os.getpid()}/fd/{root}")
