@@ -47,7 +47,7 @@ def docker_hosts(count: int) -> Iterator[Hosts]:
     """Run engines through the script in DOCKER_PEER; without a `buildkitd` on the PATH, one more to build for Shoal."""
     script = os.environ.get("DOCKER_PEER")
     if not script:
-        raise SystemExit("name a script that manages Docker hosts in DOCKER_PEER: see CONTRIBUTING.md")
+        raise SystemExit("name a script that manages Docker hosts in DOCKER_PEER: see bench/README.md")
 
     def run(*words: str, variables: Mapping[str, str] = {}) -> None:
         environment = {**os.environ, **variables}

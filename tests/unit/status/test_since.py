@@ -25,7 +25,7 @@ def test_times_and_ages(text, expected):
     assert format_time(moment_ns("--since", text, NOW)) == expected
 
 
-@pytest.mark.parametrize("text", ["yesterday", "25:00", "1d2", "d", "9" * 400 + "h"])
+@pytest.mark.parametrize("text", ["tomorrow", "25:00", "1d2", "d", "9" * 400 + "h"])
 def test_other_texts_are_refused_with_examples(text):
     with pytest.raises(InvalidArgument, match=r"--since .* such as 42m"):
         moment_ns("--since", text, NOW)
