@@ -1,7 +1,7 @@
 """Measure `docker build` beside Docker: a Dockerfile of ten lines with and without the cache, and a large context.
 
 Run as root: python bench/build.py [--rounds 5] [--large 300] [--large-rounds 3], with DOCKER_PEER set to a script as in
-CONTRIBUTING.md. Needs the docker command with buildx. Shoal uses the `buildkitd` on the PATH, or else the BuildKit
+bench/README.md. Needs the docker command with buildx. Shoal uses the `buildkitd` on the PATH, or else the BuildKit
 of a second Docker Engine. The large context is one file of random bytes, which is new in each round.
 """
 

@@ -1,7 +1,7 @@
 """Measure the time from `docker build` until three nodes serve a changed layer: Shoal, and Docker with a registry.
 
 Run as root: python bench/changed_layer.py [--megabytes 20] [--rounds 5], with DOCKER_PEER set to a script as in
-CONTRIBUTING.md. Needs docker-registry, and the same as `build.py`.
+bench/README.md. Needs docker-registry, and the same as `build.py`.
 
 Each swarm has a manager, which builds, and two workers. The commands are `docker build`, for Docker `docker push`, and
 `docker service update`, which replaces all three tasks at once. The layer has random bytes. The time ends when the web

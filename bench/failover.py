@@ -1,7 +1,7 @@
 """Measure what a failed manager or worker costs: seconds until writes succeed, replacements run, and the node is back.
 
 Run as root: python bench/failover.py [--kills 20] [--store etcd]. `--store etcd` also measures a Shoal that keeps its
-state in an etcd of three members, which keep running. With DOCKER_PEER set to a script as in CONTRIBUTING.md, a real
+state in an etcd of three members, which keep running. With DOCKER_PEER set to a script as in bench/README.md, a real
 Docker Swarm is measured in the same run, with fewer kills. "daemon" kills shoald with SIGKILL, and the kernel closes
 its connections. "power" cuts the host off first, so that other nodes are told nothing.
 """

@@ -1,7 +1,7 @@
 """Measure what a node with a realistic stack costs at rest: Shoal, and Docker with Traefik.
 
 Run as root: TRAEFIK=/path/to/traefik python bench/idle_node.py [--seconds 60], with DOCKER_PEER set to a script as in
-CONTRIBUTING.md; see also versions.py. Three managers run 15 services with 24 tasks, each with a health check every
+bench/README.md; see also versions.py. Three managers run 15 services with 24 tasks, each with a health check every
 10 s. Four services have a route. With Shoal, three have a schedule of backups and two a readiness check.
 
 All processes in a node's own UTS namespace count, with the programs that they have run; containers have another one.

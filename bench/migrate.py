@@ -1,6 +1,6 @@
 """Measures the pause of a database that moves between a real Docker Swarm and Shoal, on two hosts in namespaces.
 
-Needs root, and DOCKER_PEER as in CONTRIBUTING.md. The pause is the longest time in which it admits no login at
+Needs root, and DOCKER_PEER as in bench/README.md. The pause is the longest time in which it admits no login at
 the published port. The database's own stop and start are measured the same way, in a container that starts it again.
 """
 

@@ -1,6 +1,6 @@
 """Count the requests that fail while one of three hosts pauses, loses its link to the leader, or dies.
 
-Run as root: python bench/sick_hosts.py. With DOCKER_PEER set to a script as in CONTRIBUTING.md, a real Docker Swarm is
+Run as root: python bench/sick_hosts.py. With DOCKER_PEER set to a script as in bench/README.md, a real Docker Swarm is
 measured afterwards. A container on the third host asks two services by name: one whose only task is bound to the sick
 host, and one with a replica there and another on the leader. Both use `dnsrr`, since Docker's virtual addresses need
 IPVS. For both products, a pause is a time in which the host's packets are dropped.

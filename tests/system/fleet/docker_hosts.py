@@ -1,4 +1,4 @@
-"""Hosts in namespaces that run a real Docker Swarm, by the script that DOCKER_PEER names (see CONTRIBUTING.md).
+"""Hosts in namespaces that run a real Docker Swarm, by the script that DOCKER_PEER names (see bench/README.md).
 
 Docker's routing mesh and virtual IPs need IPVS, which not every kernel has. So ports are in host mode here, and
 tests/hosts tries the mesh.

@@ -5,8 +5,8 @@ import pytest
 from shoal.cli.fleet.rebooting import reboot
 from shoal.client.connection import RemoteError
 from shoal.core.fleet.hosts import NOTES
-from shoal.core.status.doctor.host_diagnosis import REBOOT_CHECK
 from shoal.errors import ShoalError
+from shoal.model.status.checks import Check
 
 ALL = ["reboot c", "reboot b", "reboot a"]
 SAFE_MOMENT = "/shoal/nodes/c/prepare-restart"
@@ -77,7 +77,7 @@ def test_only_the_hosts_that_need_it(formed, capsys):
     assert capsys.readouterr().out == "No host needs a reboot.\n"
     formed.hosts["b"].files["/run/reboot-required"] = ""
     run(formed, if_required=True)
-    checks.append({"Check": REBOOT_CHECK, "Level": "note"})
+    checks.append({"Check": Check.REBOOT, "Level": "note"})
     run(formed, if_required=True)
     assert formed.events == ["reboot b", *ALL]
 
