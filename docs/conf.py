@@ -13,7 +13,9 @@ from typing import Any
 def sections_of(index: str) -> dict[str, list[str]]:
     _, *sections = Path(__file__).with_name(index).read_text().split("\n## ")
     return {
-        section.partition("\n")[0]: [posixpath.normpath(f"/docs/{page}") for page in re.findall(r"\((\S+)\.md\)", section)]
+        section.partition("\n")[0]: [
+            posixpath.normpath(f"/docs/{page}") for page in re.findall(r"\((\S+)\.md\)", section)
+        ]
         for section in sections
     }
 

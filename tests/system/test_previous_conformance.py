@@ -15,8 +15,14 @@ from tests.system.releases import PREVIOUS, extract
 
 pytestmark = [pytest.mark.root, pytest.mark.long]
 
-# wrong results that those tests expect: the file, what it says, and what is right
-CORRECTIONS: tuple[tuple[str, str, str], ...] = ()
+# wrong results and former wordings that those tests expect: the file, what it says, and what is right
+CORRECTIONS: tuple[tuple[str, str, str], ...] = (
+    (
+        "services/test_stacks.py",
+        "networks.n.driver: the network becomes an overlay network",
+        "bridge networks become overlay networks",
+    ),
+)
 
 
 def test_they_pass(tmp_path):
