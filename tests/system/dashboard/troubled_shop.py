@@ -36,7 +36,8 @@ class TroubledShop(Shop):
         wait_for(lambda: self.answers_by_https(m1), "the route answers", SETTLE_SECONDS)
 
     def find_home(self) -> None:
-        self.home = self.node_of(self.tasks("db")[0])
+        # clients reach a single replica before it is healthy
+        self.home = self.node_of(wait_for(lambda: self.tasks("db"), "the database runs", SETTLE_SECONDS)[0])
 
     def deploy(self, check: bool = True) -> subprocess.CompletedProcess[str]:
         files = ("-c", str(self.file), "-c", str(self.directory / "compose.backup.yaml"))
