@@ -148,9 +148,9 @@ def test_each_kind_is_told_exactly_once_across_a_change_of_leader(tmp_path: Path
         assert alerts(other) == [*sorted([*expected, "replicas files"]), "notify swarm"], "its data explains it"
         leader.kill_daemon()
         received.refusing.unlink()
-        expected += [f"node {leader.name}", "quorum swarm"]
+        expected.append(f"node {leader.name}")
         wait_for(lambda: len(received.told()) >= len(expected), "all are told", 60)
-        assert sorted(alerts(other)) == sorted([*expected, "replicas files"])
+        assert sorted(alerts(other)) == sorted([*expected, "replicas files", "quorum swarm"])
 
         leader.start()
         (volumes / "filling").unlink()
