@@ -38,7 +38,7 @@ def _application_views(view: View, stacks: list[str]) -> list[Json]:
         {
             "Name": stack,
             "Addresses": list(stack_addresses(view, stack)),
-            "Deployments": [head_view(each) for each in sorted(heads_of(view, stack), key=lambda each: -each.number)],
+            "Deployments": [head_view(each) for each in reversed(heads_of(view, stack))],
             "Data": [_data_view(view, item) for (owner, _, _), item in data.items() if owner == stack],
         }
         for stack in stacks

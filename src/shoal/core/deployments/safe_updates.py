@@ -7,12 +7,11 @@ from __future__ import annotations
 
 from shoal.core.cluster.feature_levels import manager_below_level
 from shoal.core.networks.kinds import PREDEFINED_BY_NAME
-from shoal.core.services.data_sources import may_hold_data, runs_once
+from shoal.core.services.data_sources import all_mounts, may_hold_data, runs_once
 from shoal.core.services.scheduled_runs import has_scheduled_runs
 from shoal.core.settings.service import DEVICES, FAILOVER, HOME, PRIMARY, QUORUM, STATEFUL, is_routed
 from shoal.core.view import SwarmView
 from shoal.model.actions import DEPLOYMENTS_LEVEL
-from shoal.model.containers.spec import ContainerSpec
 from shoal.model.objects import Service
 from shoal.model.rollouts import UpdateDefaults
 from shoal.model.specs import EndpointSpec, ServiceSpec
@@ -36,9 +35,8 @@ def has_data(view: SwarmView, service: Service) -> bool:
 
 
 def _declares_data(spec: ServiceSpec) -> bool:
-    mounts = (spec.task_template.container_spec or ContainerSpec()).mounts
     has_label = STATEFUL.of(spec.labels) or QUORUM.of(spec.labels) or HOME.is_set(spec.labels)
-    return has_label or any(map(may_hold_data, mounts))
+    return has_label or any(map(may_hold_data, all_mounts(spec)))
 
 
 def _is_exclusive(spec: ServiceSpec) -> bool:
