@@ -151,7 +151,7 @@ def test_a_daemon_is_reached_over_ssh(daemon, programs, web):
     done = run_with(daemon, programs, "shoal", *over_ssh, "exec", "-i", web, "cat", input="through\n")
     assert done.stdout == "through\n"
     asked = (programs / "asked").read_text().splitlines()[0]
-    login = "-oConnectTimeout=10 -l ann -p 2222 -- host.test"
+    login = "-T -oRemoteCommand=none -oConnectTimeout=10 -l ann -p 2222 -- host.test"
     assert asked == f"{login} shoal -H unix://{daemon.socket_path} system dial-stdio"
 
 

@@ -22,6 +22,7 @@ CORRECTIONS: tuple[tuple[str, str, str], ...] = (
         "networks.n.driver: the network becomes an overlay network",
         "bridge networks become overlay networks",
     ),
+    ("test_shoal_reach.py", 'login = "-oConnectTimeout', 'login = "-T -oRemoteCommand=none -oConnectTimeout'),
 )
 
 

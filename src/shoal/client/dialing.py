@@ -157,11 +157,13 @@ def _notice_silence(connection: socket.socket) -> None:
 
 
 def _ssh_command(parts: SplitResult, probes: bool) -> list[str]:
+    from shoal.client.login_shell import PLAIN_SESSION
+
     if parts.password is not None:
         raise InvalidArgument("ssh:// does not take a password: use a key and ssh-agent")
     user = ["-l", parts.username] if parts.username else []
     port = ["-p", str(parts.port)] if parts.port else []
     daemon = ["-H", f"unix://{parts.path}"] if parts.path.strip("/") else []
-    options = [f"-oConnectTimeout={HOST_SECONDS}"]
+    options = [*PLAIN_SESSION, f"-oConnectTimeout={HOST_SECONDS}"]
     options += [f"-oServerAliveInterval={PROBE_SECONDS}", f"-oServerAliveCountMax={MAX_PROBES}"] if probes else []
     return ["ssh", *options, *user, *port, "--", str(parts.hostname), "shoal", *daemon, "system", "dial-stdio"]

@@ -14,6 +14,7 @@ from contextlib import closing, contextmanager, suppress
 from typing import IO
 
 from shoal.client.exchange import CHUNK_BYTES, SWITCHING_PROTOCOLS, Response
+from shoal.client.login_shell import without_greeting
 from shoal.client.multiplexer import OFFER, Multiplexer
 from shoal.client.prompts import can_prompt
 from shoal.errors import ShoalError
@@ -151,6 +152,8 @@ def _copy_input(connection: socket.socket, pipe: IO[bytes]) -> None:
 
 def _copy_output(pipe: IO[bytes], connection: socket.socket) -> None:
     with suppress(OSError), connection, pipe:
-        while data := os.read(pipe.fileno(), CHUNK_BYTES):
+        chunks = iter(lambda: os.read(pipe.fileno(), CHUNK_BYTES), b"")
+        # no mark of our own, since a key may be restricted to exactly this command
+        for data in without_greeting(chunks, "HTTP/1.", keeps_mark=True):
             connection.sendall(data)
         connection.shutdown(socket.SHUT_RDWR)

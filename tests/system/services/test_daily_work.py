@@ -31,7 +31,7 @@ class Laptop:
     def __init__(self, folder, lab):
         self.folder, self.lab = folder, lab
         write_shoal_program(folder)
-        (folder / "ssh").write_text(f'#!/bin/sh\necho >>{folder}/logins; shift 3; exec "$@"\n')
+        (folder / "ssh").write_text(f'#!/bin/sh\necho >>{folder}/logins; shift 5; exec "$@"\n')
         (folder / "ssh").chmod(0o755)
         host = lab.node("m1").host.replace("unix://", "ssh://m1.test")
         self.environment = os.environ | {"PATH": f"{folder}:{os.environ['PATH']}", "SHOAL_HOST": host}

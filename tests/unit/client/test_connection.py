@@ -187,9 +187,10 @@ def test_a_rollback_is_retried_only_from_the_same_spec():
 
 # copies bytes, like the dial-stdio of Docker and of earlier releases
 PLAIN = "import shoal.client.multiplexer as m; m.OFFER = None; "
+GREETING = "print('Agent pid 5', flush=True); "
 
 
-@pytest.mark.parametrize(("preamble", "streams", "logins"), [("", 12, 1), (PLAIN, 1, 2)])
+@pytest.mark.parametrize(("preamble", "streams", "logins"), [("", 12, 1), (PLAIN, 1, 2), (GREETING, 1, 1)])
 def test_streams_that_nobody_reads_do_not_hold_up_requests_over_ssh(client, preamble, streams, logins):
     started = []
 

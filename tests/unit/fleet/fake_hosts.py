@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import shlex
 
 from shoal.cli.fleet.packages import INSTALL
@@ -10,6 +11,7 @@ from shoal.cli.fleet.remote import Remote
 from shoal.cli.fleet.survey import SURVEY
 from shoal.cli.fleet.upgrading import BACK_UP
 from shoal.client.connection import Client, DaemonUnreachable, RemoteError
+from shoal.client.login_shell import OUTPUT_MARK
 from shoal.core.fleet.hosts import NOTES, Target
 from shoal.errors import ShoalError
 from shoal.model.actions import HIGHEST_FEATURE_LEVEL
@@ -98,13 +100,17 @@ class FakeHost(Remote):
     def _run(self, command, content, timeout_seconds, **_):
         if not self.has_run_for(0):
             raise ShoalError(f"{self.name}: no route to host")
+        script = re.sub(r"\\(\d{3})", lambda match: chr(int(match[1], 8)), command[-1].split("'")[-2])
+        marking, _, line = script.partition("exec ")
+        command = [*command[:-1], line]
         for part, text in self.errors.items():
             if part in " ".join(command):
                 raise ShoalError(text)
         if content and isinstance(content, bytes):
             self.inputs.append(content.decode())
         said = next((text for part, text in self.failing.items() if part in command[-1]), None)
-        return (said or self._output(shlex.split(command[-1].removeprefix("sudo -n")), content) or "").encode()
+        output = said or self._output(shlex.split(line.removeprefix("sudo -n")), content) or ""
+        return f"Welcome\n{OUTPUT_MARK if marking else ''}{output}".encode()
 
     def _output(self, words, content):
         match words:

@@ -52,4 +52,4 @@ def test_the_remote_shell_takes_words_as_they_are() -> None:
     assert host == "a"
     assert subprocess.run(["sh", "-c", line], capture_output=True, text=True, check=True).stdout.splitlines() == words
     remote.needs_sudo = True
-    assert remote.command_line("id", "-u")[-1] == "sudo -n id -u"
+    assert "exec sudo -n id -u" in remote.command_line("id", "-u")[-1]

@@ -18,7 +18,7 @@ PROGRAMS = {
     "ssh": """echo "$*" >>"$0.log"
 case "$*" in *" -O exit "*) exit ;; *" -G "*) printf 'user x\\nhostname real.test\\n'; exit ;; esac
 case "$*" in *" -l "*) export ID=1000 ;; esac
-for last; do :; done; exec sh -c "$last" """,
+printf "[a greeting] pid 1"; for last; do :; done; exec sh -c "$last" """,
     "id": "echo a greeting; echo ${ID:-0}",
     "sudo": '[ -z "$ASKS" ] || { echo a password is required >&2; exit 1; }; shift; ID=0 exec "$@"',
 }

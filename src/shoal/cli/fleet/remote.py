@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import shlex
 import shutil
 import subprocess
 import tempfile
@@ -15,6 +14,7 @@ import click
 
 from shoal.cli.windows import IS_WINDOWS
 from shoal.client.connection import Client
+from shoal.client.login_shell import PLAIN_SESSION, login_command, without_greeting
 from shoal.client.ssh import CommandDialer, last_lines
 from shoal.client.waiting import wait_for
 from shoal.core.fleet.hosts import Target, parse_target
@@ -38,7 +38,7 @@ class Remote:
         self.name = target.name
         sharing = ("ControlMaster=auto", "ControlPersist=120", f"ControlPath={control_path}")
         options = _OPTIONS if IS_WINDOWS else (*_OPTIONS, *sharing)
-        self._ssh = ["ssh", "-T", *(word for option in options for word in ("-o", option))]
+        self._ssh = ["ssh", *PLAIN_SESSION, *(word for option in options for word in ("-o", option))]
         self._login = ["-l", target.user] if target.user else []
         self._login += ["-p", str(target.port)] if target.port else []
         self._ssh += self._login
@@ -55,7 +55,7 @@ class Remote:
     def log_in(self) -> None:
         """Open the connection; ssh may ask the user. Raises ShoalError if there is no way to be root."""
         # if root may not log in, the images of clouds print the right user's name instead
-        command = self.command_line("sh", "-c", 'id -u; echo "port ${SSH_CONNECTION##* }"')
+        command = self.command_line("sh", "-c", 'echo; id -u; echo "port ${SSH_CONNECTION##* }"')
         output = self._run(command, b"", LOGIN_SECONDS, shows_output=True).decode(errors="replace")
         identity, _, port = output.rpartition("port ")
         self.needs_sudo, self.server_port = identity.split()[-1:] != ["0"], port.strip()
@@ -67,13 +67,15 @@ class Remote:
                     f"{error.message}\n{self.name}: log in as root, or allow sudo without a password"
                 ) from None
 
-    def command_line(self, *words: str) -> list[str]:
-        """Return the command that runs a program there as root. The remote shell takes each word as it is."""
-        return [*self._ssh, "--", self.target.host, shlex.join(["sudo", "-n", *words] if self.needs_sudo else words)]
+    def command_line(self, *words: str, is_marked: bool = False) -> list[str]:
+        """Return the command that runs a program there as root. `is_marked`: see `login_command`."""
+        as_root = ("sudo", "-n", *words) if self.needs_sudo else words
+        return [*self._ssh, "--", self.target.host, login_command(as_root, is_marked=is_marked)]
 
     def run(self, *words: str, content: bytes | IO[bytes] = b"", timeout_seconds: float = COMMAND_SECONDS) -> bytes:
         """Run a program with `content` as its input, and return its output. Raises ShoalError."""
-        return self._run(self.command_line(*words), content, timeout_seconds)
+        output = self._run(self.command_line(*words, is_marked=True), content, timeout_seconds)
+        return b"".join(without_greeting(iter([output])))
 
     def run_in_new_login(self, *words: str) -> None:
         """Like `run`, without any connection that is open already. ssh may ask the user."""

@@ -13,6 +13,7 @@ from pathlib import Path
 
 from shoal.cli.fleet.remote import COMMAND_SECONDS, Remote, on_each
 from shoal.client.connection import DaemonUnreachable
+from shoal.client.login_shell import without_greeting
 from shoal.core.fleet.firewall import WEB_PORTS
 from shoal.core.fleet.forming import Reach
 from shoal.core.fleet.hosts import BUNDLES, Host, Membership, Ports, parse_survey
@@ -160,19 +161,21 @@ class _Probe(contextlib.ExitStack):
         super().__init__()
         self.name = remote.name
         source = Path(__file__).with_name("port_probe.py").read_text()
-        command = remote.command_line(*PYTHON, "-I", "-c", source, mark, *ports)
+        command = remote.command_line(*PYTHON, "-I", "-c", source, mark, *ports, is_marked=True)
         self._process = self.enter_context(
-            subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
+            subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0)
         )
+        assert self._process.stdout is not None, "it is a pipe"
+        self._lines = without_greeting(iter(self._process.stdout))
 
     def await_listening(self) -> None:
         self.ask([])
 
     def ask(self, questions: list[list[str]]) -> list[list[str]]:
-        assert self._process.stdout is not None, "it is a pipe"
+        assert self._process.stdin is not None, "it is a pipe"
         try:
-            print(json.dumps(questions), file=self._process.stdin, flush=True)
-            return list(json.loads(next(line for line in self._process.stdout if line.startswith("["))))
+            self._process.stdin.write(f"{json.dumps(questions)}\n".encode())
+            return list(json.loads(next(line for line in self._lines if line.startswith(b"["))))
         except (OSError, StopIteration):
             raise ShoalError(
                 f"{self.name}: the probe of its ports ended early, or after {COMMAND_SECONDS:.0f} s"

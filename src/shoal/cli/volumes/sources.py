@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import itertools
 import os
-import shlex
 import stat
 import subprocess
 import sys
@@ -15,6 +14,7 @@ from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
+from shoal.client.login_shell import PLAIN_SESSION, login_command, without_greeting
 from shoal.errors import InvalidArgument, ShoalError
 
 READ_BYTES = 256 << 10
@@ -61,11 +61,10 @@ def _from_file(path: Path) -> Iterator[bytes]:
 def _from_server(host: str, directory: str) -> Iterator[bytes]:
     """Unlike with a pipe, an archive from which tar has left out files is noticed."""
     tar = ["tar", "-C", directory.removeprefix("~/"), "--numeric-owner", "--sparse", "--xattrs", "-cf", "-", "."]
-    with subprocess.Popen(
-        ["ssh", "--", host, shlex.join(tar)], stdin=subprocess.DEVNULL, stdout=subprocess.PIPE
-    ) as ssh:
+    command = ["ssh", *PLAIN_SESSION, "--", host, login_command(tar, is_marked=True)]
+    with subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE) as ssh:
         assert ssh.stdout is not None
-        yield from _chunks_of(ssh.stdout.fileno())
+        yield from without_greeting(_chunks_of(ssh.stdout.fileno()))
     if ssh.returncode:
         reason = (
             _STILL_WRITTEN if ssh.returncode == 1 else "can't be read completely: check the path, and log in as root"
