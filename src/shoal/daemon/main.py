@@ -198,6 +198,8 @@ def _run(settings: Settings, read: Callable[[], Settings], config_file: Path | N
     from shoal.lib.disk_space import lacks_space
     from shoal.lib.ids import Ids
 
+    # as dockerd does: the users of containers must be able to read what the daemon makes for them
+    os.umask(0o022)
     check_listening(settings)
     configure_logging(settings.log_level, settings.log_format)
     log = structlog.get_logger(__name__)

@@ -1,6 +1,7 @@
 """The daemon as a process: what it keeps over kill -9, and that nothing is left of it."""
 
 import contextlib
+import os
 import subprocess
 from pathlib import Path
 
@@ -115,3 +116,13 @@ def test_info_tells_what_is_so_on_this_host():
             wait_for(lambda: get(daemon, "/info")["NEventsListener"] == 1, "the listener is counted")
         wait_for(lambda: get(daemon, "/info")["NEventsListener"] == 0, "it has left")
         assert get(daemon, "/info")["DriverStatus"][0] != ["Backing Filesystem", "<unknown>"]
+
+
+def test_a_strict_umask_of_the_host_does_not_reach_containers():
+    with contextlib.ExitStack() as stack:
+        stack.callback(os.umask, os.umask(0o077))
+        daemon = stack.enter_context(running_daemon())
+        daemon.import_busybox()
+        run = ("docker", "run", "--rm", "--init", "--user", "1000", "--volume", "data:/data", "busybox")
+        modes = daemon.execute(*run, "stat", "-c", "%a", "/", "/data", "/etc/hosts", "/etc/resolv.conf").stdout
+        assert modes.split() == ["755", "755", "644", "644"]
