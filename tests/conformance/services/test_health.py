@@ -109,6 +109,15 @@ def test_a_killed_check_leaves_no_orphan_to_the_main_process(daemon, docker):
     docker("rm", "--force", late, paused, running)
 
 
+def test_a_check_that_loops_for_ever_leaves_no_orphan_either(docker):
+    check = ("--health-cmd", "until false; do sleep 700; done", "--health-interval", "100ms")
+    container = docker("run", "-d", *check, "--health-timeout", "300ms", *SLEEP).strip()
+    wait_for(lambda: shown(docker, "inspect", container)["State"]["Health"]["FailingStreak"] > 1, "two timeouts", 60)
+    parents = docker("exec", container, "ps", "-o", "ppid").split()
+    docker("rm", "--force", container)
+    assert "1" not in parents
+
+
 def test_a_check_that_ends_with_its_container_counts_for_nothing(daemon, docker):
     containers = [
         docker("run", "-d", "--health-cmd", "sleep 700", "--health-interval", "100ms", "--health-timeout", "90s",

@@ -18,15 +18,24 @@ async def kill_tree(root_pid: int) -> None:
     Children go first, so that their parents collect them. An orphan would go to the container's main process, and
     PostgreSQL takes any child that was killed for a crash, and drops all connections.
     """
-    for pause_seconds in (*PAUSES_SECONDS, 0):
+    # What outlasts its children is a loop. After Ctrl-C, a shell collects its child, and starts no other.
+    for number in (signal.SIGINT, signal.SIGKILL):
+        for pause_seconds in PAUSES_SECONDS:
+            parents = await asyncio.to_thread(_process_tree, root_pid)
+            if not parents:
+                return
+            _send(signal.SIGKILL, parents.keys() - parents.values())
+            await asyncio.sleep(pause_seconds)
         parents = await asyncio.to_thread(_process_tree, root_pid)
-        if not parents:
-            return
-        # a loop may keep starting new children
-        for pid in parents.keys() - set(parents.values() if pause_seconds else ()):
-            with contextlib.suppress(ProcessLookupError):
-                os.kill(pid, signal.SIGKILL)
-        await asyncio.sleep(pause_seconds)
+        _send(number, parents.keys() & parents.values())
+        _send(number, parents.keys() - parents.values())
+        await asyncio.sleep(PAUSES_SECONDS[-1])
+
+
+def _send(number: signal.Signals, pids: set[int]) -> None:
+    for pid in pids:
+        with contextlib.suppress(ProcessLookupError):
+            os.kill(pid, number)
 
 
 def _process_tree(root_pid: int) -> dict[int, int]:
