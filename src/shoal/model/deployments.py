@@ -70,6 +70,17 @@ class DeploymentState(Struct):
     accepted_runs: tuple[str, ...] = ()
 
 
+class ProjectOrigin(Spec):
+    """Where a deployment came from, in terms that are the same in every checkout. What is unknown is empty."""
+
+    # relative to the project's folder
+    files: tuple[str, ...] = ()
+    # by -c or COMPOSE_FILE
+    are_files_named: bool = False
+    # git's first commit, and the project's folder in that repository
+    repository: str = ""
+
+
 class DeploymentHead(Struct):
     """A stored deployment without its specs, which take long to decode."""
 
@@ -90,6 +101,7 @@ class DeploymentHead(Struct):
     inputs: tuple[str, ...] = ()
     # the services whose files say neither that they are restarted, nor that they serve
     may_finish: tuple[str, ...] = ()
+    origin: ProjectOrigin = ProjectOrigin()
 
     @property
     def key(self) -> str:
@@ -127,6 +139,7 @@ class DeploymentStart(Spec):
     has_uncommitted_files: bool = False
     inputs: tuple[str, ...] = ()
     may_finish: tuple[str, ...] = ()
+    origin: ProjectOrigin = ProjectOrigin()
 
 
 class DeploymentEnd(Spec):

@@ -19,6 +19,7 @@ from shoal.cli.session import connect
 from shoal.cli.stacks.build_images import build_images
 from shoal.cli.stacks.files import read_project
 from shoal.cli.stacks.history.checkout import Checkout, read_checkout
+from shoal.cli.stacks.history.origin import left_out_files, mix_up, origin_of
 from shoal.cli.stacks.history.recording import Recording
 from shoal.cli.stacks.history.turn import turn_for
 from shoal.cli.stacks.recipes import role_of
@@ -28,11 +29,12 @@ from shoal.client.connection import Client
 from shoal.compose.builds import ImageBuild
 from shoal.compose.plan import REMOVE
 from shoal.compose.recipes.postgres import APPLY
-from shoal.errors import ShoalError
+from shoal.errors import InvalidArgument, ShoalError
 from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.language.texts import ellipsis
 from shoal.lib.json_types import Json
 from shoal.lib.safe_text import printable_line
+from shoal.model.deployments import ProjectOrigin
 from shoal.model.status.kinds import RELEASE
 
 SUBJECT_CHARACTERS = 40
@@ -54,6 +56,7 @@ def deploy_project(given: Json, name: str | None) -> None:
                 f"or use `shoal stack deploy --build --wait {stack}`"
             )
         checkout = read_checkout(project.directory)
+        _check_origin(stack, turn.origin, origin_of(project, checkout), is_stack_named=name is not None)
         say(f"Deploying {stack} to {client.get('/info')['Name']}{_checkout_text(checkout)}")
         build = partial(_build, Board(names, quiet=quiet), quiet)
         plan = prepare_deployment(given, stack, will_deploy=True, deployed_inputs=turn.inputs, build=build)
@@ -70,6 +73,13 @@ def deploy_project(given: Json, name: str | None) -> None:
     say(wording.verdict(stack, deployment, round(time.monotonic() - began_at), is_new=bool(recording.number)))
     if not wording.is_success(deployment):
         raise SystemExit(1)
+
+
+def _check_origin(stack: str, deployed: ProjectOrigin, origin: ProjectOrigin, *, is_stack_named: bool) -> None:
+    if reason := mix_up(stack, deployed, origin, is_stack_named=is_stack_named):
+        raise InvalidArgument(f"nothing was deployed:\n{printable_line(reason)}")
+    for path in left_out_files(deployed, origin):
+        click.echo(f"warning: the last deployment had {printable_line(path)}; this one doesn't", err=True)
 
 
 def _checkout_text(checkout: Checkout) -> str:

@@ -92,7 +92,7 @@ def load_project(
         problems=problems,
     )
     project = loader.load([posix_path(each) for each in chosen.files], env_files=chosen.env_files)
-    return replace(project, warnings=(*chosen.warnings, *project.warnings))
+    return replace(project, warnings=(*chosen.warnings, *project.warnings), are_files_named=chosen.are_files_named)
 
 
 def _is_file(path: str) -> bool:

@@ -55,6 +55,9 @@ class Project(Struct):
     incomplete_paths: dict[str, str] = {}
     # all Compose files and env files, in the order in which they were read
     files: tuple[str, ...] = ()
+    # those that the command has chosen, relative to `directory`, and whether a person has named them
+    chosen_files: tuple[str, ...] = ()
+    are_files_named: bool = True
     # with their profiles
     inactive_services: dict[str, list[str]] = {}
     inputs: Inputs = msgspec.field(default_factory=Inputs)
@@ -139,6 +142,7 @@ class Loader:
             personal_paths=self._personal_paths,
             incomplete_paths=self._incomplete_paths,
             files=tuple(self._files),
+            chosen_files=tuple(posixpath.relpath(self._absolute(each), self._absolute(directory)) for each in paths),
             inputs=self._inputs,
             inactive_services=self._inactive_services,
         )

@@ -24,6 +24,7 @@ class Selection(NamedTuple):
     files: Sequence[str]
     env_files: Sequence[str]
     warnings: Sequence[str] = ()
+    are_files_named: bool = True
 
 
 class Disk(NamedTuple):
@@ -57,7 +58,7 @@ def select_files(given: Selection, environment: Mapping[str, str], disk: Disk) -
     if files:
         return Selection(files, env_files(posixpath.dirname(files[0]), ""))
     files = _default_files(disk)
-    return Selection(files, env_files(""), list(_warnings(files, disk)))
+    return Selection(files, env_files(""), list(_warnings(files, disk)), are_files_named=False)
 
 
 def _split(text: str, separator: str) -> list[str]:

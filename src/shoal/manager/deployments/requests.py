@@ -57,6 +57,7 @@ def plan_beginning(view: View, stack: str, start: DeploymentStart, actor: str, n
         has_uncommitted_files=start.has_uncommitted_files,
         inputs=start.inputs,
         may_finish=start.may_finish,
+        origin=start.origin,
     )
     return Planned([*actions, *history.plan_storing(view, record)], record.number)
 
@@ -119,7 +120,7 @@ def plan_rollback(
         )
         actions += history.plan_state(view, last, state)
     if record.changes:
-        origin = next((each for each in earlier if each.number == target.number), record)
+        restored = next((each for each in earlier if each.number == target.number), record)
         watched = tuple(record.changes)
         returned = tuple(name for name in watched if name not in target.unproven)
         record = replace(
@@ -132,11 +133,12 @@ def plan_rollback(
                 returned=returned,
                 accepted_runs=runs,
             ),
-            commit=origin.commit,
-            commit_subject=origin.commit_subject,
-            has_uncommitted_files=origin.has_uncommitted_files,
-            inputs=origin.inputs,
-            may_finish=origin.may_finish,
+            commit=restored.commit,
+            commit_subject=restored.commit_subject,
+            has_uncommitted_files=restored.has_uncommitted_files,
+            inputs=restored.inputs,
+            may_finish=restored.may_finish,
+            origin=restored.origin,
         )
         actions += history.plan_storing(view, record)
     return Planned(actions, (target.number, restoring.steps))

@@ -12,6 +12,7 @@ class Checkout(NamedTuple):
     commit: str = ""
     subject: str = ""
     has_uncommitted_files: bool = False
+    repository: str = ""
 
 
 def read_checkout(directory: str) -> Checkout:
@@ -22,7 +23,15 @@ def read_checkout(directory: str) -> Checkout:
     commit, _, subject = last.partition(" ")
     # if git can't tell, the commit must not be taken for all that was deployed
     changes = _git(directory, "status", "--porcelain", "--untracked-files=normal")
-    return Checkout(commit, subject, has_uncommitted_files=changes != "")
+    return Checkout(commit, subject, has_uncommitted_files=changes != "", repository=_repository(directory))
+
+
+def _repository(directory: str) -> str:
+    """Return the first commit and the folder, which all clones share. A shallow one doesn't know that commit."""
+    place = _git(directory, "rev-parse", "--is-shallow-repository", "--show-prefix") or ""
+    is_shallow, _, folder = place.partition("\n")
+    first_commit = _git(directory, "rev-list", "--first-parent", "--max-parents=0", "HEAD")
+    return f"{first_commit}:{folder}" if first_commit and is_shallow == "false" else ""
 
 
 def _git(directory: str, *words: str) -> str | None:

@@ -7,8 +7,10 @@ from contextlib import contextmanager
 from http import HTTPStatus
 
 import click
+import msgspec
 
 from shoal.cli.stacks.history.checkout import Checkout
+from shoal.cli.stacks.history.origin import origin_of
 from shoal.cli.stacks.history.outages import OUTAGE_SECONDS, despite_outages
 from shoal.cli.stacks.history.turn import Turn
 from shoal.client.author import author
@@ -78,6 +80,7 @@ class Recording:
             "HasUncommittedFiles": self._checkout.has_uncommitted_files,
             "MayFinish": stack.may_finish,
             "Inputs": sorted(project.inputs.given),
+            "Origin": msgspec.to_builtins(origin_of(project, self._checkout)),
         }
         try:
             self.number = self._client.post(path, start)["Number"]

@@ -10,6 +10,7 @@ from contextlib import contextmanager, suppress
 from typing import NamedTuple
 
 import click
+import msgspec
 
 from shoal.cli.session import STATUS_NOT_FOUND
 from shoal.client.author import author
@@ -18,18 +19,20 @@ from shoal.errors import ShoalError
 from shoal.language.stack_labels import CHECKED_DEPLOYMENT
 from shoal.lib.json_types import Json
 from shoal.lib.safe_text import printable_line
+from shoal.model.deployments import ProjectOrigin
 
 POLL_SECONDS, RENEW_SECONDS, MAX_WAIT_SECONDS = 0.5, 4.0, 1800.0
 
 
 class Turn(NamedTuple):
-    """With the number, the outcome and the inputs of the last deployment. A manager of Shoal 0.5 tells none of them."""
+    """With the number, outcome, inputs and origin of the last deployment. A manager of Shoal 0.5 tells none."""
 
     client_id: str
     last_number: int | None = None
     last_outcome: str = ""
     inputs: tuple[str, ...] = ()
     can_undo: bool = False
+    origin: ProjectOrigin = ProjectOrigin()
 
 
 @contextmanager
@@ -51,7 +54,8 @@ def turn_for(client: Client, stack: str, timeout_ns: int | None) -> Iterator[Tur
 
     threading.Thread(target=renew, daemon=True).start()
     try:
-        yield Turn(client_id, found["Last"], found["Outcome"], tuple(found["Inputs"]), found["CanUndo"])
+        origin = msgspec.convert(found.get("Origin", {}), ProjectOrigin)
+        yield Turn(client_id, found["Last"], found["Outcome"], tuple(found["Inputs"]), found["CanUndo"], origin)
     finally:
         is_over.set()
         with suppress(ShoalError):
