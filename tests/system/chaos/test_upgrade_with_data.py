@@ -2,18 +2,25 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 import time
 from collections import Counter
+from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 
+from shoal.recipes.postgres.records import time_text
 from tests.system.chaos.replicated import DEPLOY, prepare_shop
 from tests.system.chaos.stage import Setup, Stage, running_stage
 from tests.system.chaos.witness.evidence import Evidence, Period, Request
 from tests.system.chaos.witness.visitor import AUTHORITY, read_news
 from tests.system.daemon import write_shoal_program
-from tests.system.releases import BEFORE_STAMPS, PREVIOUS, upgrade
+from tests.system.postgres.image import BUILT, needs_recipe_image, recipe_image
+from tests.system.postgres.site import PATIENCE_SECONDS, Site, running_storage
+from tests.system.postgres.test_renewal import STARTED
+from tests.system.releases import BEFORE_STAMPS, PREVIOUS, source_of, upgrade
 from tests.system.test_upgrade import leader_of
 from tests.waiting import wait_for
 
@@ -108,6 +115,28 @@ def fill(swarm: Swarm) -> None:
     assert swarm.do(UPDATE_STATE) == "paused"
 
 
+@contextlib.contextmanager
+def recipe_database(stage: Stage, source: Path) -> Iterator[None]:
+    """Deploy the recipe of an earlier release. Afterwards, restore it from the archive that this release has begun."""
+    site = Site(stage.shell)
+    stage.shell.command_seconds = PATIENCE_SECONDS
+    site.do("for node in $MANAGERS; do mount -o remount,size=8g $HOSTS/$node/data; done")
+    with running_storage(stage.shell):
+        site.do(f"""docker secret create archive backups.env; docker load -q -i {recipe_image()}
+            docker run --name recipe --network none {BUILT} rm -r /opt/recipe/built /opt/recipe/shoal/recipes/postgres
+            docker cp {source}/shoal/recipes/postgres recipe:/opt/recipe/shoal/recipes
+            docker commit recipe ledger-db-postgres:1""")
+        site.deploy("ledger", {"archive": "archive"})
+        started = site.sql("ledger", f"create table t as select 1; {STARTED}")
+        before = time_text(time.time())
+        yield
+        site.deploy("ledger", {"archive": "archive"})
+        assert site.sql("ledger", f"insert into t values (2); {STARTED}") == started
+        site.await_archive("ledger")
+        site.deploy("ledger", {"archive": "archive", "generation": 2, "at": before})
+        assert site.sql("ledger", "table t") == "1"
+
+
 def restore_earlier_backups(swarm: Swarm) -> None:
     for service, name in (("files_folder", "$PWD/uploads"), ("files_volume", "files_notes")):
         saved = swarm.rows(service)
@@ -118,11 +147,14 @@ def restore_earlier_backups(swarm: Swarm) -> None:
     swarm.do("shoal volume rehearse shop_postgres-1")
 
 
-@pytest.mark.parametrize("release", [PREVIOUS, BEFORE_STAMPS])
-def test_no_row_is_lost_and_no_task_is_replaced(release: str) -> None:
-    with running_stage(Setup(revision=release, variant="replicated"), disks_can_fail=False) as stage:
+@pytest.mark.parametrize("release", [pytest.param(PREVIOUS, marks=needs_recipe_image), BEFORE_STAMPS])
+def test_no_row_is_lost_and_no_task_is_replaced(release: str, tmp_path: Path) -> None:
+    with contextlib.ExitStack() as held:
+        stage = held.enter_context(running_stage(Setup(revision=release, variant="replicated"), disks_can_fail=False))
         swarm = Swarm(stage)
         fill(swarm)
+        if release != BEFORE_STAMPS:
+            held.enter_context(recipe_database(stage, source_of(release, tmp_path)))
         swarm.await_orders()
         began, rows = time.monotonic(), swarm.rows("files_[fvc]")
         # the bad release's task ends again and again

@@ -87,7 +87,7 @@ class Site:
         options = {"version": 17, "password": "password", "archive": "backups"} | options
         file = {
             "services": {"db": {"provider": {"type": "postgres", "options": options}, **service}},
-            "secrets": {"password": {"file": "db_password"}, "backups": {"external": True}},
+            "secrets": {"password": {"file": "db_password"}, options["archive"]: {"external": True}},
         }
         text = shlex.quote(json.dumps(file))
         return f"printf %s {text} >{stack}.yaml; shoal stack deploy -q --wait -c {stack}.yaml {stack}"
