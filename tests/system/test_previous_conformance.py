@@ -12,6 +12,7 @@ from shoal import __version__
 from tests.conformance.replies.vectors import find_replies
 from tests.system.daemon import REPOSITORY
 from tests.system.releases import PREVIOUS, extract
+from tests.system.search_path import path_without
 
 pytestmark = [pytest.mark.root, pytest.mark.long]
 
@@ -39,6 +40,8 @@ def test_they_pass(tmp_path):
         assert wrong in file.read_text()
         file.write_text(file.read_text().replace(wrong, right))
     environment = {name: value for name, value in os.environ.items() if not name.startswith("PYTEST_")}
+    # two of them assume a machine without it
+    environment["PATH"] = path_without("buildkitd", tmp_path)
     if (replies := find_replies()) is not None:
         environment["SHOAL_VECTORS"] = str(replies.parent)
     command = [sys.executable, "-m", "pytest", "-o", "pythonpath=. imported", "-m", "not long", "tests/conformance"]

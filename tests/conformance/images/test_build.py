@@ -27,6 +27,7 @@ from shoal.lib.supervise import cancel_and_wait
 from tests.doubles.buildkit import path_with_buildkitd
 from tests.system.daemon import RunningDaemon, running_daemon
 from tests.system.left import left_on_machine
+from tests.system.search_path import path_without
 from tests.waiting import wait_for
 
 pytestmark = pytest.mark.root
@@ -165,9 +166,14 @@ def test_a_stack_builds_its_images(daemon: RunningDaemon, directory: Path) -> No
         daemon.docker("swarm", "leave", "--force")
 
 
+@pytest.fixture
+def no_buildkit(tmp_path_factory: pytest.TempPathFactory) -> dict[str, str]:
+    return {"PATH": path_without("buildkitd", tmp_path_factory.mktemp("path"))}
+
+
 @pytest.mark.skipif(bool(REAL), reason="the builder belongs to somebody else")
-def test_a_builder_that_does_not_start_says_why(directory: Path) -> None:
-    with running_daemon("--buildkit-image", "broken") as daemon:
+def test_a_builder_that_does_not_start_says_why(directory: Path, no_buildkit: dict[str, str]) -> None:
+    with running_daemon("--buildkit-image", "broken", environment=no_buildkit) as daemon:
         daemon.import_busybox()
         refused = build(daemon, str(directory), check=False)
         assert "building images needs BuildKit, and this node has none" in refused
@@ -232,8 +238,10 @@ def test_a_dockerfile_without_instructions_is_refused(
     assert reason in said
 
 
-def test_a_builder_in_a_container_reaches_registries_as_the_daemon_does(directory: Path) -> None:
-    proxy = {"https_proxy": "http://me:word@127.0.0.1:3128", "HTTPS_PROXY": "", "PATH": os.environ["PATH"]}
+def test_a_builder_in_a_container_reaches_registries_as_the_daemon_does(
+    directory: Path, no_buildkit: dict[str, str]
+) -> None:
+    proxy = {"https_proxy": "http://me:word@127.0.0.1:3128", "HTTPS_PROXY": "", **no_buildkit}
     flags = (
         "--buildkit-image",
         "builder",
