@@ -1,4 +1,4 @@
-"""The README's stack, as it is printed, and the replicated shop that users have copied."""
+"""What users have copied: the stack in the README of Shoal 0.5, and the replicated shop."""
 
 from __future__ import annotations
 
@@ -7,9 +7,11 @@ import pytest
 from tests.system.chaos.replicated import prepare_shop
 from tests.system.chaos.stage import Setup, running_stage
 from tests.system.members.patroni_image import OLD_SHOP
-from tests.system.test_docs import DOCS, blocks
+from tests.system.releases import extract
+from tests.system.test_docs import blocks
 
 pytestmark = [pytest.mark.root, pytest.mark.long]
+LAST_WITH_STACK_IN_README = "526ead6d"
 
 
 @pytest.fixture(scope="module")
@@ -25,8 +27,9 @@ def do():
         yield run
 
 
-def test_the_stack_of_the_readme(do):
-    stack = (DOCS.parent / "README.md").read_text().partition("```yaml")[2].partition("```")[0]
+def test_the_stack_of_the_readme(do, tmp_path):
+    extract(LAST_WITH_STACK_IN_README, tmp_path, "README.md")
+    stack = (tmp_path / "README.md").read_text().partition("```yaml")[2].partition("```")[0]
     # unlike the public image, the stand-in has no default site
     do("echo 'server { return 200 Welcome; }' >default.conf; docker create --name nginx nginx:1.28")
     do("docker cp default.conf nginx:/etc/nginx/conf.d/; docker commit nginx nginx")
