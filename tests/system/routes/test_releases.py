@@ -197,14 +197,16 @@ def test_a_stack_keeps_its_labels_for_traefik_and_moves_a_route_between_services
         assert not get(web.manager, "/secrets")
 
 
-def test_requests_go_to_the_port_that_the_image_exposes() -> None:
+def test_requests_go_to_the_port_that_the_image_exposes_or_the_server_opens() -> None:
     with running_lab(managers=1, workers=0) as lab:
         web = Web(lab)
         container = web.manager.docker("create", "busybox", "true").stdout.strip()
         web.manager.docker("commit", "--change", "EXPOSE 3000", container, "exposing")
-        for host, image in (("a.test", "exposing"), ("b.test", "busybox")):
+        web.manager.docker("commit", "--change", "EXPOSE 4000", container, "mistaken")
+        for host, image in (("a.test", "exposing"), ("b.test", "mistaken"), ("c.test", "busybox")):
             web.manager.shoal("service", "create", "-d", f"--https={host}", image, "httpd", "-f", "-p3000", "-h/etc")
         web.trust_the_swarm()
         web.until(200, "https://a.test/passwd")
-        said = ["1 of its tasks accepts no connections on port 80"]
-        wait_for(lambda: web.routes()["b.test"]["Errors"] == said, "the wrong port is reported", SETTLE_SECONDS)
+        web.until(200, "https://c.test/passwd")
+        said = "1 of its tasks accepts no connections on port 4000"
+        wait_for(lambda: said in str(web.routes()["b.test"]["Errors"]), "the wrong port is reported", SETTLE_SECONDS)
