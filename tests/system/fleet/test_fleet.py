@@ -156,7 +156,8 @@ def test_a_user_with_sudo_will_do_and_one_without_is_told() -> None:
         up = ("fleet", "up", "--manager", "me@a", *hosts.package())
         assert "allow sudo without a password" in hosts.laptop.shoal(*up, fails=True)
         hosts["a"].run('printf "Defaults secure_path=$PATH\\nme ALL=NOPASSWD: ALL\\n" >>/run/sudoers')
-        assert "usermod -aG shoal" in hosts.laptop.shoal(*up)
+        # the stand-in for the package makes no group
+        assert "only root may use shoald" in hosts.laptop.shoal(*up)
         assert hosts["a"].client.get("/info")["Swarm"]["ControlAvailable"]
 
 
