@@ -133,7 +133,8 @@ def test_snapshots_under_a_former_name_follow_the_retention(site: Site, tmp_path
 
 def test_live_files_may_come_and_go(site: Site, tmp_path: Path) -> None:
     create_repository(site.m1, "busy", tmp_path)
-    script = "cd /data; while true; do mkdir d; for n in $(seq 300); do echo $n >d/$n; done; rm -r d; done"
+    # without the file that stays, the volume would count as wiped whenever the task stops between two rounds
+    script = "cd /data; date >stays; while true; do mkdir d; for n in $(seq 300); do echo $n >d/$n; done; rm -r d; done"
     flags = (*ON_W1, "--backup-repository", "busy", "--stop-grace-period", "0s")
     create_db(site.m1, *flags, name="busy", volume="busy", script=script)
     for consistency in ("live", "live", "live", "pause", "stop"):
