@@ -1,5 +1,7 @@
 """Short words for tests that drive a swarm of one node through the API."""
 
+from ipaddress import ip_network
+
 
 def init_swarm(daemon, **spec):
     request = {"ListenAddr": "127.0.0.1", "AdvertiseAddr": "127.0.0.1", "Spec": spec}
@@ -20,6 +22,14 @@ def get(daemon, path):
     status, answer = daemon.request("GET", path)
     assert status == 200, (path, answer)
     return answer
+
+
+def unused_address(daemon, network):
+    """Addresses follow from their owners' random ids, so any fixed address is taken now and then."""
+    shown = get(daemon, f"/networks/{network}")
+    owners = str([shown, get(daemon, "/tasks"), get(daemon, "/services")])
+    _gateway, *addresses = ip_network(shown["IPAM"]["Config"][0]["Subnet"]).hosts()
+    return next(str(each) for each in addresses if f"'{each}/" not in owners)
 
 
 def tasks_of(daemon, service):

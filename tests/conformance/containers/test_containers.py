@@ -14,6 +14,7 @@ import pytest
 from shoal.network.namespace_files import BOUND
 from tests.conformance.conftest import SERVE_HOSTNAME
 from tests.conformance.terminal import on_terminal
+from tests.system.swarm import unused_address
 from tests.waiting import wait_for
 
 pytestmark = pytest.mark.root
@@ -217,10 +218,11 @@ def test_networks_of_the_swarm(daemon, client, networks):
     refused = daemon.docker("network", "connect", "closed", "two", check=False)
     assert "Could not attach to network closed" in refused.stderr
     assert "PermissionDenied desc = network closed not manually attachable" in refused.stderr
+    address = unused_address(daemon, "open")
     client.networks.get("open").disconnect("two")
     wait_for(lambda: not finds("one", "two"), "it has left")
-    asked = ("run", "--rm", "--network", "open", "--ip", "10.0.1.77", "busybox", "ip", "-4", "addr")
-    assert "10.0.1.77/24" in daemon.docker(*asked).stdout
+    asked = ("run", "--rm", "--network", "open", "--ip", address, "busybox", "ip", "-4", "addr")
+    assert f"{address}/24" in daemon.docker(*asked).stdout
 
 
 @pytest.mark.parametrize(

@@ -10,7 +10,6 @@ import subprocess
 import sys
 from collections import Counter
 from collections.abc import Callable, Iterator
-from ipaddress import ip_network
 from pathlib import Path
 
 import pytest
@@ -23,7 +22,7 @@ from shoal.network.settings import NetworkSettings, kernel_names_of
 from shoal.network.wireguard.link import find_implementation
 from tests.system.lab import node_id, running_lab
 from tests.system.network.test_isolation import answering, both
-from tests.system.swarm import get, running
+from tests.system.swarm import get, running, unused_address
 from tests.waiting import wait_for
 
 pytestmark = pytest.mark.root
@@ -166,7 +165,7 @@ def test_a_client_is_answered_although_its_address_is_in_a_subnet_of_the_tasks(
 ) -> None:
     web, _ = swarm
     client, entry = lab.nodes[:2]
-    address = ip_network(get(entry, "/networks/front")["IPAM"]["Config"][0]["Subnet"])[-2]
+    address = unused_address(entry, "front")
     changes = (
         (client, f"address {{}} {address}/32 dev lo"),
         (entry, f"route {{}} {address} via {client.address}"),
@@ -179,7 +178,7 @@ def test_a_client_is_answered_although_its_address_is_in_a_subnet_of_the_tasks(
             subprocess.run(command.format("add").split(), check=True)
             undo.callback(subprocess.run, command.format("delete").split(), check=True)
         seen = {tuple(answer.split()[:2]) for answer in from_host(client, "tcp", entry.address, 8080, 4)}
-        assert seen == {(name, str(address)) for name in served}
+        assert seen == {(name, address) for name in served}
 
 
 def test_a_dead_node_and_a_partition_leave_no_wrong_name(lab: Lab, swarm: tuple[Service, Service]) -> None:
