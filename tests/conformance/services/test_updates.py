@@ -65,7 +65,9 @@ def test_an_image_that_is_not_there_costs_no_replica(daemon, docker):
 
 def test_a_host_port_under_start_first_is_no_dead_end(daemon, docker):
     port = ("--publish", "mode=host,published=18080,target=80")
-    docker("service", "create", "-d", *QUICK, *port, "--update-order", "start-first", "--name", "web", *RUN)
+    # `sleep` ignores the signal, so the message about the old task stays until this test ends that task
+    slowly = ("--update-order", "start-first", "--stop-grace-period", "10m")
+    docker("service", "create", "-d", *QUICK, *port, *slowly, "--name", "web", *RUN)
     wait_for(lambda: "1/1" in docker("service", "ls"), "it runs")
     # the image is pulled before the old task gives its port up
     before = docker("ps", "-q")
@@ -73,9 +75,9 @@ def test_a_host_port_under_start_first_is_no_dead_end(daemon, docker):
     assert "service update paused: update paused due to failure or early termination of task" in bad.stderr
     assert docker("ps", "-q") == before
     assert "cannot reach registry localhost:1" in docker("service", "ps", "--no-trunc", "web")
-    docker("service", "update", "-d", "--no-resolve-image", "--image", "busybox", "--env-add", "A=b", "web")
-    told = wait_for(lambda: "stops its old task first" in status_of(docker, "web").get("Message", ""), "it is said")
-    assert told
+    docker("service", "update", "-d", *QUICK, "--image", "busybox", "--env-add", "A=b", "web")
+    wait_for(lambda: "stops its old task first" in status_of(docker, "web").get("Message", ""), "it is said")
+    docker("kill", before.strip())
     wait_for(lambda: status_of(docker, "web").get("State") == "completed", "the update ends")
 
 
