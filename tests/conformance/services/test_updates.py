@@ -77,6 +77,9 @@ def test_a_host_port_under_start_first_is_no_dead_end(daemon, docker):
     assert "cannot reach registry localhost:1" in docker("service", "ps", "--no-trunc", "web")
     docker("service", "update", "-d", *QUICK, "--image", "busybox", "--env-add", "A=b", "web")
     wait_for(lambda: "stops its old task first" in status_of(docker, "web").get("Message", ""), "it is said")
+    old_id = docker("inspect", "-f", '{{index .Config.Labels "com.docker.swarm.task.id"}}', before.strip()).strip()
+    stopping = ("service", "ps", "-q", "--no-trunc", "-f", "desired-state=shutdown", "web")
+    wait_for(lambda: old_id in docker(*stopping).split(), "the old task is told to stop")
     docker("kill", before.strip())
     wait_for(lambda: status_of(docker, "web").get("State") == "completed", "the update ends")
 
