@@ -27,9 +27,13 @@ def get(daemon, path):
 def unused_address(daemon, network):
     """Addresses follow from their owners' random ids, so any fixed address is taken now and then."""
     shown = get(daemon, f"/networks/{network}")
-    owners = str([shown, get(daemon, "/tasks"), get(daemon, "/services")])
+    attachments = (each for task in get(daemon, "/tasks") for each in task.get("NetworksAttachments") or ())
+    taken = [address for each in attachments for address in each.get("Addresses") or ()]
+    taken += [each["IPv4Address"] for each in (shown["Containers"] or {}).values()]
+    taken += [each["Addr"] for one in get(daemon, "/services") for each in one["Endpoint"].get("VirtualIPs") or ()]
+    used = {each.partition("/")[0] for each in taken}
     _gateway, *addresses = ip_network(shown["IPAM"]["Config"][0]["Subnet"]).hosts()
-    return next(str(each) for each in addresses if f"'{each}/" not in owners)
+    return next(str(each) for each in addresses if str(each) not in used)
 
 
 def tasks_of(daemon, service):
