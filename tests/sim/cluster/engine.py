@@ -8,6 +8,7 @@ from collections.abc import AsyncIterator, Callable
 from dataclasses import dataclass
 from typing import Protocol
 
+from shoal.core.containers.volume import ANONYMOUS, is_anonymous, with_names
 from shoal.core.tasks.container_config import TASK_NAME_LABEL
 from shoal.lib.clock import Clock
 from shoal.lib.ids import Ids
@@ -97,9 +98,11 @@ class SimulatedEngine(FakeEngine):
 
     async def create(self, config: ContainerConfig) -> Container:
         await self._take(0.3)
+        config = with_names(config, (), self._ids.new_hex)
         for mount in config.mounts:
             if mount.type == "volume" and all(each.name != mount.source for each in (await self.volumes.survey())[0]):
-                volume = await self.volumes.create(VolumeRequest(name=mount.source))
+                request = VolumeRequest(name=mount.source, labels={ANONYMOUS: ""} if is_anonymous(mount) else {})
+                volume = await self.volumes.create(request)
                 self.events.emit_volume_event("create", volume.name, driver=volume.driver)
         return await super().create(config)
 

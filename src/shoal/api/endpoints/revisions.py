@@ -189,6 +189,7 @@ def _forecast_view(forecast: ServiceForecast) -> Json:
         "NewData": forecast.new_data,
         "Warnings": forecast.warnings,
         "IsRun": forecast.is_run,
+        "EmptiedTargets": forecast.emptied_targets,
     }
 
 

@@ -15,6 +15,7 @@ from shoal.cli.session import connect
 from shoal.cli.stacks.build_images import build_images
 from shoal.cli.stacks.check import Findings, check_with_swarm
 from shoal.cli.stacks.deploy import apply_changes, specs_to_send
+from shoal.cli.stacks.empty_data import emptied_anonymous_volumes
 from shoal.cli.stacks.files import load_project, load_stack
 from shoal.cli.stacks.history.checkout import read_checkout
 from shoal.cli.stacks.history.recording import Recording
@@ -99,7 +100,7 @@ def prepare_deployment(
 ) -> PreparedDeployment:
     """Compare the files with the swarm, after building images if that is asked for and the plan is carried out.
 
-    With `deployed_inputs`, refuse to empty a variable that has a value in the swarm.
+    With `deployed_inputs`, which only `shoal deploy` gives, refuse to empty a variable or an anonymous volume.
     """
     resolve = given["resolve_image"] or "always"
     if resolve not in RESOLVES:
@@ -143,7 +144,8 @@ def prepare_deployment(
     unchanged = {change.name for change in changes if change.kind == "service" and change.action == KEEP}
     findings = findings.without(unchanged)
     warnings = [*findings.warnings, *writable.warnings, *opened_databases(current, desired)]
-    findings = findings._replace(obstacles=[*findings.obstacles, *writable.obstacles], warnings=warnings)
+    losses = emptied_anonymous_volumes(changes) if deployed_inputs is not None else ()
+    findings = findings._replace(obstacles=[*findings.obstacles, *writable.obstacles, *losses], warnings=warnings)
     # The manager's dry run would repeat these obstacles. A real deployment gets its errors from the writes.
     if not findings.obstacles and not will_deploy:
         findings = findings._replace(obstacles=refusals)

@@ -48,6 +48,7 @@ from shoal.core.services.scheduled_runs import has_scheduled_runs
 from shoal.core.services.stateful import failover_delay_ns
 from shoal.core.settings.service import FAILOVER, HOME, STATEFUL
 from shoal.core.tasks import data_texts
+from shoal.core.tasks.as_in_compose import volume_giver
 from shoal.core.tasks.reachability import is_down
 from shoal.core.tasks.waits import new_wait
 from shoal.core.view import SwarmView
@@ -114,7 +115,12 @@ class Homing:
                 continue
             elif has_members(service):
                 self._place(task, service, self._infos, ASSIGNED_MESSAGE)
-            elif self._writers_for(task) or self._companions.group_of(service) or _attracts_others(service, sources):
+            elif (
+                self._writers_for(task)
+                or self._companions.group_of(service)
+                or _attracts_others(service, sources)
+                or self._node_of_anonymous_volumes(task, service)
+            ):
                 homeless.append((task, service, sources))
             else:
                 self.others.append(task)
@@ -182,10 +188,21 @@ class Homing:
                 details = {"node": node_name(node, node.id), "obstacle": _obstacle(node, explain(request, infos))}
                 self._hold(task, new_wait(WaitKind.COMPANION_NODE, service.spec.name, **details), node.id)
                 return ""
+        if (node_id := self._node_of_anonymous_volumes(task, service)) in infos:
+            return self._place(task, service, {node_id: infos[node_id]}, ASSIGNED_MESSAGE, left)
         for node_id in self._companions.preferred_nodes(service):
             if node_id in infos and node_id not in avoided_nodes(task) and not first_failure(request, infos[node_id]):
                 return self._place(task, service, {node_id: infos[node_id]}, ASSIGNED_MESSAGE, left)
         return self._place(task, service, infos, ASSIGNED_MESSAGE, left)
+
+    def _node_of_anonymous_volumes(self, task: Task, service: Service) -> str:
+        """Return the node on which a task would inherit volumes, if that can take it soon. No task waits longer."""
+        giver = None if task.replaces else volume_giver(self._view, task)
+        node = self._view.node(giver.node_id) if giver is not None else None
+        if node is None or node.id in avoided_nodes(task):
+            return ""
+        is_connecting = node.status.state == NodeState.UNKNOWN
+        return node.id if is_connecting or self._will_have_capacity(task, service, node) else ""
 
     def _home_of(self, task: Task, service: Service, sources: tuple[DataSource, ...]) -> Home | None:
         home = self._homes.of_task(task, service, sources) if sources else None

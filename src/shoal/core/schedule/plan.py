@@ -9,7 +9,6 @@ from shoal.core.placement.place import Placement, confirm, place
 from shoal.core.placement.requests import avoided_nodes, request_for
 from shoal.core.schedule.dependencies import health_wait, what_is_waited_for
 from shoal.core.services.data_sources import has_named_volumes
-from shoal.core.tasks.as_in_compose import volume_giver
 from shoal.core.tasks.waits import (
     new_wait,
     wait_message,
@@ -49,8 +48,6 @@ def plan_placement(
         request = request_for(members[0], view.revision_of(members[0]), service)
         # a request waits for a service that wakes, so it starts where its image is
         last_node_id = service.scaling.node_id if service is not None and service.scaling is not None else ""
-        if not members[0].replaces and (giver := volume_giver(view, members[0])) is not None:
-            last_node_id = giver.node_id
         others = infos.keys() - {last_node_id} if last_node_id in infos else ()
         found = place(request, len(members), infos, avoided or others)
         for position, task in enumerate(members):

@@ -5,7 +5,6 @@ None of it is in their specs, since a change there would restart the stacks that
 
 from __future__ import annotations
 
-from shoal.core.services.constraint import may_run_on
 from shoal.core.services.data_sources import has_one_slot, runs_once
 from shoal.core.services.stack import follows_compose
 from shoal.core.services.update_order import may_overlap
@@ -27,7 +26,7 @@ def for_its_node(view: SwarmView, task: Task) -> Task:
         return task
     before = volume_giver(view, task)
     inherited = (
-        _inherited(view, before, view.revision_of(task).spec)
+        still_anonymous(view, before, view.revision_of(task).spec)
         if before is not None and before.node_id == task.node_id
         else {}
     )
@@ -44,31 +43,26 @@ def for_its_node(view: SwarmView, task: Task) -> Task:
 def volume_giver(view: SwarmView, task: Task) -> Task | None:
     """Return the earlier task whose anonymous volumes a task keeps if it gets the same node, as Redis needs."""
     spec = view.revision_of(task).spec
-    if not _may_inherit(view, spec):
+    if not may_inherit(spec):
         return None
     earlier = (
         each
         for each in view.tasks_of_service(task.service_id)
-        if each.slot == task.slot and each.id != task.id and each.status.container is not None
+        if each.id != task.id and (each.slot or each.node_id) == (task.slot or task.node_id)
+        if each.status.container is not None
     )
     before = max(earlier, key=lambda each: each.meta.created_version, default=None)
-    return before if before is not None and before.anonymous_volumes else None
-
-
-def keeps_anonymous_volumes(view: SwarmView, before: Task, spec: ServiceSpec) -> bool:
-    """Whether a task's successor gets all its anonymous volumes, if it has this spec and may stay on the node."""
     return (
-        _may_inherit(view, spec)
-        and _inherited(view, before, spec) == before.anonymous_volumes
-        and may_run_on(spec, view.node(before.node_id))
+        before if before is not None and still_anonymous(view, before, spec) and follows_compose(view, spec) else None
     )
 
 
-def _may_inherit(view: SwarmView, spec: ServiceSpec) -> bool:
-    return follows_compose(view, spec) and has_one_slot(spec) and not runs_once(spec) and not may_overlap(spec)
+def may_inherit(spec: ServiceSpec) -> bool:
+    """Whether a task takes over the volumes that are `still_anonymous` on its node, if its stack follows Compose."""
+    return has_one_slot(spec) and not runs_once(spec) and not may_overlap(spec)
 
 
-def _inherited(view: SwarmView, before: Task, spec: ServiceSpec) -> dict[str, str]:
+def still_anonymous(view: SwarmView, before: Task, spec: ServiceSpec) -> dict[str, str]:
     """Return a task's anonymous volumes, except where the file has removed the mount or has another one now."""
     old, new = (
         {mount_point(each.target): each for each in (one.task_template.container_spec or ContainerSpec()).mounts}

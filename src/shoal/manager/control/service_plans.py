@@ -264,7 +264,7 @@ def warnings_of_update(view: View, service: Service, changed: Service) -> list[s
 def ended_protections(view: View, service: Service, changed: Service) -> list[str]:
     """Return a warning for each backup, anonymous volume, login and allow list that an update or a rollback ends."""
     guards = ended_guards(service.spec.name, service.spec.labels, changed.spec.labels)
-    return [*ended_backups(view, service, changed), *abandoned_data(view, service, changed), *guards]
+    return [*ended_backups(view, service, changed), *abandoned_data(view, changed), *guards]
 
 
 def _undone_by_restart(view: View, service: Service, changed: Service) -> list[str]:

@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import shlex
+from collections.abc import Iterator
 
+from shoal.core.data.volumes.inheritance import may_hand_over
 from shoal.core.orchestrate.slots import is_dirty
 from shoal.core.services.data_sources import is_listed_in, runs_once
+from shoal.core.services.stack import follows_compose
 from shoal.core.settings.service import BACKUP_SKIP
-from shoal.core.tasks.as_in_compose import keeps_anonymous_volumes
+from shoal.core.tasks.as_in_compose import still_anonymous
 from shoal.core.view import SwarmView
 from shoal.model.containers.spec import Mount
 from shoal.model.objects import Service, Task
@@ -22,13 +25,10 @@ def anonymous_targets(task: Task, spec: ServiceSpec) -> list[str]:
     return [each for each in used if not is_listed_in(BACKUP_SKIP, spec, Mount(target=each))]
 
 
-def abandoned_data(view: SwarmView, before: Service, after: Service) -> list[str]:
+def abandoned_data(view: SwarmView, after: Service) -> list[str]:
     """Return a warning for each path at which an update or a rollback hides the files of an anonymous volume."""
     holders = {
-        target: task
-        for task in view.tasks_of_service(before.id)
-        if task.status.anonymous_volumes and _loses_volumes(view, task, after)
-        for target in anonymous_targets(task, after.spec)
+        target: task for task, target in _of_replaced_tasks(view, after) if not _is_kept(view, task, target, after)
     }
     return [
         f"service {after.spec.name} starts without its files at {target}, which are in an anonymous volume and are "
@@ -39,6 +39,23 @@ def abandoned_data(view: SwarmView, before: Service, after: Service) -> list[str
     ]
 
 
-def _loses_volumes(view: SwarmView, task: Task, after: Service) -> bool:
-    is_replaced = task.is_wanted and is_dirty(task, after, view.revision_of, view.node(task.node_id))
-    return is_replaced and not runs_once(after.spec) and not keeps_anonymous_volumes(view, task, after.spec)
+def emptied_targets(view: SwarmView, after: Service) -> tuple[str, ...]:
+    """Return where a deployment would empty an anonymous volume, although its file leaves that mount as it is."""
+    targets = {
+        target
+        for task, target in _of_replaced_tasks(view, after)
+        if target in still_anonymous(view, task, after.spec) and not may_hand_over(view, task, after)
+    }
+    return tuple(sorted(targets))
+
+
+def _of_replaced_tasks(view: SwarmView, after: Service) -> Iterator[tuple[Task, str]]:
+    for task in () if runs_once(after.spec) else view.tasks_of_service(after.id):
+        has_volumes = task.is_wanted and task.status.anonymous_volumes
+        if has_volumes and is_dirty(task, after, view.revision_of, view.node(task.node_id)):
+            yield from ((task, target) for target in anonymous_targets(task, after.spec))
+
+
+def _is_kept(view: SwarmView, task: Task, target: str, after: Service) -> bool:
+    hands_over = follows_compose(view, after.spec) and may_hand_over(view, task, after)
+    return hands_over and target in still_anonymous(view, task, after.spec)

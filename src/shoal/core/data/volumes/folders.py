@@ -31,6 +31,7 @@ from shoal.core.services.data_sources import has_one_slot, has_slots, is_volume_
 from shoal.core.services.earlier_versions import earlier_manager
 from shoal.core.services.label_proxies import is_site
 from shoal.core.settings.service import DEPENDS_ON, HOME, STATEFUL
+from shoal.core.tasks.as_in_compose import still_anonymous
 from shoal.core.view import SwarmView
 from shoal.language.host_paths import is_host_interface, is_within
 from shoal.model.backups import BACKUPS, slot_key
@@ -160,11 +161,19 @@ class Folders:
             is_new,
             absent,
             failures,
+            not any(self._has_anonymous_volumes(spec, node_id) for spec in group),
             node_id not in self._proxy_node_ids,
             node_id not in self._data_node_ids,
             node_id != self._near_node_id,
             info.tasks_total,
             node_id,
+        )
+
+    def _has_anonymous_volumes(self, spec: ServiceSpec, node_id: str) -> bool:
+        present = self._view.service_named(spec.name)
+        tasks = self._view.tasks_of_service(present.id) if present is not None else ()
+        return any(
+            each.is_wanted and each.node_id == node_id and still_anonymous(self._view, each, spec) for each in tasks
         )
 
     def _anchors(self, group: Sequence[ServiceSpec], allowed: list[str]) -> list[str]:

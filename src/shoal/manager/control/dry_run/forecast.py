@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from functools import partial
 
+from shoal.core.data.backups.anonymous_data import emptied_targets
 from shoal.core.orchestrate import global_, replicated
 from shoal.core.orchestrate.rollout_requests import present_tasks
 from shoal.core.orchestrate.slots import is_dirty
@@ -38,7 +39,7 @@ class ServiceForecast(Struct):
     """What happens to an existing service. Tasks are named by their slots, or by their nodes if it is global.
 
     `new_data`: its secrets and configs that change. `canaries`: how many tasks are replaced before a promotion; 0: all.
-    `is_run`: it is a job, and runs.
+    `is_run`: it is a job, and runs. `emptied_targets`: the paths of anonymous volumes whose files are lost.
     """
 
     before: ServiceSpec
@@ -51,6 +52,7 @@ class ServiceForecast(Struct):
     is_run: bool = False
     new_data: tuple[str, ...] = ()
     warnings: tuple[str, ...] = ()
+    emptied_targets: tuple[str, ...] = ()
 
 
 class Forecast(Struct):
@@ -171,6 +173,7 @@ def _with_tasks(view: View, service: Service, forecast: ServiceForecast, now_ns:
         stopped=names(stopped),
         started_count=len(created - (places - stopped)),
         canaries=canary.slots_of(len((places - stopped) | created)) if canary is not None else 0,
+        emptied_targets=emptied_targets(view, service),
     )
 
 

@@ -1,0 +1,44 @@
+"""Predicts whether an update's new task gets the anonymous volumes of the old one. Pure."""
+
+from __future__ import annotations
+
+from shoal.core.data.volumes.first_decision import labelled_home
+from shoal.core.data.volumes.homes import Homes
+from shoal.core.placement.filters import first_failure
+from shoal.core.placement.nodes import survey
+from shoal.core.placement.requests import request_of
+from shoal.core.services.constraint import may_run_on
+from shoal.core.services.data_sources import sources_of
+from shoal.core.tasks.as_in_compose import may_inherit
+from shoal.core.view import SwarmView
+from shoal.model.base import replace
+from shoal.model.objects import Node, Service, Task
+from shoal.model.states import NodeState
+
+
+def may_hand_over(view: SwarmView, task: Task, after: Service) -> bool:
+    """Whether a task's successor inherits, and stays on the node. Presupposes that the stack follows Compose."""
+    node = view.node(task.node_id)
+    if node is None or not may_inherit(after.spec) or not may_run_on(after.spec, node):
+        return False
+    if not task.slot:
+        return True
+    home_ids = _home_ids(view, task, after)
+    return node.id in home_ids if home_ids else _has_room(view, node, after)
+
+
+def _home_ids(view: SwarmView, task: Task, after: Service) -> tuple[str, ...]:
+    """Return the nodes to which other data draws the successor."""
+    homes, spec = Homes(view), after.spec
+    sources = sources_of(spec, after.id, task.slot)
+    if home := homes.of_data(task, after, spec, sources) or homes.of_reader(spec, after.id, task.slot):
+        return home.node_ids
+    labelled = labelled_home(spec, view) if sources else None
+    return (labelled.id,) if labelled is not None else ()
+
+
+def _has_room(view: SwarmView, node: Node, after: Service) -> bool:
+    # a node that is connecting is waited for, and one that is down must not block a release
+    ready = replace(node, status=replace(node.status, state=NodeState.READY))
+    infos = survey([ready], view, 0, lambda each: each.is_wanted and each.service_id != after.id)
+    return first_failure(request_of(after.spec, None, after.id, after.spec_version), infos[node.id]) is None
