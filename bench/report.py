@@ -83,9 +83,8 @@ def run(command: str, checkout: Path, variables: dict[str, str]) -> str:
     return tables_of(done.stdout) if done.returncode == 0 else ""
 
 
-def commands_of(checkout: Path) -> set[str]:
-    """Return the commands that a checkout's page names."""
-    return {part["command"] for part in PART.finditer((checkout / PAGE.relative_to(REPOSITORY)).read_text())}
+def has_benchmark(checkout: Path, command: str) -> bool:
+    return all((checkout / word).exists() for word in shlex.split(command) if word.startswith("bench/"))
 
 
 def describe_run() -> str:
@@ -115,7 +114,7 @@ def main() -> None:
                 on_debian_13 = f"{os.environ.get('DEBIAN_13', '')} env -u EARLIER_SHOAL {command}"
                 line = on_debian_13 if part["needs"] == " on Debian 13" else command
                 tables = run(line, REPOSITORY, package | docker)
-                if earlier and EARLIER not in tables and command in commands_of(earlier):
+                if earlier and EARLIER not in tables and has_benchmark(earlier, command):
                     earlier_tables = run(line, earlier, earlier_package | docker)
                     if not earlier_tables:
                         failed.append(f"{command} in {earlier}")
