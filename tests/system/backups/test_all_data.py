@@ -135,6 +135,31 @@ def test_the_files_of_an_anonymous_volume_reach_the_named_one_as_the_warning_say
         assert run_in_database(lab, "cat /data/row; stat -c %u:%a /data /data/row") == ["one", "70:700", "70:644"]
 
 
+def test_a_release_keeps_the_files_of_anonymous_volumes_or_is_refused(tmp_path: Path) -> None:
+    kinds = {
+        "everywhere": {"deploy": {"mode": "global"}},
+        "with_port": {"ports": [{"target": 80, "published": 8080, "mode": "host"}]},
+    }
+    with running_lab(1, 1) as lab:
+
+        def deploy(release: str, **more):
+            script = f"trap exit TERM; printf {release} >>/data/releases; sleep 1d & wait"
+            common = {"image": "busybox", "command": ["sh", "-c", script], "volumes": ["/data"]}
+            services = {name: common | settings for name, settings in (kinds | more).items()}
+            (path := tmp_path / "compose.yaml").write_text(json.dumps({"services": services}))
+            return lab.node("m1").shoal("deploy", "--resolve-image", "never", "-c", str(path), "shop", check=False)
+
+        def files() -> list[str]:
+            nodes = map(lab.node, ("m1", "w1"))
+            containers = [(node, each) for node in nodes for each in node.docker("ps", "-q").stdout.split()]
+            return sorted(node.docker("exec", each, "cat", "/data/releases").stdout for node, each in containers)
+
+        assert deploy("a").returncode == 0
+        assert deploy("b", pair={"deploy": {"replicas": 2}}).returncode == 0
+        assert "would lose the files at /data" in deploy("c", pair={"deploy": {"replicas": 2}}).stderr
+        assert files() == ["ab", "ab", "ab", "b", "b"]
+
+
 @pytest.fixture
 def small_disk(tmp_path: Path):
     (path := tmp_path / "small").mkdir()
