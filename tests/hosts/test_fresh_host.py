@@ -1,6 +1,6 @@
 """What a person does first on a rented host: install, make a swarm, publish a service. And what the host does to it.
 
-Debian 12 with `scripts/test --long`, Debian 13 too with `--hosts`. The tests go on from one another.
+Debian 12 with `scripts/test --long`, Debian 13 too with `--hosts`.
 """
 
 from __future__ import annotations
@@ -19,7 +19,8 @@ def test_the_package_gives_a_running_daemon(host: Machine) -> None:
     assert host.run("journalctl -u shoald -p warning --no-pager -q").strip() == ""
 
 
-def test_a_published_port_answers_behind_the_hosts_firewall(host: Machine) -> None:
+@pytest.fixture(scope="module")
+def _web(host: Machine) -> None:
     host.run(
         """
         docker swarm init
@@ -31,10 +32,15 @@ def test_a_published_port_answers_behind_the_hosts_firewall(host: Machine) -> No
         "[ $(docker service ps web --filter desired-state=running | grep -c 'Running [0-9AL]') = 3 ]",
         "three replicas run",
     )
+
+
+@pytest.mark.usefixtures("_web")
+def test_a_published_port_answers_behind_the_hosts_firewall(host: Machine) -> None:
     host.replicas_from_outside(8888, count=3)
     assert "Status: active" in host.run("ufw status")
 
 
+@pytest.mark.usefixtures("_web")
 def test_containers_find_names_and_the_way_out(host: Machine) -> None:
     # the host's own servers, as systemd-resolved knows them; 127.0.0.53 is no answer for a container
     host.run("resolvectl dns eth0 192.0.2.53; resolvectl domain eth0 example.org")
@@ -60,6 +66,7 @@ def test_containers_have_links_on_the_hosts_own_interface(host: Machine, driver:
 
 
 @pytest.mark.long
+@pytest.mark.usefixtures("_web")
 def test_a_restarted_firewall_closes_nothing(host: Machine) -> None:
     # Debian's /etc/nftables.conf begins with `flush ruleset`
     host.run("systemctl restart nftables")
@@ -70,6 +77,7 @@ def test_a_restarted_firewall_closes_nothing(host: Machine) -> None:
 
 
 @pytest.mark.long
+@pytest.mark.usefixtures("_web")
 def test_containers_come_back_after_a_reboot(host: Machine) -> None:
     host.run(
         """

@@ -1,4 +1,4 @@
-"""Routes on a real swarm with a real HAProxy. The tests share one lab, and build on each other."""
+"""Routes on a real swarm with a real HAProxy. The tests share one lab."""
 
 from __future__ import annotations
 
