@@ -19,7 +19,8 @@ from tests.system.registry import ImageDirectory, layer_tar, registry
 from tests.system.swarm import get, init_swarm, running
 from tests.waiting import wait_for
 
-pytestmark = pytest.mark.root
+# A pull can take the last megabytes before the collection that it sets off, and the node may look just then.
+pytestmark = [pytest.mark.root, pytest.mark.logs_errors("filesystem accepts no more writes")]
 
 RELEASE_BYTES = 3_000_000
 QUICK_UPDATE = {"Parallelism": 1, "Monitor": 10_000_000, "Order": "start-first"}
