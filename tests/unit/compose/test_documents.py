@@ -134,3 +134,9 @@ def test_a_bomb_of_aliases_is_refused() -> None:
     lines += [f"a{n}: &a{n} [{', '.join([f'*a{n - 1}'] * 10)}]" for n in range(1, 8)]
     with pytest.raises(InvalidArgument, match="nested too deeply or too large"):
         parse_document("\n".join(lines), "c.yml")
+
+
+def test_aliases_of_empty_lists_count_towards_the_limit():
+    levels = [f"a{level + 1}: &a{level + 1} [*a{level}, *a{level}]" for level in range(16)]
+    with pytest.raises(InvalidArgument, match="too "):
+        parse_document("\n".join(["a0: &a0 []", *levels]), "compose.yaml")

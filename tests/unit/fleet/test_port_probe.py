@@ -69,3 +69,11 @@ def test_a_datagram_is_reported_by_both_ends(probe):
     question = ["a", "b", "127.0.0.1", port := f"{free_port(socket.SOCK_DGRAM)}/udp", "mine"]
     # a late answer makes it ask again
     assert probe(port, [question])[:2] == [question, question]
+
+
+def test_a_port_whose_last_connection_lingers_is_open(probe):
+    with socket.create_server(("127.0.0.1", 0)) as server, socket.create_connection(server.getsockname()):
+        port = f"{server.getsockname()[1]}/tcp"
+        server.accept()[0].close()
+    question = ["a", "b", "127.0.0.1", port, "mine"]
+    assert probe(port, [question]) == [question]

@@ -115,6 +115,7 @@ def test_a_job_that_never_ends_or_begins(spec, cause) -> None:
     swarm = WatchedSwarm(spec)
     assert swarm.watch(150) == []
     assert cause in swarm.shown("risk")
+    assert "was due:" not in swarm.shown("risk"), "a task that merely runs has no error to quote"
     assert swarm.watch(200) == ["job job raised"]
 
 

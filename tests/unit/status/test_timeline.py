@@ -244,3 +244,9 @@ def test_an_incident_keeps_no_password(night):
     (incident,) = INCIDENTS.all(night.view).values()
     assert "db/orders" in incident.text
     assert "s3cret" not in incident.text
+
+
+def test_a_change_of_a_service_names_that_service() -> None:
+    night = Night()
+    night.create(service_spec("web"))
+    assert {each.services for each in night.lines() if each.subject == "web"} == {("web",)}

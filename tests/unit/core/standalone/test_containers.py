@@ -193,6 +193,7 @@ def test_life():
         ({"HostConfig": {"PortBindings": {"80/tcp": [{"HostPort": "x"}]}}}, "invalid port specification"),
         ({"HostConfig": {"PortBindings": {"80/tcp": [{"HostPort": "90-80"}]}}}, "invalid port specification"),
         ({"HostConfig": {"Binds": ["a:b:c:d"]}}, "invalid volume specification"),
+        ({"HostConfig": {"Binds": ["/a:/b:ro:z"]}}, "use SOURCE:TARGET or"),
         ({"HostConfig": {"Binds": ["/a:/b:wat"]}}, "invalid mode: wat"),
         ({"HostConfig": {"Binds": ["/a:/b", "/c:/b/"]}}, "Duplicate mount point"),
         ({"HostConfig": {"Binds": ["/a:b"]}}, "invalid mount path: 'b' mount path must be absolute"),

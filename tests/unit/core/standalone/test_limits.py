@@ -58,3 +58,7 @@ def test_nothing_is_discarded_that_was_not_asked_for():
     request = ContainerRequest(host_config=HostConfig(network_mode="host"))
     assert request_warnings(request, limits_memory=False, weighs_disks=False) == ()
     assert request_warnings(request, limits_swap=False) == ()
+
+
+def test_a_number_of_cpus_replaces_period_and_quota():
+    assert updated({"CpuPeriod": 1000, "CpuQuota": 1000}, nano_cpus=10**9) == asked({"NanoCpus": 10**9})
