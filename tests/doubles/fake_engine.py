@@ -231,7 +231,8 @@ class FakeVolumes:
     async def create(self, request: VolumeRequest) -> Volume:
         """Add a record."""
         check_volume(request.name, request.driver_opts)
-        volume = Volume(name=request.name, labels=request.labels, options=request.driver_opts)
+        driver = request.driver or "local"
+        volume = Volume(name=request.name, driver=driver, labels=request.labels, options=request.driver_opts)
         return self._records.setdefault(request.name, volume)
 
     async def get(self, name: str) -> Volume:

@@ -20,6 +20,7 @@ from shoal.core.placement.requests import request_for
 from shoal.core.schedule.rebalance import GAP_LEAST, Move, plan_moves
 from shoal.core.services.data_sources import keeps_data
 from shoal.core.services.defaults import is_replicated
+from shoal.core.services.stateful import is_sole_writer_elsewhere
 from shoal.errors import InvalidArgument
 from shoal.lib.clock import Clock
 from shoal.manager.reconciler import Reconciler, ReconcileResult, each_key
@@ -93,6 +94,7 @@ def _stays_with_data(view: View, service: Service) -> bool:
     return (
         has_members(service)
         or keeps_data(service.spec)
+        or is_sole_writer_elsewhere(service.spec)
         or Homes(view).of_reader(service.spec, service.id, 1) is not None
         or bool(Companions(view, Homes(view)).group_of(service))
     )

@@ -319,6 +319,8 @@ class TaskStatus(Struct):
     # the names of its volumes that the spec doesn't name, such as a VOLUME of its image, by mount point
     anonymous_volumes: dict[str, str] = {}
     unused_volumes: tuple[str, ...] = ()  # the mount points of those that accompany another mount, and are empty
+    # its volumes that are a plugin's or a file server's, although the spec only names them
+    shared_volumes: tuple[str, ...] = ()
     is_provisional: bool = False  # only an early health check has succeeded; an update awaits a regular one
     # why the check in `shoal.ready` keeps it out of the traffic
     unready_because: str = ""
@@ -416,6 +418,8 @@ class Task(Struct, tag="task"):
     data_notice: str = ""
     # set with its node: volumes and folders that hold data there, so that it waits rather than create them empty
     expected_data: tuple[str, ...] = ()
+    # set with its node: the `shared_volumes` of earlier tasks, so that it waits rather than take a local volume
+    expected_shared: tuple[str, ...] = ()
     # set with its node: for each volume and folder, the kinds of `Damage` with which it waits rather than start
     refused_damage: dict[str, tuple[str, ...]] = {}
     # without a health check, it is STARTING until it listens on these ports, or for so long; None: without a limit

@@ -8,12 +8,11 @@ from collections.abc import AsyncIterator, Callable
 from dataclasses import dataclass
 from typing import Protocol
 
-from shoal.core.containers.volume import ANONYMOUS, is_anonymous, with_names
+from shoal.core.containers.volume import volume_requests, with_names
 from shoal.core.tasks.container_config import TASK_NAME_LABEL
 from shoal.lib.clock import Clock
 from shoal.lib.ids import Ids
 from shoal.model.containers.container import Container, ContainerConfig, Health, HealthStatus
-from shoal.model.containers.volume import VolumeRequest
 from shoal.model.netstate import Connection, NetworkChange, Overlay, OverlayUpdate
 from shoal.network.names.table import NetworkTable, fold
 from tests.doubles.cluster import FakeNetwork
@@ -101,8 +100,7 @@ class SimulatedEngine(FakeEngine):
         config = with_names(config, (), self._ids.new_hex)
         for mount in config.mounts:
             if mount.type == "volume" and all(each.name != mount.source for each in (await self.volumes.survey())[0]):
-                request = VolumeRequest(name=mount.source, labels={ANONYMOUS: ""} if is_anonymous(mount) else {})
-                volume = await self.volumes.create(request)
+                volume = await self.volumes.create(volume_requests(config)[mount.source])
                 self.events.emit_volume_event("create", volume.name, driver=volume.driver)
         return await super().create(config)
 

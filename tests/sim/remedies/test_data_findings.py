@@ -55,6 +55,18 @@ def test_data_risk(swarm, reader, command):
     swarm.has_rows()
 
 
+@pytest.mark.parametrize("way", ["--failover", "--stateful"])
+def test_second_writer(swarm, reader, way):
+    swarm.start("db", f"{DATA},volume-driver=disk")
+    reader.finds("second-writer")
+    reader.follow(way)
+    reader.ends()
+    (lost,) = swarm.places("db")
+    swarm.cut_off(lost)
+    swarm.pass_seconds(40)
+    assert swarm.places("db") == [lost]
+
+
 def test_move(swarm, reader):
     host = swarm.database()
     with mock.patch.object(Daemon, "_check_target", side_effect=Conflict("no space")):

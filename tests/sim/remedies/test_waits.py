@@ -13,6 +13,7 @@ from shoal.model.backups import RECOVERIES, Recovery
 from shoal.model.containers.volume import VolumeRequest
 from shoal.model.objects import NodeStatus
 from shoal.model.states import NodeState
+from tests.sim.decisions.shared_storage import define_on
 from tests.sim.remedies.test_findings import QUORUM
 from tests.sim.swarm.swarm import DATA, ROWS
 
@@ -250,6 +251,28 @@ def test_unreachable_writer(swarm, reader):
     swarm.start("db", "--stateful").power_off()
     reader.waits("unreachable-writer")
     reader.follow("stateful=false")
+    reader.ends()
+    assert swarm.places("db")
+
+
+def test_lease_end(swarm, reader):
+    swarm.start("db", "--failover 60s").power_off()
+    swarm.pass_seconds(10)
+    swarm.shoal("service update -d --failover never db")
+    reader.waits("lease-end")
+    reader.ends()
+    assert swarm.places("db")
+
+
+def test_undefined_volume(swarm, reader):
+    first = swarm.hosts["h2"]
+    define_on(swarm, first)
+    swarm.start("db", "--mount src=shop_data,dst=/data --constraint node.hostname==h2")
+    swarm.shoal("service update -d --constraint-rm node.hostname==h2 db")
+    first.power_off()
+    reader.waits("undefined-volume")
+    assert not swarm.places("db")
+    define_on(swarm, swarm.hosts["h3"], swarm.hosts["h4"])
     reader.ends()
     assert swarm.places("db")
 

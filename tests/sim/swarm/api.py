@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 import io
 import socket
+from collections.abc import Sequence
+from fnmatch import fnmatchcase
 from typing import Any
 
 from aiohttp import web
@@ -12,6 +14,7 @@ from aiohttp import web
 from shoal.api.application import make_application
 from shoal.client.connection import DaemonUnreachable
 from shoal.client.exchange import Body, Response, exchange
+from shoal.model.containers.volume import Volume
 from shoal.model.states import LocalNodeState
 from tests.doubles.daemon import MemoryDaemon, MemoryManager
 from tests.sim.cluster.light.leadership import Term
@@ -83,6 +86,12 @@ class _Manager(MemoryManager):
     def __init__(self, world: World, term: Term) -> None:
         super().__init__(term.store, term.control, term.host.node_id)
         self.leader, self._host, self._leadership = term.leader, term.host, world.leadership
+        self._hosts = {host.node_id: host for host in world.hosts}
+        self.remote_containers.find_volumes = self._find_volumes
+
+    async def _find_volumes(self, node_id: str, patterns: Sequence[str]) -> tuple[Volume, ...]:
+        volumes = self._hosts[node_id].engine.volumes.local() if node_id in self._hosts else ()
+        return tuple(volume for volume in volumes if any(fnmatchcase(volume.name, pattern) for pattern in patterns))
 
     def reachability(self, node_id: str) -> str:
         is_reached = any(host.node_id == node_id for host in self._leadership.reached_by(self._host))

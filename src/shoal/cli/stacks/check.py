@@ -20,12 +20,17 @@ from shoal.model.deployments import Remark
 
 
 class Findings(NamedTuple):
-    """`shortages`: services with tasks that would wait for a node. `folders`: each new one, and where it is created."""
+    """What the swarm says about a stack.
+
+    `shortages`: services with tasks that would wait for a node. `folders`: each new one, and where it is created.
+    `notices`: about the defaults that new services get.
+    """
 
     obstacles: Sequence[Remark] = ()
     warnings: Sequence[Remark] = ()
     shortages: Sequence[Remark] = ()
     folders: Sequence[tuple[str, str]] = ()
+    notices: Sequence[str] = ()
 
     def without(self, unchanged: Collection[str]) -> Findings:
         """Drop the obstacles of unchanged services, which must not block the deployment of the others."""
@@ -36,7 +41,9 @@ class Findings(NamedTuple):
         return self._replace(obstacles=obstacles, shortages=shortages)
 
 
-def check_with_swarm(client: Client, stack: Stack, removed: Sequence[str]) -> tuple[Stack, Findings]:
+def check_with_swarm(
+    client: Client, stack: Stack, removed: Sequence[str], *, gives_leases: bool = False
+) -> tuple[Stack, Findings]:
     """Return the stack as it must be deployed on this swarm, and the findings. `removed`: services that go first."""
     body = {
         "Services": list(stack.services.values()),
@@ -57,10 +64,15 @@ def check_with_swarm(client: Client, stack: Stack, removed: Sequence[str]) -> tu
         spec["Labels"] |= each.get("Labels", {})
         where = f"node {each['Node']}" if "Node" in each else f"each node of service {each['Name']}"
         folders |= {(path, where): None for path in each.get("New", ())}
+    leases = response.get("DefaultLeases", ()) if gives_leases else ()
+    for lease in leases:
+        spec = services[lease["Name"]]
+        services[lease["Name"]] = spec | {"Labels": spec["Labels"] | lease["Labels"]}
     obstacles, warnings = (msgspec.convert(response[key], list[Remark]) for key in ("Obstacles", "Warnings"))
     obstacles += empty_data(stack, response)
     stack = replace(stack, services=services)
-    findings = Findings(obstacles, warnings, _shortages(response["Fits"]), list(folders))
+    notices = [lease["Notice"] for lease in leases]
+    findings = Findings(obstacles, warnings, _shortages(response["Fits"]), list(folders), notices)
     return _for_earlier_version(stack) if "EarlierManager" in response else stack, findings
 
 

@@ -69,6 +69,8 @@ class PreparedDeployment(NamedTuple):
         self.warn(self.findings.shortages)
         for path, where in self.findings.folders:
             click.echo(f"Creating {'file' if Path(local_path(path)).is_file() else 'folder'} {path} on {where}")
+        for notice in self.findings.notices:
+            click.echo(notice)
 
     def write(self, recording: Recording) -> dict[str, str]:
         """Carry out the changes, and return the ids of the stack's services by their names."""
@@ -100,7 +102,7 @@ def prepare_deployment(
 ) -> PreparedDeployment:
     """Compare the files with the swarm, after building images if that is asked for and the plan is carried out.
 
-    With `deployed_inputs`, which only `shoal deploy` gives, refuse to empty a variable or an anonymous volume.
+    With `deployed_inputs`, which only `shoal deploy` gives, guard variables, anonymous volumes and shared storage.
     """
     resolve = given["resolve_image"] or "always"
     if resolve not in RESOLVES:
@@ -123,7 +125,7 @@ def prepare_deployment(
         removed = _pruned(project, desired, current, given["prune"])
         desired, uploads = with_project_files(project, desired, current)
         desired = with_stack_folders(current.client, project, desired)
-        desired, findings = check_with_swarm(current.client, desired, removed)
+        desired, findings = check_with_swarm(current.client, desired, removed, gives_leases=deployed_inputs is not None)
         writable = WritableMounts(project, desired, current, [path for path, _ in findings.folders])
         desired = replace(desired, filled_paths=tuple(writable.filled))
     except ShoalError:
@@ -199,6 +201,8 @@ def show_plan(plan: PreparedDeployment) -> None:
     for phrase in opened_ports(plan.current, plan.desired):
         click.echo(f"+ publishes {phrase}")
     _print_changes(plan.changes)
+    for notice in plan.findings.notices:
+        click.echo(notice)
     plan.warn(plan.findings.warnings)
     # a service that is refused has no tasks to find room for
     refused = {each.name for each in plan.findings.obstacles}

@@ -22,6 +22,8 @@ from shoal.core.services.data_sources import (
     runs_once,
     sources_of,
 )
+from shoal.core.services.shared_storage import is_shared_volume
+from shoal.core.services.stateful import is_sole_writer_elsewhere
 from shoal.core.settings import service as settings
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
@@ -71,8 +73,9 @@ def next_release_spec(
     having = (node.id for name in mounted_data(spec, origin.id, 1) for node in holders(view, name))
     home = labelled_home(spec, view)
     of_stack = Companions(view, Homes(view)).data_nodes(stack_label(origin.spec))
+    has_data = bool(sources_of(origin.spec, origin.id, 1)) or is_sole_writer_elsewhere(origin.spec)
     node_ids = (
-        _node_with_data(view, origin) if is_deployed and sources_of(origin.spec, origin.id, 1) else "",
+        _node_with_data(view, origin) if is_deployed and has_data else "",
         *having,
         home.id if home else "",
         *(each for each in of_stack if may_run_on(spec, view.node(each))),
@@ -149,7 +152,9 @@ def _container(service: Service, container: ContainerSpec, request: RunRequest) 
 def _constraints(view: SwarmView, service: Service, mounts: tuple[Mount, ...], node_id: str) -> list[str]:
     # an earlier version would start the command before its client is attached
     constraints = [f"node.id!={node.id}" for node in view.nodes() if not has_level(node, SITES_LEVEL)]
-    if not any(map(is_of_node, mounts)) or not node_id:
+    # a provider's disk is attached to one host at a time, and another host would take it from the service
+    is_attached = any(map(is_shared_volume, mounts)) and is_sole_writer_elsewhere(service.spec)
+    if not (is_attached or any(map(is_of_node, mounts))) or not node_id:
         return constraints
     node = view.node(node_id)
     if node is None or is_down(node) or not has_level(node, SITES_LEVEL):

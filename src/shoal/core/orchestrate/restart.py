@@ -29,8 +29,10 @@ from shoal.core.orchestrate.slots import (
 )
 from shoal.core.orchestrate.update_context import UpdateContext
 from shoal.core.services.defaults import restart_policy
+from shoal.core.services.shared_storage import as_mounted
+from shoal.core.services.stateful import is_sole_writer_elsewhere
 from shoal.core.services.update_order import stop_duration_ns
-from shoal.core.settings.service import BACKOFF
+from shoal.core.settings.service import BACKOFF, FAILOVER
 from shoal.core.tasks.reachability import is_down
 from shoal.lib.units import SECOND_NS
 from shoal.model.actions import PatchTask
@@ -89,6 +91,7 @@ class Restarts:
         self._settle_stand_ins(slot)
         self._replace_ended(slot)
         self._stand_in(slot)
+        self._reschedule_after_lost_writer(slot)
         plan_starts(self._plan, self._service, slot, self._nodes, self._revision_of, self._now_ns)
 
     def _restores(self, slot: Slot) -> bool:
@@ -133,6 +136,33 @@ class Restarts:
         tried = [task for task in slot.tasks if task.stands_in_for == lost.id and has_ended_by_itself(task)]
         if all(self._should_restart(slot, task) for task in (lost, *tried[-1:])):
             self._create(slot, lost, "its node is down")
+
+    def _reschedule_after_lost_writer(self, slot: Slot) -> None:
+        """Replace a prepared task if the node of the writer before it has gone down since.
+
+        That writer may never have heard that it must stop. Only the scheduler knows how long to wait for it, so the
+        slot gets a task without a node.
+        """
+        for task in slot.active:
+            is_prepared = task.desired_state == TaskState.READY and bool(task.node_id)
+            if not is_prepared or not self._plan.is_wanted(task):
+                continue
+            if any(self._is_newly_lost_writer(other, task) for other in _older(task, slot)):
+                why = "the task before it may still write, on a node that is down"
+                self._plan.desire(task, TaskState.REMOVE, why)
+                self._add(slot, why, spec_version=task.spec_version, is_restart=task.is_restart)
+
+    def _is_newly_lost_writer(self, other: Task, successor: Task) -> bool:
+        node = self._nodes.get(other.node_id)
+        may_run = TaskState.ASSIGNED <= other.status.state <= TaskState.RUNNING
+        if node is None or not is_down(node) or not may_run or node.id == successor.node_id:
+            return False
+        if node.meta.version < successor.meta.created_version:
+            return False
+        lost_spec = as_mounted(self._revision_of(other).spec, other.status.shared_volumes)
+        next_spec = self._revision_of(successor).spec
+        waits_for_lease = FAILOVER.of(lost_spec.labels) and FAILOVER.of(next_spec.labels)
+        return is_sole_writer_elsewhere(lost_spec) and not waits_for_lease
 
     def _should_restart(self, slot: Slot, task: Task) -> bool:
         return should_restart(slot, task, self._revision_of(task).spec.task_template)

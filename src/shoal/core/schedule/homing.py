@@ -5,6 +5,7 @@ What this step leaves is placed by load.
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from copy import copy
 
 from shoal.core.cluster.shutdown import has_said_goodbye
@@ -13,8 +14,8 @@ from shoal.core.data.rebuilds import Rebuild, plan_rebuild, rebuilding
 from shoal.core.data.volumes.companions import Companions
 from shoal.core.data.volumes.first_decision import Home
 from shoal.core.data.volumes.homes import Homes
+from shoal.core.data.volumes.lost_writers import wait_for_lost_writer
 from shoal.core.data.volumes.missing import MissingData, missing_wait, new_place
-from shoal.core.data.volumes.moves.groups import may_be_running
 from shoal.core.data.volumes.moves.placement import (
     home_after,
     leaves_by_move,
@@ -37,6 +38,7 @@ from shoal.core.services.constraint import may_run_on
 from shoal.core.services.data_sources import (
     DataSource,
     all_mounts,
+    has_named_volumes,
     has_one_slot,
     mounted_volumes,
     read_volumes,
@@ -45,6 +47,7 @@ from shoal.core.services.data_sources import (
 )
 from shoal.core.services.label_proxies import is_label_proxy
 from shoal.core.services.scheduled_runs import has_scheduled_runs
+from shoal.core.services.shared_storage import as_mounted, found_shared, merely_named_volumes, shared_volumes
 from shoal.core.services.stateful import failover_delay_ns
 from shoal.core.settings.service import FAILOVER, HOME, STATEFUL
 from shoal.core.tasks import data_texts
@@ -90,6 +93,7 @@ class Homing:
         # service and node of the members that this round has placed
         self._placed_members: set[tuple[str, str]] = set()
         self._is_serving: dict[str, bool] = {}  # by service id
+        self._shared_names: dict[str, set[str]] = {}  # by service id
         self.others: list[Task] = []
         self.crowded: list[Task] = []
         self.wake_at_ns: int | None = None
@@ -108,7 +112,8 @@ class Homing:
             elif service is None or task.node_id:
                 self.others.append(task)
             elif (
-                self._waits_for_lower_slot(task, service)
+                self._waits_for_lost_writer(task, service, self._earlier_on_shared_volumes(task))
+                or self._waits_for_lower_slot(task, service)
                 or self._follows_data(task, service, sources)
                 or self._waits_for_stranded(task, service)
             ):
@@ -153,6 +158,8 @@ class Homing:
         """Bind a task's slot to the node that it gets, and tell the node what to check; or hold it for damage there."""
         if not (node_id := patch.node_id):
             return patch
+        if named := merely_named_volumes(self._view.revision_of(task).spec):
+            patch = replace(patch, expected_shared=tuple(sorted(self._found_shared(task).intersection(named))))
         if not is_rebuilt:
             if damage := self._missing.damage_on(task, node_id):
                 return keep_pending(task, damage, self._now_ns)
@@ -344,20 +351,37 @@ class Homing:
 
     def _waits_for_stranded(self, task: Task, service: Service) -> bool:
         """Hold a task while the node of the one before it may still return; return whether it is held."""
-        labels = service.spec.labels
-        if FAILOVER.of(labels):
-            return False  # it is prepared meanwhile, and starts when it gets the lease
-        lost = (self._view.node(other.node_id) for other in self._slot_of(task) if may_be_running(other))
-        if STATEFUL.of(labels) is True and (down := next(filter(is_down, lost), None)) is not None:
-            # its data is on shared storage, to which the task before it may still be writing
-            self._hold(
-                task, new_wait(WaitKind.UNREACHABLE_WRITER, service.spec.name, node=node_name(down, down.id)), down.id
-            )
+        if self._waits_for_lost_writer(task, service, self._slot_of(task)):
             return True
+        if FAILOVER.of(service.spec.labels):
+            return False
         if not task.stands_in_for and not failover_delay_ns(self._view.cluster(), has_data=False):
             return False
         nodes = (self._view.node(other.node_id) for other in self._slot_of(task) if other.is_wanted)
         return any(node is not None and self._waits_for_return(task, node, has_data=False) for node in nodes)
+
+    def _earlier_on_shared_volumes(self, task: Task) -> list[Task]:
+        """Return the tasks that may have a task's volumes on shared storage, whatever data it has on a node."""
+        spec = self._view.revision_of(task).spec
+        if not has_named_volumes(spec):
+            return []
+        has_shared_volumes = shared_volumes(as_mounted(spec, self._found_shared(task)), task.slot)
+        of_slot = self._slot_of(task) if has_shared_volumes else []
+        return [*of_slot, *self._writers.former_on_shared_storage(task)]
+
+    def _found_shared(self, task: Task) -> set[str]:
+        if task.service_id not in self._shared_names:
+            self._shared_names[task.service_id] = found_shared(self._view.tasks_of_service(task.service_id))
+        return self._shared_names[task.service_id]
+
+    def _waits_for_lost_writer(self, task: Task, service: Service, others: Iterable[Task]) -> bool:
+        """Hold a task while one of the others may write on a node that is down; return whether it is held."""
+        for other in others:
+            if wait := wait_for_lost_writer(self._view, task, service, other, self._now_ns):
+                self._hold(task, wait.reason, wait.node_id)
+                self._wake(wait.until_ns)
+                return True
+        return False
 
     def _waits_for_return(self, task: Task, node: Node, *, has_data: bool) -> bool:
         """Hold a task for the swarm's failover delay if a node is down; return whether it is held."""

@@ -10,7 +10,7 @@ from functools import lru_cache
 from shoal.core.containers.volume import ANONYMOUS, LOCAL_DRIVER
 from shoal.core.services.defaults import is_job, is_replicated, replicas_of, restart_policy, wanted_replicas
 from shoal.core.services.placeholders import Context, expand_name
-from shoal.core.settings.service import BACKUP_SETTINGS, FAILOVER, HOME, ONE_OFF
+from shoal.core.settings.service import BACKUP_SETTINGS, HOME, ONE_OFF, has_shared_folders
 from shoal.core.settings.setting import Setting
 from shoal.errors import InvalidArgument
 from shoal.language.host_paths import is_data_folder, is_host_interface, is_within, mount_point
@@ -93,8 +93,7 @@ def sources_of(spec: ServiceSpec, service_id: str, slot: int) -> tuple[DataSourc
         each for each in container.mounts if is_of_node(each) and (not each.read_only or HOME.is_set(spec.labels))
     )
     found = _sources(sorted(mounts, key=lambda mount: mount.read_only), spec, service_id, slot)
-    # a service that fails over says that its directories are shared storage
-    return tuple(each for each in found if each.is_plain or not FAILOVER.of(spec.labels))
+    return tuple(each for each in found if each.is_plain or not has_shared_folders(spec.labels))
 
 
 def has_source(service: Service | None, slot: int, source: str) -> bool:
@@ -221,6 +220,10 @@ def is_of_node(mount: Mount) -> bool:
         driver = _driver(mount)
         return driver.name in ("", LOCAL_DRIVER) and _is_on_node(driver.options)
     return mount.type in ("", "bind") and not is_host_interface(mount.source)
+
+
+def is_in_memory(mount: Mount) -> bool:
+    return _driver(mount).options.get("type") in ("tmpfs", "ramfs")
 
 
 def _is_on_node(options: Mapping[str, str]) -> bool:

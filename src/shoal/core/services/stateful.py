@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from shoal.core.services.data_sources import DataSource, has_one_slot, keeps_data, sources_of
+from shoal.core.services.shared_storage import exclusive_shared_volumes
 from shoal.core.services.update_order import may_overlap
 from shoal.core.settings.service import FAILOVER, HOME, QUORUM, STATEFUL
 from shoal.core.settings.swarm import FAILOVER_DELAY, STATEFUL_BY_DEFAULT
@@ -28,8 +29,17 @@ def is_stateful(spec: ServiceSpec, sources: Iterable[DataSource], cluster: Clust
 
 
 def has_no_data(spec: ServiceSpec) -> bool:
-    """Whether a service's slots keep nothing on their nodes, and its label doesn't say that they do elsewhere."""
-    return not keeps_data(spec) and not STATEFUL.of(spec.labels) and not QUORUM.of(spec.labels)
+    """Whether a service's slots keep nothing, on their nodes or elsewhere, so that a slot can run twice."""
+    return not keeps_data(spec) and not QUORUM.of(spec.labels) and not is_sole_writer_elsewhere(spec)
+
+
+def is_sole_writer_elsewhere(spec: ServiceSpec) -> bool:
+    """Whether a service's labels or volumes say that a slot has data on shared storage to itself."""
+    if FAILOVER.of(spec.labels):
+        return True
+    if (stated := STATEFUL.of(spec.labels)) is not None:
+        return stated
+    return bool(exclusive_shared_volumes(spec))
 
 
 def owns_volume(spec: ServiceSpec, sources: Iterable[DataSource]) -> bool:
@@ -61,7 +71,10 @@ def failover_delay_ns(cluster: Cluster | None, *, has_data: bool, can_wait: bool
 def has_one_writer(spec: ServiceSpec) -> bool:
     """Whether the slots of a service have data that is meant for one task at a time."""
     sources = sources_of(spec, "", 1)
-    return owns_volume(spec, sources) or (bool(sources) and STATEFUL.of(spec.labels) is True)
+    stated = STATEFUL.of(spec.labels)
+    if stated is not False and exclusive_shared_volumes(spec):
+        return True
+    return owns_volume(spec, sources) or (bool(sources) and stated is True)
 
 
 def overlap_warning(spec: ServiceSpec) -> str:

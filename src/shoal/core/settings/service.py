@@ -74,6 +74,8 @@ ON_DRAIN = Setting(SERVICE, "shoal.stateful.on-drain", choice("move", "wait"), "
 FAILOVER = Setting(SERVICE, "shoal.stateful.failover", duration_ns("5s"), "never", "--failover duration",
     "On shared storage: replace a lost task after this time", unset=0, stores_default=True, level=3,
     replaces_tasks=True)
+# beside `FAILOVER`, with the same value, if nobody has asked for the lease (core/data/volumes/default_leases.py)
+DEFAULT_LEASE_LABEL = "io.shoal.default-lease"
 SHARED_DATA = Setting(SERVICE, "shoal.shared-data", switch, "false", "--shared-data",
     "Let a similar service write to the same volumes", level=2)
 REPLACEABLE = Setting(SERVICE, "shoal.replaceable", values.mounts, "none", "",
@@ -220,6 +222,15 @@ def drain_time_ns(labels: Labels) -> int:
     """Return how long a stopping task may take to finish its connections. Requests to routes may take long."""
     given_ns = DRAIN.of(labels)
     return (30 if is_routed(labels) else 2) * SECOND_NS if given_ns is None else given_ns
+
+
+def has_default_lease(labels: Labels) -> bool:
+    return DEFAULT_LEASE_LABEL in labels and labels[DEFAULT_LEASE_LABEL] == labels.get(FAILOVER.label)
+
+
+def has_shared_folders(labels: Labels) -> bool:
+    """Whoever asks for a lease says that the service's folders and volumes with options are on shared storage."""
+    return bool(FAILOVER.of(labels)) and not has_default_lease(labels)
 
 
 def check_labels(labels: Labels) -> None:

@@ -16,6 +16,7 @@ from shoal.core.placement.requests import request_for
 from shoal.core.routes.labels import routing_of
 from shoal.core.services.data_sources import has_one_slot
 from shoal.core.services.defaults import is_job, restart_policy, wanted_replicas
+from shoal.core.services.shared_storage import mounted_spec
 from shoal.core.settings.service import (
     DEPENDS_ON,
     FAILOVER,
@@ -24,7 +25,7 @@ from shoal.core.settings.service import (
 from shoal.core.settings.swarm import ADDRESS, ADDRESS_JOB
 from shoal.core.tasks.reachability import all_as_reachable
 from shoal.core.view import SwarmView
-from shoal.model.base import Struct
+from shoal.model.base import Struct, replace
 from shoal.model.objects import Node, Service, Task, node_name
 
 
@@ -48,6 +49,7 @@ def host_failures(view: SwarmView, now_ns: int) -> Iterator[HostFailure]:
     cluster = view.cluster()
     has_address = cluster is not None and any(each.is_set(cluster.spec.labels) for each in (ADDRESS, ADDRESS_JOB))
     has_visitors = any(map(_has_visitors, view.services()))
+    with_leases = [service.spec.name for service in view.services() if FAILOVER.of(service.spec.labels)]
     for node in sorted(view.nodes(), key=lambda each: node_name(each, each.id)):
         costs_majority = 2 * sum(each is not node and can_vote(view, each) for each in managers) <= len(managers)
         # all of its tasks compete for what the other nodes have left
@@ -58,6 +60,8 @@ def host_failures(view: SwarmView, now_ns: int) -> Iterator[HostFailure]:
             for service in filter(None, map(view.service, sorted(tasks)))
             if (reason := _reason_to_stop(view, service, tasks[service.id], costs_majority, spare))
         }
+        if costs_majority:
+            stops = dict.fromkeys(with_leases, "no manager could renew its lease") | stops
         loses = (
             item for item in data if item.node_id == node.id and not _members_elsewhere(view, item.service, node.id)
         )
@@ -111,7 +115,7 @@ def _reason_to_stop(view: SwarmView, service: Service, task: Task, costs_majorit
     homes = Homes(view)
     group = Companions(view, homes).group_of(service)
     for each in group or [service]:
-        if homes.waits(each, task.slot) and not FAILOVER.of(each.spec.labels):
+        if homes.waits(replace(each, spec=mounted_spec(view, each)), task.slot) and not FAILOVER.of(each.spec.labels):
             return (
                 "it waits for its data"
                 if group or has_one_slot(spec)

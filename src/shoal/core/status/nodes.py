@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from shoal.core.cluster.node_references import node_reference
 from shoal.core.cluster.shutdown import shutdown_stage
 from shoal.core.cluster.sick_nodes import DISK_FAULTS, LOST_VOTES, can_vote
+from shoal.core.settings.service import FAILOVER
 from shoal.core.status.failed_tasks import affecting, services_of
 from shoal.core.status.notifications.waits import Waits
 from shoal.core.tasks.reachability import is_down
@@ -126,4 +127,6 @@ def _quorum(view: SwarmView, waits: Waits) -> Iterator[Finding]:
 def no_leader(view: SwarmView, since_ns: int) -> Finding:
     """Return the finding of a manager that knows no leader."""
     services = tuple(sorted(service.spec.name for service in view.services()))
-    return causes.NO_LEADER.about("swarm", since_ns, affected=affecting(services), services=services)
+    with_leases = sorted(service.spec.name for service in view.services() if FAILOVER.of(service.spec.labels))
+    leases = f"; services with a lease stop: {', '.join(with_leases)}" if with_leases else ""
+    return causes.NO_LEADER.about("swarm", since_ns, affected=affecting(services), leases=leases, services=services)

@@ -49,6 +49,11 @@ _MEANINGS: dict[str, _Meaning] = {
         needs_person=True,
     ),
     WaitKind.MISSING_DATA: _Meaning(_MISSING, _RESTORE, needs_person=True),
+    WaitKind.UNDEFINED_VOLUME: _Meaning(
+        "waits for its {data}, which other nodes get from shared storage, but node {node} doesn't",
+        (Step("on {node}, remove any local volume of that name, and create it with the same driver and options"),),
+        needs_person=True,
+    ),
     WaitKind.DAMAGED_DATA: _Meaning(
         _DAMAGED,
         (
@@ -109,6 +114,7 @@ _MEANINGS: dict[str, _Meaning] = {
         (Step("if that host is off, to start elsewhere:", way_out("{subject}")),),
         needs_person=True,
     ),
+    WaitKind.LEASE_END: _Meaning("waits until the task before it has lost its lease on node {node}, which is down"),
     WaitKind.NODE_RETURN: _Meaning("waits for node {node}, which is down, for up to {limit}"),
     WaitKind.MEMBER_NODE: _Meaning(
         "waits for node {node}, which is down",

@@ -16,7 +16,7 @@ from shoal.core.services.privileges import parse_privileges
 from shoal.core.services.scheduled_runs import with_ending_tasks
 from shoal.core.services.stateful import overlap_warning
 from shoal.core.services.update_order import may_overlap
-from shoal.core.settings.service import BLUE_GREEN, FAILOVER, HOME, SERVICE, STRATEGY, check_labels
+from shoal.core.settings.service import BLUE_GREEN, FAILOVER, HOME, SERVICE, STRATEGY, check_labels, has_shared_folders
 from shoal.core.validation.members import quorum_warning, validate_members
 from shoal.errors import InvalidArgument, Unimplemented
 from shoal.lib.addresses import MAX_PORT
@@ -262,7 +262,7 @@ def warnings_of(spec: ServiceSpec) -> list[str]:
             f"service label {HOME} has no effect on a global service, "
             "or one without a local volume or bind mount; use a constraint"
         )
-    if FAILOVER.of(spec.labels) and keeps_data(spec):
+    if has_shared_folders(spec.labels) and keeps_data(spec):
         ignored.append(
             f"service label {FAILOVER} is for shared storage: a task still waits for the node that has its local volume"
         )

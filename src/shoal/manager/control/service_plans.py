@@ -8,6 +8,8 @@ from shoal.core.data.backups.anonymous_data import abandoned_data
 from shoal.core.data.backups.coverage import ended_backups
 from shoal.core.data.backups.subjects import check_service_backups
 from shoal.core.data.volumes.changes import ignored_volume_options
+from shoal.core.data.volumes.default_leases import with_kept_lease
+from shoal.core.data.volumes.second_writer_risk import ended_lease
 from shoal.core.deployments.safe_updates import safe_defaults
 from shoal.core.images.auto_update import check_following
 from shoal.core.images.pins import pins_of, with_pins
@@ -120,7 +122,8 @@ def updated_service(view: View, service: Service, update: ServiceUpdate, now_ns:
     if update.rollback not in ("", "none"):
         raise InvalidArgument(f'unrecognized rollback option {update.rollback}: use "previous" or "none"')
     auth = update.registry_auth or auth_to_keep(_auth_source(view, service, update.registry_auth_from), update.spec)
-    spec = _prepare(view, with_kept_images(view, update.spec, auth, service.spec))
+    requested = with_kept_lease(view, service, update.spec)
+    spec = _prepare(view, with_kept_images(view, requested, auth, service.spec))
     if spec.name != service.spec.name:
         raise Unimplemented("renaming services is not supported")
     if mode_word(spec.mode) != mode_word(service.spec.mode):
@@ -262,8 +265,11 @@ def warnings_of_update(view: View, service: Service, changed: Service) -> list[s
 
 
 def ended_protections(view: View, service: Service, changed: Service) -> list[str]:
-    """Return a warning for each backup, anonymous volume, login and allow list that an update or a rollback ends."""
-    guards = ended_guards(service.spec.name, service.spec.labels, changed.spec.labels)
+    """Return a warning for each backup, anonymous volume, lease, login and allow list that a change ends."""
+    guards = [
+        *ended_lease(view, service, changed),
+        *ended_guards(service.spec.name, service.spec.labels, changed.spec.labels),
+    ]
     return [*ended_backups(view, service, changed), *abandoned_data(view, changed), *guards]
 
 

@@ -30,7 +30,7 @@ CLONE = Cause("clone", kinds.CLONE,
                 "{clone} and restart its shoald")),
     over="the host at {clone} is no longer refused as a clone of node {name}")
 NO_LEADER = Cause("no-leader", kinds.QUORUM,
-    "the swarm has no leader: no task is started or repaired, and this list may be outdated{affected}",
+    "the swarm has no leader: no task is started or repaired, and this list may be outdated{affected}{leases}",
     meaning="The manager that was asked knows no leader.",
     steps=(Step("start more than half of the managers"),
            Step("to see which can be reached, and failed disks, run", "shoal doctor")), key="leader")
@@ -170,6 +170,16 @@ UNBOUND_DATA = Cause("unbound-data", kinds.DATA_RISK,
            Step("or for all {similar}:", "shoal swarm update --stateful-by-default"),
            Step("shoal.stateful=false accepts the risk")),
     severity=RISK, check="data of {name}", key="{id}/failover")
+SECOND_WRITER = Cause("second-writer", kinds.DATA_RISK,
+    "data of {name}: if its node is cut off, a second task starts while the first still writes to volume {volume}",
+    meaning="A service without a lease writes to a plugin's volume or a file server. Two servers can ruin that data.",
+    steps=(Step("to fail over safely, give it the label shoal.stateful.failover=60s, which stops the task while the "
+                "managers have no majority:", "shoal service update --failover 60s {leasable}"),
+           Step("to wait for its node instead, give it the label shoal.stateful=true:",
+                "shoal service update --stateful {name}"),
+           Step("shoal.stateful=false accepts the risk"),
+           Step("put the label into the file of stack {stack} too, or the next deployment removes it")),
+    severity=RISK, check="data of {name}", key="{id}/second-writer")
 FAILED_MOVE = Cause("failed-move", kinds.MOVE, "move of volume {name}: it is still on the drained node {node}: {why}",
     meaning="A drain has failed to move a volume.",
     steps=(Step("remove the cause, then:", "shoal node drain --wait {reference}"),

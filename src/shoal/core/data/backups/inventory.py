@@ -20,7 +20,8 @@ from shoal.core.services.data_sources import (
     writable_sources,
 )
 from shoal.core.services.defaults import is_job, is_replicated
-from shoal.core.settings.service import BACKUP_SKIP, FAILOVER
+from shoal.core.services.shared_storage import mounted_spec
+from shoal.core.settings.service import BACKUP_SKIP, has_shared_folders
 from shoal.core.tasks.data_texts import source_text
 from shoal.core.view import SwarmView
 from shoal.errors import NotFound
@@ -123,14 +124,14 @@ def _item_text(item: DataItem) -> str:
 
 
 def _mounted(view: SwarmView, homes: Homes, service: Service) -> Iterator[DataItem]:
-    spec = service.spec
+    spec = mounted_spec(view, service)
     if not any(writable_sources(spec, service.id, 1)):
         return
     slots = homes.slots_of(service.id)
     for slot in sorted({*slots, *planned_slots(service)}):
         ran_on = [task.node_id for task in slots.get(slot, ()) if task.node_id]
         for source, mount in writable_sources(spec, service.id, slot):
-            is_remote = not is_of_node(mount) or (bool(FAILOVER.of(spec.labels)) and not source.is_plain)
+            is_remote = not is_of_node(mount) or (has_shared_folders(spec.labels) and not source.is_plain)
             kind = REMOTE if is_remote else FOLDER if is_folder(source.name) else VOLUME
             gap = (
                 NOT_PORTABLE

@@ -5,7 +5,7 @@ from __future__ import annotations
 from enum import Enum, auto
 
 from shoal.core.services.data_sources import is_folder, is_of_node, writable_sources
-from shoal.core.settings.service import FAILOVER
+from shoal.core.settings.service import has_shared_folders
 from shoal.language.host_paths import is_data_folder
 from shoal.lib.units import SECOND_NS
 from shoal.model.base import replace
@@ -34,7 +34,7 @@ def stamped_mounts(spec: ServiceSpec, service_id: str, slot: int) -> dict[str, M
     mounts = {}
     for source, mount in writable_sources(spec, service_id, slot):
         is_data = is_of_node(mount) and (source.is_volume or is_data_folder(source.name))
-        is_shared_storage = FAILOVER.of(spec.labels) and not source.is_plain
+        is_shared_storage = has_shared_folders(spec.labels) and not source.is_plain
         # other filesystems are meant to come and go there
         is_propagated = (mount.bind_options or BindOptions()).propagation.endswith(("shared", "slave"))
         if is_data and not is_shared_storage and not is_propagated:

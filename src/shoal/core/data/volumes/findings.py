@@ -12,6 +12,7 @@ from shoal.core.data.volumes.extra_copies import extra_copy_findings, needs_copi
 from shoal.core.data.volumes.homes import Homes
 from shoal.core.data.volumes.missing import MissingData, missing_wait
 from shoal.core.data.volumes.remedies import last_snapshot, restore_elsewhere, with_backup
+from shoal.core.data.volumes.second_writer_risk import second_writer_findings
 from shoal.core.data.volumes.sharing import is_spread, local_volumes
 from shoal.core.members.quorum import has_members
 from shoal.core.services.data_sources import (
@@ -53,15 +54,18 @@ def data_findings(view: SwarmView, wall_ns: int = 0) -> tuple[Finding, ...]:
             continue
         found += islice(_blocked(view, missing, service, service.spec.name in damaged, wall_ns), 1)
         found += islice(_reading_elsewhere(view, homes, service), 1)
-        if sources_of(service.spec, service.id, 1):
-            found += _at_risk(homes, service)
-            lost: list[Finding] = []
-            for slot, tasks in sorted(homes.slots_of(service.id).items()):
-                found += _waiting(view, service, slot, tasks, wall_ns)
-                # a member was rebuilt from the others, so its earlier copy is only outdated
-                lost += _left_behind(view, homes, service, slot, tasks) if not has_members(service) else []
-            # earlier versions know one such finding for each service, and would announce the end of any other key
-            found += (*(replace(each, subject_id=service.id) for each in lost[:1]), *lost[1:])
+        found += _overlapping(service)
+        found += second_writer_findings(view, homes, service)
+        if not sources_of(service.spec, service.id, 1):
+            continue
+        found += _unbound(homes, service)
+        lost: list[Finding] = []
+        for slot, tasks in sorted(homes.slots_of(service.id).items()):
+            found += _waiting(view, service, slot, tasks, wall_ns)
+            # a member was rebuilt from the others, so its earlier copy is only outdated
+            lost += _left_behind(view, homes, service, slot, tasks) if not has_members(service) else []
+        # earlier versions know one such finding for each service, and would announce the end of any other key
+        found += (*(replace(each, subject_id=service.id) for each in lost[:1]), *lost[1:])
     return (*found, *extra_copy_findings(view, homes))
 
 
@@ -70,7 +74,7 @@ def _blocked(
 ) -> Iterator[Finding]:
     """Yield why tasks can't start until a person acts, even if the service sleeps and has none."""
     tasks = [task for task in view.tasks_of_service(service.id) if task.is_wanted]
-    kinds = [*FOR_MISSING_DATA, WaitKind.OTHER_WRITER, WaitKind.CHOICE_OF_COPY]
+    kinds = [*FOR_MISSING_DATA, WaitKind.OTHER_WRITER, WaitKind.CHOICE_OF_COPY, WaitKind.UNDEFINED_VOLUME]
     if not has_damage_finding:
         kinds += FOR_DAMAGED_DATA
     waits = [wait for task in tasks if (wait := wait_of(task, *kinds))]
@@ -97,12 +101,15 @@ def _reading_elsewhere(view: SwarmView, homes: Homes, service: Service) -> Itera
                 )
 
 
-def _at_risk(homes: Homes, service: Service) -> Iterator[Finding]:
-    spec = service.spec
-    sources = sources_of(spec, service.id, 1)
-    if warning := overlap_warning(spec):
+def _overlapping(service: Service) -> Iterator[Finding]:
+    if warning := overlap_warning(service.spec):
         text, _, remedy = warning.partition("; ")
         yield causes.OVERLAPPING_WRITERS.about(service, service.meta.created_at_ns, why=text, advice=steps_in(remedy))
+
+
+def _unbound(homes: Homes, service: Service) -> Iterator[Finding]:
+    spec = service.spec
+    sources = sources_of(spec, service.id, 1)
     if not STATEFUL.is_set(spec.labels) and not homes.waits(service):
         data, similar = source_text(sources[0].name), "such services" if owns_volume(spec, sources) else ""
         yield causes.UNBOUND_DATA.about(service, service.meta.created_at_ns, data=data, similar=similar)

@@ -10,6 +10,7 @@ from collections.abc import Iterable
 
 from shoal.core.orchestrate.slots import age_key
 from shoal.core.settings.service import FAILOVER
+from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
 from shoal.lib.units import SECOND_NS
 from shoal.model.actions import PatchTask
@@ -27,13 +28,17 @@ EXPIRED_TEXT = f"task: killed because its node could not renew its lease ({FAILO
 def lease_holders(view: SwarmView, tasks: Iterable[Task]) -> list[tuple[Task, int]]:
     """Return those of the tasks that may have a lease, each with its duration.
 
-    A slot is known by the name of its service, so that it is the same in a service that was created anew.
+    A slot is known by the name of its service, so that it is the same in a service that was created anew. A task
+    without a lease on a node that is down would never end, so `lost_writers.py` decides how long that one is awaited.
     """
     oldest: dict[tuple[str, int], Task] = {}
     for task in sorted(tasks, key=age_key):
         is_given = task.status.state >= TaskState.ASSIGNED
-        if not task.status.state.is_terminal and (task.is_wanted or is_given):
-            oldest.setdefault((view.revision_of(task).spec.name, task.slot), task)
+        if task.status.state.is_terminal or not (task.is_wanted or is_given):
+            continue
+        spec = view.revision_of(task).spec
+        if FAILOVER.of(spec.labels) or not is_down(view.node(task.node_id)):
+            oldest.setdefault((spec.name, task.slot), task)
     found = ((task, FAILOVER.of(view.revision_of(task).spec.labels)) for task in oldest.values())
     return [(task, duration_ns) for task, duration_ns in found if duration_ns and task.node_id]
 

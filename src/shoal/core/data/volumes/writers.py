@@ -26,7 +26,7 @@ from shoal.core.services.data_sources import (
     runs_once,
     written_mounts,
 )
-from shoal.core.settings.service import SHARED_DATA, STATEFUL
+from shoal.core.settings.service import SHARED_DATA
 from shoal.core.tasks.data_texts import source_text
 from shoal.core.tasks.reachability import is_down
 from shoal.core.tasks.waits import (
@@ -160,19 +160,29 @@ class Writers:
             others = filter(counts, self._view.tasks_of_service(rival.service.id))
             if any(not rival.is_local or self._may_meet(task, other) for other in others):
                 return _wait_for(rival, service)
-        return None if task.is_restart else self._former_writer(task, service, mounts)
-
-    def _former_writer(self, task: Task, service: Service, mounts: dict[str, Mount]) -> Wait | None:
-        for source, mount in mounts.items():
-            for other in self._former_writers.get(source, ()):
-                if not self._blocks(other, task, is_of_node(mount)):
-                    continue
-                if not is_down(node := self._view.node(other.node_id)):
-                    return new_wait(WaitKind.STOPPING_WRITER, source, task=other.id)
-                # for local data the task waits for that node anyway, which holds it back when it returns
-                if not is_of_node(mount) and STATEFUL.of(service.spec.labels) is True:
-                    return new_wait(WaitKind.UNREACHABLE_WRITER, service.spec.name, node=node_name(node, other.node_id))
+        for source, _mount, other in self._former_writers_of(task):
+            # For local data, the task waits for a node that is down anyway, which holds it back when it returns.
+            if not is_down(self._view.node(other.node_id)):
+                return new_wait(WaitKind.STOPPING_WRITER, source, task=other.id)
         return None
+
+    def former_on_shared_storage(self, task: Task) -> list[Task]:
+        """Return the tasks of other services that have had a task's shared volumes, and may not have ended."""
+        return [
+            other
+            for source, mount, other in self._former_writers_of(task)
+            if not is_of_node(mount) or source in other.status.shared_volumes
+        ]
+
+    def _former_writers_of(self, task: Task) -> Iterator[tuple[str, Mount, Task]]:
+        if task.is_restart:
+            return
+        spec = self._view.revision_of(task).spec
+        for source, mount in written_mounts(spec, task.service_id, task.slot).items():
+            for other in self._former_writers.get(source, ()):
+                is_local = is_of_node(mount) and source not in other.status.shared_volumes
+                if self._blocks(other, task, is_local):
+                    yield source, mount, other
 
     def _blocks(self, other: Task, task: Task, is_local: bool) -> bool:
         # an update stops a task only once its successor has a node, so two services that swap volumes mustn't wait

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 
 from shoal.core.data.volumes.changes import new_volumes, replaced_volumes, volume_conflicts
+from shoal.core.data.volumes.default_leases import DefaultLease, default_leases
 from shoal.core.data.volumes.folders import Folders, PathSurvey, ServiceFolders
 from shoal.core.data.volumes.sharing import bound_paths
 from shoal.core.data.volumes.writers import second_writers
@@ -60,6 +61,7 @@ class StackCheck(Spec):
     earlier_manager: str = ""
     # the volumes that no node has, and no service mounts so far
     new_volumes: tuple[str, ...] = ()
+    default_leases: tuple[DefaultLease, ...] = ()
 
 
 async def check_stack(
@@ -77,6 +79,9 @@ async def check_stack(
     check = await PLANNING_THREADS.run(_judge, view, request, responses, near_node_id, now_ns)
     obstacles, warnings = await PLANNING_THREADS.run(_judge_changes, view, request, volumes)
     check = replace(check, new_volumes=await PLANNING_THREADS.run(new_volumes, view, valid, volumes))
+    existing = [volume for of_node in volumes.values() for volume in of_node]
+    leases = await PLANNING_THREADS.run(default_leases, view, valid, request.removed, existing)
+    check = replace(check, default_leases=tuple(leases))
     return replace(check, obstacles=(*invalid, *obstacles, *check.obstacles), warnings=(*check.warnings, *warnings))
 
 

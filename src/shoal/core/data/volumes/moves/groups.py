@@ -19,7 +19,7 @@ from shoal.core.services.data_sources import (
 )
 from shoal.core.services.defaults import is_job
 from shoal.core.services.scheduled_runs import has_scheduled_runs
-from shoal.core.settings.service import FAILOVER, HOME
+from shoal.core.settings.service import HOME, has_shared_folders
 from shoal.core.tasks.listening import target_ports
 from shoal.core.tasks.waits import FOR_DAMAGED_DATA, FOR_MISSING_DATA, wait_of
 from shoal.core.view import SwarmView
@@ -104,12 +104,11 @@ def users_on(view: SwarmView, homes: Homes, node_id: str) -> Iterator[User]:
             there = [task for task in slots.get(slot, ()) if task.node_id == node_id and may_be_running(task)]
             specs = [spec, *(view.revision_of(task).spec for task in there)]
             seen = frozenset(name for each in specs for name in mounted_data(each, service.id, slot))
-            # a service that fails over says that its folders are shared storage
             written = {
                 name
                 for each in specs
                 for name in mounted_data(each, service.id, slot, written=True)
-                if not FAILOVER.of(each.labels)
+                if not has_shared_folders(each.labels)
             }
             volumes = frozenset(name for name in seen if name in written or not is_folder(name))
             if seen and (there or node_id in _places(view, homes, service, slot, volumes)):

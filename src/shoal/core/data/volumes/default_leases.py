@@ -1,0 +1,124 @@
+"""Which services get a lease without asking for one, and keep it.
+
+`shoal deploy` gives a lease to a new service that alone writes to a volume on shared storage. No file mentions that
+lease, so a second label marks it as a default. A later spec with neither label, as from any stack deployment, keeps
+both. A spec with only the mark has had its lease removed on purpose.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Sequence
+
+from shoal.core.cluster.feature_levels import can_store_records, has_level
+from shoal.core.services.constraint import may_run_on
+from shoal.core.services.data_sources import keeps_data, planned_slots, runs_once
+from shoal.core.services.drivers import drivers_of, has_drivers
+from shoal.core.services.scheduled_runs import has_scheduled_runs, with_ending_tasks
+from shoal.core.services.shared_storage import (
+    as_mounted,
+    exclusive_shared_volumes,
+    is_on_shared_storage,
+    mounted_spec,
+    shared_volumes,
+)
+from shoal.core.services.update_order import may_overlap
+from shoal.core.settings.service import (
+    DEFAULT_LEASE_LABEL,
+    DEPENDS_ON,
+    FAILOVER,
+    QUORUM,
+    SHARED_DATA,
+    STATEFUL,
+    has_default_lease,
+)
+from shoal.core.view import SwarmView
+from shoal.model.base import Spec, replace
+from shoal.model.containers.volume import Volume
+from shoal.model.objects import Node, Service
+from shoal.model.specs import ServiceSpec
+
+# outlasts an election, and the restart of a daemon for an upgrade
+DURATION = "60s"
+
+
+class DefaultLease(Spec):
+    """The labels that give a new service its lease, and what its author is told."""
+
+    name: str
+    labels: dict[str, str]
+    notice: str
+
+
+def default_leases(
+    view: SwarmView, specs: Sequence[ServiceSpec], removed: Collection[str], existing: Iterable[Volume]
+) -> list[DefaultLease]:
+    """Return the leases for the new services of a stack.
+
+    `removed`: the services that its deployment prunes. `existing`: the volumes of the stack that nodes already have.
+    """
+    if not can_store_records(view):
+        return []
+    replaced = {*removed, *(spec.name for spec in specs)}
+    shared_names = {volume.name for volume in existing if is_on_shared_storage(volume)}
+    specs = [as_mounted(spec, shared_names) for spec in specs]
+    staying = [as_mounted(other.spec, shared_names) for other in view.services() if other.spec.name not in replaced]
+    leases = []
+    for spec in specs:
+        if view.service_named(spec.name) is not None or not _suits_default_lease(spec):
+            continue
+        written_by_others = _written_by_other_servers(spec, [*specs, *staying])
+        volumes = [name for name in exclusive_shared_volumes(spec) if name not in written_by_others]
+        nodes = [node for node in possible_nodes(view, spec) if has_level(node)]
+        if volumes and len(nodes) > 1:
+            labels = {FAILOVER.label: DURATION, DEFAULT_LEASE_LABEL: DURATION}
+            leases.append(DefaultLease(name=spec.name, labels=labels, notice=_notice(spec.name, volumes[0])))
+    return leases
+
+
+def with_kept_lease(view: SwarmView, service: Service, spec: ServiceSpec) -> ServiceSpec:
+    """Return the spec of an update with the service's default lease, if it says nothing against that."""
+    stored = service.spec
+    if DEFAULT_LEASE_LABEL in spec.labels or not has_default_lease(stored.labels):
+        return spec
+    if not _suits_default_lease(mounted_spec(view, replace(service, spec=spec))):
+        return spec
+    kept = {label: stored.labels[label] for label in (FAILOVER.label, DEFAULT_LEASE_LABEL)}
+    return replace(spec, labels=spec.labels | kept)
+
+
+def possible_nodes(view: SwarmView, spec: ServiceSpec) -> list[Node]:
+    """Return the nodes that could run a service, also if they are down or drained at present."""
+    drivers = drivers_of(spec)
+    return [node for node in view.nodes() if may_run_on(spec, node) and has_drivers(node, drivers)]
+
+
+def _suits_default_lease(spec: ServiceSpec) -> bool:
+    if not exclusive_shared_volumes(with_ending_tasks(spec)):
+        return False
+    has_own_setting = FAILOVER.label in spec.labels or STATEFUL.is_set(spec.labels) or QUORUM.of(spec.labels)
+    allows_second_writer = may_overlap(spec) or SHARED_DATA.of(spec.labels)
+    # with data on its node too, a task can't fail over without losing that
+    return not has_own_setting and not allows_second_writer and not keeps_data(spec)
+
+
+def _written_by_other_servers(spec: ServiceSpec, everything: Sequence[ServiceSpec]) -> set[str]:
+    """A migration or a nightly job beside a database doesn't show that the database tolerates a second server."""
+    awaited = set()
+    for other in everything:
+        awaited |= {name for name, condition in DEPENDS_ON.of(other.labels) if condition == "completed"}
+    written = set()
+    for other in everything:
+        ends = runs_once(other) or has_scheduled_runs(with_ending_tasks(other)) or other.name in awaited
+        if other.name == spec.name or ends:
+            continue
+        for slot in planned_slots(Service(id="", spec=other)):
+            written.update(shared_volumes(other, slot))
+    return written
+
+
+def _notice(service_name: str, volume: str) -> str:
+    return (
+        f"Service {service_name} gets a lease of {DURATION}, so that volume {volume} never has two writers when a host "
+        f"is cut off. The price: its task stops while the managers have no majority for that long. "
+        f'To wait for its host instead, add {STATEFUL}: "true" to deploy.labels.'
+    )

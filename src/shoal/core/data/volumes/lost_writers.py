@@ -1,0 +1,79 @@
+"""How long a task waits for an earlier one that may still write to shared storage on a node that is down.
+
+Such an earlier task is a *lost writer*. Nobody can ask it to stop, so its settings decide:
+
+| the lost writer                  | the next task waits                                  |
+|----------------------------------|------------------------------------------------------|
+| has a lease                      | until that lease has ended                           |
+| has `shoal.stateful=true`        | until the node returns, or a person ends the wait    |
+| only has a shared volume         | as long as Docker would, and then risks two writers  |
+"""
+
+from __future__ import annotations
+
+from shoal.core.data.volumes.moves.groups import may_be_running
+from shoal.core.services.defaults import HEARTBEAT_PERIOD_NS, restart_policy
+from shoal.core.services.shared_storage import as_mounted, exclusive_shared_volumes, shared_volumes
+from shoal.core.services.stateful import DATA_FAILOVER_DELAY_NS, failover_delay_ns
+from shoal.core.settings.service import FAILOVER, STATEFUL
+from shoal.core.tasks.reachability import is_down
+from shoal.core.tasks.waits import new_wait
+from shoal.core.view import SwarmView
+from shoal.language.texts import duration_text
+from shoal.model.base import Struct
+from shoal.model.objects import Cluster, Service, Task, node_name
+from shoal.model.specs import ServiceSpec
+from shoal.model.status.waits import Wait, WaitKind
+
+# Docker calls a node down after this many heartbeats
+DOCKER_MISSED_HEARTBEATS = 3
+
+
+class WriterWait(Struct):
+    """`node_id`: of the lost writer. `until_ns`: None if time alone doesn't end the wait."""
+
+    reason: Wait
+    node_id: str
+    until_ns: int | None = None
+
+
+def wait_for_lost_writer(view: SwarmView, task: Task, service: Service, other: Task, now_ns: int) -> WriterWait | None:
+    """Return why a task must not get a node yet, given another task that had its slot or its volume."""
+    node = view.node(other.node_id)
+    if node is None or not is_down(node) or not may_be_running(other):
+        return None
+    own_spec = view.revision_of(task).spec
+    lost_spec = as_mounted(view.revision_of(other).spec, other.status.shared_volumes)
+    name, host = service.spec.name, node_name(node, node.id)
+    if FAILOVER.of(lost_spec.labels):
+        has_same_slot = (own_spec.name, task.slot) == (lost_spec.name, other.slot)
+        if has_same_slot and FAILOVER.of(own_spec.labels):
+            return None  # it is prepared meanwhile, and starts when it gets the slot's lease
+        return WriterWait(reason=new_wait(WaitKind.LEASE_END, name, node=host), node_id=node.id)
+    if STATEFUL.of(service.spec.labels) is True:
+        return WriterWait(reason=new_wait(WaitKind.UNREACHABLE_WRITER, name, node=host), node_id=node.id)
+    if not shared_volumes(lost_spec, other.slot) and not FAILOVER.of(own_spec.labels):
+        return None
+    delay_ns = _delay_ns(view.cluster(), service.spec, lost_spec)
+    # The node was marked as down by its last write, or by an earlier one.
+    until_ns = node.meta.updated_at_ns + delay_ns
+    if until_ns <= now_ns:
+        return None
+    reason = new_wait(WaitKind.NODE_RETURN, name, node=host, limit=duration_text(delay_ns))
+    return WriterWait(reason=reason, node_id=node.id, until_ns=until_ns)
+
+
+def _delay_ns(cluster: Cluster | None, spec: ServiceSpec, lost_spec: ServiceSpec) -> int:
+    """The swarm's failover delay can't shorten the wait for a sole writer. Only its service can accept that risk."""
+    delay_ns = failover_delay_ns(cluster, has_data=True)
+    if STATEFUL.of(spec.labels) is False or not exclusive_shared_volumes(lost_spec):
+        return delay_ns
+    return max(delay_ns, _docker_delay_ns(cluster, lost_spec))
+
+
+def _docker_delay_ns(cluster: Cluster | None, spec: ServiceSpec) -> int:
+    """Return how long after the loss of a node Docker starts a replacement."""
+    dispatcher = cluster.spec.dispatcher if cluster is not None else None
+    heartbeat_ns = (dispatcher and dispatcher.heartbeat_period) or HEARTBEAT_PERIOD_NS
+    delay_ns = DOCKER_MISSED_HEARTBEATS * heartbeat_ns + restart_policy(spec.task_template).delay_ns
+    return max(delay_ns, DATA_FAILOVER_DELAY_NS)
