@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-import subprocess
+from pathlib import Path
 from typing import NamedTuple
 
+from shoal.cli.stacks.git import run_git
 from shoal.cli.windows import local_path
 
 
@@ -35,9 +36,8 @@ def _repository(directory: str) -> str:
 
 
 def _git(directory: str, *words: str) -> str | None:
-    command = ["git", "--no-optional-locks", "-C", local_path(directory), *words]
     try:
-        done = subprocess.run(command, input=b"", capture_output=True, check=True)
-    except (OSError, subprocess.SubprocessError):
+        done = run_git(Path(local_path(directory)), *words)
+    except OSError:
         return None
-    return done.stdout.decode(errors="replace").strip()
+    return None if done.returncode else done.stdout.decode(errors="replace").strip()
