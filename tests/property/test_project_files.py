@@ -11,7 +11,7 @@ from unittest import mock
 from hypothesis import given
 from hypothesis import strategies as st
 
-from shoal.cli.stacks.project_files.scanning import Scan
+from shoal.cli.stacks.project_files.scanning import Form, Scan
 from shoal.core.project_files.signatures import BUCKET_COUNT, digest_of
 from shoal.engine.project_files.filled_mount import FilledMount
 from shoal.model.containers.project_files import Filling, MountQuestion, SentFiles
@@ -59,7 +59,7 @@ class History:
 
     def release(self, path, how, renames):
         edit(self.project, path, how, f"project-{next(self.numbers)}")
-        scan = Scan(self.project, self.project, ())
+        scan = Scan(self.project, self.project, Form.WRITABLE)
         scan.read()
         question = MountQuestion(source="", name="", buckets=tuple(range(BUCKET_COUNT)), files=scan.files)
         if (answer := self.mount.answer(question)) and answer.conflicts:

@@ -11,6 +11,7 @@ from collections.abc import Mapping
 BUCKET_COUNT = 256
 FOLDER = "d"
 MAX_FILES, MAX_BYTES = 100_000, 2 << 30
+EMPTY_DIGEST = hashlib.sha256().hexdigest()
 
 
 def signature(mode: int, digest: str = "") -> str:

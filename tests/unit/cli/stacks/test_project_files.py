@@ -7,7 +7,9 @@ import subprocess
 
 import pytest
 
+from shoal.cli.stacks.project_files.earlier_versions import with_deployed_modes
 from shoal.engine.project_files.filled_mount import FilledMount
+from shoal.language.file_archive import Entry, pack
 from shoal.model.containers.project_files import Filling, SentFiles
 from shoal.model.volumes.calls import MountsCompared
 from tests.unit.cli.stacks.test_stack_folders import Disks
@@ -119,6 +121,59 @@ def test_a_missing_read_only_folder_is_empty_unless_it_had_files(project):
 @pytest.mark.parametrize(("choices", "error"), [({"./app": "mine"}, "use send,"), ({"./ap": "send"}, "no service")])
 def test_a_wrong_choice_is_refused(project, choices, error):
     assert error in project.deploy(choices).err
+
+
+def _secret_names(project):
+    return [
+        each.secret_name
+        for each in project.swarm.view.service_named("shop_web").spec.task_template.container_spec.secrets
+    ]
+
+
+@pytest.mark.parametrize("mount", ["./.git:/srv:ro", "./.git:/srv"])
+def test_a_mount_of_the_repository_is_empty_unless_the_file_says_send(project, mount):
+    project.write({".git/config": "token"})
+    assert "part of a git repository" in project.deploy(mount=mount).err
+    assert not project.disks.uploads
+    before = _secret_names(project)
+    assert "part of a git repository" not in project.deploy({"./.git": "send"}, mount=mount).err
+    assert project.disks.uploads or _secret_names(project) != before
+
+
+def test_a_small_mount_has_the_name_that_shoal_0_6_gave_it(project):
+    project.write({"app/a": "1", "app/.gitignore": "a", "shared": "2"})
+    for name, mode in {"app": 0o775, "app/a": 0o600, "app/.gitignore": 0o644, "shared": 0o755}.items():
+        (project.swarm.directory / name).chmod(mode)
+    (project.swarm.directory / "app/link").symlink_to("../shared")
+    project.deploy(mount="./app:/srv:ro")
+    entries = [
+        Entry("", 0o755, None),
+        Entry(".gitignore", 0o644, b"a"),
+        Entry("a", 0o600, b"1"),
+        Entry("link", 0o755, b"2"),
+    ]
+    assert _secret_names(project) == [f"shop_files-{pack(entries)[1][:16]}"]
+
+
+def test_an_image_that_would_now_fit_into_a_secret_stays_until_it_changes(project, monkeypatch):
+    project.write({"app/a": "1"})
+    with monkeypatch.context() as earlier:
+        earlier.setattr("shoal.cli.stacks.project_files.scanning.MAX_ENTRIES", 1)
+        project.deploy(mount="./app:/srv:ro")
+    assert "Keeping service" in project.deploy(mount="./app:/srv:ro").out
+    project.write({"app/a": "2"})
+    project.deploy(mount="./app:/srv:ro")
+    assert _secret_names(project)
+
+
+@pytest.mark.parametrize(("content", "is_kept"), [("server {}", True), ("#!/bin/sh", False)])
+def test_files_from_windows_are_sent_again_only_if_one_is_a_program(tmp_path, monkeypatch, content, is_kept):
+    (tmp_path / "a").write_text(content)
+    (tmp_path / "a").chmod(0o666)
+    monkeypatch.setattr("shoal.cli.windows.IS_WINDOWS", True)
+    entries, deployed = [Entry("", 0o755, content.encode())], [Entry("", 0o644, content.encode())]
+    assert with_deployed_modes(entries, tmp_path / "a", deployed.__eq__) == (deployed if is_kept else entries)
+    assert with_deployed_modes(entries, tmp_path / "a", lambda _: False) == entries
 
 
 def test_no_link_on_the_node_leads_out(tmp_path):

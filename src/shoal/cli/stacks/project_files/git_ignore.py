@@ -1,36 +1,119 @@
-"""Asks git which files of a folder belong to the project."""
+"""Asks git which files of a folder belong to the project: those that its index has, or that no rule matches."""
 
 from __future__ import annotations
 
 import os
-import subprocess
+import posixpath
+import shutil
 import tempfile
-from pathlib import Path, PurePosixPath
+import unicodedata
+from collections.abc import Iterable
+from pathlib import Path
+
+from shoal.cli.stacks.git import run_git
+from shoal.cli.stacks.project_files.git_folders import GitFolders, git_folders
+from shoal.core.project_files.repositories import GIT, is_git_name
 
 _LIST = ("ls-files", "-z", "--cached", "--others", "--exclude-standard")
+_IGNORES_CASE = ("--type=bool", "core.ignorecase")
 
 
-def unignored(folder: Path, project: Path) -> set[Path] | None:
-    """Return the files that git doesn't ignore, and their folders; None if it has no rules here.
+class Unignored:
+    """What git lists in the checkout `top`. The index may spell a name differently than the disk does."""
+
+    def __init__(self, top: Path, paths: Iterable[str], *, ignores_case: bool) -> None:
+        self._top_length = len(top.as_posix().rstrip("/")) + 1
+        self._ignores_case = ignores_case
+        self._listed = {self._spelling(each.rstrip("/")) for each in paths}
+        self._folders: set[str] = set()
+        for path in self._listed:
+            folder = posixpath.dirname(path)
+            while folder and folder not in self._folders:
+                self._folders.add(folder)
+                folder = posixpath.dirname(folder)
+
+    def has(self, file: str) -> bool:
+        """Whether git lists a file, or something in a folder."""
+        key = self._key(file)
+        return key in self._listed or key in self._folders
+
+    def is_other_checkout(self, folder: str) -> bool:
+        """Git lists a submodule or a nested repository like a file, without its content."""
+        key = self._key(folder)
+        return key in self._listed and key not in self._folders
+
+    def _key(self, file: str) -> str:
+        return self._spelling(file[self._top_length :].replace(os.sep, "/"))
+
+    def _spelling(self, path: str) -> str:
+        # on a Mac, git composes the accents that the disk has apart
+        composed = unicodedata.normalize("NFC", path)
+        return composed.lower() if self._ignores_case else composed
+
+
+def checkout_of(folder: Path, project: Path) -> Path | None:
+    """Return the top of the checkout whose rules count for a folder; None if there are no rules."""
+    for each in (folder, *folder.parents):
+        if is_git_name(each.name):
+            # a repository's folder is no part of its checkout
+            break
+        if (each / GIT).exists():
+            return each
+    if not any((each / ".gitignore").exists() for each in (folder, project)):
+        return None
+    return project if folder.is_relative_to(project) else folder
+
+
+def unignored(folder: Path, top: Path) -> Unignored:
+    """List a folder of the checkout `top`.
 
     Raises:
-        FileNotFoundError: there are rules, but git isn't installed.
+        FileNotFoundError: git isn't installed.
+        OSError: git has failed.
     """
-    ruled = [each for each in (folder, *folder.parents) if (each / ".git").exists()]
-    if not ruled and not any((each / ".gitignore").exists() for each in (folder, project)):
-        return None
-    done = _git(folder, *_LIST)
-    if done.returncode:
-        # a copy without its repository, or the checkout of another user
-        top = next(iter(ruled), project if folder.is_relative_to(project) else folder)
-        with tempfile.TemporaryDirectory() as empty:
-            _git(Path(empty), "init", "--bare")
-            done = _git(folder, f"--git-dir={empty}", f"--work-tree={top}", *_LIST)
+    repository = git_folders(top)
+    if repository is not None and run_git(top, "rev-parse", "--git-dir").returncode == 0:
+        return _listing(folder, top)
+    # a copy without its repository, or the checkout of another user
+    with tempfile.TemporaryDirectory() as temporary:
+        _make_stand_in(Path(temporary), repository)
+        return _listing(folder, top, f"--git-dir={temporary}", f"--work-tree={top}")
+
+
+def _listing(folder: Path, top: Path, *options: str) -> Unignored:
+    ignores_case = _setting(top, *options, "config", *_IGNORES_CASE) == "true"
+    # from the top, since the index may spell the folder's own name differently too
+    magic = "literal,icase" if ignores_case else "literal"
+    only = () if folder == top else (f":({magic}){folder.relative_to(top).as_posix()}",)
+    output = _output(top, *options, *_LIST, "--", *only)
+    return Unignored(top, filter(None, os.fsdecode(output).split("\0")), ignores_case=ignores_case)
+
+
+def _make_stand_in(stand_in: Path, repository: GitFolders | None) -> None:
+    """Make a repository with the index and the rules of another, but without its settings, which can name programs."""
+    if repository is None:
+        _output(stand_in, "init", "--bare")
+        return
+    theirs = ("config", "--file", str(repository.common / "config"))
+    object_format = _setting(stand_in, *theirs, "extensions.objectformat")
+    _output(stand_in, "init", "--bare", *([f"--object-format={object_format}"] if object_format else []))
+    _output(stand_in, "config", "core.ignorecase", _setting(stand_in, *theirs, *_IGNORES_CASE) or "false")
+    # a sparse index refers to trees
+    (stand_in / "objects/info/alternates").write_bytes(os.fsencode(repository.common / "objects"))
+    for file in repository.own.iterdir():
+        if file.name == "index" or file.name.startswith("sharedindex."):
+            shutil.copyfile(file, stand_in / file.name)
+    if (rules := repository.common / "info/exclude").is_file():
+        (stand_in / "info").mkdir(exist_ok=True)
+        shutil.copyfile(rules, stand_in / "info/exclude")
+
+
+def _setting(folder: Path, *words: str) -> str:
+    return run_git(folder, *words).stdout.decode(errors="replace").strip()
+
+
+def _output(folder: Path, *words: str) -> bytes:
+    done = run_git(folder, *words)
     if done.returncode:
         raise OSError(0, done.stderr.decode(errors="replace").strip(), str(folder))
-    paths = [PurePosixPath(os.fsdecode(each)) for each in done.stdout.split(b"\0") if each]
-    return {folder / each for each in {part for path in paths for part in (path, *path.parents)}}
-
-
-def _git(folder: Path, *words: str) -> subprocess.CompletedProcess[bytes]:
-    return subprocess.run(["git", *words], cwd=folder, input=b"", capture_output=True, check=False)
+    return done.stdout

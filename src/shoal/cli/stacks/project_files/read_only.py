@@ -16,18 +16,20 @@ from pathlib import Path
 import click
 
 from shoal.cli.stacks.check import missing_on_nodes
-from shoal.cli.stacks.project_files.scanning import Scan
+from shoal.cli.stacks.project_files.earlier_versions import is_deployed_as_image, with_deployed_modes
+from shoal.cli.stacks.project_files.scanning import REPOSITORY, Form, Scan
 from shoal.cli.stacks.project_files.uploads import TOO_LARGE, Upload, deployed_files, shown
 from shoal.cli.stacks.state import CurrentStack
 from shoal.cli.windows import local_path
 from shoal.compose.converting.folders import bind_mounts, looks_like_folder
 from shoal.compose.converting.read_files import looks_written, may_be_only_read
+from shoal.compose.file_choices import KEY, SEND
 from shoal.compose.loading.encryption import is_encrypted
 from shoal.compose.loading.project import Project
 from shoal.compose.stack import Stack
 from shoal.core.project_files.signatures import digest_of
 from shoal.core.validation.payload import MAX_SECRET_BYTES
-from shoal.language.file_archive import ARCHIVE_UID, MAX_ENTRIES, MAX_UNPACKED_BYTES, PROJECT_FILE_LABEL, Entry, pack
+from shoal.language.file_archive import ARCHIVE_UID, PROJECT_FILE_LABEL, Entry, pack
 from shoal.language.host_paths import is_data_folder, is_within
 from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.lib.json_types import Json
@@ -40,10 +42,6 @@ from shoal.model.status.finding import listed
 _EMPTY_FOLDER = [Entry("", 0o755, None)]
 
 
-class _TooLarge(ValueError):
-    """For a secret."""
-
-
 def with_project_files(project: Project, stack: Stack, current: CurrentStack) -> tuple[Stack, list[Upload]]:
     """Return the stack without those mounts, and the large ones. What can't be sent stays a path on the nodes."""
     stack = replace(stack, services=copy.deepcopy(stack.services), secrets=dict(stack.secrets))
@@ -54,9 +52,7 @@ def with_project_files(project: Project, stack: Stack, current: CurrentStack) ->
         try:
             if obstacle:
                 raise ValueError(obstacle)
-            try:
-                _as_secret(project, stack, current, source)
-            except _TooLarge:
+            if not _as_secret(project, stack, current, source):
                 uploads.append(_as_image(project, stack, current, source))
         except (OSError, ValueError, RuntimeError) as error:
             click.echo(f"warning: {source} is not sent, so the nodes need their own: {error}", err=True)
@@ -84,13 +80,49 @@ def _overlaps(source: str, others: Iterable[str]) -> bool:
     return any(is_within(source, other) or is_within(other, source) for other in others)
 
 
-def _as_secret(project: Project, stack: Stack, current: CurrentStack, source: str) -> None:
+def _scan(project: Project, stack: Stack, source: str, form: Form) -> Scan:
+    forced = [""] if stack.file_choices.get(source) == SEND else []
+    return Scan(Path(local_path(source)), Path(local_path(project.directory)), form, forced)
+
+
+def _check_left_out(scan: Scan, name: str) -> None:
+    """A read-only mount is sent whole or not at all. Only a repository stays behind. Raises ValueError."""
+    for path, why in scan.left_out.items():
+        if why != REPOSITORY:
+            raise ValueError(f"{shown(name, path)}: {why}; replace it with a copy")
+
+
+def _warn_of_repositories(scan: Scan, name: str) -> None:
+    for path, why in scan.left_out.items():
+        way = "" if path else f"; the mount is empty unless you add `{KEY}: {{{shown(name)}: {SEND}}}` to the file"
+        click.echo(f"warning: {shown(name, path)} is not sent: {why}{way}", err=True)
+
+
+def _secret_name(stack: Stack, digest: str) -> str:
+    return f"{stack.name[:40]}_files-{digest[:16]}"
+
+
+def _as_secret(project: Project, stack: Stack, current: CurrentStack, source: str) -> bool:
+    """Return False, and change nothing, if the files have to be an image."""
+
+    def is_deployed(entries: list[Entry]) -> bool:
+        return _secret_name(stack, pack(entries)[1]) in current.by_kind["secret"]
+
     path, name = Path(local_path(source)), _name(project, source)
-    entries = _entries(project, source) if path.exists() else _EMPTY_FOLDER
+    scan = _scan(project, stack, source, Form.ARCHIVE)
+    entries = scan.entries() if path.exists() else _EMPTY_FOLDER
+    if entries is None:
+        return False
+    _check_left_out(scan, name)
+    if path.exists():
+        entries = with_deployed_modes(entries, path, is_deployed)
     data, digest = pack(entries)
     if len(data) >= MAX_SECRET_BYTES:
-        raise _TooLarge
-    secret = f"{stack.name[:40]}_files-{digest[:16]}"
+        return False
+    if path.exists() and is_deployed_as_image(_scan(project, stack, source, Form.IMAGE), deployed_files(current, name)):
+        return False
+    _warn_of_repositories(scan, name)
+    secret = _secret_name(stack, digest)
     stack.secrets[secret] = {"Name": secret, "Labels": {NAMESPACE_LABEL: stack.name, PROJECT_FILE_LABEL: name}}
     if secret not in current.by_kind["secret"]:
         stack.secrets[secret]["Data"] = base64.b64encode(data).decode()
@@ -107,6 +139,7 @@ def _as_secret(project: Project, stack: Stack, current: CurrentStack, source: st
         file = {"Name": target, "UID": ARCHIVE_UID, "GID": next(owners, owner), "Mode": 0o444}
         container = stack.services[service]["TaskTemplate"]["ContainerSpec"]
         container.setdefault("Secrets", []).append({"SecretName": secret, "File": file})
+    return True
 
 
 def _deployed_secrets(current: CurrentStack, service: str) -> list[Json]:
@@ -117,11 +150,11 @@ def _deployed_secrets(current: CurrentStack, service: str) -> list[Json]:
 def _as_image(project: Project, stack: Stack, current: CurrentStack, source: str) -> Upload:
     if outdated := current.nodes_without_files():
         raise ValueError(f"it is too large for the version on {listed(outdated)}")
-    scan, name = Scan(Path(local_path(source)), Path(local_path(project.directory)), None), _name(project, source)
+    scan, name = _scan(project, stack, source, Form.IMAGE), _name(project, source)
     if not scan.read():
         raise ValueError(f"{TOO_LARGE}; put it into the image with build:")
-    for path, why in scan.left_out.items():
-        raise ValueError(f"{shown(name, path)}: {why}; replace it with a copy")
+    _check_left_out(scan, name)
+    _warn_of_repositories(scan, name)
     files = SentFiles(name=name, content=f"r{digest_of(scan.files)}", is_mounted=True)
     return Upload(scan, files, _remove_mounts(stack, source))
 
@@ -141,7 +174,7 @@ def _read_without_saying(project: Project, stack: Stack, current: CurrentStack) 
         source
         for source in (writable & project.relative_paths) - on_nodes - stack.written_paths
         if is_within(source, project.directory) and source not in stack.file_choices
-        if _is_only_read(project, source, [mount for _, mount in mounts if mount["Source"] == source])
+        if _is_only_read(project, stack, source, [mount for _, mount in mounts if mount["Source"] == source])
     }
     labels = (each["Spec"].get("Labels") or {} for each in current.by_kind["secret"].values())
     sent = found & {f"{project.directory}/{each.get(PROJECT_FILE_LABEL)}" for each in labels}
@@ -154,7 +187,7 @@ def _read_without_saying(project: Project, stack: Stack, current: CurrentStack) 
     return sent
 
 
-def _is_only_read(project: Project, source: str, mounts: list[Json]) -> bool:
+def _is_only_read(project: Project, stack: Stack, source: str, mounts: list[Json]) -> bool:
     is_folder = Path(local_path(source)).is_dir()
     # one service may generate the configuration of another
     if len({(each.get("ReadOnly"), each["Target"] if is_folder else "") for each in mounts}) > 1:
@@ -162,14 +195,12 @@ def _is_only_read(project: Project, source: str, mounts: list[Json]) -> bool:
     if not all(may_be_only_read(source, each["Target"], is_folder=is_folder) for each in mounts):
         return False
     try:
-        return not looks_written(_entries(project, source))
+        scan = _scan(project, stack, source, Form.ARCHIVE)
+        entries = scan.entries()
+        _check_left_out(scan, source)
     except (OSError, ValueError, RuntimeError):
         return False
-
-
-def _entries(project: Project, source: str) -> list[Entry]:
-    root = project.directory if is_within(source, project.directory) else source
-    return _within_limits(_read(Path(local_path(source)), "", Path(local_path(root)).resolve()))
+    return entries is not None and not looks_written(entries)
 
 
 def _old_nodes(current: CurrentStack) -> str:
@@ -208,33 +239,6 @@ def _may_be_empty(project: Project, stack: Stack, current: CurrentStack, source:
     had_files = any(not each.endswith(pack(_EMPTY_FOLDER)[1][:16]) for each in sent)
     is_folder = all(looks_like_folder(source, mount["Target"]) for _, mount in uses)
     return is_folder and not had_files and not deployed_files(current, _name(project, source))
-
-
-def _read(path: Path, name: str, root: Path) -> Iterator[Entry]:
-    if not path.resolve().is_relative_to(root):
-        raise ValueError(f"{path} is a link that leads out of the project; replace it with a copy")
-    # whether others may write depends on a user's umask, and means nothing in a read-only mount
-    mode = path.stat().st_mode & 0o755
-    if path.is_dir():
-        yield Entry(name, mode, None)
-        for child in sorted(each.name for each in path.iterdir()):
-            yield from _read(path / child, f"{name}/{child}".lstrip("/"), root)
-    elif path.is_file():
-        with path.open("rb") as file:
-            content = file.read(MAX_UNPACKED_BYTES + 1)
-        yield Entry(name, mode, content)
-    else:
-        raise ValueError(f"{path} is neither a file nor a folder")
-
-
-def _within_limits(entries: Iterable[Entry]) -> list[Entry]:
-    found, size_bytes = [], 0
-    for entry in entries:
-        found.append(entry)
-        size_bytes += len(entry.content or b"")
-        if len(found) > MAX_ENTRIES or size_bytes > MAX_UNPACKED_BYTES:
-            raise _TooLarge
-    return found
 
 
 def _remove_mounts(stack: Stack, source: str) -> list[tuple[str, str]]:

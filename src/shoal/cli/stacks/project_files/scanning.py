@@ -1,4 +1,7 @@
-"""Lists what a mount has in this checkout. This decides which files leave the user's machine."""
+"""Lists what a mount has in this checkout. This alone decides which files leave the user's machine through a mount.
+
+It first walks the folders and counts, and opens files only if the mount is within its limits.
+"""
 
 from __future__ import annotations
 
@@ -6,106 +9,264 @@ import hashlib
 import os
 import stat
 from collections.abc import Collection, Iterator
+from contextlib import contextmanager
+from enum import Enum, auto
+from itertools import islice
 from pathlib import Path
+from typing import NamedTuple
 
 from shoal.cli import windows
-from shoal.cli.stacks.project_files.git_ignore import unignored
+from shoal.cli.stacks.project_files.git_folders import git_folders
+from shoal.cli.stacks.project_files.git_ignore import Unignored, checkout_of, unignored
 from shoal.core.project_files.databases import HEAD_BYTES, is_database_file, is_database_folder
-from shoal.core.project_files.signatures import FOLDER, MAX_BYTES, MAX_FILES, content_of, leads_outside, signature
+from shoal.core.project_files.repositories import (
+    EMPTY_FILE_MODE,
+    EMPTY_FOLDER_MODE,
+    is_git_name,
+    is_private_in_repository,
+    leads_into_repository,
+)
+from shoal.core.project_files.signatures import (
+    EMPTY_DIGEST,
+    FOLDER,
+    MAX_BYTES,
+    MAX_FILES,
+    content_of,
+    leads_outside,
+    signature,
+)
 from shoal.errors import InvalidArgument
+from shoal.language.file_archive import MAX_ENTRIES, MAX_UNPACKED_BYTES, Entry
 
 IGNORED, DATABASE, UNREADABLE = "git ignores it", "it is a database", "it can't be read"
 OUTSIDE, NO_GIT = "it is a link that leads outside", "only git can tell whether it is ignored"
+REPOSITORY = "it is part of a git repository, which may have a token"
 # these only keep an empty folder in git, and PostgreSQL refuses a folder that isn't empty
-_OF_GIT = (".git", ".gitkeep", ".keep", ".gitignore")
-EMPTY_DIGEST = hashlib.sha256().hexdigest()
+_PLACEHOLDERS = (".gitkeep", ".keep", ".gitignore")
+
+
+class Form(Enum):
+    """How the files of a mount travel."""
+
+    # read-only, in a secret. That has no links, so they are replaced by what they lead to.
+    ARCHIVE = auto()
+    # read-only, in an image
+    IMAGE = auto()
+    # to a folder of a node, without the data of development
+    WRITABLE = auto()
+
+
+class _Found(NamedTuple):
+    """`path`: in the mount. `file`: on this machine; empty if the service gets an empty file or folder instead."""
+
+    path: str
+    file: str
+    mode: int
+    size_bytes: int = 0
 
 
 class Scan:
-    """A file or folder. `forced`: the paths in it that are sent in spite of git; None: all, as for a read-only mount.
+    """A file or folder. `forced`: the paths in it that the user has asked for.
 
     Attributes:
         files: the signatures by path, after `read`.
         left_out: the reasons by path.
     """
 
-    def __init__(self, root: Path, project: Path, forced: Collection[str] | None) -> None:
-        self.root, self._project, self._forced = root.resolve(), project.resolve(), forced
+    def __init__(self, root: Path, project: Path, form: Form, forced: Collection[str] = ()) -> None:
+        self.root, self._project = root.resolve(), project.resolve()
+        self._form, self._forced = form, forced
+        # links may lead anywhere in the project, unless the mount is outside it
+        self._boundary = self._project if root.is_relative_to(project) else self.root
+        self._given_root = root
         self.files: dict[str, str] = {}
         self.left_out: dict[str, str] = {}
-        self._size_bytes, self._why_ignored = 0, IGNORED
+        self._why_ignored = IGNORED
+        # their folders may have any name
+        self._repositories: set[Path] = set()
 
     @property
     def has_files(self) -> bool:
         return any(content_of(each) != FOLDER for each in self.files.values())
 
-    def read(self, max_files: int = MAX_FILES, max_bytes: int = MAX_BYTES) -> bool:
-        """Return False if that has stopped at a limit. Raises InvalidArgument."""
-        try:
-            for path, text in self._below(self.root, "", None, max_bytes):
-                if len(self.files) == max_files:
-                    return False
-                self.files[path] = text
-        except OSError as error:
-            raise InvalidArgument(f"cannot read {error.filename}: {error.strerror}") from None
-        return self._size_bytes <= max_bytes
+    def entries(self) -> list[Entry] | None:
+        """Return the content of an archive; None if it would be too large. Raises OSError, ValueError."""
+        found, size_bytes = [], 0
+        for each in self._walk():
+            found.append(each)
+            size_bytes += each.size_bytes
+            if len(found) > MAX_ENTRIES or size_bytes > MAX_UNPACKED_BYTES:
+                return None
+        # whether others may write depends on a user's umask, and means nothing in a read-only mount
+        return [Entry(each.path, each.mode & 0o755, _content(each)) for each in found]
 
-    def _below(self, file: Path, path: str, wanted: set[Path] | None, max_bytes: int) -> Iterator[tuple[str, str]]:
-        status = file.lstat()
-        mode = status.st_mode if not windows.IS_WINDOWS else stat.S_IFMT(status.st_mode) | 0o755
-        if self._forced is None:
-            # tasks of any user share it
-            mode |= 0o555 if mode & stat.S_IXUSR else 0o444
+    def read(self) -> bool:
+        """Fill `files`, or return False if they would exceed the limits. Raises InvalidArgument."""
+        with _naming_unreadable_files():
+            found = list(islice(self._walk(), MAX_FILES + 1))
+            if len(found) > MAX_FILES:
+                return False
+            found = list(self._without_databases(found))
+            if sum(each.size_bytes for each in found) > MAX_BYTES:
+                return False
+            self.files = {each.path: _signature(each) for each in found}
+        return True
+
+    def read_first(self, max_files: int, max_bytes: int) -> None:
+        """Fill `files` up to these limits. Raises InvalidArgument."""
+        with _naming_unreadable_files():
+            for each in self._without_databases(list(islice(self._walk(), max_files))):
+                max_bytes -= each.size_bytes
+                if max_bytes < 0:
+                    return
+                self.files[each.path] = _signature(each)
+
+    def _walk(self) -> Iterator[_Found]:
+        """Yield each folder before its content, without reading any of its files."""
+        for folder in {self.root, *self.root.parents, self._project, *self._project.parents}:
+            self._repositories.update(git_folders(folder) or ())
+        is_named_git = leads_into_repository(self._given_root.parts[len(self._shared_parts(self._given_root)) :])
+        is_asked_for = is_named_git and "" in self._forced
+        if not is_asked_for and (is_named_git or self._is_in_repository(self.root)):
+            self.left_out[""] = REPOSITORY
+            yield _Found("", "", EMPTY_FOLDER_MODE if self.root.is_dir() else EMPTY_FILE_MODE)
+            return
+        if self._form is Form.ARCHIVE:
+            self._check_boundary(self._given_root)
+        yield from self._below(str(self.root), "", None)
+
+    def _below(self, file: str, path: str, wanted: Unignored | None) -> Iterator[_Found]:
+        status = os.lstat(file)
+        if stat.S_ISLNK(status.st_mode):
+            if self._is_in_repository(Path(os.path.realpath(file))):
+                self.left_out[path] = REPOSITORY
+                return
+            if self._form is Form.ARCHIVE:
+                self._check_boundary(Path(file))
+                status = Path(file).stat()
+        mode = self._mode(status)
         if reason := self._reason_to_leave(file, path, mode, wanted):
             self.left_out[path] = reason
             if not path:
-                # the service gets an empty one
-                yield path, signature(mode, EMPTY_DIGEST)
-        elif stat.S_ISLNK(mode):
-            yield path, signature(mode, hashlib.sha256(os.fsencode(link_text(file))).hexdigest())
-        elif stat.S_ISREG(mode):
-            self._size_bytes += status.st_size
-            if self._size_bytes <= max_bytes:
-                with file.open("rb") as stream:
-                    yield path, signature(mode, hashlib.file_digest(stream, "sha256").hexdigest())
+                yield _Found(path, "", mode)
         elif stat.S_ISDIR(mode):
-            yield path, signature(mode)
-            wanted = self._wanted_in(file) if not path or (file / ".git").exists() else wanted
-            for child in sorted(each for each in file.iterdir() if each.name not in _OF_GIT):
-                yield from self._below(child, f"{path}/{child.name}".lstrip("/"), wanted, max_bytes)
+            yield _Found(path, file, mode)
+            yield from self._inside(Path(file), path, wanted)
+        elif stat.S_ISREG(mode):
+            yield _Found(path, file, mode, status.st_size)
+        elif stat.S_ISLNK(mode):
+            yield _Found(path, file, mode)
+        elif self._form is Form.ARCHIVE:
+            raise ValueError(f"{file} is neither a file nor a folder")
 
-    def _wanted_in(self, folder: Path) -> set[Path] | None:
+    def _inside(self, folder: Path, path: str, wanted: Unignored | None) -> Iterator[_Found]:
+        with os.scandir(folder) as listing:
+            children = sorted(listing, key=lambda each: each.name)
+        has_git = any(is_git_name(each.name) for each in children)
+        if has_git:
+            self._repositories.update(git_folders(folder) or ())
+        is_checkout = has_git or (wanted is not None and wanted.is_other_checkout(str(folder)))
+        if self._form is Form.WRITABLE and (is_checkout or not path):
+            wanted = self._wanted_in(folder, folder if is_checkout else checkout_of(folder, self._project))
+        real_folder = folder.resolve()
+        for child in children:
+            is_repository = child.is_dir(follow_symlinks=False) and real_folder / child.name in self._repositories
+            is_placeholder = child.name in _PLACEHOLDERS and self._form is not Form.ARCHIVE
+            if not (is_git_name(child.name) or is_repository or is_placeholder):
+                yield from self._below(child.path, f"{path}/{child.name}".lstrip("/"), wanted)
+
+    def _mode(self, status: os.stat_result) -> int:
+        # Windows has no bit for programs, so Docker makes every file one
+        mode = stat.S_IFMT(status.st_mode) | 0o755 if windows.IS_WINDOWS else status.st_mode
+        if self._form is Form.IMAGE:
+            # tasks of any user share it
+            mode |= 0o555 if mode & stat.S_IXUSR else 0o444
+        return mode
+
+    def _shared_parts(self, file: Path) -> tuple[str, ...]:
+        """A hook may have put the whole project into a repository's folder, so these parts say nothing."""
+        shared = (each for each in (file, *file.parents) if self._project.is_relative_to(each))
+        return next(shared, Path()).parts
+
+    def _is_in_repository(self, real_file: Path) -> bool:
+        around = (each for each in self._repositories if not self._project.is_relative_to(each))
+        inner_paths = (real_file.relative_to(each) for each in around if real_file.is_relative_to(each))
+        own_parts = real_file.parts[len(self._shared_parts(real_file)) :]
+        return leads_into_repository(own_parts) or any(is_private_in_repository(each.parts) for each in inner_paths)
+
+    def _check_boundary(self, file: Path) -> None:
+        if not file.resolve().is_relative_to(self._boundary):
+            raise ValueError(f"{file} is a link that leads out of the project; replace it with a copy")
+
+    def _wanted_in(self, folder: Path, top: Path | None) -> Unignored | None:
         try:
-            return None if self._forced is None else unignored(folder, self._project)
+            return None if top is None else unignored(folder, top)
         except FileNotFoundError:
             self._why_ignored = NO_GIT
-            return set()
+            return Unignored(folder, (), ignores_case=False)
 
-    def _reason_to_leave(self, file: Path, path: str, mode: int, wanted: set[Path] | None) -> str:
+    def _reason_to_leave(self, file: str, path: str, mode: int, wanted: Unignored | None) -> str:
         if path != path.encode(errors="replace").decode():
             return "its name isn't UTF-8"
         is_link, is_folder = stat.S_ISLNK(mode), stat.S_ISDIR(mode)
         if not is_link and not os.access(file, os.R_OK):
             return UNREADABLE
-        names = [each.name for each in file.iterdir()] if is_folder else [file.name]
+        names = [each.name for each in Path(file).iterdir()] if is_folder and self._form is Form.WRITABLE else []
         # git lists no empty folder
-        if wanted is not None and file not in wanted and names and not self._is_forced(path):
+        is_empty_folder = is_folder and not names
+        if wanted is not None and not wanted.has(file) and not is_empty_folder and not self._is_forced(path):
             return self._why_ignored
         if is_link:
             is_inside = Path(os.path.realpath(file)).is_relative_to(self.root)
-            return "" if is_inside and not leads_outside(path, link_text(file)) else OUTSIDE
-        if self._forced is None or is_folder:
-            return DATABASE if self._forced is not None and is_database_folder(names) else ""
-        if path in self._forced or not stat.S_ISREG(mode):
-            return ""
-        with file.open("rb") as stream:
-            return DATABASE if is_database_file(file.name, stream.read(HEAD_BYTES)) else ""
+            return "" if is_inside and not leads_outside(path, link_text(Path(file))) else OUTSIDE
+        return DATABASE if is_database_folder(names) else ""
 
     def _is_forced(self, path: str) -> bool:
         """Whether a path is one that the user has named, is inside one, or leads to one."""
         return any(
-            not each or f"{path}/".startswith(f"{each}/") or each.startswith(f"{path}/") for each in self._forced or ()
+            not each or f"{path}/".startswith(f"{each}/") or each.startswith(f"{path}/") for each in self._forced
         )
+
+    def _without_databases(self, found: list[_Found]) -> Iterator[_Found]:
+        for each in found:
+            if self._form is not Form.WRITABLE or each.path in self._forced or not _is_database(each):
+                yield each
+                continue
+            self.left_out[each.path] = DATABASE
+            if not each.path:
+                yield _Found("", "", each.mode)
+
+
+@contextmanager
+def _naming_unreadable_files() -> Iterator[None]:
+    try:
+        yield
+    except OSError as error:
+        raise InvalidArgument(f"cannot read {error.filename}: {error.strerror}") from None
+
+
+def _is_database(found: _Found) -> bool:
+    if not found.file or not stat.S_ISREG(found.mode):
+        return False
+    file = Path(found.file)
+    with file.open("rb") as stream:
+        return is_database_file(file.name, stream.read(HEAD_BYTES))
+
+
+def _content(found: _Found) -> bytes | None:
+    if stat.S_ISDIR(found.mode):
+        return None
+    return Path(found.file).read_bytes() if found.file else b""
+
+
+def _signature(found: _Found) -> str:
+    if not found.file or stat.S_ISDIR(found.mode):
+        return signature(found.mode, EMPTY_DIGEST)
+    file = Path(found.file)
+    if stat.S_ISLNK(found.mode):
+        return signature(found.mode, hashlib.sha256(os.fsencode(link_text(file))).hexdigest())
+    with file.open("rb") as stream:
+        return signature(found.mode, hashlib.file_digest(stream, "sha256").hexdigest())
 
 
 def link_text(link: Path) -> str:

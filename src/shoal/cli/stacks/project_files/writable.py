@@ -8,7 +8,7 @@ from pathlib import Path
 
 import msgspec
 
-from shoal.cli.stacks.project_files.scanning import DATABASE, IGNORED, NO_GIT, Scan
+from shoal.cli.stacks.project_files.scanning import DATABASE, IGNORED, NO_GIT, Form, Scan
 from shoal.cli.stacks.project_files.uploads import TOO_LARGE, Upload, deployed_files, shown
 from shoal.cli.stacks.state import CurrentStack
 from shoal.cli.windows import local_path
@@ -70,7 +70,7 @@ class WritableMounts:
         is_filled = is_created or is_allowed or bool(deployed)
         self.filled += [question.source] if is_filled else []
         forced = [path for path, choice in choices.items() if choice != NODE]
-        scan = Scan(root, Path(local_path(self._project.directory)), forced)
+        scan = Scan(root, Path(local_path(self._project.directory)), Form.WRITABLE, forced)
         question = replace(question, winners={path: each for path, each in choices.items() if each != SEND})
         if not root.exists():
             self._keep_deployed(question, scan, deployed)
@@ -118,7 +118,7 @@ class WritableMounts:
 
     def _compare(self, question: MountQuestion, scan: Scan) -> None:
         """Say that the project's files don't reach a folder which Shoal hasn't created."""
-        scan.read(COMPARED_FILES, COMPARED_BYTES)
+        scan.read_first(COMPARED_FILES, COMPARED_BYTES)
         name = shown(question.name)
         files = {path: text for path, text in scan.files.items() if path not in scan.left_out and scan.has_files}
         answers = self._differences(question, files, None)

@@ -1,0 +1,28 @@
+"""Keeps an unchanged read-only mount as Shoal 0.6 or earlier has sent it, so that an upgrade restarts nothing."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from pathlib import Path
+
+from shoal.cli import windows
+from shoal.cli.stacks.project_files.scanning import Scan
+from shoal.core.project_files.signatures import digest_of
+from shoal.language.file_archive import Entry
+from shoal.model.containers.project_files import SentFiles
+
+_PROGRAM_BEGINNINGS = (b"#!", b"\x7fELF")
+
+
+def with_deployed_modes(entries: list[Entry], root: Path, is_deployed: Callable[[list[Entry]], bool]) -> list[Entry]:
+    """Files from Windows weren't executable. That only needs a correction if there is a program among them."""
+    if not windows.IS_WINDOWS or any((each.content or b"").startswith(_PROGRAM_BEGINNINGS) for each in entries):
+        return entries
+    earlier = [each._replace(mode=(root / each.path).stat().st_mode & 0o755) for each in entries]
+    return earlier if is_deployed(earlier) else entries
+
+
+def is_deployed_as_image(scan: Scan, deployed: list[SentFiles]) -> bool:
+    """A `.git` counted towards the size, so a mount that now fits into a secret may be an image."""
+    contents = {each.content for each in deployed if each.is_mounted}
+    return bool(contents) and scan.read() and not scan.left_out and f"r{digest_of(scan.files)}" in contents
