@@ -48,6 +48,7 @@ GUIDES = {
     "[What happened](../how-to/what-happened.md)": "slow",
     "[Something is wrong](../how-to/troubleshoot.md#something-else)": "loop host unchecked",
     "[Scheduled services](schedules.md)": "job",
+    "[Files of the project](stacks.md#files-of-the-project)": "git",
     "[Follow a tag](../how-to/follow-a-tag.md)": "registry",
     "[Replicated databases](quorum.md)": "members primary",
     "[Certificates](routes.md#certificates)": "certificate",

@@ -9,6 +9,7 @@ from shoal.core.confinement import UNCONFINED, Confinement, public_reason
 from shoal.core.data.backups.coverage import coverage_findings
 from shoal.core.data.backups.findings import backup_findings, rehearsal_findings
 from shoal.core.data.backups.inventory import unprotected_findings
+from shoal.core.data.backups.subjects import SecretsView
 from shoal.core.data.volumes.findings import data_findings
 from shoal.core.data.volumes.moves.drain import drain_findings
 from shoal.core.deployments.findings import deployment_findings, with_accepted_runs
@@ -27,6 +28,7 @@ from shoal.core.status.notifications.ledger import delivery_finding, noticed_at_
 from shoal.core.status.notifications.waits import waits_of
 from shoal.core.status.reports import report_findings
 from shoal.core.status.routes import route_findings
+from shoal.core.status.sent_repositories import repository_findings
 from shoal.core.status.services import service_findings
 from shoal.core.status.silences import lowered_for_previews, with_silence
 from shoal.core.status.subnets import subnet_findings
@@ -42,7 +44,7 @@ SURVEY_LOOP = "alerts"
 
 
 def survey(
-    view: SwarmView,
+    view: SecretsView,
     now_ns: int,
     certificates: Iterable[CertificateStatus] = (),
     networks: Iterable[Network] = (),
@@ -88,6 +90,7 @@ def survey(
                 found += service_findings(view, service, waits, now_ns)
                 found += member_findings(view, service, waits)
                 found += exposure_findings(service)
+                found += repository_findings(view, service)
     with confinement.to("deployments"):
         found = with_accepted_runs(view, found)
     found = [lowered_for_previews(view, each) for each in found]

@@ -303,6 +303,13 @@ EXPOSED = Cause("exposed", kinds.EXPOSED,
     meaning="A service publishes the port of a database on all addresses, or on a public one.",
     steps=(Step("if a firewall in front of the hosts closes it:", "shoal finding accept exposed {name}"),),
     severity=RISK)
+SENT_REPOSITORY = Cause("sent-repository", kinds.GIT,
+    "service {name} has a git repository at {paths}, and may serve its history and the token in its config",
+    meaning="A mount has the project's `.git`, which Shoal 0.6 and earlier sent with small read-only mounts.",
+    steps=(Step("change any token or password that .git/config had where stack {stack} was deployed from, as in CI"),
+           Step("then deploy again with the current shoal command, which leaves .git out:", "shoal deploy {stack}"),
+           Step("if you send it on purpose:", "shoal finding accept git {name}")),
+    severity=RISK)
 
 # -- routes
 
