@@ -182,6 +182,28 @@ def test_jobs_run_once_and_etcd_follows_the_members_quorum_settings():
 
 
 @pytest.mark.parametrize(
+    ("mounts", "environment"),
+    [
+        (["data:/var/lib/postgresql/18/docker"], {}),
+        (["data:/var/lib/postgresql/18/"], {}),
+        (["data:/var/lib/postgresql/19/docker", "/srv/home:/var/lib/postgresql"], {}),
+        (["data:/var/lib/postgresql", "/srv/dumps:/var/lib/postgresql/18/dumps"], {}),
+        (["data:/pg", f"/srv/unused:{DATA}"], {"PGDATA": "/pg/"}),
+    ],
+)
+def test_the_data_is_found_where_the_image_keeps_it(mounts, environment):
+    imported = container(recipe_file({"import": "volume"}, volumes=mounts, environment=environment))["Mounts"]
+    assert [each["Target"] for each in imported if each.get("Source") == "st_data"] == ["/imported"]
+    services = stack_of(recipe_file(volumes=mounts, environment=environment))[1].services
+    assert services["st_db-check"]["Labels"][LEFT_OUT_LABEL] == "data"
+
+
+def test_an_import_does_not_choose_between_the_folders_of_two_versions():
+    with pytest.raises(InvalidArgument, match="name its folder in PGDATA"):
+        stack_of(recipe_file({"import": "volume"}, volumes=[f"/srv/old:{DATA}", "data:/var/lib/postgresql/18/docker"]))
+
+
+@pytest.mark.parametrize(
     ("options", "action", "left_out"), [({}, "rollback", "data"), ({"import": "volume"}, "pause", None)]
 )
 def test_former_data_is_either_guarded_or_imported_without_a_way_back(options, action, left_out):

@@ -13,6 +13,7 @@ from shoal.compose.loading.cursor import Cursor
 from shoal.compose.object_names import declared_name
 from shoal.compose.recipes.earlier_images import check_command
 from shoal.compose.recipes.postgres_options import Options, read_options
+from shoal.language.host_paths import is_within
 from shoal.language.stack_labels import RECIPE_LABEL, RECIPE_MEMBER
 from shoal.lib.json_types import Json
 from shoal.recipes.postgres.records import ROLE_FILE_PREFIX
@@ -25,6 +26,8 @@ BUILD_KEY = "x-recipe-build"
 # Raise it when an image of the last revision would misread these services: only then does a deployment build anew.
 REVISION = 1
 DATA, PROGRAM = "/var/lib/postgresql/data", "/opt/recipe/shoal/recipes/postgres"
+# from version 18 on, the image keeps its data in /var/lib/postgresql/VERSION/docker
+_VERSIONED_DATA = re.compile(r"/var/lib/postgresql/(?P<version>\d+)(/docker)?")
 _REFUSED = {
     "command": "write its settings as the option parameters",
     "entrypoint": "the recipe has its own",
@@ -149,17 +152,35 @@ class PostgresRecipe:
         return (self._values("networks") or {"default": None}) | {self._own: None}
 
     def _data_mounts(self) -> list[Cursor]:
-        """Return the mounts that hold the data of the overridden service, the innermost last."""
-        directory = str(self._values("environment").get("PGDATA") or DATA)
+        """Return the mounts that may hold the data of the overridden service."""
+        folders = self._data_folders()
 
         def has_data(mount: Cursor) -> bool:
             target = _ends(mount)[1]
-            return f"{directory}/".startswith(f"{target}/") or target == DATA
+            return target == DATA or any(is_within(folder, target) for folder in folders)
 
-        return sorted(filter(has_data, self._elements("volumes")), key=lambda each: len(_ends(each)[1]))
+        return list(filter(has_data, self._elements("volumes")))
+
+    def _data_folders(self) -> list[str]:
+        """Return where the overridden service may keep its data. Only the mounts tell which image's default it had."""
+        if named := self._values("environment").get("PGDATA"):
+            return [posixpath.normpath(str(named))]
+        targets = [_ends(each)[1] for each in self._elements("volumes")]
+        versions = {found["version"] for each in targets if (found := _VERSIONED_DATA.fullmatch(each))}
+        versioned = [f"/var/lib/postgresql/{each}/docker" for each in sorted(versions)]
+        return [DATA, *versioned] if DATA in targets or not versioned else versioned
+
+    def _former_sources(self) -> list[str]:
+        """Return the source of the innermost mount around each of those folders."""
+        by_depth = sorted(map(_ends, self._data_mounts()), key=lambda ends: len(ends[1]))
+        sources = []
+        for folder in self._data_folders():
+            around = [ends for ends in by_depth if is_within(folder, ends[1])] or by_depth
+            sources += [source for source, _ in around[-1:] if source]
+        return sources
 
     def _former_source(self) -> str:
-        return "".join(_ends(each)[0] for each in self._data_mounts()[-1:])
+        return "".join(self._former_sources()[-1:])
 
     def _mounts(self) -> list[Any]:
         former = [each.value for each in self._data_mounts()]
@@ -171,6 +192,9 @@ class PostgresRecipe:
             return mounts
         if not self._former_source():
             raise self._options.fields["import"].error(f"there is no volume to import; mount it at {DATA}, as before")
+        if len(sources := set(self._former_sources())) > 1:
+            names = " and ".join(sorted(sources))
+            raise self._options.fields["import"].error(f"{names} may have the data; name its folder in PGDATA")
         # it is only read, but a task that couldn't write to it wouldn't stay on its node
         return [*mounts, f"{self._former_source()}:/imported"]
 
