@@ -8,8 +8,6 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-import structlog
-
 from shoal.builder.launchers import (
     ARGUMENTS,
     PROGRAM,
@@ -21,10 +19,12 @@ from shoal.builder.launchers import (
 )
 from shoal.core.containers.oom_score import BACKGROUND_SCORE
 from shoal.core.standalone.request import requested_config
-from shoal.daemon.settings.values import DEFAULT_CONFIG_FILE, Settings
+from shoal.daemon.host.builder_image import BuilderImage
+from shoal.daemon.settings.values import Settings
 from shoal.engine.images.registry.remote import Registries
 from shoal.engine.protocol import Engine
-from shoal.errors import NotFound, ShoalError, Unavailable
+from shoal.errors import NotFound, Unavailable
+from shoal.lib.clock import SystemClock
 from shoal.lib.files import make_private_directory
 from shoal.lib.safe_text import without_passwords
 from shoal.model.containers.container import LogOptions, RunStatus
@@ -34,8 +34,6 @@ from shoal.standalone.containers import StandaloneContainers
 if TYPE_CHECKING:
     from shoal.builder.loopback import LoopbackRelay
     from shoal.builder.registry_access import RegistryAccess
-
-_log = structlog.get_logger(__name__)
 
 HOST_SOCKET = Path("/run/buildkit/buildkitd.sock")
 # where BuildKit looks for its settings
@@ -72,6 +70,7 @@ class NodeBuildkit:
         self._settings = settings
         self._engine = engine
         self._containers = containers
+        self._image = BuilderImage(engine.images, settings.buildkit_image, SystemClock())
         directory = settings.exec_root / "buildkit"
         self._container_socket = directory / "container" / SOCKET_NAME
         can_confine = apparmor_profile and _APPARMOR_FOLDER.exists() and _APPARMOR_PARSER.exists()
@@ -120,8 +119,10 @@ class NodeBuildkit:
         return Path((await self._engine.volumes.get(CACHE_VOLUME)).mountpoint)
 
     async def is_outdated(self) -> bool:
-        """Whether the settings for registries have changed since the builder was started. Raises ShoalError."""
-        return self._access is not None and self._access != await self._read_access()
+        """Whether the settings for registries have changed, or the image is due for renewal. Raises ShoalError."""
+        if self._access is None:
+            return False
+        return (not self._has_program and self._image.is_due()) or self._access != await self._read_access()
 
     async def _read_access(self) -> RegistryAccess:
         from shoal.builder.registry_access import read_registry_access
@@ -146,7 +147,7 @@ class NodeBuildkit:
     async def _start_container(self, access: RegistryAccess) -> None:
         from shoal.builder.loopback import LoopbackRelay
 
-        await self._find_image()
+        await self._image.provide()
         await self._stop_relay()
         with suppress(NotFound):
             await self._containers.remove(CONTAINER, force=True)
@@ -186,19 +187,3 @@ class NodeBuildkit:
             async for line in self._engine.streams.logs(container.id, options)
         ]
         raise Unavailable(f"the builder in container {CONTAINER} did not start: {without_passwords(' / '.join(last))}")
-
-    async def _find_image(self) -> None:
-        image = self._settings.buildkit_image
-        with suppress(NotFound):
-            self._engine.images.get(image)
-            return
-        _log.info("pulling the builder", image=image)
-        try:
-            async for _ in self._engine.images.pull(image):
-                pass
-        except ShoalError as error:
-            raise Unavailable(
-                f"building images needs BuildKit, and this node has none. Pulling {image} failed: {error.message}. "
-                f'Load that image with "docker load", install {PROGRAM} on this node, or name the socket of a running '
-                f'one as "buildkit-host" in {DEFAULT_CONFIG_FILE}'
-            ) from error
