@@ -209,8 +209,11 @@ class Restic:
         if on_output is not None:
             # without a terminal, restic otherwise prints no progress
             variables["RESTIC_PROGRESS_FPS"] = "1"
+        lookup = self._repository.bucket_lookup
+        style = ["--option", f"s3.bucket-lookup={lookup}"] if lookup else []
         with self._ssh() as (options, read_ssh_errors), self._authority() as trust:
-            command, place = ["restic", "--cleanup-cache", *options, *trust, *words], directory or self._scratch
+            command = ["restic", "--cleanup-cache", *options, *style, *trust, *words]
+            place = directory or self._scratch
             async with started(command, place, variables, GRACE_SECONDS, stdout=asyncio.subprocess.PIPE) as process:
                 ended = await _result_within(timeout_seconds, process, harmless, on_output)
             if ended.code == _TIMED_OUT:

@@ -33,6 +33,8 @@ class Repository(Struct):
     ambiguity: str = ""
     # the certificates that the server's own must be signed by, in PEM; without any, those that the host trusts
     authority: bytes = b""
+    # "dns" if requests to S3 name the bucket in the host name, or "path"; empty: restic chooses
+    bucket_lookup: str = ""
 
     @property
     def address(self) -> str:

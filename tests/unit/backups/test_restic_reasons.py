@@ -26,3 +26,12 @@ def test_a_refusal_is_not_waited_out(tmp_path, monkeypatch, reason, error, text)
     repository = Repository(variables={"RESTIC_REPOSITORY": "s3:http://127.0.0.1/b", "RESTIC_PASSWORD": "p"})
     with pytest.raises(error, match=text):
         asyncio.run(Restic(repository, tmp_path, tmp_path).open())
+
+
+def test_restic_is_told_where_to_name_the_bucket(tmp_path, monkeypatch):
+    (tmp_path / "restic").write_text('#!/bin/sh\necho "refused $*" >&2; exit 1\n')
+    (tmp_path / "restic").chmod(0o755)
+    monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
+    variables = {"RESTIC_REPOSITORY": "s3:http://127.0.0.1/b", "RESTIC_PASSWORD": "p"}
+    with pytest.raises(Conflict, match=r"--option s3\.bucket-lookup=dns"):
+        asyncio.run(Restic(Repository(variables=variables, bucket_lookup="dns"), tmp_path, tmp_path).open())

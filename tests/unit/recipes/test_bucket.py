@@ -3,11 +3,13 @@
 import base64
 import ssl
 from pathlib import Path
+from types import SimpleNamespace
 
 import certifi
 import pytest
 
 from shoal.core.data.backups.repository import parse_repository
+from shoal.errors import InvalidArgument
 from shoal.recipes.postgres.records import Failure
 from shoal.recipes.postgres.storage import pgbackrest
 from shoal.recipes.postgres.storage.bucket import Bucket
@@ -42,6 +44,44 @@ def test_the_server_tells_its_region_even_after_pgbackrest_was_set_up(site, host
     assert "region=us-east-1" in pgbackrest.CONFIGURATION.read_text()
     assert bucket.ages("") == {}
     assert f"endpoint={found}\nrepo1-s3-region=north" in pgbackrest.CONFIGURATION.read_text()
+
+
+@pytest.mark.parametrize(
+    ("host", "line", "lookup"),
+    [
+        ("s3.test", "", ""),
+        ("s3.test", "S3_BUCKET_LOOKUP=auto", ""),
+        ("s3.test", "S3_BUCKET_LOOKUP=dns", "dns"),
+        ("oss-cn-hangzhou.aliyuncs.com", "", "dns"),
+        ("cos.ap-guangzhou.myqcloud.com", "", "dns"),
+        ("cos.ap-guangzhou.myqcloud.com", "S3_BUCKET_LOOKUP=path", "path"),
+    ],
+)
+def test_all_three_clients_name_the_bucket_in_the_same_place(site, monkeypatch, host, line, lookup):
+    secret, requests = (SECRET.replace("s3.test", host) + line).encode(), []
+
+    def connect(server, *_, **__):
+        response = SimpleNamespace(status=200, reason="", read=bytes, getheader=lambda _, default: default)
+        return SimpleNamespace(
+            request=lambda _, path, __, headers: requests.append((server, headers["host"], path)),
+            getresponse=lambda: response,
+            close=lambda: None,
+        )
+
+    monkeypatch.setattr("http.client.HTTPSConnection", connect)
+    Bucket(secret).get("key")
+    server, root, style = (f"bucket.{host}", "", "host") if lookup == "dns" else (host, "/bucket", "path")
+    assert requests == [(server, server, f"{root}/postgres/key")]
+    assert pgbackrest.prepare_pgbackrest(Bucket(secret))["PGBACKREST_REPO1_S3_URI_STYLE"] == style
+    assert parse_repository(secret, "").bucket_lookup == lookup
+
+
+def test_an_unknown_lookup_is_refused():
+    secret = f"{SECRET}S3_BUCKET_LOOKUP=virtual".encode()
+    with pytest.raises(Failure, match="dns, path or auto"):
+        Bucket(secret)
+    with pytest.raises(InvalidArgument, match="dns, path or auto"):
+        parse_repository(secret, "")
 
 
 def test_one_secret_gives_an_authority_to_restic_and_to_pgbackrest(site):

@@ -17,6 +17,9 @@ from shoal.model.backups import Repository
 ADDRESS, PASSWORD = "RESTIC_REPOSITORY", "RESTIC_PASSWORD"
 SSH_KEY, SSH_KNOWN_HOSTS = "SSH_KEY_BASE64", "SSH_KNOWN_HOSTS"
 AUTHORITY = "CA_CERTIFICATE_BASE64"
+LOOKUP = "S3_BUCKET_LOOKUP"
+# Alibaba and Tencent refuse a bucket in the path. The recipe's `storage/bucket.py` has the same rule.
+_DEMANDS_HOST = re.compile(r"s3:(https?://)?[\w.-]*\.(aliyuncs|myqcloud)\.com(:\d+)?/.*", re.IGNORECASE)
 _OF_RESTIC = (
     ADDRESS,
     PASSWORD,
@@ -68,11 +71,20 @@ def parse_repository(content: bytes, origin: str) -> Repository:
         variables=variables | {PASSWORD: password.literal},
         ssh_key=_decoded(values, SSH_KEY, "KEY_FILE", origin),
         authority=_decoded(values, AUTHORITY, "ca.crt", origin),
+        bucket_lookup=_bucket_lookup(address, values.get(LOOKUP, ""), origin),
         ssh_known_hosts=values.get(SSH_KNOWN_HOSTS, ""),
         # earlier versions made quotes and spaces part of the password, and the user's own copy may lack them
         passwords=spellings(password.literal),
         ambiguity=ambiguity if password.ambiguity else "",
     )
+
+
+def _bucket_lookup(address: str, given: str, origin: str) -> str:
+    if given in ("dns", "path"):
+        return given
+    if given not in ("", "auto"):
+        raise InvalidArgument(f"{origin}: {LOOKUP} must be dns, path or auto")
+    return "dns" if _DEMANDS_HOST.fullmatch(address) else ""
 
 
 def _decoded(values: dict[str, str], name: str, file_name: str, origin: str) -> bytes:
@@ -94,7 +106,7 @@ def password_warning(repository: Repository, working_password: str) -> str:
 
 def _values_of(lines: list[Variable], origin: str) -> dict[str, str]:
     values: dict[str, str] = {}
-    known = (*_OF_RESTIC, SSH_KEY, SSH_KNOWN_HOSTS, AUTHORITY)
+    known = (*_OF_RESTIC, SSH_KEY, SSH_KNOWN_HOSTS, AUTHORITY, LOOKUP)
     for line in lines:
         name, value, place = line.name, line.value, f"{origin}, line {line.line_number}"
         if name not in known or "\0" in line.literal:

@@ -26,6 +26,9 @@ TIMEOUT_SECONDS = 10
 # a request is repeated after these pauses, unless it has taken that long already
 RETRY_DELAYS_SECONDS, RETRY_SECONDS = (0.2, 0.5, 1, 2, 4), 15
 AUTHORITY = "CA_CERTIFICATE_BASE64"
+LOOKUP = "S3_BUCKET_LOOKUP"
+# Alibaba and Tencent refuse a bucket in the path. `core/data/backups/repository.py` has the same rule.
+_DEMANDS_HOST = re.compile(r".*\.(aliyuncs|myqcloud)\.com", re.IGNORECASE)
 _PASSING_STATUSES = (0, 408, 429, 500, 502, 503, 504)
 _RELOCATING = threading.Lock()
 _AMAZON = re.compile(r"s3([.-][a-z0-9-]+)?\.amazonaws\.com")
@@ -73,6 +76,7 @@ class Bucket:
         if missing := [name for name in _NEEDED if not values.get(name)]:
             raise Failure(f"the secret lacks {' and '.join(missing)}: add a line NAME=VALUE for each", "archive")
         self.host, self.port, self.name = address["host"], int(address["port"] or 443), address["bucket"]
+        self.is_named_in_host = _is_named_in_host(self.host, values.get(LOOKUP, ""))
         self.folder = "/".join([*filter(None, (address["path"] or "").split("/")), "postgres"])
         self.region = values.get("AWS_DEFAULT_REGION") or "us-east-1"
         self.key_id, self.key = values["AWS_ACCESS_KEY_ID"], values["AWS_SECRET_ACCESS_KEY"]
@@ -111,6 +115,10 @@ class Bucket:
     def delete(self, key: str) -> None:
         self._request("DELETE", key, {})
 
+    @property
+    def _server(self) -> str:
+        return f"{self.name}.{self.host}" if self.is_named_in_host else self.host
+
     @cached_property
     def _tls(self) -> ssl.SSLContext:
         context = ssl.create_default_context(cadata=self.authority or None)  # noqa: TID251 (the image lacks Shoal)
@@ -140,10 +148,10 @@ class Bucket:
                 break
             time.sleep(delay_seconds)
         if not answer.status:
-            raise Failure(f"the archive at {self.host} can't be reached: {answer.reason}", "archive")
+            raise Failure(f"the archive at {self._server} can't be reached: {answer.reason}", "archive")
         raise Failure(
             f"the archive at {self.host} answers {answer.status} ({answer.reason}): "
-            f"check that the bucket {self.name} exists, the keys, and AWS_DEFAULT_REGION",
+            f"check that the bucket {self.name} exists, the keys, AWS_DEFAULT_REGION, and whether it needs {LOOKUP}",
             "archive",
         )
 
@@ -157,10 +165,11 @@ class Bucket:
                 self.on_relocation()
 
     def _attempt(self, method: str, key: str, query: Mapping[str, str], content: bytes) -> _Answer:
-        path = quote(f"/{self.name}/{self.folder}/{key}" if key else f"/{self.name}")
+        root = "" if self.is_named_in_host else f"/{self.name}"
+        path = quote(f"{root}/{self.folder}/{key}" if key else root or "/")
         parameters = urlencode(sorted(query.items()), quote_via=quote)
         headers = self.signed_headers(method, path, parameters, content, datetime.now(UTC))
-        connection = http.client.HTTPSConnection(self.host, self.port, timeout=TIMEOUT_SECONDS, context=self._tls)
+        connection = http.client.HTTPSConnection(self._server, self.port, timeout=TIMEOUT_SECONDS, context=self._tls)
         try:
             with contextlib.closing(connection):
                 connection.request(method, f"{path}?{parameters}".rstrip("?"), content or None, headers)
@@ -168,7 +177,7 @@ class Bucket:
                 body = response.read()
         except ssl.SSLCertVerificationError as error:
             remedy = f"for a private authority, add a line {AUTHORITY}=… to the secret"
-            raise Failure(f"the archive at {self.host} isn't trusted: {error}; {remedy}", "archive") from None
+            raise Failure(f"the archive at {self._server} isn't trusted: {error}; {remedy}", "archive") from None
         except (OSError, http.client.HTTPException) as error:
             return _Answer(0, str(error))
         text = body.decode(errors="replace")
@@ -180,7 +189,7 @@ class Bucket:
     def signed_headers(self, method: str, path: str, parameters: str, content: bytes, now: datetime) -> dict[str, str]:
         """Sign a request with AWS Signature Version 4."""
         moment, digest = f"{now:%Y%m%dT%H%M%SZ}", hashlib.sha256(content).hexdigest()
-        host = f"{self.host}:{self.port}".removesuffix(":443")
+        host = f"{self._server}:{self.port}".removesuffix(":443")
         headers = {"host": host, "x-amz-content-sha256": digest, "x-amz-date": moment}
         if self.token:
             headers["x-amz-security-token"] = self.token
@@ -192,6 +201,12 @@ class Bucket:
             signature = hmac.digest(signature, part.encode(), "sha256")
         proof = f"Credential={self.key_id}/{scope}, SignedHeaders={names}, Signature={signature.hex()}"
         return headers | {"authorization": f"AWS4-HMAC-SHA256 {proof}"}
+
+
+def _is_named_in_host(host: str, lookup: str) -> bool:
+    if lookup not in ("", "auto", "dns", "path"):
+        raise Failure(f"{LOOKUP} must be dns, path or auto", "archive")
+    return lookup == "dns" or (lookup != "path" and _DEMANDS_HOST.fullmatch(host) is not None)
 
 
 def _authority(encoded: str) -> str:

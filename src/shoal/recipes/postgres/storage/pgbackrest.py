@@ -9,7 +9,6 @@ from shoal.recipes.postgres.volume import RUN, write_file
 CONFIGURATION, AUTHORITY = RUN / "pgbackrest.conf", RUN / "storage-authority.crt"
 _OPTIONS = {
     "repo1-type": "s3",
-    "repo1-s3-uri-style": "path",
     "repo1-cipher-type": "aes-256-cbc",
     "repo1-bundle": "y",
     "archive-async": "n",
@@ -42,6 +41,7 @@ def prepare_pgbackrest(bucket: Bucket) -> dict[str, str]:
         "repo1-storage-port": str(bucket.port),
         "repo1-storage-ca-file": str(AUTHORITY) if bucket.authority else "",
         "repo1-s3-bucket": bucket.name,
+        "repo1-s3-uri-style": "host" if bucket.is_named_in_host else "path",
         "repo1-s3-key": bucket.key_id,
         "repo1-s3-key-secret": bucket.key,
         "repo1-s3-token": bucket.token,
