@@ -22,6 +22,7 @@ from shoal.daemon.host.logs import configure_logging
 from shoal.daemon.host.machine import survey_machine
 from shoal.daemon.host.name_server_changes import follow_name_servers
 from shoal.daemon.host.systemd import ServiceManager, is_machine_going_down
+from shoal.daemon.host.time_zones import reload_time_zones
 from shoal.daemon.node_report import NodeReport
 from shoal.daemon.settings.containers import container_defaults, find_init_program
 from shoal.daemon.settings.reloading import RELOADABLE, shown_settings
@@ -183,6 +184,7 @@ class SwarmNode:
         self._watching.append(asyncio.create_task(supervise("disk", self._disk.run), name="disk"))
         await gather(self._engine.start_up(), self._network.start_up())
         self._watching.append(asyncio.create_task(supervise("pressure", self._engine.pressure.run), name="pressure"))
+        self._watching.append(asyncio.create_task(supervise("time zones", reload_time_zones), name="time zones"))
         await self._local_networks.start_up()
         with contextlib.suppress(OSError):
             await asyncio.to_thread(remember, self._bridge_subnet, self._network.egress()[0])

@@ -4,7 +4,7 @@ FROM postgres:17-trixie
 RUN apt-get update \
  && apt-get install --yes --no-install-recommends postgresql-15 postgresql-16 postgresql-17 postgresql-18 pgbackrest \
       busybox ca-certificates etcd-client etcd-server python3-click python3-dateutil python3-dnspython python3-etcd \
-      python3-pip python3-prettytable python3-psutil python3-psycopg2 python3-urllib3 python3-yaml \
+      python3-pip python3-prettytable python3-psutil python3-psycopg2 python3-urllib3 python3-yaml tzdata-legacy \
  && pip install --break-system-packages --no-cache-dir --no-deps patroni==4.1.5 \
  && rm -r /var/lib/apt/lists/* \
  && mkdir -p /opt/recipe && date "+built: %s" >/opt/recipe/built
