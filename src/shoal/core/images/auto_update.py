@@ -61,6 +61,8 @@ def parse_schedule(labels: Mapping[str, str]) -> cron.CronSettings | None:
         settings = cron.parse_schedule(schedule, labels, AUTO_UPDATE.subject)
         every = schedule.partition(cron.EVERY)[2].strip()
         is_valid = not every or parse_duration_ns(every) >= MIN_INTERVAL_SECONDS * SECOND_NS
+    except cron.UnknownZone:
+        raise
     except (InvalidArgument, ValueError):
         is_valid = False
     if not is_valid:

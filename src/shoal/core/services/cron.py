@@ -48,6 +48,10 @@ LATE_NS = 60 * SECOND_NS
 CORRECTED_NS = 3 * 3600 * SECOND_NS
 
 
+class UnknownZone(InvalidArgument):
+    """This machine has no rules for a time zone."""
+
+
 class CronSettings(Struct):
     """A service's schedule, without a time zone in front.
 
@@ -116,7 +120,7 @@ def _checked_zone(origin: str, name: str) -> str:
     try:
         zoneinfo.ZoneInfo(name)
     except (zoneinfo.ZoneInfoNotFoundError, ValueError, OSError):
-        raise InvalidArgument(f'{origin}: "{name}" is not a time zone, such as Europe/Berlin') from None
+        raise UnknownZone(f'{origin}: "{name}" is not a time zone, such as Europe/Berlin') from None
     return name
 
 

@@ -28,6 +28,7 @@ from shoal.core.status.notifications.ledger import delivery_finding, noticed_at_
 from shoal.core.status.notifications.waits import waits_of
 from shoal.core.status.reports import report_findings
 from shoal.core.status.routes import route_findings
+from shoal.core.status.schedules import schedule_findings, swarm_schedule_findings
 from shoal.core.status.sent_repositories import repository_findings
 from shoal.core.status.services import service_findings
 from shoal.core.status.silences import lowered_for_previews, with_silence
@@ -72,6 +73,7 @@ def survey(
         "data without backups": lambda: unprotected_findings(view),
         "drains": lambda: drain_findings(view),
         "backups": lambda: backup_findings(view, wall_ns),
+        "the swarm's schedule": lambda: swarm_schedule_findings(view),
         "rehearsals": lambda: rehearsal_findings(view),
         "ended backups": lambda: coverage_findings(view),
         "the heartbeat": lambda: heartbeat_findings(view),
@@ -91,6 +93,7 @@ def survey(
                 found += member_findings(view, service, waits)
                 found += exposure_findings(service)
                 found += repository_findings(view, service)
+                found += schedule_findings(service)
     with confinement.to("deployments"):
         found = with_accepted_runs(view, found)
     found = [lowered_for_previews(view, each) for each in found]

@@ -82,7 +82,7 @@ def _settings(service: Service) -> CronSettings | None:
     try:
         return cron_settings(service.spec.labels)
     except ShoalError as error:
-        # the labels were validated when they were written, but possibly by a version with other rules
+        # The labels were valid where they were written. `core/status/schedules.py` reports this.
         _log.warning("service schedule ignored", service=service.spec.name, reason=error.message)
         return None
 

@@ -279,6 +279,10 @@ FAILED_JOB = Cause("failed-job", kinds.JOB, "job {name} {why}",
     "when a run succeeds.",
     steps=(Step("run it again with", "shoal service update --force {name}"),),
     explained_by=(NODE_DOWN,), effect="job {name} can't finish", over="job {name} no longer fails")
+UNREADABLE_SCHEDULE = Cause("unreadable-schedule", kinds.JOB, "the {what} of {owner} have stopped: {why}",
+    meaning="The manager can't read a stored schedule, as when it doesn't know its time zone.",
+    steps=(Step("correct that label; if the zone exists, install tzdata and tzdata-legacy on the managers"),),
+    over="the {what} of {owner} no longer lack their schedule", key="{id}/schedule/{what}")
 UNFOLLOWED_TAG = Cause("unfollowed-tag", kinds.REGISTRY, "service {name} can't follow {tag}: {why}",
     meaning="A service that follows its tag has failed to ask its registry three times in a row. A risk before that.",
     steps=(Step("to renew credentials, log in and run", "shoal service update --with-registry-auth {name}"),),
