@@ -14,6 +14,8 @@ from shoal.core.data.volumes.findings import data_findings
 from shoal.core.data.volumes.moves.drain import drain_findings
 from shoal.core.deployments.findings import deployment_findings, with_accepted_runs
 from shoal.core.deployments.hidden_sites import hidden_site_findings
+from shoal.core.deployments.unreadable_schedules import schedule_findings, swarm_schedule_findings
+from shoal.core.project_files.findings import repository_findings
 from shoal.core.routes.findings import CertificateStatus
 from shoal.core.services.public_ports import exposure_findings
 from shoal.core.settings.service import ONE_OFF
@@ -28,8 +30,6 @@ from shoal.core.status.notifications.ledger import delivery_finding, noticed_at_
 from shoal.core.status.notifications.waits import waits_of
 from shoal.core.status.reports import report_findings
 from shoal.core.status.routes import route_findings
-from shoal.core.status.schedules import schedule_findings, swarm_schedule_findings
-from shoal.core.status.sent_repositories import repository_findings
 from shoal.core.status.services import service_findings
 from shoal.core.status.silences import lowered_for_previews, with_silence
 from shoal.core.status.subnets import subnet_findings

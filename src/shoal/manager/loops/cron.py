@@ -82,7 +82,7 @@ def _settings(service: Service) -> CronSettings | None:
     try:
         return cron_settings(service.spec.labels)
     except ShoalError as error:
-        # The labels were valid where they were written. `core/status/schedules.py` reports this.
+        # The labels were valid where they were written. `schedule_findings` reports this.
         _log.warning("service schedule ignored", service=service.spec.name, reason=error.message)
         return None
 

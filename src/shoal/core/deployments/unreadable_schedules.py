@@ -10,7 +10,14 @@ from functools import partial
 
 from shoal.core.images import auto_update
 from shoal.core.services.cron import cron_settings, parse_schedule
-from shoal.core.settings.service import BACKUP_REHEARSE, BACKUP_REPOSITORY, BACKUP_SCHEDULE
+from shoal.core.settings.service import (
+    AUTO_UPDATE,
+    BACKUP_REHEARSE,
+    BACKUP_REPOSITORY,
+    BACKUP_SCHEDULE,
+    CRON_ENABLE,
+    SCHEDULE,
+)
 from shoal.core.settings.setting import Setting
 from shoal.core.view import SwarmView
 from shoal.errors import InvalidArgument
@@ -18,9 +25,13 @@ from shoal.model.findings import causes
 from shoal.model.objects import Service
 from shoal.model.status.finding import Finding
 
+_LABELS = frozenset(each.label for each in (SCHEDULE, CRON_ENABLE, AUTO_UPDATE, BACKUP_SCHEDULE, BACKUP_REHEARSE))
+
 
 def schedule_findings(service: Service) -> Iterator[Finding]:
     labels = service.spec.labels
+    if _LABELS.isdisjoint(labels):
+        return
     readers: dict[str, Callable[[Mapping[str, str]], object]] = {
         "runs": cron_settings,
         "automatic updates": auto_update.parse_schedule,

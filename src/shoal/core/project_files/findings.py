@@ -28,8 +28,11 @@ _EMPTY_CONTENTS = [digest_of({"": signature(mode, EMPTY_DIGEST)}) for mode in (E
 
 def repository_findings(view: SecretsView, service: Service) -> Iterator[Finding]:
     """Tasks of an earlier release count too, since an update may have stopped halfway."""
-    running = (each for each in view.tasks_of_service(service.id) if not each.status.state.is_terminal)
-    specs = [service.spec, *{each.spec_version: view.revision_of(each).spec for each in running}.values()]
+    tasks = view.tasks_of_service(service.id)
+    earlier = (
+        each for each in tasks if each.spec_version != service.spec_version and not each.status.state.is_terminal
+    )
+    specs = [service.spec, *{each.spec_version: view.revision_of(each).spec for each in earlier}.values()]
     containers = filter(None, (each.task_template.container_spec for each in specs))
     if paths := sorted({path for each in containers for path in _repositories(view, each)}):
         stack = service.spec.labels.get(NAMESPACE_LABEL, "")
