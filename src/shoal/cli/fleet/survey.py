@@ -8,19 +8,20 @@ import json
 import secrets
 import socket
 import subprocess
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from shoal.cli.fleet.remote import COMMAND_SECONDS, Remote, on_each
 from shoal.client.connection import DaemonUnreachable
 from shoal.client.login_shell import without_greeting
+from shoal.core.fleet.dropping import iptables_drops, nftables_drops
 from shoal.core.fleet.firewall import WEB_PORTS
 from shoal.core.fleet.forming import Reach
 from shoal.core.fleet.hosts import BUNDLES, Host, Membership, Ports, parse_survey
 from shoal.core.fleet.undoing import NO_DAEMON
 from shoal.errors import ShoalError
 from shoal.model.base import replace
-from shoal.network.firewall.accept_rules import INPUT, chains_to_open
+from shoal.network.firewall.accept_rules import FIREWALLD_TABLE, INPUT, changeable_chains
 
 OLDEST_PROBING_PYTHON = (3, 7)
 CONNECT_SECONDS = 4.0
@@ -52,14 +53,13 @@ sshd -T | sed -En 's/^(port |listenaddress .*:)/ssh /p'
 systemctl show --value -p Listen ssh.socket | sed -En 's/.*:([0-9]+) .*/ssh \1/p'
 if grep -qx 65534 /sys/class/net/*/type; then echo tunnel; fi
 if grep -Eq '^[^#]*\b(drop|reject)\b' /etc/nftables.conf /etc/sysconfig/nftables.conf; then echo dormant; fi
-dropping='^-A INPUT -j (DROP|REJECT)'
-if ufw status | grep -qx 'Status: active'; then echo filter ufw; else dropping="$dropping|^-P INPUT DROP"; fi
+if ufw status | grep -qx 'Status: active'; then echo filter ufw; fi
 if [ -d /run/firewalld ] && firewall-cmd -q --state; then
     { firewall-cmd --get-default-zone; firewall-cmd --get-active-zones; } |
         sed -En '/^(shoal|docker|libvirt|trusted)/d; s/^([^ ]+).*/filter firewalld \1/p'
-elif iptables -S INPUT | grep -Eq "$dropping"; then
-    echo filter iptables $(grep -l '^[*]filter' /etc/iptables/rules.v4 /etc/sysconfig/iptables | head -n 1)
 fi
+iptables -w -S | sed 's/^/iptables /'
+echo saved $(grep -l '^[*]filter' /etc/iptables/rules.v4 /etc/sysconfig/iptables | head -n 1)
 echo "ruleset $(nft --json --terse list ruleset)"
 """
 
@@ -67,7 +67,7 @@ echo "ruleset $(nft --json --terse list ruleset)"
 def survey(remote: Remote, *, needs_daemon: bool = True) -> Host:
     """Return what a host is. Raises ShoalError, with `needs_daemon` also if its shoald doesn't run."""
     text = remote.script(SURVEY)
-    text = "\n".join((text, f"ssh {remote.server_port}", *_nftables_filters(text)))
+    text = "\n".join((text, f"ssh {remote.server_port}", *_filters(text)))
     # behind a cloud's one-to-one NAT, a host doesn't know its public address
     with contextlib.suppress(OSError):
         text += f"\naddress {socket.gethostbyname(remote.dialed_host())}"
@@ -80,14 +80,23 @@ def survey(remote: Remote, *, needs_daemon: bool = True) -> Host:
         return replace(host, membership=NO_DAEMON)
 
 
-def _nftables_filters(text: str) -> list[str]:
-    """Return the survey's lines for the chains that drop by default, and belong to no other firewall."""
+def _filters(text: str) -> Iterator[str]:
+    """Yield the survey's lines for the chains that drop by default, and belong to neither ufw nor firewalld."""
+
+    def values(key: str) -> list[str]:
+        return [line.removeprefix(key) for line in text.splitlines() if line.startswith(key)]
+
     try:
-        ruleset = json.loads(text.rpartition("\nruleset ")[2].partition("\n")[0])["nftables"]
+        ruleset = json.loads("".join(values("ruleset ")[-1:]))["nftables"]
     except ValueError:
-        return []
-    chains = (each for each in chains_to_open(ruleset) if each.hook == INPUT and not each.is_of_iptables)
-    return [f"filter nftables {each.family} {each.table} {each.name}" for each in chains]
+        ruleset = []
+    has_firewalld_table = any(item.get("table", {}).get("name") == FIREWALLD_TABLE for item in ruleset)
+    firewalld_uses_iptables = bool(values("filter firewalld ")) and not has_firewalld_table
+    if not firewalld_uses_iptables and iptables_drops(values("iptables "), has_ufw=bool(values("filter ufw"))):
+        yield " ".join(["filter iptables", *values("saved ")])
+    for chain in changeable_chains(ruleset, INPUT):
+        if nftables_drops(ruleset, chain):
+            yield f"filter nftables {chain['family']} {chain['table']} {chain['name']}"
 
 
 def is_connected(remote: Remote) -> bool:

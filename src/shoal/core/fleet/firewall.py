@@ -75,7 +75,7 @@ def opening_advice(host: Host, port: str, sources: Iterable[str], *, is_kept: bo
     at_provider = "open it in the provider's firewall, for the nodes only"
     commands = [_opening(firewall, source, port) for source in sources for firewall in host.firewalls]
     if is_kept or not commands:
-        return f"no firewall of this host closes it, so {at_provider}"
+        return f"{at_provider}; if it is open there, look on this host for a rule against that port or those nodes"
     if any(each.startswith("iptables") for each in host.firewalls):
         commands.append("netfilter-persistent save")
     return f"add --firewall, or open it on this host ({'; '.join(commands)}); also {at_provider}"

@@ -17,6 +17,7 @@ from shoal.network.settings import KernelNames
 FORWARD, INPUT = "forward", "input"
 FIREWALLD_TABLE = "firewalld"
 IPTABLES_TABLE = "filter"
+OWN_PREFIX = "shoal_"
 FAMILIES = {"ip": (4,), "ip6": (6,), "inet": (4, 6)}
 # in one chain: for both versions of IP
 MAX_RULES = 6
@@ -129,7 +130,7 @@ def dropping_chains(ruleset: Iterable[Item], *hooks: str, include_jumping: bool 
     found = []
     for item in items:
         chain = item.get("chain", {})
-        if chain.get("hook") in hooks and chain.get("type") == "filter" and chain["family"] in FAMILIES:
+        if _filters_at(chain, hooks):
             own = rules.get((chain["family"], chain["table"], chain["name"]), [])
             if (
                 chain.get("policy") == "drop"
@@ -141,7 +142,7 @@ def dropping_chains(ruleset: Iterable[Item], *hooks: str, include_jumping: bool 
 
 
 def chains_to_open(
-    ruleset: Iterable[Item], own_prefix: str = "shoal_", include_jumping: bool = True
+    ruleset: Iterable[Item], own_prefix: str = OWN_PREFIX, include_jumping: bool = True
 ) -> tuple[BaseChain, ...]:
     """Return the chains that need accepting rules. firewalld's are left out, as it has to be told in its own way.
 
@@ -151,8 +152,7 @@ def chains_to_open(
         include_jumping: as for `dropping_chains`.
     """
     items = list(ruleset)
-    # only its owner may change a table that has one
-    owned = {_table_of(item["table"], "name") for item in items if "table" in item and _is_owned(item["table"])}
+    owned = _owned_tables(items)
     comments: dict[tuple[str, str, str], set[str]] = {}
     for item in items:
         rule = item.get("rule", {})
@@ -168,11 +168,29 @@ def chains_to_open(
             rule_comments=frozenset(comments.get((chain["family"], chain["table"], chain["name"]), ())),
         )
         for chain in dropping_chains(items, FORWARD, INPUT, include_jumping=include_jumping)
-        if _table_of(chain, "table") not in owned
-        # while it reloads, firewalld has a second table, whose name begins alike
-        and not chain["table"].startswith(FIREWALLD_TABLE)
-        and not chain["table"].startswith(own_prefix)
+        if _is_changeable(chain, owned, own_prefix)
     )
+
+
+def changeable_chains(ruleset: Iterable[Item], hook: str) -> list[Item]:
+    """Return other programs' base chains on a hook that take rules from `nft`, whether or not they drop."""
+    items = list(ruleset)
+    owned = _owned_tables(items)
+    chains = [item["chain"] for item in items if _filters_at(item.get("chain", {}), (hook,))]
+    return [chain for chain in chains if _is_changeable(chain, owned, OWN_PREFIX) and not _is_of_iptables(chain)]
+
+
+def _filters_at(chain: Item, hooks: Collection[str]) -> bool:
+    return chain.get("hook") in hooks and chain.get("type") == "filter" and chain["family"] in FAMILIES
+
+
+def _owned_tables(items: Iterable[Item]) -> set[tuple[str, str]]:
+    return {_table_of(item["table"], "name") for item in items if "table" in item and _is_owned(item["table"])}
+
+
+def _is_changeable(chain: Item, owned: Collection[tuple[str, str]], own_prefix: str) -> bool:
+    # Only its owner may change a table that has one. While it reloads, firewalld has a second, whose name begins alike.
+    return _table_of(chain, "table") not in owned and not chain["table"].startswith((FIREWALLD_TABLE, own_prefix))
 
 
 def blocking_chains(ruleset: Iterable[Item], link: str) -> tuple[str, ...]:
