@@ -108,11 +108,29 @@ def test_only_input_chains_that_drop_and_are_not_of_iptables_count_as_nftables(f
 
 @pytest.mark.parametrize("tunnel", ["", "tunnel"])
 def test_a_new_firewall_keeps_the_way_in_and_names_what_it_closes(tunnel):
-    host = parse_survey("a", f"ssh 2222\nssh \npublic 08AE\npublic 18EB\nudp 04AA\nudp 12B5\n{tunnel}")
+    host = parse_survey("a", f"ssh 2222\nssh \ntcp 0:08AE\ntcp 0:18EB\nudp 0:04AA\nudp 0:12B5\n{tunnel}")
     script = keeping_script(rules_for(host, [], Ports(), {}))
     assert "tcp dport 2222 accept" in script
     assert ("udp dport 1194 accept" in script, "4789 accept" in script) == (bool(tunnel), False)
-    assert firewall_note(host, Ports()).endswith("that closes 6379/tcp, where programs listen")
+    closed = "6379/tcp" if tunnel else "1194/udp, 6379/tcp"
+    assert firewall_note(host, Ports()).endswith(f"that closes {closed}, where programs listen")
+
+
+@pytest.mark.parametrize("protocol", ["tcp", "udp"])
+@pytest.mark.parametrize(
+    ("address", "is_named"),
+    [
+        ("00000000", True),
+        ("7F00000A", True),
+        ("000000FD00000000000000007F00007F", True),
+        ("3500007F", False),
+        ("00000000000000000000000001000000", False),
+        ("0000000000000000FFFF00000100007F", False),
+    ],
+)
+def test_every_listener_beyond_loopback_is_named(protocol, address, is_named):
+    note = firewall_note(parse_survey("a", f"{protocol} {address}:1538\nudp 00000000:0044"), Ports())
+    assert note.endswith(f"closes 5432/{protocol}, where programs listen" if is_named else "ports 80 and 443")
 
 
 @pytest.mark.parametrize("name", KINDS)

@@ -70,7 +70,7 @@ def test_an_older_command_does_not_downgrade_hosts() -> None:
 
 def test_a_survey_is_read_past_greetings() -> None:
     text = "Hi\nhostname a\npython Python 3.13.5\nsystemd\n"
-    text += "installer dnf\narchitecture aarch64\naddress ::1\naddress 127.0.0.1\naddress 10.0.0.1\ntcp 0949"
+    text += "installer dnf\narchitecture aarch64\naddress ::1\naddress 127.0.0.1\naddress 10.0.0.1\ntcp 0100007F:0949"
     assert parse_survey("a", text) == host(
         "a", "10.0.0.1", architecture="arm64", installer="dnf", python=(3, 13), busy_ports=("2377/tcp",)
     )

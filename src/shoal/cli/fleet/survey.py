@@ -44,9 +44,8 @@ if command -v ip >/dev/null; then
 else
     for address in $(hostname -I); do echo "address $address"; done
 fi
-cat /proc/net/tcp /proc/net/tcp6 2>/dev/null | sed -En 's/^ *[0-9]+: \w+:(\w+) \w+:0000 0A .*/tcp \1/p'
-cat /proc/net/udp /proc/net/udp6 2>/dev/null | sed -En 's/^ *[0-9]+: \w+:(\w+) \w+:0000 .*/udp \1/p'
-cat /proc/net/tcp /proc/net/tcp6 2>/dev/null | sed -En 's/^ *[0-9]+: 0+:(\w+) \w+:0000 0A .*/public \1/p'
+cat /proc/net/tcp /proc/net/tcp6 2>/dev/null | sed -En 's/^ *[0-9]+: (\w+:\w+) \w+:0000 0A .*/tcp \1/p'
+cat /proc/net/udp /proc/net/udp6 2>/dev/null | sed -En 's/^ *[0-9]+: (\w+:\w+) \w+:0000 .*/udp \1/p'
 export PATH=$PATH:/usr/sbin:/sbin LC_ALL=C LANGUAGE=
 exec 2>/dev/null
 sshd -T | sed -En 's/^(port |listenaddress .*:)/ssh /p'

@@ -19,6 +19,7 @@ WEB_PORTS = ("80/tcp", "443/tcp")
 NFTABLES_FILE = "/etc/shoal-fleet.nft"
 _CHAIN, _IPTABLES_CHAIN = "shoal_fleet", "SHOAL-FLEET"
 _UFW_COPY = "/run/shoal-ufw"
+_DHCP_PORTS = ("68/udp", "546/udp")
 _BASICS = (
     "ct state established,related accept",
     "meta l4proto { icmp, ipv6-icmp } accept",
@@ -65,7 +66,8 @@ def firewall_note(host: Host, ports: Ports) -> str:
     if host.firewalls:
         kinds = " and ".join(dict.fromkeys(each.split()[0] for each in host.firewalls))
         return f"{host.name} gets rules for the nodes, and for ports 80 and 443, in {kinds}"
-    closed = [each for each in host.public_ports if each not in (*host.login_ports, *WEB_PORTS, *ports.named)]
+    accounted_for = (*host.login_ports, *WEB_PORTS, *_DHCP_PORTS, *ports.named)
+    closed = [each for each in host.public_ports if each not in accounted_for]
     loss = f"; that closes {', '.join(closed)}, where programs listen" if closed else ""
     return f"{host.name} gets a firewall that admits only the nodes, SSH, and ports 80 and 443{loss}"
 

@@ -17,6 +17,8 @@ ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
 # nothing in it can be taken for an option of ssh, or means anything to a shell
 _TARGET = re.compile(r"(?:ssh://)?(?:(\w[\w.-]*)@)?(\w[\w.-]*|\[[0-9a-fA-F:]+\])(?::([0-9]{1,5}))?", re.ASCII)
 _FIREWALL = re.compile(r"(ufw|firewalld|iptables|nftables)( [\w./-]+)*", re.ASCII)
+# 127.0.0.0/8, the same within IPv6, and ::1, as /proc/net has them on little-endian machines
+_LOOPBACK = re.compile(r"((0{16}FFFF0000)?\w{6}7F|0{24}01000000):")
 _PRIVATE = tuple(map(IPv4Network, ("10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "100.64.0.0/10")))
 
 
@@ -76,7 +78,7 @@ class Host(Struct):
     `addresses`: those at which other hosts may reach it. `busy_ports`: such as `2377/tcp`.
     `kept`: the packages and bundles that it can install again, by their file names.
     `firewalls`: those that drop by default, as `firewall.py` names them. `firewall_rules`: its stored `Rules`.
-    `public_ports`: the TCP ports that listen on all addresses. `login_ports`: of SSH, and of a VPN that may carry it.
+    `public_ports`: those that listen beyond loopback. `login_ports`: of SSH, and of a VPN that may carry it.
     `has_dormant_rules`: the file of nftables would drop something.
     """
 
@@ -145,6 +147,7 @@ def parse_survey(name: str, text: str) -> Host:
     single = dict(pairs)
     machine = single.get("architecture", "")
     of_ssh = {f"{value}/tcp" for key, value in pairs if key == "ssh" and value.isdecimal()}
+    listeners = [(key, value) for key, value in pairs if key in ("tcp", "udp")]
     # a new login would still pass through a tunnel that is up, and lock the user out later
     of_tunnels = {_port(key, value) for key, value in pairs if key == "udp" and "tunnel" in single}
     return Host(
@@ -159,12 +162,12 @@ def parse_survey(name: str, text: str) -> Host:
         has_shoal="shoal" in single,
         has_docker="docker" in single,
         addresses=tuple(dict.fromkeys(value for key, value in pairs if key == "address" and _is_usable(value))),
-        busy_ports=tuple(sorted({_port(key, value) for key, value in pairs if key in ("tcp", "udp")})),
+        busy_ports=tuple(sorted({_port(key, value) for key, value in listeners})),
         earlier=_earlier(single.get("pending", ""), True) or _earlier(single.get("previous", ""), False),
         kept=tuple(value for key, value in pairs if key == "kept"),
         firewalls=tuple(dict.fromkeys(value for key, value in pairs if key == "filter" and _FIREWALL.fullmatch(value))),
         firewall_rules=single.get("firewall", ""),
-        public_ports=tuple(sorted({_port("tcp", value) for key, value in pairs if key == "public"})),
+        public_ports=tuple(sorted({_port(key, value) for key, value in listeners if not _LOOPBACK.match(value)})),
         login_ports=tuple(sorted(of_ssh | of_tunnels)),
         has_dormant_rules="dormant" in single,
     )
@@ -175,7 +178,8 @@ def _earlier(note: str, is_pending: bool) -> EarlierVersion | None:
     return EarlierVersion(version=found[1], level=int(found[2]), is_pending=is_pending) if found else None
 
 
-def _port(protocol: str, hexadecimal: str) -> str:
+def _port(protocol: str, socket_address: str) -> str:
+    hexadecimal = socket_address.rpartition(":")[2]
     return f"{int(hexadecimal, 16)}/{protocol}"
 
 
