@@ -1,10 +1,11 @@
 """The complete rules for each kind of firewall: a missing line either locks a node out or admits strangers."""
 
+import re
 import shlex
 
 import pytest
 
-from shoal.core.fleet.firewall import OWN_FIREWALL, Rules, change_script, firewall_note, keeping_script
+from shoal.core.fleet.firewall import OWN_FIREWALL, Rules, change_script, firewall_note, keeping_script, rules_for
 from shoal.core.fleet.hosts import Ports
 from tests.unit.fleet.test_planning import host
 
@@ -51,7 +52,7 @@ def test_shoals_own_firewall_keeps_the_host_usable(rule):
 def test_the_files_of_ufw_are_copied_until_the_change_is_kept():
     assert change_script(Rules(), rules("ufw")).splitlines()[0].endswith("user*.rules /run/shoal-ufw")
     assert "/run/shoal-ufw" not in change_script(rules("ufw"), Rules())
-    assert keeping_script(rules("ufw")) == "rm -rf /run/shoal-ufw"
+    assert keeping_script(rules("ufw")).startswith("rm -rf /run/shoal-ufw\n")
 
 
 def test_firewalld_is_only_called_with_changes():
@@ -70,3 +71,15 @@ def test_firewalld_is_only_called_with_changes():
 )
 def test_the_plan_says_what_a_host_gets(facts, end):
     assert firewall_note(host("a", **facts), Ports()).endswith(end)
+
+
+@pytest.mark.parametrize("firewalls", [(), ("ufw",), ("firewalld public",), ("iptables /f",), ("nftables ip own in",)])
+def test_every_host_drops_strangers_in_a_table_that_only_shoals_unit_loads(firewalls):
+    wanted = rules_for(host("a", firewalls=firewalls), ["10.0.0.2"], Ports(), {})
+    lines = keeping_script(wanted).splitlines()
+    (at_boot,) = (line for line in lines if line.endswith(" /etc/shoal-fleet.nft"))
+    for rule in ("tcp dport 2377 drop", "udp dport 4789 drop"):
+        assert f"inet fleet_ports shoal_fleet {rule}" in at_boot
+        assert f"inet fleet_ports shoal_fleet {rule}" in change_script(Rules(), wanted)
+    assert "ip own" not in at_boot
+    assert re.findall(r"systemctl enable --quiet ([^;]+)", "\n".join(lines)) == ["shoal-fleet-firewall.service"]

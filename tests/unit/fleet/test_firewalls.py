@@ -90,7 +90,7 @@ def test_a_change_is_only_kept_after_a_new_login(fleet):
 
 @pytest.mark.parametrize(
     ("lines", "text"),
-    [("filter iptables", "iptables-persistent"), ("dormant", "aren't loaded"), ("dormant\nfilter ufw", "")],
+    [("filter iptables", "iptables-persistent"), ("filter iptables /etc/rules", "")],
 )
 def test_rules_that_a_reboot_would_change_are_refused(fleet, lines, text):
     fleet.add("a").more_survey = lines
@@ -137,7 +137,7 @@ def test_every_listener_beyond_loopback_is_named(protocol, address, is_named):
 def test_each_firewall_is_changed_kept_and_advised_in_its_own_terms(name):
     program = {"ufw": "ufw ", "fir": "firewall-cmd ", "ipt": "iptables ", "nft": "nft "}[name[:3]]
     host = Host(name="a", firewalls=(name,))
-    before, after = (rules_for(host, [address, "fd00::1"], Ports(), {}) for address in ("10.0.0.1", "10.0.0.2"))
+    before, after = (Rules(firewalls=(name,), addresses=(each, "fd00::1")) for each in ("10.0.0.1", "10.0.0.2"))
     lines = change_script(before, after).splitlines()
     removals = [line for line in lines if "delete" in line or "--remove" in line]
     keeps_itself = program in ("ufw ", "firewall-cmd ")

@@ -51,7 +51,7 @@ exec 2>/dev/null
 sshd -T | sed -En 's/^(port |listenaddress .*:)/ssh /p'
 systemctl show --value -p Listen ssh.socket | sed -En 's/.*:([0-9]+) .*/ssh \1/p'
 if grep -qx 65534 /sys/class/net/*/type; then echo tunnel; fi
-if grep -Eq '^[^#]*\b(drop|reject)\b' /etc/nftables.conf /etc/sysconfig/nftables.conf; then echo dormant; fi
+if ls /etc/systemd/system/*/nftables.service >/dev/null; then echo nftables-at-boot; fi
 if ufw status | grep -qx 'Status: active'; then echo filter ufw; fi
 if [ -d /run/firewalld ] && firewall-cmd -q --state; then
     { firewall-cmd --get-default-zone; firewall-cmd --get-active-zones; } |

@@ -2,6 +2,9 @@
 
 A firewall is named by words: `ufw`, `firewalld ZONE`, `iptables FILE`, or `nftables FAMILY TABLE CHAIN`. A packet must
 pass all that a host has. One that has none gets `OWN_FIREWALL`, the only one in which Shoal decides about other ports.
+
+Every host also gets `PORT_FILTER`, which drops strangers' packets to the swarm's ports. A drop in one table is final,
+so no rule, zone or version of IP in another firewall can open them.
 """
 
 from __future__ import annotations
@@ -9,14 +12,15 @@ from __future__ import annotations
 import shlex
 from collections.abc import Iterable, Iterator
 
+from shoal.core.fleet.firewall_boot import boot_script, printed, replacing
 from shoal.core.fleet.hosts import Host, Ports
 from shoal.model.base import Struct, replace
 
 # shoald takes a table whose name begins like its own for another daemon's, and wouldn't open it for containers
 OWN_FIREWALL = "nftables inet fleet input"
+PORT_FILTER = "nftables inet fleet_ports input"
+_OWN_POLICIES = {OWN_FIREWALL: "drop", PORT_FILTER: "accept"}
 WEB_PORTS = ("80/tcp", "443/tcp")
-# not in /etc/shoal, which a purge removes: nftables would then load none of the host's rules
-NFTABLES_FILE = "/etc/shoal-fleet.nft"
 _CHAIN, _IPTABLES_CHAIN = "shoal_fleet", "SHOAL-FLEET"
 _UFW_COPY = "/run/shoal-ufw"
 _DHCP_PORTS = ("68/udp", "546/udp")
@@ -26,9 +30,6 @@ _BASICS = (
     "udp sport 67 udp dport 68 accept",
     "ip6 saddr fe80::/10 udp dport 546 accept",
 )
-_LOAD_AT_BOOT = f"""file=/etc/sysconfig/nftables.conf; [ -e $file ] || file=/etc/nftables.conf
-grep -qsF {NFTABLES_FILE} $file || printf '\\ninclude "%s"\\n' {NFTABLES_FILE} >>$file
-sync $file; systemctl enable --quiet nftables"""
 
 
 class Rules(Struct):
@@ -45,8 +46,9 @@ class Rules(Struct):
 
 
 def rules_for(host: Host, addresses: Iterable[str], ports: Ports, logins: dict[str, str]) -> Rules:
+    admitting = host.firewalls or (OWN_FIREWALL,)
     return Rules(
-        firewalls=host.firewalls or (OWN_FIREWALL,),
+        firewalls=tuple(dict.fromkeys((*admitting, PORT_FILTER))),
         addresses=tuple(sorted(set(addresses))),
         ports=ports,
         login_ports=tuple(each for each in host.login_ports if each not in ports.named[:2]),
@@ -58,8 +60,6 @@ def firewall_obstacles(host: Host) -> Iterator[str]:
     """Yield why rules that work now might not after a reboot."""
     if "iptables" in host.firewalls:
         yield "has rules of iptables, but no file that keeps them: install iptables-persistent, or omit --firewall"
-    if host.has_dormant_rules and not host.firewalls:
-        yield "has rules in nftables.conf that aren't loaded, and might lock you out: load or remove them first"
 
 
 def firewall_note(host: Host, ports: Ports) -> str:
@@ -115,20 +115,21 @@ def undoing_script(before: Rules, after: Rules) -> str:
 
 def keeping_script(rules: Rules) -> str:
     """Return what makes the rules last through reloads and reboots. ufw and firewalld keep theirs at once."""
-    lines, of_nftables = [], []
-    for kind, _, place in (each.partition(" ") for each in rules.firewalls):
-        if kind == "nftables":
-            of_nftables += [*_nftables_rules(place, rules), f"insert rule {place} jump {_CHAIN}"]
+    lines, own_tables, admissions = [], [], []
+    for firewall in rules.firewalls:
+        kind, _, place = firewall.partition(" ")
+        if firewall in _OWN_POLICIES:
+            # at the end: the file may be loaded again after the administrator has put rules before the first jump
+            own_tables += [*_nftables_rules(place, rules), f"add rule {place} jump {_CHAIN}"]
+        elif kind == "nftables":
+            admissions += [*_nftables_rules(place, rules), f"insert rule {place} jump {_CHAIN}"]
         elif kind == "ufw":
             lines.append(f"rm -rf {_UFW_COPY}")
         elif kind == "iptables":
-            own = _printed([*_iptables_rules(rules), f"-I INPUT -j {_IPTABLES_CHAIN}"])
+            own = printed([*_iptables_rules(rules), f"-I INPUT -j {_IPTABLES_CHAIN}"])
             edit = f"sed -e /{_IPTABLES_CHAIN}/d -e '/^[*]filter/r /dev/stdin' {place}"
-            lines.append(_replacing(place, f"{own} | {edit}"))
-    if of_nftables:
-        heading = "# Written by `shoal fleet up --firewall`. Put your own rules after the line that includes this file."
-        lines += [_replacing(NFTABLES_FILE, _printed([heading, *of_nftables])), _LOAD_AT_BOOT]
-    return "\n".join(lines)
+            lines.append(replacing(place, f"{own} | {edit}"))
+    return "\n".join([*lines, boot_script(own_tables, admissions)])
 
 
 def _ufw(_place: str, before: Rules, after: Rules) -> Iterator[str]:
@@ -177,7 +178,7 @@ def _rich_rule(source: str, port: str, verdict: str = "accept") -> str:
 def _iptables(_file: str, _before: Rules, after: Rules) -> Iterator[str]:
     jump = f"INPUT -j {_IPTABLES_CHAIN}"
     if after.firewalls:
-        yield f"{_printed(['*filter', *_iptables_rules(after), 'COMMIT'])} | iptables-restore --wait --noflush"
+        yield f"{printed(['*filter', *_iptables_rules(after), 'COMMIT'])} | iptables-restore --wait --noflush"
         yield f"iptables -w -C {jump} 2>/dev/null || iptables -w -I {jump}"
     else:
         yield from (
@@ -201,8 +202,8 @@ def _nftables(place: str, _before: Rules, after: Rules) -> Iterator[str]:
     table = place.rpartition(" ")[0]
     if after.firewalls:
         jump = f"nft list chain {place} 2>/dev/null | grep -q {_CHAIN} || echo insert rule {place} jump {_CHAIN}"
-        yield f"{{ {_printed(_nftables_rules(place, after))}; {jump}; }} | nft -f -"
-    elif f"nftables {place}" == OWN_FIREWALL:
+        yield f"{{ {printed(_nftables_rules(place, after))}; {jump}; }} | nft -f -"
+    elif f"nftables {place}" in _OWN_POLICIES:
         yield f"nft delete table {table} || true"
     else:
         yield f"nft flush chain {table} {_CHAIN} || true"
@@ -223,14 +224,8 @@ def _nftables_rules(place: str, rules: Rules) -> Iterator[str]:
     lines += [f"{match(port)} accept" for port in (*WEB_PORTS, *(rules.login_ports if is_own else ()))]
     # if the administrator has renamed their table, adding it keeps their whole file from failing
     yield f"add table {table}"
-    yield f"add chain {place}" + (" { type filter hook input priority filter; policy drop; }" if is_own else "")
+    policy = _OWN_POLICIES.get(f"nftables {place}")
+    hook = f" {{ type filter hook input priority filter; policy {policy}; }}" if policy else ""
+    yield f"add chain {place}{hook}"
     yield from (f"{verb} chain {table} {_CHAIN}" for verb in ("add", "flush"))
     yield from (f"add rule {table} {_CHAIN} {line}" for line in lines)
-
-
-def _printed(lines: Iterable[str]) -> str:
-    return shlex.join(["printf", r"%s\n", *lines])
-
-
-def _replacing(path: str, command: str) -> str:
-    return f"{command} >{path}.new; sync {path}.new; mv {path}.new {path}"

@@ -79,7 +79,7 @@ class Host(Struct):
     `kept`: the packages and bundles that it can install again, by their file names.
     `firewalls`: those that drop by default, as `firewall.py` names them. `firewall_rules`: its stored `Rules`.
     `public_ports`: those that listen beyond loopback. `login_ports`: of SSH, and of a VPN that may carry it.
-    `has_dormant_rules`: the file of nftables would drop something.
+    `loads_nftables`: the service that loads nftables.conf is enabled.
     """
 
     name: str
@@ -101,7 +101,7 @@ class Host(Struct):
     firewall_rules: str = ""
     public_ports: tuple[str, ...] = ()
     login_ports: tuple[str, ...] = ()
-    has_dormant_rules: bool = False
+    loads_nftables: bool = False
 
     @property
     def is_member(self) -> bool:
@@ -169,7 +169,7 @@ def parse_survey(name: str, text: str) -> Host:
         firewall_rules=single.get("firewall", ""),
         public_ports=tuple(sorted({_port(key, value) for key, value in listeners if not _LOOPBACK.match(value)})),
         login_ports=tuple(sorted(of_ssh | of_tunnels)),
-        has_dormant_rules="dormant" in single,
+        loads_nftables="nftables-at-boot" in single,
     )
 
 
