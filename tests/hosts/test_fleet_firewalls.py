@@ -1,4 +1,4 @@
-"""The rules of `fleet up --firewall` in the real ufw and firewalld, as a neighbour of the host sees them."""
+"""The rules of `fleet up --firewall` with the real ufw, firewalld and systemd, as the host's neighbour sees them."""
 
 import contextlib
 
@@ -22,9 +22,15 @@ ADMITTED = """for last in 2 3; do
 ! ip netns exec other curl -so /dev/null -m 5 --interface 192.0.2.$last 192.0.2.1:2377 || echo 192.0.2.$last; done"""
 # how each is started, with a rule that admits everybody; how it is reloaded; how it is stopped
 FIREWALLS = {
-    "ufw": ("ufw allow ssh; ufw allow 2377/tcp; ufw --force enable", "ufw reload", "ufw disable"),
-    "firewalld public": ("systemctl start firewalld; firewall-cmd --add-port=2377/tcp", "firewall-cmd --reload", ""),
+    "ufw": ("ufw allow ssh; ufw allow 2000:3000/tcp; ufw --force enable", "ufw reload", "ufw disable"),
+    "firewalld public": (
+        "systemctl start firewalld; firewall-cmd --zone=trusted --add-source=192.0.2.0/24",
+        "firewall-cmd --reload",
+        "",
+    ),
 }
+OLD_RULES = """echo 'table inet office { chain input { type filter hook input priority 0; tcp dport 22 drop; }; }' \
+>/etc/office.nft; echo 'include "/etc/office.nft"' >>/etc/nftables.conf"""
 
 
 def test_only_the_present_nodes_are_admitted(tmp_path, monkeypatch):
@@ -47,4 +53,26 @@ def test_only_the_present_nodes_are_admitted(tmp_path, monkeypatch):
                     assert machine.run(ADMITTED).split() == [address]
             machine.run(reload)
             assert machine.run(ADMITTED).split() == ["192.0.2.3"]
-            machine.run(stop)
+            machine.run(f"nft delete table inet fleet_ports\n{stop}")
+
+
+def test_a_boot_loads_shoals_rules_and_no_old_ones(tmp_path, monkeypatch):
+    with contextlib.closing(Machine(image_or_skip("bookworm"), "a")) as machine:
+        machine.boot()
+        machine.run(OLD_RULES)
+        monkeypatch.setenv("PATH", laptop_for(tmp_path, machine).environment["PATH"])
+        with connected(["a"]) as (remote,):
+            change_firewall(remote, Rules(), rules_for(survey(remote), ["192.0.2.2"], Ports(), {}))
+        machine.reboot()
+        machine.run(NEIGHBOUR)
+        assert machine.run(ADMITTED).split() == ["192.0.2.2"]
+
+        # as a tool that knows nothing of Shoal's lines would write it
+        machine.run("echo flush ruleset >/etc/nftables.conf")
+        for action in ("start", "reload", "restart"):
+            machine.run(f"systemctl {action} nftables")
+            assert machine.run(ADMITTED).split() == ["192.0.2.2"]
+        machine.run("systemctl enable nftables")
+        machine.reboot()
+        machine.run(NEIGHBOUR)
+        assert machine.run(ADMITTED).split() == ["192.0.2.2"]

@@ -12,7 +12,7 @@ pytestmark = [pytest.mark.root, pytest.mark.long]
 SUBNETS = {name: f"10.77.{number}" for number, name in enumerate(("a", "b", "c", "d", "laptop"), 1)}
 AS_AT_ORACLE = r"""mkdir -p /etc/iptables
 printf '%s\n' '*filter' ':INPUT ACCEPT [0:0]' '-A INPUT -m state --state RELATED,ESTABLISHED -j ACCEPT' \
-  '-A INPUT -i lo -j ACCEPT' '-A INPUT -j REJECT' COMMIT >/etc/iptables/rules.v4"""
+  '-A INPUT -i lo -j ACCEPT' '-A INPUT -m comment --comment last -j REJECT' COMMIT >/etc/iptables/rules.v4"""
 OWN_TABLE = """echo 'flush ruleset; table inet host { chain input {
   type filter hook input priority filter; policy drop
   ct state established accept; iifname lo accept; }; }' >/etc/nftables.conf"""

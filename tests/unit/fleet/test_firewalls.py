@@ -49,10 +49,11 @@ def test_firewalls_stay_untouched_unless_a_run_has_asked(formed):
     assert not any(f"{NOTES}/firewall" in host.files for host in formed.remotes)
 
 
-def test_a_new_host_is_admitted_by_the_nodes_that_the_command_does_not_name(walled):
+def test_a_new_host_is_admitted_by_the_nodes_that_the_command_does_not_name(walled, capsys):
     add_host(walled)
+    assert "Note: c gets a firewall" in capsys.readouterr().out
     assert [admitted(host) for host in walled.remotes] == ["1234"] * 4
-    assert "systemctl enable" in walled.hosts["d"].inputs[-1]
+    assert "systemctl enable" in "".join(walled.hosts["d"].inputs)
 
 
 def test_a_node_whose_login_fails_stops_the_run_before_any_change(walled):
@@ -77,6 +78,22 @@ def test_new_addresses_take_the_place_of_the_old(walled):
     run = forming.Forming(walled.remotes, Wish(managers=("a", "b")))
     run.settle_firewalls(run.form(run.install(run.plan())))
     assert [admitted(host) for host in walled.remotes] == ["789"] * 3
+
+
+def test_a_laptop_that_cannot_judge_claims_nothing(formed, capsys):
+    up(formed, keeps_firewalls=True)
+    said = capsys.readouterr().out
+    assert said.count("not tried: that strangers don't reach 2377/tcp and 4789/udp, because SSH goes through") == 3
+    assert (said.count("not tried: that the rules of the next boot"), ": tried" in said) == (6, False)
+
+
+def test_a_problem_fails_the_command_only_after_the_new_host_has_joined(walled, packages, capsys):
+    walled.hosts["c"].is_off = True
+    walled.add("new").failing["-I - "] = "stopped"
+    with pytest.raises(ShoalError, match="their firewalls have the problems"):
+        replace(walled, packages, "c")
+    assert "new: problem: the rules of the next boot close 2377/tcp to the node" in capsys.readouterr().out
+    assert "remove c" in walled.events
 
 
 def test_a_change_is_only_kept_after_a_new_login(fleet):

@@ -105,6 +105,7 @@ def up(manager: tuple[str, ...], worker: tuple[str, ...], **given: Any) -> None:
         forming.settle_firewalls(first)
         problems = sum(on_each(examine, remotes))
         write_context(given["context"] or "shoal", first, [host.name for host in plan.hosts if host.role == "manager"])
+    forming.fail_for_firewalls()
     if problems:
         raise ShoalError("The swarm is formed, but shoal doctor finds the problems above.")
 

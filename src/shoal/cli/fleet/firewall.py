@@ -9,12 +9,14 @@ from collections.abc import Sequence
 import click
 import msgspec
 
+from shoal.cli.fleet.firewall_trials import try_firewall
 from shoal.cli.fleet.notes import write_note
 from shoal.cli.fleet.remote import HOSTS_VARIABLE, Remote, connected, on_each, refuse
 from shoal.cli.fleet.survey import survey
 from shoal.core.fleet.firewall import (
     Rules,
     change_script,
+    firewall_note,
     firewall_obstacles,
     keeping_script,
     rules_for,
@@ -36,8 +38,10 @@ setsid sh -c 'sleep $2; {_UNDO_NOW}' sh "$@" </dev/null >/dev/null 2>&1 &
 echo "$said" >&2; exit $status"""
 
 
-def keep_firewalls(named: Sequence[Remote], nodes: Sequence[Json], ports: Ports, *, mends: bool) -> None:
-    """Have each of these hosts and nodes admit the others. Raises ShoalError.
+def keep_firewalls(named: Sequence[Remote], nodes: Sequence[Json], ports: Ports, *, mends: bool) -> int:
+    """Have each of these hosts and nodes admit the others, try that, and return the number of problems.
+
+    Raises ShoalError.
 
     `mends`: also set the rules that a host should have already.
     """
@@ -53,11 +57,24 @@ def keep_firewalls(named: Sequence[Remote], nodes: Sequence[Json], ports: Ports,
         logins |= {host.hostname: host.name for host in hosts.values()}
         addresses = [address for host in hosts.values() for address in host.addresses]
         addresses += filter(None, (node["Status"].get("Addr") for node in nodes))
+        changed: dict[Remote, Rules] = {}
         # one by one, since each new login may ask something
         for remote, host in hosts.items():
             before, after = _stored(host), rules_for(host, addresses, ports, logins)
             if mends or before != after:
+                if remote not in named and not host.firewalls:
+                    # the plan has only the notes of the hosts that the command names
+                    click.echo(f"Note: {firewall_note(host, ports)}")
                 change_firewall(remote, before, after)
+                changed[remote] = after
+        return sum(on_each(lambda remote: _show_trials(remote, hosts[remote], changed[remote]), list(changed)))
+
+
+def _show_trials(remote: Remote, host: Host, rules: Rules) -> int:
+    verdicts = try_firewall(remote, host, rules)
+    for verdict in verdicts:
+        remote.say(verdict.text)
+    return sum(verdict.is_problem for verdict in verdicts)
 
 
 def _stored(host: Host) -> Rules:

@@ -52,6 +52,7 @@ class Forming:
         self._wish = wish
         self._addresses = addresses or {}
         self._is_probed = self._has_set_firewalls = False
+        self._firewall_problems = 0
         self._hosts: list[Host] = []
         self._nodes: list[Json] = []
         # all nodes, if they have to be told each other's addresses
@@ -130,7 +131,7 @@ class Forming:
         on_each(lambda pair: install(*pair), due)
         on_each(_admit_user, [remote for remote in self._remotes.values() if remote.needs_sudo])
         if self._wish.keeps_firewalls:
-            keep_firewalls(list(self._remotes.values()), self._nodes, self._wish.ports, mends=True)
+            self._keep_firewalls(self._nodes, mends=True)
             self._has_set_firewalls = True
         if not self._is_probed:
             plan = self.plan()
@@ -141,7 +142,15 @@ class Forming:
         """Close the ports to the addresses that the swarm no longer has."""
         nodes = manager.shoal.get("/nodes") if self._wish.keeps_firewalls else self._nodes
         if {each["Status"].get("Addr") for each in self._nodes} - {each["Status"].get("Addr") for each in nodes}:
-            keep_firewalls(list(self._remotes.values()), nodes, self._wish.ports, mends=False)
+            self._keep_firewalls(nodes, mends=False)
+
+    def _keep_firewalls(self, nodes: Sequence[Json], *, mends: bool) -> None:
+        self._firewall_problems += keep_firewalls(list(self._remotes.values()), nodes, self._wish.ports, mends=mends)
+
+    def fail_for_firewalls(self) -> None:
+        """Raise a ShoalError if trials have shown problems. This comes last: a swarm may need its new host at once."""
+        if self._firewall_problems:
+            raise ShoalError("All nodes have joined, but their firewalls have the problems above.")
 
     def warn_of_web_ports(self) -> None:
         """It is no failure, since a swarm may have no routes, or a load balancer in front."""

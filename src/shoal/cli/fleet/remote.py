@@ -17,7 +17,7 @@ from shoal.client.connection import Client
 from shoal.client.login_shell import PLAIN_SESSION, login_command, without_greeting
 from shoal.client.ssh import CommandDialer, last_lines
 from shoal.client.waiting import wait_for
-from shoal.core.fleet.hosts import Target, parse_target
+from shoal.core.fleet.hosts import Login, Target, parse_login, parse_target
 from shoal.errors import InvalidArgument, ShoalError
 
 COMMAND_SECONDS = 300.0
@@ -39,12 +39,11 @@ class Remote:
         sharing = ("ControlMaster=auto", "ControlPersist=120", f"ControlPath={control_path}")
         options = _OPTIONS if IS_WINDOWS else (*_OPTIONS, *sharing)
         self._ssh = ["ssh", *PLAIN_SESSION, *(word for option in options for word in ("-o", option))]
-        self._login = ["-l", target.user] if target.user else []
-        self._login += ["-p", str(target.port)] if target.port else []
-        self._ssh += self._login
+        self._user_and_port = ["-l", target.user] if target.user else []
+        self._user_and_port += ["-p", str(target.port)] if target.port else []
+        self._ssh += self._user_and_port
         self.needs_sudo = False
-        # where the login has arrived, which behind NAT isn't the port that was dialed
-        self.server_port = ""
+        self.login = Login()
         self.shoal = self._client("shoald", "shoal")
         self.docker = self._client("Docker", *DOCKER)
 
@@ -55,10 +54,10 @@ class Remote:
     def log_in(self) -> None:
         """Open the connection; ssh may ask the user. Raises ShoalError if there is no way to be root."""
         # if root may not log in, the images of clouds print the right user's name instead
-        command = self.command_line("sh", "-c", 'echo; id -u; echo "port ${SSH_CONNECTION##* }"')
+        command = self.command_line("sh", "-c", 'echo; id -u; echo "login $SSH_CONNECTION"')
         output = self._run(command, b"", LOGIN_SECONDS, shows_output=True).decode(errors="replace")
-        identity, _, port = output.rpartition("port ")
-        self.needs_sudo, self.server_port = identity.split()[-1:] != ["0"], port.strip()
+        identity, _, connection = output.rpartition("login ")
+        self.needs_sudo, self.login = identity.split()[-1:] != ["0"], parse_login(connection)
         if self.needs_sudo:
             try:
                 self.run("true")
@@ -85,7 +84,9 @@ class Remote:
 
     def retire_users_connection(self) -> None:
         """If the user's own configuration shares a connection, have their next ssh log in anew. Its sessions go on."""
-        subprocess.run(["ssh", *self._login, "-O", "stop", "--", self.target.host], capture_output=True, check=False)
+        subprocess.run(
+            ["ssh", *self._user_and_port, "-O", "stop", "--", self.target.host], capture_output=True, check=False
+        )
 
     def script(
         self, text: str, *arguments: str, content: bytes | IO[bytes] = b"", timeout_seconds: float = COMMAND_SECONDS

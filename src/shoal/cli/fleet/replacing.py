@@ -33,6 +33,7 @@ def replace_node(
     """Replace the node `name`, and wait for the members that it had. Raises ShoalError."""
     api, successor_id = manager.shoal, survey(new).membership.node_id
     dead = find_dead_node(name, api.get("/nodes"), successor_id)
+    forming = None
     if dead is None:
         click.echo(f"The swarm has no dead node {name}, and {new.name} has joined already.")
     else:
@@ -60,6 +61,8 @@ def replace_node(
         raise ShoalError(f"{new.name} has joined, but has the problems above. The same command continues.")
     new.wait_while(lambda: _missing_members(api.find("/shoal/members") or []), "members", REBUILD_SECONDS)
     click.echo("No service lacks a member.")
+    if forming is not None:
+        forming.fail_for_firewalls()
 
 
 def _missing_members(services: list[Json]) -> str:

@@ -66,7 +66,7 @@ echo "ruleset $(nft --json --terse list ruleset)"
 def survey(remote: Remote, *, needs_daemon: bool = True) -> Host:
     """Return what a host is. Raises ShoalError, with `needs_daemon` also if its shoald doesn't run."""
     text = remote.script(SURVEY)
-    text = "\n".join((text, f"ssh {remote.server_port}", *_filters(text)))
+    text = "\n".join((text, f"ssh {remote.login.server_port}", *_filters(text)))
     # behind a cloud's one-to-one NAT, a host doesn't know its public address
     with contextlib.suppress(OSError):
         text += f"\naddress {socket.gethostbyname(remote.dialed_host())}"

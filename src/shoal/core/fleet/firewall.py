@@ -19,7 +19,7 @@ from shoal.model.base import Struct, replace
 # shoald takes a table whose name begins like its own for another daemon's, and wouldn't open it for containers
 OWN_FIREWALL = "nftables inet fleet input"
 PORT_FILTER = "nftables inet fleet_ports input"
-_OWN_POLICIES = {OWN_FIREWALL: "drop", PORT_FILTER: "accept"}
+OWN_POLICIES = {OWN_FIREWALL: "drop", PORT_FILTER: "accept"}
 WEB_PORTS = ("80/tcp", "443/tcp")
 _CHAIN, _IPTABLES_CHAIN = "shoal_fleet", "SHOAL-FLEET"
 _UFW_COPY = "/run/shoal-ufw"
@@ -51,7 +51,7 @@ def rules_for(host: Host, addresses: Iterable[str], ports: Ports, logins: dict[s
         firewalls=tuple(dict.fromkeys((*admitting, PORT_FILTER))),
         addresses=tuple(sorted(set(addresses))),
         ports=ports,
-        login_ports=tuple(each for each in host.login_ports if each not in ports.named[:2]),
+        login_ports=tuple(each for each in host.login_ports if each not in ports.guarded),
         logins=logins,
     )
 
@@ -118,7 +118,7 @@ def keeping_script(rules: Rules) -> str:
     lines, own_tables, admissions = [], [], []
     for firewall in rules.firewalls:
         kind, _, place = firewall.partition(" ")
-        if firewall in _OWN_POLICIES:
+        if firewall in OWN_POLICIES:
             # at the end: the file may be loaded again after the administrator has put rules before the first jump
             own_tables += [*_nftables_rules(place, rules), f"add rule {place} jump {_CHAIN}"]
         elif kind == "nftables":
@@ -138,7 +138,7 @@ def _ufw(_place: str, before: Rules, after: Rules) -> Iterator[str]:
         return [_ufw_rule(address, *port) for address in rules.addresses for port in ports]
 
     def others(rules: Rules) -> list[str]:
-        refusals = (f"deny {each}" for each in rules.ports.named[:2])
+        refusals = (f"deny {each}" for each in rules.ports.guarded)
         return [*refusals, "allow 80,443/tcp"] if rules.firewalls else []
 
     if after.firewalls:
@@ -156,7 +156,7 @@ def _ufw_rule(source: str, numbers: str, protocol: str) -> str:
 def _firewalld(zone: str, before: Rules, after: Rules) -> Iterator[str]:
     def entries(rules: Rules) -> list[str]:
         admissions = [_rich_rule(address, port) for address in rules.addresses for port in rules.ports.named]
-        refusals = [_rich_rule("", port, "drop") for port in rules.ports.named[:2]]
+        refusals = [_rich_rule("", port, "drop") for port in rules.ports.guarded]
         return [*admissions, *refusals, *(_rich_rule("", port) for port in WEB_PORTS)] if rules.firewalls else []
 
     added = " ".join(f"--add-{each}" for each in entries(after))
@@ -194,7 +194,7 @@ def _iptables_rules(rules: Rules) -> Iterator[str]:
     yield f":{_IPTABLES_CHAIN} - [0:0]"
     for address in (each for each in rules.addresses if ":" not in each):
         yield from (rule(port, f"-s {address} -j ACCEPT") for port in rules.ports.named)
-    yield from (rule(port, "! -i lo -j DROP") for port in rules.ports.named[:2])
+    yield from (rule(port, "! -i lo -j DROP") for port in rules.ports.guarded)
     yield from (rule(port, "-j ACCEPT") for port in WEB_PORTS)
 
 
@@ -203,7 +203,7 @@ def _nftables(place: str, _before: Rules, after: Rules) -> Iterator[str]:
     if after.firewalls:
         jump = f"nft list chain {place} 2>/dev/null | grep -q {_CHAIN} || echo insert rule {place} jump {_CHAIN}"
         yield f"{{ {printed(_nftables_rules(place, after))}; {jump}; }} | nft -f -"
-    elif f"nftables {place}" in _OWN_POLICIES:
+    elif f"nftables {place}" in OWN_POLICIES:
         yield f"nft delete table {table} || true"
     else:
         yield f"nft flush chain {table} {_CHAIN} || true"
@@ -219,12 +219,11 @@ def _nftables_rules(place: str, rules: Rules) -> Iterator[str]:
         family = "ip6" if ":" in address else "ip"
         if table.split()[0] in (family, "inet"):
             lines += [f"{family} saddr {address} {match(port)} accept" for port in rules.ports.named]
-    # WireGuard answers no stranger, and the host's own VPN may have the same port
-    lines += [f"{match(port)} drop" for port in rules.ports.named[:2]]
+    lines += [f"{match(port)} drop" for port in rules.ports.guarded]
     lines += [f"{match(port)} accept" for port in (*WEB_PORTS, *(rules.login_ports if is_own else ()))]
     # if the administrator has renamed their table, adding it keeps their whole file from failing
     yield f"add table {table}"
-    policy = _OWN_POLICIES.get(f"nftables {place}")
+    policy = OWN_POLICIES.get(f"nftables {place}")
     hook = f" {{ type filter hook input priority filter; policy {policy}; }}" if policy else ""
     yield f"add chain {place}{hook}"
     yield from (f"{verb} chain {table} {_CHAIN}" for verb in ("add", "flush"))

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from ipaddress import IPv4Address, IPv4Network
+from ipaddress import IPv4Address, IPv4Network, ip_address
 
 from shoal.errors import InvalidArgument
 from shoal.lib.addresses import MAX_PORT
@@ -47,6 +47,19 @@ class Ports(Struct):
     def named(self) -> tuple[str, str, str]:
         """The three with their protocols."""
         return f"{self.node}/tcp", f"{self.data}/udp", f"{self.wireguard}/udp"
+
+    @property
+    def guarded(self) -> tuple[str, str]:
+        """Those that are closed to strangers. WireGuard answers none, and the host's own VPN may have its port."""
+        return self.named[:2]
+
+
+class Login(Struct):
+    """An SSH connection as the host sees it, which behind NAT isn't what was dialed. What is unknown is empty."""
+
+    client: str = ""
+    server: str = ""
+    server_port: str = ""
 
 
 class Membership(Struct):
@@ -129,6 +142,16 @@ def parse_target(text: str) -> Target:
     if found is None or not 0 < int(found[3] or 22) <= MAX_PORT:
         raise InvalidArgument(f'host "{text}": use [user@]host[:port], or a name from your ssh configuration')
     return Target(host=found[2].strip("[]"), user=found[1] or "", port=int(found[3] or 0))
+
+
+def parse_login(text: str) -> Login:
+    """Parse SSH_CONNECTION. An sshd on a pipe has words in the place of addresses."""
+    words = text.split()
+    try:
+        client, _, server, port = words
+        return Login(client=str(ip_address(client)), server=str(ip_address(server)), server_port=port)
+    except ValueError:
+        return Login(server_port="".join(words[-1:]))
 
 
 def parse_package(path: str) -> Package:

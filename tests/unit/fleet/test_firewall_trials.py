@@ -1,0 +1,101 @@
+"""`--firewall` claims only what packets have shown. tests/system/fleet sends real ones."""
+
+import pytest
+
+from shoal.core.fleet.firewall import rules_for
+from shoal.core.fleet.firewall_trials import (
+    boot_packets,
+    counting_rules,
+    judge_boot,
+    judge_counts,
+    loading_script,
+    why_no_stranger,
+)
+from shoal.core.fleet.hosts import Host, Login, Ports, parse_login
+from shoal.model.base import replace
+
+HOST = Host(name="a", addresses=("10.0.0.1",), has_systemd=True)
+LOGIN = Login(client="203.0.113.7", server="10.0.0.1", server_port="22")
+OF_A_NODE = replace(LOGIN, client="10.0.0.2")
+
+
+def rules(host=HOST):
+    return rules_for(host, ["10.0.0.1", "10.0.0.2", "fd00::2"], Ports(), {})
+
+
+@pytest.mark.parametrize(
+    ("text", "login"),
+    [
+        ("203.0.113.7 50000 10.0.0.1 22\n", LOGIN),
+        ("UNKNOWN 65535 UNKNOWN 65535", Login(server_port="65535")),
+        ("\n", Login()),
+    ],
+)
+def test_where_a_login_comes_from(text, login):
+    assert parse_login(text) == login
+
+
+def test_only_a_stranger_on_a_direct_path_can_judge():
+    assert why_no_stranger(rules(), LOGIN, is_behind_proxy=False) == ""
+    assert "jump host" in why_no_stranger(rules(), LOGIN, is_behind_proxy=True)
+    assert "10.0.0.2 is a node's" in why_no_stranger(rules(), OF_A_NODE, is_behind_proxy=False)
+
+
+def test_the_packets_of_nodes_are_not_counted():
+    before_counters = counting_rules(rules()).partition("counter")[0]
+    assert all(f"{each} accept" in before_counters for each in ('"lo"', "ip saddr 10.0.0.2", "ip6 saddr fd00::2"))
+
+
+@pytest.mark.parametrize(
+    ("of_tcp", "of_udp", "expected"),
+    [
+        ((3, 0), (3, 0), ["tried from this machine: its firewall closes 2377/tcp and 4789/udp to"]),
+        ((3, 0), (3, 1), ["problem: strangers reach 4789/udp:", "closes 2377/tcp to"]),
+        ((3, 0), (0, 0), ["closes 2377/tcp to", "not tried: that strangers don't reach 4789/udp,"]),
+        ((0, 0), (0, 0), ["not tried: that strangers don't reach 2377/tcp and 4789/udp,"]),
+    ],
+)
+def test_a_port_is_closed_only_if_packets_arrived_and_none_passed(of_tcp, of_udp, expected):
+    names = ("arrived 2377/tcp", "passed 2377/tcp", "arrived 4789/udp", "passed 4789/udp")
+    verdicts = judge_counts(rules(), dict(zip(names, (*of_tcp, *of_udp), strict=True)))
+    for verdict, text in zip(verdicts, expected, strict=True):
+        assert text in verdict.text
+        assert verdict.is_problem == text.startswith("problem")
+
+
+def test_the_copy_loads_what_a_boot_loads():
+    assert loading_script(HOST, rules()) == "/usr/sbin/nft -f /etc/shoal-fleet.nft"
+    host = replace(HOST, loads_nftables=True, has_systemd=False, firewalls=("iptables /etc/rules",))
+    assert loading_script(host, rules(host)).splitlines()[1:] == ["nft -f $conf", "iptables-restore /etc/rules"]
+
+
+def test_which_connections_are_tried_for_the_next_boot():
+    def tried(login, wanted):
+        return [(each.source, each.port, each.should_pass) for each in boot_packets(HOST, wanted, login)]
+
+    of_node = ("10.0.0.2", 2377, True)
+    assert tried(LOGIN, rules()) == [("203.0.113.7", 22, True), ("203.0.113.7", 2377, False), of_node]
+    assert tried(OF_A_NODE, rules()) == [("10.0.0.2", 22, True), of_node]
+    assert tried(Login(), rules_for(HOST, HOST.addresses, Ports(), {})) == []
+
+
+@pytest.mark.parametrize(
+    ("facts", "fates", "expected"),
+    [
+        ({}, (True, False, True), ["admit your login, close 2377/tcp to strangers, admit the node 10.0.0.2"]),
+        (
+            {"loads_nftables": True},
+            (False, False, "ip is missing"),
+            ["locks you out: correct nftables.conf", "10.0.0.2, because ip is missing", "iptables close 2377/tcp"],
+        ),
+        ({"has_systemd": False}, (True, True, True), ["leave 2377/tcp open", "tried on", "doesn't run systemd"]),
+        ({"firewalls": ("nftables ip own in",)}, (True, False, True), ["tried on", "shoal-fleet-admissions.nft"]),
+    ],
+)
+def test_what_the_next_boot_does(facts, fates, expected):
+    host = replace(HOST, **facts)
+    packets = boot_packets(host, rules(host), LOGIN)
+    verdicts = judge_boot(host, rules(host), LOGIN, dict(zip(packets, fates, strict=True)))
+    for verdict, text in zip(verdicts, expected, strict=True):
+        assert text in verdict.text
+        assert verdict.is_problem == verdict.text.startswith("problem")
