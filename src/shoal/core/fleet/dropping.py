@@ -11,6 +11,7 @@ import shlex
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
+from shoal.core.fleet.hosts import Ports
 from shoal.model.base import Struct
 
 Item = Mapping[str, Any]
@@ -23,7 +24,7 @@ _NFTABLES_VERDICTS = {"accept": "accept", "drop": "drop", "reject": "drop", "ret
 
 
 class _Applies(enum.IntEnum):
-    """To which of these packets a rule applies. Some: it depends on their link, or on one of the host's addresses."""
+    """To which of these packets a rule applies. Some: it depends on their link, or on a range of ports."""
 
     NONE = 0
     SOME = 1
@@ -58,6 +59,14 @@ def _on_links(links: Iterable[object], *, is_negated: bool) -> _Applies:
     if all(str(link).startswith(_INNER_LINKS) for link in links):
         return _if(False, is_negated=is_negated)
     return _Applies.SOME
+
+
+def _to_ports(ranges: Iterable[Sequence[int | str]], *, is_negated: bool) -> _Applies:
+    """A range doesn't name the ports in it, so it may close the swarm's without anybody having meant them."""
+    ports = Ports()
+    if any(int(first) <= port <= int(last) for first, last in ranges for port in (ports.node, ports.data)):
+        return _Applies.SOME
+    return _if(False, is_negated=is_negated)
 
 
 def iptables_drops(listing: Sequence[str], *, has_ufw: bool) -> bool:
@@ -107,13 +116,13 @@ def _iptables_rule(words: Sequence[str], protocol: str) -> Iterator[_Rule]:
 def _iptables_match(option: str, value: str, protocol: str, *, is_negated: bool) -> _Applies:
     if option == "-i":
         return _on_links([value], is_negated=is_negated)
-    if option == "-d":
-        return _Applies.SOME if value.endswith("/32") or is_negated else _Applies.NONE
+    if option in ("--dport", "--dports"):
+        ranges = [each.split(":") for each in value.split(",") if ":" in each]
+        return _to_ports(ranges, is_negated=is_negated)
     is_met = {
         "-p": value == protocol,
         "-s": False,
-        "--dport": False,
-        "--dports": False,
+        "-d": False,
         "--state": "NEW" in value.split(","),
         "--ctstate": "NEW" in value.split(","),
         "--tcp-flags": value == "SYN",
@@ -161,20 +170,24 @@ def _nftables_match(match: Item, protocol: str) -> _Applies:
     values = right.get("set", [right]) if isinstance(right, Mapping) else right
     values = values if isinstance(values, list) else [values]
     left = left if isinstance(left, Mapping) else {}
+    # as in `tcp flags & (syn | ack) == syn`
+    left = left.get("&", [left])[0]
     payload = left.get("payload", {})
     subject = left.get("meta", left.get("ct", {})).get("key") or payload.get("field")
     if subject in ("iif", "iifname"):
         return _on_links(values, is_negated=is_negated)
-    if subject == "daddr":
-        return _Applies.SOME if isinstance(right, str) or is_negated else _Applies.NONE
     if payload.get("protocol") in _PROTOCOLS and payload["protocol"] != protocol:
         return _Applies.NONE
+    if subject == "dport":
+        ranges = [each["range"] for each in values if isinstance(each, Mapping) and "range" in each]
+        return _to_ports(ranges, is_negated=is_negated)
     is_met = {
         "l4proto": protocol in values,
         "protocol": protocol in values,
         "nfproto": "ipv4" in values,
         "saddr": False,
-        "dport": False,
+        "daddr": False,
+        "pkttype": "host" in values,
         "state": "new" in values,
         "flags": values == ["syn"],
     }
