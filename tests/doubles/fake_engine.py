@@ -6,7 +6,8 @@ It fulfils `engine.protocol`. A container's process is a future that a test comp
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, Sequence
+from contextlib import AbstractContextManager, nullcontext
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -159,6 +160,10 @@ class FakeImages:
         record = ImageRecord(id=f"sha256:{len(self._records):064x}", tags=(reference,))
         self._records[reference] = record
         return record
+
+    def tagging_for_deployment(self, references: Iterable[str]) -> AbstractContextManager[None]:
+        """Remember nothing."""
+        return nullcontext()
 
     def shared(self) -> tuple[SharedImage, ...]:
         """Share no images."""

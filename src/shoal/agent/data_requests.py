@@ -8,12 +8,13 @@ from typing import TYPE_CHECKING
 
 from shoal.agent.node_parts import NodeParts
 from shoal.agent.volumes.pieces import Receive
+from shoal.agent.volumes.project_files import apply_files
 from shoal.engine.engine import RuncEngine
 from shoal.errors import InvalidArgument, ShoalError
 from shoal.lib.threads import in_own_thread
 from shoal.model.base import Done
 from shoal.model.migrate import TakeoverCall
-from shoal.model.volumes.calls import CompareMounts, DataCall, GrantLeases, MountsCompared, OfferLeases
+from shoal.model.volumes.calls import ApplyFiles, CompareMounts, DataCall, GrantLeases, MountsCompared, OfferLeases
 from shoal.rpc.relay import NodeEnd
 
 if TYPE_CHECKING:
@@ -38,6 +39,10 @@ class DataRequests:
             return
         if isinstance(call, CompareMounts):
             await end.send(await in_own_thread(self._compare, call))
+            return
+        if isinstance(call, ApplyFiles):
+            await apply_files(self._parts, call)
+            await end.send(Done())
             return
         if isinstance(call, TakeoverCall):
             from shoal.agent.migrate import handle

@@ -91,7 +91,8 @@ class ImageSource:
             return await self._find_pinned(revision, spec, *references)
         chosen = images_of(revision.spec)
         failure: ShoalError | None = None
-        if self._swarm is not None and chosen and not has_registry(spec.image):
+        is_built = spec.pull_options is not None and spec.pull_options.is_built
+        if self._swarm is not None and chosen and (is_built or not has_registry(spec.image)):
             try:
                 return await self._swarm.find(spec.image, chosen)
             except ShoalError as error:

@@ -239,7 +239,7 @@ class TaskRunner:
             payloads = await self._while_wanted(parts.payloads.for_container(spec))
             image_id = await self._while_wanted(parts.images.find(self.revision, self.task))
             await self._await_data()
-            fillings = await self._while_wanted(fillings_of(parts, self.revision))
+            fillings = await self._while_wanted(fillings_of(parts, self.task, self.revision))
             await self._acquire_permit()
             host_ports = self._settle_host_ports()
             wanted = as_host_ports(host_ports, self.revision.spec)

@@ -48,7 +48,7 @@ from shoal.engine.runtime.freezer import is_frozen
 from shoal.engine.runtime.host import Host, read_host
 from shoal.engine.runtime.log_options import keeps_log
 from shoal.engine.runtime.oci import arguments_of, check_config
-from shoal.engine.runtime.preparation import load_containers, prepare_run, run_request, stop_signal_of
+from shoal.engine.runtime.preparation import fill_mount, load_containers, prepare_run, run_request, stop_signal_of
 from shoal.engine.runtime.programs import NodeRuntimes, refuse_if_unknown
 from shoal.engine.runtime.root import rootfs
 from shoal.engine.runtime.root.bind_sources import foreign_sources, prepare_binds, source_on_host
@@ -79,6 +79,7 @@ from shoal.model.containers.container import (
     RunStatus,
     WaitCondition,
 )
+from shoal.model.containers.project_files import Filling
 from shoal.model.containers.runtimes import Runtimes
 from shoal.model.containers.spec import DNSConfig
 
@@ -306,6 +307,12 @@ class RuncEngine:
 
     def filled_mount(self, source: str, name: str) -> FilledMount:
         return FilledMount(self._layout.data_root, source, name)
+
+    async def fill_mount(self, source: str, filling: Filling) -> None:
+        owner = filling.files.owner
+        await in_own_thread(
+            lambda: fill_mount(self._layout, self.local_images, source, filling, owner, may_write=False)
+        )
 
     def has_spare_memory(self) -> bool:
         return self.pressure.is_half_empty

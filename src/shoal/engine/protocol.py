@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import ssl
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, Sequence
+from contextlib import AbstractContextManager
 from pathlib import Path
 from typing import Any, NamedTuple, Protocol
 
@@ -31,6 +32,7 @@ from shoal.model.containers.container import (
     RemoteManifest,
     WaitCondition,
 )
+from shoal.model.containers.project_files import Filling
 from shoal.model.containers.streams import AttachOptions, ContainerStats, ExecConfig, ExecRecord, Output, ProcessTable
 from shoal.model.containers.volume import Volume, VolumeRequest, VolumeUsage
 from shoal.model.objects import SharedImage
@@ -156,6 +158,9 @@ class Images(Protocol):
 
     def save(self, references: tuple[str, ...]) -> AsyncIterator[bytes]:
         """Stream a `docker save` archive of images."""
+
+    def tagging_for_deployment(self, references: Iterable[str]) -> AbstractContextManager[None]:
+        """Let these names count as a deployment's builds, if images get them during the block."""
 
     async def tag(self, reference: str, new_reference: str) -> None:
         """Add a name to an image."""
@@ -495,6 +500,9 @@ class Engine(Protocol):
 
     def filled_mount(self, source: str, name: str) -> FilledMount:
         """Return the source of a bind mount that has this name in its project."""
+
+    async def fill_mount(self, source: str, filling: Filling) -> None:
+        """Write a project's files to a folder that has had some before, without a container. Raises ShoalError."""
 
     def has_spare_memory(self) -> bool:
         """Whether the node could run each of its containers twice."""

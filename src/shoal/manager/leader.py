@@ -45,6 +45,7 @@ from shoal.manager.status.notifier import Notifier
 from shoal.manager.status.votes import VoteRecorder
 from shoal.manager.volumes.work import DataWork
 from shoal.model.backups import BACKUPS, COVERAGES
+from shoal.model.containers.project_files import LABEL_PREFIX
 from shoal.model.members import MEMBERS, PRIMARIES
 from shoal.model.objects import Cluster, Node, Record, Revision, Service
 from shoal.model.states import Availability
@@ -79,12 +80,18 @@ def _calls_for_leases(value: object) -> bool:
     return isinstance(value, Revision) and bool(FAILOVER.of(value.spec.labels))
 
 
+def _calls_for_folders(value: object) -> bool:
+    container = value.spec.task_template.container_spec if isinstance(value, Service) else None
+    return container is not None and any(key.startswith(LABEL_PREFIX) for key in container.labels)
+
+
 # These are imported once the store has an object that calls for them: the class, the types of objects, and the test.
 LAZY_LOOPS = {
     "members": ("shoal.manager.loops.members:MemberRecorder", (Service, Record), _calls_for_members),
     "moves": ("shoal.manager.volumes.moves:Moves", (Node, Record), _calls_for_moves),
     "backups": ("shoal.manager.backups.loop:Backups", (Service, Cluster, Record), _calls_for_backups),
     "leases": ("shoal.manager.volumes.leases:Leases", (Revision,), _calls_for_leases),
+    "folders": ("shoal.manager.deployments.folders:Folders", (Service,), _calls_for_folders),
 }
 
 

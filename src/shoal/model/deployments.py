@@ -5,6 +5,7 @@ from __future__ import annotations
 from enum import StrEnum
 
 from shoal.model.base import Spec, Struct
+from shoal.model.containers.project_files import FolderVersion
 from shoal.model.records import RecordKind
 from shoal.model.specs import ServiceSpec
 
@@ -185,10 +186,36 @@ class StackFolders(Struct):
     filled: tuple[str, ...] = ()
 
 
+class FolderUser(Struct):
+    """The files that a service's spec names for a folder, and when and with which revision it got them."""
+
+    content: str
+    since_ns: int
+    spec_version: int
+
+
+class FilledFolder(Struct):
+    """A folder with the files of a project; see core/deployments/folder_versions.py.
+
+    `earlier`: what it has as long as no task needs `version`. `users`: by service id. `is_applied`: the nodes that are
+    up have confirmed `version`.
+    """
+
+    version: FolderVersion
+    earlier: FolderVersion | None = None
+    users: dict[str, FolderUser] = {}
+    is_applied: bool = False
+
+
+class FilledFolders(Struct):
+    by_source: dict[str, FilledFolder] = {}
+
+
 DEPLOYMENTS = RecordKind("stack-deployments", StackDeployment)
 DEPLOYMENT_HEADS = RecordKind(DEPLOYMENTS.topic, DeploymentHead)
 # by the id of that client
 ENDED_WRITES = RecordKind("ended-deployments", EndedWrites)
+FILLED_FOLDERS = RecordKind("filled-folders", FilledFolders)
 STACK_FOLDERS = RecordKind("stack-folders", StackFolders)
 
 

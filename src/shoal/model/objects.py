@@ -10,6 +10,7 @@ from __future__ import annotations
 from msgspec import field
 
 from shoal.model.base import Struct, replace
+from shoal.model.containers.project_files import FolderVersion
 from shoal.model.containers.spec import ImagePin
 from shoal.model.netstate import DEFAULT_FIRST_VNI, WIREGUARD_PORT
 from shoal.model.node_port import JoinTokens
@@ -53,7 +54,8 @@ class SharedImage(Struct):
     """An image that a node has and no registry: built, loaded, imported or committed, or received from another node.
 
     `repository` includes the registry. `tag` is empty if the node has the image by digest only. `digest` is that of the
-    manifest. `former_digest`: it had this in a registry, and has lost it on its way here.
+    manifest. `former_digest`: it had this in a registry, and has lost it on its way here. `is_of_deployment`: a stack's
+    build has given it the tag, so it reaches tasks only through a deployment.
     """
 
     repository: str
@@ -64,6 +66,7 @@ class SharedImage(Struct):
     variant: str = ""
     tagged_at_ns: int = 0
     former_digest: str = ""
+    is_of_deployment: bool = False
 
 
 class NodeDescription(Struct):
@@ -204,6 +207,17 @@ class Scaling(Struct):
     node_id: str = ""
 
 
+class Withdrawn(Struct):
+    """What the undo or rollback of its stack has taken from a service, although tags and secrets still mean it."""
+
+    # digests
+    images: tuple[str, ...] = ()
+    # versions of data, by the ids of secrets and configs
+    payloads: dict[str, int] = {}
+    # It runs once, so it has kept the spec of the withdrawn release. Nothing of the earlier release waits for it.
+    is_own_release: bool = False
+
+
 class Service(Struct, tag="service"):
     """A service. `spec_version` identifies its current revision, `previous_spec_version` the one that last ran
     before it (0: none).
@@ -245,6 +259,8 @@ class Service(Struct, tag="service"):
     # See core/services/scheduled_runs.py. The nodes are those of a global service's present run; None: any.
     kept_run: KeptRun | None = None
     run_node_ids: tuple[str, ...] | None = None
+    # until the next deployment writes it
+    withdrawn: Withdrawn | None = None
 
     @property
     def as_running(self) -> Service:
@@ -255,6 +271,11 @@ class Service(Struct, tag="service"):
     def handles_due_time(self, before: Service) -> bool:
         """Whether its schedule has made this change. A person's change can only reset `last_due_ns`."""
         return self.last_due_ns not in (0, before.last_due_ns)
+
+    @property
+    def is_withdrawn(self) -> bool:
+        """Whether it has kept the spec of a release from which its stack has gone back."""
+        return self.withdrawn is not None and self.withdrawn.is_own_release
 
     @property
     def ran_elsewhere(self) -> bool:
@@ -420,6 +441,8 @@ class Task(Struct, tag="task"):
     expected_data: tuple[str, ...] = ()
     # set with its node: the `shared_volumes` of earlier tasks, so that it waits rather than take a local volume
     expected_shared: tuple[str, ...] = ()
+    # only on its way to its node: the files that its folders must have, by their paths
+    folder_versions: dict[str, FolderVersion] = {}
     # set with its node: for each volume and folder, the kinds of `Damage` with which it waits rather than start
     refused_damage: dict[str, tuple[str, ...]] = {}
     # without a health check, it is STARTING until it listens on these ports, or for so long; None: without a limit

@@ -1,4 +1,4 @@
-"""Gets the files of its project that a task's start writes to its mounts."""
+"""Gets the files of a project, for a task's start or for a folder whose version has changed."""
 
 from __future__ import annotations
 
@@ -8,12 +8,13 @@ from shoal.agent.node_parts import NodeParts
 from shoal.errors import NotFound, ShoalError
 from shoal.model.base import replace
 from shoal.model.containers.container import ContainerConfig
-from shoal.model.containers.project_files import Filling, sent_files
-from shoal.model.objects import Revision
+from shoal.model.containers.project_files import Filling, FolderVersion, sent_files
+from shoal.model.objects import Revision, Task
 from shoal.model.status.finding import listed
+from shoal.model.volumes.calls import ApplyFiles
 
 
-async def fillings_of(parts: NodeParts, revision: Revision) -> tuple[Filling, ...]:
+async def fillings_of(parts: NodeParts, task: Task, revision: Revision) -> tuple[Filling, ...]:
     """Raises NotFound if the task can't do without files that no node has."""
     container = revision.spec.task_template.container_spec
     assert container is not None, "nodes only receive revisions with a container"
@@ -21,17 +22,35 @@ async def fillings_of(parts: NodeParts, revision: Revision) -> tuple[Filling, ..
     for mount in container.mounts:
         if mount.type != "bind" or (files := sent.get(mount.target)) is None:
             continue
-        filling = Filling(target=mount.target, files=files, image_id="", created_at_ns=revision.meta.created_at_ns)
-        try:
-            filling = replace(filling, image_id=await parts.images.find_files(files))
-        except ShoalError as error:
-            here = parts.engine.filled_mount(mount.source, files.name)
-            # after the loss of all hosts, a restored folder has the files, and nobody has their image
-            is_restored = not (await asyncio.to_thread(here.ledger)).sent and await asyncio.to_thread(here.has_files)
-            if not is_restored and not await asyncio.to_thread(here.is_current, filling):
-                raise NotFound(error.message) from None
-        found.append(filling)
+        # a leader of Shoal 0.6 sends no versions
+        own_version = FolderVersion(files=files, since_ns=revision.meta.created_at_ns)
+        version = task.folder_versions.get(mount.source, own_version)
+        found.append(await _filling(parts, mount.source, mount.target, version))
     return tuple(found)
+
+
+async def _filling(parts: NodeParts, source: str, target: str, version: FolderVersion) -> Filling:
+    filling = Filling(target=target, files=version.files, image_id="", created_at_ns=version.since_ns)
+    try:
+        return replace(filling, image_id=await parts.images.find_files(version.files))
+    except ShoalError as error:
+        here = parts.engine.filled_mount(source, version.files.name)
+        # after the loss of all hosts, a restored folder has the files, and nobody has their image
+        is_restored = not (await asyncio.to_thread(here.ledger)).sent and await asyncio.to_thread(here.has_files)
+        if not is_restored and not await asyncio.to_thread(here.is_current, filling):
+            raise NotFound(error.message) from None
+    return filling
+
+
+async def apply_files(parts: NodeParts, call: ApplyFiles) -> None:
+    """Bring a folder up to date while its tasks run. Raises ShoalError."""
+    here = parts.engine.filled_mount(call.source, call.version.files.name)
+    if not (await asyncio.to_thread(here.ledger)).sent:
+        # its first task is only starting, and knows who must own the files
+        return
+    filling = await _filling(parts, call.source, "", call.version)
+    async with parts.gates.replacing([call.source]):
+        await parts.engine.fill_mount(call.source, filling)
 
 
 def filling_warnings(parts: NodeParts, config: ContainerConfig) -> list[str]:

@@ -9,6 +9,7 @@ import asyncio
 import base64
 import contextlib
 from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -111,7 +112,9 @@ async def build_image(request: web.Request) -> web.StreamResponse:
     query = {name: tuple(request.query.getall(name)) for name in request.query}
     wanted = read_request(query)
     credentials = _credentials(request.headers.get("X-Registry-Config", ""))
-    async with builder.images.scratch() as directory:
+    async with AsyncExitStack() as stack:
+        stack.enter_context(builder.images.tagging_for_deployment(wanted.names if flag(request, "deployment") else ()))
+        directory = await stack.enter_async_context(builder.images.scratch())
         context = await _receive_context(request, directory) if wanted.has_archive else None
         lines = build(builder, wanted, context, credentials, request.get(HIDES_IMAGE))
         first = await anext(lines, None)

@@ -311,7 +311,8 @@ async def tag(request: web.Request) -> web.Response:
     """Add a name to an image."""
     new = _reference(request.query.get("repo", ""), request.query.get("tag", "") or "latest")
     parse_reference(new)
-    await _images(request).tag(request.match_info["name"], new)
+    with _images(request).tagging_for_deployment([new] if flag(request, "deployment") else []):
+        await _images(request).tag(request.match_info["name"], new)
     await request.app[CONTEXT].swarm.announce_images()
     return empty_response(201)
 

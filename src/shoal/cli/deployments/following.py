@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import math
 import time
+from collections.abc import Sequence
 from contextlib import suppress
 
 import click
 
-from shoal.cli.deployments.board import Board
+from shoal.cli.deployments.board import Board, Row
 from shoal.cli.deployments.wording import awaits_promotion, rows_of
 from shoal.cli.stacks.history.outages import despite_outages
 from shoal.cli.stacks.task_logs import last_log_lines
@@ -21,13 +22,15 @@ POLL_SECONDS = 0.15
 RETURN_SECONDS = 15.0
 
 
-def follow(client: Client, stack: str, number: int, board: Board, timeout_ns: int | None) -> Json:
+def follow(
+    client: Client, stack: str, number: int, board: Board, timeout_ns: int | None, further_rows: Sequence[Row] = ()
+) -> Json:
     """Return the last view of a deployment, after printing the log of the task that has made it fail."""
     deadline = time.monotonic() + (timeout_ns / 1e9 if timeout_ns else math.inf)
     log: list[str] | None = None
     while True:
         deployment: Json = despite_outages(lambda: client.poll(f"/shoal/stacks/{stack}/deployments/{number}"))
-        rows = list(rows_of(stack, deployment))
+        rows = list({row.name: row for row in (*rows_of(stack, deployment), *further_rows)}.values())
         if log is None and deployment["Failure"]:
             log = _log_of(client, stack, deployment["Failure"])
         if deployment["Outcome"] != "running" or awaits_promotion(deployment):

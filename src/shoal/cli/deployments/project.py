@@ -38,6 +38,7 @@ from shoal.model.deployments import ProjectOrigin
 from shoal.model.status.kinds import RELEASE
 
 SUBJECT_CHARACTERS = 40
+NOT_RUN_AGAIN = "completed earlier, not run again"
 
 
 def deploy_project(given: Json, name: str | None) -> None:
@@ -117,7 +118,10 @@ def _write_and_follow(plan: PreparedDeployment, recording: Recording, last_numbe
     plan.announce_ports()
     names = ["build", *(name.removeprefix(f"{stack}_") for name in plan.specs)]
     board = Board(names, quiet=bool(given["quiet"]) or not recording.number)
-    deployment = follow(plan.current.client, stack, recording.number or last_number, board, given["timeout"])
+    not_run = [name for name in plan.findings.completed_runs if name in plan.current.unchanged_at]
+    further_rows = [Row(name.removeprefix(f"{stack}_"), NOT_RUN_AGAIN, DONE) for name in not_run]
+    number = recording.number or last_number
+    deployment = follow(plan.current.client, stack, number, board, given["timeout"], further_rows)
     if given["quiet"] and deployment["Failure"]:
         say(deployment["Reason"])
     return deployment

@@ -10,18 +10,19 @@ import sys
 import tempfile
 import threading
 from collections.abc import Iterable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 
 import click
 
 from shoal.cli.daemon_address import chosen_tls
 from shoal.cli.token_variable import TOKEN_VARIABLE
 from shoal.cli.windows import local_path
-from shoal.client.connection import Client
+from shoal.client.connection import Client, RemoteError
 from shoal.client.local_listener import serve, splice
 from shoal.compose.builds import ImageBuild, as_one_build, equal_builds
 from shoal.compose.loading.paths import is_remote
 from shoal.errors import NotFound, ShoalError
+from shoal.language.image_reference import parse_reference
 
 
 def build_images(client: Client, builds: Iterable[ImageBuild]) -> frozenset[str]:
@@ -91,6 +92,16 @@ def _build_with_docker(client: Client, build: ImageBuild) -> None:
         ) from None
     if done.returncode:
         raise ShoalError(f"building {build.image} failed, so nothing was deployed")
+    _claim_tags(client, build)
+
+
+def _claim_tags(client: Client, build: ImageBuild) -> None:
+    """Tell the node that these are a deployment's builds, which `docker build` has no way to say."""
+    for tag in build.flags()["--tag"]:
+        reference = parse_reference(tag).with_default_tag()
+        # a token may build, but not tag
+        with suppress(RemoteError):
+            client.post(f"/images/{tag}/tag", query={"repo": reference.name, "tag": reference.tag, "deployment": True})
 
 
 @contextmanager

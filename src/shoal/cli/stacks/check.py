@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from http import HTTPStatus
 from typing import NamedTuple
 
@@ -23,7 +23,8 @@ class Findings(NamedTuple):
     """What the swarm says about a stack.
 
     `shortages`: services with tasks that would wait for a node. `folders`: each new one, and where it is created.
-    `notices`: about the defaults that new services get.
+    `notices`: about the defaults that new services get. `completed_runs`: the services that have done their work,
+    each with the reason to do it again, if there is one.
     """
 
     obstacles: Sequence[Remark] = ()
@@ -31,6 +32,7 @@ class Findings(NamedTuple):
     shortages: Sequence[Remark] = ()
     folders: Sequence[tuple[str, str]] = ()
     notices: Sequence[str] = ()
+    completed_runs: Mapping[str, str] = {}
 
     def without(self, unchanged: Collection[str]) -> Findings:
         """Drop the obstacles of unchanged services, which must not block the deployment of the others."""
@@ -72,7 +74,9 @@ def check_with_swarm(
     obstacles += empty_data(stack, response)
     stack = replace(stack, services=services)
     notices = [lease["Notice"] for lease in leases]
-    findings = Findings(obstacles, warnings, _shortages(response["Fits"]), list(folders), notices)
+    completed_runs = response.get("CompletedRuns", {})
+    notices += [f"Running service {name} again: {reason}" for name, reason in completed_runs.items() if reason]
+    findings = Findings(obstacles, warnings, _shortages(response["Fits"]), list(folders), notices, completed_runs)
     return _for_earlier_version(stack) if "EarlierManager" in response else stack, findings
 
 

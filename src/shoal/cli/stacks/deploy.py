@@ -82,12 +82,14 @@ def _spec_to_send(
     if platforms and not (template.get("Placement") or {}).get("Platforms"):
         template = with_platforms(template, platforms)
     template["ContainerSpec"] = {**template["ContainerSpec"], "Image": image}
+    if is_only_here:
+        template["ContainerSpec"]["PullOptions"] = {"IsBuilt": True}
     if present is not None:
         # without a digest, the spec doesn't show that the image has changed
         is_renewed = is_only_here and (
             requested in current.renewed or _runs_other_image(current, desired["Name"], image)
         )
-        is_forced = is_renewed or _needs_another_run(current, desired["Name"])
+        is_forced = is_renewed or desired["Name"] in current.run_again or _needs_another_run(current, desired["Name"])
         template["ForceUpdate"] = present["TaskTemplate"].get("ForceUpdate", 0) + is_forced
     return {**desired, "TaskTemplate": template}
 

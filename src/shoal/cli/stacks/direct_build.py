@@ -104,6 +104,7 @@ def _query(build: ImageBuild) -> Query:
     flags = build.flags()
     return {
         "t": tuple(flags["--tag"]),
+        "deployment": True,
         "platform": os.environ.get("DOCKER_DEFAULT_PLATFORM"),
         "labels": dict(each.split("=", 1) for each in flags.get("--label", ())),
         "extrahosts": tuple(flags.get("--add-host", ())),

@@ -28,6 +28,7 @@ class CurrentStack:
 
     Attributes:
         renewed: the built images whose content has changed.
+        run_again: the completed migrations whose databases have other data now.
         unchanged_at: the services that need no write, each with the manager's time of that finding.
         obstacles: external objects that don't exist, names of networks that are taken, and changed template drivers.
     """
@@ -38,6 +39,7 @@ class CurrentStack:
         self._name = stack.name
         self._about_files: Json | None = None
         self.renewed: Collection[str] = frozenset()
+        self.run_again: Collection[str] = ()
         self.obstacles: list[Remark] = []
         self.unchanged_at: dict[str, str] = {}
         kinds = [kind for kind in KINDS if kind != "network"]

@@ -104,9 +104,7 @@ def prepare_deployment(
 
     With `deployed_inputs`, which only `shoal deploy` gives, guard variables, anonymous volumes and shared storage.
     """
-    resolve = given["resolve_image"] or "always"
-    if resolve not in RESOLVES:
-        raise InvalidArgument(f'--resolve-image "{resolve}": use {", ".join(RESOLVES)}')
+    resolve = _checked_resolve(given["resolve_image"] or "always")
     problems = Problems()
     builds: tuple[ImageBuild, ...] = ()
     files = (given["compose_file"], given["env_file"], given["profile"])
@@ -126,6 +124,7 @@ def prepare_deployment(
         desired, uploads = with_project_files(project, desired, current)
         desired = with_stack_folders(current.client, project, desired)
         desired, findings = check_with_swarm(current.client, desired, removed, gives_leases=deployed_inputs is not None)
+        current.run_again = [name for name, reason in findings.completed_runs.items() if reason]
         writable = WritableMounts(project, desired, current, [path for path, _ in findings.folders])
         desired = replace(desired, filled_paths=tuple(writable.filled))
     except ShoalError:
@@ -152,6 +151,12 @@ def prepare_deployment(
     if not findings.obstacles and not will_deploy:
         findings = findings._replace(obstacles=refusals)
     return PreparedDeployment(desired, current, specs, changes, findings, logins, project)
+
+
+def _checked_resolve(resolve: str) -> str:
+    if resolve not in RESOLVES:
+        raise InvalidArgument(f'--resolve-image "{resolve}": use {", ".join(RESOLVES)}')
+    return resolve
 
 
 def _pruned(project: Project, stack: Stack, current: CurrentStack, wanted: bool | None) -> list[str]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 
+from shoal.core.deployments.folder_versions import filled_sources
 from shoal.core.deployments.safe_updates import has_data
 from shoal.core.deployments.service_reports import Condition
 from shoal.core.deployments.verdict import awaited_services, reports_on
@@ -11,15 +12,18 @@ from shoal.core.orchestrate.comparison import is_same_release
 from shoal.core.orchestrate.phase import is_rollback
 from shoal.core.orchestrate.slots import is_dirty
 from shoal.core.orchestrate.trial import has_started
-from shoal.core.services.data_sources import runs_once
+from shoal.core.services.data_sources import runs_once, written_mounts
 from shoal.core.services.scheduled_runs import has_scheduled_runs
+from shoal.core.settings.service import STATEFUL
 from shoal.core.tasks.listening import target_ports
 from shoal.core.view import SwarmView
-from shoal.model.base import Struct
+from shoal.model.base import Struct, replace
 from shoal.model.deployments import DeploymentHead, ServiceChange
 from shoal.model.objects import Service
+from shoal.model.specs import ServiceSpec
 
 KEEPS_DATA = "keeps the new release, which may have changed its data"
+KEEPS_DATA_WITH_EARLIER_FILES = f"{KEEPS_DATA}, but a folder that it shares has the earlier files again"
 RUNS_ONCE = "isn't undone, because it runs once"
 CHANGED_MEANWHILE = "isn't undone, because somebody has changed it meanwhile"
 NEVER_WORKED = "isn't undone, because no earlier release of it has worked"
@@ -54,7 +58,39 @@ def sort_out(view: SwarmView, deployment: DeploymentHead, changes: Mapping[str, 
             found.undecided.append(name)
         else:
             found.kept[name] = KEEPS_DATA
-    return found
+    return _with_shared_folders(view, found, changes)
+
+
+def _with_shared_folders(view: SwarmView, undoing: Undoing, changes: Mapping[str, ServiceChange]) -> Undoing:
+    """A folder has one version, so the services that share it go back together, unless they have other data."""
+    returning, kept, undecided = dict(undoing.returning), dict(undoing.kept), list(undoing.undecided)
+    staying = [*undecided, *(name for name, reason in kept.items() if reason == KEEPS_DATA)]
+    while True:
+        going_back = {source for change in returning.values() for source in _changed_folders(change)}
+        sharing = [name for name in staying if not going_back.isdisjoint(_changed_folders(changes[name]))]
+        if not sharing:
+            return Undoing(returning=returning, kept=kept, undecided=undecided)
+        for name in sharing:
+            staying.remove(name)
+            undecided = [other for other in undecided if other != name]
+            service = view.service_named(name)
+            if service is not None and _has_data_beside_files(view, service):
+                kept[name] = KEEPS_DATA_WITH_EARLIER_FILES
+            else:
+                kept.pop(name, None)
+                returning[name] = changes[name]
+
+
+def _changed_folders(change: ServiceChange) -> set[str]:
+    before, after = (filled_sources(spec) if spec else {} for spec in (change.before, change.after))
+    return {source for source in before.keys() & after.keys() if before[source].content != after[source].content}
+
+
+def _has_data_beside_files(view: SwarmView, service: Service) -> bool:
+    spec = service.spec
+    other_sources = written_mounts(spec, service.id, 1).keys() - filled_sources(spec).keys()
+    has_anonymous_volumes = any(task.anonymous_volumes for task in view.tasks_of_service(service.id))
+    return bool(other_sources) or has_anonymous_volumes or STATEFUL.of(spec.labels) is True
 
 
 def is_single_run(service: Service, awaited: Collection[str]) -> bool:
@@ -67,7 +103,13 @@ def _was_changed_by_others(service: Service | None, change: ServiceChange) -> bo
     if service is None:
         return change.after is not None
     known = filter(None, (change.before, change.after))
-    return not is_rollback(service) and not any(is_same_release(service.spec, each) for each in known)
+    return not is_rollback(service) and not any(_is_same_but_restarted(service.spec, each) for each in known)
+
+
+def _is_same_but_restarted(spec: ServiceSpec, other: ServiceSpec) -> bool:
+    """A restart or a scheduled run only counts up `force_update`, and changes no release."""
+    template = replace(other.task_template, force_update=spec.task_template.force_update)
+    return is_same_release(spec, replace(other, task_template=template))
 
 
 def _may_have_changed_data(view: SwarmView, service: Service, change: ServiceChange) -> bool:

@@ -215,7 +215,8 @@ def _runs(task: Task, service: Service, view: SwarmView) -> bool:
 def _lack_of_completion(service: Service, other: Service, view: SwarmView) -> Wait | None:
     """Return why `other` doesn't count as completed; None if it does."""
     other = other.as_running
-    if other.ran_elsewhere:
+    has_returned = service.withdrawn is not None and not service.is_withdrawn
+    if other.ran_elsewhere or (other.is_withdrawn and has_returned):
         return None
     if _was_undone(service, other):
         return new_wait(WaitKind.UNDONE_DEPENDENCY, other.spec.name)

@@ -54,7 +54,7 @@ FIELDS = {
     "SecretReference": ("file secret_id secret_name version", ""),
     "ConfigReference": ("file config_id config_name version", "runtime"),
     "ReferenceFileTarget": ("name uid gid mode", ""),
-    "PullOptions": ("registry_auth images pins", ""),
+    "PullOptions": ("registry_auth images pins is_built", ""),
     "PlatformImage": ("platform digest", ""),
     "ImagePin": ("machine id digest", ""),
     "NetworkSpec": (

@@ -178,6 +178,7 @@ def _shared_names(record: ImageRecord, digest: str, swarm_digests: frozenset[str
             variant=record.variant,
             tagged_at_ns=record.tagged_at_ns if tag else min(max(record.created_at_ns, 0), _LATEST_NS),
             former_digest=former_digest,
+            is_of_deployment=f"{name}:{tag}" in record.deployment_tags,
         )
         for name, tag, former_digest in names
     ]

@@ -11,6 +11,7 @@ import json
 import os
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Collection, Iterable, Sequence
+from contextlib import AbstractContextManager
 from pathlib import Path
 
 from shoal.core.images.commit_changes import apply_changes
@@ -329,6 +330,10 @@ class LocalImages(SwarmExchange):
     async def collect(self) -> None:
         """Delete parts that no image refers to, after a build that failed."""
         await self._write(self.content.collect)
+
+    def tagging_for_deployment(self, references: Iterable[str]) -> AbstractContextManager[None]:
+        names = [parse_reference(reference).with_default_tag().canonical for reference in references]
+        return self.content.index.tagging_for_deployment(names)
 
     async def tag(self, reference: str, new_reference: str) -> None:
         """Add a name to an image."""

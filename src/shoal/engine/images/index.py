@@ -1,8 +1,9 @@
 """The index of a node's images: an SQLite database under the image root, which several daemons may share.
 
-Tables: images (config, manifest), layers (diff id → directory), names, which digests came from other nodes rather than
-from a registry, which images are copies of theirs, which were removed while stopped containers still need their layers,
-which were only pulled for tasks, and the plain tars that blobs of those stand for.
+Tables: images (config, manifest), layers (diff id → directory), names, which tags a deployment's build has set, which
+digests came from other nodes rather than from a registry, which images are copies of theirs, which were removed while
+stopped containers still need their layers, which were only pulled for tasks, and the plain tars that blobs of those
+stand for.
 
 SQLite's data version reveals changes made by other daemons. All methods are quick, but those that write wait for the
 disk.
@@ -13,7 +14,8 @@ from __future__ import annotations
 import fcntl
 import sqlite3
 import threading
-from collections.abc import Iterable, Iterator
+from collections import Counter
+from collections.abc import Collection, Iterable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
@@ -30,6 +32,7 @@ CREATE TABLE IF NOT EXISTS images (id TEXT PRIMARY KEY, manifest_digest TEXT NOT
 CREATE TABLE IF NOT EXISTS layers (number INTEGER PRIMARY KEY AUTOINCREMENT, diff_id TEXT UNIQUE NOT NULL,
     size INTEGER NOT NULL);
 CREATE TABLE IF NOT EXISTS tags (reference TEXT PRIMARY KEY, image_id TEXT NOT NULL, tagged_at_ns INTEGER NOT NULL);
+CREATE TABLE IF NOT EXISTS deployment_tags (reference TEXT PRIMARY KEY, tagged_at_ns INTEGER NOT NULL);
 CREATE TABLE IF NOT EXISTS digests (reference TEXT PRIMARY KEY, image_id TEXT NOT NULL);
 CREATE TABLE IF NOT EXISTS swarm_digests (reference TEXT PRIMARY KEY);
 CREATE TABLE IF NOT EXISTS retired (image_id TEXT PRIMARY KEY);
@@ -82,6 +85,7 @@ class Index:
             if self._connection.execute("PRAGMA user_version").fetchone()[0] != FORMAT:
                 self._connection.execute(f"PRAGMA user_version={FORMAT}")
             database_space.after_opening(path)
+        self._tags_of_deployments: Counter[str] = Counter()
         self._seen_version = -1
         self._records: dict[str, ImageRecord] = {}
         self._retired: dict[str, ImageRecord] = {}
@@ -125,6 +129,8 @@ class Index:
         for reference, image in self._connection.execute("SELECT reference, image_id FROM digests"):
             digests.setdefault(image, []).append(reference)
             self._names[reference] = image
+        # with the time, since any later tagging ends that, also by an earlier version
+        of_deployments = set(self._connection.execute("SELECT reference, tagged_at_ns FROM deployment_tags"))
         records, self._manifests = {}, {}
         for image, manifest, config, size in self._connection.execute("SELECT * FROM images"):
             named = sorted(tags.get(image, ()))
@@ -133,6 +139,7 @@ class Index:
                 tags=tuple(reference for reference, _ in named),
                 digests=tuple(sorted(digests.get(image, ()))),
                 tagged_at_ns=max((at for _, at in named), default=0),
+                deployment_tags=tuple(reference for reference, at in named if (reference, at) in of_deployments),
             )
             self._manifests[image] = manifest
         self._swarm_digests = frozenset(
@@ -285,6 +292,18 @@ class Index:
         """Assign a name to an image, removing it from any other."""
         with self._write() as connection:
             connection.execute("INSERT OR REPLACE INTO tags VALUES (?, ?, ?)", (canonical, image_id, at_ns))
+            connection.execute("DELETE FROM deployment_tags WHERE reference NOT IN (SELECT reference FROM tags)")
+            if self._tags_of_deployments[canonical]:
+                connection.execute("INSERT OR REPLACE INTO deployment_tags VALUES (?, ?)", (canonical, at_ns))
+
+    @contextmanager
+    def tagging_for_deployment(self, names: Collection[str]) -> Iterator[None]:
+        """Mark these canonical names as a deployment's, if they are set during the block."""
+        self._tags_of_deployments += Counter(names)
+        try:
+            yield
+        finally:
+            self._tags_of_deployments -= Counter(names)
 
     def set_digest(self, canonical: str, image_id: str, is_from_swarm: bool = False) -> None:
         """Record the digest by which a registry, or another node of the swarm, has an image."""

@@ -37,6 +37,7 @@ from shoal.lib.rootless import mapped_owner
 from shoal.model.containers.container import Container
 from shoal.model.containers.project_files import (
     IMAGE_PATH,
+    Filling,
 )
 from shoal.model.containers.runtimes import Runtime
 
@@ -119,17 +120,28 @@ def _fill_mounts(
     mounts = {mount.target: mount for mount in container.config.mounts}
     # outer folders first
     for filling in sorted(container.config.fillings, key=lambda each: mounts[each.target].source):
-        mount, files = mounts[filling.target], filling.files
-        layers = layer_directories(images, filling.image_id) if filling.image_id else ()
-        origin = layout.layer_root / layers[-1] / IMAGE_PATH if layers else None
+        mount = mounts[filling.target]
         # an entry point that starts as root may become the user who owns the checkout
-        owner = mapped_owner(*(user if user[0] else files.owner))
-        try:
-            FilledMount(layout.data_root, mount.source, files.name).fill(
-                filling, origin, owner, may_write=not mount.read_only
-            )
-        except OSError as error:
-            raise InvalidArgument(f"cannot write the project's files to {mount.source}: {error.strerror}") from None
+        owner = user if user[0] else filling.files.owner
+        fill_mount(layout, images, mount.source, filling, owner, may_write=not mount.read_only)
+
+
+def fill_mount(
+    layout: rootfs.ContainerLayout,
+    images: LocalImages,
+    source: str,
+    filling: Filling,
+    owner: tuple[int, int],
+    *,
+    may_write: bool,
+) -> None:
+    layers = layer_directories(images, filling.image_id) if filling.image_id else ()
+    origin = layout.layer_root / layers[-1] / IMAGE_PATH if layers else None
+    mount = FilledMount(layout.data_root, source, filling.files.name)
+    try:
+        mount.fill(filling, origin, mapped_owner(*owner), may_write=may_write)
+    except OSError as error:
+        raise InvalidArgument(f"cannot write the project's files to {source}: {error.strerror}") from None
 
 
 def mount_root(layout: rootfs.ContainerLayout, images: LocalImages, container: Container) -> Path:

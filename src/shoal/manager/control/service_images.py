@@ -9,7 +9,7 @@ from shoal.language.registry_auth import auth_for_image, registry_of
 from shoal.language.stack_labels import IMAGE_LABEL
 from shoal.model.base import replace
 from shoal.model.containers.spec import ImagePin, PlatformImage, PullOptions
-from shoal.model.objects import Node, Service
+from shoal.model.objects import Node, Service, SharedImage
 from shoal.model.specs import ServiceSpec
 from shoal.store.view import View
 
@@ -48,11 +48,36 @@ def with_renewed_images(view: View, spec: ServiceSpec, before: ServiceSpec) -> S
     return _with_images(spec, name, auth_of(spec), images or as_chosen(find_images(known, name)))
 
 
+def tagged_images(view: View, spec: ServiceSpec) -> tuple[SharedImage, ...]:
+    """Return the swarm's own images that the tag in a spec means now, whichever digest follows it there."""
+    return find_images(known_images(view.find(Node)), _name(spec).partition("@")[0])
+
+
+def has_same_image(one: ServiceSpec, other: ServiceSpec) -> bool:
+    return _name(one) == _name(other)
+
+
+def is_built(spec: ServiceSpec) -> bool:
+    container = spec.task_template.container_spec
+    return container is not None and container.pull_options is not None and container.pull_options.is_built
+
+
+def as_built(spec: ServiceSpec, *, is_its_build: bool) -> ServiceSpec:
+    """Return a spec that says whether the images chosen for it were built by its deployment."""
+    container = spec.task_template.container_spec
+    if container is None or container.pull_options is None:
+        return spec
+    options = replace(container.pull_options, is_built=is_its_build and bool(container.pull_options.images))
+    container = replace(container, pull_options=options)
+    return replace(spec, task_template=replace(spec.task_template, container_spec=container))
+
+
 def with_newest_auth(earlier: ServiceSpec, current: ServiceSpec) -> ServiceSpec:
     """Return an earlier spec with the current credentials, if they are for its registry. Tokens expire."""
     if not auth_to_keep(current, earlier):
         return earlier
-    return with_pins(_with_images(earlier, _name(earlier), auth_of(current), images_of(earlier)), pins_of(earlier))
+    renewed = _with_images(earlier, _name(earlier), auth_of(current), images_of(earlier))
+    return as_built(with_pins(renewed, pins_of(earlier)), is_its_build=is_built(earlier))
 
 
 def remembered_images(view: View, service: Service) -> dict[int, tuple[ImagePin, ...]]:

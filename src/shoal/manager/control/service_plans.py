@@ -13,12 +13,11 @@ from shoal.core.data.volumes.second_writer_risk import ended_lease
 from shoal.core.deployments.safe_updates import safe_defaults
 from shoal.core.images.auto_update import check_following
 from shoal.core.images.pins import pins_of, with_pins
-from shoal.core.images.shared import file_images
+from shoal.core.images.shared import file_images, images_of
 from shoal.core.networks.kinds import NO_DRIVER, PREDEFINED, driver_of
 from shoal.core.orchestrate.comparison import is_same_release, is_same_spec, replaces_all_tasks
 from shoal.core.orchestrate.phase import (
     awaits_promotion,
-    is_halted,
     is_rollback,
     is_unfinished,
     with_rollout,
@@ -41,15 +40,17 @@ from shoal.core.tasks.container_config import check_placeholders
 from shoal.core.validation.service import check_replicas, prepare_service
 from shoal.errors import InvalidArgument, Unimplemented
 from shoal.language.stack_labels import CHECKED_DEPLOYMENT
+from shoal.manager.control.renewals import is_deployment, resolved, unreached_build
 from shoal.manager.control.runnable import check_runnable
 from shoal.manager.control.service_images import (
+    as_built,
     auth_to_keep,
     dropped_auth_warnings,
+    is_built,
     remembered_images,
     with_current_images,
     with_kept_images,
     with_newest_auth,
-    with_renewed_images,
 )
 from shoal.manager.control.service_payloads import (
     check_payloads,
@@ -94,7 +95,7 @@ class ServiceUpdate(Struct):
 
 def new_service(view: View, service_id: str, spec: ServiceSpec, registry_auth: str, now_ns: int) -> Service:
     """Return a new service for `spec`. Raises InvalidArgument, NotFound (a network), Unimplemented."""
-    prepared = _prepare(view, with_current_images(view, spec, registry_auth))
+    prepared = _prepare(view, as_built(with_current_images(view, spec, registry_auth), is_its_build=is_built(spec)))
     prepared = with_versions(prepared, current_versions(view, prepared))
     check_runnable(view, prepared)
     job_status = JobStatus(last_execution_ns=now_ns) if is_job(prepared) else None
@@ -128,7 +129,12 @@ def updated_service(view: View, service: Service, update: ServiceUpdate, now_ns:
         raise Unimplemented("renaming services is not supported")
     if mode_word(spec.mode) != mode_word(service.spec.mode):
         raise Unimplemented("service mode change is not allowed")
-    spec = _resolved(view, service, spec, update.is_run)
+    is_deployed = is_deployment(update.spec, update.is_run)
+    spec = resolved(view, service, spec, is_run=update.is_run, is_deployed=is_deployed)
+    keeps_build = is_built(service.spec) and images_of(spec) == images_of(service.spec)
+    spec = as_built(spec, is_its_build=is_built(update.spec) if is_deployed else keeps_build)
+    if is_deployed:
+        service = replace(service, withdrawn=None)
     service = replace(service, update_defaults=_update_defaults(view, service, spec, update.deployment_id))
     if spec.labels != service.spec.labels:
         spec = with_port_on_trial(service.spec, replace(service, spec=spec), view.tasks_of_service(service.id))
@@ -146,26 +152,6 @@ def _update_defaults(view: View, service: Service, spec: ServiceSpec, deployment
     is_kept = service.update_defaults and is_same_release(service.spec, spec)
     is_safe = is_kept or deployment_id.startswith(CHECKED_DEPLOYMENT)
     return safe_defaults(view, service, spec) if is_safe else UpdateDefaults.DOCKER
-
-
-def _resolved(view: View, service: Service, spec: ServiceSpec, is_run: bool) -> ServiceSpec:
-    """Return `spec` with the image and the data that its tasks get.
-
-    An update that replaces all tasks anyway takes what the names mean now. Any other, such as scaling, keeps what the
-    tasks have: it must neither mix versions nor bring back what was rolled back.
-    """
-    before = service.spec
-    current = current_versions(view, spec, before)
-    kept = with_versions(spec, current | versions_of(view, before))
-    renewed = with_versions(spec, current)
-    if is_run and not is_job(spec):
-        return with_renewed_images(view, kept, before)
-    requested = renewed if service.payloads_due_ns else kept
-    # whoever sends a release again after it has failed may have repaired its image
-    is_retry = requested == before and is_halted(service) and not awaits_promotion(service)
-    if is_job(spec) or replaces_all_tasks(before, requested):
-        return with_renewed_images(view, renewed, before)
-    return with_renewed_images(view, requested, before) if is_retry else requested
 
 
 def previous_spec(view: View, service: Service) -> ServiceSpec | None:
@@ -254,7 +240,10 @@ def warnings_of_update(view: View, service: Service, changed: Service) -> list[s
         f"service {name} keeps the earlier data of {use.kind} {use.name}, to which it was rolled back; "
         f"`shoal service update --force {name}` gives it the current data"
         for use in outdated_uses(view, changed.spec)
+        if changed.withdrawn is None or use.id not in changed.withdrawn.payloads
     ]
+    if service.spec.task_template.force_update != changed.spec.task_template.force_update:
+        kept += filter(None, [unreached_build(view, changed.spec)])
     kept += dropped_auth_warnings(service.spec, changed.spec)
     surprises = _undone_by_restart(view, service, changed) + ended_protections(view, service, changed)
     if changed.kept_run is not None and not is_same_release(service.spec, changed.spec):
@@ -280,8 +269,9 @@ def _undone_by_restart(view: View, service: Service, changed: Service) -> list[s
     if not is_forced or is_job(after) or service.payloads_due_ns:
         return []
     used = versions_of(view, after)
-    parts = [f"data of {use.kind} {use.name}" for use in outdated_uses(view, before) if use.id in used]
-    parts += ["image of its tag"] if pins_of(before) else []
+    renewed = [use for use in outdated_uses(view, before) if used.get(use.id, use.version) != use.version]
+    parts = [f"data of {use.kind} {use.name}" for use in renewed]
+    parts += ["image of its tag"] if pins_of(before) and not pins_of(after) else []
     return [
         f"service {after.name} was rolled back, and --force gives it the current {part} again; "
         f"`shoal service rollback {after.name}` undoes that"

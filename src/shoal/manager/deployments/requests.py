@@ -109,11 +109,16 @@ def plan_rollback(
     if restoring.refusals:
         raise InvalidArgument("\n".join(["nothing was rolled back:", *restoring.refusals]))
     restoring.withdraw_payloads(last.state.watched)
+    awaited = awaited_services(view, stack)
+    runs = tuple(each.spec.name for each in history.services_of(view, stack) if is_single_run(each, awaited))
+    # a migration of an undone deployment isn't among the changes, and stays withdrawn
+    withdrawn = [each.spec.name for each in history.services_of(view, stack) if each.is_withdrawn]
+    unreturned = [*withdrawn, *(step.name for step in restoring.steps if step.is_refused)]
+    single_runs = [name for name in unreturned if name in runs or name in withdrawn]
+    restoring.withdraw(stack, unreturned, single_runs if not target.unproven else ())
     restoring.accept([*target.changes, *last.state.watched])
     record = history.finished(restoring.view, _begun(view, stack, tuple(target.changes), author, now_ns))
     actions, state = restoring.actions, judged(view, last, now_ns)
-    awaited = awaited_services(view, stack)
-    runs = tuple(each.spec.name for each in history.services_of(view, stack) if is_single_run(each, awaited))
     if record.changes or not state.was_live:
         state = replace(
             advance(state, Event.ROLL_BACK, now_ns), returns_to=target.number, accepted_runs=runs, phase_since_ns=now_ns

@@ -7,6 +7,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 from shoal.core.data.volumes.reused_data import returning_data
 from shoal.core.data.volumes.writers import as_deployed
 from shoal.core.deployments import history
+from shoal.core.images.pins import pins_of
 from shoal.core.networks.aliases import plan_late_aliases
 from shoal.core.orchestrate.phase import is_rollback, stored_rollout, storing
 from shoal.core.routes.admission import without_withdrawn_routes
@@ -18,6 +19,7 @@ from shoal.errors import Forbidden, InvalidArgument
 from shoal.language.file_archive import PROJECT_FILE_LABEL
 from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.manager.control.dry_run.stage import Stage
+from shoal.manager.control.renewals import withdrawal
 from shoal.manager.control.service_payloads import versions_of
 from shoal.manager.control.service_plans import (
     check_restorable,
@@ -29,7 +31,7 @@ from shoal.manager.control.service_plans import (
 from shoal.model.actions import Action, Create, Remove, Replace
 from shoal.model.base import Spec, replace
 from shoal.model.deployments import ServiceChange
-from shoal.model.objects import Endpoint, JobStatus, Revision, Secret, Service
+from shoal.model.objects import Endpoint, JobStatus, Revision, Secret, Service, Withdrawn
 from shoal.model.specs import ServiceSpec
 from shoal.model.states import TaskState
 from shoal.model.tokens import token_name_of
@@ -108,7 +110,22 @@ class Restoring:
         """Keep new secrets and configs from the services that a deployment has never got to write."""
         for service in filter(None, map(self.view.service_named, names)):
             if service.payloads_due_ns:
-                self._add([Replace(object=replace(service, payloads_due_ns=0), expected_version=service.meta.version)])
+                self._write(replace(service, payloads_due_ns=0))
+
+    def withdraw(self, stack: str, unreturned: Collection[str], single_runs: Collection[str]) -> None:
+        """Store what a stack's services must not take up again by a restart or a run.
+
+        `unreturned`: the services that have the later release. `single_runs`: those of them that run once, if the
+        earlier release has passed without this run.
+        """
+        for service in list(history.services_of(self.view, stack)):
+            spec = service.spec
+            if spec.name in unreturned and spec.name not in single_runs:
+                continue
+            withdrawn = replace(withdrawal(self.view, spec), is_own_release=spec.name in single_runs)
+            matters = withdrawn != Withdrawn() or bool(pins_of(spec)) or DEPENDS_ON.is_set(spec.labels)
+            if withdrawn != service.withdrawn and (matters or service.withdrawn is not None):
+                self._write(replace(service, withdrawn=withdrawn))
 
     def blame(self, names: Iterable[str], cause: str) -> None:
         """Give the first of these services that is rolled back a cause, which makes that a finding."""
@@ -122,6 +139,15 @@ class Restoring:
         for service in filter(None, map(self.view.service_named, dict.fromkeys(names))):
             if (rollout := stored_rollout(service)) and rollout.cause:
                 self._add([storing(service, replace(rollout, cause=""))])
+
+    def _write(self, service: Service) -> None:
+        """An entry writes each service once, since a second write couldn't know the version that the first gives it."""
+        for index, action in enumerate(self.actions):
+            if isinstance(action, Create | Replace) and action.object.id == service.id and self._stage is not None:
+                self._stage.apply([Replace(object=service)])
+                self.actions[index] = replace(action, object=replace(service, meta=action.object.meta))
+                return
+        self._add([Replace(object=service, expected_version=service.meta.version)])
 
     def _add(self, actions: list[Action]) -> None:
         if actions:

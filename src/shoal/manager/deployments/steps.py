@@ -6,9 +6,10 @@ from collections.abc import Callable
 from itertools import islice
 
 from shoal.core.deployments import history
+from shoal.core.deployments.folder_versions import are_being_applied
 from shoal.core.deployments.phases import Event, advance
 from shoal.core.deployments.rollback_target import automatic_target
-from shoal.core.deployments.undoing import sort_out
+from shoal.core.deployments.undoing import RUNS_ONCE, sort_out
 from shoal.core.deployments.verdict import find_failure, have_passed, reports_on
 from shoal.core.orchestrate.comparison import is_same_release
 from shoal.lib.units import SECOND_NS
@@ -57,7 +58,7 @@ def judged(view: View, head: DeploymentHead, now_ns: int) -> DeploymentState:
         has_recovered = have_passed(reports) and _has_its_releases(view, history.whole(view, head))
         return advance(state, Event.SUCCEED, now_ns) if has_recovered else state
     if have_passed(reports):
-        return advance(state, Event.SUCCEED, now_ns)
+        return state if are_being_applied(view, head.stack, now_ns) else advance(state, Event.SUCCEED, now_ns)
     failure = find_failure(view, head, reports, now_ns)
     return state if failure is None else _failed(state, failure, now_ns)
 
@@ -87,9 +88,14 @@ def _undo(view: View, deployment: StackDeployment, new_id: Callable[[], str], no
     state = replace(
         state, returns_to=target.number, returned=(*state.returned, *returned), kept=state.kept | undoing.kept | refused
     )
+    unreturned = target.changes.keys() - state.returned
+    has_been_live = any(each.state.was_live for each in history.heads_of(view, deployment.stack))
+    single_runs = [name for name, reason in state.kept.items() if reason == RUNS_ONCE and has_been_live]
+    restoring.withdraw(deployment.stack, unreturned, single_runs)
     if not deployment.state.returned and failure.service not in state.kept:
         restoring.blame([failure.service, *returned], f"with deployment {deployment.number}: {failure.text}")
-    if not restoring.steps and not undoing.undecided:
+    is_settled = not restoring.actions and not are_being_applied(view, deployment.stack, now_ns)
+    if not restoring.steps and not undoing.undecided and is_settled:
         state = _concluded(view, replace(deployment, state=state), "; ".join(restoring.refusals), now_ns)
     return restoring.actions + ([] if state == deployment.state else history.plan_state(view, deployment, state))
 

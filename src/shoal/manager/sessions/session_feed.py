@@ -17,6 +17,7 @@ import structlog
 from shoal.core.cluster.feature_levels import has_level
 from shoal.core.cluster.recovery import REHEARSAL_VARIABLE, is_rehearsal
 from shoal.core.cluster.shutdown import shutdown_stage
+from shoal.core.deployments.folder_versions import with_folder_versions
 from shoal.core.dispatch.ingress import is_serving
 from shoal.core.dispatch.prefetch import has_new_image
 from shoal.core.dispatch.session_pace import manager_silence_seconds
@@ -183,6 +184,7 @@ class SessionFeed:
         session is notified and sends the real state.
         """
         task = with_current_drain(for_its_node(self._store.view, task), self._store.view.get(Service, task.service_id))
+        task = with_folder_versions(self._store.view, task)
         if is_rehearsal(self._store.view):
             task = replace(task, variables=(*task.variables, REHEARSAL_VARIABLE))
         if not task.is_wanted and self._removals.is_held(task.id):

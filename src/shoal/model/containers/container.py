@@ -466,6 +466,8 @@ class ImageRecord(Struct):
     stop_signal: str = ""
     healthcheck: HealthConfig | None = None
     tagged_at_ns: int = 0
+    # those of its tags that a stack's build has set
+    deployment_tags: tuple[str, ...] = ()
     on_build: tuple[str, ...] = ()
 
 

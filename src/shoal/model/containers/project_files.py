@@ -51,13 +51,20 @@ def sent_files(labels: Mapping[str, str]) -> dict[str, SentFiles]:
     return found
 
 
+class FolderVersion(Struct):
+    """The files that a folder has from `since_ns` on. A node never replaces them by those of an earlier time."""
+
+    files: SentFiles
+    since_ns: int
+
+
 class Filling(Struct):
     """What a container's start writes to a mount. `image_id` is empty if the node couldn't get the files."""
 
     target: str
     files: SentFiles
     image_id: str
-    # of the revision, so that a task of an earlier one doesn't undo what a later one has written
+    # see `FolderVersion.since_ns`
     created_at_ns: int
 
 

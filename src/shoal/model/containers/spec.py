@@ -183,6 +183,8 @@ class PullOptions(Spec):
     registry_auth: str = ""
     images: tuple[PlatformImage, ...] = ()
     pins: tuple[ImagePin, ...] = ()
+    # its deployment has built `images`, so they go before those of a registry in its name. Only this comes from clients
+    is_built: bool = False
 
 
 class ContainerSpec(Spec):

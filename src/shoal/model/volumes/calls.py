@@ -9,6 +9,7 @@ from __future__ import annotations
 from shoal.model.backups import Repository, Snapshot
 from shoal.model.base import Call, Done, Struct
 from shoal.model.containers.project_files import (
+    FolderVersion,
     MountAnswer,
     MountQuestion,
 )
@@ -352,6 +353,13 @@ class CompareMounts(Struct, Call[MountsCompared], tag="compare-mounts"):
     mounts: tuple[MountQuestion, ...]
 
 
+class ApplyFiles(Struct, Call[Done], tag="apply-files"):
+    """Gives a folder this version of the project's files, unless it has a later one or has never had any."""
+
+    source: str
+    version: FolderVersion
+
+
 DataCall = (
     SurveyVolumes
     | SurveyFolders
@@ -378,6 +386,7 @@ DataCall = (
     | GrantLeases
     | TakeoverCall
     | CompareMounts
+    | ApplyFiles
 )
 CopyFrame = CopyPiece | CopyPieceTaken
 DataResponse = (

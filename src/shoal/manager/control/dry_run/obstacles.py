@@ -10,6 +10,7 @@ from shoal.core.data.volumes.folders import Folders, PathSurvey, ServiceFolders
 from shoal.core.data.volumes.sharing import bound_paths
 from shoal.core.data.volumes.writers import second_writers
 from shoal.core.deployments.hidden_sites import proxy_remarks
+from shoal.core.deployments.migrations import completed_runs
 from shoal.core.networks.changes import Difference, network_changes
 from shoal.core.networks.encryption import with_encryption
 from shoal.core.networks.keys import is_encrypted
@@ -62,6 +63,8 @@ class StackCheck(Spec):
     # the volumes that no node has, and no service mounts so far
     new_volumes: tuple[str, ...] = ()
     default_leases: tuple[DefaultLease, ...] = ()
+    # the services that have done their work, each with the reason to do it again, if there is one
+    completed_runs: dict[str, str] = {}
 
 
 async def check_stack(
@@ -81,7 +84,8 @@ async def check_stack(
     check = replace(check, new_volumes=await PLANNING_THREADS.run(new_volumes, view, valid, volumes))
     existing = [volume for of_node in volumes.values() for volume in of_node]
     leases = await PLANNING_THREADS.run(default_leases, view, valid, request.removed, existing)
-    check = replace(check, default_leases=tuple(leases))
+    completed = await PLANNING_THREADS.run(completed_runs, view, valid)
+    check = replace(check, default_leases=tuple(leases), completed_runs=completed)
     return replace(check, obstacles=(*invalid, *obstacles, *check.obstacles), warnings=(*check.warnings, *warnings))
 
 

@@ -1,0 +1,67 @@
+"""Finds the completed migrations that a deployment must run again, although their own specs are unchanged.
+
+A migration's work is in its database. If that gets a new volume, or an older state from a backup, the work is undone.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+
+from shoal.core.data.copies.catalog import Catalog
+from shoal.core.services.data_sources import written_mounts
+from shoal.core.services.defaults import is_job
+from shoal.core.services.scheduled_runs import has_scheduled_runs
+from shoal.core.settings.service import DEPENDS_ON
+from shoal.core.view import SwarmView
+from shoal.model.objects import Service, Task
+from shoal.model.specs import ServiceSpec
+from shoal.model.states import TaskState
+
+
+def completed_runs(view: SwarmView, specs: Sequence[ServiceSpec]) -> dict[str, str]:
+    """Return a stack's services that have done their work, each with the reason to do it again, if there is one."""
+    by_name, catalog, found = {spec.name: spec for spec in specs}, Catalog(view), {}
+    for spec in specs:
+        service = view.service_named(spec.name)
+        completion = _completion(view, service) if service is not None else None
+        if completion is None:
+            continue
+        databases = _with_dependencies(spec, by_name)
+        reasons = (_other_data(view, catalog, database, completion) for database in databases)
+        found[spec.name] = next(filter(None, reasons), "")
+    return found
+
+
+def _completion(view: SwarmView, service: Service) -> Task | None:
+    """Return the last task of a service if it has completed for good. Every deployment runs a job anyway."""
+    tasks = view.tasks_of_service(service.id)
+    if not tasks or is_job(service.spec) or has_scheduled_runs(service.spec):
+        return None
+    last = max(tasks, key=lambda task: task.meta.created_version)
+    return last if last.status.state == TaskState.COMPLETE else None
+
+
+def _with_dependencies(spec: ServiceSpec, by_name: Mapping[str, ServiceSpec]) -> Iterator[ServiceSpec]:
+    """Yield a service and all that it depends on: a migration may reach its database through a connection pool."""
+    unvisited, seen = [spec], {spec.name}
+    while unvisited:
+        current = unvisited.pop()
+        yield current
+        for dependency in DEPENDS_ON.of(current.labels):
+            if dependency.service in by_name and dependency.service not in seen:
+                seen.add(dependency.service)
+                unvisited.append(by_name[dependency.service])
+
+
+def _other_data(view: SwarmView, catalog: Catalog, database: ServiceSpec, completion: Task) -> str:
+    """Return why a service's data isn't what it was when a task completed; empty if it is."""
+    stored = view.service_named(database.name)
+    had = written_mounts(stored.spec, "", 1) if stored is not None else {}
+    for source in written_mounts(database, "", 1):
+        if source not in had:
+            return f"{database.name} gets other data"
+        bindings = catalog.history(database.name, 1, source)
+        later = [binding for binding in bindings if binding.rank > completion.meta.created_version]
+        if any(binding.is_restored for binding in later):
+            return f"the data of {database.name} was restored"
+    return ""

@@ -1,0 +1,91 @@
+"""Decides which image and which data of secrets and configs an update gives a service.
+
+A spec names a tag and secrets, whose meaning changes. A *deployment* takes what they mean now. A restart, a scheduled
+run or a hotfix takes only what a person has changed by hand: neither a deployment's build, which belongs to that
+deployment, nor what an undo or a rollback has withdrawn.
+"""
+
+from __future__ import annotations
+
+from shoal.core.images.pins import pins_of, with_pins
+from shoal.core.images.shared import images_of
+from shoal.core.orchestrate.comparison import replaces_all_tasks
+from shoal.core.orchestrate.phase import awaits_promotion, is_halted
+from shoal.core.services.defaults import is_job
+from shoal.manager.control.service_images import has_same_image, tagged_images, with_renewed_images
+from shoal.manager.control.service_payloads import current_versions, outdated_uses, versions_of, with_versions
+from shoal.model.objects import Service, Withdrawn
+from shoal.model.specs import ServiceSpec
+from shoal.store.view import View
+
+
+def is_deployment(submitted: ServiceSpec, is_run: bool) -> bool:
+    """Whether a spec comes from a file. Only one that was read from the API and edited has a runtime."""
+    return not is_run and not submitted.task_template.runtime
+
+
+def resolved(view: View, service: Service, spec: ServiceSpec, *, is_run: bool, is_deployed: bool) -> ServiceSpec:
+    """Return `spec` with the image and the data that its tasks get.
+
+    Only an update that replaces all tasks anyway looks at the names. Any other, such as scaling, keeps what the tasks
+    have: it must neither mix versions nor bring back what was rolled back.
+    """
+    before = service.spec
+    current = current_versions(view, spec, before)
+    used = versions_of(view, before)
+    kept = with_versions(spec, current | used)
+    if not is_deployed and service.withdrawn is not None:
+        withdrawn_ids = [id_ for id_ in used if id_ in current and service.withdrawn.payloads.get(id_) == current[id_]]
+        current |= {id_: used[id_] for id_ in withdrawn_ids}
+    renewed = with_versions(spec, current)
+    requested = renewed if service.payloads_due_ns else kept
+    # whoever sends a release again after it has failed may have repaired its image
+    is_retry = requested == before and is_halted(service) and not awaits_promotion(service)
+    if is_run and not is_job(spec):
+        chosen = kept
+    elif is_job(spec) or replaces_all_tasks(before, requested):
+        chosen = renewed
+    elif is_retry:
+        chosen = requested
+    else:
+        return requested
+    if is_deployed:
+        return with_renewed_images(view, chosen, before)
+    if has_same_image(chosen, before) and _keeps_image(view, service):
+        return with_pins(chosen, pins_of(before))
+    return with_renewed_images(view, chosen, before)
+
+
+def _keeps_image(view: View, service: Service) -> bool:
+    """Whether nobody has moved the tag of a service's image by hand, as far as the swarm knows."""
+    tagged = tagged_images(view, service.spec)
+    if any(image.is_of_deployment for image in tagged):
+        return True
+    withdrawn = service.withdrawn
+    if withdrawn is None:
+        return False
+    if not tagged:
+        # a registry may still have the withdrawn image under that tag
+        return bool(pins_of(service.spec))
+    return any(image.digest in withdrawn.images for image in tagged)
+
+
+def unreached_build(view: View, spec: ServiceSpec) -> str:
+    """Return a warning if a restart doesn't bring the image that the tag means now."""
+    own = {image.digest for image in images_of(spec)}
+    newer = [image for image in tagged_images(view, spec) if image.digest not in own]
+    if not own or not newer:
+        return ""
+    tag = f"{newer[0].repository.removeprefix('docker.io/').removeprefix('library/')}:{newer[0].tag}"
+    return (
+        f"service {spec.name} keeps the image of its release, although {tag} is another one now; "
+        f"`shoal service update --image {tag} {spec.name}` gives it that one"
+    )
+
+
+def withdrawal(view: View, spec: ServiceSpec) -> Withdrawn:
+    """Return what the names in a spec mean now, as far as the spec has something else."""
+    own = {image.digest for image in images_of(spec)}
+    images = tuple(image.digest for image in tagged_images(view, spec) if image.digest not in own)
+    payloads = {use.id: use.payload.data_version for use in outdated_uses(view, spec) if use.payload is not None}
+    return Withdrawn(images=images, payloads=payloads)
