@@ -254,6 +254,10 @@ class FakeVolumes:
         """Return all records."""
         return tuple(self._records.values())
 
+    def known(self) -> tuple[Volume, ...]:
+        """Return all records."""
+        return self.local()
+
     def used(self) -> frozenset[str]:
         """Return nothing."""
         return frozenset()

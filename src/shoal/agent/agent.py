@@ -342,7 +342,7 @@ class Agent:
 
     def _describe_node(self, description: NodeDescription) -> DescribeNode:
         return DescribeNode(
-            description=description,
+            description=replace(description, shared_volumes=self._worker.shared_volumes()),
             volumes=self._worker.volumes(),
             stamps=self._worker.stamps.report(),
             shutdown=self._stage,

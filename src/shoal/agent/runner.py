@@ -20,7 +20,6 @@ from shoal.agent.task_checks import TaskChecks
 from shoal.agent.task_sandbox import as_host_ports, mesh_of, sandbox_request, with_service_names
 from shoal.agent.volumes.expected import ExpectedData
 from shoal.agent.volumes.project_files import filling_warnings, fillings_of
-from shoal.agent.volumes.shared import shared_among
 from shoal.core.containers.hosts import with_host_gateway
 from shoal.core.containers.volume import accompanying_volumes, anonymous_volumes, data_of, with_inherited
 from shoal.core.data.copies.stamps import stamped_mounts
@@ -28,7 +27,6 @@ from shoal.core.data.volumes.leases import EXPIRED_TEXT
 from shoal.core.dispatch.routes import exposed_port
 from shoal.core.services.data_sources import exclusive_mounts, written_mounts
 from shoal.core.services.privileges import parse_privileges
-from shoal.core.services.shared_storage import merely_named_volumes
 from shoal.core.services.update_order import may_overlap
 from shoal.core.settings.service import FAILOVER, is_routed
 from shoal.core.standalone.network import port_conflict
@@ -265,7 +263,6 @@ class TaskRunner:
             # created before the daemon was killed, possibly before the status was recorded
             host_ports = self._settled_host_ports(container)
         self._set(replace(self.status, warning="; ".join(parts.engine.volumes.warnings(container.config))))
-        await self._report_shared_volumes()
         if anonymous := anonymous_volumes(container.config):
             unused = tuple(sorted(accompanying_volumes(container.config)))
             self._set(replace(self.status, anonymous_volumes=anonymous, unused_volumes=unused))
@@ -329,7 +326,6 @@ class TaskRunner:
         await self._entrust(container)
         # an earlier version may have started it
         self._set(replace(self.status, anonymous_volumes=anonymous_volumes(container.config)))
-        await self._report_shared_volumes()
         if self.status.image is None:
             self._set(replace(self.status, image=self._parts.images.pin(self.revision, container.image_id)))
         is_unhealthy = False
@@ -433,11 +429,6 @@ class TaskRunner:
             await self._while_wanted(asyncio.sleep(DATA_POLL_SECONDS))
         if self.status.wait is not None:
             self._set(replace(self.status, err="", wait=None))
-
-    async def _report_shared_volumes(self) -> None:
-        if not self.status.shared_volumes and (named := merely_named_volumes(self.revision.spec)):
-            shared = await shared_among(self._parts.engine, named)
-            self._set(replace(self.status, shared_volumes=shared))
 
     def _as_writer(self, container: Container) -> Writer:
         mounts = stamped_mounts(self.revision.spec, self.task.service_id, self.task.slot)

@@ -14,6 +14,7 @@ from shoal.agent.runner import TaskRunner
 from shoal.core.dispatch.session_pace import report_delay_factor
 from shoal.core.pruning.protected import NodeTasks
 from shoal.core.services.data_sources import reported_volumes
+from shoal.core.services.shared_storage import reported_shared_volumes
 from shoal.core.tasks.container_config import NODE_ID_LABEL, TASK_NAME_LABEL
 from shoal.core.tasks.state_machine import MESSAGES
 from shoal.errors import ShoalError
@@ -107,6 +108,9 @@ class Worker:
     def volumes(self) -> tuple[str, ...] | None:
         """Return the volumes that this node reports."""
         return reported_volumes(self._parts.engine.volumes.local())
+
+    def shared_volumes(self) -> dict[str, str] | None:
+        return reported_shared_volumes(self._parts.engine.volumes.known())
 
     def handle_policy(self, allowed: tuple[str, ...] | None) -> None:
         """Store what the swarm allows services to do."""

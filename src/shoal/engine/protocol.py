@@ -239,6 +239,9 @@ class Volumes(Protocol):
     def local(self) -> tuple[Volume, ...]:
         """Return the volumes of the local driver."""
 
+    def known(self) -> tuple[Volume, ...]:
+        """Also return the volumes of plugins that were created or used on this node, without asking a plugin."""
+
     def used(self) -> frozenset[str]:
         """Return the names of volumes that containers refer to, whether they are running or not."""
 

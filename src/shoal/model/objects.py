@@ -91,6 +91,8 @@ class NodeDescription(Struct):
     routed_networks: tuple[str, ...] = ()
     # the images that other nodes can get from this one, newest first
     images: tuple[SharedImage, ...] = ()
+    # the drivers of its volumes of plugins and file servers, by their names; None: unknown, as up to Shoal 0.6
+    shared_volumes: dict[str, str] | None = None
     # empty: the node, or a manager that stored this, is older than 0.3.0
     shoal_version: str = ""
     # the highest that its version knows (see `model/actions.py`); 0: it is one that doesn't say
@@ -340,8 +342,6 @@ class TaskStatus(Struct):
     # the names of its volumes that the spec doesn't name, such as a VOLUME of its image, by mount point
     anonymous_volumes: dict[str, str] = {}
     unused_volumes: tuple[str, ...] = ()  # the mount points of those that accompany another mount, and are empty
-    # its volumes that are a plugin's or a file server's, although the spec only names them
-    shared_volumes: tuple[str, ...] = ()
     is_provisional: bool = False  # only an early health check has succeeded; an update awaits a regular one
     # why the check in `shoal.ready` keeps it out of the traffic
     unready_because: str = ""
@@ -439,8 +439,6 @@ class Task(Struct, tag="task"):
     data_notice: str = ""
     # set with its node: volumes and folders that hold data there, so that it waits rather than create them empty
     expected_data: tuple[str, ...] = ()
-    # set with its node: the `shared_volumes` of earlier tasks, so that it waits rather than take a local volume
-    expected_shared: tuple[str, ...] = ()
     # only on its way to its node: the files that its folders must have, by their paths
     folder_versions: dict[str, FolderVersion] = {}
     # set with its node: for each volume and folder, the kinds of `Damage` with which it waits rather than start

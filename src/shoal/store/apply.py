@@ -192,7 +192,6 @@ class _Transaction:
                 "node_id": action.node_id,
                 "data_notice": action.data_notice,
                 "expected_data": action.expected_data,
-                "expected_shared": action.expected_shared,
                 "refused_damage": action.refused_damage,
             }
         if action.attachments is not None and action.attachments != task.attachments:

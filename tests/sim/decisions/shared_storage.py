@@ -28,6 +28,7 @@ def define_on(swarm, *hosts):
     """Create the volume by hand, as an NFS mount."""
     for host in hosts or swarm.hosts.values():
         swarm.world.run(host.engine.volumes.create(VolumeRequest(name="shop_data", driver_opts=NFS["driver_opts"])))
+    swarm.pass_seconds(6)
 
 
 def lease_of(swarm, name="shop_db"):

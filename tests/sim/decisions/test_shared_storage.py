@@ -148,7 +148,7 @@ def test_an_earlier_service_keeps_its_settings_and_waits_as_long_as_with_docker(
     assert witness.overlaps[0] - cut_at >= seconds
 
 
-def test_a_volume_that_the_file_only_names_is_known_from_its_tasks(swarm):
+def test_a_volume_that_the_file_only_names_is_known_from_the_nodes(swarm):
     witness = Witness(swarm)
     define_on(swarm)
     deploy(swarm, STACK_DEPLOY, volume=EXTERNAL, db=database())
@@ -219,3 +219,47 @@ def test_a_one_off_task_mounts_the_disk_where_it_is_attached(swarm):
 def test_the_loss_of_the_majority_is_said_to_stop_the_database(swarm):
     deploy(swarm, db=database())
     assert "no manager could renew its lease" in swarm.shoal("status --what-if", fails=None)
+
+
+def test_tasks_go_only_to_nodes_that_have_the_definition_of_their_volume(swarm):
+    defined = [swarm.hosts["h3"], swarm.hosts["h4"]]
+    define_on(swarm, *defined)
+    deploy(swarm, volume=EXTERNAL, db=database())
+    swarm.shoal("service scale shop_db=0")
+    deploy(swarm, volume=EXTERNAL, db=database(2))
+    (first,) = writers(swarm)
+    swarm.shoal(f"node drain --wait {first.name}")
+    until_replaced(swarm, first)
+    assert ({first, *writers(swarm)}, lease_of(swarm)) == (set(defined), "60s")
+
+
+def test_a_service_keeps_its_local_volume_if_another_node_has_shared_storage_of_that_name(swarm):
+    deploy(swarm, volume={}, db=database())
+    (home,) = writers(swarm)
+    define_on(swarm, *(host for host in swarm.hosts.values() if host is not home))
+    deploy(swarm, volume={}, db=database(2))
+    assert writers(swarm) == [home]
+
+
+def test_readers_and_jobs_mount_a_disk_on_the_host_that_has_it(swarm):
+    nightly = database(labels={"shoal.schedule": "* * * * *"}, variables=["STOPS_IN=1"])
+    deploy(swarm, db=database(), reader=database(volumes=["data:/data:ro"]), nightly=nightly)
+    swarm.until(lambda: swarm.places("shop_nightly"))
+    assert swarm.places("shop_nightly") == swarm.places("shop_reader") == swarm.places("shop_db")
+
+
+def test_another_stack_gets_no_second_server_on_the_same_export(swarm):
+    deploy(swarm, volume=NFS, db=database())
+    assert "to which service shop_db writes" in deploy(swarm, "deploy preview", volume=NFS, db=database(), fails=True)
+    deploy(swarm, "deploy preview", volume=NFS, db=database(labels={"shoal.shared-data": "true"}))
+    other_export = {"driver_opts": NFS["driver_opts"] | {"device": ":/other"}}
+    deploy(swarm, "deploy staging", volume=other_export, db=database())
+
+
+def test_waiting_for_the_host_ends_the_default_lease_and_more_replicas_do_not(swarm):
+    deploy(swarm, db=database())
+    deploy(swarm, db=database(deploy={"replicas": 2}))
+    deploy(swarm, db=database())
+    assert lease_of(swarm) == "60s"
+    swarm.shoal("service update --stateful shop_db")
+    assert lease_of(swarm) is None

@@ -267,8 +267,7 @@ def test_lease_end(swarm, reader):
 def test_undefined_volume(swarm, reader):
     first = swarm.hosts["h2"]
     define_on(swarm, first)
-    swarm.start("db", "--mount src=shop_data,dst=/data --constraint node.hostname==h2")
-    swarm.shoal("service update -d --constraint-rm node.hostname==h2 db")
+    swarm.start("db", "--mount src=shop_data,dst=/data")
     first.power_off()
     reader.waits("undefined-volume")
     assert not swarm.places("db")

@@ -6,7 +6,6 @@ import shlex
 from pathlib import Path
 
 from shoal.agent.node_parts import NodeParts
-from shoal.agent.volumes.shared import shared_among
 from shoal.core.settings.service import BACKUP_EXTERNAL
 from shoal.core.tasks.waits import damage_wait, new_wait
 from shoal.model.objects import Task
@@ -20,15 +19,10 @@ class ExpectedData:
         self._is_self_saved = bool(BACKUP_EXTERNAL.of(spec.labels))
         self._parts = parts
         self._must_exist = task.expected_data
-        self._must_be_shared = task.expected_shared
         self._refused_damage = dict(task.refused_damage)
 
     async def reason_to_wait(self) -> Wait | None:
         hostname = self._parts.description.hostname
-        shared = await shared_among(self._parts.engine, self._must_be_shared)
-        for name in self._must_be_shared:
-            if name not in shared:
-                return new_wait(WaitKind.UNDEFINED_VOLUME, name, node=hostname)
         for source, stamp in (await self._parts.stamps.check(self._refused_damage)).items():
             if damage_word(stamp) in self._refused_damage[source]:
                 return damage_wait(source, hostname, damage_word(stamp), is_self_saved=self._is_self_saved)

@@ -61,7 +61,6 @@ def _other_data(view: SwarmView, catalog: Catalog, database: ServiceSpec, comple
         if source not in had:
             return f"{database.name} gets other data"
         bindings = catalog.history(database.name, 1, source)
-        later = [binding for binding in bindings if binding.rank > completion.meta.created_version]
-        if any(binding.is_restored for binding in later):
+        if any(binding.restored_at_ns > completion.meta.created_at_ns for binding in bindings):
             return f"the data of {database.name} was restored"
     return ""

@@ -159,7 +159,7 @@ class Restarts:
             return False
         if node.meta.version < successor.meta.created_version:
             return False
-        lost_spec = as_mounted(self._revision_of(other).spec, other.status.shared_volumes)
+        lost_spec = as_mounted(self._revision_of(other).spec, node.description.shared_volumes or ())
         next_spec = self._revision_of(successor).spec
         waits_for_lease = FAILOVER.of(lost_spec.labels) and FAILOVER.of(next_spec.labels)
         return is_sole_writer_elsewhere(lost_spec) and not waits_for_lease

@@ -14,7 +14,6 @@ from shoal.core.data.rebuilds import Rebuild, plan_rebuild, rebuilding
 from shoal.core.data.volumes.companions import Companions
 from shoal.core.data.volumes.first_decision import Home
 from shoal.core.data.volumes.homes import Homes
-from shoal.core.data.volumes.lost_writers import wait_for_lost_writer
 from shoal.core.data.volumes.missing import MissingData, missing_wait, new_place
 from shoal.core.data.volumes.moves.placement import (
     home_after,
@@ -23,8 +22,11 @@ from shoal.core.data.volumes.moves.placement import (
     reason_to_hold,
     with_availability,
 )
+from shoal.core.data.volumes.named_storage import drivers_of_shared, mounted_spec, reaches
 from shoal.core.data.volumes.ordering import awaited_slot, has_ordered_slots
 from shoal.core.data.volumes.records import bind_task, update_bindings, update_waits
+from shoal.core.data.volumes.shared.attached_disks import disks_of, tasks_on_same_disks
+from shoal.core.data.volumes.shared.lost_writers import wait_for_lost_writer
 from shoal.core.data.volumes.sharing import is_spread
 from shoal.core.data.volumes.writers import Writers
 from shoal.core.members.quorum import has_members
@@ -47,7 +49,7 @@ from shoal.core.services.data_sources import (
 )
 from shoal.core.services.label_proxies import is_label_proxy
 from shoal.core.services.scheduled_runs import has_scheduled_runs
-from shoal.core.services.shared_storage import as_mounted, found_shared, merely_named_volumes, shared_volumes
+from shoal.core.services.shared_storage import shared_volumes
 from shoal.core.services.stateful import failover_delay_ns
 from shoal.core.settings.service import FAILOVER, HOME, STATEFUL
 from shoal.core.tasks import data_texts
@@ -93,7 +95,7 @@ class Homing:
         # service and node of the members that this round has placed
         self._placed_members: set[tuple[str, str]] = set()
         self._is_serving: dict[str, bool] = {}  # by service id
-        self._shared_names: dict[str, set[str]] = {}  # by service id
+        self._placed_disks: dict[str, str] = {}  # the nodes of this round, by volume
         self.others: list[Task] = []
         self.crowded: list[Task] = []
         self.wake_at_ns: int | None = None
@@ -104,7 +106,7 @@ class Homing:
         homeless: list[tuple[Task, Service, tuple[DataSource, ...]]] = []
         for task in tasks:
             service, spec = self._view.service(task.service_id), self._view.revision_of(task).spec
-            sources = sources_of(spec, task.service_id, task.slot)
+            sources = sources_of(mounted_spec(self._view, spec), task.service_id, task.slot)
             if service is not None and (reason := self._writers.reason_to_wait(task, service)):
                 self._hold(task, reason)
             elif task.node_id and (missing := self._missing.of_task(task)):
@@ -124,6 +126,7 @@ class Homing:
                 self._writers_for(task)
                 or self._companions.group_of(service)
                 or _attracts_others(service, sources)
+                or self._needs_place_by_storage(task)
                 or self._node_of_anonymous_volumes(task, service)
             ):
                 homeless.append((task, service, sources))
@@ -158,8 +161,6 @@ class Homing:
         """Bind a task's slot to the node that it gets, and tell the node what to check; or hold it for damage there."""
         if not (node_id := patch.node_id):
             return patch
-        if named := merely_named_volumes(self._view.revision_of(task).spec):
-            patch = replace(patch, expected_shared=tuple(sorted(self._found_shared(task).intersection(named))))
         if not is_rebuilt:
             if damage := self._missing.damage_on(task, node_id):
                 return keep_pending(task, damage, self._now_ns)
@@ -197,7 +198,7 @@ class Homing:
                 return ""
         if (node_id := self._node_of_anonymous_volumes(task, service)) in infos:
             return self._place(task, service, {node_id: infos[node_id]}, ASSIGNED_MESSAGE, left)
-        for node_id in self._companions.preferred_nodes(service):
+        for node_id in (*self._nodes_with_disks(task), *self._companions.preferred_nodes(service)):
             if node_id in infos and node_id not in avoided_nodes(task) and not first_failure(request, infos[node_id]):
                 return self._place(task, service, {node_id: infos[node_id]}, ASSIGNED_MESSAGE, left)
         return self._place(task, service, infos, ASSIGNED_MESSAGE, left)
@@ -210,6 +211,18 @@ class Homing:
             return ""
         is_connecting = node.status.state == NodeState.UNKNOWN
         return node.id if is_connecting or self._will_have_capacity(task, service, node) else ""
+
+    def _needs_place_by_storage(self, task: Task) -> bool:
+        spec = self._view.revision_of(task).spec
+        if not has_named_volumes(spec):
+            return False
+        return bool(disks_of(spec)) or bool(drivers_of_shared(self._view, spec))
+
+    def _nodes_with_disks(self, task: Task) -> list[str]:
+        """Return the nodes to which a task's volumes of plugins are attached, or are about to be."""
+        attached = [other.node_id for other in tasks_on_same_disks(self._view, task)]
+        placed = [self._placed_disks.get(name, "") for name in disks_of(self._view.revision_of(task).spec)]
+        return [*attached, *placed]
 
     def _home_of(self, task: Task, service: Service, sources: tuple[DataSource, ...]) -> Home | None:
         home = self._homes.of_task(task, service, sources) if sources else None
@@ -328,6 +341,12 @@ class Homing:
             if not any(takes_tasks(info.node) for info in infos.values()):
                 self._hold(task, new_wait(WaitKind.FREE_NODE, service.spec.name))
                 return ""
+        spec = self._view.revision_of(task).spec
+        for name, driver in drivers_of_shared(self._view, spec).items():
+            infos = {id_: info for id_, info in infos.items() if reaches(info.node, name, driver)}
+            if not any(takes_tasks(info.node) and may_run_on(spec, info.node) for info in infos.values()):
+                self._hold(task, new_wait(WaitKind.UNDEFINED_VOLUME, name))
+                return ""
         found = place(request_for(task, self._view.revision_of(task), service), 1, infos, avoided_nodes(task))
         if not found.node_ids:
             self._hold(task, found.explanation)
@@ -343,6 +362,7 @@ class Homing:
         self.patches.append(patch)
         self._placed_members.add((task.service_id, node_id))
         self._companions.note_placed(service, node_id)
+        self._placed_disks |= dict.fromkeys(disks_of(spec), node_id)
         return node_id
 
     def _hold(self, task: Task, reason: Wait | str, awaited_node_id: str = "") -> None:
@@ -365,14 +385,11 @@ class Homing:
         spec = self._view.revision_of(task).spec
         if not has_named_volumes(spec):
             return []
-        has_shared_volumes = shared_volumes(as_mounted(spec, self._found_shared(task)), task.slot)
-        of_slot = self._slot_of(task) if has_shared_volumes else []
-        return [*of_slot, *self._writers.former_on_shared_storage(task)]
-
-    def _found_shared(self, task: Task) -> set[str]:
-        if task.service_id not in self._shared_names:
-            self._shared_names[task.service_id] = found_shared(self._view.tasks_of_service(task.service_id))
-        return self._shared_names[task.service_id]
+        on_disks = tasks_on_same_disks(self._view, task)
+        if not on_disks and not shared_volumes(mounted_spec(self._view, spec), task.slot):
+            return []
+        with_lease = [other for other in on_disks if FAILOVER.of(self._view.revision_of(other).spec.labels)]
+        return [*self._slot_of(task), *self._writers.former_on_shared_storage(task), *with_lease]
 
     def _waits_for_lost_writer(self, task: Task, service: Service, others: Iterable[Task]) -> bool:
         """Hold a task while one of the others may write on a node that is down; return whether it is held."""

@@ -3,16 +3,17 @@
 A task with such a volume can start on any node. That is also the danger: a node that seems to be down may only be cut
 off, and a second database server on the same files ruins them.
 
-A spec that only names a volume, as for `external: true`, doesn't say where that is. Its tasks report that, and
-`as_mounted` adds their knowledge to the spec.
+A spec that only names a volume, as for `external: true`, doesn't say where that is. Nodes report that, and
+`as_mounted` adds it to the spec.
 """
 
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable
 
-from shoal.core.containers.volume import LOCAL_DRIVER
+from shoal.core.containers.volume import ANONYMOUS, LOCAL_DRIVER
 from shoal.core.services.data_sources import (
+    MAX_VOLUMES_REPORTED,
     all_mounts,
     has_one_slot,
     is_in_memory,
@@ -24,11 +25,9 @@ from shoal.core.services.data_sources import (
 from shoal.core.services.defaults import is_replicated
 from shoal.core.services.scheduled_runs import has_scheduled_runs
 from shoal.core.settings.service import AUTOSCALE
-from shoal.core.view import SwarmView
 from shoal.model.base import replace
 from shoal.model.containers.spec import Driver, Mount, VolumeOptions
 from shoal.model.containers.volume import Volume
-from shoal.model.objects import Service, Task
 from shoal.model.specs import ServiceSpec
 
 # the only range of replicas that never has two
@@ -62,11 +61,32 @@ def exclusive_shared_volumes(spec: ServiceSpec) -> list[str]:
     return [name for name in names if name not in of_second_slot]
 
 
-def is_on_shared_storage(volume: Volume) -> bool:
-    driver = Driver(name=volume.driver, options=dict(volume.options))
-    return is_shared_volume(
-        Mount(type="volume", source=volume.name, volume_options=VolumeOptions(driver_config=driver))
-    )
+def is_of_plugin(mount: Mount) -> bool:
+    return mount.type == "volume" and bool(mount.source) and _driver(mount).name not in ("", LOCAL_DRIVER)
+
+
+def storage_of(mount: Mount) -> tuple[str, ...]:
+    """Return what identifies a shared volume's files: a file server's export may have any name in any stack."""
+    options = _driver(mount).options
+    if is_of_plugin(mount) or "device" not in options:
+        return (mount.source,)
+    addresses = [word for word in options.get("o", "").split(",") if word.startswith("addr=")]
+    return (options["device"].rstrip("/"), *addresses)
+
+
+def reported_shared_volumes(volumes: Iterable[Volume]) -> dict[str, str] | None:
+    """Return the drivers of a node's volumes on shared storage, by their names; None if there are too many."""
+    found = {}
+    for volume in volumes:
+        options = VolumeOptions(driver_config=Driver(name=volume.driver, options=dict(volume.options)))
+        is_shared = is_shared_volume(Mount(type="volume", source=volume.name, volume_options=options))
+        if is_shared and ANONYMOUS not in volume.labels:
+            found[volume.name] = volume.driver
+    return found if len(found) <= MAX_VOLUMES_REPORTED else None
+
+
+def _driver(mount: Mount) -> Driver:
+    return (mount.volume_options or VolumeOptions()).driver_config or Driver()
 
 
 def merely_named_volumes(spec: ServiceSpec) -> list[str]:
@@ -75,14 +95,9 @@ def merely_named_volumes(spec: ServiceSpec) -> list[str]:
 
 
 def _is_merely_named(mount: Mount) -> bool:
-    driver = (mount.volume_options or VolumeOptions()).driver_config or Driver()
+    driver = _driver(mount)
     is_named = mount.type == "volume" and bool(mount.source) and is_volume_name(mount.source)
     return is_named and driver.name in ("", LOCAL_DRIVER) and not driver.options
-
-
-def found_shared(tasks: Iterable[Task]) -> set[str]:
-    """Return the merely named volumes that tasks have found on shared storage."""
-    return {name for task in tasks for name in task.status.shared_volumes}
 
 
 def as_mounted(spec: ServiceSpec, shared_names: Collection[str]) -> ServiceSpec:
@@ -96,10 +111,3 @@ def as_mounted(spec: ServiceSpec, shared_names: Collection[str]) -> ServiceSpec:
         mounts.append(replace(mount, volume_options=_SOME_SERVER) if is_shared else mount)
     container = replace(container, mounts=tuple(mounts))
     return replace(spec, task_template=replace(spec.task_template, container_spec=container))
-
-
-def mounted_spec(view: SwarmView, service: Service) -> ServiceSpec:
-    """Return `as_mounted` for a stored service."""
-    if not merely_named_volumes(service.spec):
-        return service.spec
-    return as_mounted(service.spec, found_shared(view.tasks_of_service(service.id)))

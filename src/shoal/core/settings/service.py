@@ -74,7 +74,7 @@ ON_DRAIN = Setting(SERVICE, "shoal.stateful.on-drain", choice("move", "wait"), "
 FAILOVER = Setting(SERVICE, "shoal.stateful.failover", duration_ns("5s"), "never", "--failover duration",
     "On shared storage: replace a lost task after this time", unset=0, stores_default=True, level=3,
     replaces_tasks=True)
-# beside `FAILOVER`, with the same value, if nobody has asked for the lease (core/data/volumes/default_leases.py)
+# beside `FAILOVER`, with the same value, if nobody has asked for the lease (core/data/volumes/shared/default_leases.py)
 DEFAULT_LEASE_LABEL = "io.shoal.default-lease"
 SHARED_DATA = Setting(SERVICE, "shoal.shared-data", switch, "false", "--shared-data",
     "Let a similar service write to the same volumes", level=2)

@@ -8,6 +8,7 @@ from shoal.core.cluster.sick_nodes import can_vote
 from shoal.core.data.backups.inventory import DataItem, inventory
 from shoal.core.data.volumes.companions import Companions
 from shoal.core.data.volumes.homes import Homes
+from shoal.core.data.volumes.named_storage import mounted_spec
 from shoal.core.members.primary import primary_of
 from shoal.core.members.quorum import has_members, ready_members
 from shoal.core.placement.filters import first_failure, takes_tasks
@@ -16,7 +17,6 @@ from shoal.core.placement.requests import request_for
 from shoal.core.routes.labels import routing_of
 from shoal.core.services.data_sources import has_one_slot
 from shoal.core.services.defaults import is_job, restart_policy, wanted_replicas
-from shoal.core.services.shared_storage import mounted_spec
 from shoal.core.settings.service import (
     DEPENDS_ON,
     FAILOVER,
@@ -115,7 +115,9 @@ def _reason_to_stop(view: SwarmView, service: Service, task: Task, costs_majorit
     homes = Homes(view)
     group = Companions(view, homes).group_of(service)
     for each in group or [service]:
-        if homes.waits(replace(each, spec=mounted_spec(view, each)), task.slot) and not FAILOVER.of(each.spec.labels):
+        if homes.waits(replace(each, spec=mounted_spec(view, each.spec)), task.slot) and not FAILOVER.of(
+            each.spec.labels
+        ):
             return (
                 "it waits for its data"
                 if group or has_one_slot(spec)

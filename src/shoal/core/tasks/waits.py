@@ -50,8 +50,12 @@ _MEANINGS: dict[str, _Meaning] = {
     ),
     WaitKind.MISSING_DATA: _Meaning(_MISSING, _RESTORE, needs_person=True),
     WaitKind.UNDEFINED_VOLUME: _Meaning(
-        "waits for its {data}, which other nodes get from shared storage, but node {node} doesn't",
-        (Step("on {node}, remove any local volume of that name, and create it with the same driver and options"),),
+        "waits for a node that has its {data} from shared storage",
+        (
+            Step(
+                "on another node, remove any local volume of that name, and create it with the same driver and options"
+            ),
+        ),
         needs_person=True,
     ),
     WaitKind.DAMAGED_DATA: _Meaning(

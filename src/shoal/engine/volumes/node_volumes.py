@@ -159,7 +159,7 @@ class NodeVolumes:
 
     def warnings(self, config: ContainerConfig) -> tuple[str, ...]:
         """Return warnings about volume options that differ from those of existing volumes and are ignored."""
-        return volume_warnings(config, (*self._local.list(), *self._of_plugins.recorded().values()))
+        return volume_warnings(config, self.known())
 
     def emit(self, container: Container, action: str) -> None:
         """Publish `mount` or `unmount` events for a container's volumes."""
@@ -187,6 +187,10 @@ class NodeVolumes:
     def local(self) -> tuple[Volume, ...]:
         """Return the volumes of the local driver."""
         return self._local.list()
+
+    def known(self) -> tuple[Volume, ...]:
+        """Also return the volumes of plugins that were created or used on this node, without asking a plugin."""
+        return (*self._local.list(), *self._of_plugins.recorded().values())
 
     def used(self) -> frozenset[str]:
         """Return the names of volumes that containers refer to, whether they are running or not."""

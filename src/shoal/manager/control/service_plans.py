@@ -8,8 +8,8 @@ from shoal.core.data.backups.anonymous_data import abandoned_data
 from shoal.core.data.backups.coverage import ended_backups
 from shoal.core.data.backups.subjects import check_service_backups
 from shoal.core.data.volumes.changes import ignored_volume_options
-from shoal.core.data.volumes.default_leases import with_kept_lease
-from shoal.core.data.volumes.second_writer_risk import ended_lease
+from shoal.core.data.volumes.shared.default_leases import with_kept_lease
+from shoal.core.data.volumes.shared.second_writer_risk import ended_lease
 from shoal.core.deployments.safe_updates import safe_defaults
 from shoal.core.images.auto_update import check_following
 from shoal.core.images.pins import pins_of, with_pins

@@ -54,4 +54,11 @@ async def write_node_report(
 
 def _newer_fields(description: NodeDescription) -> tuple[object, ...]:
     """Return what managers of earlier versions don't know. They would take a patch of it for no change (adr/0013)."""
-    return description.shoal_version, description.feature_level, description.has_haproxy, description.gateway_error
+    return (
+        description.shoal_version,
+        description.feature_level,
+        description.has_haproxy,
+        description.gateway_error,
+        description.shared_volumes,
+        {image.digest for image in description.images if image.is_of_deployment},
+    )

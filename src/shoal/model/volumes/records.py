@@ -65,6 +65,7 @@ class Binding(Struct):
         home_label: the value that `shoal.home` had for its last task.
         former_homes: values of that label which mean this node, since a move has brought the data here.
         is_restored: the data has come from a backup or was chosen, so a user has given up the earlier copies.
+        restored_at_ns: when the last restore or import began; 0 if none is known.
     """
 
     source: str
@@ -77,6 +78,7 @@ class Binding(Struct):
     home_label: str = ""
     former_homes: tuple[str, ...] = ()
     is_restored: bool = False
+    restored_at_ns: int = 0
 
     @property
     def is_provisional(self) -> bool:

@@ -10,6 +10,7 @@ from shoal.core.data.backups.external import saved_times
 from shoal.core.data.backups.subjects import Subject, subjects
 from shoal.core.data.volumes.homes import Homes
 from shoal.core.data.volumes.moves.groups import may_be_running
+from shoal.core.data.volumes.named_storage import mounted_spec
 from shoal.core.services.data_sources import (
     has_slots,
     is_folder,
@@ -20,7 +21,6 @@ from shoal.core.services.data_sources import (
     writable_sources,
 )
 from shoal.core.services.defaults import is_job, is_replicated
-from shoal.core.services.shared_storage import mounted_spec
 from shoal.core.settings.service import BACKUP_SKIP, has_shared_folders
 from shoal.core.tasks.data_texts import source_text
 from shoal.core.view import SwarmView
@@ -124,7 +124,7 @@ def _item_text(item: DataItem) -> str:
 
 
 def _mounted(view: SwarmView, homes: Homes, service: Service) -> Iterator[DataItem]:
-    spec = mounted_spec(view, service)
+    spec = mounted_spec(view, service.spec)
     if not any(writable_sources(spec, service.id, 1)):
         return
     slots = homes.slots_of(service.id)

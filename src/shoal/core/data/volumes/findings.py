@@ -12,7 +12,7 @@ from shoal.core.data.volumes.extra_copies import extra_copy_findings, needs_copi
 from shoal.core.data.volumes.homes import Homes
 from shoal.core.data.volumes.missing import MissingData, missing_wait
 from shoal.core.data.volumes.remedies import last_snapshot, restore_elsewhere, with_backup
-from shoal.core.data.volumes.second_writer_risk import second_writer_findings
+from shoal.core.data.volumes.shared.second_writer_risk import second_writer_findings
 from shoal.core.data.volumes.sharing import is_spread, local_volumes
 from shoal.core.members.quorum import has_members
 from shoal.core.services.data_sources import (

@@ -29,7 +29,7 @@ def lease_holders(view: SwarmView, tasks: Iterable[Task]) -> list[tuple[Task, in
     """Return those of the tasks that may have a lease, each with its duration.
 
     A slot is known by the name of its service, so that it is the same in a service that was created anew. A task
-    without a lease on a node that is down would never end, so `lost_writers.py` decides how long that one is awaited.
+    without a lease on a node that is down would never end, so `shared/lost_writers.py` decides about it.
     """
     oldest: dict[tuple[str, int], Task] = {}
     for task in sorted(tasks, key=age_key):

@@ -13,6 +13,7 @@ from functools import cached_property
 
 from shoal.core.data.copies.catalog import Catalog
 from shoal.core.data.volumes.moves.groups import may_be_running
+from shoal.core.data.volumes.named_storage import mounted_spec
 from shoal.core.data.volumes.one_copy import keeps_one_copy
 from shoal.core.data.volumes.sharing import stack_label
 from shoal.core.services.constraint import may_run_on
@@ -160,7 +161,7 @@ class Writers:
             others = filter(counts, self._view.tasks_of_service(rival.service.id))
             if any(not rival.is_local or self._may_meet(task, other) for other in others):
                 return _wait_for(rival, service)
-        for source, _mount, other in self._former_writers_of(task):
+        for source, _is_local, other in self._former_writers_of(task):
             # For local data, the task waits for a node that is down anyway, which holds it back when it returns.
             if not is_down(self._view.node(other.node_id)):
                 return new_wait(WaitKind.STOPPING_WRITER, source, task=other.id)
@@ -168,21 +169,17 @@ class Writers:
 
     def former_on_shared_storage(self, task: Task) -> list[Task]:
         """Return the tasks of other services that have had a task's shared volumes, and may not have ended."""
-        return [
-            other
-            for source, mount, other in self._former_writers_of(task)
-            if not is_of_node(mount) or source in other.status.shared_volumes
-        ]
+        return [other for _source, is_local, other in self._former_writers_of(task) if not is_local]
 
-    def _former_writers_of(self, task: Task) -> Iterator[tuple[str, Mount, Task]]:
+    def _former_writers_of(self, task: Task) -> Iterator[tuple[str, bool, Task]]:
+        """Yield each with the source, and whether that is local."""
         if task.is_restart:
             return
-        spec = self._view.revision_of(task).spec
+        spec = mounted_spec(self._view, self._view.revision_of(task).spec)
         for source, mount in written_mounts(spec, task.service_id, task.slot).items():
             for other in self._former_writers.get(source, ()):
-                is_local = is_of_node(mount) and source not in other.status.shared_volumes
-                if self._blocks(other, task, is_local):
-                    yield source, mount, other
+                if self._blocks(other, task, is_of_node(mount)):
+                    yield source, is_of_node(mount), other
 
     def _blocks(self, other: Task, task: Task, is_local: bool) -> bool:
         # an update stops a task only once its successor has a node, so two services that swap volumes mustn't wait

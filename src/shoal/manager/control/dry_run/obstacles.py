@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 
 from shoal.core.data.volumes.changes import new_volumes, replaced_volumes, volume_conflicts
-from shoal.core.data.volumes.default_leases import DefaultLease, default_leases
 from shoal.core.data.volumes.folders import Folders, PathSurvey, ServiceFolders
+from shoal.core.data.volumes.shared.default_leases import DefaultLease, default_leases
+from shoal.core.data.volumes.shared.second_writer_risk import writers_of_other_stacks
 from shoal.core.data.volumes.sharing import bound_paths
 from shoal.core.data.volumes.writers import second_writers
 from shoal.core.deployments.hidden_sites import proxy_remarks
@@ -82,8 +83,7 @@ async def check_stack(
     check = await PLANNING_THREADS.run(_judge, view, request, responses, near_node_id, now_ns)
     obstacles, warnings = await PLANNING_THREADS.run(_judge_changes, view, request, volumes)
     check = replace(check, new_volumes=await PLANNING_THREADS.run(new_volumes, view, valid, volumes))
-    existing = [volume for of_node in volumes.values() for volume in of_node]
-    leases = await PLANNING_THREADS.run(default_leases, view, valid, request.removed, existing)
+    leases = await PLANNING_THREADS.run(default_leases, view, valid, request.removed)
     completed = await PLANNING_THREADS.run(completed_runs, view, valid)
     check = replace(check, default_leases=tuple(leases), completed_runs=completed)
     return replace(check, obstacles=(*invalid, *obstacles, *check.obstacles), warnings=(*check.warnings, *warnings))
@@ -177,6 +177,7 @@ def _judge(
         *folders.obstacles,
         *taken_ports(view, specs, request.removed),
         *second_writers(view, specs, request.removed),
+        *writers_of_other_stacks(view, specs),
         *taken_routes(view, specs, request.removed),
         *missing_permissions(view, specs),
     ]

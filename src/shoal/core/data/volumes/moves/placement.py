@@ -11,6 +11,7 @@ from shoal.core.data.volumes.first_decision import Home
 from shoal.core.data.volumes.homes import Homes
 from shoal.core.data.volumes.moves.groups import has_volume
 from shoal.core.data.volumes.moves.obstacles import slot_obstacle
+from shoal.core.data.volumes.named_storage import mounted_spec
 from shoal.core.data.volumes.sharing import created_paths, is_spread
 from shoal.core.services.constraint import may_run_on
 from shoal.core.services.data_sources import (
@@ -99,6 +100,8 @@ def leaves_by_move(view: SwarmView, service: Service, slot: int, node: Node) -> 
     if node.spec.availability != Availability.DRAIN or not is_replicated(spec) or not has_level(node):
         return False
     sources = sources_of(spec, service.id, slot)
+    if sources and not keeps_data(mounted_spec(view, spec)):
+        return False
     if not sources:
         return _reads_what_moves(view, service, slot, node) or _accompanies_what_moves(view, service, node)
     homes = Homes(view)

@@ -138,6 +138,10 @@ def _arriving(view: SwarmView, catalog: Catalog, move: Move, name: str, slot: in
     earlier = [each for each in catalog.users_on(volume, move.source_id) if each.service_name == name]
     if move.source_id == move.target_id:
         user = replace(user, former_homes=earlier[0].former_homes if earlier else ())
+    restored_at_ns = (
+        move.started_at_ns if move.is_restore else max((each.restored_at_ns for each in earlier), default=0)
+    )
+    user = replace(user, restored_at_ns=restored_at_ns)
     return replace(user, is_restored=move.is_restore or any(each.is_restored and each.slot == slot for each in earlier))
 
 

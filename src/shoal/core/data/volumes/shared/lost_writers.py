@@ -43,7 +43,7 @@ def wait_for_lost_writer(view: SwarmView, task: Task, service: Service, other: T
     if node is None or not is_down(node) or not may_be_running(other):
         return None
     own_spec = view.revision_of(task).spec
-    lost_spec = as_mounted(view.revision_of(other).spec, other.status.shared_volumes)
+    lost_spec = as_mounted(view.revision_of(other).spec, node.description.shared_volumes or ())
     name, host = service.spec.name, node_name(node, node.id)
     if FAILOVER.of(lost_spec.labels):
         has_same_slot = (own_spec.name, task.slot) == (lost_spec.name, other.slot)

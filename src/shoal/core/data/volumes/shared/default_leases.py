@@ -7,20 +7,16 @@ both. A spec with only the mark has had its lease removed on purpose.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Sequence
 
 from shoal.core.cluster.feature_levels import can_store_records, has_level
+from shoal.core.data.volumes.named_storage import mounted_spec
 from shoal.core.services.constraint import may_run_on
 from shoal.core.services.data_sources import keeps_data, planned_slots, runs_once
+from shoal.core.services.defaults import is_replicated
 from shoal.core.services.drivers import drivers_of, has_drivers
 from shoal.core.services.scheduled_runs import has_scheduled_runs, with_ending_tasks
-from shoal.core.services.shared_storage import (
-    as_mounted,
-    exclusive_shared_volumes,
-    is_on_shared_storage,
-    mounted_spec,
-    shared_volumes,
-)
+from shoal.core.services.shared_storage import exclusive_shared_volumes, shared_volumes
 from shoal.core.services.update_order import may_overlap
 from shoal.core.settings.service import (
     DEFAULT_LEASE_LABEL,
@@ -33,12 +29,12 @@ from shoal.core.settings.service import (
 )
 from shoal.core.view import SwarmView
 from shoal.model.base import Spec, replace
-from shoal.model.containers.volume import Volume
 from shoal.model.objects import Node, Service
 from shoal.model.specs import ServiceSpec
 
 # outlasts an election, and the restart of a daemon for an upgrade
 DURATION = "60s"
+_LABELS = (FAILOVER.label, DEFAULT_LEASE_LABEL)
 
 
 class DefaultLease(Spec):
@@ -49,19 +45,13 @@ class DefaultLease(Spec):
     notice: str
 
 
-def default_leases(
-    view: SwarmView, specs: Sequence[ServiceSpec], removed: Collection[str], existing: Iterable[Volume]
-) -> list[DefaultLease]:
-    """Return the leases for the new services of a stack.
-
-    `removed`: the services that its deployment prunes. `existing`: the volumes of the stack that nodes already have.
-    """
+def default_leases(view: SwarmView, specs: Sequence[ServiceSpec], removed: Collection[str]) -> list[DefaultLease]:
+    """Return the leases for the new services of a stack. `removed`: the services that its deployment prunes."""
     if not can_store_records(view):
         return []
     replaced = {*removed, *(spec.name for spec in specs)}
-    shared_names = {volume.name for volume in existing if is_on_shared_storage(volume)}
-    specs = [as_mounted(spec, shared_names) for spec in specs]
-    staying = [as_mounted(other.spec, shared_names) for other in view.services() if other.spec.name not in replaced]
+    specs = [mounted_spec(view, spec) for spec in specs]
+    staying = [mounted_spec(view, other.spec) for other in view.services() if other.spec.name not in replaced]
     leases = []
     for spec in specs:
         if view.service_named(spec.name) is not None or not _suits_default_lease(spec):
@@ -70,7 +60,7 @@ def default_leases(
         volumes = [name for name in exclusive_shared_volumes(spec) if name not in written_by_others]
         nodes = [node for node in possible_nodes(view, spec) if has_level(node)]
         if volumes and len(nodes) > 1:
-            labels = {FAILOVER.label: DURATION, DEFAULT_LEASE_LABEL: DURATION}
+            labels = dict.fromkeys(_LABELS, DURATION)
             leases.append(DefaultLease(name=spec.name, labels=labels, notice=_notice(spec.name, volumes[0])))
     return leases
 
@@ -78,11 +68,14 @@ def default_leases(
 def with_kept_lease(view: SwarmView, service: Service, spec: ServiceSpec) -> ServiceSpec:
     """Return the spec of an update with the service's default lease, if it says nothing against that."""
     stored = service.spec
+    if has_default_lease(spec.labels) and STATEFUL.of(spec.labels) is True:
+        labels = {label: text for label, text in spec.labels.items() if label not in _LABELS}
+        return replace(spec, labels=labels)
     if DEFAULT_LEASE_LABEL in spec.labels or not has_default_lease(stored.labels):
         return spec
-    if not _suits_default_lease(mounted_spec(view, replace(service, spec=spec))):
+    if not _suits_default_lease(mounted_spec(view, spec)):
         return spec
-    kept = {label: stored.labels[label] for label in (FAILOVER.label, DEFAULT_LEASE_LABEL)}
+    kept = {label: stored.labels[label] for label in _LABELS}
     return replace(spec, labels=spec.labels | kept)
 
 
@@ -93,12 +86,17 @@ def possible_nodes(view: SwarmView, spec: ServiceSpec) -> list[Node]:
 
 
 def _suits_default_lease(spec: ServiceSpec) -> bool:
-    if not exclusive_shared_volumes(with_ending_tasks(spec)):
+    """The number of replicas doesn't count, so that a lease outlasts a time with more of them."""
+    if not shared_volumes(spec) or not is_replicated(spec) or _ends(spec):
         return False
     has_own_setting = FAILOVER.label in spec.labels or STATEFUL.is_set(spec.labels) or QUORUM.of(spec.labels)
     allows_second_writer = may_overlap(spec) or SHARED_DATA.of(spec.labels)
     # with data on its node too, a task can't fail over without losing that
     return not has_own_setting and not allows_second_writer and not keeps_data(spec)
+
+
+def _ends(spec: ServiceSpec) -> bool:
+    return runs_once(spec) or has_scheduled_runs(with_ending_tasks(spec))
 
 
 def _written_by_other_servers(spec: ServiceSpec, everything: Sequence[ServiceSpec]) -> set[str]:
@@ -108,7 +106,7 @@ def _written_by_other_servers(spec: ServiceSpec, everything: Sequence[ServiceSpe
         awaited |= {name for name, condition in DEPENDS_ON.of(other.labels) if condition == "completed"}
     written = set()
     for other in everything:
-        ends = runs_once(other) or has_scheduled_runs(with_ending_tasks(other)) or other.name in awaited
+        ends = _ends(other) or other.name in awaited
         if other.name == spec.name or ends:
             continue
         for slot in planned_slots(Service(id="", spec=other)):

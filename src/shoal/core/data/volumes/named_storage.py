@@ -1,0 +1,46 @@
+"""Finds out whether a volume that a spec only names, as for `external: true`, is on shared storage.
+
+Nodes report such volumes. A task must run on a node that has the definition: another would create an empty local one.
+"""
+
+from __future__ import annotations
+
+from shoal.core.containers.volume import LOCAL_DRIVER
+from shoal.core.data.copies.catalog import Catalog
+from shoal.core.services.drivers import has_drivers
+from shoal.core.services.shared_storage import as_mounted, merely_named_volumes
+from shoal.core.view import SwarmView
+from shoal.model.objects import Node
+from shoal.model.specs import ServiceSpec
+
+
+def drivers_of_shared(view: SwarmView, spec: ServiceSpec) -> dict[str, str]:
+    """Return the merely named volumes of a spec that are on shared storage, each with its driver."""
+    found: dict[str, str] = {}
+    names = merely_named_volumes(spec)
+    for node in view.nodes() if names else ():
+        reported = node.description.shared_volumes or {}
+        found |= {name: reported[name] for name in names if name in reported}
+    return {name: driver for name, driver in found.items() if not _has_used_local_copy(view, spec, name)}
+
+
+def _has_used_local_copy(view: SwarmView, spec: ServiceSpec, name: str) -> bool:
+    """A service whose data is on one node keeps it, whatever has that name on another."""
+    catalog = Catalog(view)
+    bindings = catalog.history(spec.name, 1, name)
+    return any(not binding.is_provisional and not catalog.is_gone(binding) for binding in bindings)
+
+
+def mounted_spec(view: SwarmView, spec: ServiceSpec) -> ServiceSpec:
+    """Return a spec that says which of its volumes are on shared storage. It must not be stored."""
+    return as_mounted(spec, drivers_of_shared(view, spec))
+
+
+def reaches(node: Node, name: str, driver: str) -> bool:
+    """Whether a task on a node would get the shared volume of this name. A node of Shoal 0.6 doesn't say."""
+    reported = node.description.shared_volumes
+    if name in (node.volumes or ()):
+        return False
+    # a plugin knows its volumes on every node
+    has_plugin = driver != LOCAL_DRIVER and has_drivers(node, [("Volume", driver)])
+    return reported is None or name in reported or has_plugin

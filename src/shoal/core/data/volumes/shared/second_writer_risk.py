@@ -1,0 +1,78 @@
+"""Tells people about services that would get a second writer on shared storage if their node were cut off."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from shoal.core.data.volumes.homes import Homes
+from shoal.core.data.volumes.named_storage import mounted_spec
+from shoal.core.data.volumes.shared.default_leases import possible_nodes
+from shoal.core.data.volumes.sharing import stack_label
+from shoal.core.services.data_sources import all_mounts, keeps_data
+from shoal.core.services.scheduled_runs import with_ending_tasks
+from shoal.core.services.shared_storage import exclusive_shared_volumes, storage_of
+from shoal.core.services.update_order import may_overlap
+from shoal.core.settings.service import FAILOVER, SHARED_DATA, STATEFUL, has_default_lease
+from shoal.core.view import SwarmView
+from shoal.model.base import replace
+from shoal.model.deployments import Remark
+from shoal.model.findings import causes
+from shoal.model.objects import Service
+from shoal.model.specs import ServiceSpec
+from shoal.model.status.finding import Finding
+
+
+def second_writer_findings(view: SwarmView, homes: Homes, service: Service) -> Iterator[Finding]:
+    spec = mounted_spec(view, service.spec)
+    volume = _volume_at_risk(view, spec)
+    if not volume or homes.waits(replace(service, spec=spec)):
+        return
+    # a lease would declare the service's folders to be on shared storage too
+    stops_first = "--update-order stop-first --rollback-order stop-first " if may_overlap(spec) else ""
+    leasable = "" if keeps_data(spec) else stops_first + spec.name
+    yield causes.SECOND_WRITER.about(
+        service, service.meta.created_at_ns, volume=volume, leasable=leasable, stack=stack_label(spec)
+    )
+
+
+def ended_lease(view: SwarmView, service: Service, changed: Service) -> list[str]:
+    """Return a warning if a change takes away the lease that kept a second writer from a volume."""
+    volume = _volume_at_risk(view, mounted_spec(view, changed.spec)) if FAILOVER.of(service.spec.labels) else ""
+    if not volume:
+        return []
+    warning = (
+        f"service {changed.spec.name} loses its lease, which keeps a second task from writing to volume {volume} when "
+        f"its node is cut off; set the label {FAILOVER}, or {STATEFUL}=true to wait for that node"
+    )
+    return [warning]
+
+
+def writers_of_other_stacks(view: SwarmView, specs: Sequence[ServiceSpec]) -> Iterator[Remark]:
+    """Yield an obstacle for each new server that would write to the files of another stack's server with a lease."""
+    with_lease = [service.spec for service in view.services() if has_default_lease(service.spec.labels)]
+    for spec in specs if with_lease else ():
+        if view.service_named(spec.name) is not None or SHARED_DATA.of(spec.labels):
+            continue
+        own_files = _exclusive_storage(with_ending_tasks(spec))
+        for other in with_lease:
+            shared = own_files.keys() & _exclusive_storage(other).keys()
+            if shared and stack_label(other) != stack_label(spec):
+                volume = own_files[min(shared)]
+                text = (
+                    f"volume {volume} has the files to which service {other.name} writes, and two writers can ruin "
+                    f'them: give it other storage, or if both are meant to write, add {SHARED_DATA}: "true" to '
+                    "deploy.labels"
+                )
+                yield Remark(name=spec.name, text=text, topic="mount", detail=volume)
+
+
+def _exclusive_storage(spec: ServiceSpec) -> dict[tuple[str, ...], str]:
+    names = exclusive_shared_volumes(spec)
+    return {storage_of(mount): mount.source for mount in all_mounts(spec) if mount.source in names}
+
+
+def _volume_at_risk(view: SwarmView, spec: ServiceSpec) -> str:
+    volumes = exclusive_shared_volumes(spec)
+    if not volumes or FAILOVER.of(spec.labels) or STATEFUL.is_set(spec.labels):
+        return ""
+    return volumes[0] if len(possible_nodes(view, spec)) > 1 else ""
