@@ -58,15 +58,25 @@ def sort_out(view: SwarmView, deployment: DeploymentHead, changes: Mapping[str, 
             found.undecided.append(name)
         else:
             found.kept[name] = KEEPS_DATA
-    return _with_shared_folders(view, found, changes)
+    state = deployment.state
+    on_earlier_release = [name for name in state.watched if name not in changes and name not in state.kept]
+    earlier_specs = [service.spec for service in filter(None, map(view.service_named, on_earlier_release))]
+    earlier_folders = {source for spec in earlier_specs for source in filled_sources(spec)}
+    return _with_shared_folders(view, found, changes, earlier_folders)
 
 
-def _with_shared_folders(view: SwarmView, undoing: Undoing, changes: Mapping[str, ServiceChange]) -> Undoing:
-    """A folder has one version, so the services that share it go back together, unless they have other data."""
+def _with_shared_folders(
+    view: SwarmView, undoing: Undoing, changes: Mapping[str, ServiceChange], earlier_folders: set[str]
+) -> Undoing:
+    """A folder has one version, so the services that share it go back together, unless they have other data.
+
+    `earlier_folders`: those of the services that have returned already, or that a lost client has never written.
+    """
     returning, kept, undecided = dict(undoing.returning), dict(undoing.kept), list(undoing.undecided)
     staying = [*undecided, *(name for name, reason in kept.items() if reason == KEEPS_DATA)]
     while True:
-        going_back = {source for change in returning.values() for source in _changed_folders(change)}
+        earlier_specs = [change.before for change in returning.values() if change.before is not None]
+        going_back = earlier_folders | {source for spec in earlier_specs for source in filled_sources(spec)}
         sharing = [name for name in staying if not going_back.isdisjoint(_changed_folders(changes[name]))]
         if not sharing:
             return Undoing(returning=returning, kept=kept, undecided=undecided)

@@ -11,6 +11,7 @@ from shoal.core.deployments.undoing import is_single_run
 from shoal.core.deployments.verdict import awaited_services
 from shoal.core.orchestrate.phase import is_rollback, is_unfinished
 from shoal.core.services.data_sources import runs_once
+from shoal.core.services.scheduled_runs import has_scheduled_runs
 from shoal.errors import Conflict, InvalidArgument
 from shoal.manager.control.service_plans import current_release, previous_spec
 from shoal.manager.deployments.restoring import Restoring, RollbackStep
@@ -65,6 +66,9 @@ def plan_beginning(view: View, stack: str, start: DeploymentStart, actor: str, n
 def _begun(view: View, stack: str, names: tuple[str, ...], author: str, now_ns: int) -> StackDeployment:
     record = history.begun(view, stack, names, author[:MAX_TEXT_CHARACTERS], now_ns)
     for service in filter(None, map(view.service_named, names)):
+        # a run in progress looks like an update, but it is no release on trial
+        if has_scheduled_runs(service.spec):
+            continue
         if is_unfinished(service) and not current_release(view, service, now_ns).is_stable:
             name = service.spec.name
             record.changes[name] = replace(record.changes[name], stable=_proven_predecessor(view, service))
@@ -77,7 +81,7 @@ def _proven_predecessor(view: View, service: Service) -> ServiceSpec | None:
 
 
 def _has_never_worked(view: View, service: Service | None, now_ns: int) -> bool:
-    if service is None or runs_once(service.spec) or is_rollback(service):
+    if service is None or runs_once(service.spec) or has_scheduled_runs(service.spec) or is_rollback(service):
         return False
     return not current_release(view, service, now_ns).is_stable and _proven_predecessor(view, service) is None
 
