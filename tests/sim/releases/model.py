@@ -1,0 +1,66 @@
+"""What a user expects of a stack, going by Shoal's verdicts and by what they have done by hand. It imports no Shoal."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, replace
+
+UNKNOWN = "?"
+
+
+@dataclass(frozen=True)
+class Release:
+    """What a task gets. Each release has its own value for all of it."""
+
+    image: str
+    variable: str
+    secret: str
+    files: str
+    hotfix: str = ""
+
+    @classmethod
+    def numbered(cls, number: int) -> Release:
+        return cls(image=f"image {number}", variable=str(number), secret=f"secret {number}", files=f"files {number}")
+
+    def differences(self, got: Release) -> list[str]:
+        """Return the parts in which a task has something else. It has no `files` if it mounts no folder."""
+        parts = ("image", "variable", "secret", "files", "hotfix")
+        pairs = [(part, getattr(self, part), getattr(got, part)) for part in parts]
+        return [
+            f"{part}: {real!r} instead of {wanted!r}"
+            for part, wanted, real in pairs
+            if UNKNOWN not in (wanted, real) and wanted != real
+        ]
+
+
+class Stack:
+    """`expected`: the release of each service. Deployments have the numbers that Shoal has printed."""
+
+    def __init__(self, services: tuple[str, ...]) -> None:
+        self._services = services
+        self.expected: dict[str, Release] = {}
+        self._before: dict[int, dict[str, Release]] = {}
+        self.live_numbers: list[int] = []
+
+    def went_live(self, number: int, release: Release) -> None:
+        self._before[number] = self.expected
+        self.expected = dict.fromkeys(self._services, release)
+        self.live_numbers.append(number)
+
+    def was_undone(self, number: int, release: Release, kept: list[str]) -> None:
+        self._before[number] = self.expected
+        self.expected = self.expected | {name: release for name in kept if name in self._services}
+
+    def rolled_back(self, number: int | None, to: int) -> None:
+        """`number`: of the rollback's own entry, if it has changed anything."""
+        restored = self._before[min(later for later in self._before if later > to)]
+        if number is not None:
+            self._before[number] = self.expected
+            self.live_numbers.append(number)
+        # a hotfix stays if no deployment has touched its service since
+        self.expected = {name: replace(release, hotfix=UNKNOWN) for name, release in restored.items()}
+
+    def earlier_live_numbers(self) -> list[int]:
+        return [number for number in self.live_numbers if number < max(self._before)]
+
+    def changed_by_hand(self, service: str, **parts: str) -> None:
+        self.expected = self.expected | {service: replace(self.expected[service], **parts)}
