@@ -55,6 +55,8 @@ def test_the_server_tells_its_region_even_after_pgbackrest_was_set_up(site, host
         ("oss-cn-hangzhou.aliyuncs.com", "", "dns"),
         ("cos.ap-guangzhou.myqcloud.com", "", "dns"),
         ("cos.ap-guangzhou.myqcloud.com", "S3_BUCKET_LOOKUP=path", "path"),
+        ("photos-123.cos.ap-guangzhou.myqcloud.com", "", ""),
+        ("oss-photos.oss-cn-hangzhou.aliyuncs.com", "", ""),
     ],
 )
 def test_all_three_clients_name_the_bucket_in_the_same_place(site, monkeypatch, host, line, lookup):

@@ -18,8 +18,11 @@ ADDRESS, PASSWORD = "RESTIC_REPOSITORY", "RESTIC_PASSWORD"
 SSH_KEY, SSH_KNOWN_HOSTS = "SSH_KEY_BASE64", "SSH_KNOWN_HOSTS"
 AUTHORITY = "CA_CERTIFICATE_BASE64"
 LOOKUP = "S3_BUCKET_LOOKUP"
-# Alibaba and Tencent refuse a bucket in the path. The recipe's `storage/bucket.py` has the same rule.
-_DEMANDS_HOST = re.compile(r"s3:(https?://)?[\w.-]*\.(aliyuncs|myqcloud)\.com(:\d+)?/.*", re.IGNORECASE)
+# Alibaba and Tencent refuse a bucket in the path, unless the host name begins with one already. The recipe's
+# `storage/bucket.py` has the same rule.
+_DEMANDS_HOST = re.compile(
+    r"s3:(https?://)?((s3\.)?oss[\w-]*\.aliyuncs|cos(-internal)?\.[\w-]+\.myqcloud)\.com(:\d+)?/.*", re.IGNORECASE
+)
 _OF_RESTIC = (
     ADDRESS,
     PASSWORD,

@@ -28,7 +28,7 @@ RETRY_DELAYS_SECONDS, RETRY_SECONDS = (0.2, 0.5, 1, 2, 4), 15
 AUTHORITY = "CA_CERTIFICATE_BASE64"
 LOOKUP = "S3_BUCKET_LOOKUP"
 # Alibaba and Tencent refuse a bucket in the path. `core/data/backups/repository.py` has the same rule.
-_DEMANDS_HOST = re.compile(r".*\.(aliyuncs|myqcloud)\.com", re.IGNORECASE)
+_DEMANDS_HOST = re.compile(r"((s3\.)?oss[\w-]*\.aliyuncs|cos(-internal)?\.[\w-]+\.myqcloud)\.com", re.IGNORECASE)
 _PASSING_STATUSES = (0, 408, 429, 500, 502, 503, 504)
 _RELOCATING = threading.Lock()
 _AMAZON = re.compile(r"s3([.-][a-z0-9-]+)?\.amazonaws\.com")
