@@ -21,7 +21,7 @@ def test_sent_repository(swarm, reader, source, path):
     Path(".git/config").write_text(CONFIG)
     Path("site/link").symlink_to("../.git")
     # as that version saw a project
-    blind = {"is_git_name": lambda _: False, "leads_into_repository": lambda _: False, "git_folders": lambda _: None}
+    blind = {"is_git_name": lambda _: False, "leads_into_repository": lambda _: False, "repository_at": lambda _: None}
     with mock.patch.multiple(scanning, **blind):
         swarm.deploy("shop", f"{{services: {{web: {{image: nginx, volumes: ['{source}:/www:ro']}}}}}}")
     reader.finds("sent-repository", path)

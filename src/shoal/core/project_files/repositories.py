@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import stat
 from collections.abc import Sequence
 
@@ -10,6 +11,12 @@ GIT = ".git"
 EMPTY_FOLDER_MODE, EMPTY_FILE_MODE = stat.S_IFDIR | 0o755, stat.S_IFREG | 0o644
 # these only name commits, and services mount them to show their version
 _REFERENCES = ("HEAD", "refs", "packed-refs")
+_HEAD = re.compile(r"ref:\s*refs/.*|[0-9a-fA-F]{40}.*")
+
+
+def is_head(line: str) -> bool:
+    """Whether git accepts this as the beginning of a repository's file `HEAD`."""
+    return _HEAD.fullmatch(line) is not None
 
 
 def is_git_name(name: str) -> bool:

@@ -185,3 +185,32 @@ def test_no_link_on_the_node_leads_out(tmp_path):
     for name in ("app/inner", "app/inner/deeper"):
         FilledMount(tmp_path, str(tmp_path / name), name).fill(filling, tmp_path / "set", (0, 0), may_write=False)
     assert not list((tmp_path / "outside").iterdir())
+
+
+def _deploy_repository_as_before(project, monkeypatch, mount):
+    project.write({"app/a": "1"})
+    subprocess.run(["git", "init", "-q", "--bare", "--template=", "app/r.git"], cwd=project.swarm.directory, check=True)
+    with monkeypatch.context() as earlier:
+        earlier.setattr("shoal.cli.stacks.project_files.scanning.repository_at", lambda _: None)
+        project.deploy(mount=mount)
+
+
+@pytest.mark.parametrize("max_entries", [1, 1000], ids=["image", "secret"])
+def test_a_served_repository_stays_until_its_mount_changes(project, monkeypatch, max_entries):
+    mount = "./app:/srv:ro"
+    monkeypatch.setattr("shoal.cli.stacks.project_files.scanning.MAX_ENTRIES", max_entries)
+    _deploy_repository_as_before(project, monkeypatch, mount)
+    done = project.deploy(mount=mount)
+    assert ("Keeping service" in done.out, "{./app/r.git: send}" in done.err) == (True, True)
+    done = project.deploy({"./app/r.git": "send"}, mount=mount)
+    assert ("Keeping service" in done.out, done.err) == (True, "")
+    project.write({"app/a": "2"})
+    assert "./app/r.git is not sent" in project.deploy(mount=mount).err
+
+
+@pytest.mark.parametrize("choice", ["send", "node"])
+def test_a_node_deletes_no_repository_unasked(project, monkeypatch, choice):
+    _deploy_repository_as_before(project, monkeypatch, "./app:/srv")
+    assert "its node would delete it" in project.deploy().err
+    assert project.deploy({"./app/r.git": choice}).code == 0
+    assert (project.folder / "r.git/HEAD").exists()

@@ -1,6 +1,7 @@
 """What the scanner lets leave a checkout, with a real git."""
 
 import os
+import shutil
 import subprocess
 from pathlib import Path
 
@@ -202,3 +203,59 @@ def test_a_database_that_stays_behind_does_not_count_as_size(tmp_path, monkeypat
     assert sent(tmp_path)[0] == ["a"]
     write(tmp_path, {"site/b": "1"})
     assert not Scan(tmp_path / "site", tmp_path, Form.WRITABLE).read()
+
+
+@pytest.mark.parametrize("named_by", ["variable", "setting"])
+def test_a_hook_of_a_bare_repository_keeps_its_index_and_its_rules(shop, tmp_path, monkeypatch, named_by):
+    bare, tree = tmp_path / "bare.git", tmp_path / "tree"
+    git(tmp_path, "clone", "--bare", shop, bare)
+    write(tmp_path, {"tree/site/dev.key": "", "tree/site/notes": "", "bare.git/info/exclude": "notes\n"})
+    if named_by == "variable":
+        monkeypatch.setenv("GIT_WORK_TREE", str(tree))
+    else:
+        git(bare, "config", "core.bare", "false")
+        git(bare, "config", "core.worktree", "../tree")
+    monkeypatch.chdir(bare)
+    monkeypatch.setenv("GIT_DIR", ".")
+    git(bare, "checkout", "--force")
+    assert sent(tree) == (RIGHT[0], RIGHT[1] | {"notes": IGNORED})
+    assert read_checkout(str(tree)).subject == "release"
+    write(tmp_path, {"elsewhere/site/notes": ""})
+    assert sent(tmp_path / "elsewhere") == (["notes"], {})
+
+
+@pytest.mark.parametrize("inside", [{".git": "gitdir: ../gone\n"}, {".git/empty": ""}, {}])
+@pytest.mark.parametrize("folder", ["index", "theme"])
+def test_what_only_looks_like_a_checkout_keeps_the_rules_around_it(shop, folder, inside):
+    (shop / "site/index").unlink()
+    write(shop / "site" / folder, {"a.key": "", "b": "", **inside})
+    assert sent(shop) == (["Public.key", folder, f"{folder}/b"], RIGHT[1] | {f"{folder}/a.key": IGNORED})
+    assert sent(shop, f"site/{folder}") == (["b"], {"a.key": IGNORED})
+
+
+def test_another_users_file_of_rules_counts(shop, tmp_path, monkeypatch):
+    write(tmp_path, {"rules": "notes\n", "shop/site/notes": ""})
+    git(shop, "config", "core.excludesFile", tmp_path / "rules")
+    refuse_checkouts(monkeypatch, shop)
+    assert sent(shop) == (RIGHT[0], RIGHT[1] | {"notes": IGNORED})
+
+
+@pytest.mark.parametrize("setting", [("core.bare", "true"), ("core.worktree", "/gone"), ("core.worktree", "/gone/too")])
+def test_the_checkout_is_where_its_git_is(shop, setting):
+    git(shop, "config", *setting)
+    assert sent(shop) == RIGHT
+
+
+@every_form
+def test_a_repository_is_known_by_its_content_and_leaves_only_if_it_is_named(shop, form):
+    public = shop / "public"
+    commit(public / "z", {"HEAD": "ref: refs/heads/main"}, "--separate-git-dir", str(public / "a-store"))
+    git(public, "clone", "--bare", shop, "served")
+    shutil.copytree(shop / ".git", public / ".git.bak")
+    (public / "link").symlink_to("served/config")
+    left_out = dict.fromkeys((".git.bak", "a-store", "link", "served"), REPOSITORY)
+    assert sent(shop, "public", form) == (["z", "z/HEAD"], left_out)
+    assert sent(shop, "public/served", form) == ([], {"": REPOSITORY})
+    scan = Scan(public, shop, form, ["", "served"])
+    assert scan.read()
+    assert ("served/config" in scan.files, scan.repositories) == (True, {".git.bak", "a-store"})

@@ -6,6 +6,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from shoal.cli.stacks.git import run_git
+from shoal.cli.stacks.project_files.work_trees import work_tree_of
 from shoal.cli.windows import local_path
 
 
@@ -37,7 +38,10 @@ def _repository(directory: str) -> str:
 
 def _git(directory: str, *words: str) -> str | None:
     try:
-        done = run_git(Path(local_path(directory)), *words)
+        folder = Path(local_path(directory)).resolve()
+        tree = work_tree_of(folder)
+        options = tree.options if tree is not None and tree.is_from_variables else ()
+        done = run_git(folder, *options, *words)
     except OSError:
         return None
     return None if done.returncode else done.stdout.decode(errors="replace").strip()

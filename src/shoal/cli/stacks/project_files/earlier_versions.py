@@ -22,7 +22,27 @@ def with_deployed_modes(entries: list[Entry], root: Path, is_deployed: Callable[
     return earlier if is_deployed(earlier) else entries
 
 
+def with_deployed_repositories(scan: Scan, is_deployed: Callable[[Scan], bool]) -> Scan:
+    """A bare repository was sent like any folder, and may be what the service serves. It stays until a change."""
+    bare = [path for path in scan.repositories if _is_bare(scan.root / path)]
+    if not bare or len(bare) < len(scan.repositories):
+        return scan
+    whole = scan.with_repositories()
+    return whole if is_deployed(whole) else scan
+
+
+def _is_bare(folder: Path) -> bool:
+    try:
+        return b"bare = true" in (folder / "config").read_bytes()
+    except OSError:
+        return False
+
+
 def is_deployed_as_image(scan: Scan, deployed: list[SentFiles]) -> bool:
     """A `.git` counted towards the size, so a mount that now fits into a secret may be an image."""
     contents = {each.content for each in deployed if each.is_mounted}
-    return bool(contents) and scan.read() and not scan.left_out and f"r{digest_of(scan.files)}" in contents
+
+    def is_deployed(one: Scan) -> bool:
+        return one.read() and not one.left_out and f"r{digest_of(one.files)}" in contents
+
+    return bool(contents) and (is_deployed(scan) or with_deployed_repositories(scan, is_deployed) is not scan)

@@ -6,7 +6,7 @@ import os
 from pathlib import Path
 from typing import NamedTuple
 
-from shoal.core.project_files.repositories import GIT
+from shoal.core.project_files.repositories import GIT, is_head
 
 
 class GitFolders(NamedTuple):
@@ -16,14 +16,22 @@ class GitFolders(NamedTuple):
     common: Path
 
 
+def repository_at(folder: Path) -> GitFolders | None:
+    """Recognize a repository as git does: by its content, whatever its name is."""
+    head = folder / "HEAD"
+    # unlike a Path, os.path raises no error for a folder that may not be searched
+    if not os.path.islink(head) and not is_head(_first_line(head)):  # noqa: PTH114
+        return None
+    common = folder / _first_line(folder / "commondir")
+    if not all(os.path.isdir(common / name) for name in ("objects", "refs")):  # noqa: PTH112
+        return None
+    return GitFolders(folder.resolve(), common.resolve())
+
+
 def git_folders(checkout: Path) -> GitFolders | None:
     """Follow the `.git` of a folder, which may be a link, or a file that names another folder."""
-    own = checkout / GIT
-    if pointer := _first_line(own):
-        own = checkout / pointer.removeprefix("gitdir: ")
-    if not os.path.isdir(own):  # noqa: PTH112 - a Path raises an error for a folder that may not be searched
-        return None
-    return GitFolders(own.resolve(), (own / _first_line(own / "commondir")).resolve())
+    pointer = _first_line(checkout / GIT)
+    return repository_at(checkout / (pointer.removeprefix("gitdir: ") or GIT))
 
 
 def _first_line(file: Path) -> str:

@@ -11,20 +11,21 @@ from collections.abc import Iterable
 from pathlib import Path
 
 from shoal.cli.stacks.git import run_git
-from shoal.cli.stacks.project_files.git_folders import GitFolders, git_folders
-from shoal.core.project_files.repositories import GIT, is_git_name
+from shoal.cli.stacks.project_files.git_folders import GitFolders
+from shoal.cli.stacks.project_files.work_trees import WorkTree
 
-_LIST = ("ls-files", "-z", "--cached", "--others", "--exclude-standard")
+_SUBMODULE_MODE = "160000"
 _IGNORES_CASE = ("--type=bool", "core.ignorecase")
 
 
 class Unignored:
     """What git lists in the checkout `top`. The index may spell a name differently than the disk does."""
 
-    def __init__(self, top: Path, paths: Iterable[str], *, ignores_case: bool) -> None:
+    def __init__(self, top: Path, paths: Iterable[str], checkouts: Iterable[str] = (), *, ignores_case: bool) -> None:
         self._top_length = len(top.as_posix().rstrip("/")) + 1
         self._ignores_case = ignores_case
         self._listed = {self._spelling(each.rstrip("/")) for each in paths}
+        self._checkouts = {self._spelling(each.rstrip("/")) for each in checkouts}
         self._folders: set[str] = set()
         for path in self._listed:
             folder = posixpath.dirname(path)
@@ -39,8 +40,7 @@ class Unignored:
 
     def is_other_checkout(self, folder: str) -> bool:
         """Git lists a submodule or a nested repository like a file, without its content."""
-        key = self._key(folder)
-        return key in self._listed and key not in self._folders
+        return self._key(folder) in self._checkouts
 
     def _key(self, file: str) -> str:
         return self._spelling(file[self._top_length :].replace(os.sep, "/"))
@@ -51,33 +51,26 @@ class Unignored:
         return composed.lower() if self._ignores_case else composed
 
 
-def checkout_of(folder: Path, project: Path) -> Path | None:
-    """Return the top of the checkout whose rules count for a folder; None if there are no rules."""
-    for each in (folder, *folder.parents):
-        if is_git_name(each.name):
-            # a repository's folder is no part of its checkout
-            break
-        if (each / GIT).exists():
-            return each
-    if not any((each / ".gitignore").exists() for each in (folder, project)):
-        return None
-    return project if folder.is_relative_to(project) else folder
-
-
-def unignored(folder: Path, top: Path) -> Unignored:
-    """List a folder of the checkout `top`.
+def unignored(folder: Path, tree: WorkTree) -> Unignored:
+    """List a folder of a checkout.
 
     Raises:
         FileNotFoundError: git isn't installed.
         OSError: git has failed.
     """
-    repository = git_folders(top)
-    if repository is not None and run_git(top, "rev-parse", "--git-dir").returncode == 0:
-        return _listing(folder, top)
+    if _is_trusted(tree):
+        return _listing(folder, tree.top, *tree.options)
     # a copy without its repository, or the checkout of another user
     with tempfile.TemporaryDirectory() as temporary:
-        _make_stand_in(Path(temporary), repository)
-        return _listing(folder, top, f"--git-dir={temporary}", f"--work-tree={top}")
+        _make_stand_in(Path(temporary), tree.repository)
+        return _listing(folder, tree.top, f"--git-dir={temporary}", f"--work-tree={tree.top}")
+
+
+def _is_trusted(tree: WorkTree) -> bool:
+    """Whether git would read the repository's settings by itself."""
+    if tree.repository is None:
+        return False
+    return tree.is_from_variables or run_git(tree.top, "rev-parse", "--git-dir").returncode == 0
 
 
 def _listing(folder: Path, top: Path, *options: str) -> Unignored:
@@ -85,8 +78,17 @@ def _listing(folder: Path, top: Path, *options: str) -> Unignored:
     # from the top, since the index may spell the folder's own name differently too
     magic = "literal,icase" if ignores_case else "literal"
     only = () if folder == top else (f":({magic}){folder.relative_to(top).as_posix()}",)
-    output = _output(top, *options, *_LIST, "--", *only)
-    return Unignored(top, filter(None, os.fsdecode(output).split("\0")), ignores_case=ignores_case)
+
+    def lines(*kinds: str) -> list[str]:
+        output = _output(top, *options, "ls-files", "-z", *kinds, "--", *only)
+        return os.fsdecode(output).split("\0")[:-1]
+
+    index = [line.split("\t", 1) for line in lines("--stage")]
+    untracked = lines("--others", "--exclude-standard")
+    submodules = [path for details, path in index if details.startswith(_SUBMODULE_MODE)]
+    nested = [path for path in untracked if path.endswith("/")]
+    tracked = [path for _, path in index]
+    return Unignored(top, [*tracked, *untracked], [*submodules, *nested], ignores_case=ignores_case)
 
 
 def _make_stand_in(stand_in: Path, repository: GitFolders | None) -> None:
@@ -94,10 +96,12 @@ def _make_stand_in(stand_in: Path, repository: GitFolders | None) -> None:
     if repository is None:
         _output(stand_in, "init", "--bare")
         return
-    theirs = ("config", "--file", str(repository.common / "config"))
+    theirs = ("config", "--includes", "--file", str(repository.common / "config"))
     object_format = _setting(stand_in, *theirs, "extensions.objectformat")
     _output(stand_in, "init", "--bare", *([f"--object-format={object_format}"] if object_format else []))
     _output(stand_in, "config", "core.ignorecase", _setting(stand_in, *theirs, *_IGNORES_CASE) or "false")
+    if excludes_file := _setting(stand_in, *theirs, "core.excludesFile"):
+        _output(stand_in, "config", "core.excludesFile", excludes_file)
     # a sparse index refers to trees
     (stand_in / "objects/info/alternates").write_bytes(os.fsencode(repository.common / "objects"))
     for file in repository.own.iterdir():

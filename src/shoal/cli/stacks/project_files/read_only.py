@@ -16,7 +16,11 @@ from pathlib import Path
 import click
 
 from shoal.cli.stacks.check import missing_on_nodes
-from shoal.cli.stacks.project_files.earlier_versions import is_deployed_as_image, with_deployed_modes
+from shoal.cli.stacks.project_files.earlier_versions import (
+    is_deployed_as_image,
+    with_deployed_modes,
+    with_deployed_repositories,
+)
 from shoal.cli.stacks.project_files.scanning import REPOSITORY, Form, Scan
 from shoal.cli.stacks.project_files.uploads import TOO_LARGE, Upload, deployed_files, shown
 from shoal.cli.stacks.state import CurrentStack
@@ -81,7 +85,8 @@ def _overlaps(source: str, others: Iterable[str]) -> bool:
 
 
 def _scan(project: Project, stack: Stack, source: str, form: Form) -> Scan:
-    forced = [""] if stack.file_choices.get(source) == SEND else []
+    sent = (path for path, choice in stack.file_choices.items() if choice == SEND and is_within(path, source))
+    forced = [path[len(source) + 1 :] for path in sent]
     return Scan(Path(local_path(source)), Path(local_path(project.directory)), form, forced)
 
 
@@ -92,10 +97,11 @@ def _check_left_out(scan: Scan, name: str) -> None:
             raise ValueError(f"{shown(name, path)}: {why}; replace it with a copy")
 
 
-def _warn_of_repositories(scan: Scan, name: str) -> None:
+def _warn_of_repositories(scan: Scan, name: str, *, is_kept: bool) -> None:
+    outcome = "will be taken from the service when the mount next changes" if is_kept else "is not sent"
     for path, why in scan.left_out.items():
-        way = "" if path else f"; the mount is empty unless you add `{KEY}: {{{shown(name)}: {SEND}}}` to the file"
-        click.echo(f"warning: {shown(name, path)} is not sent: {why}{way}", err=True)
+        way = f"; if the service needs it, add `{KEY}: {{{shown(name, path)}: {SEND}}}` to the file"
+        click.echo(f"warning: {shown(name, path)} {outcome}: {why}{way * (path in scan.repositories)}", err=True)
 
 
 def _secret_name(stack: Stack, digest: str) -> str:
@@ -114,6 +120,9 @@ def _as_secret(project: Project, stack: Stack, current: CurrentStack, source: st
     if entries is None:
         return False
     _check_left_out(scan, name)
+    taken = with_deployed_repositories(scan, lambda whole: is_deployed(whole.entries() or []))
+    if taken is not scan:
+        entries = taken.entries() or []
     if path.exists():
         entries = with_deployed_modes(entries, path, is_deployed)
     data, digest = pack(entries)
@@ -121,7 +130,7 @@ def _as_secret(project: Project, stack: Stack, current: CurrentStack, source: st
         return False
     if path.exists() and is_deployed_as_image(_scan(project, stack, source, Form.IMAGE), deployed_files(current, name)):
         return False
-    _warn_of_repositories(scan, name)
+    _warn_of_repositories(scan, name, is_kept=taken is not scan)
     secret = _secret_name(stack, digest)
     stack.secrets[secret] = {"Name": secret, "Labels": {NAMESPACE_LABEL: stack.name, PROJECT_FILE_LABEL: name}}
     if secret not in current.by_kind["secret"]:
@@ -154,9 +163,10 @@ def _as_image(project: Project, stack: Stack, current: CurrentStack, source: str
     if not scan.read():
         raise ValueError(f"{TOO_LARGE}; put it into the image with build:")
     _check_left_out(scan, name)
-    _warn_of_repositories(scan, name)
-    files = SentFiles(name=name, content=f"r{digest_of(scan.files)}", is_mounted=True)
-    return Upload(scan, files, _remove_mounts(stack, source))
+    taken = with_deployed_repositories(scan, lambda whole: is_deployed_as_image(whole, deployed_files(current, name)))
+    _warn_of_repositories(scan, name, is_kept=taken is not scan)
+    files = SentFiles(name=name, content=f"r{digest_of(taken.files)}", is_mounted=True)
+    return Upload(taken, files, _remove_mounts(stack, source))
 
 
 def _deployed_mounts(current: CurrentStack) -> list[tuple[str, Json]]:

@@ -16,8 +16,9 @@ from pathlib import Path
 from typing import NamedTuple
 
 from shoal.cli import windows
-from shoal.cli.stacks.project_files.git_folders import git_folders
-from shoal.cli.stacks.project_files.git_ignore import Unignored, checkout_of, unignored
+from shoal.cli.stacks.project_files.git_folders import git_folders, repository_at
+from shoal.cli.stacks.project_files.git_ignore import Unignored, unignored
+from shoal.cli.stacks.project_files.work_trees import WorkTree, copy_around, work_tree_of
 from shoal.core.project_files.databases import HEAD_BYTES, is_database_file, is_database_folder
 from shoal.core.project_files.repositories import (
     EMPTY_FILE_MODE,
@@ -71,6 +72,7 @@ class Scan:
     Attributes:
         files: the signatures by path, after `read`.
         left_out: the reasons by path.
+        repositories: those of these paths that are sent if the user names them.
     """
 
     def __init__(self, root: Path, project: Path, form: Form, forced: Collection[str] = ()) -> None:
@@ -82,8 +84,11 @@ class Scan:
         self.files: dict[str, str] = {}
         self.left_out: dict[str, str] = {}
         self._why_ignored = IGNORED
-        # their folders may have any name
-        self._repositories: set[Path] = set()
+        self.repositories: set[str] = set()
+
+    def with_repositories(self) -> Scan:
+        """Return a new scan that takes the repositories which this one has left out."""
+        return Scan(self._given_root, self._project, self._form, [*self._forced, *self.repositories])
 
     @property
     def has_files(self) -> bool:
@@ -123,12 +128,13 @@ class Scan:
 
     def _walk(self) -> Iterator[_Found]:
         """Yield each folder before its content, without reading any of its files."""
-        for folder in {self.root, *self.root.parents, self._project, *self._project.parents}:
-            self._repositories.update(git_folders(folder) or ())
         is_named_git = leads_into_repository(self._given_root.parts[len(self._shared_parts(self._given_root)) :])
-        is_asked_for = is_named_git and "" in self._forced
+        # whoever names a link may not know where it leads
+        can_be_asked_for = is_named_git or not self._given_root.is_symlink()
+        is_asked_for = can_be_asked_for and "" in self._forced
         if not is_asked_for and (is_named_git or self._is_in_repository(self.root)):
             self.left_out[""] = REPOSITORY
+            self.repositories.update([""] if can_be_asked_for else [])
             yield _Found("", "", EMPTY_FOLDER_MODE if self.root.is_dir() else EMPTY_FILE_MODE)
             return
         if self._form is Form.ARCHIVE:
@@ -145,7 +151,10 @@ class Scan:
                 self._check_boundary(Path(file))
                 status = Path(file).stat()
         mode = self._mode(status)
-        if reason := self._reason_to_leave(file, path, mode, wanted):
+        if path and stat.S_ISDIR(mode) and path not in self._forced and repository_at(Path(file)):
+            self.left_out[path] = REPOSITORY
+            self.repositories.add(path)
+        elif reason := self._reason_to_leave(file, path, mode, wanted):
             self.left_out[path] = reason
             if not path:
                 yield _Found(path, "", mode)
@@ -162,17 +171,12 @@ class Scan:
     def _inside(self, folder: Path, path: str, wanted: Unignored | None) -> Iterator[_Found]:
         with os.scandir(folder) as listing:
             children = sorted(listing, key=lambda each: each.name)
-        has_git = any(is_git_name(each.name) for each in children)
-        if has_git:
-            self._repositories.update(git_folders(folder) or ())
-        is_checkout = has_git or (wanted is not None and wanted.is_other_checkout(str(folder)))
-        if self._form is Form.WRITABLE and (is_checkout or not path):
-            wanted = self._wanted_in(folder, folder if is_checkout else checkout_of(folder, self._project))
-        real_folder = folder.resolve()
+        if self._form is Form.WRITABLE:
+            has_git = any(is_git_name(each.name) for each in children)
+            wanted = self._wanted_in(folder, wanted, is_root=not path, has_git=has_git)
         for child in children:
-            is_repository = child.is_dir(follow_symlinks=False) and real_folder / child.name in self._repositories
             is_placeholder = child.name in _PLACEHOLDERS and self._form is not Form.ARCHIVE
-            if not (is_git_name(child.name) or is_repository or is_placeholder):
+            if not (is_git_name(child.name) or is_placeholder):
                 yield from self._below(child.path, f"{path}/{child.name}".lstrip("/"), wanted)
 
     def _mode(self, status: os.stat_result) -> int:
@@ -189,8 +193,8 @@ class Scan:
         return next(shared, Path()).parts
 
     def _is_in_repository(self, real_file: Path) -> bool:
-        around = (each for each in self._repositories if not self._project.is_relative_to(each))
-        inner_paths = (real_file.relative_to(each) for each in around if real_file.is_relative_to(each))
+        outer = [each for each in real_file.parents if not self._project.is_relative_to(each)]
+        inner_paths = (real_file.relative_to(each) for each in (real_file, *outer) if repository_at(each))
         own_parts = real_file.parts[len(self._shared_parts(real_file)) :]
         return leads_into_repository(own_parts) or any(is_private_in_repository(each.parts) for each in inner_paths)
 
@@ -198,9 +202,17 @@ class Scan:
         if not file.resolve().is_relative_to(self._boundary):
             raise ValueError(f"{file} is a link that leads out of the project; replace it with a copy")
 
-    def _wanted_in(self, folder: Path, top: Path | None) -> Unignored | None:
+    def _wanted_in(self, folder: Path, outer: Unignored | None, *, is_root: bool, has_git: bool) -> Unignored | None:
+        """Return the list that counts in a folder. A `.git` that is no repository doesn't end the `outer` one."""
         try:
-            return None if top is None else unignored(folder, top)
+            if has_git and (repository := git_folders(folder)):
+                return unignored(folder, WorkTree(folder, repository))
+            if is_root or (has_git and outer is None):
+                tree = work_tree_of(folder) or copy_around(folder, self._project)
+                outer = None if tree is None else unignored(folder, tree)
+            if outer is not None and outer.is_other_checkout(str(folder)):
+                return unignored(folder, WorkTree(folder))
+            return outer
         except FileNotFoundError:
             self._why_ignored = NO_GIT
             return Unignored(folder, (), ignores_case=False)

@@ -17,7 +17,7 @@ from shoal.compose.file_choices import KEY, SEND
 from shoal.compose.loading.project import Project
 from shoal.compose.stack import Stack
 from shoal.core.project_files.merging import winner_of
-from shoal.core.project_files.signatures import buckets_of, digest_of
+from shoal.core.project_files.signatures import bucket_of, buckets_of, digest_of
 from shoal.language.host_paths import is_data_folder, is_within
 from shoal.model.base import replace
 from shoal.model.containers.project_files import NODE, PROJECT, MountAnswer, MountQuestion, SentFiles
@@ -93,7 +93,9 @@ class WritableMounts:
             self.obstacles.append(self._remark(question, text))
             return
         if left_out := {path: why for path, why in scan.left_out.items() if winner_of(path, question.winners) != NODE}:
-            self.warnings.append(self._remark(question, _left_out_text(name, left_out)))
+            self.warnings.append(self._remark(question, _left_out_text(name, left_out, scan.repositories)))
+        if deployed:
+            self._protect_repositories(question, scan, scan.repositories & left_out.keys())
         if not scan.has_files and not deployed:
             return
         if outdated := self._current.nodes_without_files():
@@ -115,6 +117,21 @@ class WritableMounts:
                 f"side for good, add `{KEY}: {{{conflicts[0]}: {PROJECT}}}` or `{{{conflicts[0]}: {NODE}}}` to the file"
             )
             self.obstacles.append(self._remark(question, text))
+
+    def _protect_repositories(self, question: MountQuestion, scan: Scan, paths: set[str]) -> None:
+        """The node would delete the files that it once got, and so break a repository to which people have pushed."""
+        buckets = buckets_of(scan.files) if paths else []
+        for path in sorted(paths):
+            head = posixpath.join(path, "HEAD")
+            number = bucket_of(head)
+            answers = self._ask([replace(question, buckets=(number,), files=buckets[number])])
+            if any(head in each.different for each in answers):
+                name = shown(question.name, path)
+                text = (
+                    f"{name} is a git repository, which is no longer sent unasked, and its node would delete it; add "
+                    f"`{KEY}: {{{name}: {SEND}}}` to the file, or {NODE} instead of {SEND} to leave it as it is there"
+                )
+                self.obstacles.append(self._remark(question, text))
 
     def _compare(self, question: MountQuestion, scan: Scan) -> None:
         """Say that the project's files don't reach a folder which Shoal hasn't created."""
@@ -171,12 +188,14 @@ def _choices_within(choices: Mapping[str, str], folder: str) -> dict[str, str]:
     return {path[len(folder) + 1 :]: choices[path] for path in related}
 
 
-def _left_out_text(name: str, left_out: Mapping[str, str]) -> str:
+def _left_out_text(name: str, left_out: Mapping[str, str], repositories: set[str]) -> str:
     by_reason = {why: [shown(name, path) for path in left_out if left_out[path] == why] for why in left_out.values()}
     parts = [f"{listed(paths, PATHS_NAMED)} ({why})" for why, paths in by_reason.items()]
     ways = []
     if ignored := by_reason.get(IGNORED) or by_reason.get(NO_GIT):
         ways.append(f"`{KEY}: {{{ignored[0] if len(ignored) == 1 else shown(name)}: {SEND}}}` in the file sends it")
+    if named := sorted(repositories & left_out.keys()):
+        ways.append(f"`{KEY}: {{{shown(name, named[0])}: {SEND}}}` sends a repository")
     if DATABASE in by_reason:
         ways.append("`shoal volume import` brings a database")
     return "; ".join([f"not sent: {', '.join(parts)}", *ways, f"`{KEY}: {{PATH: {NODE}}}` ends this warning"])
