@@ -1,4 +1,4 @@
-"""Reads `x-shoal-files`: what a user has decided about the files of writable mounts. Compose ignores that key."""
+"""Reads `x-shoal-files`: what a user has decided about the files of its mounts. Compose ignores that key."""
 
 from __future__ import annotations
 
@@ -13,16 +13,18 @@ from shoal.model.containers.project_files import NODE, PROJECT
 
 KEY = "x-shoal-files"
 SEND = "send"
+# a read-only mount gets only the files of the checkout, although the stack has that folder on a node
+COPY = "copy"
 
 
 def file_choices(project: Project, problems: Problems) -> dict[str, str]:
-    """Return SEND, PROJECT or NODE by absolute path."""
+    """Return SEND, COPY, PROJECT or NODE by absolute path."""
     section, found = Cursor(project.values, "", Position()).field(KEY), {}
     with problems.caught():
         for name, cursor in (section.fields() if section is not None else {}).items():
             path = posixpath.normpath(posixpath.join(project.directory, name))
-            if cursor.value not in (SEND, PROJECT, NODE):
-                raise cursor.error(f"use {SEND}, {PROJECT} or {NODE}")
+            if cursor.value not in (SEND, COPY, PROJECT, NODE):
+                raise cursor.error(f"use {SEND}, {COPY}, {PROJECT} or {NODE}")
             if not any(is_within(path, each) for each in project.relative_paths):
                 raise cursor.error("no service mounts this path: write it as in volumes, such as ./jobs/nightly.py")
             found[path] = cursor.text()

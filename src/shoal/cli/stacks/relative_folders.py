@@ -4,51 +4,55 @@ from __future__ import annotations
 
 import copy
 import posixpath
+from collections.abc import Iterable, Iterator, Mapping
+from pathlib import Path
 
 import click
 
 from shoal.cli.session import STATUS_NOT_FOUND
+from shoal.cli.windows import local_path
 from shoal.client.connection import Client, RemoteError
-from shoal.compose.converting.folders import bind_mounts, looks_like_folder
+from shoal.compose.converting.folders import bind_mounts
 from shoal.compose.loading.project import Project
 from shoal.compose.stack import Stack
+from shoal.core.project_files.delivery import Delivery, Way
 from shoal.core.settings.service import SHARED_DATA
-from shoal.language.host_paths import is_within
+from shoal.language.host_paths import is_data_folder, is_within
+from shoal.lib.json_types import Json
 from shoal.model.base import replace
 
 
-def with_stack_folders(client: Client, project: Project, stack: Stack) -> Stack:
-    services, known = copy.deepcopy(stack.services), _names_of_paths(project)
-    mounts = [(spec, each) for spec in services.values() for each in bind_mounts(spec)]
-    mounts = [(spec, each) for spec, each in mounts if each["Source"] in known]
-    written = [each for _, each in mounts if not each.get("ReadOnly")]
-    outer = {
-        each["Source"]
-        for each in written
-        if each["Source"] in stack.folders or looks_like_folder(each["Source"], each["Target"])
-    }
-    # a folder that is only read may have one inside that is written
-    outer.update(project.relative_paths.intersection(stack.folders))
-    mounts = [(spec, each) for spec, each in mounts if any(is_within(each["Source"], path) for path in outer)]
-    if not mounts:
-        return stack
-    names = {each["Source"]: known[each["Source"]] for _, each in mounts}
+def find_folders(client: Client, stack: Stack, names: Mapping[str, str]) -> Json | None:
+    """Ask about the mounts whose sources have these names. None: the manager is too old to keep folders."""
     folders = [
         {
-            "Name": names[each["Source"]],
-            "Path": each["Source"],
+            "Name": names[mount["Source"]],
+            "Path": mount["Source"],
             "Service": spec["Name"],
-            "Target": each["Target"],
+            "Target": mount["Target"],
             "IsShared": SHARED_DATA.of(spec["Labels"]),
         }
-        for spec, each in mounts
+        for spec in stack.services.values()
+        for mount in bind_mounts(spec)
+        if mount["Source"] in names
     ]
     try:
-        found = client.post(f"/shoal/stacks/{stack.name}/folders", {"Folders": folders})
+        return dict(client.post(f"/shoal/stacks/{stack.name}/folders", {"Folders": folders})) if folders else {}
     except RemoteError as error:
-        # a manager of an earlier version
         if error.http_status != STATUS_NOT_FOUND:
             raise
+        return None
+
+
+def with_stack_folders(client: Client, project: Project, stack: Stack, deliveries: Mapping[str, Delivery]) -> Stack:
+    outer = [source for source, delivery in deliveries.items() if delivery.way is Way.STACK_FOLDER]
+    stack = replace(stack, folders=tuple(sorted({*stack.folders, *_to_fill(project, outer)})))
+    services, known = copy.deepcopy(stack.services), names_of_paths(project)
+    mounts = [each for spec in services.values() for each in bind_mounts(spec) if each["Source"] in known]
+    mounts = [each for each in mounts if any(is_within(each["Source"], path) for path in outer)]
+    names = {each["Source"]: known[each["Source"]] for each in mounts}
+    found = find_folders(client, stack, names)
+    if not found:
         return stack
     paths = {own: found[name]["Path"] for own, name in names.items()}
     for own, name in names.items():
@@ -60,7 +64,7 @@ def with_stack_folders(client: Client, project: Project, stack: Stack) -> Stack:
             )
         elif paths[own] != own:
             click.echo(f"Folder {name if name.startswith('~') else f'./{name}'} stays at {paths[own]}")
-    for _, mount in mounts:
+    for mount in mounts:
         mount["Source"] = paths[mount["Source"]]
     return replace(
         stack,
@@ -72,7 +76,15 @@ def with_stack_folders(client: Client, project: Project, stack: Stack) -> Stack:
     )
 
 
-def _names_of_paths(project: Project) -> dict[str, str]:
+def _to_fill(project: Project, sources: Iterable[str]) -> Iterator[str]:
+    """Yield the sources that a node can create from the checkout."""
+    for source in project.relative_paths.intersection(sources):
+        path = Path(local_path(source))
+        if is_data_folder(source) and (path.is_file() or path.is_dir()):
+            yield source
+
+
+def names_of_paths(project: Project) -> dict[str, str]:
     names = {path: posixpath.relpath(path, project.directory) for path in project.relative_paths}
     taken = set(names.values())
     for path, name in project.personal_paths.items():

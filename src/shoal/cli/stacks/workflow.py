@@ -23,6 +23,7 @@ from shoal.cli.stacks.history.turn import turn_for
 from shoal.cli.stacks.lost_variables import check_variables
 from shoal.cli.stacks.plan import plan_deploy
 from shoal.cli.stacks.ports import opened_databases, opened_ports
+from shoal.cli.stacks.project_files.deliveries import decide_deliveries
 from shoal.cli.stacks.project_files.read_only import with_project_files
 from shoal.cli.stacks.project_files.uploads import send_files
 from shoal.cli.stacks.project_files.writable import WritableMounts
@@ -121,8 +122,9 @@ def prepare_deployment(
             check_variables(project.inputs, deployed_inputs, current, desired)
         current.obstacles += recipe_obstacles(project, desired, current)
         removed = _pruned(project, desired, current, given["prune"])
-        desired, uploads = with_project_files(project, desired, current)
-        desired = with_stack_folders(current.client, project, desired)
+        deliveries = decide_deliveries(project, desired, current)
+        desired, uploads = with_project_files(project, desired, current, deliveries)
+        desired = with_stack_folders(current.client, project, desired, deliveries)
         desired, findings = check_with_swarm(current.client, desired, removed, gives_leases=deployed_inputs is not None)
         current.run_again = [name for name, reason in findings.completed_runs.items() if reason]
         writable = WritableMounts(project, desired, current, [path for path, _ in findings.folders])

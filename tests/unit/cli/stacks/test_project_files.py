@@ -214,3 +214,44 @@ def test_a_node_deletes_no_repository_unasked(project, monkeypatch, choice):
     assert "its node would delete it" in project.deploy().err
     assert project.deploy({"./app/r.git": choice}).code == 0
     assert (project.folder / "r.git/HEAD").exists()
+
+
+def _sources(project):
+    return [
+        each.source for each in project.swarm.view.service_named("shop_web").spec.task_template.container_spec.mounts
+    ]
+
+
+def _clone(project):
+    """Go on in a colleague's checkout."""
+    project.swarm.directory = shutil.copytree(project.swarm.directory, project.swarm.directory.with_name("clone"))
+
+
+@pytest.mark.parametrize("file", ["app/a", "app/.gitkeep"])
+def test_a_folder_stays_when_it_becomes_read_only_until_the_file_says_copy(project, file):
+    project.write({file: "1"})
+    project.deploy()
+    folder, mount = _sources(project), "./app:/srv:ro"
+    assert "{./app: copy}" in project.deploy(mount=mount).out
+    (task,) = project.swarm.running(project.swarm.id_of("shop_web"))
+    assert project.disks.having(folder[0]) == [task.node_id]
+    _clone(project)
+    assert "Keeping service" in project.deploy(mount=mount).out
+    assert _sources(project) == folder
+    assert "since its mount lacks :ro" in project.deploy({"./app": "copy"}).err
+    project.deploy({"./app": "copy"}, mount=mount)
+    assert (_sources(project), len(_secret_names(project))) == ([], 1)
+    assert "Keeping service" in project.deploy(mount=mount).out
+    project.deploy()
+    project.deploy(mount=mount)
+    assert _sources(project) == folder
+
+
+def test_a_path_inside_a_folder_stays_and_one_around_it_gets_a_warning(project):
+    project.write({"app/keys/a": "1"})
+    project.deploy(mount="./app/keys:/srv")
+    (folder,) = _sources(project)
+    project.disks.paths["n1"].add(f"{folder}/a")
+    project.deploy(mount="./app/keys/a:/a:ro")
+    assert _sources(project) == [f"{folder}/a"]
+    assert "has written to ./app/keys" in project.deploy(mount="./app:/srv:ro").err

@@ -10,12 +10,11 @@ from __future__ import annotations
 import base64
 import copy
 import posixpath
-from collections.abc import Iterable, Iterator
+from collections.abc import Mapping
 from pathlib import Path
 
 import click
 
-from shoal.cli.stacks.check import missing_on_nodes
 from shoal.cli.stacks.project_files.earlier_versions import (
     is_deployed_as_image,
     with_deployed_modes,
@@ -25,16 +24,17 @@ from shoal.cli.stacks.project_files.scanning import REPOSITORY, Form, Scan
 from shoal.cli.stacks.project_files.uploads import TOO_LARGE, Upload, deployed_files, shown
 from shoal.cli.stacks.state import CurrentStack
 from shoal.cli.windows import local_path
-from shoal.compose.converting.folders import bind_mounts, looks_like_folder
+from shoal.compose.converting.folders import bind_mounts
 from shoal.compose.converting.read_files import looks_written, may_be_only_read
 from shoal.compose.file_choices import KEY, SEND
 from shoal.compose.loading.encryption import is_encrypted
 from shoal.compose.loading.project import Project
 from shoal.compose.stack import Stack
+from shoal.core.project_files.delivery import SEEMS_READ, Delivery, Way
 from shoal.core.project_files.signatures import digest_of
 from shoal.core.validation.payload import MAX_SECRET_BYTES
 from shoal.language.file_archive import ARCHIVE_UID, PROJECT_FILE_LABEL, Entry, pack
-from shoal.language.host_paths import is_data_folder, is_within
+from shoal.language.host_paths import is_within
 from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.lib.json_types import Json
 from shoal.model.base import replace
@@ -43,14 +43,16 @@ from shoal.model.containers.project_files import (
 )
 from shoal.model.status.finding import listed
 
-_EMPTY_FOLDER = [Entry("", 0o755, None)]
+EMPTY_FOLDER = [Entry("", 0o755, None)]
 
 
-def with_project_files(project: Project, stack: Stack, current: CurrentStack) -> tuple[Stack, list[Upload]]:
-    """Return the stack without those mounts, and the large ones. What can't be sent stays a path on the nodes."""
+def with_project_files(
+    project: Project, stack: Stack, current: CurrentStack, deliveries: Mapping[str, Delivery]
+) -> tuple[Stack, list[Upload]]:
+    """Return the stack without the mounts of copies, and the large ones. What can't be sent stays a path on nodes."""
     stack = replace(stack, services=copy.deepcopy(stack.services), secrets=dict(stack.secrets))
-    unmarked, uploads = _read_without_saying(project, stack, current), []
-    sources = _sources_to_send(project, stack, current, unmarked)
+    sources = sorted(source for source, delivery in deliveries.items() if delivery.way is Way.COPY)
+    unmarked, uploads = [source for source in sources if deliveries[source] == SEEMS_READ], []
     obstacle = _old_nodes(current) if sources else ""
     for source in sources:
         try:
@@ -61,27 +63,13 @@ def with_project_files(project: Project, stack: Stack, current: CurrentStack) ->
         except (OSError, ValueError, RuntimeError) as error:
             click.echo(f"warning: {source} is not sent, so the nodes need their own: {error}", err=True)
     new = {each["Labels"].get(PROJECT_FILE_LABEL) for each in stack.secrets.values() if "Data" in each}
-    if names := [shown(_name(project, each)) for each in sorted(unmarked) if _name(project, each) in new]:
+    if names := [shown(_name(project, each)) for each in unmarked if _name(project, each) in new]:
         click.echo(f"Sending {listed(names)} read-only; if a service writes to it, mount it with :rw")
-    return replace(stack, folders=tuple(sorted({*stack.folders, *_to_fill(project, stack)}))), uploads
+    return stack, uploads
 
 
 def _name(project: Project, source: str) -> str:
     return posixpath.relpath(source, project.directory)
-
-
-def _to_fill(project: Project, stack: Stack) -> Iterator[str]:
-    """Yield the sources that a node can create from the checkout: those that are written to, or overlap with one."""
-    mounts = [each for spec in stack.services.values() for each in bind_mounts(spec)]
-    written = {each["Source"] for each in mounts if not each.get("ReadOnly")} & project.relative_paths
-    for source in {each["Source"] for each in mounts} & project.relative_paths:
-        path = Path(local_path(source))
-        if _overlaps(source, written) and is_data_folder(source) and (path.is_file() or path.is_dir()):
-            yield source
-
-
-def _overlaps(source: str, others: Iterable[str]) -> bool:
-    return any(is_within(source, other) or is_within(other, source) for other in others)
 
 
 def _scan(project: Project, stack: Stack, source: str, form: Form) -> Scan:
@@ -116,7 +104,7 @@ def _as_secret(project: Project, stack: Stack, current: CurrentStack, source: st
 
     path, name = Path(local_path(source)), _name(project, source)
     scan = _scan(project, stack, source, Form.ARCHIVE)
-    entries = scan.entries() if path.exists() else _EMPTY_FOLDER
+    entries = scan.entries() if path.exists() else EMPTY_FOLDER
     if entries is None:
         return False
     _check_left_out(scan, name)
@@ -144,14 +132,14 @@ def _as_secret(project: Project, stack: Stack, current: CurrentStack, source: st
     owner = str(next(private, 0))
     for service, target in _remove_mounts(stack, source):
         # a colleague's user must restart nothing
-        owners = (each["File"]["GID"] for each in _deployed_secrets(current, service) if each["SecretName"] == secret)
+        owners = (each["File"]["GID"] for each in deployed_secrets(current, service) if each["SecretName"] == secret)
         file = {"Name": target, "UID": ARCHIVE_UID, "GID": next(owners, owner), "Mode": 0o444}
         container = stack.services[service]["TaskTemplate"]["ContainerSpec"]
         container.setdefault("Secrets", []).append({"SecretName": secret, "File": file})
     return True
 
 
-def _deployed_secrets(current: CurrentStack, service: str) -> list[Json]:
+def deployed_secrets(current: CurrentStack, service: str) -> list[Json]:
     item = current.by_kind["service"].get(service)
     return list(item["Spec"]["TaskTemplate"]["ContainerSpec"].get("Secrets") or ()) if item else []
 
@@ -169,35 +157,7 @@ def _as_image(project: Project, stack: Stack, current: CurrentStack, source: str
     return Upload(taken, files, _remove_mounts(stack, source))
 
 
-def _deployed_mounts(current: CurrentStack) -> list[tuple[str, Json]]:
-    return [(name, mount) for name, item in current.by_kind["service"].items() for mount in bind_mounts(item["Spec"])]
-
-
-def _read_without_saying(project: Project, stack: Stack, current: CurrentStack) -> set[str]:
-    """Return the sources that are sent although they lack `:ro`. What a node has stays there, and stays writable."""
-    mounts = [(name, mount) for name, spec in stack.services.items() for mount in bind_mounts(spec)]
-    # by target, since the source is another one in a colleague's checkout
-    deployed = {(name, mount["Target"]) for name, mount in _deployed_mounts(current)}
-    on_nodes = {mount["Source"] for name, mount in mounts if (name, mount["Target"]) in deployed}
-    writable = {mount["Source"] for _, mount in mounts if not mount.get("ReadOnly")}
-    found = {
-        source
-        for source in (writable & project.relative_paths) - on_nodes - stack.written_paths
-        if is_within(source, project.directory) and source not in stack.file_choices
-        if _is_only_read(project, stack, source, [mount for _, mount in mounts if mount["Source"] == source])
-    }
-    labels = (each["Spec"].get("Labels") or {} for each in current.by_kind["secret"].values())
-    sent = found & {f"{project.directory}/{each.get(PROJECT_FILE_LABEL)}" for each in labels}
-    sent |= missing_on_nodes(current.client, stack, found) if sent != found else set()
-    for source in sorted(found - sent):
-        click.echo(
-            f"warning: {source} is taken from a node, and counts as data there; if it is only read, add :ro to send it",
-            err=True,
-        )
-    return sent
-
-
-def _is_only_read(project: Project, stack: Stack, source: str, mounts: list[Json]) -> bool:
+def seems_only_read(project: Project, stack: Stack, source: str, mounts: list[Json]) -> bool:
     is_folder = Path(local_path(source)).is_dir()
     # one service may generate the configuration of another
     if len({(each.get("ReadOnly"), each["Target"] if is_folder else "") for each in mounts}) > 1:
@@ -216,39 +176,6 @@ def _is_only_read(project: Project, stack: Stack, source: str, mounts: list[Json
 def _old_nodes(current: CurrentStack) -> str:
     names = current.client.find("/shoal/stacks/outdated-nodes")
     return "" if names == [] else f"sending needs the current version on {', '.join(names or ['all nodes'])}"
-
-
-def _sources_to_send(project: Project, stack: Stack, current: CurrentStack, unmarked: set[str]) -> list[str]:
-    mounts = [mount for spec in stack.services.values() for mount in bind_mounts(spec)]
-    written = {mount["Source"] for mount in mounts if not mount.get("ReadOnly")} - {"/"} - unmarked
-    # a deployed stack that reads a node's own folder keeps it
-    on_nodes = {mount["Source"] for _, mount in _deployed_mounts(current) if mount.get("ReadOnly")}
-    sources = [
-        source
-        for source in sorted({mount["Source"] for mount in mounts} & project.relative_paths - on_nodes)
-        if (source in unmarked or source not in stack.folders) and not _overlaps(source, written)
-    ]
-    present = {each for each in sources if Path(local_path(each)).exists()}
-    inside = {each for each in present if is_within(each, project.directory)}
-    # a node's own path goes before one outside the project, and before one that is missing here
-    others = {each for each in sources if each in present or _may_be_empty(project, stack, current, each)} - inside
-    return sorted(inside | (missing_on_nodes(current.client, stack, others) if others else set()))
-
-
-def _may_be_empty(project: Project, stack: Stack, current: CurrentStack, source: str) -> bool:
-    """Compose creates a missing folder. But one that was sent before has only not been built in this checkout."""
-    uses = [
-        (name, each) for name, spec in stack.services.items() for each in bind_mounts(spec) if each["Source"] == source
-    ]
-    sent = (
-        secret["SecretName"]
-        for name, mount in uses
-        for secret in _deployed_secrets(current, name)
-        if secret["File"]["Name"] == mount["Target"]
-    )
-    had_files = any(not each.endswith(pack(_EMPTY_FOLDER)[1][:16]) for each in sent)
-    is_folder = all(looks_like_folder(source, mount["Target"]) for _, mount in uses)
-    return is_folder and not had_files and not deployed_files(current, _name(project, source))
 
 
 def _remove_mounts(stack: Stack, source: str) -> list[tuple[str, str]]:

@@ -10,24 +10,30 @@ from shoal.core.data.volumes.sharing import mounts_of, stack_label
 from shoal.core.view import SwarmView
 from shoal.language.host_paths import is_within, mount_point
 from shoal.model.actions import Action
-from shoal.model.base import Spec
+from shoal.model.base import Spec, replace
 from shoal.model.deployments import STACK_FOLDERS, RelativeFolder, StackFolders
 
 MAX_FOLDERS_KEPT = 500
 
 
 class FolderPath(Spec):
-    """`is_separated`: it is new, and another stack has the path that it would have got."""
+    """`is_separated`: it is new, and another stack has the path that it would have got.
+
+    `is_stored`: the stack's record has it, or a folder around it. `inner_folders`: the record's names inside it.
+    """
 
     path: str
     is_separated: bool = False
     is_filled: bool = False
+    is_stored: bool = False
+    inner_folders: tuple[str, ...] = ()
 
 
 def folder_paths(view: SwarmView, stack: str, folders: Sequence[RelativeFolder]) -> dict[str, FolderPath]:
     """Return the path of each folder by its name."""
     catalog, stored = Catalog(view), STACK_FOLDERS.get(view, stack)
-    known = dict(stored.paths) if stored is not None else {}
+    recorded = stored.paths if stored is not None else {}
+    known = dict(recorded)
     paths = {}
     # outer folders first
     for name in dict.fromkeys(each.name for each in sorted(folders, key=lambda each: len(each.path))):
@@ -41,6 +47,8 @@ def folder_paths(view: SwarmView, stack: str, folders: Sequence[RelativeFolder])
             paths[name] = FolderPath(
                 path=path or own, is_filled=stored is not None and any(is_within(path, each) for each in stored.filled)
             )
+        inner = tuple(each for each in recorded if each != name and _within({name: own}, each))
+        paths[name] = replace(paths[name], is_stored=bool(_within(recorded, name)), inner_folders=inner)
         known[name] = paths[name].path
     return paths
 
