@@ -29,6 +29,10 @@ class SentFiles(Spec):
 
     `is_mounted`: the task mounts that image read-only. Otherwise, its node writes the files to the source of a bind
     mount. `owner`: the user and group in the checkout. `winners`: PROJECT or NODE, by path.
+
+    `owners` and `modes`: by path, only those that somebody has set on purpose. An owner also counts for what is below
+    its path, and goes before the task's user; None if Shoal 0.6 has sent the files. The image has the modes too, and
+    they are here for a checkout that lacks them.
     """
 
     name: str
@@ -37,6 +41,8 @@ class SentFiles(Spec):
     is_mounted: bool = False
     owner: tuple[_Id, _Id] = (0, 0)
     winners: dict[str, str] = {}
+    owners: dict[str, tuple[_Id, _Id]] | None = None
+    modes: dict[str, Annotated[int, msgspec.Meta(ge=0, le=0o777)]] = {}
 
 
 def sent_files(labels: Mapping[str, str]) -> dict[str, SentFiles]:

@@ -7,7 +7,12 @@ import subprocess
 
 import pytest
 
+from shoal.cli.stacks.project_files import writable
 from shoal.cli.stacks.project_files.earlier_versions import with_deployed_modes
+from shoal.cli.stacks.project_files.folder_content import Content
+from shoal.cli.stacks.project_files.scanning import Scan
+from shoal.cli.stacks.project_files.writable import WritableMounts
+from shoal.core.project_files.signatures import digest_of
 from shoal.engine.project_files.filled_mount import FilledMount
 from shoal.language.file_archive import Entry, pack
 from shoal.model.containers.project_files import Filling, SentFiles
@@ -255,3 +260,89 @@ def test_a_path_inside_a_folder_stays_and_one_around_it_gets_a_warning(project):
     project.deploy(mount="./app/keys/a:/a:ro")
     assert _sources(project) == [f"{folder}/a"]
     assert "has written to ./app/keys" in project.deploy(mount="./app:/srv:ro").err
+
+
+def _give_away(monkeypatch, path):
+    """Only root could really do it."""
+    read = Scan.read
+
+    def read_as_given_away(scan):
+        is_read = read(scan)
+        if "clone" not in scan.root.parts:
+            scan.owners[path] = (33, 33)
+        return is_read
+
+    monkeypatch.setattr(Scan, "read", read_as_given_away)
+
+
+def test_empty_folders_arrive_without_their_placeholders(project):
+    project.write({"app/cache/views/.gitignore": "*\n!.gitignore\n", "app/logs/.gitkeep": ""})
+    assert not project.deploy().err
+    assert project.sent == ["cache", "cache/views", "logs"]
+
+
+@pytest.mark.parametrize("path", ["", "uploads"])
+def test_a_clone_takes_away_no_owner_and_no_mode_unless_the_file_says_so(project, monkeypatch, path):
+    project.write({os.path.normpath(f"app/{path}/.gitkeep"): ""})
+    (project.swarm.directory / "app" / path).chmod(0o777)
+    _give_away(monkeypatch, path)
+    assert not project.deploy().err
+    assert project.disks.uploads["app"].files.owners == {path: (33, 33)}
+    _clone(project)
+    (project.swarm.directory / "app" / path).chmod(0o755)
+    done = project.deploy()
+    assert ("Keeping service" in done.out, "keeps the owner 33:33" in done.err) == (True, True)
+    project.write({"app/a": "1"})
+    project.deploy()
+    upload = project.disks.uploads["app"]
+    assert (upload.files.owners, upload.scan.files[path]) == ({path: (33, 33)}, "d:777")
+    assert "loses the mode 777" in project.deploy({"./app": "project"}).err
+    assert project.disks.uploads["app"].files.owners == {}
+
+
+@pytest.mark.parametrize("umask", [0, 0o002, 0o027, 0o077])
+@pytest.mark.parametrize("mount", ["./app:/srv", "./app:/srv:ro"])
+def test_another_umask_restarts_nothing(project, mount, umask):
+    project.write({"app/inner/a": "1"})
+    project.deploy(mount=mount)
+    _clone(project)
+    for path in (project.swarm.directory, *project.swarm.directory.rglob("*")):
+        path.chmod((0o777 if path.is_dir() else 0o666) & ~umask)
+    done = project.deploy(mount=mount)
+    assert ("Keeping service" in done.out, done.err) == (True, "")
+
+
+def test_empty_folders_that_shoal_0_6_left_out_wait_for_the_users_word(project, monkeypatch):
+    project.write({"app/logs/.gitkeep": "", "../node/PG_VERSION": "17"})
+    with monkeypatch.context() as earlier:
+        earlier.setattr(WritableMounts, "_sends_folders", lambda *_: False)
+        project.deploy()
+    done = project.deploy()
+    assert ("Keeping service" in done.out, "./app/logs" in done.err) == (True, True)
+    assert not project.deploy({"./app": "node"}).err
+    project.deploy({"./app": "send"})
+    assert sorted(each.name for each in project.folder.iterdir()) == ["PG_VERSION", "logs"]
+
+
+def test_an_owner_that_shoal_0_6_left_out_waits_for_the_next_change(project, monkeypatch):
+    def as_before(_project, scan, question, _deployed):
+        return Content(SentFiles(name=question.name, content=digest_of(scan.files)), scan.files, [])
+
+    project.write({"app/uploads/a": "1"})
+    _give_away(monkeypatch, "uploads")
+    with monkeypatch.context() as earlier:
+        earlier.setattr(writable, "content_to_send", as_before)
+        project.deploy()
+    done = project.deploy()
+    assert ("Keeping service" in done.out, "the owner of ./app/uploads" in done.err) == (True, True)
+    project.write({"app/b": "1"})
+    project.deploy()
+    assert project.disks.uploads["app"].files.owners == {"uploads": (33, 33)}
+
+
+def test_a_prepared_folder_that_git_does_not_have_is_named_when_it_goes(project):
+    project.write({"app/a": "1"})
+    (project.swarm.directory / "app/keys").mkdir(mode=0o700)
+    project.deploy()
+    (project.swarm.directory / "app/keys").rmdir()
+    assert "lacks ./app/keys, whose owner or mode" in project.deploy().err

@@ -10,7 +10,7 @@ from __future__ import annotations
 import base64
 import copy
 import posixpath
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from pathlib import Path
 
 import click
@@ -20,6 +20,7 @@ from shoal.cli.stacks.project_files.earlier_versions import (
     with_deployed_modes,
     with_deployed_repositories,
 )
+from shoal.cli.stacks.project_files.folder_content import checkout_umask
 from shoal.cli.stacks.project_files.scanning import REPOSITORY, Form, Scan
 from shoal.cli.stacks.project_files.uploads import TOO_LARGE, Upload, deployed_files, shown
 from shoal.cli.stacks.state import CurrentStack
@@ -31,6 +32,7 @@ from shoal.compose.loading.encryption import is_encrypted
 from shoal.compose.loading.project import Project
 from shoal.compose.stack import Stack
 from shoal.core.project_files.delivery import SEEMS_READ, Delivery, Way
+from shoal.core.project_files.rights import usual_mode, with_usual_modes
 from shoal.core.project_files.signatures import digest_of
 from shoal.core.validation.payload import MAX_SECRET_BYTES
 from shoal.language.file_archive import ARCHIVE_UID, PROJECT_FILE_LABEL, Entry, pack
@@ -96,6 +98,12 @@ def _secret_name(stack: Stack, digest: str) -> str:
     return f"{stack.name[:40]}_files-{digest[:16]}"
 
 
+def _without_umask(entries: list[Entry], umask: int, is_deployed: Callable[[list[Entry]], bool]) -> list[Entry]:
+    """A colleague's umask must restart nothing."""
+    usual = [each._replace(mode=usual_mode(each.mode, umask)) for each in entries]
+    return usual if usual != entries and not is_deployed(entries) and is_deployed(usual) else entries
+
+
 def _as_secret(project: Project, stack: Stack, current: CurrentStack, source: str) -> bool:
     """Return False, and change nothing, if the files have to be an image."""
 
@@ -113,6 +121,7 @@ def _as_secret(project: Project, stack: Stack, current: CurrentStack, source: st
         entries = taken.entries() or []
     if path.exists():
         entries = with_deployed_modes(entries, path, is_deployed)
+        entries = _without_umask(entries, checkout_umask(project), is_deployed)
     data, digest = pack(entries)
     if len(data) >= MAX_SECRET_BYTES:
         return False
@@ -153,6 +162,9 @@ def _as_image(project: Project, stack: Stack, current: CurrentStack, source: str
     _check_left_out(scan, name)
     taken = with_deployed_repositories(scan, lambda whole: is_deployed_as_image(whole, deployed_files(current, name)))
     _warn_of_repositories(scan, name, is_kept=taken is not scan)
+    usual = with_usual_modes(taken.files, checkout_umask(project))
+    if any(each.content == f"r{digest_of(usual)}" for each in deployed_files(current, name)):
+        taken.files = usual
     files = SentFiles(name=name, content=f"r{digest_of(taken.files)}", is_mounted=True)
     return Upload(taken, files, _remove_mounts(stack, source))
 

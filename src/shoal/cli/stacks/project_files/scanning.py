@@ -64,6 +64,7 @@ class _Found(NamedTuple):
     file: str
     mode: int
     size_bytes: int = 0
+    owner: tuple[int, int] = (0, 0)
 
 
 class Scan:
@@ -71,6 +72,7 @@ class Scan:
 
     Attributes:
         files: the signatures by path, after `read`.
+        owners: the user and group of those that are sent, after `read`.
         left_out: the reasons by path.
         repositories: those of these paths that are sent if the user names them.
     """
@@ -82,6 +84,7 @@ class Scan:
         self._boundary = self._project if root.is_relative_to(project) else self.root
         self._given_root = root
         self.files: dict[str, str] = {}
+        self.owners: dict[str, tuple[int, int]] = {}
         self.left_out: dict[str, str] = {}
         self._why_ignored = IGNORED
         self.repositories: set[str] = set()
@@ -115,6 +118,7 @@ class Scan:
             if sum(each.size_bytes for each in found) > MAX_BYTES:
                 return False
             self.files = {each.path: _signature(each) for each in found}
+            self.owners = {each.path: each.owner for each in found if each.file}
         return True
 
     def read_first(self, max_files: int, max_bytes: int) -> None:
@@ -150,7 +154,7 @@ class Scan:
             if self._form is Form.ARCHIVE:
                 self._check_boundary(Path(file))
                 status = Path(file).stat()
-        mode = self._mode(status)
+        mode, owner = self._mode(status), (status.st_uid, status.st_gid)
         if path and stat.S_ISDIR(mode) and path not in self._forced and repository_at(Path(file)):
             self.left_out[path] = REPOSITORY
             self.repositories.add(path)
@@ -159,12 +163,12 @@ class Scan:
             if not path:
                 yield _Found(path, "", mode)
         elif stat.S_ISDIR(mode):
-            yield _Found(path, file, mode)
+            yield _Found(path, file, mode, owner=owner)
             yield from self._inside(Path(file), path, wanted)
         elif stat.S_ISREG(mode):
-            yield _Found(path, file, mode, status.st_size)
+            yield _Found(path, file, mode, status.st_size, owner)
         elif stat.S_ISLNK(mode):
-            yield _Found(path, file, mode)
+            yield _Found(path, file, mode, owner=owner)
         elif self._form is Form.ARCHIVE:
             raise ValueError(f"{file} is neither a file nor a folder")
 

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import msgspec
 
+from shoal.cli.stacks.project_files.folder_content import PATHS_NAMED, content_to_send
 from shoal.cli.stacks.project_files.scanning import DATABASE, IGNORED, NO_GIT, Form, Scan
 from shoal.cli.stacks.project_files.uploads import TOO_LARGE, Upload, deployed_files, shown
 from shoal.cli.stacks.state import CurrentStack
@@ -27,7 +28,6 @@ from shoal.model.status.finding import listed
 # of a checkout whose folder on the node isn't written to, and which may be a copy of all its data
 COMPARED_FILES, COMPARED_BYTES = 5000, 200 << 20
 FILES_PER_REQUEST = 3000
-PATHS_NAMED = 3
 
 
 class WritableMounts:
@@ -96,19 +96,19 @@ class WritableMounts:
             self.warnings.append(self._remark(question, _left_out_text(name, left_out, scan.repositories)))
         if deployed:
             self._protect_repositories(question, scan, scan.repositories & left_out.keys())
-        if not scan.has_files and not deployed:
+        content = content_to_send(self._project, scan, question, deployed)
+        files, scan.files = content.files, content.signatures
+        if not scan.has_files and not deployed and not self._sends_folders(question, scan, files):
             return
+        self.warnings += [self._remark(question, text) for text in content.warnings]
         if outdated := self._current.nodes_without_files():
             text = f"{shown(name)} can't get the project's files before you upgrade {listed(outdated)}"
             (self.obstacles if deployed or scan.root.is_file() else self.warnings).append(self._remark(question, text))
             return
-        status = scan.root.stat()
-        content = digest_of(scan.files | {f"/{path}": each for path, each in question.winners.items()})
-        files = SentFiles(name=name, content=content, owner=(status.st_uid, status.st_gid), winners=question.winners)
         self.uploads.append(Upload(scan, files, self._users(question)))
         # Other nodes may have a copy that a move has left behind. One without a ledger has yet to start a task.
         homes = self._current.nodes_of([service for service, _ in self._users(question)])
-        is_news = all(each.content != content for each in deployed)
+        is_news = all(each.content != files.content for each in deployed)
         asked = [each for each in answers if (not homes or each.node in homes) and (each.buckets or is_news)]
         found = [each for each in self._differences(question, scan.files, asked) if each.conflicts]
         if conflicts := sorted({shown(name, path) for each in found for path in each.conflicts}):
@@ -117,6 +117,27 @@ class WritableMounts:
                 f"side for good, add `{KEY}: {{{conflicts[0]}: {PROJECT}}}` or `{{{conflicts[0]}: {NODE}}}` to the file"
             )
             self.obstacles.append(self._remark(question, text))
+
+    def _sends_folders(self, question: MountQuestion, scan: Scan, files: SentFiles) -> bool:
+        """Decide about a mount without files, for which nothing has been sent so far."""
+        with_rights = {*(files.owners or ()), *files.modes}
+        if len(scan.files) == 1 and not with_rights:
+            # the node creates it as it is
+            return False
+        choice = _choices_within(self._stack.file_choices, self._own_path(question.name)).get("")
+        if question.source not in self._current.bound_paths() or choice in (SEND, PROJECT):
+            return True
+        # In use already, perhaps by a database. Shoal 0.6 has sent nothing for it, and an upgrade must restart nothing.
+        missing = {path for each in self._differences(question, scan.files, None) for path in each.different}
+        if choice != NODE and (paths := [shown(question.name, path) for path in sorted(missing | with_rights)]):
+            name = shown(question.name)
+            text = (
+                f"the node's {name} is in use, and may lack the folders, owners or modes of "
+                f"{listed(paths, PATHS_NAMED)}; to send them, add `{KEY}: {{{name}: {SEND}}}` to the file; "
+                f"{NODE} instead of {SEND} ends this warning"
+            )
+            self.warnings.append(self._remark(question, text))
+        return False
 
     def _protect_repositories(self, question: MountQuestion, scan: Scan, paths: set[str]) -> None:
         """The node would delete the files that it once got, and so break a repository to which people have pushed."""

@@ -1,0 +1,122 @@
+"""Turns the scan of a writable mount into what is sent: its files and folders, with their owners and modes."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import NamedTuple
+
+from shoal.cli import windows
+from shoal.cli.stacks.project_files.scanning import Scan
+from shoal.cli.stacks.project_files.uploads import shown
+from shoal.compose.file_choices import KEY
+from shoal.compose.loading.project import Project
+from shoal.core.project_files.rights import (
+    MAX_RIGHTS,
+    USUAL_UMASK,
+    Owner,
+    Rights,
+    lacking_rights,
+    rights_on_purpose,
+    rights_to_send,
+    umask_of,
+    vanished_paths,
+    with_folder_modes,
+    with_usual_modes,
+)
+from shoal.core.project_files.signatures import digest_of
+from shoal.model.containers.project_files import PROJECT, MountQuestion, SentFiles
+from shoal.model.status.finding import listed
+
+PATHS_NAMED = 3
+
+
+class Content(NamedTuple):
+    """`signatures`: by path, with the modes that the node is to get."""
+
+    files: SentFiles
+    signatures: dict[str, str]
+    warnings: list[str]
+
+
+def checkout_umask(project: Project) -> int:
+    statuses = _plain_statuses(project)
+    return umask_of(statuses[0].st_mode, statuses[1].st_mode) if len(statuses) > 1 else USUAL_UMASK
+
+
+def _plain_statuses(project: Project) -> list[os.stat_result]:
+    """Return those of the project's folder and of its first Compose file. Windows has neither owners nor modes."""
+    folder = Path(windows.local_path(project.directory))
+    paths = [folder, *(folder / windows.local_path(name) for name in project.chosen_files[:1])]
+    return [] if windows.IS_WINDOWS else [path.stat() for path in paths if path.exists()]
+
+
+def content_to_send(project: Project, scan: Scan, question: MountQuestion, deployed: Sequence[SentFiles]) -> Content:
+    umask, name, winners = checkout_umask(project), question.name, question.winners
+    # Docker creates missing folders as root
+    plain_users = {0, *(each.st_uid for each in _plain_statuses(project))}
+    own = rights_on_purpose(scan.files, scan.owners, plain_users, umask)
+    for earlier in (each for each in deployed if each.owners is None):
+        for signatures in (scan.files, with_usual_modes(scan.files, umask)):
+            if _digest(signatures, winners, {}) == earlier.content:
+                return Content(earlier, signatures, _postponed_owners(name, own, earlier))
+    before = Rights(deployed[0].owners or {}, deployed[0].modes) if deployed else Rights({}, {})
+    lacking = lacking_rights(own, before, scan.files)
+    rights = rights_to_send(own, lacking, winners)
+    signatures = with_folder_modes(with_usual_modes(scan.files, umask), rights.modes, umask)
+    if all(each.content != _digest(signatures, winners, rights.owners) for each in deployed):
+        # a key may have to stay private, so files lose their own modes only to restart nothing
+        signatures = with_folder_modes(scan.files, rights.modes, umask)
+    status = scan.root.stat()
+    # Shoal 0.6 didn't store whether the owner was meant
+    is_owner_kept = bool(deployed) and "" not in before.owners
+    plain_owner = deployed[0].owner if is_owner_kept else (status.st_uid, status.st_gid)
+    files = SentFiles(
+        name=name,
+        content=_digest(signatures, winners, rights.owners),
+        owner=rights.owners.get("", plain_owner),
+        winners=winners,
+        owners=rights.owners,
+        modes=rights.modes,
+    )
+    warnings = _warnings(name, own, lacking, rights)
+    if vanished := [shown(name, path) for path in vanished_paths(before, scan.files)]:
+        warnings.append(f"this checkout lacks {listed(vanished, PATHS_NAMED)}, whose owner or mode is now forgotten")
+    return Content(files, signatures, warnings)
+
+
+def _digest(signatures: Mapping[str, str], winners: Mapping[str, str], owners: Mapping[str, Owner]) -> str:
+    # no path of a file begins with a slash
+    choices = {f"/{path}": winner for path, winner in winners.items()}
+    ids = {f"//{path}": f"{user}:{group}" for path, (user, group) in owners.items()}
+    return digest_of({**signatures, **choices, **ids})
+
+
+def _postponed_owners(name: str, own: Rights, earlier: SentFiles) -> list[str]:
+    """What Shoal 0.6 has sent stays as it is, so that an upgrade restarts nothing."""
+    paths = [shown(name, path) for path, owner in own.owners.items() if owner != earlier.owner]
+    text = f"the owner of {listed(paths, PATHS_NAMED)} is only sent with the next change of a file in {shown(name)}"
+    return [text] if paths else []
+
+
+def _warnings(name: str, own: Rights, lacking: Rights, sent: Rights) -> list[str]:
+    kept: dict[str, str] = {}
+    lost: list[str] = []
+    for path, (user, group) in lacking.owners.items():
+        if path in sent.owners:
+            kept[f"{shown(name, path)} keeps the owner {user}:{group}"] = path
+        else:
+            lost.append(f"{shown(name, path)} loses the owner {user}:{group}")
+    for path, mode in lacking.modes.items():
+        if path in sent.modes:
+            kept[f"{shown(name, path)} keeps the mode {mode:o}"] = path
+        else:
+            lost.append(f"{shown(name, path)} loses the mode {mode:o}")
+    warnings = [f"{listed(lost, PATHS_NAMED)}, which this checkout lacks"] if lost else []
+    if kept:
+        way = f"`{KEY}: {{{shown(name, next(iter(kept.values())))}: {PROJECT}}}` in the file takes it away"
+        warnings.append(f"{listed(list(kept), PATHS_NAMED)}, which this checkout lacks; {way}")
+    if len(own.owners) > MAX_RIGHTS:
+        warnings.append(f"only the outermost {MAX_RIGHTS} owners in {shown(name)} are sent; give whole folders away")
+    return warnings
