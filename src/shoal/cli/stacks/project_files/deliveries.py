@@ -142,8 +142,9 @@ def _explain(path: str, name: str, source: Source, delivery: Delivery, stored: J
         remedy = "if it is only read, add :ro to send it"
         click.echo(f"warning: {path} is taken from a node, and counts as data there; {remedy}", err=True)
     elif delivery == STAYS_FOLDER and source.is_relative and not source.is_writable:
+        limit = "backups leave out what is only read"
         remedy = f"`{KEY}: {{{shown(name)}: {COPY}}}` in the file mounts only your files instead"
-        click.echo(f"{shown(name)} stays where it is, since {delivery.reason}; {remedy}")
+        click.echo(f"{shown(name)} stays where it is, since {delivery.reason}; {limit}; {remedy}")
     elif delivery.way is Way.COPY and not source.is_deployed_as_copy:
         for inner in stored.get("InnerFolders", ()):
             text = f"{shown(name)} is a copy of your files, without what the stack has written to {shown(inner)}"
