@@ -450,6 +450,10 @@ class FakeEngine:
         """Return the same path."""
         return source
 
+    async def prepare_fillings(self, container: str) -> None:
+        """Leave all work to the start."""
+        self.get(container)
+
     async def fill_volumes(self, container: str) -> None:
         """Have no files."""
         self.get(container)

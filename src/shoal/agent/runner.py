@@ -262,6 +262,9 @@ class TaskRunner:
         else:
             # created before the daemon was killed, possibly before the status was recorded
             host_ports = self._settled_host_ports(container)
+        if container.config.fillings:
+            self._release_permit()
+            await self._while_wanted(parts.engine.prepare_fillings(container.id))
         self._set(replace(self.status, warning="; ".join(parts.engine.volumes.warnings(container.config))))
         if anonymous := anonymous_volumes(container.config):
             unused = tuple(sorted(accompanying_volumes(container.config)))

@@ -39,6 +39,7 @@ from shoal.engine.plugins.node_plugins import NodePlugins
 from shoal.engine.plugins.store import PluginStore
 from shoal.engine.pressure.watch import PressureWatch
 from shoal.engine.project_files.filled_mount import FilledMount
+from shoal.engine.project_files.staging import discard_all_staged
 from shoal.engine.protocol import Images
 from shoal.engine.runs import ContainerRuns, WillRestart
 from shoal.engine.runtime.apparmor import with_apparmor
@@ -48,7 +49,14 @@ from shoal.engine.runtime.freezer import is_frozen
 from shoal.engine.runtime.host import Host, read_host
 from shoal.engine.runtime.log_options import keeps_log
 from shoal.engine.runtime.oci import arguments_of, check_config
-from shoal.engine.runtime.preparation import fill_mount, load_containers, prepare_run, run_request, stop_signal_of
+from shoal.engine.runtime.preparation import (
+    fill_mount,
+    load_containers,
+    prepare_fillings,
+    prepare_run,
+    run_request,
+    stop_signal_of,
+)
 from shoal.engine.runtime.programs import NodeRuntimes, refuse_if_unknown
 from shoal.engine.runtime.root import rootfs
 from shoal.engine.runtime.root.bind_sources import foreign_sources, prepare_binds, source_on_host
@@ -220,6 +228,7 @@ class RuncEngine:
             self._plugin_logs.start_up,
             self.execs.start_up,
             self._probes.start_up,
+            lambda: discard_all_staged(self._layout.data_root),
         ):
             await asyncio.to_thread(part)
         await self.plugins.start_up()
@@ -313,6 +322,9 @@ class RuncEngine:
         await in_own_thread(
             lambda: fill_mount(self._layout, self.local_images, source, filling, owner, may_write=False)
         )
+
+    async def prepare_fillings(self, container: str) -> None:
+        await in_own_thread(prepare_fillings, self._layout, self.local_images, self.get(container))
 
     def has_spare_memory(self) -> bool:
         return self.pressure.is_half_empty
@@ -566,9 +578,9 @@ class RuncEngine:
             prepare_run(self._layout, self.local_images, volumes, container, self._runtimes.host_for(runtime))
             return run_request(self._layout, container, runtime, forward)
 
-        if not self.volumes.mounts.needed_by(container.config):
+        if not self.volumes.mounts.needed_by(container.config) and not container.config.fillings:
             return await self._work.in_thread(prepare)
-        # reading such a volume may wait for a server, so it stays out of the thread that all containers share
+        # such a volume may wait for a server, and a project may be large: not for the thread that all containers share
         with refusing_clearly(self._layout.data_root, self._layout.exec_root):
             return await in_own_thread(prepare)
 

@@ -507,6 +507,9 @@ class Engine(Protocol):
     async def fill_mount(self, source: str, filling: Filling) -> None:
         """Write a project's files to a folder that has had some before, without a container. Raises ShoalError."""
 
+    async def prepare_fillings(self, container: str) -> None:
+        """Shorten the start of a created container by copying its project's files now. Its mounts stay as they are."""
+
     def has_spare_memory(self) -> bool:
         """Whether the node could run each of its containers twice."""
 

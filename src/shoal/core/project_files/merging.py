@@ -31,6 +31,9 @@ class Ledger(Struct):
     # a task that may write has started on it, so the files have their owner
     is_claimed: bool = False
 
+    def describes(self, identity: str) -> bool:
+        return self.identity == identity != ""
+
 
 class Step(Enum):
     KEEP = auto()
@@ -61,10 +64,23 @@ def step_for(ledger: Ledger, path: str, wanted: str | None, found: str | None, w
     return change if content in ledger.own.get(path, ()) else Step.CONFLICT
 
 
+def changed_paths(sent: Mapping[str, str], wanted: Mapping[str, str]) -> set[str]:
+    return {path for path, text in wanted.items() if sent.get(path) != text} | (sent.keys() - wanted.keys())
+
+
+def due_paths(ledger: Ledger, identity: str, wanted: Mapping[str, str], winners: Mapping[str, str]) -> set[str]:
+    """Return the paths that need a decision, in a folder that now has this identity."""
+    if not ledger.describes(identity):
+        return {*ledger.sent, *wanted}
+    forced = {path for path in wanted if winner_of(path, winners) == PROJECT} if winners else set()
+    return changed_paths(ledger.sent, wanted) | forced
+
+
 def with_own(own: Mapping[str, list[str]], files: Mapping[str, str]) -> dict[str, list[str]]:
     """Return `Ledger.own` with the contents of these files."""
     found = dict(own)
     for path, text in files.items():
         content = text.partition(":")[0]
-        found[path] = [*(each for each in own.get(path, ()) if each != content), content][-KEPT_VERSIONS:]
+        earlier = [each for each in own[path] if each != content] if path in own else []
+        found[path] = [*earlier, content][-KEPT_VERSIONS:]
     return found

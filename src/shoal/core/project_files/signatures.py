@@ -10,6 +10,7 @@ from collections.abc import Mapping
 
 BUCKET_COUNT = 256
 FOLDER = "d"
+LINK = "l"
 MAX_FILES, MAX_BYTES = 100_000, 2 << 30
 EMPTY_DIGEST = hashlib.sha256().hexdigest()
 
@@ -17,7 +18,7 @@ EMPTY_DIGEST = hashlib.sha256().hexdigest()
 def signature(mode: int, digest: str = "") -> str:
     """`digest`: the SHA-256 of a file's content, or of a link's text."""
     if stat.S_ISLNK(mode):
-        return f"l{digest[:32]}:777"
+        return f"{LINK}{digest[:32]}:777"
     # whether the group may write depends on a user's umask, but `chmod 777` is meant
     permissions = mode & (0o777 if mode & stat.S_IWOTH else 0o755)
     return f"{FOLDER if stat.S_ISDIR(mode) else f'f{digest[:32]}'}:{permissions:o}"

@@ -3,25 +3,33 @@
 from __future__ import annotations
 
 import hashlib
-import posixpath
 import stat
-import threading
-from collections.abc import Mapping
 from pathlib import Path
 
 import msgspec
 
-from shoal.core.project_files.merging import UNSETTLED, Ledger, Step, step_for, winner_of, with_own
-from shoal.core.project_files.signatures import FOLDER, bucket_of, buckets_of, content_of, digest_of, leads_outside
-from shoal.engine.project_files.tree import Tree
-from shoal.lib.disk import syscalls
+from shoal.core.project_files.merging import (
+    UNSETTLED,
+    Ledger,
+    Step,
+    changed_paths,
+    due_paths,
+    step_for,
+    winner_of,
+    with_own,
+)
+from shoal.core.project_files.signatures import bucket_of, buckets_of, content_of, digest_of
+from shoal.engine.project_files.changes import Change, apply_changes, entries_of, find_changes
+from shoal.engine.project_files.locks import TreeLocks
+from shoal.engine.project_files.staging import Prepared, Staging, stage
+from shoal.engine.project_files.tree import Owner, Tree
 from shoal.lib.files import make_private_directory, write_atomically
 from shoal.model.base import replace
-from shoal.model.containers.project_files import NODE, PROJECT, Filling, MountAnswer, MountQuestion
+from shoal.model.containers.project_files import Filling, MountAnswer, MountQuestion
 
 MAX_PATHS_NAMED = 20
 # several tasks may start on one folder, or on folders inside each other
-_WRITING = threading.Lock()
+_WRITING = TreeLocks()
 
 
 class FilledMount:
@@ -31,7 +39,11 @@ class FilledMount:
         self._source = Path(source)
         depth = len([part for part in name.split("/") if part not in (".", "..")])
         self._tree = Tree(self._source, max(min(depth, len(self._source.parts) - 1), 1))
-        self._file = data_root / "project-files" / hashlib.sha256(source.encode()).hexdigest()
+        key = hashlib.sha256(source.encode()).hexdigest()
+        self._file = data_root / "project-files" / key
+        self._staging = Staging(data_root, key)
+        # of the folder for copies, if the mount is on another filesystem than Shoal's data
+        self._nearby_name = f".shoal-staged-{key[:12]}"
 
     def ledger(self) -> Ledger:
         try:
@@ -46,16 +58,22 @@ class FilledMount:
     def _identity(self) -> str:
         """Return what changes when a restore, an import or a person replaces the folder; empty if it has nothing."""
         status = self._tree.status()
-        is_empty = status is not None and stat.S_ISDIR(status.st_mode) and not self._tree.names_in("")
+        is_empty = self._is_folder() and self._tree.names_in("") in ([], [self._nearby_name])
         return "" if status is None or is_empty else str(status.st_ino)
+
+    def _is_folder(self) -> bool:
+        status = self._tree.status()
+        return status is not None and stat.S_ISDIR(status.st_mode)
 
     def has_files(self) -> bool:
         return bool(self._identity())
 
     def is_current(self, filling: Filling) -> bool:
-        ledger = self.ledger()
+        return self._is_current(self.ledger(), filling)
+
+    def _is_current(self, ledger: Ledger, filling: Filling) -> bool:
         is_applied = ledger.content == filling.files.content or ledger.created_at_ns > filling.created_at_ns
-        return is_applied and ledger.identity == self._identity() != ""
+        return is_applied and ledger.describes(self._identity())
 
     def answer(self, question: MountQuestion) -> MountAnswer | None:
         """Compare the project's files with those here, and change nothing. None: the node has no such path."""
@@ -63,7 +81,7 @@ class FilledMount:
             return None
         ledger, status, asked = self.ledger(), self._source.stat(), set(question.buckets)
         sent = {path: text for path, text in ledger.sent.items() if bucket_of(path) in asked}
-        found = {path: self._tree.signature(path) for path in _changed(sent, question.files)}
+        found = {path: self._tree.signature(path) for path in sorted(changed_paths(sent, question.files))}
         steps = {
             path: step_for(ledger, path, question.files.get(path), text, winner_of(path, question.winners))
             for path, text in found.items()
@@ -77,80 +95,97 @@ class FilledMount:
             conflicts=tuple(path for path, step in steps.items() if step == Step.CONFLICT)[:MAX_PATHS_NAMED],
         )
 
-    def fill(self, filling: Filling, origin: Path | None, owner: tuple[int, int], *, may_write: bool) -> None:
+    def prepare(self, filling: Filling, origin: Path, owner: Owner) -> None:
+        """Do the slow part of `fill` ahead of it, and leave the mount as it is. Raises OSError."""
+        if self.is_current(filling):
+            return
+        with _WRITING.holding(self._source):
+            before = self.ledger()
+            if self._is_current(before, filling):
+                return
+            prepared = self._staging.take(filling.files.content, origin)
+            if self._staging.can_serve(self._source):
+                _, changes = self._plan(before, filling, prepared.files, owner)
+                entries = entries_of(changes)
+                stage(self._staging.tree, entries, prepared.copies, origin)
+                prepared = replace(prepared, copies=prepared.copies | entries)
+            self._staging.keep(prepared)
+
+    def fill(self, filling: Filling, origin: Path | None, owner: Owner, *, may_write: bool) -> None:
         """Bring the mount up to date from the files at `origin`. `may_write`: so may the task. Raises OSError."""
-        with _WRITING:
-            if origin is not None and not self.is_current(filling):
-                self._update(filling, origin, owner)
-            ledger = self.ledger()
+        ledger = self.ledger()
+        if self._is_current(ledger, filling) and (ledger.is_claimed or not may_write):
+            # a task that restarts doesn't wait while the next release is prepared
+            return
+        with _WRITING.holding(self._source):
+            ledger = stored = self.ledger()
+            written: set[str] = set()
+            if origin is not None and not self._is_current(ledger, filling):
+                ledger, written = self._update(ledger, filling, origin, owner)
             if may_write and ledger.sent and not ledger.is_claimed:
-                # a task that only reads has come first
-                for path in ledger.sent:
+                # a task that only reads may have come first
+                for path in ledger.sent.keys() - written:
                     self._tree.give(path, owner)
-                self._store(replace(ledger, is_claimed=True))
+                ledger = replace(ledger, is_claimed=True)
+            if ledger is not stored:
+                self._store(ledger)
 
-    def _update(self, filling: Filling, origin: Path, owner: tuple[int, int]) -> None:
-        before, winners, wanted = self.ledger(), filling.files.winners, _files_at(origin)
-        is_same_folder = before.identity == self._identity() != ""
-        due = set(_changed(before.sent, wanted)) if is_same_folder else {*before.sent, *wanted}
-        due.update(path for path in wanted if winners and winner_of(path, winners) == PROJECT)
+    def _plan(
+        self, before: Ledger, filling: Filling, wanted: dict[str, str], owner: Owner
+    ) -> tuple[Ledger, list[Change]]:
+        """Return the ledger with the contents that are about to be written, and the changes."""
+        identity, winners = self._identity(), filling.files.winners
+        due = due_paths(before, identity, wanted, winners)
         # what came with a move or an import has its owners
-        is_claimed = (before.is_claimed or not before.sent) and self.has_files()
-        ledger = replace(before, own=with_own(before.own, wanted), is_claimed=is_claimed)
-        # if this is interrupted, the next start looks at these paths again, even for a rollback
-        self._store(replace(ledger, content="", created_at_ns=0, sent=before.sent | dict.fromkeys(due, UNSETTLED)))
-        # what is in a folder goes before the folder, and comes after it
-        ordered = [*sorted(due - wanted.keys(), reverse=True), *sorted(due & wanted.keys())]
-        basis = ledger if self.has_files() else Ledger()
-        left = [
-            path
-            for path in ordered
-            if not self._settle(basis, path, origin / path, wanted.get(path), winner_of(path, winners), owner)
-        ]
-        syscalls.syncfs(self._source if self._source.is_dir() else self._source.parent)
-        # A conflict stays one for the next deployment. Without a ledger, as after a move, only the node has changed it.
-        sent = wanted | {path: before.sent.get(path, UNSETTLED) for path in left if before.sent}
-        self._store(
-            replace(
-                ledger,
-                content=filling.files.content,
-                identity=self._identity(),
-                created_at_ns=filling.created_at_ns,
-                sent=sent,
-                own={path: contents for path, contents in ledger.own.items() if path in sent},
-                left=tuple(path for path in left if before.sent.get(path) != wanted.get(path))[:MAX_PATHS_NAMED],
-            )
-        )
+        is_claimed = (before.is_claimed or not before.sent) and bool(identity)
+        own = with_own(before.own, {path: wanted[path] for path in due & wanted.keys()})
+        ledger = replace(before, own=own, is_claimed=is_claimed)
+        basis = ledger if identity else Ledger()
+        return ledger, find_changes(self._tree, basis, due, wanted, winners, owner)
 
-    def _settle(
-        self, ledger: Ledger, path: str, origin: Path, wanted: str | None, winner: str, owner: tuple[int, int]
-    ) -> bool:
-        """Return False if the node keeps another version than it should have."""
-        found = self._tree.signature(path)
-        step = step_for(ledger, path, wanted, found, winner)
-        if step in (Step.KEEP, Step.CONFLICT):
-            return step == Step.KEEP
-        if ledger.is_claimed and (like := self._tree.status(path) or self._tree.status(posixpath.dirname(path))):
-            owner = like.st_uid, like.st_gid
+    def _update(self, before: Ledger, filling: Filling, origin: Path, owner: Owner) -> tuple[Ledger, set[str]]:
+        """Return the ledger to be stored, and the paths that were written."""
+        prepared = self._staging.take(filling.files.content, origin)
         try:
-            if wanted is None or (found and (content_of(found) == FOLDER) != (content_of(wanted) == FOLDER)):
-                self._tree.remove(path)
-                found = None
-            return wanted is None or self._tree.put(path, origin, wanted, owner, found)
-        except NotADirectoryError:
-            # the service has put a file or a link where the project has a folder
-            return winner == NODE
+            wanted = prepared.files
+            ledger, changes = self._plan(before, filling, wanted, owner)
+            # if this is interrupted, the next start looks at these paths again, even for a rollback
+            unsettled = {change.path: UNSETTLED for change in changes}
+            self._store(replace(ledger, content="", created_at_ns=0, sent=before.sent | unsettled))
+            left = self._write(changes, prepared, origin)
+        finally:
+            self._staging.discard()
+        # A conflict stays one for the next deployment. Without a ledger, only the node has changed the file.
+        sent = wanted | {path: before.sent.get(path, UNSETTLED) for path in left if before.sent}
+        gone = ledger.own.keys() - sent.keys()
+        updated = replace(
+            ledger,
+            content=filling.files.content,
+            identity=self._identity(),
+            created_at_ns=filling.created_at_ns,
+            sent=sent,
+            own={path: each for path, each in ledger.own.items() if path not in gone} if gone else ledger.own,
+            left=tuple(path for path in left if before.sent.get(path) != wanted.get(path))[:MAX_PATHS_NAMED],
+        )
+        return updated, {change.path for change in changes if change.step == Step.WRITE}.difference(left)
 
-
-def _changed(sent: Mapping[str, str], wanted: Mapping[str, str]) -> list[str]:
-    return sorted(path for path in {*sent, *wanted} if sent.get(path) != wanted.get(path))
-
-
-def _files_at(origin: Path) -> dict[str, str]:
-    """The client leaves out links that lead outside, but any image can be named as a set of files."""
-
-    def is_safe(path: str) -> bool:
-        file = origin / path
-        return not file.is_symlink() or (bool(path) and not leads_outside(path, str(file.readlink())))
-
-    return {path: text for path, text in Tree(origin).walk() if is_safe(path)}
+    def _write(self, changes: list[Change], prepared: Prepared, origin: Path) -> list[str]:
+        """Apply the changes and flush them. Return the paths at which the node keeps another version."""
+        inside, beside = self._tree.inside(self._nearby_name), self._tree.beside(self._nearby_name)
+        if self._staging.can_serve(self._source):
+            staged, copies = self._staging.tree, prepared.copies
+        else:
+            staged, copies = inside if self._is_folder() else beside, {}
+        for remains in (inside, beside):
+            remains.remove_all()
+        try:
+            try:
+                stage(staged, entries_of(changes), copies, origin)
+            except NotADirectoryError:
+                # the service has put a file or a link on the way to the mount
+                return [change.path for change in changes if change.step != Step.KEEP]
+            left = apply_changes(self._tree, changes, staged, origin)
+        finally:
+            staged.remove_all()
+        self._tree.flush()
+        return left

@@ -7,17 +7,24 @@ import hashlib
 import os
 import shutil
 import stat
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
+from itertools import groupby
 from pathlib import Path
 
-from shoal.core.project_files.signatures import FOLDER, content_of, mode_of, signature
+from shoal.core.project_files.signatures import FOLDER, LINK, content_of, mode_of, signature
+from shoal.lib.disk import syscalls
+
+Owner = tuple[int, int]
+# a signature, and whose the file is
+Entry = tuple[str, Owner]
 
 _FOLDER_FLAGS = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
 # the signature of a device, a pipe or a socket
 _OTHER = "o:0"
 # a complete file has this name for a moment, and a link too
 TEMPORARY = ".shoal-writing"
+_PIECE_BYTES = 1 << 30
 
 
 class Tree:
@@ -65,15 +72,6 @@ class Tree:
                     signature(status.st_mode, hashlib.file_digest(file, "sha256").hexdigest()) if is_regular else _OTHER
                 )
 
-    def walk(self, path: str = "") -> Iterator[tuple[str, str]]:
-        """Yield each path with its signature, a folder before what is in it."""
-        if (found := self.signature(path)) is None or found == _OTHER:
-            return
-        yield path, found
-        if content_of(found) == FOLDER:
-            for name in self.names_in(path):
-                yield from self.walk(f"{path}/{name}".lstrip("/"))
-
     def names_in(self, path: str) -> list[str]:
         with self._parent(f"{path}/any".lstrip("/")) as (folder, _):
             return sorted(os.listdir(folder))  # noqa: PTH208
@@ -87,24 +85,78 @@ class Tree:
                 if not self.names_in(path):
                     os.rmdir(name, dir_fd=parent)
 
-    def put(self, path: str, origin: Path, wanted: str, owner: tuple[int, int], found: str | None) -> bool:
-        """Copy a file or a link, or make a folder. Return False if the path no longer has what was `found` there."""
+    def remove_all(self) -> None:
+        with suppress(FileNotFoundError, NotADirectoryError), self._parent("") as (parent, name):
+            if stat.S_ISDIR(os.lstat(name, dir_fd=parent).st_mode):
+                shutil.rmtree(name, dir_fd=parent)
+            else:
+                os.unlink(name, dir_fd=parent)
+
+    def inside(self, name: str) -> Tree:
+        return Tree(self._base.joinpath(*self._parts, name), len(self._parts) + 1)
+
+    def beside(self, name: str) -> Tree:
+        return Tree(self._base.joinpath(*self._parts[:-1], name), len(self._parts))
+
+    def create(self, entries: Mapping[str, Entry], origin: Path) -> None:
+        """Copy files and links that aren't here yet, and make folders. Nothing is flushed."""
+        ordered = sorted(entries, key=_place_of)
+        for _, group in groupby(ordered, key=_place_of):
+            paths = list(group)
+            with self._parent(paths[0], creates=True) as (parent, first_name):
+                for path in paths:
+                    name = path.rpartition("/")[2] or first_name
+                    _create(parent, name, entries[path], f"{origin}/{path}".removesuffix("/"))
+
+    def flush(self) -> None:
+        """Write out the filesystem that has this tree."""
+        with suppress(FileNotFoundError, NotADirectoryError):
+            status = self.status()
+            is_folder = status is not None and stat.S_ISDIR(status.st_mode)
+            with self._parent("any" if is_folder else "") as (folder, _):
+                syscalls.syncfs(Path(f"/proc/self/fd/{folder}"))
+
+    def take_folder(self, path: str, staged: Tree) -> bool:
+        """Move a folder here with all that is in it. Return False if something is in the way, or it is too far."""
+        try:
+            with self._parent(path, creates=True) as (parent, name), staged._parent(path) as (old_parent, old_name):
+                if self.status(path) is not None:
+                    return False
+                os.rename(old_name, name, src_dir_fd=old_parent, dst_dir_fd=parent)
+        except OSError as error:
+            if error.errno not in (errno.ENOTDIR, errno.ENOTEMPTY, errno.EEXIST, errno.EXDEV):
+                raise
+            return False
+        return True
+
+    def put(self, path: str, entry: Entry, found: str | None, staged: Tree, origin: Path) -> bool:
+        """Move a staged file or link here, or make a folder. Return False if what was `found` has changed."""
         with self._parent(path, creates=True) as (parent, name):
-            if content_of(wanted) == FOLDER:
-                _make_folder(parent, name, mode_of(wanted), owner)
+            if content_of(entry[0]) == FOLDER:
+                _create(parent, name, entry, "")
                 return True
+            try:
+                with staged._parent(path) as (old_parent, old_name):
+                    return self._replace(path, found, (old_parent, old_name), (parent, name))
+            except OSError as error:
+                if error.errno != errno.EXDEV:
+                    raise
+            # another filesystem is mounted inside the folder, or it has a quota of its own
             with suppress(FileNotFoundError):
                 os.unlink(TEMPORARY, dir_fd=parent)
             try:
-                _copy(origin, parent, mode_of(wanted), owner)
-                # other users of the folder may be running, and a large file takes a while
-                if self.signature(path) != found:
-                    return False
-                os.rename(TEMPORARY, name, src_dir_fd=parent, dst_dir_fd=parent)
-                return True
+                _create(parent, TEMPORARY, entry, str(origin / path), flushes=True)
+                return self._replace(path, found, (parent, TEMPORARY), (parent, name))
             finally:
                 with suppress(FileNotFoundError):
                     os.unlink(TEMPORARY, dir_fd=parent)
+
+    def _replace(self, path: str, found: str | None, copy: tuple[int, str], place: tuple[int, str]) -> bool:
+        # other users of the folder may be running
+        if self.signature(path) != found:
+            return False
+        os.rename(copy[1], place[1], src_dir_fd=copy[0], dst_dir_fd=place[0])
+        return True
 
     def give(self, path: str, owner: tuple[int, int]) -> None:
         # network filesystems may not let root do that
@@ -122,17 +174,39 @@ def _make_folder(parent: int, name: str, mode: int, owner: tuple[int, int]) -> N
         os.close(descriptor)
 
 
-def _copy(origin: Path, parent: int, mode: int, owner: tuple[int, int]) -> None:
-    if origin.is_symlink():
-        # a Path would drop a trailing slash
-        os.symlink(os.readlink(origin), TEMPORARY, dir_fd=parent)  # noqa: PTH115
+def _place_of(path: str) -> tuple[bool, str]:
+    """Return the folder that has a path. The tree's own path has none, and comes first."""
+    return bool(path), path.rpartition("/")[0]
+
+
+def _create(parent: int, name: str, entry: Entry, original: str, *, flushes: bool = False) -> None:
+    wanted, owner = entry
+    if content_of(wanted) == FOLDER:
+        _make_folder(parent, name, mode_of(wanted), owner)
         return
-    descriptor = os.open(TEMPORARY, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600, dir_fd=parent)
-    with os.fdopen(descriptor, "wb") as copy, origin.open("rb") as file:
-        shutil.copyfileobj(file, copy)
-        copy.flush()
-        _set_rights(descriptor, mode, owner)
-        os.fsync(descriptor)
+    if wanted.startswith(LINK):
+        # a Path would drop a trailing slash
+        os.symlink(os.readlink(original), name, dir_fd=parent)  # noqa: PTH115
+        with suppress(PermissionError):
+            os.chown(name, *owner, dir_fd=parent, follow_symlinks=False)
+        return
+    copy = os.open(name, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600, dir_fd=parent)
+    try:
+        _copy_content(original, copy)
+        _set_rights(copy, mode_of(wanted), owner)
+        if flushes:
+            os.fsync(copy)
+    finally:
+        os.close(copy)
+
+
+def _copy_content(original: str, copy: int) -> None:
+    descriptor = os.open(original, os.O_RDONLY | os.O_NOFOLLOW)
+    try:
+        while os.sendfile(copy, descriptor, None, _PIECE_BYTES):
+            pass
+    finally:
+        os.close(descriptor)
 
 
 def _set_rights(descriptor: int, mode: int, owner: tuple[int, int]) -> None:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import json
 import os
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from pathlib import Path, PurePosixPath
 from typing import Any
 
@@ -40,6 +40,7 @@ from shoal.model.containers.project_files import (
     Filling,
 )
 from shoal.model.containers.runtimes import Runtime
+from shoal.model.containers.spec import Mount
 
 _log = structlog.get_logger(__name__)
 
@@ -86,7 +87,8 @@ def prepare_run(
     identity = resolve(config.user or image.user, config.groups, passwd, group)
     if config.owns_new_folders and identity.uid:
         hand_over_new_folders(config, identity.uid, identity.gid)
-    _fill_mounts(layout, images, container, (identity.uid, identity.gid))
+    for mount, filling, owner in _fillings(container, (identity.uid, identity.gid)):
+        fill_mount(layout, images, mount.source, filling, owner, may_write=not mount.read_only)
     rootfs.hand_over_private_files(layout, container_id, config, (identity.uid, identity.gid))
     binds = rootfs.write_etc_files(layout, container_id, config) + rootfs.file_binds(layout, container_id, config)
     is_first = not container.state.started_at_ns
@@ -114,16 +116,44 @@ def prepare_run(
             os.mkfifo(bundle / name, 0o600)
 
 
-def _fill_mounts(
-    layout: rootfs.ContainerLayout, images: LocalImages, container: Container, user: tuple[int, int]
-) -> None:
+def prepare_fillings(layout: rootfs.ContainerLayout, images: LocalImages, container: Container) -> None:
+    """Do ahead of a container's start what its mounts allow. The start does whatever is missing, and reports errors."""
+    try:
+        for mount, filling, owner in _fillings(container, _likely_user(layout, images, container)):
+            if origin := _origin(layout, images, filling):
+                here = FilledMount(layout.data_root, mount.source, filling.files.name)
+                here.prepare(filling, origin, mapped_owner(*owner))
+    except (OSError, ShoalError) as error:
+        _log.info("cannot prepare the project's files", container_id=container.id, reason=str(error))
+
+
+def _likely_user(layout: rootfs.ContainerLayout, images: LocalImages, container: Container) -> tuple[int, int]:
+    """Look the user up in the layers, since some root filesystems can be mounted only once."""
+    layers = [layout.layer_root / name for name in layer_directories(images, container.image_id)]
+
+    def topmost(path: str) -> str:
+        return next(filter(None, (syscalls.read_in_root(layer, path) for layer in layers)), "")
+
+    user = container.config.user or images.of_container(container.image_id).user
+    try:
+        identity = resolve(user, (), topmost("/etc/passwd"), topmost("/etc/group"))
+    except (OSError, ShoalError):
+        # the start corrects the owner
+        return 0, 0
+    return identity.uid, identity.gid
+
+
+def _fillings(container: Container, user: tuple[int, int]) -> Iterator[tuple[Mount, Filling, tuple[int, int]]]:
+    """Yield each filled mount with its files and their owner, outer folders first."""
     mounts = {mount.target: mount for mount in container.config.mounts}
-    # outer folders first
     for filling in sorted(container.config.fillings, key=lambda each: mounts[each.target].source):
-        mount = mounts[filling.target]
         # an entry point that starts as root may become the user who owns the checkout
-        owner = user if user[0] else filling.files.owner
-        fill_mount(layout, images, mount.source, filling, owner, may_write=not mount.read_only)
+        yield mounts[filling.target], filling, user if user[0] else filling.files.owner
+
+
+def _origin(layout: rootfs.ContainerLayout, images: LocalImages, filling: Filling) -> Path | None:
+    layers = layer_directories(images, filling.image_id) if filling.image_id else ()
+    return layout.layer_root / layers[-1] / IMAGE_PATH if layers else None
 
 
 def fill_mount(
@@ -135,11 +165,9 @@ def fill_mount(
     *,
     may_write: bool,
 ) -> None:
-    layers = layer_directories(images, filling.image_id) if filling.image_id else ()
-    origin = layout.layer_root / layers[-1] / IMAGE_PATH if layers else None
     mount = FilledMount(layout.data_root, source, filling.files.name)
     try:
-        mount.fill(filling, origin, mapped_owner(*owner), may_write=may_write)
+        mount.fill(filling, _origin(layout, images, filling), mapped_owner(*owner), may_write=may_write)
     except OSError as error:
         raise InvalidArgument(f"cannot write the project's files to {source}: {error.strerror}") from None
 

@@ -1,0 +1,89 @@
+"""Copies of a project's files that are complete and on the disk before a rename puts them into their mount.
+
+So one flush serves all files, and a power cut leaves none of them cut short in the mount.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+from collections.abc import Mapping
+from contextlib import suppress
+from pathlib import Path
+
+import msgspec
+
+from shoal.engine.project_files.image_files import files_at
+from shoal.engine.project_files.tree import Entry, Tree
+from shoal.lib.disk.trees import remove_tree
+from shoal.lib.files import make_private_directory, write_atomically
+from shoal.model.base import Struct
+
+_DEFAULT_ACL = "system.posix_acl_default"
+
+
+class Prepared(Struct):
+    """`files`: the signatures of all files with this `content`. `copies`: those that are staged and flushed."""
+
+    content: str
+    files: dict[str, str]
+    copies: dict[str, Entry] = {}
+
+
+class Staging:
+    """What is prepared for one mount, in Shoal's own data, where no service sees it. All methods raise OSError."""
+
+    def __init__(self, data_root: Path, key: str) -> None:
+        self._directory = _root(data_root) / key
+        self._record = self._directory / "record"
+        self.tree = Tree(self._directory / "files")
+
+    def take(self, content: str, origin: Path) -> Prepared:
+        """Return what is prepared for this content, or begin anew. Until `keep`, a crash makes the copies worthless."""
+        with suppress(FileNotFoundError, msgspec.DecodeError):
+            prepared = msgspec.msgpack.decode(self._record.read_bytes(), type=Prepared)
+            self._record.unlink()
+            if prepared.content == content:
+                return prepared
+        self.discard()
+        for directory in (*reversed(self._directory.parents[:2]), self._directory):
+            make_private_directory(directory)
+        return Prepared(content=content, files=files_at(origin))
+
+    def keep(self, prepared: Prepared) -> None:
+        write_atomically(self._record, msgspec.msgpack.encode(prepared))
+
+    def discard(self) -> None:
+        remove_tree(self._directory)
+
+    def can_serve(self, source: Path) -> bool:
+        """Whether a rename can bring files from here to `source`, with the rights that they would have got there."""
+        folder = next(each for each in (source, *source.parents) if each.is_dir())
+        with suppress(OSError):
+            if _DEFAULT_ACL in os.listxattr(folder):
+                return False
+        # the kernel compares the mounts before it looks for the file
+        try:
+            (self._directory / "missing").rename(folder / "missing")
+        except OSError as error:
+            return error.errno != errno.EXDEV
+        return True
+
+
+def stage(tree: Tree, entries: Mapping[str, Entry], copies: Mapping[str, Entry], origin: Path) -> None:
+    """Give a tree that has these `copies` all the entries, and flush what is new."""
+    for path in entries.keys() & copies.keys():
+        if entries[path] != copies[path]:
+            tree.give(path, entries[path][1])
+    if lacking := {path: entry for path, entry in entries.items() if path not in copies}:
+        tree.create(lacking, origin)
+        tree.flush()
+
+
+def discard_all_staged(data_root: Path) -> None:
+    """Remove what was prepared for tasks that never started. A task that still starts makes its copies again."""
+    remove_tree(_root(data_root))
+
+
+def _root(data_root: Path) -> Path:
+    return data_root / "project-files" / "staged"
