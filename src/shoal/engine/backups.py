@@ -18,6 +18,7 @@ from pathlib import Path
 from urllib.parse import quote, unquote
 
 from shoal.core.data.backups.repository import PASSWORD, sftp_server
+from shoal.engine.project_files.carried_ledgers import LEDGERS
 from shoal.engine.volumes.local_volumes import DATA, RECORD_FILE
 from shoal.engine.volumes.transfer.programs import Ended, require, result_of, started
 from shoal.errors import Conflict, NotFound, ShoalError
@@ -142,7 +143,7 @@ class Restic:
                 on_progress(float(percent) / 100)
 
         tags = f"{_tags(snapshot)},run={snapshot.run},of={snapshot.run_size}"
-        names = [name for name in (DATA, RECORD_FILE) if (directory / name).exists()]
+        names = [name for name in (DATA, RECORD_FILE, LEDGERS) if (directory / name).exists()]
         # --force: like rsync, restic would trust timestamps
         words = ["backup", "--force", f"--host={swarm_id}", f"--tag={tags}", *names]
         ended = await self._run(

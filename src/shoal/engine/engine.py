@@ -38,6 +38,7 @@ from shoal.engine.logs.tags import check_log_tag
 from shoal.engine.plugins.node_plugins import NodePlugins
 from shoal.engine.plugins.store import PluginStore
 from shoal.engine.pressure.watch import PressureWatch
+from shoal.engine.project_files.carried_ledgers import CarriedLedgers
 from shoal.engine.project_files.filled_mount import FilledMount
 from shoal.engine.project_files.staging import discard_all_staged
 from shoal.engine.protocol import Images
@@ -204,6 +205,7 @@ class RuncEngine:
             live, layout, work, events, self.volumes, self.local_images, self._runs, self.changes
         )
         self.log_archive = LogArchive(layout.data_root / "task-logs", clock, lambda: layout.defaults)
+        self.ledgers = CarriedLedgers(layout.data_root)
         self.streams = ContainerStreams(live, layout, events, clock, keeper)
 
     def _make_drivers(self, daemon_id: str) -> None:

@@ -16,6 +16,7 @@ from shoal.agent.gates import StartGates
 from shoal.agent.stamps import DataStamps
 from shoal.agent.volumes import switch
 from shoal.agent.volumes.staging import StagedCopies
+from shoal.engine.project_files.carried_ledgers import CarriedLedgers
 from shoal.engine.volumes import local_volumes
 from shoal.engine.volumes.node_volumes import NodeVolumes
 from shoal.engine.volumes.transfer.folders import copy_name
@@ -46,6 +47,7 @@ class Node:
         self.local = local_volumes.LocalVolumes(self.root, self.clock)
         self.local.start_up()
         engine = SimpleNamespace(volumes=NodeVolumes(self.local, Mock(recorded=dict), list, Mock()), list=list)
+        engine.ledgers = CarriedLedgers(self.root.parent)
         self.places = StagedCopies(self.local.copies_root, self.clock)
         parts = SimpleNamespace(
             clock=self.clock, gates=StartGates(engine, self.clock), stamps=DataStamps(engine, self.clock)

@@ -138,7 +138,9 @@ class NodeBackups:
             return path.parent
         passes = Passes(path)
         async with self._places.reserving(await self._copies.size_bytes([name]), ""):
+            await in_own_thread(self._engine.ledgers.pack, name, spare)
             flaws = [await passes.to_directory(spare / DATA, is_last=False) for _ in range(2)]
+            await in_own_thread(self._engine.ledgers.drop_outdated, spare)
         if not passes.has_passed:
             raise ShoalError(f"rsync failed: {flaws[-1]}")
         return spare

@@ -12,6 +12,7 @@ import msgspec
 from shoal.agent.node_parts import NodeParts
 from shoal.agent.volumes.progress import ProgressMeter
 from shoal.agent.volumes.users import plain_volume, refuse_strangers, running_writers, unwritten
+from shoal.core.services.data_sources import is_folder
 from shoal.engine.engine import RuncEngine
 from shoal.engine.volumes.local_volumes import DATA, RECORD_FILE
 from shoal.engine.volumes.transfer.changes import usage_of
@@ -63,6 +64,9 @@ class StillCopies:
             async with asyncio.timeout(call.stop_seconds + MAX_STILL_SECONDS), still:
                 for passes, target in copies:
                     await passes.to_directory(target, is_last=True)
+                for name, directory in zip(names, directories, strict=True):
+                    if is_folder(name):
+                        await in_own_thread(self._engine.ledgers.pack, name, directory)
         except TimeoutError:
             raise Conflict(
                 f"the service would have been away for more than {MAX_STILL_SECONDS:g} s, and goes on: "

@@ -16,6 +16,7 @@ from shoal.agent.volumes.users import plain_volume, refuse_strangers, unwritten,
 from shoal.core.services.data_sources import is_folder, is_part_of, reported_volumes
 from shoal.core.tasks.data_texts import removal_advice
 from shoal.engine.engine import RuncEngine
+from shoal.engine.project_files.carried_ledgers import LEDGERS
 from shoal.engine.volumes.local_volumes import DATA
 from shoal.engine.volumes.transfer import rsync
 from shoal.engine.volumes.transfer.changes import flush, usage_of
@@ -71,12 +72,7 @@ class NodeMoves:
             case calls.SendCopy():
                 return await self._send(end, receive, call)
             case calls.ReceiveCopy():
-                directory = self._copy_of(call.move_id, call.volume)
-                self._has_links.get(call.move_id, {}).pop(call.volume, None)
-                async with self.places.sparing_disk(", or choose another node"):
-                    await rsync.receive(
-                        directory / DATA, directory.parent / ".rsyncd.conf", partial(carry, end, receive)
-                    )
+                await self._receive(end, receive, call)
             case calls.AdoptCopies():
                 self._has_links.pop(call.move_id, None)
                 await uninterrupted(self._switch.adopt(call))
@@ -152,6 +148,16 @@ class NodeMoves:
         (directory / DATA).mkdir(parents=True, exist_ok=True)
         return directory
 
+    async def _receive(self, end: NodeEnd, receive: Receive, call: calls.ReceiveCopy) -> None:
+        directory = self._copy_of(call.move_id, call.volume)
+        self._has_links.get(call.move_id, {}).pop(call.volume, None)
+        ledgers = directory / LEDGERS if is_folder(call.volume) else None
+        if ledgers is not None:
+            ledgers.mkdir(exist_ok=True)
+        settings = directory.parent / ".rsyncd.conf"
+        async with self.places.sparing_disk(", or choose another node"):
+            await rsync.receive(directory / DATA, settings, partial(carry, end, receive), ledgers)
+
     async def _seal(self, call: calls.SealCopy) -> calls.Receiving:
         if self._switch.has_arrived(call.move_id, call.volume):
             return calls.Receiving(is_adopted=True)
@@ -160,7 +166,11 @@ class NodeMoves:
         has_links = self._has_links.setdefault(call.move_id, {})
         if call.volume not in has_links:
             has_links[call.volume] = (await in_own_thread(usage_of, directory / DATA)).has_links
-        return calls.Receiving(copy_id=f"{call.move_id}/{directory.parent.name}", may_have_links=has_links[call.volume])
+        return calls.Receiving(
+            copy_id=f"{call.move_id}/{directory.parent.name}",
+            may_have_links=has_links[call.volume],
+            takes_ledgers=is_folder(call.volume),
+        )
 
     async def _send(self, end: NodeEnd, receive: Receive, call: calls.SendCopy) -> calls.PassEnded:
         source = Path(plain_volume(self._engine, call.volume).mountpoint)
@@ -176,8 +186,16 @@ class NodeMoves:
             await end.send(calls.RunWanted())
             await carry(end, receive, channel)
 
-        with unwritten(self._engine, (call.volume,)) if call.is_last else contextlib.nullcontext():
-            return calls.PassEnded(flaw=await passes.through(connect, call.may_have_links, call.is_last))
+        if not call.is_last:
+            return calls.PassEnded(flaw=await passes.through(connect, call.may_have_links, is_last=False))
+        # no release may be written to the folder between its files and its ledgers
+        async with self._parts.gates.holding([call.volume] if call.with_ledgers else []):
+            with unwritten(self._engine, (call.volume,)):
+                flaw = await passes.through(connect, call.may_have_links, is_last=True)
+            ledgers = self._engine.ledgers
+            if call.with_ledgers and (names := await in_own_thread(ledgers.names_for, call.volume)):
+                await rsync.send_ledgers(ledgers.directory, names, connect)
+        return calls.PassEnded(flaw=flaw)
 
 
 async def _mark_folders(end: NodeEnd, receive: Receive, call: calls.MarkFolders) -> None:

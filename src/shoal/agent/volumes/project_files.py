@@ -36,7 +36,8 @@ async def _filling(parts: NodeParts, source: str, target: str, version: FolderVe
     except ShoalError as error:
         here = parts.engine.filled_mount(source, version.files.name)
         # after the loss of all hosts, a restored folder has the files, and nobody has their image
-        is_restored = not (await asyncio.to_thread(here.ledger)).sent and await asyncio.to_thread(here.has_files)
+        ledger = await asyncio.to_thread(here.ledger)
+        is_restored = (ledger.has_arrived or not ledger.sent) and await asyncio.to_thread(here.has_files)
         if not is_restored and not await asyncio.to_thread(here.is_current, filling):
             raise NotFound(error.message) from None
     return filling
@@ -58,7 +59,10 @@ def filling_warnings(parts: NodeParts, config: ContainerConfig) -> list[str]:
     sources, warnings = {mount.target: mount.source for mount in config.mounts}, []
     for filling in config.fillings:
         name = filling.files.name
-        if left := parts.engine.filled_mount(sources[filling.target], name).ledger().left:
-            paths = listed([f"./{name}/{path}".rstrip("/") for path in left], 3)
+        ledger = parts.engine.filled_mount(sources[filling.target], name).ledger()
+        if ledger.has_arrived and ledger.content != filling.files.content:
+            warnings.append(f"./{name} has the files of another release, since no node has this one's: deploy again")
+        if ledger.left:
+            paths = listed([f"./{name}/{path}".rstrip("/") for path in ledger.left], 3)
             warnings.append(f"its node keeps its own version of {paths}")
     return warnings

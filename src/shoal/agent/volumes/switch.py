@@ -55,6 +55,10 @@ class VolumeSwitch:
                     await asyncio.to_thread(self._staging_area.begin_switch, call.move_id, old_places)
                 for name in due:
                     await self._replace(name, old_places[name], call)
+                # last, so that a folder which is put back still has its own ledger
+                for name in filter(is_folder, due):
+                    copy = self._places.of_move(call.move_id) / copy_name(name)
+                    await in_own_thread(self._engine.ledgers.adopt, name, copy)
             except (ShoalError, OSError) as error:
                 await self._places.release(call.move_id)
                 with _undecided(f"cannot put the earlier data back after a failure ({error})"):

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from enum import Enum, auto
 
 from shoal.core.project_files.signatures import FOLDER, content_of
-from shoal.model.base import Struct
+from shoal.model.base import Struct, replace
 from shoal.model.containers.project_files import NODE, PROJECT
 
 # a restore can bring back the file of an earlier deployment
@@ -19,7 +19,7 @@ class Ledger(Struct):
     """What a node has put into one mount.
 
     `sent`: by path, the signature that the project had at the last write. `own`: all contents that Shoal has put there
-    lately. `identity`: of the folder; a restore or an import makes another. `left`: see `Step.CONFLICT`.
+    lately. `identity`: of the folder; a copy of it has another. `left`: see `Step.CONFLICT`.
     """
 
     content: str = ""
@@ -30,6 +30,10 @@ class Ledger(Struct):
     left: tuple[str, ...] = ()
     # a task that may write has started on it, so the files have their owner
     is_claimed: bool = False
+    # the path of the mount; Shoal 0.6 didn't note it
+    source: str = ""
+    # it has come with a move or a restore, and no files have been written since
+    has_arrived: bool = False
 
     def describes(self, identity: str) -> bool:
         return self.identity == identity != ""
@@ -74,6 +78,12 @@ def due_paths(ledger: Ledger, identity: str, wanted: Mapping[str, str], winners:
         return {*ledger.sent, *wanted}
     forced = {path for path in wanted if winner_of(path, winners) == PROJECT} if winners else set()
     return changed_paths(ledger.sent, wanted) | forced
+
+
+def on_arrival(carried: Ledger, identity: str) -> Ledger:
+    """Return the ledger of a folder that has come with `carried`, and has this identity here."""
+    # the time is forgotten, since a backup may be restored to a swarm whose current release is older
+    return replace(carried, identity=identity, created_at_ns=0, has_arrived=True)
 
 
 def with_own(own: Mapping[str, list[str]], files: Mapping[str, str]) -> dict[str, list[str]]:

@@ -14,6 +14,7 @@ from shoal.core.project_files.merging import (
     Step,
     changed_paths,
     due_paths,
+    on_arrival,
     step_for,
     winner_of,
     with_own,
@@ -32,15 +33,23 @@ MAX_PATHS_NAMED = 20
 _WRITING = TreeLocks()
 
 
+def ledger_directory(data_root: Path) -> Path:
+    return data_root / "project-files"
+
+
+def ledger_name(source: str) -> str:
+    return hashlib.sha256(source.encode()).hexdigest()
+
+
 class FilledMount:
     """`name`: its path in the project. A service may have replaced any part of that by a link."""
 
     def __init__(self, data_root: Path, source: str, name: str) -> None:
-        self._source = Path(source)
+        self._source, self._source_text = Path(source), source
         depth = len([part for part in name.split("/") if part not in (".", "..")])
         self._tree = Tree(self._source, max(min(depth, len(self._source.parts) - 1), 1))
-        key = hashlib.sha256(source.encode()).hexdigest()
-        self._file = data_root / "project-files" / key
+        key = ledger_name(source)
+        self._file = ledger_directory(data_root) / key
         self._staging = Staging(data_root, key)
         # of the folder for copies, if the mount is on another filesystem than Shoal's data
         self._nearby_name = f".shoal-staged-{key[:12]}"
@@ -53,7 +62,16 @@ class FilledMount:
 
     def _store(self, ledger: Ledger) -> None:
         make_private_directory(self._file.parent)
-        write_atomically(self._file, msgspec.msgpack.encode(ledger))
+        write_atomically(self._file, msgspec.msgpack.encode(replace(ledger, source=self._source_text)))
+
+    def has_valid_ledger(self) -> bool:
+        """Whether the ledger is about what is at this path now."""
+        return self.ledger().describes(self._identity())
+
+    def adopt(self, carried: Ledger) -> None:
+        """Take the ledger that has come with the data. Raises OSError."""
+        with _WRITING.holding(self._source):
+            self._store(on_arrival(carried, self._identity()))
 
     def _identity(self) -> str:
         """Return what changes when a restore, an import or a person replaces the folder; empty if it has nothing."""
@@ -165,7 +183,8 @@ class FilledMount:
             created_at_ns=filling.created_at_ns,
             sent=sent,
             own={path: each for path, each in ledger.own.items() if path not in gone} if gone else ledger.own,
-            left=tuple(path for path in left if before.sent.get(path) != wanted.get(path))[:MAX_PATHS_NAMED],
+            left=tuple(left[:MAX_PATHS_NAMED]),
+            has_arrived=False,
         )
         return updated, {change.path for change in changes if change.step == Step.WRITE}.difference(left)
 

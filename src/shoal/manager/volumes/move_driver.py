@@ -177,7 +177,11 @@ class MoveDriver:
             if state.is_adopted:
                 continue  # an earlier attempt has got further than this pass
             send = calls.SendCopy(
-                copy_id=state.copy_id, volume=volume, may_have_links=state.may_have_links, is_last=is_last
+                copy_id=state.copy_id,
+                volume=volume,
+                may_have_links=state.may_have_links,
+                is_last=is_last,
+                with_ledgers=state.takes_ledgers,
             )
             flaws.append(await relay_pass(self._work, move, send, count))
             if not is_last:

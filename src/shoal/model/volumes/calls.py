@@ -67,6 +67,8 @@ class Receiving(Struct, tag="receiving"):
     copy_id: str = ""
     may_have_links: bool = False
     is_adopted: bool = False
+    # Shoal 0.6 has no place for the ledgers of a project's files
+    takes_ledgers: bool = False
 
 
 class RunWanted(Struct, tag="run-wanted"):
@@ -179,6 +181,7 @@ class SendCopy(Struct, Call[PassEnded], tag="send-copy"):
     volume: str
     may_have_links: bool
     is_last: bool = False
+    with_ledgers: bool = False
 
 
 class SealCopy(Struct, Call[Receiving], tag="seal-copy"):

@@ -39,8 +39,6 @@ SOCKET_BUFFER_BYTES = 1 << 20
 _RECEIVER_SETTINGS = """\
 reverse lookup = no
 log file = /dev/null
-[copy]
-path = %SHOAL_COPY%
 use chroot = yes
 read only = no
 write only = yes
@@ -49,6 +47,8 @@ gid = 0
 numeric ids = yes
 munge symlinks = no
 """
+_COPY_MODULE = "[copy]\npath = %SHOAL_COPY%\n"
+_LEDGERS_MODULE = "[ledgers]\npath = %SHOAL_LEDGERS%\n"
 # In place of a remote shell: hands its ends of rsync's sockets to the daemon, so that no process has to copy the data.
 _HAND_OVER = "import socket,sys; socket.send_fds(socket.socket(fileno=int(sys.argv[1])), [bytes(1)], [0, 1])"
 
@@ -152,13 +152,25 @@ def _name_list() -> IO[bytes]:
     return os.fdopen(memfd_create("changed names"), "wb")
 
 
-async def _send(source: Path, carry: Carry, options: Sequence[str], names: IO[bytes]) -> Ended:
+async def send_ledgers(directory: Path, names: Sequence[str], carry: Carry) -> None:
+    """Send these files to the receiver's place for ledgers. Raises ShoalError."""
+    with _name_list() as listed:
+        listed.write("\0".join(names).encode())
+        listed.flush()
+        os.lseek(listed.fileno(), 0, os.SEEK_SET)
+        options = ["--ignore-times", f"--timeout={SILENCE_SECONDS}", *_LISTED]
+        ended = await _send(directory, carry, options, listed, "ledgers")
+    if ended.code:
+        raise ShoalError(f"rsync failed: {ended.message}")
+
+
+async def _send(source: Path, carry: Carry, options: Sequence[str], names: IO[bytes], module: str = "copy") -> Ended:
     with contextlib.ExitStack() as stack:
         ours, theirs = map(stack.enter_context, socket.socketpair())
         # rsync splits this at spaces; within quotes, a doubled quote stands for one
         words = (sys.executable, "-I", "-S", "-c", _HAND_OVER, str(theirs.fileno()))
         shell = " ".join("'" + word.replace("'", "''") + "'" for word in words)
-        command = ["rsync", *options, "--no-motd", f"--rsh={shell}", "./", "node::copy/"]
+        command = ["rsync", *options, "--no-motd", f"--rsh={shell}", "./", f"node::{module}/"]
         async with started(command, source, stdin=names, pass_fds=(theirs.fileno(),)) as process:
             theirs.close()
             _, descriptors, _, _ = await uninterrupted(asyncio.to_thread(socket.recv_fds, ours, 1, 2))
@@ -166,14 +178,19 @@ async def _send(source: Path, carry: Carry, options: Sequence[str], names: IO[by
             return await _carried(process, carry, Channel(*sockets) if sockets else None)
 
 
-async def receive(target: Path, settings: Path, carry: Carry) -> None:
-    """Let one run of a sender write to `target`. This writes the file `settings`. The sender has the result."""
-    await asyncio.to_thread(settings.write_text, _RECEIVER_SETTINGS)
+async def receive(target: Path, settings: Path, carry: Carry, ledgers: Path | None = None) -> None:
+    """Let one run of a sender write to `target` or `ledgers`. The sender has the result.
+
+    This writes the file `settings`.
+    """
+    modules = _COPY_MODULE + (_LEDGERS_MODULE if ledgers else "")
+    await asyncio.to_thread(settings.write_text, _RECEIVER_SETTINGS + modules)
+    paths = {"SHOAL_COPY": str(target), "SHOAL_LEDGERS": str(ledgers or "")}
     ours, theirs = socket.socketpair()
     with ours, theirs:
         theirs.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, SOCKET_BUFFER_BYTES)
         command = ["rsync", "--server", "--daemon", f"--config={settings}", "."]
-        async with started(command, target, {"SHOAL_COPY": str(target)}, stdin=theirs, stdout=theirs) as process:
+        async with started(command, target, paths, stdin=theirs, stdout=theirs) as process:
             theirs.close()
             async with flushing(target):
                 ended = await _carried(process, carry, Channel(_prepared(ours), ours))
