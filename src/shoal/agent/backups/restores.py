@@ -74,7 +74,8 @@ class NodeRestores:
                         f"; the dump has nothing of {each}" for each in call.volumes if each not in written
                     )
                 else:
-                    trial.directories |= restored
+                    trial.files = {source: path for source, path in restored.items() if path.is_file()}
+                    trial.directories = {source: path for source, path in restored.items() if source not in trial.files}
                 verdict = await trial.check()
         ids = ", ".join(each[:8] for each in sizes)
         size = size_text(sum(sizes.values()))

@@ -22,7 +22,7 @@ from shoal.engine.backups import DUMP_FILE, STATE_FILE, STATE_KEY_FILE, Restic
 from shoal.engine.engine import RuncEngine
 from shoal.engine.volumes.local_volumes import DATA
 from shoal.engine.volumes.transfer.changes import usage_of
-from shoal.engine.volumes.transfer.rsync import Passes
+from shoal.engine.volumes.transfer.rsync import passes_for
 from shoal.errors import Conflict, ShoalError
 from shoal.lib.threads import in_own_thread, write_in_thread
 from shoal.model.backups import DUMP, FILES, LIVE, Snapshot
@@ -136,7 +136,7 @@ class NodeBackups:
         path = Path(plain_volume(self._engine, name).mountpoint)
         if not is_folder(name):
             return path.parent
-        passes = Passes(path)
+        passes = passes_for(path)
         async with self._places.reserving(await self._copies.size_bytes([name]), ""):
             await in_own_thread(self._engine.ledgers.pack, name, spare)
             flaws = [await passes.to_directory(spare / DATA, is_last=False) for _ in range(2)]

@@ -25,6 +25,7 @@ from shoal.engine.engine import RuncEngine
 from shoal.errors import Conflict, NotFound, ShoalError
 from shoal.lib.disk.trees import remove_tree, walk_path
 from shoal.lib.threads import in_own_thread, uninterrupted
+from shoal.model.base import replace
 from shoal.model.containers.container import (
     TASK_ID_LABEL,
     Container,
@@ -72,6 +73,8 @@ class Trial:
         self._service = service
         self._place = place
         self.directories: dict[str, Path] = {}
+        # restored single files, by the sources that they stand for
+        self.files: dict[str, Path] = {}
 
     async def load(self, dump: Path) -> set[str]:
         """Load a dump into an empty database and stop that; return the volumes and folders that it has gone to."""
@@ -151,7 +154,9 @@ class Trial:
             secrets={each.id: each for each in service.secrets}, configs={each.id: each for each in service.configs}
         )
         image_id = await parts.images.find(service.revision, service.task)
-        return container_config(service.task, service.revision, parts.node_id, parts.description, image_id, payloads)
+        config = container_config(service.task, service.revision, parts.node_id, parts.description, image_id, payloads)
+        mounts = (replace(each, source=str(self.files.get(each.source, each.source))) for each in config.mounts)
+        return replace(config, mounts=tuple(mounts))
 
     def _fill(self, config: ContainerConfig, scratch: Mapping[str, Path], originals: Mapping[str, Path]) -> None:
         """Move the data into the scratch volumes. Empty ones get the owner and mode of their originals. Blocking."""

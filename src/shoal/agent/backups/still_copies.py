@@ -17,7 +17,7 @@ from shoal.engine.engine import RuncEngine
 from shoal.engine.volumes.local_volumes import DATA, RECORD_FILE
 from shoal.engine.volumes.transfer.changes import usage_of
 from shoal.engine.volumes.transfer.programs import require
-from shoal.engine.volumes.transfer.rsync import Passes
+from shoal.engine.volumes.transfer.rsync import passes_for
 from shoal.errors import Conflict, NotFound, ShoalError
 from shoal.lib.supervise import cancel_and_wait
 from shoal.lib.threads import in_own_thread, uninterrupted
@@ -50,7 +50,9 @@ class StillCopies:
         volumes = [plain_volume(self._engine, name) for name in names]
         if call.consistency != PAUSE:
             refuse_strangers(running_writers(self._engine, names))
-        copies = [(Passes(Path(each.mountpoint)), path / DATA) for each, path in zip(volumes, directories, strict=True)]
+        copies = [
+            (passes_for(Path(each.mountpoint)), path / DATA) for each, path in zip(volumes, directories, strict=True)
+        ]
         for volume, directory in zip(volumes, directories, strict=True):
             (directory / RECORD_FILE).write_bytes(msgspec.json.encode(volume))
         for passes, target in copies:

@@ -40,7 +40,7 @@ class NodeMoves:
         self._folders = HostFolders(self.places.staging_area)
         self._switch = VolumeSwitch(engine, parts, self.places)
         # by volume, with the id of the copy that they fill
-        self._passes: dict[str, tuple[str, rsync.Passes]] = {}
+        self._passes: dict[str, tuple[str, rsync.Passes | rsync.FilePasses]] = {}
         # by move and volume: whether a copy has hard links, until more of it arrives
         self._has_links: dict[str, dict[str, bool]] = {}
         # a request of the last leader may still be ending
@@ -60,7 +60,7 @@ class NodeMoves:
             case calls.SurveyVolumes():
                 return await in_own_thread(self._survey, call)
             case calls.SurveyFolders():
-                return await in_own_thread(self._folders.survey, call.paths, call.with_sizes)
+                return await in_own_thread(self._folders.survey, call.paths, call.with_sizes, call.allows_files)
             case calls.MarkFolders():
                 await _mark_folders(end, receive, call)
             case calls.CheckSource():
@@ -112,7 +112,7 @@ class NodeMoves:
     async def _check_source(self, call: calls.CheckSource) -> calls.Measured:
         require("rsync")
         for path in filter(is_folder, call.volumes):
-            await in_own_thread(self._folders.check_replaceable, path)
+            await in_own_thread(partial(self._folders.check_replaceable, path, allows_files=True))
         volumes = [plain_volume(self._engine, name) for name in call.volumes]
         refuse_strangers(users(self._engine, call.volumes))
         sizes = [(await in_own_thread(usage_of, Path(each.mountpoint))).size_bytes for each in volumes]
@@ -127,7 +127,10 @@ class NodeMoves:
             plain_volume(self._engine, name)
             refuse_strangers([each for each in users(self._engine, (name,)) if each.state.pid])
         for path in filter(is_folder, call.volumes):
-            await in_own_thread(partial(self._folders.check_replaceable, path, must_be_empty=not call.is_restore))
+            check = partial(
+                self._folders.check_replaceable, must_be_empty=not call.is_restore, allows_files=not call.is_import
+            )
+            await in_own_thread(check, path)
             refuse_strangers([each for each in users(self._engine, (path,)) if each.state.pid])
         for revision in call.revisions:
             await self._parts.images.find(revision)
@@ -151,12 +154,12 @@ class NodeMoves:
     async def _receive(self, end: NodeEnd, receive: Receive, call: calls.ReceiveCopy) -> None:
         directory = self._copy_of(call.move_id, call.volume)
         self._has_links.get(call.move_id, {}).pop(call.volume, None)
-        ledgers = directory / LEDGERS if is_folder(call.volume) else None
-        if ledgers is not None:
-            ledgers.mkdir(exist_ok=True)
+        others = [directory / LEDGERS, directory / rsync.SINGLE_FILE] if is_folder(call.volume) else []
+        for each in others:
+            each.mkdir(exist_ok=True)
         settings = directory.parent / ".rsyncd.conf"
         async with self.places.sparing_disk(", or choose another node"):
-            await rsync.receive(directory / DATA, settings, partial(carry, end, receive), ledgers)
+            await rsync.receive(directory / DATA, settings, partial(carry, end, receive), others)
 
     async def _seal(self, call: calls.SealCopy) -> calls.Receiving:
         if self._switch.has_arrived(call.move_id, call.volume):
@@ -176,8 +179,11 @@ class NodeMoves:
         source = Path(plain_volume(self._engine, call.volume).mountpoint)
         copy_id, passes = self._passes.get(call.volume, ("", None))
         if passes is None or copy_id != call.copy_id:
-            passes = rsync.Passes(source)
+            passes = rsync.passes_for(source)
             self._passes[call.volume] = call.copy_id, passes
+        if isinstance(passes, rsync.FilePasses) and not call.with_ledgers:
+            # Shoal 0.6 would put an empty folder in its place
+            raise Conflict(f"{call.volume} is a single file: upgrade the managers and the new node to move it")
         if call.is_last and not passes.has_passed:
             # it would have to compare everything while the tasks are stopped
             raise Conflict("the daemon of one of the two nodes was restarted during the move")
@@ -194,7 +200,7 @@ class NodeMoves:
                 flaw = await passes.through(connect, call.may_have_links, is_last=True)
             ledgers = self._engine.ledgers
             if call.with_ledgers and (names := await in_own_thread(ledgers.names_for, call.volume)):
-                await rsync.send_ledgers(ledgers.directory, names, connect)
+                await rsync.send_files(ledgers.directory, names, LEDGERS, connect)
         return calls.PassEnded(flaw=flaw)
 
 

@@ -19,6 +19,7 @@ from shoal.engine.engine import RuncEngine
 from shoal.engine.volumes.local_volumes import DATA, RECORD_FILE
 from shoal.engine.volumes.transfer.changes import flush
 from shoal.engine.volumes.transfer.folders import HostFolders, copy_name
+from shoal.engine.volumes.transfer.rsync import SINGLE_FILE
 from shoal.errors import Conflict, ShoalError, Unavailable
 from shoal.lib.threads import in_own_thread
 from shoal.model.containers.container import RunStatus
@@ -87,14 +88,20 @@ class VolumeSwitch:
             raise Conflict(f"{socket.gethostname()} has lost its copy, as by a restart of its daemon")
         place = self._places.of_move(call.move_id)
         for name in names:
-            await asyncio.to_thread(self._label, place / copy_name(name), call)
+            copy = place / copy_name(name)
+            if not is_folder(name) or not await asyncio.to_thread(_settle_single_file, copy):
+                await asyncio.to_thread(self._label, copy, call)
         await in_own_thread(flush, place / copy_name(names[0]))
 
     async def _replace(self, name: str, old: Path, call: calls.AdoptCopies) -> None:
         copy = self._places.of_move(call.move_id) / copy_name(name)
         if is_folder(name):
             self._refuse_if_open(name)
-            await in_own_thread(partial(self._folders.check_replaceable, name, must_be_empty=not call.replaces))
+            is_file = await asyncio.to_thread((copy / DATA).is_file)
+            # a file never takes the place of a folder with data
+            must_be_empty = not call.replaces or (is_file and await asyncio.to_thread(Path(name).is_dir))
+            check = partial(self._folders.check_replaceable, must_be_empty=must_be_empty, allows_files=is_file)
+            await in_own_thread(check, name)
             await in_own_thread(self._folders.replace_with, copy / DATA, name, call.move_id, old)
         else:
             await self._engine.volumes.replace_with(copy, old if call.replaces else None)
@@ -141,6 +148,15 @@ class VolumeSwitch:
     async def _place_for_old(self, name: str) -> Path:
         owner = self._folders if is_folder(name) else self._staging_area
         return await asyncio.to_thread(owner.place_for_old, name, self._parts.clock.now_ns())
+
+
+def _settle_single_file(copy: Path) -> bool:
+    """Return whether the data of a copy is a single file. One that a move has brought becomes that data here."""
+    data, received = copy / DATA, copy / SINGLE_FILE / SINGLE_FILE
+    if received.is_file():
+        data.rmdir()
+        received.rename(data)
+    return data.is_file() and not data.is_symlink()
 
 
 @contextlib.contextmanager

@@ -17,9 +17,9 @@ from shoal.model.containers.volume import Volume
 
 
 def plain_volume(engine: Engine, name: str) -> Volume:
-    """Return a volume that is just a directory on this node, or a folder as one. Raises NotFound, Conflict."""
+    """Return a volume that is just a directory on this node, or a folder or file as one. Raises NotFound, Conflict."""
     if is_folder(name):
-        if not Path(name).is_dir():
+        if not Path(name).is_dir() and not Path(name).is_file():
             raise NotFound(f"{socket.gethostname()} has no folder {name}")
         return Volume(name=name, mountpoint=str(Path(name).resolve()))
     volume = next((each for each in engine.volumes.local() if each.name == name), None)

@@ -130,7 +130,9 @@ class Backups:
                 self._repositories.opened(repository, node_id, state, subject.backup_command) as opened,
             ):
                 names = subject.names
-                folders = await survey_folders(self._work, node_id, names, with_sizes=True)
+                folders = await survey_folders(
+                    self._work, node_id, names, with_sizes=True, allows_files=not settings.command
+                )
                 subject, ready = self._readiness(key)
                 if (ready.node_id, subject.settings, subject.names) != (node_id, settings, names):
                     continue

@@ -53,14 +53,15 @@ async def follow_request(work: DataWork, node_id: str, call: Call[A], key: str) 
 
 
 async def survey_folders(
-    work: DataWork, node_id: str, names: Iterable[str], *, with_sizes: bool = False
+    work: DataWork, node_id: str, names: Iterable[str], *, with_sizes: bool = False, allows_files: bool = False
 ) -> calls.FoldersFound:
     """Return those of these names that are paths on a node. Raises like `stream_to`."""
     paths, node = tuple(filter(is_folder, names)), work.store.view.node(node_id)
     if not paths or (node is not None and not has_level(node, DATA_LEVEL)):
         obstacle = "its node runs a version that can't copy folders"
         return calls.FoldersFound(folders=tuple(calls.FoundFolder(path=path, obstacle=obstacle) for path in paths))
-    return await request_of_node(work, node_id, calls.SurveyFolders(paths=paths, with_sizes=with_sizes))
+    call = calls.SurveyFolders(paths=paths, with_sizes=with_sizes, allows_files=allows_files)
+    return await request_of_node(work, node_id, call)
 
 
 async def find_shared_folders(work: DataWork, move: Move) -> tuple[str, ...]:

@@ -67,7 +67,7 @@ class Receiving(Struct, tag="receiving"):
     copy_id: str = ""
     may_have_links: bool = False
     is_adopted: bool = False
-    # Shoal 0.6 has no place for the ledgers of a project's files
+    # Shoal 0.6 has no place for the ledgers of a project's files, or for a single file
     takes_ledgers: bool = False
 
 
@@ -133,10 +133,11 @@ class SurveyVolumes(Struct, Call[VolumesFound], tag="survey-volumes"):
 
 
 class SurveyFolders(Struct, Call[FoldersFound], tag="survey-folders"):
-    """Asks which of these paths exist on the host."""
+    """Asks which of these paths exist on the host. `allows_files`: being a single file is no obstacle."""
 
     paths: tuple[str, ...]
     with_sizes: bool = False
+    allows_files: bool = False
 
 
 class MarkFolders(Struct, Call[Done], tag="mark-folders"):

@@ -177,7 +177,9 @@ def _paths(root: Path) -> Iterator[tuple[str, Entry]]:
 
 
 def usage_of(root: Path) -> Usage:
-    """Measure a tree."""
+    """Measure a tree, or a single file."""
+    if root.is_file():
+        return Usage(root.stat().st_blocks * BLOCK_BYTES, has_links=False)
     blocks, linked = 0, set()
 
     def measure(descriptor: int, _entry: Entry | None) -> list[str]:

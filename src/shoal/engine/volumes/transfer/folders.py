@@ -44,33 +44,35 @@ class HostFolders:
     def __init__(self, staging_area: StagingArea) -> None:
         self._staging_area = staging_area
 
-    def survey(self, paths: Iterable[str], with_sizes: bool) -> FoldersFound:
+    def survey(self, paths: Iterable[str], with_sizes: bool, allows_files: bool = False) -> FoldersFound:
         found = []
         for source in (each for each in paths if Path(each).exists()):
-            path, obstacle = Path(source).resolve(), self.obstacle(source)
+            path, obstacle = Path(source).resolve(), self.obstacle(source, allows_files)
             size_bytes = path.stat().st_size if path.is_file() else None
             if with_sizes and not obstacle:
                 size_bytes = usage_of(path).size_bytes
             found.append(FoundFolder(path=source, has_data=_has_data(path), size_bytes=size_bytes, obstacle=obstacle))
         return FoldersFound(folders=tuple(found), free_bytes=self._staging_area.free_bytes() - SPARE_BYTES)
 
-    def obstacle(self, source: str) -> str:
+    def obstacle(self, source: str, allows_files: bool = False) -> str:
         """Return why a path can't be copied, or nothing."""
         path = Path(source).resolve()
-        if path.exists() and not path.is_dir():
+        if path.exists() and not path.is_dir() and not (allows_files and path.is_file()):
             return "it is a single file, so mount it read-only or mount its folder"
         if not is_data_folder(str(path)) or self._staging_area.root.resolve().is_relative_to(path):
             return "it belongs to the system or to Shoal"
         mounts = mounts_below(path, read_mountinfo())
         return f"another filesystem is mounted on {mounts[0]}" if mounts else ""
 
-    def check_replaceable(self, source: str, *, must_be_empty: bool = False) -> None:
+    def check_replaceable(self, source: str, *, must_be_empty: bool = False, allows_files: bool = False) -> None:
         """Raise Conflict unless a folder can be renamed, or doesn't exist."""
-        path, obstacle = Path(source).resolve(), self.obstacle(source)
+        path, obstacle = Path(source).resolve(), self.obstacle(source, allows_files)
         if path.is_mount() or path in mounts_below(path.parent, read_mountinfo()):
             obstacle = "it is a mount point, so keep the data in a folder inside it, or restore with --to"
         elif must_be_empty and not obstacle and _has_data(path):
             obstacle = "it has files already, so rename it if you don't need them"
+            if path.is_file():
+                obstacle = "it is a single file that exists already, so rename it if you don't need it"
         if obstacle:
             raise Conflict(f"{source} on {socket.gethostname()} can't be moved or replaced: {obstacle}")
 
@@ -139,4 +141,4 @@ def _relocate(directory: Path, place: Path) -> None:
         if done.returncode:
             remove_tree(place)
             raise Conflict(done.stderr.decode(errors="replace").partition("\n")[0]) from None
-        flush(place)
+        flush(place.parent)

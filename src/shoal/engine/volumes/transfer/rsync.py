@@ -11,7 +11,7 @@ import contextlib
 import os
 import socket
 import sys
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from pathlib import Path
 from typing import IO, NamedTuple
 
@@ -34,6 +34,9 @@ SILENCE_SECONDS = 300
 # --modify-window=-1 compares nanoseconds, and --sparse works with --inplace: both since rsync 3.1.3
 OPTIONS = ("-aHAX", "--numeric-ids", "--modify-window=-1", "--force", f"--timeout={SILENCE_SECONDS}")
 _LISTED = ("--from0", "--files-from=-", "--ignore-missing-args")
+_FILE_OPTIONS = (*OPTIONS, "--ignore-times", "--inplace", "--no-whole-file", "--sparse")
+# in the directory of a move's copy, until the file takes the place of its data
+SINGLE_FILE = "file"
 SOME_FILES_FAILED, SOME_FILES_VANISHED = 23, 24
 SOCKET_BUFFER_BYTES = 1 << 20
 _RECEIVER_SETTINGS = """\
@@ -47,8 +50,6 @@ gid = 0
 numeric ids = yes
 munge symlinks = no
 """
-_COPY_MODULE = "[copy]\npath = %SHOAL_COPY%\n"
-_LEDGERS_MODULE = "[ledgers]\npath = %SHOAL_LEDGERS%\n"
 # In place of a remote shell: hands its ends of rsync's sockets to the daemon, so that no process has to copy the data.
 _HAND_OVER = "import socket,sys; socket.send_fds(socket.socket(fileno=int(sys.argv[1])), [bytes(1)], [0, 1])"
 
@@ -152,25 +153,59 @@ def _name_list() -> IO[bytes]:
     return os.fdopen(memfd_create("changed names"), "wb")
 
 
-async def send_ledgers(directory: Path, names: Sequence[str], carry: Carry) -> None:
-    """Send these files to the receiver's place for ledgers. Raises ShoalError."""
+class FilePasses:
+    """Like `Passes`, for a source that is a single file. Each pass compares its whole content."""
+
+    def __init__(self, source: Path) -> None:
+        self._source = source
+        self.has_passed = False
+
+    async def to_directory(self, target: Path, is_last: bool) -> str:
+        """Put the file in the place of the empty directory `target`."""
+        if await asyncio.to_thread(target.is_dir):
+            await asyncio.to_thread(target.rmdir)
+        command = ["rsync", *_FILE_OPTIONS, f"./{self._source.name}", str(target)]
+        async with started(command, self._source.parent) as process:
+            return self._flaw_of(await result_of(process), is_last)
+
+    async def through(self, carry: Carry, may_have_links: bool, is_last: bool) -> str:  # noqa: ARG002 - as `Passes`
+        """Send the file to the receiver's directory `SINGLE_FILE`, where it gets that name too."""
+        paths = f"./{self._source.name}", f"{SINGLE_FILE}/{SINGLE_FILE}"
+        with _name_list() as no_names:
+            return self._flaw_of(await _send(self._source.parent, carry, _FILE_OPTIONS, no_names, paths), is_last)
+
+    def _flaw_of(self, ended: Ended, is_last: bool) -> str:
+        if ended.code and (is_last or ended.code != SOME_FILES_FAILED):
+            raise ShoalError(f"rsync failed: {ended.message}")
+        self.has_passed |= not ended.code
+        return ended.message if ended.code else ""
+
+
+def passes_for(source: Path) -> Passes | FilePasses:
+    return FilePasses(source) if source.is_file() else Passes(source)
+
+
+async def send_files(directory: Path, names: Sequence[str], place: str, carry: Carry) -> None:
+    """Send these files to the receiver's directory with the name `place`. Raises ShoalError."""
     with _name_list() as listed:
         listed.write("\0".join(names).encode())
         listed.flush()
         os.lseek(listed.fileno(), 0, os.SEEK_SET)
         options = ["--ignore-times", f"--timeout={SILENCE_SECONDS}", *_LISTED]
-        ended = await _send(directory, carry, options, listed, "ledgers")
+        ended = await _send(directory, carry, options, listed, ("./", f"{place}/"))
     if ended.code:
         raise ShoalError(f"rsync failed: {ended.message}")
 
 
-async def _send(source: Path, carry: Carry, options: Sequence[str], names: IO[bytes], module: str = "copy") -> Ended:
+async def _send(
+    source: Path, carry: Carry, options: Sequence[str], names: IO[bytes], paths: tuple[str, str] = ("./", "copy/")
+) -> Ended:
     with contextlib.ExitStack() as stack:
         ours, theirs = map(stack.enter_context, socket.socketpair())
         # rsync splits this at spaces; within quotes, a doubled quote stands for one
         words = (sys.executable, "-I", "-S", "-c", _HAND_OVER, str(theirs.fileno()))
         shell = " ".join("'" + word.replace("'", "''") + "'" for word in words)
-        command = ["rsync", *options, "--no-motd", f"--rsh={shell}", "./", f"node::{module}/"]
+        command = ["rsync", *options, "--no-motd", f"--rsh={shell}", paths[0], f"node::{paths[1]}"]
         async with started(command, source, stdin=names, pass_fds=(theirs.fileno(),)) as process:
             theirs.close()
             _, descriptors, _, _ = await uninterrupted(asyncio.to_thread(socket.recv_fds, ours, 1, 2))
@@ -178,14 +213,15 @@ async def _send(source: Path, carry: Carry, options: Sequence[str], names: IO[by
             return await _carried(process, carry, Channel(*sockets) if sockets else None)
 
 
-async def receive(target: Path, settings: Path, carry: Carry, ledgers: Path | None = None) -> None:
-    """Let one run of a sender write to `target` or `ledgers`. The sender has the result.
+async def receive(target: Path, settings: Path, carry: Carry, others: Iterable[Path] = ()) -> None:
+    """Let one run of a sender write to `target`, or to one of the `others` by its name. The sender has the result.
 
     This writes the file `settings`.
     """
-    modules = _COPY_MODULE + (_LEDGERS_MODULE if ledgers else "")
-    await asyncio.to_thread(settings.write_text, _RECEIVER_SETTINGS + modules)
-    paths = {"SHOAL_COPY": str(target), "SHOAL_LEDGERS": str(ledgers or "")}
+    modules = {"copy": target} | {each.name: each for each in others}
+    paths = {f"SHOAL_{name.upper()}": str(path) for name, path in modules.items()}
+    sections = "".join(f"[{name}]\npath = %SHOAL_{name.upper()}%\n" for name in modules)
+    await asyncio.to_thread(settings.write_text, _RECEIVER_SETTINGS + sections)
     ours, theirs = socket.socketpair()
     with ours, theirs:
         theirs.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, SOCKET_BUFFER_BYTES)
