@@ -158,3 +158,15 @@ def test_only_folders_inside_each_other_wait():
     with locks.holding(Path("/a/b")):
         assert [locks.is_free(Path(each)) for each in ("/a", "/a/b", "/a/b/c", "/a/bc")] == [False, False, False, True]
     assert locks.is_free(Path("/a"))
+
+
+@pytest.mark.parametrize("oddity", ["none", "link", "pipe", "mode"])
+def test_a_first_fill_has_only_what_a_signature_can_say(node, oddity):
+    release = node.release(1, {"a": "1"})
+    (release[1] / "a").chmod(0o4775 if oddity == "mode" else 0o755)
+    if oddity == "link":
+        (release[1] / "away").symlink_to("../outside")
+    if oddity == "pipe":
+        os.mkfifo(release[1] / "pipe")
+    node.start(release)
+    assert {each.name: each.lstat().st_mode & 0o7777 for each in node.folder.iterdir()} == {"a": 0o755}

@@ -21,6 +21,7 @@ from shoal.core.project_files.merging import (
 )
 from shoal.core.project_files.signatures import bucket_of, buckets_of, content_of, digest_of
 from shoal.engine.project_files.changes import Change, apply_changes, entries_of, find_changes
+from shoal.engine.project_files.image_files import files_at
 from shoal.engine.project_files.locks import TreeLocks
 from shoal.engine.project_files.staging import Prepared, Staging, stage
 from shoal.engine.project_files.tree import Owner, Tree
@@ -121,8 +122,9 @@ class FilledMount:
             before = self.ledger()
             if self._is_current(before, filling):
                 return
-            prepared = self._staging.take(filling.files.content, origin)
-            if self._staging.can_serve(self._source):
+            prepared = self._take_prepared(before, filling, origin, owner)
+            has_all_copies = len(prepared.copies) == len(prepared.files)
+            if not has_all_copies and self._staging.can_serve(self._source):
                 _, changes = self._plan(before, filling, prepared.files, owner)
                 entries = entries_of(changes)
                 stage(self._staging.tree, entries, prepared.copies, origin)
@@ -148,6 +150,14 @@ class FilledMount:
             if ledger is not stored:
                 self._store(ledger)
 
+    def _take_prepared(self, before: Ledger, filling: Filling, origin: Path, owner: Owner) -> Prepared:
+        content = filling.files.content
+        if (prepared := self._staging.take(content)) is not None:
+            return prepared
+        if not before.sent and self._staging.can_serve(self._source):
+            return self._staging.copy_everything(content, origin, owner)
+        return Prepared(content=content, files=files_at(origin).files)
+
     def _plan(
         self, before: Ledger, filling: Filling, wanted: dict[str, str], owner: Owner
     ) -> tuple[Ledger, list[Change]]:
@@ -163,7 +173,7 @@ class FilledMount:
 
     def _update(self, before: Ledger, filling: Filling, origin: Path, owner: Owner) -> tuple[Ledger, set[str]]:
         """Return the ledger to be stored, and the paths that were written."""
-        prepared = self._staging.take(filling.files.content, origin)
+        prepared = self._take_prepared(before, filling, origin, owner)
         try:
             wanted = prepared.files
             ledger, changes = self._plan(before, filling, wanted, owner)

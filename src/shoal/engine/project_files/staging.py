@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import errno
 import os
+import subprocess
 from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
@@ -14,7 +15,7 @@ from pathlib import Path
 import msgspec
 
 from shoal.engine.project_files.image_files import files_at
-from shoal.engine.project_files.tree import Entry, Tree
+from shoal.engine.project_files.tree import Entry, Owner, Tree
 from shoal.lib.disk.trees import remove_tree
 from shoal.lib.files import make_private_directory, write_atomically
 from shoal.model.base import Struct
@@ -36,10 +37,11 @@ class Staging:
     def __init__(self, data_root: Path, key: str) -> None:
         self._directory = _root(data_root) / key
         self._record = self._directory / "record"
-        self.tree = Tree(self._directory / "files")
+        self._files = self._directory / "files"
+        self.tree = Tree(self._files)
 
-    def take(self, content: str, origin: Path) -> Prepared:
-        """Return what is prepared for this content, or begin anew. Until `keep`, a crash makes the copies worthless."""
+    def take(self, content: str) -> Prepared | None:
+        """Return what is prepared for this content, or make room. Until `keep`, a crash makes the copies worthless."""
         with suppress(FileNotFoundError, msgspec.DecodeError):
             prepared = msgspec.msgpack.decode(self._record.read_bytes(), type=Prepared)
             self._record.unlink()
@@ -48,7 +50,29 @@ class Staging:
         self.discard()
         for directory in (*reversed(self._directory.parents[:2]), self._directory):
             make_private_directory(directory)
-        return Prepared(content=content, files=files_at(origin))
+        return None
+
+    def copy_everything(self, content: str, origin: Path, owner: Owner) -> Prepared:
+        """Begin a first fill. `cp` is quicker than Python, and runs while the files are hashed."""
+        command = ["cp", "-RPT", "--", str(origin), str(self._files)]
+        with subprocess.Popen(command, umask=0, stderr=subprocess.DEVNULL) as copying:
+            listing = files_at(origin)
+        is_usable = copying.returncode == 0 and listing.is_exact and self._give_all(owner)
+        if not is_usable:
+            # the files are then copied one by one, which reports a lasting error
+            remove_tree(self._files)
+            return Prepared(content=content, files=listing.files)
+        self.tree.flush()
+        copies = {path: (text, owner) for path, text in listing.files.items()}
+        return Prepared(content=content, files=listing.files, copies=copies)
+
+    def _give_all(self, owner: Owner) -> bool:
+        status = self._files.lstat()
+        if (status.st_uid, status.st_gid) == owner:
+            return True
+        # the plus signs say that these are numbers, not names
+        command = ["chown", "-RPh", f"+{owner[0]}:+{owner[1]}", "--", str(self._files)]
+        return subprocess.run(command, stderr=subprocess.DEVNULL, check=False).returncode == 0
 
     def keep(self, prepared: Prepared) -> None:
         write_atomically(self._record, msgspec.msgpack.encode(prepared))
@@ -82,7 +106,9 @@ def stage(tree: Tree, entries: Mapping[str, Entry], copies: Mapping[str, Entry],
 
 def discard_all_staged(data_root: Path) -> None:
     """Remove what was prepared for tasks that never started. A task that still starts makes its copies again."""
-    remove_tree(_root(data_root))
+    # no reason for a daemon not to start
+    with suppress(OSError):
+        remove_tree(_root(data_root))
 
 
 def _root(data_root: Path) -> Path:
