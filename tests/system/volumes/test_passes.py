@@ -160,3 +160,29 @@ def test_a_missing_rsync_is_named(copy: Copy, monkeypatch: pytest.MonkeyPatch) -
     monkeypatch.setenv("PATH", "/nonexistent")
     with pytest.raises(ShoalError, match=r"rsync is not installed on .*: apt install rsync"):
         copy.make_pass()
+
+
+@pytest.mark.parametrize("is_local", [True, False])
+def test_a_single_file_is_copied_by_its_content(tmp_path: Path, is_local: bool) -> None:
+    source, place, ledgers = tmp_path / "-a:b", tmp_path / rsync.SINGLE_FILE, tmp_path / "ledgers"
+    for directory in (place, ledgers):
+        directory.mkdir()
+
+    async def connect(sender: rsync.Channel) -> None:
+        async def carry(receiver: rsync.Channel) -> None:
+            await asyncio.gather(pipe(sender.reading, receiver.writing), pipe(receiver.reading, sender.writing))
+
+        await rsync.receive(tmp_path / "unused", tmp_path / "settings", carry, [place, ledgers])
+
+    (tmp_path / "unused").mkdir()
+    source.touch(0o640)
+    passes = rsync.passes_for(source)
+    for text in ("one", "two"):
+        source.write_text(text)
+        os.utime(source, ns=(1, 1))
+        is_last = text == "two"
+        uvloop.run(passes.to_directory(place, is_last) if is_local else passes.through(connect, False, is_last))
+    copy = place if is_local else place / rsync.SINGLE_FILE
+    assert (copy.read_text(), copy.stat().st_mode) == ("two", source.stat().st_mode)
+    uvloop.run(rsync.send_files(tmp_path, [source.name], ledgers.name, connect))
+    assert [each.read_text() for each in ledgers.iterdir()] == ["two"]

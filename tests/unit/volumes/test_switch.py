@@ -19,7 +19,7 @@ from shoal.agent.volumes.staging import StagedCopies
 from shoal.engine.project_files.carried_ledgers import CarriedLedgers
 from shoal.engine.volumes import local_volumes
 from shoal.engine.volumes.node_volumes import NodeVolumes
-from shoal.engine.volumes.transfer.folders import copy_name
+from shoal.engine.volumes.transfer.folders import HostFolders, copy_name
 from shoal.errors import Conflict, Unavailable
 from shoal.lib.clock import ManualClock
 from shoal.model.volumes.calls import AdoptCopies
@@ -106,3 +106,33 @@ def test_the_answer_tells_which_data_the_node_has(tmp_path, monkeypatch, failure
     assert step > len(node.names)
     assert promised == AFTER
     assert bool(list(node.places.staging_area.old_copies())) != restarts
+
+
+@pytest.mark.parametrize("arrival", ["_data", "file/file"], ids=["restore", "move"])
+@pytest.mark.parametrize("present", ["nothing", "file", "folder"])
+def test_a_single_file_replaces_only_a_file(tmp_path, monkeypatch, arrival, present) -> None:
+    monkeypatch.setattr(switch, "flush", Mock())
+    node, path = Node(tmp_path), tmp_path / "shop.db"
+    copy = node.places.of_move("m") / copy_name(str(path))
+    (copy / arrival).parent.mkdir(parents=True)
+    (copy / arrival).write_text("new")
+    if arrival != "_data":
+        (copy / "_data").mkdir()
+    if present == "file":
+        path.write_text("old")
+    if present == "folder":
+        (path / "old").mkdir(parents=True)
+    node.names = (str(path),)
+    if present == "folder":
+        assert (node.restore(), (path / "old").is_dir()) == (BEFORE, True)
+    else:
+        assert (node.restore(), path.read_text()) == (AFTER, "new")
+        assert [each.read_text() for each in tmp_path.glob("shop.db.old-*")] == ["old"] * (present == "file")
+
+
+def test_a_single_file_is_an_obstacle_unless_the_leader_knows_better(tmp_path) -> None:
+    (file := tmp_path / "shop.db").write_text("rows")
+    os.mkfifo(pipe := tmp_path / "pipe")
+    folders, paths = HostFolders(Node(tmp_path).places.staging_area), (str(file), str(pipe))
+    assert [bool(each.obstacle) for each in folders.survey(paths, True).folders] == [True, True]
+    assert [bool(each.obstacle) for each in folders.survey(paths, True, allows_files=True).folders] == [False, True]
