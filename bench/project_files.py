@@ -1,7 +1,7 @@
 """Measure what a project's writable folder with many files costs: the first fill, a changed file, and other starts.
 
-Run as root: python bench/project_files.py [--files 50000] [--rounds 3]; see versions.py. The times are
-the node's: the files are sent beforehand, as `shoal deploy` would send them, and the service gets its label.
+Run as root: python bench/project_files.py [--files 50000] [--rounds 3] [--earlier-files N]; see versions.py.
+The times are the node's: the files are sent beforehand, and the service gets their label.
 
 A first fill lasts from the creation of the service until its task runs. Meanwhile, other containers are started one
 after the other. A service is away from the end of one container until the start of the next. The earlier version
@@ -164,17 +164,21 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--files", type=int, default=50_000)
     parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--earlier-files", type=int, help="fewer for the earlier version, which may take minutes")
     given = parser.parse_args()
     columns = {}
     with tempfile.TemporaryDirectory(prefix="shoal-bench-") as scratch:
-        archives = [Path(scratch, f"{release}.tar") for release in range(2)]
-        for release, archive in enumerate(archives):
-            write_archive(archive, given.files, release)
         for number, (name, programs) in enumerate(versions().items()):
+            count, rounds = (given.earlier_files or given.files, 1) if name == EARLIER else (given.files, given.rounds)
+            archives = [Path(scratch, f"{release}.tar") for release in range(2)]
+            for release, archive in enumerate(archives):
+                write_archive(archive, count, release)
             with shoal(name=name, program=str(programs / "shoald")) as engine:
-                figures = measure(engine, archives, Path(scratch, str(number)), 1 if name == EARLIER else given.rounds)
-            columns[name] = {row: spread(values, "s") for row, values in figures.items()}
-    print_columns(f"{given.files:,} files", columns)
+                figures = measure(engine, archives, Path(scratch, str(number)), rounds)
+            columns[f"{name}, {count:,} files"] = {
+                row: spread(values, "s") for row, values in figures.items() if values
+            }
+        print_columns("a project's folder", columns)
 
 
 if __name__ == "__main__":
