@@ -3,9 +3,9 @@
 Run as root: python bench/project_files.py [--files 50000] [--rounds 3] [--earlier-files N]; see versions.py.
 The times are the node's: the files are sent beforehand, and the service gets their label.
 
-A first fill lasts from the creation of the service until its task runs. Meanwhile, other containers are started one
-after the other. A service is away from the end of one container until the start of the next. The earlier version
-gets one round, since Shoal 0.6 flushes each file.
+A first fill lasts from the creation of the service until its task runs. During one more, other containers are
+started one after the other. A service is away from the end of one container until the start of the next. The earlier
+version gets one round, since Shoal 0.6 flushes each file.
 """
 
 from __future__ import annotations
@@ -123,7 +123,15 @@ def send(engine: Engine, archive: Path) -> str:
     return str(engine.call("POST", path, archive.read_bytes(), "application/x-tar")["Image"])
 
 
-def measure_first_fill(engine: Engine, site: Site, figures: Figures) -> None:
+def fill_seconds(site: Site) -> float:
+    os.sync()
+    begun = time.monotonic()
+    site.create()
+    wait_until(site.container)
+    return time.monotonic() - begun
+
+
+def starts_during_fill(engine: Engine, site: Site) -> list[float]:
     is_over = threading.Event()
 
     def start_others() -> list[float]:
@@ -132,17 +140,13 @@ def measure_first_fill(engine: Engine, site: Site, figures: Figures) -> None:
             starts.append(start_seconds(own))
         return starts
 
-    os.sync()
     with ThreadPoolExecutor(1) as thread:
         others = thread.submit(start_others)
-        begun = time.monotonic()
         try:
-            site.create()
-            wait_until(site.container)
-            figures["first fill"].append(time.monotonic() - begun)
+            fill_seconds(site)
         finally:
             is_over.set()
-        figures["another container's start, during the first fill"] += others.result()
+        return others.result()
 
 
 def measure(engine: Engine, archives: list[Path], folder: Path, rounds: int) -> Figures:
@@ -152,11 +156,14 @@ def measure(engine: Engine, archives: list[Path], folder: Path, rounds: int) -> 
     for number in range(rounds):
         figures["`tar x` and `sync`"].append(unpack(archives[0], folder / f"tar{number}"))
         site = Site(engine, folder / f"site{number}", images)
-        measure_first_fill(engine, site, figures)
+        figures["first fill"].append(fill_seconds(site))
         site.variable += 1
         figures["away for a changed variable"].append(site.seconds_away())
         site.release += 1
         figures["away for one changed file"].append(site.seconds_away())
+    # a fill of its own, since tar has no such company either
+    other_site = Site(engine, folder / "other", images)
+    figures["another container's start, during a first fill"] = starts_during_fill(engine, other_site)
     return figures
 
 
