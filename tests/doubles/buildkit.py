@@ -242,10 +242,13 @@ def build(request: Message, steps: list[str], blobs: Path | None = None) -> None
             settings["Env"] = [*(settings.get("Env") or ()), rest]
         elif word == "LABEL":
             settings["Labels"] = {**(settings.get("Labels") or {}), **dict([rest.split("=", 1)])}
+        elif word == "STOPSIGNAL":
+            settings["StopSignal"] = rest
         elif word == "CMD":
             settings["Cmd"] = json.loads(rest)
         elif word == "COPY":
             source, destination = shlex.split(rest)
+            destination += source if destination.endswith("/") else ""
             layer = io.BytesIO()
             with tarfile.open(fileobj=layer, mode="w") as tar:
                 entry = tarfile.TarInfo(destination.lstrip("/"))

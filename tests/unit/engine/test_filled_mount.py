@@ -10,6 +10,7 @@ from shoal.engine.project_files import staging
 from shoal.engine.project_files.filled_mount import FilledMount
 from shoal.engine.project_files.locks import TreeLocks
 from shoal.engine.project_files.tree import Tree
+from shoal.model.base import replace
 from shoal.model.containers.project_files import Filling, SentFiles
 
 OWNER = os.getuid(), os.getgid()
@@ -170,3 +171,29 @@ def test_a_first_fill_has_only_what_a_signature_can_say(node, oddity):
         os.mkfifo(release[1] / "pipe")
     node.start(release)
     assert {each.name: each.lstat().st_mode & 0o7777 for each in node.folder.iterdir()} == {"a": 0o755}
+
+
+def test_a_task_that_was_prepared_before_an_undo_doesnt_write_its_files(node):
+    first, undone = node.release(1, {"a": "1"}), node.release(2, {"a": "2"})
+    node.start(first)
+    node.start((replace(first[0], created_at_ns=3), *first[1:]))
+    node.start(undone)
+    assert node.files == {"a": "1"}
+
+
+def test_owners_that_were_set_on_purpose_reach_only_the_projects_files(node, monkeypatch):
+    given = {}
+    monkeypatch.setattr(Tree, "give", lambda _tree, path, owner: given.update({path: owner}))
+
+    def start(number, owners):
+        filling, origin, owner = node.release(number, {"a": "1", "cache/b": "1"})
+        node.start((replace(filling, files=replace(filling.files, owners=owners)), origin, owner))
+
+    start(1, {"cache": (33, 33)})
+    (node.folder / "cache/theirs").write_text("1")
+    assert {path for path, owner in given.items() if owner == (33, 33)} == {"cache", "cache/b"}
+    given.clear()
+    start(2, {"cache": (33, 33)})
+    assert not given
+    start(3, {})
+    assert given == {"cache": OWNER, "cache/b": OWNER}

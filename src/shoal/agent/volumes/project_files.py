@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 
 from shoal.agent.node_parts import NodeParts
+from shoal.core.project_files.signatures import FOLDER, content_of
 from shoal.errors import NotFound, ShoalError
 from shoal.model.base import replace
 from shoal.model.containers.container import ContainerConfig
@@ -38,7 +39,9 @@ async def _filling(parts: NodeParts, source: str, target: str, version: FolderVe
         # after the loss of all hosts, a restored folder has the files, and nobody has their image
         ledger = await asyncio.to_thread(here.ledger)
         is_restored = (ledger.has_arrived or not ledger.sent) and await asyncio.to_thread(here.has_files)
-        if not is_restored and not await asyncio.to_thread(here.is_current, filling):
+        is_empty_folder = [content_of(text) for text in ledger.sent.values()] == [FOLDER]
+        has_nothing_to_write = is_empty_folder and ledger.content == version.files.content
+        if not is_restored and not has_nothing_to_write and not await asyncio.to_thread(here.is_current, filling):
             raise NotFound(error.message) from None
     return filling
 

@@ -34,6 +34,8 @@ class Ledger(Struct):
     source: str = ""
     # it has come with a move or a restore, and no files have been written since
     has_arrived: bool = False
+    # the `SentFiles.owners` that have been applied
+    owners: dict[str, tuple[int, int]] = {}
 
     def describes(self, identity: str) -> bool:
         return self.identity == identity != ""
@@ -45,6 +47,13 @@ class Step(Enum):
     DELETE = auto()
     # both sides have changed it: a deployment is refused, and a rollback leaves it as it is
     CONFLICT = auto()
+
+
+def owner_of(path: str, owners: Mapping[str, tuple[int, int]]) -> tuple[int, int] | None:
+    """Return the owner that was set for a path or the nearest folder above it."""
+    while path and path not in owners:
+        path = path.rpartition("/")[0]
+    return owners.get(path)
 
 
 def winner_of(path: str, winners: Mapping[str, str]) -> str:

@@ -15,6 +15,7 @@ from shoal.core.project_files.merging import (
     changed_paths,
     due_paths,
     on_arrival,
+    owner_of,
     step_for,
     winner_of,
     with_own,
@@ -26,6 +27,7 @@ from shoal.engine.project_files.locks import TreeLocks
 from shoal.engine.project_files.staging import Prepared, Staging, stage
 from shoal.engine.project_files.tree import Owner, Tree
 from shoal.lib.files import make_private_directory, write_atomically
+from shoal.lib.rootless import mapped_owner
 from shoal.model.base import replace
 from shoal.model.containers.project_files import Filling, MountAnswer, MountQuestion
 
@@ -134,7 +136,8 @@ class FilledMount:
     def fill(self, filling: Filling, origin: Path | None, owner: Owner, *, may_write: bool) -> None:
         """Bring the mount up to date from the files at `origin`. `may_write`: so may the task. Raises OSError."""
         ledger = self.ledger()
-        if self._is_current(ledger, filling) and (ledger.is_claimed or not may_write):
+        is_known = ledger.created_at_ns >= filling.created_at_ns
+        if self._is_current(ledger, filling) and is_known and (ledger.is_claimed or not may_write):
             # a task that restarts doesn't wait while the next release is prepared
             return
         with _WRITING.holding(self._source):
@@ -142,13 +145,28 @@ class FilledMount:
             written: set[str] = set()
             if origin is not None and not self._is_current(ledger, filling):
                 ledger, written = self._update(ledger, filling, origin, owner)
+                ledger = self._with_owners(ledger, filling.files.owners or {}, written, owner)
+            if ledger.content == filling.files.content and ledger.created_at_ns < filling.created_at_ns:
+                # a task that was prepared for the version in between must not write that afterwards
+                ledger = replace(ledger, created_at_ns=filling.created_at_ns)
             if may_write and ledger.sent and not ledger.is_claimed:
                 # a task that only reads may have come first
                 for path in ledger.sent.keys() - written:
-                    self._tree.give(path, owner)
+                    if owner_of(path, ledger.owners) is None:
+                        self._tree.give(path, owner)
                 ledger = replace(ledger, is_claimed=True)
             if ledger is not stored:
                 self._store(ledger)
+
+    def _with_owners(self, ledger: Ledger, owners: dict[str, Owner], written: set[str], default: Owner) -> Ledger:
+        """Apply the owners that somebody has set on purpose, to the project's files only."""
+        if not owners and not ledger.owners:
+            return ledger
+        for path in ledger.sent:
+            wanted, applied = owner_of(path, owners), owner_of(path, ledger.owners)
+            if wanted != applied or (wanted is not None and path in written):
+                self._tree.give(path, default if wanted is None else mapped_owner(*wanted))
+        return replace(ledger, owners=owners)
 
     def _take_prepared(self, before: Ledger, filling: Filling, origin: Path, owner: Owner) -> Prepared:
         content = filling.files.content
