@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
+from contextlib import nullcontext
 from types import SimpleNamespace
 
 from shoal.engine.events import NodeEvents
@@ -119,6 +120,9 @@ class MemoryImages:
     async def save(self, references: tuple[str, ...]) -> AsyncIterator[bytes]:
         for reference in references:
             yield self.get(reference).id.encode()
+
+    def tagging_for_deployment(self, references):
+        return nullcontext()
 
     async def tag(self, reference: str, new_reference: str) -> None:
         record = self.get(reference)

@@ -57,13 +57,19 @@ class History:
         self.name = f"db{self.release}"
         self.release_again()
 
+    def remove_and_release(self):
+        if self.takes_commands():
+            self.swarm.shoal("stack rm shop", fails=None)
+            self.release_again()
+
     def restart(self):
         if self.takes_commands():
             self.swarm.shoal(f"service update -d --force shop_{self.name}", fails=None)
 
     def step(self):
         faults = (self.cut_off, self.cut_off, self.pause, self.kill_daemon, self.reboot, self.change_leader)
-        event = self.chance.choice((*faults, self.repair, self.repair, self.release_again, self.rename, self.restart))
+        changes = (self.release_again, self.rename, self.remove_and_release, self.restart)
+        event = self.chance.choice((*faults, self.repair, self.repair, *changes))
         print(f"{self.swarm.world.loop.now:.0f} s: {event.__name__}")
         event()
         self.swarm.pass_seconds(self.chance.choice((0, 1, 4, 25, 58, 64, 80)))

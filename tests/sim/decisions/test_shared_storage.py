@@ -1,7 +1,10 @@
 """A volume of a plugin or a file server gets no second writer, or Shoal has said that it can."""
 
+from unittest import mock
+
 import pytest
 
+from shoal.model.containers.volume import Volume
 from tests.sim.decisions.project import service
 from tests.sim.decisions.shared_storage import (
     EXTERNAL,
@@ -163,6 +166,7 @@ CHANGES = {
     "a restart": lambda swarm, _host: swarm.shoal("service update -d --force shop_db"),
     "a drain": lambda swarm, host: swarm.shoal(f"node update --availability drain {host.name}"),
     "the end of its lease": lambda swarm, _host: swarm.shoal("service update -d --failover never shop_db"),
+    "a removal": lambda swarm, _host: (swarm.shoal("stack rm shop"), deploy(swarm, STACK_DEPLOY, db=database())),
     "a new name": lambda swarm, _host: deploy(swarm, "stack deploy --prune shop", postgres=database()),
 }
 
@@ -248,6 +252,28 @@ def test_readers_and_jobs_mount_a_disk_on_the_host_that_has_it(swarm):
     assert swarm.places("shop_nightly") == swarm.places("shop_reader") == swarm.places("shop_db")
 
 
+def test_another_stack_gets_no_second_server_on_an_external_volume_with_an_explicit_lease(swarm):
+    define_on(swarm)
+    deploy(swarm, volume=EXTERNAL, db=database(labels={"shoal.stateful.failover": "30s"}))
+    other = database(image="other")
+    assert "to which service shop_db writes" in deploy(swarm, "deploy blog", volume=EXTERNAL, app=other, fails=True)
+
+
+def test_a_volume_that_only_its_plugin_knows_gets_a_lease(swarm):
+    disk = Volume(name="shop_data", driver="disk")
+    with mock.patch("tests.sim.swarm.api._Manager._find_volumes", mock.AsyncMock(return_value=(disk,))):
+        swarm.change_leader()
+        swarm.pass_seconds(3)
+        assert "gets a lease" in deploy(swarm, "deploy --dry-run", volume=EXTERNAL, db=database())
+
+
+def test_a_volume_that_only_one_node_defines_gets_no_lease_and_stops_with_that_node(swarm):
+    define_on(swarm, swarm.hosts["h3"])
+    deploy(swarm, volume=EXTERNAL, db=database())
+    assert lease_of(swarm) is None
+    assert "no other node can run it" in swarm.shoal("status --what-if", fails=None)
+
+
 def test_another_stack_gets_no_second_server_on_the_same_export(swarm):
     deploy(swarm, volume=NFS, db=database())
     assert "to which service shop_db writes" in deploy(swarm, "deploy preview", volume=NFS, db=database(), fails=True)
@@ -258,7 +284,7 @@ def test_another_stack_gets_no_second_server_on_the_same_export(swarm):
 
 def test_waiting_for_the_host_ends_the_default_lease_and_more_replicas_do_not(swarm):
     deploy(swarm, db=database())
-    deploy(swarm, db=database(deploy={"replicas": 2}))
+    assert "has had one writer" in deploy(swarm, db=database(deploy={"replicas": 2}))
     deploy(swarm, db=database())
     assert lease_of(swarm) == "60s"
     swarm.shoal("service update --stateful shop_db")

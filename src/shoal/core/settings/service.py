@@ -225,7 +225,7 @@ def drain_time_ns(labels: Labels) -> int:
 
 
 def has_default_lease(labels: Labels) -> bool:
-    return DEFAULT_LEASE_LABEL in labels and labels[DEFAULT_LEASE_LABEL] == labels.get(FAILOVER.label)
+    return FAILOVER.is_set(labels) and labels.get(DEFAULT_LEASE_LABEL) == FAILOVER.text(labels)
 
 
 def has_shared_folders(labels: Labels) -> bool:

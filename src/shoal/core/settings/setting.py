@@ -56,6 +56,10 @@ class Setting(Generic[T]):
     def is_set(self, labels: Labels) -> bool:
         return self.label in labels and labels[self.label] not in self._unset_texts
 
+    def is_stated(self, labels: Labels) -> bool:
+        """Whether somebody has written the label, even if only with its default."""
+        return self.label in labels
+
     def is_default(self, labels: Labels) -> bool:
         return self.text(labels) == self.default
 

@@ -8,7 +8,7 @@ from shoal.core.cluster.sick_nodes import can_vote
 from shoal.core.data.backups.inventory import DataItem, inventory
 from shoal.core.data.volumes.companions import Companions
 from shoal.core.data.volumes.homes import Homes
-from shoal.core.data.volumes.named_storage import mounted_spec
+from shoal.core.data.volumes.named_storage import drivers_of_shared, mounted_spec, reaches
 from shoal.core.members.primary import primary_of
 from shoal.core.members.quorum import has_members, ready_members
 from shoal.core.placement.filters import first_failure, takes_tasks
@@ -82,7 +82,10 @@ class _SpareCapacity:
 
     def place(self, task: Task, service: Service) -> bool:
         request = request_for(task, self._view.revision_of(task), service)
+        volumes = drivers_of_shared(self._view, service.spec)
         for node_id, info in self._shared.items():
+            if not all(reaches(info.node, name, driver) for name, driver in volumes.items()):
+                continue
             if node_id != self._lost.id and first_failure(request, self._used.get(node_id, info)) is None:
                 if node_id not in self._used:
                     self._used |= survey([info.node], self._view, self._now_ns)

@@ -9,6 +9,7 @@ import structlog
 
 from shoal.core.allocate.attachments import is_attachment
 from shoal.core.allocate.subnets import allocate_network
+from shoal.core.data.volumes.shared.lost_writers import possible_writing_ns
 from shoal.core.networks.encryption import with_encryption
 from shoal.core.networks.keys import is_encrypted
 from shoal.core.networks.kinds import PREDEFINED, is_overlay
@@ -178,6 +179,12 @@ def _plan_removal(view: View, network: Network, now_ns: int) -> list[Action]:
         longest_ns = max((stop_duration_ns(view.revision_of(task).spec) for task in stopping), default=0)
         remaining.stop_seconds = longest_ns / SECOND_NS
         raise remaining
+    for task in tasks:
+        # forgetting such a task would let the next deployment start a second writer at once
+        if not is_attachment(task) and (writing_ns := possible_writing_ns(view, task, now_ns)):
+            remaining = TasksRemain(f"network {name} is in use by task {task.id}, which may still write to its volume")
+            remaining.stop_seconds = writing_ns / SECOND_NS
+            raise remaining
     lost = TaskStatus(state=TaskState.ORPHANED, timestamp_ns=now_ns, message=LOST_MESSAGE)
     return [
         *(

@@ -9,7 +9,7 @@ from shoal.core.data.backups.coverage import ended_backups
 from shoal.core.data.backups.subjects import check_service_backups
 from shoal.core.data.volumes.changes import ignored_volume_options
 from shoal.core.data.volumes.shared.default_leases import with_kept_lease
-from shoal.core.data.volumes.shared.second_writer_risk import ended_lease
+from shoal.core.data.volumes.shared.second_writer_risk import ended_lease, further_writers
 from shoal.core.deployments.safe_updates import safe_defaults
 from shoal.core.images.auto_update import check_following
 from shoal.core.images.pins import pins_of, with_pins
@@ -257,6 +257,7 @@ def ended_protections(view: View, service: Service, changed: Service) -> list[st
     """Return a warning for each backup, anonymous volume, lease, login and allow list that a change ends."""
     guards = [
         *ended_lease(view, service, changed),
+        *further_writers(view, service, changed),
         *ended_guards(service.spec.name, service.spec.labels, changed.spec.labels),
     ]
     return [*ended_backups(view, service, changed), *abandoned_data(view, changed), *guards]

@@ -25,3 +25,16 @@ def test_daemons_may_open_and_close_one_index_at_the_same_time(tmp_path):
         with ThreadPoolExecutor(DAEMONS) as pool:
             opened = [pool.submit(open_and_close) for _ in range(DAEMONS)]
         assert [each.result() for each in opened] == [{}] * DAEMONS
+
+
+def test_a_tag_belongs_to_a_deployment_until_it_is_set_again(tmp_path):
+    index, name = Index(tmp_path / "index.sqlite"), "docker.io/library/app:latest"
+    with index._write() as connection:
+        connection.execute("INSERT INTO images VALUES ('one', 'manifest', ?, 0)", (b'{"rootfs": {"diff_ids": []}}',))
+    with index.tagging_for_deployment([name]):
+        index.set_tag(name, "one", 1)
+        index.set_tag("docker.io/library/other:latest", "one", 1)
+    assert index.records()["one"].deployment_tags == (name,)
+    index.set_tag(name, "one", 2)
+    assert index.records()["one"].deployment_tags == ()
+    index.close()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 
+from shoal.core.containers.volume import LOCAL_DRIVER
 from shoal.core.data.volumes.changes import new_volumes, replaced_volumes, volume_conflicts
 from shoal.core.data.volumes.folders import Folders, PathSurvey, ServiceFolders
 from shoal.core.data.volumes.shared.default_leases import DefaultLease, default_leases
@@ -83,7 +84,9 @@ async def check_stack(
     check = await PLANNING_THREADS.run(_judge, view, request, responses, near_node_id, now_ns)
     obstacles, warnings = await PLANNING_THREADS.run(_judge_changes, view, request, volumes)
     check = replace(check, new_volumes=await PLANNING_THREADS.run(new_volumes, view, valid, volumes))
-    leases = await PLANNING_THREADS.run(default_leases, view, valid, request.removed)
+    existing = [volume for of_node in volumes.values() for volume in of_node]
+    of_plugins = {volume.name for volume in existing if volume.driver != LOCAL_DRIVER}
+    leases = await PLANNING_THREADS.run(default_leases, view, valid, request.removed, of_plugins)
     completed = await PLANNING_THREADS.run(completed_runs, view, valid)
     check = replace(check, default_leases=tuple(leases), completed_runs=completed)
     return replace(check, obstacles=(*invalid, *obstacles, *check.obstacles), warnings=(*check.warnings, *warnings))

@@ -10,13 +10,13 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 
 from shoal.core.cluster.feature_levels import can_store_records, has_level
-from shoal.core.data.volumes.named_storage import mounted_spec
+from shoal.core.data.volumes.named_storage import drivers_of_shared, mounted_spec, reaches
 from shoal.core.services.constraint import may_run_on
 from shoal.core.services.data_sources import keeps_data, planned_slots, runs_once
 from shoal.core.services.defaults import is_replicated
 from shoal.core.services.drivers import drivers_of, has_drivers
 from shoal.core.services.scheduled_runs import has_scheduled_runs, with_ending_tasks
-from shoal.core.services.shared_storage import exclusive_shared_volumes, shared_volumes
+from shoal.core.services.shared_storage import as_mounted, exclusive_shared_volumes, shared_volumes
 from shoal.core.services.update_order import may_overlap
 from shoal.core.settings.service import (
     DEFAULT_LEASE_LABEL,
@@ -45,20 +45,26 @@ class DefaultLease(Spec):
     notice: str
 
 
-def default_leases(view: SwarmView, specs: Sequence[ServiceSpec], removed: Collection[str]) -> list[DefaultLease]:
-    """Return the leases for the new services of a stack. `removed`: the services that its deployment prunes."""
+def default_leases(
+    view: SwarmView, specs: Sequence[ServiceSpec], removed: Collection[str], of_plugins: Collection[str]
+) -> list[DefaultLease]:
+    """Return the leases for the new services of a stack.
+
+    `removed`: the services that its deployment prunes. `of_plugins`: volumes that plugins have, even if no node has
+    used them yet.
+    """
     if not can_store_records(view):
         return []
     replaced = {*removed, *(spec.name for spec in specs)}
-    specs = [mounted_spec(view, spec) for spec in specs]
+    mounted = [as_mounted(mounted_spec(view, spec), of_plugins) for spec in specs]
     staying = [mounted_spec(view, other.spec) for other in view.services() if other.spec.name not in replaced]
     leases = []
-    for spec in specs:
+    for as_written, spec in zip(specs, mounted, strict=True):
         if view.service_named(spec.name) is not None or not _suits_default_lease(spec):
             continue
-        written_by_others = _written_by_other_servers(spec, [*specs, *staying])
+        written_by_others = _written_by_other_servers(spec, [*mounted, *staying])
         volumes = [name for name in exclusive_shared_volumes(spec) if name not in written_by_others]
-        nodes = [node for node in possible_nodes(view, spec) if has_level(node)]
+        nodes = [node for node in possible_nodes(view, as_written) if has_level(node)]
         if volumes and len(nodes) > 1:
             labels = dict.fromkeys(_LABELS, DURATION)
             leases.append(DefaultLease(name=spec.name, labels=labels, notice=_notice(spec.name, volumes[0])))
@@ -82,14 +88,17 @@ def with_kept_lease(view: SwarmView, service: Service, spec: ServiceSpec) -> Ser
 def possible_nodes(view: SwarmView, spec: ServiceSpec) -> list[Node]:
     """Return the nodes that could run a service, also if they are down or drained at present."""
     drivers = drivers_of(spec)
-    return [node for node in view.nodes() if may_run_on(spec, node) and has_drivers(node, drivers)]
+    suitable = [node for node in view.nodes() if may_run_on(spec, node) and has_drivers(node, drivers)]
+    for name, driver in drivers_of_shared(view, spec).items():
+        suitable = [node for node in suitable if reaches(node, name, driver)]
+    return suitable
 
 
 def _suits_default_lease(spec: ServiceSpec) -> bool:
     """The number of replicas doesn't count, so that a lease outlasts a time with more of them."""
     if not shared_volumes(spec) or not is_replicated(spec) or _ends(spec):
         return False
-    has_own_setting = FAILOVER.label in spec.labels or STATEFUL.is_set(spec.labels) or QUORUM.of(spec.labels)
+    has_own_setting = FAILOVER.is_stated(spec.labels) or STATEFUL.is_set(spec.labels) or QUORUM.of(spec.labels)
     allows_second_writer = may_overlap(spec) or SHARED_DATA.of(spec.labels)
     # with data on its node too, a task can't fail over without losing that
     return not has_own_setting and not allows_second_writer and not keeps_data(spec)

@@ -11,6 +11,7 @@ Such an earlier task is a *lost writer*. Nobody can ask it to stop, so its setti
 
 from __future__ import annotations
 
+from shoal.core.data.volumes.leases import certain_end_ns
 from shoal.core.data.volumes.moves.groups import may_be_running
 from shoal.core.services.defaults import HEARTBEAT_PERIOD_NS, restart_policy
 from shoal.core.services.shared_storage import as_mounted, exclusive_shared_volumes, shared_volumes
@@ -61,6 +62,20 @@ def wait_for_lost_writer(view: SwarmView, task: Task, service: Service, other: T
         return None
     reason = new_wait(WaitKind.NODE_RETURN, name, node=host, limit=duration_text(delay_ns))
     return WriterWait(reason=reason, node_id=node.id, until_ns=until_ns)
+
+
+def possible_writing_ns(view: SwarmView, task: Task, now_ns: int) -> int:
+    """Return how long the next task may have to wait for one on a node that is down; 0 if it needn't."""
+    node = view.node(task.node_id)
+    if node is None or not may_be_running(task):
+        return 0
+    spec = as_mounted(view.revision_of(task).spec, node.description.shared_volumes or ())
+    if lease_ns := FAILOVER.of(spec.labels):
+        return certain_end_ns(lease_ns)
+    if not exclusive_shared_volumes(spec):
+        return 0
+    delay_ns = _delay_ns(view.cluster(), spec, spec)
+    return delay_ns if now_ns < node.meta.updated_at_ns + delay_ns else 0
 
 
 def _delay_ns(cluster: Cluster | None, spec: ServiceSpec, lost_spec: ServiceSpec) -> int:

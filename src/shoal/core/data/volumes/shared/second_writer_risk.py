@@ -8,11 +8,11 @@ from shoal.core.data.volumes.homes import Homes
 from shoal.core.data.volumes.named_storage import mounted_spec
 from shoal.core.data.volumes.shared.default_leases import possible_nodes
 from shoal.core.data.volumes.sharing import stack_label
-from shoal.core.services.data_sources import all_mounts, keeps_data
+from shoal.core.services.data_sources import all_mounts, has_one_slot, keeps_data
 from shoal.core.services.scheduled_runs import with_ending_tasks
-from shoal.core.services.shared_storage import exclusive_shared_volumes, storage_of
+from shoal.core.services.shared_storage import exclusive_shared_volumes, shared_volumes, storage_of
 from shoal.core.services.update_order import may_overlap
-from shoal.core.settings.service import FAILOVER, SHARED_DATA, STATEFUL, has_default_lease
+from shoal.core.settings.service import FAILOVER, SHARED_DATA, STATEFUL
 from shoal.core.view import SwarmView
 from shoal.model.base import replace
 from shoal.model.deployments import Remark
@@ -24,7 +24,7 @@ from shoal.model.status.finding import Finding
 
 def second_writer_findings(view: SwarmView, homes: Homes, service: Service) -> Iterator[Finding]:
     spec = mounted_spec(view, service.spec)
-    volume = _volume_at_risk(view, spec)
+    volume = _volume_at_risk(view, service.spec)
     if not volume or homes.waits(replace(service, spec=spec)):
         return
     # a lease would declare the service's folders to be on shared storage too
@@ -37,7 +37,7 @@ def second_writer_findings(view: SwarmView, homes: Homes, service: Service) -> I
 
 def ended_lease(view: SwarmView, service: Service, changed: Service) -> list[str]:
     """Return a warning if a change takes away the lease that kept a second writer from a volume."""
-    volume = _volume_at_risk(view, mounted_spec(view, changed.spec)) if FAILOVER.of(service.spec.labels) else ""
+    volume = _volume_at_risk(view, changed.spec) if FAILOVER.of(service.spec.labels) else ""
     if not volume:
         return []
     warning = (
@@ -47,13 +47,28 @@ def ended_lease(view: SwarmView, service: Service, changed: Service) -> list[str
     return [warning]
 
 
+def further_writers(view: SwarmView, service: Service, changed: Service) -> list[str]:
+    """Return a warning if a volume whose only writer has a lease gets several writers."""
+    if not FAILOVER.of(service.spec.labels):
+        return []
+    before, after = mounted_spec(view, service.spec), mounted_spec(view, changed.spec)
+    still_exclusive = exclusive_shared_volumes(after)
+    shared = [name for name in exclusive_shared_volumes(before) if name in shared_volumes(after)]
+    return [
+        f"volume {name} has had one writer; further tasks of {after.name} write to it too: for a database, keep one "
+        "replica"
+        for name in shared
+        if name not in still_exclusive and not has_one_slot(after)
+    ]
+
+
 def writers_of_other_stacks(view: SwarmView, specs: Sequence[ServiceSpec]) -> Iterator[Remark]:
     """Yield an obstacle for each new server that would write to the files of another stack's server with a lease."""
-    with_lease = [service.spec for service in view.services() if has_default_lease(service.spec.labels)]
+    with_lease = [mounted_spec(view, other.spec) for other in view.services() if FAILOVER.of(other.spec.labels)]
     for spec in specs if with_lease else ():
         if view.service_named(spec.name) is not None or SHARED_DATA.of(spec.labels):
             continue
-        own_files = _exclusive_storage(with_ending_tasks(spec))
+        own_files = _exclusive_storage(with_ending_tasks(mounted_spec(view, spec)))
         for other in with_lease:
             shared = own_files.keys() & _exclusive_storage(other).keys()
             if shared and stack_label(other) != stack_label(spec):
@@ -72,7 +87,7 @@ def _exclusive_storage(spec: ServiceSpec) -> dict[tuple[str, ...], str]:
 
 
 def _volume_at_risk(view: SwarmView, spec: ServiceSpec) -> str:
-    volumes = exclusive_shared_volumes(spec)
+    volumes = exclusive_shared_volumes(mounted_spec(view, spec))
     if not volumes or FAILOVER.of(spec.labels) or STATEFUL.is_set(spec.labels):
         return ""
     return volumes[0] if len(possible_nodes(view, spec)) > 1 else ""
