@@ -6,7 +6,7 @@ import re
 import stat
 from collections.abc import Sequence
 
-GIT = ".git"
+GIT, IGNORE_RULES = ".git", ".gitignore"
 # of what a service gets in place of a mount that is part of a repository
 EMPTY_FOLDER_MODE, EMPTY_FILE_MODE = stat.S_IFDIR | 0o755, stat.S_IFREG | 0o644
 # these only name commits, and services mount them to show their version

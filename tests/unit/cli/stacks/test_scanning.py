@@ -259,3 +259,11 @@ def test_a_repository_is_known_by_its_content_and_leaves_only_if_it_is_named(sho
     scan = Scan(public, shop, form, ["", "served"])
     assert scan.read()
     assert ("served/config" in scan.files, scan.repositories) == (True, {".git.bak", "a-store"})
+
+
+@pytest.mark.parametrize("rules", ["apps/.gitignore", "apps/site/api/.gitignore"])
+def test_rules_count_at_any_depth_of_a_copy_without_a_repository(tmp_path, rules):
+    write(tmp_path, {rules: ".env\n", "apps/site/api/.env": "", "apps/site/api/index": ""})
+    scan = Scan(tmp_path / "apps/site", tmp_path, Form.WRITABLE)
+    assert scan.read()
+    assert (sorted(scan.files), scan.left_out) == (["", "api", "api/index"], {"api/.env": IGNORED})

@@ -23,6 +23,7 @@ from shoal.core.project_files.databases import HEAD_BYTES, is_database_file, is_
 from shoal.core.project_files.repositories import (
     EMPTY_FILE_MODE,
     EMPTY_FOLDER_MODE,
+    IGNORE_RULES,
     is_git_name,
     is_private_in_repository,
     leads_into_repository,
@@ -43,7 +44,7 @@ IGNORED, DATABASE, UNREADABLE = "git ignores it", "it is a database", "it can't 
 OUTSIDE, NO_GIT = "it is a link that leads outside", "only git can tell whether it is ignored"
 REPOSITORY = "it is part of a git repository, which may have a token"
 # these only keep an empty folder in git, and PostgreSQL refuses a folder that isn't empty
-_PLACEHOLDERS = (".gitkeep", ".keep", ".gitignore")
+_PLACEHOLDERS = (".gitkeep", ".keep", IGNORE_RULES)
 
 
 class Form(Enum):
@@ -211,7 +212,7 @@ class Scan:
         try:
             if has_git and (repository := git_folders(folder)):
                 return unignored(folder, WorkTree(folder, repository))
-            if is_root or (has_git and outer is None):
+            if is_root or (outer is None and (has_git or (folder / IGNORE_RULES).exists())):
                 tree = work_tree_of(folder) or copy_around(folder, self._project)
                 outer = None if tree is None else unignored(folder, tree)
             if outer is not None and outer.is_other_checkout(str(folder)):

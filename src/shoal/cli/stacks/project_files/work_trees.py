@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from shoal.cli.stacks.git import run_git
 from shoal.cli.stacks.project_files.git_folders import GitFolders, git_folders, repository_at
-from shoal.core.project_files.repositories import GIT, is_git_name
+from shoal.core.project_files.repositories import GIT, IGNORE_RULES, is_git_name
 
 
 class WorkTree(NamedTuple):
@@ -38,7 +38,8 @@ def work_tree_of(folder: Path) -> WorkTree | None:
 def copy_around(folder: Path, project: Path) -> WorkTree | None:
     """Return the outermost folder whose rules count without a repository; None if there are no rules."""
     tops = [each for each in _possible_tops(folder) if os.path.lexists(each / GIT)]
-    if any((each / ".gitignore").exists() for each in (folder, project)):
+    between = [each for each in folder.parents if each.is_relative_to(project)]
+    if any((each / IGNORE_RULES).exists() for each in (folder, *between, project)):
         tops.append(project if folder.is_relative_to(project) else folder)
     return WorkTree(min(tops, key=lambda each: len(each.parts))) if tops else None
 
