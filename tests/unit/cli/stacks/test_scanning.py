@@ -267,3 +267,11 @@ def test_rules_count_at_any_depth_of_a_copy_without_a_repository(tmp_path, rules
     scan = Scan(tmp_path / "apps/site", tmp_path, Form.WRITABLE)
     assert scan.read()
     assert (sorted(scan.files), scan.left_out) == (["", "api", "api/index"], {"api/.env": IGNORED})
+
+
+@pytest.mark.parametrize("content", ["objects/pack/a.pack", "config"])
+def test_a_renamed_repository_without_its_empty_folders_stays(tmp_path, content):
+    write(tmp_path, {"site/old/HEAD": "ref: refs/heads/main\n", f"site/old/{content}": "token"})
+    scan = Scan(tmp_path / "site", tmp_path, Form.IMAGE)
+    assert scan.read()
+    assert (list(scan.files), scan.repositories) == ([""], {"old"})

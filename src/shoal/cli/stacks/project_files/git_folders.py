@@ -17,21 +17,25 @@ class GitFolders(NamedTuple):
 
 
 def repository_at(folder: Path) -> GitFolders | None:
-    """Recognize a repository as git does: by its content, whatever its name is."""
+    """Recognize a repository by its content, whatever its name is, also if an archive has lost its empty folders."""
     head = folder / "HEAD"
     # unlike a Path, os.path raises no error for a folder that may not be searched
     if not os.path.islink(head) and not is_head(_first_line(head)):  # noqa: PTH114
         return None
     common = folder / _first_line(folder / "commondir")
-    if not all(os.path.isdir(common / name) for name in ("objects", "refs")):  # noqa: PTH112
+    if not (os.path.isdir(common / "objects") or os.path.isfile(common / "config")):  # noqa: PTH112, PTH113
         return None
     return GitFolders(folder.resolve(), common.resolve())
 
 
 def git_folders(checkout: Path) -> GitFolders | None:
-    """Follow the `.git` of a folder, which may be a link, or a file that names another folder."""
+    """Follow the `.git` of a folder, which may be a link, or a file that names another folder.
+
+    Return only a repository that git can use.
+    """
     pointer = _first_line(checkout / GIT)
-    return repository_at(checkout / (pointer.removeprefix("gitdir: ") or GIT))
+    found = repository_at(checkout / (pointer.removeprefix("gitdir: ") or GIT))
+    return found if found and all((found.common / name).is_dir() for name in ("objects", "refs")) else None
 
 
 def _first_line(file: Path) -> str:
