@@ -27,6 +27,7 @@ OLD_RULES = """mkdir /etc/old; echo 'include "/etc/old/*.nft"' >>/etc/nftables.c
   chain input { type filter hook input priority 0; iif eth0 tcp dport 22 reject; }; }' >/etc/old/office.nft"""
 ENABLE_NFTABLES = """mkdir -p /etc/systemd/system/sysinit.target.wants
 ln -s /lib/systemd/system/nftables.service /etc/systemd/system/sysinit.target.wants/"""
+BOOT = "rm -f /run/shoal-fleet-*; nft flush ruleset; nft -f /etc/nftables.conf; sh /etc/shoal-fleet.sh"
 ADD_IPV6 = """ip -n {router} address add fd77:{number}::1/64 dev to-{name} nodad
 ip netns exec {router} sysctl -qw net.ipv6.conf.all.forwarding=1
 ip -n {router}-{name} address add fd77:{number}::2/64 dev eth0 nodad
@@ -92,5 +93,26 @@ def test_a_line_after_the_include_of_an_earlier_version_still_opens_its_port():
         host.run(f"{ENABLE_NFTABLES}\nprintf '{earlier}' >/etc/nftables.conf")
         for _ in range(2):
             assert keep_firewall().endswith("problems: 0\n")
-        assert host.run("grep -c include /etc/nftables.conf") == "2\n"
-        assert "9100 accept" in host.run("nft -f /etc/nftables.conf; nft -f /etc/shoal-fleet.nft; nft list ruleset")
+        assert host.run("grep -c include /etc/nftables.conf") == "1\n"
+        assert "9100 accept" in host.run("nft -f /etc/nftables.conf; sh /etc/shoal-fleet.sh; nft list ruleset")
+
+
+def test_a_boot_loads_the_administrators_chain_and_its_admissions_wherever_it_is_defined():
+    table = "table inet host { chain input { type filter hook input priority 0; tcp dport 23-9999 drop; }; }"
+    with one_host() as (host, _, keep_firewall):
+        host.run(f"{ENABLE_NFTABLES}\necho '{table}' >>/etc/nftables.conf; nft -f /etc/nftables.conf")
+        keep_firewall()
+        for text in (f'include "/etc/shoal-fleet.nft"\n{table}', table):
+            host.run(f"echo 'flush ruleset\n{text}' >/etc/nftables.conf\n{BOOT}")
+            assert "jump shoal_fleet" in host.run("nft list chain inet host input")
+            host.run("nft -f /etc/nftables.conf")
+        host.run(f"echo 'flush ruleset; include \"/etc/shoal-fleet.nft\"' >/etc/nftables.conf\n{BOOT}")
+        assert "inet host" not in host.run("nft -f /etc/nftables.conf; nft list tables")
+
+
+def test_a_boot_loads_no_addresses_that_an_earlier_version_has_left_behind():
+    with one_host() as (host, _, keep_firewall):
+        keep_firewall()
+        assert "fleet_ports" in host.run(f"{BOOT}; nft list tables")
+        host.run("""echo '{"firewalls": ["ufw"]}' >/var/opt/shoal/firewall""")
+        assert "fleet_ports" not in host.run(f"{BOOT}; nft list tables")

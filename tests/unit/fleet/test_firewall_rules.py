@@ -78,6 +78,7 @@ def test_every_host_drops_strangers_in_a_table_that_only_shoals_unit_loads(firew
     wanted = rules_for(host("a", firewalls=firewalls), ["10.0.0.2"], Ports(), {})
     lines = keeping_script(wanted).splitlines()
     (at_boot,) = (line for line in lines if line.endswith(" /etc/shoal-fleet.nft"))
+    assert (">>$conf" in "".join(lines)) == (firewalls in ((), ("nftables ip own in",)))
     for rule in ("tcp dport 2377 drop", "udp dport 4789 drop"):
         assert f"inet fleet_ports shoal_fleet {rule}" in at_boot
         assert f"inet fleet_ports shoal_fleet {rule}" in change_script(Rules(), wanted)

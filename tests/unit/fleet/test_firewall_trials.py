@@ -64,9 +64,16 @@ def test_a_port_is_closed_only_if_packets_arrived_and_none_passed(of_tcp, of_udp
 
 
 def test_the_copy_loads_what_a_boot_loads():
-    assert loading_script(HOST, rules()) == "/usr/sbin/nft -f /etc/shoal-fleet.nft"
+    login, _, _ = boot_packets(HOST, rules(), LOGIN)
+    assert loading_script(HOST, rules(), login) == "/bin/sh /etc/shoal-fleet.sh --trial"
     host = replace(HOST, loads_nftables=True, has_systemd=False, firewalls=("iptables /etc/rules",))
-    assert loading_script(host, rules(host)).splitlines()[1:] == ["nft -f $conf", "iptables-restore /etc/rules"]
+    assert loading_script(host, rules(host), login).splitlines()[1:] == ["nft -f $conf", "iptables-restore /etc/rules"]
+
+
+def test_a_node_is_not_said_to_be_admitted_by_a_chain_that_the_copy_lacks():
+    wanted = rules(replace(HOST, firewalls=("nftables ip own in",)))
+    scripts = [loading_script(HOST, wanted, packet) for packet in boot_packets(HOST, wanted, LOGIN)]
+    assert ["no known file loads ip own in" in each for each in scripts] == [False, False, True]
 
 
 def test_which_connections_are_tried_for_the_next_boot():
@@ -89,7 +96,7 @@ def test_which_connections_are_tried_for_the_next_boot():
             ["locks you out: correct nftables.conf", "10.0.0.2, because ip is missing", "iptables close 2377/tcp"],
         ),
         ({"has_systemd": False}, (True, True, True), ["leave 2377/tcp open", "tried on", "doesn't run systemd"]),
-        ({"firewalls": ("nftables ip own in",)}, (True, False, True), ["tried on", "shoal-fleet-admissions.nft"]),
+        ({"firewalls": ("nftables ip own in",)}, (True, False, True), ["tried on", "must then run `/bin/sh"]),
     ],
 )
 def test_what_the_next_boot_does(facts, fates, expected):

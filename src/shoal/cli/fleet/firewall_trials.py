@@ -33,7 +33,7 @@ _READ_COUNTERS = f"nft --json list table {COUNTING_TABLE}; nft delete table {COU
 def try_firewall(remote: Remote, host: Host, rules: Rules) -> list[Verdict]:
     """Return what packets show about the rules that a host has just got."""
     packets = list(boot_packets(host, rules, remote.login))
-    fates = on_each(lambda packet: _fate_after_boot(remote, loading_script(host, rules), packet), packets)
+    fates = on_each(lambda packet: _fate_after_boot(remote, loading_script(host, rules, packet), packet), packets)
     at_boot = judge_boot(host, rules, remote.login, dict(zip(packets, fates, strict=True)))
     return [*_try_as_stranger(remote, rules), *at_boot]
 

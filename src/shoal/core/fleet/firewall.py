@@ -12,13 +12,13 @@ from __future__ import annotations
 import shlex
 from collections.abc import Iterable, Iterator
 
-from shoal.core.fleet.firewall_boot import boot_script, printed, replacing
+from shoal.core.fleet.firewall_boot import FILTER_TABLE, boot_script, printed, replacing
 from shoal.core.fleet.hosts import Host, Ports
 from shoal.model.base import Struct, replace
 
 # shoald takes a table whose name begins like its own for another daemon's, and wouldn't open it for containers
 OWN_FIREWALL = "nftables inet fleet input"
-PORT_FILTER = "nftables inet fleet_ports input"
+PORT_FILTER = f"nftables {FILTER_TABLE} input"
 OWN_POLICIES = {OWN_FIREWALL: "drop", PORT_FILTER: "accept"}
 WEB_PORTS = ("80/tcp", "443/tcp")
 _CHAIN, _IPTABLES_CHAIN = "shoal_fleet", "SHOAL-FLEET"
@@ -115,21 +115,26 @@ def undoing_script(before: Rules, after: Rules) -> str:
 
 def keeping_script(rules: Rules) -> str:
     """Return what makes the rules last through reloads and reboots. ufw and firewalld keep theirs at once."""
-    lines, own_tables, admissions = [], [], []
+    lines, own_tables, admissions = [], [], {}
+    loading: list[str] = []
     for firewall in rules.firewalls:
         kind, _, place = firewall.partition(" ")
+        if kind == "nftables":
+            loading += _nftables(place, rules, rules)
         if firewall in OWN_POLICIES:
             # at the end: the file may be loaded again after the administrator has put rules before the first jump
             own_tables += [*_nftables_rules(place, rules), f"add rule {place} jump {_CHAIN}"]
         elif kind == "nftables":
-            admissions += [*_nftables_rules(place, rules), f"insert rule {place} jump {_CHAIN}"]
+            admissions[place] = [*_nftables_rules(place, rules), f"insert rule {place} jump {_CHAIN}"]
         elif kind == "ufw":
             lines.append(f"rm -rf {_UFW_COPY}")
         elif kind == "iptables":
             own = printed([*_iptables_rules(rules), f"-I INPUT -j {_IPTABLES_CHAIN}"])
             edit = f"sed -e /{_IPTABLES_CHAIN}/d -e '/^[*]filter/r /dev/stdin' {place}"
             lines.append(replacing(place, f"{own} | {edit}"))
-    return "\n".join([*lines, boot_script(own_tables, admissions)])
+    # on other hosts, Shoal 0.6 would leave old addresses in the included file
+    is_included = bool(admissions) or OWN_FIREWALL in rules.firewalls
+    return "\n".join([*lines, boot_script(loading, own_tables, admissions, is_included=is_included)])
 
 
 def _ufw(_place: str, before: Rules, after: Rules) -> Iterator[str]:
@@ -202,7 +207,10 @@ def _nftables(place: str, _before: Rules, after: Rules) -> Iterator[str]:
     table = place.rpartition(" ")[0]
     if after.firewalls:
         jump = f"nft list chain {place} 2>/dev/null | grep -q {_CHAIN} || echo insert rule {place} jump {_CHAIN}"
-        yield f"{{ {printed(_nftables_rules(place, after))}; {jump}; }} | nft -f -"
+        loading = f"{{ {printed(_nftables_rules(place, after))}; {jump}; }} | nft -f -"
+        # a chain that Shoal had made in the place of the administrator's would keep theirs from loading
+        is_own = f"nftables {place}" in OWN_POLICIES
+        yield loading if is_own else f"if nft list chain {place} >/dev/null 2>&1; then {loading}; fi"
     elif f"nftables {place}" in OWN_POLICIES:
         yield f"nft delete table {table} || true"
     else:

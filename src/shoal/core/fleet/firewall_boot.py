@@ -6,54 +6,93 @@ The host's nftables service is never enabled: its file may have rules that nobod
 from __future__ import annotations
 
 import shlex
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+
+from shoal.core.fleet.hosts import NOTES
 
 # Shoal's own tables. Not in /etc/shoal, which a purge removes: nftables would then load none of the host's rules.
 TABLES_FILE = "/etc/shoal-fleet.nft"
-# The rules in the administrator's tables, which only make sense right after those have been loaded.
-ADMISSIONS_FILE = "/etc/shoal-fleet-admissions.nft"
+# A script, since only a script can leave out the rules for a chain of the administrator that isn't there.
+LOADER = "/etc/shoal-fleet.sh"
+LOAD_RULES = f"/bin/sh {LOADER}"
+# with this, the script changes no file
+TRIAL_FLAG = "--trial"
 UNIT = "shoal-fleet-firewall.service"
-LOAD_TABLES = f"/usr/sbin/nft -f {TABLES_FILE}"
+FILTER_TABLE = "inet fleet_ports"
+# The rules in the administrator's chains, for an `nft -f nftables.conf` by hand. They name those chains, which makes a
+# later definition of them fail. So no boot sees this file, and a pattern that matches nothing is no error to nft.
+_RELOAD_FILE, _RELOAD_PATTERN = "/run/shoal-fleet-admissions.nft", "/run/shoal-fleet-admissions*.nft"
 FIND_NFTABLES_CONF = "conf=/etc/sysconfig/nftables.conf; [ -e $conf ] || conf=/etc/nftables.conf"
 _HEADING = "# Written by `shoal fleet up --firewall`, which overwrites changes."
 _UNIT_LINES = (
     "[Unit]",
     "Description=Firewall of shoal fleet",
     "DefaultDependencies=no",
-    "After=nftables.service",
+    "After=nftables.service local-fs.target",
     "Wants=network-pre.target",
     "Before=network-pre.target",
     "[Service]",
     "Type=oneshot",
     "RemainAfterExit=yes",
-    f"ExecStart={LOAD_TABLES}",
+    f"ExecStart={LOAD_RULES}",
     "[Install]",
     "WantedBy=sysinit.target",
 )
 # for a service that loads another file, or whose file a tool of the administrator overwrites
 _DROP_IN_FOLDER = "/etc/systemd/system/nftables.service.d"
-_DROP_IN_LINES = ("[Service]", f"ExecStartPost=-{LOAD_TABLES}", f"ExecReload=-{LOAD_TABLES}")
+_DROP_IN_LINES = (
+    "[Service]",
+    f"ExecStartPre=-/bin/rm -f {_RELOAD_FILE}",
+    f"ExecStartPost=-{LOAD_RULES}",
+    f"ExecReload=-{LOAD_RULES}",
+)
 # That file usually begins with `flush ruleset`. Whoever loads it gets our rules back in the same transaction.
 _INCLUDE = f"""{FIND_NFTABLES_CONF}
 if [ -e $conf ]; then
     grep -q '^[^#]*{TABLES_FILE}' $conf || printf '\\ninclude "%s"\\n' {TABLES_FILE} >>$conf
-    grep -q '^[^#]*{ADMISSIONS_FILE}' $conf ||
-        sed -i --follow-symlinks '\\|^[^#]*{TABLES_FILE}|a include "{ADMISSIONS_FILE}"' $conf
     sync $conf
+fi"""
+# Shoal 0.6 empties the filter and takes it out of the note, but doesn't know this script, whose addresses are then old.
+_YIELD_TO_EARLIER_VERSION = f"""if [ -e {NOTES}/firewall ] && ! grep -q '{FILTER_TABLE}' {NOTES}/firewall; then
+    nft delete table {FILTER_TABLE} 2>/dev/null; exit 0
 fi"""
 
 
-def boot_script(own_tables: Sequence[str], admissions: Sequence[str]) -> str:
-    """Return what stores two lists of commands of nft, and has them loaded at boot and after a reload."""
+def boot_script(
+    loading: Sequence[str], own_tables: Sequence[str], admissions: Mapping[str, Sequence[str]], *, is_included: bool
+) -> str:
+    """Return what stores the rules, and has them loaded at boot and after a reload.
+
+    `loading`: commands of the shell. `own_tables`, and `admissions` by their chain: the same rules as commands of nft.
+    `is_included`: whether nftables.conf gets a line for them.
+    """
+    preparing = "\n".join(_preparing_reloads(admissions))
+    loader = [
+        "PATH=$PATH:/usr/sbin:/sbin; status=0",
+        _YIELD_TO_EARLIER_VERSION,
+        *(f"{command} || status=1" for command in loading),
+        f'[ "$1" != {TRIAL_FLAG} ] || exit $status',
+        preparing,
+        "exit $status",
+    ]
     files = {
-        ADMISSIONS_FILE: admissions,
-        TABLES_FILE: own_tables,
+        LOADER: loader,
+        TABLES_FILE: [*own_tables, f'include "{_RELOAD_PATTERN}"'],
         f"/etc/systemd/system/{UNIT}": _UNIT_LINES,
         f"{_DROP_IN_FOLDER}/shoal-fleet.conf": _DROP_IN_LINES,
     }
     writing = [replacing(path, printed([_HEADING, *lines])) for path, lines in files.items()]
     enabling = f"if [ -d /run/systemd/system ]; then systemctl enable --quiet {UNIT}; sync -f /etc; fi"
-    return "\n".join([f"mkdir -p {_DROP_IN_FOLDER}", *writing, _INCLUDE, enabling])
+    return "\n".join([f"mkdir -p {_DROP_IN_FOLDER}", *writing, *[_INCLUDE] * is_included, preparing, enabling])
+
+
+def _preparing_reloads(admissions: Mapping[str, Sequence[str]]) -> Iterator[str]:
+    """Yield what keeps the rules for the chains that nftables.conf has, if that file still loads with them."""
+    yield f"{FIND_NFTABLES_CONF}; rm -f {_RELOAD_FILE}"
+    for chain, lines in admissions.items():
+        has_chain = f"""printf 'include "%s"\\nadd rule {chain} counter\\n' $conf | nft --check -f - 2>/dev/null"""
+        yield f"if {has_chain}; then {printed(lines)} >>{_RELOAD_FILE}; fi"
+    yield f"nft --check -f $conf 2>/dev/null || rm -f {_RELOAD_FILE}"
 
 
 def printed(lines: Iterable[str]) -> str:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 
 from shoal.core.fleet.firewall import OWN_POLICIES, Rules
-from shoal.core.fleet.firewall_boot import ADMISSIONS_FILE, FIND_NFTABLES_CONF, LOAD_TABLES
+from shoal.core.fleet.firewall_boot import FIND_NFTABLES_CONF, LOAD_RULES, TRIAL_FLAG
 from shoal.core.fleet.hosts import Host, Login
 from shoal.model.base import Struct
 
@@ -84,12 +84,26 @@ def judge_counts(rules: Rules, counts: Mapping[str, int]) -> Iterator[Verdict]:
         yield ports_not_tried(unknown, reason)
 
 
-def loading_script(host: Host, rules: Rules) -> str:
-    """Return what loads the rules of nftables and iptables as the next boot does."""
+def loading_script(host: Host, rules: Rules, packet: BootPacket) -> str:
+    """Return what loads the rules of nftables and iptables as the next boot does.
+
+    For a node's packet, it fails if a chain is missing that something unknown may load without Shoal's rules.
+    """
     of_service = [FIND_NFTABLES_CONF, "nft -f $conf"] if host.loads_nftables else []
     of_iptables = [f"iptables-restore {file}" for file in _iptables_files(rules)]
-    of_unit = [LOAD_TABLES] if host.has_systemd else []
-    return "\n".join([*of_service, *of_iptables, *of_unit])
+    of_unit = [f"{LOAD_RULES} {TRIAL_FLAG}"] if host.has_systemd else []
+    advice = f"whatever does must then run `{LOAD_RULES}`, or the nodes are cut off"
+    checks = [
+        f"nft list chain {chain} >/dev/null 2>&1 || {{ echo 'no known file loads {chain}: {advice}' >&2; exit 1; }}"
+        for chain in _administrators_chains(rules)
+        if packet.should_pass and packet.port == rules.ports.node
+    ]
+    return "\n".join([*of_service, *of_iptables, *of_unit, *checks])
+
+
+def _administrators_chains(rules: Rules) -> list[str]:
+    of_others = (each for each in rules.firewalls if each not in OWN_POLICIES)
+    return [each.removeprefix("nftables ") for each in of_others if each.startswith("nftables ")]
 
 
 def _iptables_files(rules: Rules) -> list[str]:
@@ -152,10 +166,9 @@ def judge_boot(host: Host, rules: Rules, login: Login, fates: Mapping[BootPacket
 
 def _unloaded_files(host: Host, rules: Rules) -> Iterator[Verdict]:
     if not host.has_systemd:
-        yield Verdict(text=f"warning: it doesn't run systemd, so have it run `{LOAD_TABLES}` at boot")
-    of_administrator = [each for each in rules.firewalls if each.startswith("nftables ") and each not in OWN_POLICIES]
-    if of_administrator and not host.loads_nftables:
+        yield Verdict(text=f"warning: it doesn't run systemd, so have it run `{LOAD_RULES}` at boot")
+    if (of_administrator := _administrators_chains(rules)) and not host.loads_nftables:
         yield Verdict(
             text=f"warning: its nftables service isn't enabled. Whatever loads {' and '.join(of_administrator)} "
-            f"at boot must then load {ADMISSIONS_FILE}, or the nodes are cut off"
+            f"at boot must then run `{LOAD_RULES}`, or the nodes are cut off"
         )
