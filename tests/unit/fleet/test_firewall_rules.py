@@ -5,8 +5,16 @@ import shlex
 
 import pytest
 
-from shoal.core.fleet.firewall import OWN_FIREWALL, Rules, change_script, firewall_note, keeping_script, rules_for
-from shoal.core.fleet.hosts import Ports
+from shoal.core.fleet.firewall import (
+    OWN_FIREWALL,
+    PORT_FILTER,
+    Rules,
+    change_script,
+    firewall_note,
+    keeping_script,
+    rules_for,
+)
+from shoal.core.fleet.hosts import Ports, parse_survey
 from tests.unit.fleet.test_planning import host
 
 PORTS = (("tcp", 2377), ("udp", 4789), ("udp", 51820))
@@ -84,3 +92,21 @@ def test_every_host_drops_strangers_in_a_table_that_only_shoals_unit_loads(firew
         assert f"inet fleet_ports shoal_fleet {rule}" in change_script(Rules(), wanted)
     assert "ip own" not in at_boot
     assert re.findall(r"systemctl enable --quiet ([^;]+)", "\n".join(lines)) == ["shoal-fleet-firewall.service"]
+
+
+@pytest.mark.parametrize(
+    ("before", "survey", "after"),
+    [
+        ("ufw", "installed ufw", ["ufw"]),
+        ("ufw", "", []),
+        ("firewalld public", "installed ufw", []),
+        ("iptables /f", "installed iptables /f", ["iptables /f"]),
+        ("nftables ip own in", "", ["nftables ip own in"]),
+        ("nftables ip own in", "filter ufw", ["ufw"]),
+        (OWN_FIREWALL, "", [OWN_FIREWALL]),
+    ],
+)
+def test_a_firewall_that_is_off_keeps_its_rules_and_is_not_replaced(before, survey, after):
+    found = parse_survey("a", f'firewall {{"firewalls": ["{before}", "{PORT_FILTER}"]}}\n{survey}')
+    assert rules_for(found, [], Ports(), {}).firewalls == (*after, PORT_FILTER)
+    assert ("firewall off" in firewall_note(found, Ports())) == (before != OWN_FIREWALL and not found.firewalls)

@@ -20,6 +20,7 @@ from shoal.core.fleet.firewall import (
     firewall_obstacles,
     keeping_script,
     rules_for,
+    stored_rules,
     undoing_script,
 )
 from shoal.core.fleet.hosts import Host, Ports
@@ -47,7 +48,7 @@ def keep_firewalls(named: Sequence[Remote], nodes: Sequence[Json], ports: Ports,
     """
     with contextlib.ExitStack() as stack:
         hosts = dict(zip(named, on_each(survey, named), strict=True))
-        logins = {name: login for host in hosts.values() for name, login in _stored(host).logins.items()}
+        logins = {name: login for host in hosts.values() for name, login in stored_rules(host).logins.items()}
         for node in nodes:
             if all(host.membership.node_id != node["ID"] for host in hosts.values()):
                 hosts |= _find_node(stack, node, logins)
@@ -60,7 +61,7 @@ def keep_firewalls(named: Sequence[Remote], nodes: Sequence[Json], ports: Ports,
         changed: dict[Remote, Rules] = {}
         # one by one, since each new login may ask something
         for remote, host in hosts.items():
-            before, after = _stored(host), rules_for(host, addresses, ports, logins)
+            before, after = stored_rules(host), rules_for(host, addresses, ports, logins)
             if mends or before != after:
                 if remote not in named and not host.firewalls:
                     # the plan has only the notes of the hosts that the command names
@@ -75,10 +76,6 @@ def _show_trials(remote: Remote, host: Host, rules: Rules) -> int:
     for verdict in verdicts:
         remote.say(verdict.text)
     return sum(verdict.is_problem for verdict in verdicts)
-
-
-def _stored(host: Host) -> Rules:
-    return msgspec.json.decode(host.firewall_rules or "{}", type=Rules)
 
 
 def _find_node(stack: contextlib.ExitStack, node: Json, logins: dict[str, str]) -> dict[Remote, Host]:

@@ -53,6 +53,8 @@ systemctl show --value -p Listen ssh.socket | sed -En 's/.*:([0-9]+) .*/ssh \1/p
 if grep -qx 65534 /sys/class/net/*/type; then echo tunnel; fi
 if ls /etc/systemd/system/*/nftables.service >/dev/null; then echo nftables-at-boot; fi
 if ufw status | grep -qx 'Status: active'; then echo filter ufw; fi
+if command -v ufw >/dev/null; then echo installed ufw; fi
+grep -l '^[*]filter' /etc/iptables/rules.v4 /etc/sysconfig/iptables | sed 's/^/installed iptables /'
 if [ -d /run/firewalld ] && firewall-cmd -q --state; then
     { firewall-cmd --get-default-zone; firewall-cmd --get-active-zones; } |
         sed -En '/^(shoal|docker|libvirt|trusted)/d; s/^([^ ]+).*/filter firewalld \1/p'

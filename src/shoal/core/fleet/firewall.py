@@ -12,6 +12,8 @@ from __future__ import annotations
 import shlex
 from collections.abc import Iterable, Iterator
 
+import msgspec
+
 from shoal.core.fleet.firewall_boot import FILTER_TABLE, boot_script, printed, replacing
 from shoal.core.fleet.hosts import Host, Ports
 from shoal.model.base import Struct, replace
@@ -45,10 +47,27 @@ class Rules(Struct):
     logins: dict[str, str] = {}
 
 
+def stored_rules(host: Host) -> Rules:
+    return msgspec.json.decode(host.firewall_rules or "{}", type=Rules)
+
+
+def _admitting(host: Host) -> tuple[str, ...]:
+    """Return the firewalls that must admit the nodes. One that is off may be on again in a minute."""
+    before = [each for each in stored_rules(host).firewalls if each != PORT_FILTER]
+    if not before:
+        return host.firewalls or (OWN_FIREWALL,)
+    # nothing tells whether a chain of nftables will return, unless another firewall has taken its place
+    paused = (
+        each
+        for each in before
+        if each in host.installed_firewalls or (each.startswith("nftables ") and not host.firewalls)
+    )
+    return tuple(dict.fromkeys((*host.firewalls, *paused)))
+
+
 def rules_for(host: Host, addresses: Iterable[str], ports: Ports, logins: dict[str, str]) -> Rules:
-    admitting = host.firewalls or (OWN_FIREWALL,)
     return Rules(
-        firewalls=tuple(dict.fromkeys((*admitting, PORT_FILTER))),
+        firewalls=tuple(dict.fromkeys((*_admitting(host), PORT_FILTER))),
         addresses=tuple(sorted(set(addresses))),
         ports=ports,
         login_ports=tuple(each for each in host.login_ports if each not in ports.guarded),
@@ -66,6 +85,9 @@ def firewall_note(host: Host, ports: Ports) -> str:
     if host.firewalls:
         kinds = " and ".join(dict.fromkeys(each.split()[0] for each in host.firewalls))
         return f"{host.name} gets rules for the nodes, and for ports 80 and 443, in {kinds}"
+    if OWN_FIREWALL not in _admitting(host):
+        advice = "if it is firewalld, repeat this command once it runs again"
+        return f"{host.name} has turned its firewall off, so only the swarm's ports are closed; {advice}"
     accounted_for = (*host.login_ports, *WEB_PORTS, *_DHCP_PORTS, *ports.named)
     closed = [each for each in host.public_ports if each not in accounted_for]
     loss = f"; that closes {', '.join(closed)}, where programs listen" if closed else ""
