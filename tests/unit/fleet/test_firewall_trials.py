@@ -11,7 +11,7 @@ from shoal.core.fleet.firewall_trials import (
     loading_script,
     why_no_stranger,
 )
-from shoal.core.fleet.hosts import Host, Login, Ports, parse_login
+from shoal.core.fleet.hosts import Host, Login, Ports, parse_login, parse_survey
 from shoal.model.base import replace
 
 HOST = Host(name="a", addresses=("10.0.0.1",), has_systemd=True)
@@ -93,7 +93,7 @@ def test_which_connections_are_tried_for_the_next_boot():
         (
             {"loads_nftables": True},
             (False, False, "ip is missing"),
-            ["locks you out: correct nftables.conf", "10.0.0.2, because ip is missing", "iptables close 2377/tcp"],
+            ["locks you out: correct nftables.conf", "10.0.0.2, because ip is missing", "includes) close 2377/tcp"],
         ),
         ({"has_systemd": False}, (True, True, True), ["leave 2377/tcp open", "tried on", "doesn't run systemd"]),
         ({"firewalls": ("nftables ip own in",)}, (True, False, True), ["tried on", "must then run `/bin/sh"]),
@@ -106,3 +106,11 @@ def test_what_the_next_boot_does(facts, fates, expected):
     for verdict, text in zip(verdicts, expected, strict=True):
         assert text in verdict.text
         assert verdict.is_problem == verdict.text.startswith("problem")
+
+
+def test_saved_rules_of_iptables_are_tried_even_if_they_are_not_in_force():
+    host = parse_survey("a", "iptables-at-boot /etc/rules.v4\niptables-at-boot /etc/rules.v6")
+    login, _, _ = boot_packets(host, rules(host), LOGIN)
+    assert loading_script(host, rules(host), login) == "iptables-restore /etc/rules.v4\nip6tables-restore /etc/rules.v6"
+    verdict, _ = judge_boot(host, rules(host), LOGIN, {login: True})
+    assert verdict.text.endswith("the saved rules (/etc/rules.v4, /etc/rules.v6) admit your login")

@@ -52,6 +52,12 @@ sshd -T | sed -En 's/^(port |listenaddress .*:)/ssh /p'
 systemctl show --value -p Listen ssh.socket | sed -En 's/.*:([0-9]+) .*/ssh \1/p'
 if grep -qx 65534 /sys/class/net/*/type; then echo tunnel; fi
 if ls /etc/systemd/system/*/nftables.service >/dev/null; then echo nftables-at-boot; fi
+for pair in netfilter-persistent:iptables/rules.v4 netfilter-persistent:iptables/rules.v6 \
+    iptables:sysconfig/iptables ip6tables:sysconfig/ip6tables; do
+    if ls /etc/systemd/system/*/${pair%:*}.service /etc/${pair#*:} >/dev/null; then
+        echo "iptables-at-boot /etc/${pair#*:}"
+    fi
+done
 if ufw status | grep -qx 'Status: active'; then echo filter ufw; fi
 if command -v ufw >/dev/null; then echo installed ufw; fi
 grep -l '^[*]filter' /etc/iptables/rules.v4 /etc/sysconfig/iptables | sed 's/^/installed iptables /'

@@ -90,7 +90,7 @@ def loading_script(host: Host, rules: Rules, packet: BootPacket) -> str:
     For a node's packet, it fails if a chain is missing that something unknown may load without Shoal's rules.
     """
     of_service = [FIND_NFTABLES_CONF, "nft -f $conf"] if host.loads_nftables else []
-    of_iptables = [f"iptables-restore {file}" for file in _iptables_files(rules)]
+    of_iptables = [f"ip{'6' * ('6' in file)}tables-restore {file}" for file in _iptables_files(host, rules)]
     of_unit = [f"{LOAD_RULES} {TRIAL_FLAG}"] if host.has_systemd else []
     advice = f"whatever does must then run `{LOAD_RULES}`, or the nodes are cut off"
     checks = [
@@ -106,8 +106,11 @@ def _administrators_chains(rules: Rules) -> list[str]:
     return [each.removeprefix("nftables ") for each in of_others if each.startswith("nftables ")]
 
 
-def _iptables_files(rules: Rules) -> list[str]:
-    return [each.removeprefix("iptables ") for each in rules.firewalls if each.startswith("iptables ")]
+def _iptables_files(host: Host, rules: Rules) -> list[str]:
+    changed = (each.removeprefix("iptables ") for each in rules.firewalls if each.startswith("iptables "))
+    # one that is off may stay off
+    in_force = (file for file in changed if f"iptables {file}" in host.firewalls)
+    return list(dict.fromkeys((*in_force, *host.iptables_at_boot)))
 
 
 def boot_packets(host: Host, rules: Rules, login: Login) -> Iterator[BootPacket]:
@@ -150,7 +153,7 @@ def judge_boot(host: Host, rules: Rules, login: Login, fates: Mapping[BootPacket
             text="not tried: that the rules of the next boot admit your login, because its address is unknown"
         )
     files = ["nftables.conf and what it includes"] if host.loads_nftables else []
-    files += _iptables_files(rules)
+    files += _iptables_files(host, rules)
     remedy = f"correct {', or '.join(files)} before it reboots" if files else "load Shoal's rules at boot"
     if host.loads_nftables:
         remedy += ", or run systemctl disable nftables if those rules are unwanted"
@@ -160,7 +163,8 @@ def judge_boot(host: Host, rules: Rules, login: Login, fates: Mapping[BootPacket
         elif fate != packet.should_pass:
             yield Verdict(text=f"problem: the rules of the next boot {packet.fault}: {remedy}", is_problem=True)
     if right := [packet.meaning for packet, fate in fates.items() if fate == packet.should_pass]:
-        yield Verdict(text=f"tried on a copy: the saved rules of nftables and iptables {', '.join(right)}")
+        loaded = ", ".join([*["Shoal's own"] * host.has_systemd, *files]) or "none"
+        yield Verdict(text=f"tried on a copy: the saved rules ({loaded}) {', '.join(right)}")
     yield from _unloaded_files(host, rules)
 
 
