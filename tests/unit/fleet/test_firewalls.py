@@ -186,3 +186,11 @@ def test_closed_web_ports_are_named(formed, monkeypatch, capsys, lines):
         True,
         bool(lines),
     )
+
+
+def test_the_advice_opens_shoals_own_filter_too():
+    host = parse_survey("a", 'filter ufw\nfirewall {"firewalls": ["ufw", "nftables inet fleet_ports input"]}')
+    assert (
+        "--firewall must follow (ufw prepend allow from 10.0.0.2 to any port 2377 proto tcp; "
+        "nft insert rule inet fleet_ports input ip saddr 10.0.0.2 tcp dport 2377 accept)"
+    ) in opening_advice(host, "2377/tcp", ["10.0.0.2"], is_kept=False)

@@ -97,23 +97,27 @@ def firewall_note(host: Host, ports: Ports) -> str:
 def opening_advice(host: Host, port: str, sources: Iterable[str], *, is_kept: bool) -> str:
     """Return how to open a port that the other nodes don't reach. `is_kept`: the host's firewall has its rules."""
     at_provider = "open it in the provider's firewall, for the nodes only"
-    commands = [_opening(firewall, source, port) for source in sources for firewall in host.firewalls]
+    filters = [each for each in stored_rules(host).firewalls if each == PORT_FILTER]
+    commands = [_opening(firewall, source, port) for source in sources for firewall in (*host.firewalls, *filters)]
     if is_kept or not commands:
         return f"{at_provider}; if it is open there, look on this host for a rule against that port or those nodes"
     if any(each.startswith("iptables") for each in host.firewalls):
         commands.append("netfilter-persistent save")
-    return f"add --firewall, or open it on this host ({'; '.join(commands)}); also {at_provider}"
+    limit = " until its next reload or boot, before which --firewall must follow" if filters else ""
+    return f"add --firewall, or open it on this host{limit} ({'; '.join(commands)}); also {at_provider}"
 
 
 def _opening(firewall: str, source: str, port: str) -> str:
     (kind, _, place), (number, protocol) = firewall.partition(" "), port.split("/")
     if kind == "ufw":
-        return f"ufw {_ufw_rule(source, number, protocol)}"
+        # ufw obeys the first rule that matches, which may be a refusal
+        return f"ufw prepend {_ufw_rule(source, number, protocol)}"
     if kind == "firewalld":
         return f"firewall-cmd --permanent --zone={place} --add-{_rich_rule(source, port)} && firewall-cmd --reload"
     if kind == "iptables":
         return f"iptables -I INPUT -s {source} -p {protocol} --dport {number} -j ACCEPT"
-    return f"nft insert rule {place} ip saddr {source} {protocol} dport {number} accept, also in nftables.conf"
+    command = f"nft insert rule {place} ip saddr {source} {protocol} dport {number} accept"
+    return command if firewall in OWN_POLICIES else f"{command}, also in nftables.conf"
 
 
 def change_script(before: Rules, after: Rules) -> str:
