@@ -2,6 +2,7 @@
 
 import pytest
 
+from shoal.daemon.doctor import host_facts
 from shoal.daemon.doctor.host_facts import has_memory_controller, has_name_servers
 
 STUB = "nameserver 127.0.0.53\noptions edns0\n"
@@ -33,3 +34,18 @@ def test_has_name_servers(host, resolved, expected):
 )
 def test_has_memory_controller(unified, controllers, expected):
     assert has_memory_controller(unified, controllers) is expected
+
+
+@pytest.mark.parametrize(
+    ("stored", "table", "is_missed"),
+    [
+        ("nftables inet fleet_ports input", "other", True),
+        ("inet fleet_ports", "fleet_ports", False),
+        ("ufw", "a", False),
+    ],
+)
+def test_the_port_filter_is_missed_only_where_fleet_has_put_it(tmp_path, monkeypatch, stored, table, is_missed):
+    (tmp_path / "firewall").write_text(f'{{"firewalls": ["{stored}"]}}')
+    monkeypatch.setattr(host_facts, "FLEET_RULES", tmp_path / "firewall")
+    monkeypatch.setattr(host_facts, "read_ruleset", lambda _: [{"table": {"family": "inet", "name": table}}])
+    assert host_facts._inspect_firewall({}).lacks_port_filter == is_missed

@@ -11,6 +11,8 @@ import socket
 from ipaddress import IPv4Network
 from pathlib import Path
 
+from shoal.core.fleet.firewall_boot import FILTER_TABLE
+from shoal.core.fleet.hosts import NOTES
 from shoal.core.status.doctor.host_diagnosis import newer_kernel
 from shoal.engine.runtime.root.resolv_conf import read_host_files
 from shoal.errors import ShoalError
@@ -29,6 +31,7 @@ from shoal.network.settings import NetworkSettings
 SWARM_PORTS = (("tcp", 2377), ("udp", 4789), ("udp", WIREGUARD_PORT))
 NEIGHBOURS = Path("/proc/sys/net/ipv4/neigh/default/gc_thresh3")
 CGROUPS, CONTROLLERS = Path("/sys/fs/cgroup/cgroup.controllers"), Path("/proc/cgroups")
+FLEET_RULES = Path(NOTES, "firewall")
 _HOST_LINK = re.compile(r"ingh-([0-9a-f]{6})")
 
 
@@ -74,6 +77,7 @@ def _inspect_firewall(links: dict[str, str]) -> FirewallFacts:
         has_no_zone=any(is_in_firewalld_zone(ruleset, link) is False for link in links),
         closed_ports=closed_ports(ruleset, SWARM_PORTS),
         lacks_iptables=bool(links) and has_legacy_rules(4) and find_program(4, LEGACY) is None,
+        lacks_port_filter=FILTER_TABLE in _read(FLEET_RULES) and tuple(FILTER_TABLE.split()) not in tables,
         file_error=file_error(settings),
     )
 

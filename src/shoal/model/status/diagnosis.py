@@ -39,6 +39,7 @@ class FirewallFacts(Struct):
 
     `refusing`: chains that drop containers' packets. `flushed`: missing rules of a running node. `has_no_zone`:
     firewalld doesn't know the containers' interface. `file_error`: the error in the administrator's own rules.
+    `lacks_port_filter`: the table with which `shoal fleet` has closed the swarm's ports is gone.
     """
 
     refusing: tuple[str, ...] = ()
@@ -46,6 +47,7 @@ class FirewallFacts(Struct):
     has_no_zone: bool = False
     closed_ports: tuple[ClosedPort, ...] = ()
     lacks_iptables: bool = False
+    lacks_port_filter: bool = False
     file_error: str = ""
 
 

@@ -3,6 +3,7 @@
 import pytest
 
 from shoal.core.status.doctor.host_diagnosis import examine_host
+from shoal.core.status.doctor.problems import host_problems
 from shoal.model.status.diagnosis import GOOD, NOTE, PROBLEM, ClosedPort, FirewallFacts, HostSetup
 
 
@@ -53,3 +54,8 @@ def test_what_else_is_wrong_with_a_host(facts, level, text, remedy):
     assert finding.level == level
     assert text in finding.text
     assert remedy in finding.remedy
+
+
+def test_a_lost_port_filter_is_a_risk_of_a_node_that_still_serves():
+    (problem,) = host_problems(examine_host(HostSetup(firewall=FirewallFacts(lacks_port_filter=True))))
+    assert ("strangers may reach" in problem.text, "shoal-fleet.sh" in problem.remedy, problem.is_risk) == (True,) * 3

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Collection, Iterator
 
+from shoal.core.fleet.firewall_boot import FILTER_TABLE, LOAD_RULES
 from shoal.model.status.checks import Check
 from shoal.model.status.diagnosis import GOOD, NOTE, PROBLEM, CheckResult, FirewallFacts, HostSetup
 
@@ -69,6 +70,10 @@ def _firewall(facts: FirewallFacts) -> Iterator[CheckResult]:
         remedy = "fix the file: until then the previous rules apply, or containers are unreachable from outside"
         found.append(CheckResult(check=check, level=PROBLEM, text=text, remedy=remedy))
     yield from found or (CheckResult(check=check, level=GOOD, text="accepts packets of containers"),)
+    if facts.lacks_port_filter:
+        # under a name of its own, since the node still serves
+        text = f"the firewall's table {FILTER_TABLE} is gone: strangers may reach the swarm's ports"
+        yield CheckResult(check="swarm ports", level=PROBLEM, text=text, remedy=f"run as root: {LOAD_RULES}")
     for closed in facts.closed_ports:
         text = f"the chain {closed.chain} rejects other nodes"
         remedy = f"if this node shares a swarm with others, run this with the ADDRESS of each: {closed.opening}"
