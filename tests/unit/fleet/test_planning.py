@@ -83,7 +83,7 @@ def test_an_address_that_several_hosts_have_is_not_the_one_to_open() -> None:
     walled = plan(*hosts, closed=Ports().named, managers=("a", "b"))
     assert [each.address for each in walled.hosts] == ["203.0.113.1", "203.0.113.2"]
     assert "a: port 2377/tcp at 203.0.113.1 isn't reached from b" in walled.obstacles[0]
-    assert "(ufw allow from 203.0.113.2 to any port 2377 proto tcp)" in walled.obstacles[0]
+    assert "(ufw prepend allow from 203.0.113.2 to any port 2377 proto tcp)" in walled.obstacles[0]
 
 
 def test_private_addresses_are_preferred_if_they_are_reached() -> None:
