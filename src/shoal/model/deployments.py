@@ -5,7 +5,7 @@ from __future__ import annotations
 from enum import StrEnum
 
 from shoal.model.base import Spec, Struct
-from shoal.model.containers.project_files import FolderVersion
+from shoal.model.containers.project_files import FolderVersion, SentFiles
 from shoal.model.records import RecordKind
 from shoal.model.specs import ServiceSpec
 
@@ -103,6 +103,9 @@ class DeploymentHead(Struct):
     # the services whose files say neither that they are restarted, nor that they serve
     may_finish: tuple[str, ...] = ()
     origin: ProjectOrigin = ProjectOrigin()
+    # the services of its files, and the files that it gives their folders; empty up to Shoal 0.6
+    members: tuple[str, ...] = ()
+    folders: dict[str, SentFiles] = {}
 
     @property
     def key(self) -> str:

@@ -37,6 +37,7 @@ class History:
         self.folder_users = self.chance.choice(
             (("web", "migrate"), ("web", "migrate", JOB), ("web", "worker"), ("web",))
         )
+        self.labels_of_web = {"shoal.backup.repository": "backups"}
         self.shop = Stack((*SERVERS, JOB))
         self.number, self.volume, self.staged = 0, "data1", None
         self.image_by_hand, self.is_deployed_as_written, self.has_backups = "", False, False
@@ -62,11 +63,12 @@ class History:
         }.items():
             Path(path).write_text(text)
         backed_up = {"labels": {"shoal.backup.repository": "backups"}, **QUICK}
+        of_web = {"labels": self.labels_of_web, **QUICK}
         schedule = {"mode": self.job_mode, "labels": {"shoal.schedule": f"*/{JOB_PERIOD_SECONDS} * * * * *"}}
         services = {
             "db": {"image": "busybox", "restart": "always", "volumes": [f"{self.volume}:/data"], "deploy": backed_up},
             "migrate": self._service("migrate", flaws, "EXITS=yes", depends_on=["db"]),
-            "web": self._service("web", flaws, restart="always", depends_on=AFTER_MIGRATION, deploy=backed_up),
+            "web": self._service("web", flaws, restart="always", depends_on=AFTER_MIGRATION, deploy=of_web),
             "worker": self._service("worker", flaws, restart="always", deploy=QUICK),
             JOB: self._service(JOB, {}, "EXITS=yes", depends_on=AFTER_MIGRATION, deploy=schedule),
         }

@@ -1,5 +1,8 @@
 """Single cases of the rule, and what users are told about them."""
 
+import json
+from pathlib import Path
+
 import pytest
 
 from tests.sim.releases.history import JOB
@@ -8,6 +11,21 @@ from tests.sim.releases.history import JOB
 def fail(history, culprit):
     history.number += 1
     history.deploy({culprit: "crash:0.3"})
+
+
+def deploy_edited(history, edit, flags="", flaws=None, **options):
+    """Deploy the next release, with services that `edit` has changed."""
+    history.number += 1
+    history.write(flaws or {})
+    project = json.loads(Path("compose.yaml").read_text())
+    edit(project["services"])
+    Path("compose.yaml").write_text(json.dumps(project))
+    return history.swarm.shoal(f"deploy --timeout 100s {flags}", **options)
+
+
+def files_of_web(history):
+    history.swarm.pass_seconds(3)
+    return [got.files for got in history.servers("shop_web")]
 
 
 @pytest.mark.parametrize("tag", ["app", "registry.test/app"])
@@ -89,3 +107,78 @@ def test_the_board_says_whether_a_completed_migration_runs_again(begin, swarm):
     history.write({})
     assert "shop_db gets other data" in swarm.shoal("deploy")
     assert len(history.runs_of("migrate")) == 3
+
+
+def test_a_change_of_the_image_alone_goes_back_for_a_job_with_a_registry_in_its_name(begin, swarm):
+    history = begin(tag="registry.test/app")
+    Path("Dockerfile").write_text("other")
+    swarm.shoal("deploy")
+    swarm.shoal("rollback")
+    history.check()
+
+
+@pytest.mark.parametrize("mode", ["replicated", "replicated-job"])
+def test_a_job_that_is_rolled_back_by_itself_keeps_its_earlier_secret(begin, swarm, mode):
+    history = begin(job_mode=mode, folder_users=("web",))
+    history.release()
+    swarm.shoal(f"service rollback --detach shop_{JOB}")
+    history.shop.changed_by_hand(JOB, image="image 1", variable="1", secret="secret 1")
+    history.check()
+
+
+def test_the_rollback_of_one_service_says_what_it_mixes_and_a_deployment_mends_the_folder(begin, swarm):
+    history = begin(folder_users=("web", "worker"))
+    history.release()
+    assert "./app gets its earlier files for shop_web too" in swarm.shoal("service rollback shop_worker")
+    said = swarm.shoal("service update --no-resolve-image --env-add HOTFIX=1 shop_worker")
+    assert "this update gives it the current data of secret shop_key" in said
+    history.number -= 1
+    deploy_edited(history, lambda services: services.pop("worker"))
+    assert files_of_web(history) == ["files 2"]
+
+
+@pytest.mark.parametrize("flags", ["", "--prune"])
+def test_a_service_that_a_deployment_has_left_out_has_no_say_in_its_folder(begin, swarm, flags):
+    history = begin(folder_users=("web", "worker"))
+    deploy_edited(history, lambda services: services.pop("worker"))
+    if flags:
+        deploy_edited(history, lambda services: services.pop("worker"), flags)
+    else:
+        history.release()
+    swarm.shoal("rollback --timeout 100s")
+    assert (files_of_web(history), len(swarm.places("shop_worker"))) == (["files 2"], 1)
+
+
+def test_a_folder_that_only_the_failed_migration_mounts_goes_back_for_the_server_inside_it(begin, swarm):
+    history = begin(folder_users=("migrate",), labels_of_web={})
+
+    def nest(services):
+        Path("app/public").mkdir(exist_ok=True)
+        Path("app/public/index.php").write_text(f"public {history.number}")
+        services["migrate"]["volumes"], services["web"]["volumes"] = ["./app:/app"], ["./app/public:/app"]
+
+    deploy_edited(history, nest)
+    deploy_edited(history, nest, flaws={"migrate": "crash:0.3"}, fails=True)
+    assert files_of_web(history) == ["public 2"]
+
+
+def test_nothing_waits_for_a_migration_that_the_undone_deployment_has_pruned(begin):
+    history = begin(folder_users=("web", "migrate"))
+
+    def rename(services):
+        services["setup"] = services.pop("migrate")
+        for name in ("web", JOB):
+            services[name]["depends_on"] = {"setup": {"condition": "service_completed_successfully"}}
+
+    deploy_edited(history, rename, "--prune", flaws={"migrate": "crash:0.3"}, fails=True)
+    history.check()
+
+
+def test_a_migration_runs_again_after_its_release_or_its_volume_has_gone_back(begin, swarm):
+    history = begin()
+    history.release()
+    swarm.shoal("rollback")
+    assert "again: its release had been taken back" in swarm.shoal("deploy")
+    swarm.shoal("service update --mount-add type=volume,source=shop_other,target=/data shop_db")
+    history.volume = "other"
+    history.deploy()

@@ -49,7 +49,8 @@ async def _filling(parts: NodeParts, source: str, target: str, version: FolderVe
 async def apply_files(parts: NodeParts, call: ApplyFiles) -> None:
     """Bring a folder up to date while its tasks run. Raises ShoalError."""
     here = parts.engine.filled_mount(call.source, call.version.files.name)
-    if not (await asyncio.to_thread(here.ledger)).sent:
+    ledger = await asyncio.to_thread(here.ledger)
+    if not ledger.sent or not await asyncio.to_thread(here.exists):
         # its first task is only starting, and knows who must own the files
         return
     filling = await _filling(parts, call.source, "", call.version)

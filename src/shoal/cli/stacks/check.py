@@ -24,7 +24,7 @@ class Findings(NamedTuple):
 
     `shortages`: services with tasks that would wait for a node. `folders`: each new one, and where it is created.
     `notices`: about the defaults that new services get. `completed_runs`: the services that have done their work,
-    each with the reason to do it again, if there is one.
+    each with the reason to do it again, if there is one. `has_other_files`: than the stored services name.
     """
 
     obstacles: Sequence[Remark] = ()
@@ -33,6 +33,7 @@ class Findings(NamedTuple):
     folders: Sequence[tuple[str, str]] = ()
     notices: Sequence[str] = ()
     completed_runs: Mapping[str, str] = {}
+    has_other_files: bool = False
 
     def without(self, unchanged: Collection[str]) -> Findings:
         """Drop the obstacles of unchanged services, which must not block the deployment of the others."""
@@ -77,6 +78,7 @@ def check_with_swarm(
     completed_runs = response.get("CompletedRuns", {})
     notices += [f"Running service {name} again: {reason}" for name, reason in completed_runs.items() if reason]
     findings = Findings(obstacles, warnings, _shortages(response["Fits"]), list(folders), notices, completed_runs)
+    findings = findings._replace(has_other_files=bool(response.get("HasOtherFiles")))
     return _for_earlier_version(stack) if "EarlierManager" in response else stack, findings
 
 

@@ -77,7 +77,7 @@ class PreparedDeployment(NamedTuple):
         """Carry out the changes, and return the ids of the stack's services by their names."""
         services = (each.name for each in self.changes if each.kind == "service")
         written = [each for each in services if each not in self.current.unchanged_at]
-        with recording.writing(self.project, self.desired, written):
+        with recording.writing(self.project, self.desired, written, changes_folders=self.findings.has_other_files):
             return apply_changes(self.current, self.desired, self.specs, self.changes, self.logins)
 
     def announce_ports(self) -> None:

@@ -2,7 +2,7 @@
 
 Several services may mount one folder, and each spec names the files that it was deployed with. These can differ: a
 failed migration keeps its spec, and so does a service whose profile was left out. The folder has one version all the
-same, that of the service whose files were changed last, unless that service's release was withdrawn.
+same, that of the current deployment's services. If one of these is rolled back by itself, its files count.
 
     deployment 1    web: A   migrate: A              the folder has A
     deployment 2    web: B   migrate: B              B, from the moment at which a task of either starts
@@ -11,20 +11,28 @@ same, that of the service whose files were changed last, unless that service's r
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from typing import NamedTuple
 
 from shoal.core.allocate.attachments import is_attachment
 from shoal.core.data.volumes.sharing import stack_label
-from shoal.core.deployments.history import last_deployment, services_of
+from shoal.core.deployments.history import heads_of, last_deployment, services_of
 from shoal.core.orchestrate.phase import is_rollback
 from shoal.core.orchestrate.trial import has_started
+from shoal.core.services.data_sources import overlap
 from shoal.core.view import SwarmView
 from shoal.errors import InvalidArgument
 from shoal.lib.units import SECOND_NS
 from shoal.model.base import replace
 from shoal.model.containers.project_files import FolderVersion, SentFiles, sent_files
-from shoal.model.deployments import FILLED_FOLDERS, DeploymentPhase, FilledFolder, FilledFolders, FolderUser
+from shoal.model.deployments import (
+    FILLED_FOLDERS,
+    DeploymentHead,
+    DeploymentPhase,
+    FilledFolder,
+    FilledFolders,
+    FolderUser,
+)
 from shoal.model.objects import Service, Task
 from shoal.model.specs import ServiceSpec
 from shoal.model.states import TaskState
@@ -52,6 +60,14 @@ def filled_sources(spec: ServiceSpec) -> dict[str, SentFiles]:
     return {mount.source: by_target[mount.target] for mount in binds if mount.target in by_target}
 
 
+def files_of_members(view: SwarmView, names: Iterable[str]) -> dict[str, SentFiles]:
+    """Return the files that these services name, by the paths of their folders."""
+    files: dict[str, SentFiles] = {}
+    for service in filter(None, map(view.service_named, names)):
+        files |= filled_sources(service.spec)
+    return files
+
+
 def current_folders(view: SwarmView, stack: str) -> dict[str, FilledFolder]:
     """Return a stack's record as it should be, given what has happened since it was stored."""
     stored = FILLED_FOLDERS.get(view, stack) or FilledFolders()
@@ -59,24 +75,40 @@ def current_folders(view: SwarmView, stack: str) -> dict[str, FilledFolder]:
     for service in services_of(view, stack):
         for source, files in filled_sources(service.spec).items():
             users_by_source.setdefault(source, []).append(_User(service, files))
-    folders = {}
+    if not users_by_source:
+        return {}
+    release, folders, unused = _current_release(view, stack), {}, []
     for source, users in users_by_source.items():
-        folder = _next_state(view, stack, stored.by_source.get(source), users)
-        if folder is not None:
-            folders[source] = folder
+        if all(user.service.is_withdrawn for user in users):
+            unused.append(source)
+        else:
+            folders[source] = _next_state(view, stack, release, stored.by_source.get(source), users)
+    for source in unused:
+        if source in stored.by_source:
+            withdrawn_at_ns = max(user.service.meta.updated_at_ns for user in users_by_source[source])
+            folders[source] = _without_users(release, source, stored.by_source[source], folders, withdrawn_at_ns)
     return folders
 
 
-def _next_state(view: SwarmView, stack: str, stored: FilledFolder | None, users: list[_User]) -> FilledFolder | None:
-    standing = [user for user in users if not user.service.is_withdrawn]
-    if not standing:
-        return stored and replace(stored, users={})
+def _current_release(view: SwarmView, stack: str) -> DeploymentHead | None:
+    """Return the last deployment, or the one to which that goes back."""
+    heads = heads_of(view, stack)
+    if not heads or heads[-1].state.phase not in (DeploymentPhase.UNDOING, DeploymentPhase.UNDONE):
+        return heads[-1] if heads else None
+    return next((head for head in heads if head.number == heads[-1].state.returns_to), None)
+
+
+def _next_state(
+    view: SwarmView, stack: str, release: DeploymentHead | None, stored: FilledFolder | None, users: list[_User]
+) -> FilledFolder:
     # later than every version so far, and the same whoever asks about this state of the swarm
     changed_at_ns = max(user.service.meta.updated_at_ns for user in users)
     if stored is not None:
         changed_at_ns = max(changed_at_ns, stored.version.since_ns + 1)
+    standing = [user for user in users if not user.service.is_withdrawn]
     known = {user.service.id: _as_known(view, stored, user, changed_at_ns) for user in standing}
-    last = max(standing, key=lambda user: known[user.service.id].since_ns)
+    members = [user for user in standing if release is not None and user.service.spec.name in release.members]
+    last = max(members or standing, key=lambda user: known[user.service.id].since_ns)
     version = FolderVersion(files=last.files, since_ns=changed_at_ns)
     if stored is None:
         return FilledFolder(version=version, users=known)
@@ -89,11 +121,34 @@ def _next_state(view: SwarmView, stack: str, stored: FilledFolder | None, users:
     return folder
 
 
+def _without_users(
+    release: DeploymentHead | None,
+    source: str,
+    stored: FilledFolder,
+    others: Mapping[str, FilledFolder],
+    withdrawn_at_ns: int,
+) -> FilledFolder:
+    """Give the current release to a folder that only a withdrawn migration mounts. A server may mount a part of it."""
+    unchanged = replace(stored, users={})
+    if release is None or source not in release.folders:
+        return unchanged
+    for path, other in others.items():
+        has_gone_back = path in release.folders and other.version.files.content == release.folders[path].content
+        if overlap([source], [path]) and not has_gone_back:
+            return unchanged
+    files = release.folders[source]
+    if files.content == stored.version.files.content:
+        return unchanged
+    since_ns = max(stored.version.since_ns + 1, withdrawn_at_ns)
+    return FilledFolder(version=FolderVersion(files=files, since_ns=since_ns))
+
+
 def _as_known(view: SwarmView, stored: FilledFolder | None, user: _User, changed_at_ns: int) -> FolderUser:
     service = user.service
     if stored is None:
-        # as after an upgrade: earlier versions let the newest revision decide
-        changed_at_ns = max(revision.meta.created_at_ns for revision in view.revisions_of(service.id))
+        # As after an upgrade. Earlier versions have written the files of the newest revision that has started a task.
+        started = filter(has_started, view.tasks_of_service(service.id))
+        changed_at_ns = max((view.revision_of(task).meta.created_at_ns for task in started), default=0)
     elif (known := stored.users.get(service.id)) is not None and known.content == user.files.content:
         return known
     return FolderUser(content=user.files.content, since_ns=changed_at_ns, spec_version=service.spec_version)
@@ -130,12 +185,38 @@ def with_folder_versions(view: SwarmView, task: Task) -> Task:
     return replace(task, folder_versions=versions)
 
 
-def nodes_to_update(view: SwarmView, folder: FilledFolder) -> set[str]:
-    """Return the nodes on which tasks may be using a folder. Other nodes write its files when a task starts."""
-    if folder.earlier is not None:
+def nodes_to_update(view: SwarmView, source: str, folders: Mapping[str, FilledFolder]) -> set[str]:
+    """Return the nodes whose tasks may use a folder, or one in or around it. Others write it when a task starts."""
+    if folders[source].earlier is not None:
         return set()
-    tasks = [task for service_id in folder.users for task in view.tasks_of_service(service_id)]
+    service_ids = {id_ for path, folder in folders.items() if overlap([source], [path]) for id_ in folder.users}
+    tasks = [task for service_id in service_ids for task in view.tasks_of_service(service_id)]
     return {task.node_id for task in tasks if has_started(task) and not task.status.state.is_terminal}
+
+
+def has_other_files(view: SwarmView, specs: Iterable[ServiceSpec]) -> bool:
+    """Whether one of these stored services has other files than it names, as after another service's rollback."""
+    services = [service for spec in specs if (service := view.service_named(spec.name)) is not None]
+    users = [service for service in services if filled_sources(service.spec) and not service.is_withdrawn]
+    folders = current_folders(view, stack_label(users[0].spec)) if users else {}
+    named = [pair for service in users for pair in filled_sources(service.spec).items()]
+    return any(source in folders and folders[source].version.files.content != files.content for source, files in named)
+
+
+def shared_folder_warnings(view: SwarmView, before: ServiceSpec, after: ServiceSpec) -> list[str]:
+    """Return warnings if the rollback of one service changes the files of others."""
+    had, warnings = filled_sources(before), []
+    for source, files in filled_sources(after).items():
+        if source not in had or had[source].content == files.content:
+            continue
+        others = [other.spec for other in services_of(view, stack_label(after)) if other.spec.name != after.name]
+        names = sorted(other.name for other in others if overlap([source], filled_sources(other)))
+        if names:
+            warnings.append(
+                f"./{files.name} gets its earlier files for {', '.join(names)} too, since a folder has one version; "
+                "`shoal rollback` takes the whole stack back"
+            )
+    return warnings
 
 
 def are_being_applied(view: SwarmView, stack: str, now_ns: int) -> bool:

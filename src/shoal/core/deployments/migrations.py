@@ -5,7 +5,7 @@ A migration's work is in its database. If that gets a new volume, or an older st
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from shoal.core.data.copies.catalog import Catalog
 from shoal.core.services.data_sources import written_mounts
@@ -24,7 +24,11 @@ def completed_runs(view: SwarmView, specs: Sequence[ServiceSpec]) -> dict[str, s
     for spec in specs:
         service = view.service_named(spec.name)
         completion = _completion(view, service) if service is not None else None
-        if completion is None:
+        if service is None or completion is None:
+            continue
+        if service.is_withdrawn:
+            # a run by hand since then has had the files of the earlier release
+            found[spec.name] = "its release had been taken back"
             continue
         databases = _with_dependencies(spec, by_name)
         reasons = (_other_data(view, catalog, database, completion) for database in databases)
@@ -55,8 +59,7 @@ def _with_dependencies(spec: ServiceSpec, by_name: Mapping[str, ServiceSpec]) ->
 
 def _other_data(view: SwarmView, catalog: Catalog, database: ServiceSpec, completion: Task) -> str:
     """Return why a service's data isn't what it was when a task completed; empty if it is."""
-    stored = view.service_named(database.name)
-    had = written_mounts(stored.spec, "", 1) if stored is not None else {}
+    had = _sources_at(view, database.name, completion.status.applied_at_ns)
     for source in written_mounts(database, "", 1):
         if source not in had:
             return f"{database.name} gets other data"
@@ -64,3 +67,14 @@ def _other_data(view: SwarmView, catalog: Catalog, database: ServiceSpec, comple
         if any(binding.restored_at_ns > completion.meta.created_at_ns for binding in bindings):
             return f"the data of {database.name} was restored"
     return ""
+
+
+def _sources_at(view: SwarmView, name: str, at_ns: int) -> Collection[str]:
+    """Return what a service wrote to at some time, going by its oldest revision if that of the time is gone."""
+    service = view.service_named(name)
+    if service is None:
+        return ()
+    revisions = sorted(view.revisions_of(service.id), key=lambda revision: revision.spec_version)
+    earlier = [revision for revision in revisions if revision.meta.created_at_ns <= at_ns]
+    revision = earlier[-1] if earlier else revisions[0]
+    return written_mounts(revision.spec, "", 1).keys()

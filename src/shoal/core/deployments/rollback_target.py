@@ -12,10 +12,14 @@ from shoal.model.deployments import DeploymentPhase, ServiceChange, StackDeploym
 
 
 class StackTarget(Struct):
-    """`changes` lead from deployment `number` to the present. `unproven`: their release there has never passed."""
+    """`changes` lead from deployment `number` to the present. `unproven`: their release there has never passed.
+
+    `left_at_ns`: when the first of the deployments since then began.
+    """
 
     number: int
     changes: dict[str, ServiceChange]
+    left_at_ns: int
     unproven: tuple[str, ...] = ()
 
 
@@ -36,13 +40,14 @@ def requested_target(view: SwarmView, stack: str, to: int | None) -> StackTarget
             if to is None and len(history) > 1
             else f"that would undo the first deployment; to remove the stack, use `shoal stack rm {stack}`"
         )
+    left_at_ns = min(each.at_ns for each in history if each.number > number)
     target = next((each for each in history if each.number == number and not each.state.was_live), None)
     if target is None:
-        return StackTarget(number=number, changes=changes)
+        return StackTarget(number=number, left_at_ns=left_at_ns, changes=changes)
     # its releases may have been rolled back before the next deployment began
     for name, change in target.changes.items():
         changes[name] = ServiceChange(before=change.after, after=changes.get(name, change).after)
-    return StackTarget(number=number, changes=changes, unproven=tuple(target.changes))
+    return StackTarget(number=number, left_at_ns=left_at_ns, changes=changes, unproven=tuple(target.changes))
 
 
 def _last_live(history: Sequence[StackDeployment]) -> int:
@@ -72,7 +77,7 @@ def automatic_target(view: SwarmView, deployment: StackDeployment) -> StackTarge
         undone.insert(0, _without_kept(earlier.pop()))
     standing = [each for each in earlier if each.state.phase in (DeploymentPhase.LIVE, DeploymentPhase.FAILED)]
     number = max((each.number for each in standing or earlier[:1]), default=0)
-    return StackTarget(number=number, changes=_combined(view, undone))
+    return StackTarget(number=number, changes=_combined(view, undone), left_at_ns=undone[0].at_ns)
 
 
 def _combined(view: SwarmView, deployments: Iterable[StackDeployment]) -> dict[str, ServiceChange]:

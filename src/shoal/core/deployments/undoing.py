@@ -12,7 +12,7 @@ from shoal.core.orchestrate.comparison import is_same_release
 from shoal.core.orchestrate.phase import is_rollback
 from shoal.core.orchestrate.slots import is_dirty
 from shoal.core.orchestrate.trial import has_started
-from shoal.core.services.data_sources import runs_once, written_mounts
+from shoal.core.services.data_sources import overlap, runs_once, written_mounts
 from shoal.core.services.scheduled_runs import has_scheduled_runs
 from shoal.core.settings.service import STATEFUL
 from shoal.core.tasks.listening import target_ports
@@ -77,7 +77,7 @@ def _with_shared_folders(
     while True:
         earlier_specs = [change.before for change in returning.values() if change.before is not None]
         going_back = earlier_folders | {source for spec in earlier_specs for source in filled_sources(spec)}
-        sharing = [name for name in staying if not going_back.isdisjoint(_changed_folders(changes[name]))]
+        sharing = [name for name in staying if overlap(going_back, _changed_folders(changes[name]))]
         if not sharing:
             return Undoing(returning=returning, kept=kept, undecided=undecided)
         for name in sharing:

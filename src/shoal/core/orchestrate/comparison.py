@@ -147,7 +147,8 @@ def _container(spec: ContainerSpec) -> ContainerSpec:
 def _image(spec: ContainerSpec) -> str:
     """Return an image of the swarm with the digests chosen for it, whether or not the client has appended one."""
     chosen = spec.pull_options.images if spec.pull_options is not None else ()
-    if not chosen or has_registry(spec.image):
+    is_built = spec.pull_options is not None and spec.pull_options.is_built
+    if not chosen or (has_registry(spec.image) and not is_built):
         return spec.image
     return "@".join((spec.image.partition("@")[0], *(each.digest for each in chosen)))
 

@@ -58,6 +58,9 @@ def what_is_waited_for(service: Service, view: SwarmView) -> Wait | None:
             continue
         if (other is None or _is_off(other)) and _is_restored_job(service, view):
             continue
+        if other is None and _has_gone_back(service):
+            # the way back creates no pruned migration again, since that would run it
+            continue
         if other is None:
             return new_wait(WaitKind.MISSING_DEPENDENCY, dependency.service)
         if wait := _wait_for(service, other, dependency.condition, view):
@@ -215,8 +218,7 @@ def _runs(task: Task, service: Service, view: SwarmView) -> bool:
 def _lack_of_completion(service: Service, other: Service, view: SwarmView) -> Wait | None:
     """Return why `other` doesn't count as completed; None if it does."""
     other = other.as_running
-    has_returned = service.withdrawn is not None and not service.is_withdrawn
-    if other.ran_elsewhere or (other.is_withdrawn and has_returned):
+    if other.ran_elsewhere or (other.is_withdrawn and _has_gone_back(service)):
         return None
     if _was_undone(service, other):
         return new_wait(WaitKind.UNDONE_DEPENDENCY, other.spec.name)
@@ -230,6 +232,11 @@ def _lack_of_completion(service: Service, other: Service, view: SwarmView) -> Wa
         nodes = (view.node(str(place)) for place in slots if place not in done)
         is_complete = bool(done) and not any(node is not None and takes_tasks(node) for node in nodes)
     return None if is_complete else new_wait(WaitKind.DEPENDENCY, other.spec.name, condition="to complete")
+
+
+def _has_gone_back(service: Service) -> bool:
+    """Whether the undo or the rollback of its stack has left a service with the earlier release."""
+    return service.withdrawn is not None and not service.is_withdrawn
 
 
 def _was_undone(service: Service, other: Service) -> bool:

@@ -86,6 +86,9 @@ class FilledMount:
         status = self._tree.status()
         return status is not None and stat.S_ISDIR(status.st_mode)
 
+    def exists(self) -> bool:
+        return self._tree.status() is not None
+
     def has_files(self) -> bool:
         return bool(self._identity())
 

@@ -12,7 +12,7 @@ from shoal.core.images.shared import images_of
 from shoal.core.orchestrate.comparison import replaces_all_tasks
 from shoal.core.orchestrate.phase import awaits_promotion, is_halted
 from shoal.core.services.defaults import is_job
-from shoal.manager.control.service_images import has_same_image, tagged_images, with_renewed_images
+from shoal.manager.control.service_images import as_built, has_same_image, is_built, tagged_images, with_renewed_images
 from shoal.manager.control.service_payloads import current_versions, outdated_uses, versions_of, with_versions
 from shoal.model.objects import Service, Withdrawn
 from shoal.model.specs import ServiceSpec
@@ -24,13 +24,16 @@ def is_deployment(submitted: ServiceSpec, is_run: bool) -> bool:
     return not is_run and not submitted.task_template.runtime
 
 
-def resolved(view: View, service: Service, spec: ServiceSpec, *, is_run: bool, is_deployed: bool) -> ServiceSpec:
-    """Return `spec` with the image and the data that its tasks get.
+def resolved(
+    view: View, service: Service, spec: ServiceSpec, *, is_run: bool, is_deployed: bool, builds: bool
+) -> ServiceSpec:
+    """Return `spec` with the image and the data that its tasks get. `builds`: its deployment has built the image.
 
     Only an update that replaces all tasks anyway looks at the names. Any other, such as scaling, keeps what the tasks
     have: it must neither mix versions nor bring back what was rolled back.
     """
     before = service.spec
+    spec = as_built(spec, is_its_build=is_built(before) and has_same_image(spec, before))
     current = current_versions(view, spec, before)
     used = versions_of(view, before)
     kept = with_versions(spec, current | used)
@@ -45,12 +48,12 @@ def resolved(view: View, service: Service, spec: ServiceSpec, *, is_run: bool, i
         chosen = kept
     elif is_job(spec) or replaces_all_tasks(before, requested):
         chosen = renewed
-    elif is_retry:
+    elif is_retry or (is_deployed and builds and is_built(before)):
         chosen = requested
     else:
         return requested
     if is_deployed:
-        return with_renewed_images(view, chosen, before)
+        return as_built(with_renewed_images(view, chosen, before), is_its_build=builds)
     if has_same_image(chosen, before) and _keeps_image(view, service):
         return with_pins(chosen, pins_of(before))
     return with_renewed_images(view, chosen, before)

@@ -15,6 +15,7 @@ from shoal.core.cluster.feature_levels import check_may_manage, check_swarm_has_
 from shoal.core.data.backups.subjects import check_swarm_backups
 from shoal.core.data.volumes.reused_data import returning_data
 from shoal.core.data.volumes.writers import as_deployed
+from shoal.core.deployments.folder_versions import shared_folder_warnings
 from shoal.core.deployments.one_off import next_release_spec, one_off_spec, origin_in_stack
 from shoal.core.migrate.adoption import plan_adoption
 from shoal.core.networks.aliases import plan_late_aliases
@@ -213,7 +214,8 @@ class Control:
             changed = updated_service(view, service, update, self._clock.now_ns())
             changed = as_deployed(view, changed, update.deployment_id)
             if update.rollback == ROLLBACK_PREVIOUS:
-                return changed, warnings_of_rollback(service, changed) + ended_protections(view, service, changed)
+                warnings = warnings_of_rollback(service, changed) + ended_protections(view, service, changed)
+                return changed, warnings + shared_folder_warnings(view, service.spec, changed.spec)
             return changed, warnings_of_update(view, service, changed) + scaling_warnings(update.spec, service, changed)
 
         service_id, warnings = await self._write_spec(reference, update.version, change, actor)
@@ -261,7 +263,8 @@ class Control:
 
         def change(view: View, service: Service) -> tuple[Service, list[str]]:
             changed = rolled_back_to(view, service, spec_version, self._clock.now_ns())
-            return changed, ended_protections(view, service, changed)
+            warnings = ended_protections(view, service, changed)
+            return changed, warnings + shared_folder_warnings(view, service.spec, changed.spec)
 
         _, warnings = await self._write_spec(reference, version, change, actor)
         _log.info("service rolled back", service=reference, to=spec_version, actor=actor)

@@ -13,7 +13,7 @@ from shoal.core.data.volumes.shared.second_writer_risk import ended_lease, furth
 from shoal.core.deployments.safe_updates import safe_defaults
 from shoal.core.images.auto_update import check_following
 from shoal.core.images.pins import pins_of, with_pins
-from shoal.core.images.shared import file_images, images_of
+from shoal.core.images.shared import file_images
 from shoal.core.networks.kinds import NO_DRIVER, PREDEFINED, driver_of
 from shoal.core.orchestrate.comparison import is_same_release, is_same_spec, replaces_all_tasks
 from shoal.core.orchestrate.phase import (
@@ -40,7 +40,7 @@ from shoal.core.tasks.container_config import check_placeholders
 from shoal.core.validation.service import check_replicas, prepare_service
 from shoal.errors import InvalidArgument, Unimplemented
 from shoal.language.stack_labels import CHECKED_DEPLOYMENT
-from shoal.manager.control.renewals import is_deployment, resolved, unreached_build
+from shoal.manager.control.renewals import is_deployment, resolved, unreached_build, withdrawal
 from shoal.manager.control.runnable import check_runnable
 from shoal.manager.control.service_images import (
     as_built,
@@ -130,9 +130,7 @@ def updated_service(view: View, service: Service, update: ServiceUpdate, now_ns:
     if mode_word(spec.mode) != mode_word(service.spec.mode):
         raise Unimplemented("service mode change is not allowed")
     is_deployed = is_deployment(update.spec, update.is_run)
-    spec = resolved(view, service, spec, is_run=update.is_run, is_deployed=is_deployed)
-    keeps_build = is_built(service.spec) and images_of(spec) == images_of(service.spec)
-    spec = as_built(spec, is_its_build=is_built(update.spec) if is_deployed else keeps_build)
+    spec = resolved(view, service, spec, is_run=update.is_run, is_deployed=is_deployed, builds=is_built(update.spec))
     if is_deployed:
         service = replace(service, withdrawn=None)
     service = replace(service, update_defaults=_update_defaults(view, service, spec, update.deployment_id))
@@ -264,17 +262,18 @@ def ended_protections(view: View, service: Service, changed: Service) -> list[st
 
 
 def _undone_by_restart(view: View, service: Service, changed: Service) -> list[str]:
-    """Return warnings if `--force`, which people use to restart a service, brings back what it was rolled back from."""
+    """Return warnings if a restart by `--force`, or a hotfix, brings back what a service was rolled back from."""
     before, after = service.spec, changed.spec
     is_forced = before.task_template.force_update != after.task_template.force_update
-    if not is_forced or is_job(after) or service.payloads_due_ns:
+    if is_job(after) or service.payloads_due_ns:
         return []
+    change = "--force" if is_forced else "this update"
     used = versions_of(view, after)
     renewed = [use for use in outdated_uses(view, before) if used.get(use.id, use.version) != use.version]
     parts = [f"data of {use.kind} {use.name}" for use in renewed]
-    parts += ["image of its tag"] if pins_of(before) and not pins_of(after) else []
+    parts += ["image of its tag"] if is_forced and pins_of(before) and not pins_of(after) else []
     return [
-        f"service {after.name} was rolled back, and --force gives it the current {part} again; "
+        f"service {after.name} was rolled back, and {change} gives it the current {part} again; "
         f"`shoal service rollback {after.name}` undoes that"
         for part in parts
     ]
@@ -331,6 +330,9 @@ def start_rollback(view: View, service: Service, spec: ServiceSpec, message: str
             "update it instead, or choose another revision from `shoal service history`"
         ) from None
     restored = with_spec(view, service, spec, now_ns)
+    if scheduled_runs.has_scheduled_runs(spec):
+        # its next run would otherwise pair the earlier code with the later secrets
+        restored = replace(restored, withdrawn=withdrawal(view, spec))
     if restored.kept_run is not None:
         return restored
     if restored.rollout is None:

@@ -5,7 +5,7 @@ The rules are in core/deployments/folder_versions.py.
 
 from __future__ import annotations
 
-from collections.abc import Hashable, Iterable
+from collections.abc import Hashable, Iterable, Mapping
 from contextlib import suppress
 from functools import partial
 
@@ -56,7 +56,7 @@ class Folders:
         folders, is_waiting = current_folders(view, stack), False
         for source, folder in folders.items():
             if folder.earlier is None and not folder.is_applied:
-                is_applied = not self._outdated_nodes(view, stack, source, folder)
+                is_applied = not self._outdated_nodes(view, stack, source, folders)
                 folders[source] = replace(folder, is_applied=is_applied)
                 is_waiting |= not is_applied
         stored, actions = FILLED_FOLDERS.get(view, stack), []
@@ -67,22 +67,22 @@ class Folders:
             actions = [FILLED_FOLDERS.put(view, stack, FilledFolders(by_source=folders))]
         return ReconcileResult(actions=actions, wake_in_seconds=POLL_SECONDS if is_waiting else None)
 
-    def _outdated_nodes(self, view: View, stack: str, source: str, folder: FilledFolder) -> list[str]:
+    def _outdated_nodes(self, view: View, stack: str, source: str, folders: Mapping[str, FilledFolder]) -> list[str]:
         """Return the nodes that are up and haven't confirmed the folder's version."""
         return [
-            node_id for node_id in self._unconfirmed(view, stack, source, folder) if not is_down(view.node(node_id))
+            node_id for node_id in self._unconfirmed(view, stack, source, folders) if not is_down(view.node(node_id))
         ]
 
-    def _unconfirmed(self, view: View, stack: str, source: str, folder: FilledFolder) -> list[str]:
-        node_ids = sorted(nodes_to_update(view, folder))
-        return [id_ for id_ in node_ids if self._applied.get((stack, source, id_)) != folder.version.since_ns]
+    def _unconfirmed(self, view: View, stack: str, source: str, folders: Mapping[str, FilledFolder]) -> list[str]:
+        node_ids, since_ns = sorted(nodes_to_update(view, source, folders)), folders[source].version.since_ns
+        return [id_ for id_ in node_ids if self._applied.get((stack, source, id_)) != since_ns]
 
     def _requests(self, view: View) -> dict[Hashable, Work]:
         requests: dict[Hashable, Work] = {}
         for stack, record in FILLED_FOLDERS.all(view).items():
             for source, folder in record.by_source.items():
-                for node_id in self._unconfirmed(view, stack, source, folder):
-                    key = (min(folder.users), source, node_id, folder.version.since_ns)
+                for node_id in self._unconfirmed(view, stack, source, record.by_source):
+                    key = (min(folder.users, default=""), source, node_id, folder.version.since_ns)
                     requests[key] = partial(self._apply, stack, source, node_id, folder.version)
         return requests
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from shoal.core.deployments import history
+from shoal.core.deployments.folder_versions import files_of_members
 from shoal.core.deployments.phases import Event, advance
 from shoal.core.deployments.rollback_target import requested_target
 from shoal.core.deployments.undoing import is_single_run
@@ -59,6 +60,7 @@ def plan_beginning(view: View, stack: str, start: DeploymentStart, actor: str, n
         inputs=start.inputs,
         may_finish=start.may_finish,
         origin=start.origin,
+        members=(*start.services, *start.unchanged),
     )
     return Planned([*actions, *history.plan_storing(view, record)], record.number)
 
@@ -90,7 +92,7 @@ def plan_end_of_writes(
     view: View, record: StackDeployment, error: str, awaits_verdict: bool, now_ns: int
 ) -> list[Action]:
     """Store what a client has changed. `error`: why it has stopped early."""
-    record = history.finished(view, record)
+    record = replace(history.finished(view, record), folders=files_of_members(view, record.members))
     if error:
         state = broken_off(record.state, error[:MAX_TEXT_CHARACTERS], now_ns)
         is_news = state.undoes_failure
@@ -109,7 +111,7 @@ def plan_rollback(
     """Return one log entry, with the deployment to which it returns and what it does. Raises InvalidArgument."""
     target, restoring = requested_target(view, stack, to), Restoring(view, new_id, now_ns)
     *earlier, last = history.history_of(view, stack)
-    restoring.restore(target.changes, target.unproven)
+    restoring.restore(target.changes, target.left_at_ns, target.unproven)
     if restoring.refusals:
         raise InvalidArgument("\n".join(["nothing was rolled back:", *restoring.refusals]))
     restoring.withdraw_payloads(last.state.watched)
@@ -148,6 +150,8 @@ def plan_rollback(
             inputs=restored.inputs,
             may_finish=restored.may_finish,
             origin=restored.origin,
+            members=restored.members,
+            folders=restored.folders,
         )
         actions += history.plan_storing(view, record)
     return Planned(actions, (target.number, restoring.steps))

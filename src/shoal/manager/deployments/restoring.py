@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterable, Mapping
 
 from shoal.core.data.volumes.reused_data import returning_data
+from shoal.core.data.volumes.sharing import stack_label
 from shoal.core.data.volumes.writers import as_deployed
 from shoal.core.deployments import history
 from shoal.core.images.pins import pins_of
@@ -62,6 +63,7 @@ class Restoring:
 
     def __init__(self, view: View, new_id: Callable[[], str], now_ns: int, actor: str = "") -> None:
         self._stored, self._new_id, self._now_ns, self._actor = view, new_id, now_ns, actor
+        self._left_at_ns = 0
         self._stage: Stage | None = None
         self.actions: list[Action] = []
         self.steps: list[RollbackStep] = []
@@ -71,8 +73,9 @@ class Restoring:
     def view(self) -> View:
         return self._stored if self._stage is None else self._stage.view
 
-    def restore(self, changes: Mapping[str, ServiceChange], unproven: Collection[str] = ()) -> None:
-        deployment_id = self._new_id()
+    def restore(self, changes: Mapping[str, ServiceChange], left_at_ns: int, unproven: Collection[str] = ()) -> None:
+        """`left_at_ns`: when the stack left the release to which it returns."""
+        deployment_id, self._left_at_ns = self._new_id(), left_at_ns
         # removals first; a service that needs the port or route of another is tried again after that one
         left = sorted(changes, key=lambda name: changes[name].before is not None)
         while left:
@@ -94,7 +97,7 @@ class Restoring:
         step, service = _undo(view, name, change, self._new_id, now_ns)
         if is_trial and service is not None and (present := view.service(service.id)) is not None:
             service = replace(with_spec(view, present, service.spec, now_ns), endpoint=service.endpoint)
-        planned = _actions(view, step, service and as_deployed(view, service, deployment_id))
+        planned = _actions(view, step, service and self._with_partners(as_deployed(view, service, deployment_id)))
         if planned and (token_name := token_name_of(self._actor)):
             from shoal.core.tokens.admission import check_write
 
@@ -105,6 +108,15 @@ class Restoring:
             warnings.append("it was changed after the deployment; that is undone too")
         starts_tasks = service is not None and not is_job(service.spec) and not has_scheduled_runs(service.spec)
         return replace(step, warnings=tuple(warnings), starts_tasks=starts_tasks, is_trial=is_trial and starts_tasks)
+
+    def _with_partners(self, service: Service) -> Service:
+        """A pruned service that returns shares its data again with the services that ran beside it."""
+        if self.view.service(service.id) is not None:
+            return service
+        others = filter(None, map(self._stored.service, service.predecessor_ids))
+        of_stack = [other for other in others if stack_label(other.spec) == stack_label(service.spec)]
+        partner_ids = {other.id for other in of_stack if other.meta.created_at_ns < self._left_at_ns}
+        return replace(service, partner_ids=tuple(sorted(partner_ids.union(service.partner_ids))))
 
     def withdraw_payloads(self, names: Iterable[str]) -> None:
         """Keep new secrets and configs from the services that a deployment has never got to write."""

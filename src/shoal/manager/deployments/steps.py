@@ -81,7 +81,7 @@ def _undo(view: View, deployment: StackDeployment, new_id: Callable[[], str], no
     restoring = Restoring(view, new_id, now_ns, state.actor)
     # removals first, since they free ports and routes
     ordered = sorted(undoing.returning.items(), key=lambda item: item[1].before is not None)
-    restoring.restore(dict(islice(ordered, MAX_RESTORED)))
+    restoring.restore(dict(islice(ordered, MAX_RESTORED)), target.left_at_ns)
     restoring.withdraw_payloads(state.watched)
     refused = {step.name: f"isn't undone: {step.warnings[0]}" for step in restoring.steps if step.is_refused}
     returned = [step.name for step in restoring.steps if not step.is_refused]

@@ -31,12 +31,14 @@ class Recording:
         self.number = 0
 
     @contextmanager
-    def writing(self, project: Project, stack: Stack, services: Sequence[str]) -> Iterator[None]:
+    def writing(
+        self, project: Project, stack: Stack, services: Sequence[str], *, changes_folders: bool = False
+    ) -> Iterator[None]:
         """Record what the block does to these services."""
         path, outcome = f"/shoal/stacks/{stack.name}/deployments", self._turn.last_outcome
         # after a failure, it is news that the files and the swarm agree
         needs_verdict = outcome != "live" if self._undoes_failure else outcome in ("failed", "undone")
-        if services or needs_verdict:
+        if services or needs_verdict or changes_folders:
             self._begin(path, project, stack, services)
         self._client.write_headers[DEPLOYMENT_HEADER] = self._turn.client_id
         error = "it was interrupted before everything was written"
@@ -52,7 +54,7 @@ class Recording:
                 "Folders": stack.relative_folders,
                 "Filled": stack.filled_paths,
                 "Error": error,
-                "AwaitsVerdict": self._undoes_failure,
+                "AwaitsVerdict": self._undoes_failure or changes_folders,
             }
             if self.number:
                 self._finish(f"{path}/{self.number}/finish", end)

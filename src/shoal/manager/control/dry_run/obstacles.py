@@ -11,6 +11,7 @@ from shoal.core.data.volumes.shared.default_leases import DefaultLease, default_
 from shoal.core.data.volumes.shared.second_writer_risk import writers_of_other_stacks
 from shoal.core.data.volumes.sharing import bound_paths
 from shoal.core.data.volumes.writers import second_writers
+from shoal.core.deployments.folder_versions import has_other_files
 from shoal.core.deployments.hidden_sites import proxy_remarks
 from shoal.core.deployments.migrations import completed_runs
 from shoal.core.networks.changes import Difference, network_changes
@@ -67,6 +68,8 @@ class StackCheck(Spec):
     default_leases: tuple[DefaultLease, ...] = ()
     # the services that have done their work, each with the reason to do it again, if there is one
     completed_runs: dict[str, str] = {}
+    # a folder has other files than its services name, so even an unchanged deployment must be recorded
+    has_other_files: bool = False
 
 
 async def check_stack(
@@ -205,6 +208,7 @@ def _judge(
         fits=tuple(plan_fit(homed, infos, view, encrypted)),
         missing_paths=tuple(sorted({path for spec in specs for path in bound_paths(spec)}.difference(*found.values()))),
         earlier_manager=node_name(manager, manager.id) if manager is not None else "",
+        has_other_files=has_other_files(view, specs),
     )
 
 
