@@ -6,7 +6,7 @@ RECIPE_LABEL, RECIPE_MEMBER = "io.shoal.recipe", "member"
 IMAGE_LABEL = "com.docker.stack.image"
 # of a task's container: what `expose` lists, separated by commas, since a service has no field for it
 EXPOSE_LABEL = "shoal.expose"
-# of requests: has the same value for all services that one deployment writes
+# of requests: has the same value for all services that one deployment writes, and marks its builds
 DEPLOYMENT_HEADER = "X-Shoal-Deployment"
 # begins that value if the manager has checked the whole stack beforehand
 CHECKED_DEPLOYMENT = "checked-"

@@ -30,6 +30,7 @@ from shoal.engine.images.registry.credentials import credentials_in
 from shoal.engine.protocol import RegistryCredentials
 from shoal.errors import InvalidArgument, ShoalError, Unavailable
 from shoal.language.image_reference import parse_reference
+from shoal.language.stack_labels import DEPLOYMENT_HEADER
 from shoal.lib.json_types import Json
 from shoal.lib.threads import in_own_thread, uninterrupted
 from shoal.model.containers.project_files import (
@@ -113,7 +114,9 @@ async def build_image(request: web.Request) -> web.StreamResponse:
     wanted = read_request(query)
     credentials = _credentials(request.headers.get("X-Registry-Config", ""))
     async with AsyncExitStack() as stack:
-        stack.enter_context(builder.images.tagging_for_deployment(wanted.names if flag(request, "deployment") else ()))
+        stack.enter_context(
+            builder.images.tagging_for_deployment(wanted.names if DEPLOYMENT_HEADER in request.headers else ())
+        )
         directory = await stack.enter_async_context(builder.images.scratch())
         context = await _receive_context(request, directory) if wanted.has_archive else None
         lines = build(builder, wanted, context, credentials, request.get(HIDES_IMAGE))

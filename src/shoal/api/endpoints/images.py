@@ -25,6 +25,7 @@ from shoal.errors import InvalidArgument, NotFound, Unimplemented
 from shoal.language.golang_json import parse_json
 from shoal.language.image_reference import is_image_reference, parse_reference
 from shoal.language.platform import Platform, parse_platform
+from shoal.language.stack_labels import DEPLOYMENT_HEADER
 from shoal.lib.json_types import Json
 from shoal.model.base import replace
 from shoal.model.containers.container import ImageRecord
@@ -311,7 +312,7 @@ async def tag(request: web.Request) -> web.Response:
     """Add a name to an image."""
     new = _reference(request.query.get("repo", ""), request.query.get("tag", "") or "latest")
     parse_reference(new)
-    with _images(request).tagging_for_deployment([new] if flag(request, "deployment") else []):
+    with _images(request).tagging_for_deployment([new] if DEPLOYMENT_HEADER in request.headers else []):
         await _images(request).tag(request.match_info["name"], new)
     await request.app[CONTEXT].swarm.announce_images()
     return empty_response(201)

@@ -23,6 +23,7 @@ from shoal.compose.builds import ImageBuild, as_one_build, equal_builds
 from shoal.compose.loading.paths import is_remote
 from shoal.errors import NotFound, ShoalError
 from shoal.language.image_reference import parse_reference
+from shoal.language.stack_labels import DEPLOYMENT_HEADER
 
 
 def build_images(client: Client, builds: Iterable[ImageBuild]) -> frozenset[str]:
@@ -101,7 +102,8 @@ def _claim_tags(client: Client, build: ImageBuild) -> None:
         reference = parse_reference(tag).with_default_tag()
         # a token may build, but not tag
         with suppress(RemoteError):
-            client.post(f"/images/{tag}/tag", query={"repo": reference.name, "tag": reference.tag, "deployment": True})
+            query = {"repo": reference.name, "tag": reference.tag}
+            client.post(f"/images/{tag}/tag", query=query, headers={DEPLOYMENT_HEADER: "build"})
 
 
 @contextmanager

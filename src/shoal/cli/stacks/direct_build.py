@@ -21,6 +21,7 @@ from shoal.compose.loading.paths import is_remote
 from shoal.core.build.context_delta import MEDIA_TYPE, Part, encode_delta
 from shoal.errors import InvalidArgument, ShoalError
 from shoal.language.image_reference import parse_reference
+from shoal.language.stack_labels import DEPLOYMENT_HEADER
 from shoal.language.values import parse_bytes
 
 # Another build may replace the node's copy meanwhile. The last attempt relies on none.
@@ -104,7 +105,6 @@ def _query(build: ImageBuild) -> Query:
     flags = build.flags()
     return {
         "t": tuple(flags["--tag"]),
-        "deployment": True,
         "platform": os.environ.get("DOCKER_DEFAULT_PLATFORM"),
         "labels": dict(each.split("=", 1) for each in flags.get("--label", ())),
         "extrahosts": tuple(flags.get("--add-host", ())),
@@ -126,7 +126,7 @@ def _known_digests(client: Client, kept: str) -> bytes | None:
 
 def _post(client: Client, build: ImageBuild, query: Query, body: Body, headers: Headers) -> None:
     failure = "the daemon has ended the build without an image"
-    with client.stream("POST", "/build", query, body, headers) as response:
+    with client.stream("POST", "/build", query, body, {**headers, DEPLOYMENT_HEADER: "build"}) as response:
         for line in map(json.loads, response.body):
             click.echo(line.get("stream", ""), nl=False)
             failure = "" if "aux" in line else line.get("error", failure)
