@@ -22,11 +22,11 @@ from shoal.core.data.volumes.moves.placement import (
     reason_to_hold,
     with_availability,
 )
-from shoal.core.data.volumes.named_storage import drivers_of_shared, mounted_spec, reaches
+from shoal.core.data.volumes.named_storage import drivers_of_shared, mounted_spec, reaches, undefined_volumes
 from shoal.core.data.volumes.ordering import awaited_slot, has_ordered_slots
 from shoal.core.data.volumes.records import bind_task, update_bindings, update_waits
 from shoal.core.data.volumes.shared.attached_disks import disks_of, tasks_on_same_disks
-from shoal.core.data.volumes.shared.lost_writers import wait_for_lost_writer
+from shoal.core.data.volumes.shared.lost_writers import is_guarded, wait_for_lost_writer
 from shoal.core.data.volumes.sharing import is_spread
 from shoal.core.data.volumes.writers import Writers
 from shoal.core.members.quorum import has_members
@@ -111,6 +111,8 @@ class Homing:
                 self._hold(task, reason)
             elif task.node_id and (missing := self._missing.of_task(task)):
                 self._hold(task, missing_wait(self._view, missing[0]))
+            elif task.node_id and (undefined := undefined_volumes(self._view, spec, task.node_id)):
+                self._hold(task, new_wait(WaitKind.UNDEFINED_VOLUME, undefined[0]))
             elif service is None or task.node_id:
                 self.others.append(task)
             elif (
@@ -388,8 +390,8 @@ class Homing:
         on_disks = tasks_on_same_disks(self._view, task)
         if not on_disks and not shared_volumes(mounted_spec(self._view, spec), task.slot):
             return []
-        with_lease = [other for other in on_disks if FAILOVER.of(self._view.revision_of(other).spec.labels)]
-        return [*self._slot_of(task), *self._writers.former_on_shared_storage(task), *with_lease]
+        guarded = [other for other in on_disks if is_guarded(self._view, other)]
+        return [*self._slot_of(task), *self._writers.former_on_shared_storage(task), *guarded]
 
     def _waits_for_lost_writer(self, task: Task, service: Service, others: Iterable[Task]) -> bool:
         """Hold a task while one of the others may write on a node that is down; return whether it is held."""

@@ -53,7 +53,8 @@ _MEANINGS: dict[str, _Meaning] = {
         "waits for a node that has its {data} from shared storage",
         (
             Step(
-                "on another node, remove any local volume of that name, and create it with the same driver and options"
+                "on a node for this task, remove any local volume of that name, and create it with the same driver and "
+                "options"
             ),
         ),
         needs_person=True,

@@ -14,6 +14,7 @@ import structlog
 from shoal.core.cluster.feature_levels import check_may_manage, check_swarm_has_level, check_swarm_settings
 from shoal.core.data.backups.subjects import check_swarm_backups
 from shoal.core.data.volumes.reused_data import returning_data
+from shoal.core.data.volumes.shared.lost_writers import obstacle_to_removal
 from shoal.core.data.volumes.writers import as_deployed
 from shoal.core.deployments.folder_versions import shared_folder_warnings
 from shoal.core.deployments.one_off import next_release_spec, one_off_spec, origin_in_stack
@@ -342,6 +343,8 @@ class Control:
                 )
             if not force and node.status.state == NodeState.READY:
                 raise InvalidArgument(f"node {node.id} is not down and can't be removed")
+            if not force and (obstacle := obstacle_to_removal(view, node)):
+                raise InvalidArgument(obstacle)
             return Planned([Remove(kind="node", id=node.id, expected_version=node.meta.version)], node.id)
 
         node_id = await self._store.update(plan, actor)

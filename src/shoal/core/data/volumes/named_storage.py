@@ -44,3 +44,17 @@ def reaches(node: Node, name: str, driver: str) -> bool:
     # a plugin knows its volumes on every node
     has_plugin = driver != LOCAL_DRIVER and has_drivers(node, [("Volume", driver)])
     return reported is None or name in reported or has_plugin
+
+
+def undefined_volumes(view: SwarmView, spec: ServiceSpec, node_id: str) -> list[str]:
+    """Return the shared volumes in whose place a task that is tied to a node would create an empty local one.
+
+    A local volume that the node already has doesn't count: the service may have been using it.
+    """
+    node = view.node(node_id)
+    shared = drivers_of_shared(view, spec)
+    return [
+        name
+        for name, driver in shared.items()
+        if node is not None and not reaches(node, name, driver) and name not in (node.volumes or ())
+    ]

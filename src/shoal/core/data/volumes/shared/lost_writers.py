@@ -11,6 +11,7 @@ Such an earlier task is a *lost writer*. Nobody can ask it to stop, so its setti
 
 from __future__ import annotations
 
+from shoal.core.cluster.shutdown import has_said_goodbye
 from shoal.core.data.volumes.leases import certain_end_ns
 from shoal.core.data.volumes.moves.groups import may_be_running
 from shoal.core.services.defaults import HEARTBEAT_PERIOD_NS, restart_policy
@@ -22,7 +23,7 @@ from shoal.core.tasks.waits import new_wait
 from shoal.core.view import SwarmView
 from shoal.language.texts import duration_text
 from shoal.model.base import Struct
-from shoal.model.objects import Cluster, Service, Task, node_name
+from shoal.model.objects import Cluster, Node, Service, Task, node_name
 from shoal.model.specs import ServiceSpec
 from shoal.model.status.waits import Wait, WaitKind
 
@@ -51,8 +52,10 @@ def wait_for_lost_writer(view: SwarmView, task: Task, service: Service, other: T
         if has_same_slot and FAILOVER.of(own_spec.labels):
             return None  # it is prepared meanwhile, and starts when it gets the slot's lease
         return WriterWait(reason=new_wait(WaitKind.LEASE_END, name, node=host), node_id=node.id)
-    if STATEFUL.of(service.spec.labels) is True:
-        return WriterWait(reason=new_wait(WaitKind.UNREACHABLE_WRITER, name, node=host), node_id=node.id)
+    for each in (service, view.service(other.service_id)):
+        if each is not None and STATEFUL.of(each.spec.labels) is True:
+            reason = new_wait(WaitKind.UNREACHABLE_WRITER, each.spec.name, node=host)
+            return WriterWait(reason=reason, node_id=node.id)
     if not shared_volumes(lost_spec, other.slot) and not FAILOVER.of(own_spec.labels):
         return None
     delay_ns = _delay_ns(view.cluster(), service.spec, lost_spec)
@@ -62,6 +65,27 @@ def wait_for_lost_writer(view: SwarmView, task: Task, service: Service, other: T
         return None
     reason = new_wait(WaitKind.NODE_RETURN, name, node=host, limit=duration_text(delay_ns))
     return WriterWait(reason=reason, node_id=node.id, until_ns=until_ns)
+
+
+def is_guarded(view: SwarmView, task: Task) -> bool:
+    """Whether a task's settings keep other services from its volumes while its node is down."""
+    service = view.service(task.service_id)
+    waits_for_node = service is not None and STATEFUL.of(service.spec.labels) is True
+    return waits_for_node or bool(FAILOVER.of(view.revision_of(task).spec.labels))
+
+
+def obstacle_to_removal(view: SwarmView, node: Node) -> str:
+    """Return why a node that is down must not be removed yet, or nothing. Its removal ends its leases at once."""
+    if has_said_goodbye(node):
+        return ""
+    for task in filter(may_be_running, view.tasks_of_node(node.id)):
+        spec = view.revision_of(task).spec
+        if lease_ns := FAILOVER.of(spec.labels):
+            return (
+                f"node {node_name(node, node.id)} may only be cut off, and service {spec.name} still has a lease "
+                f"there: try again in {duration_text(certain_end_ns(lease_ns))}, or if the host is off, add --force"
+            )
+    return ""
 
 
 def possible_writing_ns(view: SwarmView, task: Task, now_ns: int) -> int:
