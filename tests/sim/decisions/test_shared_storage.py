@@ -1,5 +1,7 @@
 """A volume of a plugin or a file server gets no second writer, or Shoal has said that it can."""
 
+import json
+from pathlib import Path
 from unittest import mock
 
 import pytest
@@ -289,3 +291,71 @@ def test_waiting_for_the_host_ends_the_default_lease_and_more_replicas_do_not(sw
     assert lease_of(swarm) == "60s"
     swarm.shoal("service update --stateful shop_db")
     assert lease_of(swarm) is None
+
+
+def in_subpath(subpath):
+    return database(volumes=[{"type": "volume", "source": "data", "target": "/data", "volume": {"subpath": subpath}}])
+
+
+def deploy_project(swarm, name, services, volumes, options=""):
+    Path("compose.yaml").write_text(json.dumps({"name": name, "services": services, "volumes": volumes}))
+    return swarm.shoal(f"deploy --resolve-image never {options}", fails=None)
+
+
+def test_a_node_with_a_lease_is_removed_only_once_that_has_ended(swarm):
+    witness = Witness(swarm)
+    deploy(swarm, "deploy", db=database())
+    lost = cut_off_writer(swarm)
+    swarm.pass_seconds(18)
+    assert "still has a lease" in swarm.shoal(f"node rm {lost.name}", fails=True)
+    until_replaced(swarm, lost)
+    swarm.shoal(f"node rm {lost.name}")
+    assert not witness.overlaps
+
+
+def test_a_global_task_waits_until_its_node_has_the_definition_of_an_external_volume(swarm):
+    define_on(swarm)
+    deploy(swarm, "deploy", volume=EXTERNAL, db=database(deploy={"mode": "global"}))
+    added = swarm.add_host()
+    swarm.pass_seconds(20)
+    assert added not in writers(swarm)
+    assert "from shared storage" in swarm.shoal("status", fails=None)
+    define_on(swarm, added)
+    swarm.pass_seconds(90)
+    assert added in writers(swarm)
+
+
+def test_a_job_stays_off_the_disk_of_a_database_that_waits_for_its_node(swarm):
+    nightly = database(labels={"shoal.schedule": "* * * * *"}, variables=["EXITS=yes"])
+    deploy(swarm, "deploy", db=database(labels={"shoal.stateful": "true"}), nightly=nightly)
+    (lost,) = swarm.places("shop_db")
+    swarm.cut_off(lost)
+    for _ in range(600):
+        swarm.pass_seconds(0.25)
+        assert writers(swarm) == [lost]
+
+
+def test_a_service_that_is_renamed_with_its_volume_never_runs_beside_the_old_one(swarm):
+    deploy_project(swarm, "shop", {"db": database(variables=["STOPS_IN=8"])}, {"data": NFS})
+    renamed = {"postgres": database(volumes=["pgdata:/data"])}
+    assert "two writers" in deploy_project(swarm, "shop", renamed, {"pgdata": NFS})
+    beside_old = []
+    swarm.world.witness.started = lambda run: beside_old.append(bool(swarm.places("shop_db")))
+    deploy_project(swarm, "shop", renamed, {"pgdata": NFS}, "--prune")
+    assert beside_old == [False]
+
+
+def test_an_existing_service_is_not_changed_to_the_export_of_another_stack(swarm):
+    other_export = {"driver_opts": {**NFS["driver_opts"], "device": ":/other"}}
+    deploy_project(swarm, "shop", {"db": database()}, {"data": NFS})
+    deploy_project(swarm, "blog", {"db": database()}, {"data": other_export})
+    assert "two writers" in deploy_project(swarm, "blog", {"db": database(volumes=["new:/data"])}, {"new": NFS})
+
+
+def test_separate_subpaths_of_an_export_are_separate_data(swarm):
+    deploy_project(swarm, "shop", {"db": in_subpath("db"), "queue": in_subpath("queue")}, {"data": NFS})
+    assert lease_of(swarm)
+    assert lease_of(swarm, "shop_queue")
+    assert "two writers" in deploy_project(swarm, "blog", {"db": in_subpath("db/blog")}, {"data": NFS})
+    deploy_project(swarm, "blog", {"db": in_subpath("blog")}, {"data": NFS})
+    assert swarm.places("blog_db")

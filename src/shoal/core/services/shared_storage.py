@@ -10,6 +10,7 @@ A spec that only names a volume, as for `external: true`, doesn't say where that
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable
+from pathlib import PurePosixPath
 
 from shoal.core.containers.volume import ANONYMOUS, LOCAL_DRIVER
 from shoal.core.services.data_sources import (
@@ -61,17 +62,34 @@ def exclusive_shared_volumes(spec: ServiceSpec) -> list[str]:
     return [name for name in names if name not in of_second_slot]
 
 
+def writable_mounts(spec: ServiceSpec, names: Collection[str], slot: int = 1) -> list[Mount]:
+    """Return the mounts through which a slot writes to these volumes, each with the volume's full name."""
+    sources = writable_sources(spec, "", slot)
+    return [replace(mount, source=source.name) for source, mount in sources if source.name in names]
+
+
 def is_of_plugin(mount: Mount) -> bool:
     return mount.type == "volume" and bool(mount.source) and _driver(mount).name not in ("", LOCAL_DRIVER)
 
 
 def storage_of(mount: Mount) -> tuple[str, ...]:
     """Return what identifies a shared volume's files: a file server's export may have any name in any stack."""
+    subpath = (mount.volume_options or VolumeOptions()).subpath
+    return (export_of(mount) or mount.source, *PurePosixPath(subpath).parts)
+
+
+def export_of(mount: Mount) -> str:
+    """Return the address and path of a volume on a file server, or nothing for any other mount."""
     options = _driver(mount).options
-    if is_of_plugin(mount) or "device" not in options:
-        return (mount.source,)
+    if not is_shared_volume(mount) or is_of_plugin(mount) or "device" not in options:
+        return ""
     addresses = [word for word in options.get("o", "").split(",") if word.startswith("addr=")]
-    return (options["device"].rstrip("/"), *addresses)
+    return " ".join([*addresses, options["device"].rstrip("/")])
+
+
+def have_common_files(one: Mount, other: Mount) -> bool:
+    """Whether two shared volumes are the same storage, and neither mounts a subpath outside the other's."""
+    return all(part == other_part for part, other_part in zip(storage_of(one), storage_of(other), strict=False))
 
 
 def reported_shared_volumes(volumes: Iterable[Volume]) -> dict[str, str] | None:

@@ -27,6 +27,7 @@ from shoal.core.services.data_sources import (
     runs_once,
     written_mounts,
 )
+from shoal.core.services.shared_storage import export_of, storage_of
 from shoal.core.settings.service import SHARED_DATA
 from shoal.core.tasks.data_texts import source_text
 from shoal.core.tasks.reachability import is_down
@@ -176,10 +177,10 @@ class Writers:
         if task.is_restart:
             return
         spec = mounted_spec(self._view, self._view.revision_of(task).spec)
-        for source, mount in written_mounts(spec, task.service_id, task.slot).items():
+        for source, mount in _with_exports(spec, written_mounts(spec, task.service_id, task.slot)).items():
             for other in self._former_writers.get(source, ()):
                 if self._blocks(other, task, is_of_node(mount)):
-                    yield source, is_of_node(mount), other
+                    yield _name_of(source, mount), is_of_node(mount), other
 
     def _blocks(self, other: Task, task: Task, is_local: bool) -> bool:
         # an update stops a task only once its successor has a node, so two services that swap volumes mustn't wait
@@ -209,8 +210,9 @@ class Writers:
             service = view.service(task.service_id)
             is_outdated = service is None or service.spec_version != task.spec_version
             if is_outdated and task.container is None and may_be_running(task):
-                kept = written_mounts(service.spec, service.id, task.slot) if service is not None else {}
-                for source in exclusive_mounts(view.revision_of(task).spec, task.service_id, task.slot).keys() - kept:
+                spec = view.revision_of(task).spec
+                kept = _written(service, task.slot) if service is not None else {}
+                for source in _with_exports(spec, exclusive_mounts(spec, task.service_id, task.slot)).keys() - kept:
                     found.setdefault(source, []).append(task)
         return found
 
@@ -223,7 +225,7 @@ def _new_predecessors(view: SwarmView, service: Service) -> Iterator[str]:
     if not gained:
         return
     for other in view.services():
-        for source, mount in exclusive_mounts(other.spec, other.id, 1).items():
+        for source, mount in _with_exports(other.spec, exclusive_mounts(other.spec, other.id, 1)).items():
             if source in gained and _is_similar(service.spec, other.spec, _has_same_place(gained[source], mount)):
                 yield other.id
 
@@ -257,7 +259,7 @@ def _rivals(view: SwarmView, service: Service) -> Iterator[Rival]:
         may_meet = any(may_run_on(service.spec, node) and may_run_on(other.spec, node) for node in view.nodes())
         for source, mount in _written(other).items():
             if source in _written(service) and (may_meet or not is_of_node(mount)):
-                yield Rival(service=other, source=source, is_local=is_of_node(mount))
+                yield Rival(service=other, source=_name_of(source, mount), is_local=is_of_node(mount))
                 break
 
 
@@ -279,8 +281,19 @@ def _wait_for(rival: Rival, service: Service) -> Wait:
     return new_wait(WaitKind.OTHER_WRITER, rival.source, writer=other.spec.name, old=old.spec.name, new=new.spec.name)
 
 
-def _written(service: Service) -> dict[str, Mount]:
-    return written_mounts(service.spec, service.id, 1)
+def _written(service: Service, slot: int = 1) -> dict[str, Mount]:
+    return _with_exports(service.spec, written_mounts(service.spec, service.id, slot))
+
+
+def _with_exports(spec: ServiceSpec, mounts: dict[str, Mount]) -> dict[str, Mount]:
+    """List a stack's volumes on file servers by their exports too, so that a renamed volume is still the same data."""
+    stack = stack_label(spec)
+    exported = [mount for mount in mounts.values() if stack and export_of(mount)]
+    return mounts | {" ".join((stack, *storage_of(mount))): mount for mount in exported}
+
+
+def _name_of(source: str, mount: Mount) -> str:
+    return mount.source if export_of(mount) and export_of(mount) in source else source
 
 
 def _program(spec: ServiceSpec) -> tuple[str, tuple[str, ...]]:

@@ -16,7 +16,13 @@ from shoal.core.services.data_sources import keeps_data, planned_slots, runs_onc
 from shoal.core.services.defaults import is_replicated
 from shoal.core.services.drivers import drivers_of, has_drivers
 from shoal.core.services.scheduled_runs import has_scheduled_runs, with_ending_tasks
-from shoal.core.services.shared_storage import as_mounted, exclusive_shared_volumes, shared_volumes
+from shoal.core.services.shared_storage import (
+    as_mounted,
+    exclusive_shared_volumes,
+    have_common_files,
+    shared_volumes,
+    writable_mounts,
+)
 from shoal.core.services.update_order import may_overlap
 from shoal.core.settings.service import (
     DEFAULT_LEASE_LABEL,
@@ -29,6 +35,7 @@ from shoal.core.settings.service import (
 )
 from shoal.core.view import SwarmView
 from shoal.model.base import Spec, replace
+from shoal.model.containers.spec import Mount
 from shoal.model.objects import Node, Service
 from shoal.model.specs import ServiceSpec
 
@@ -63,7 +70,11 @@ def default_leases(
         if view.service_named(spec.name) is not None or not _suits_default_lease(spec):
             continue
         written_by_others = _written_by_other_servers(spec, [*mounted, *staying])
-        volumes = [name for name in exclusive_shared_volumes(spec) if name not in written_by_others]
+        volumes = [
+            mount.source
+            for mount in writable_mounts(spec, exclusive_shared_volumes(spec))
+            if not any(have_common_files(mount, other) for other in written_by_others if other.source == mount.source)
+        ]
         nodes = [node for node in possible_nodes(view, as_written) if has_level(node)]
         if volumes and len(nodes) > 1:
             labels = dict.fromkeys(_LABELS, DURATION)
@@ -108,18 +119,18 @@ def _ends(spec: ServiceSpec) -> bool:
     return runs_once(spec) or has_scheduled_runs(with_ending_tasks(spec))
 
 
-def _written_by_other_servers(spec: ServiceSpec, everything: Sequence[ServiceSpec]) -> set[str]:
+def _written_by_other_servers(spec: ServiceSpec, everything: Sequence[ServiceSpec]) -> list[Mount]:
     """A migration or a nightly job beside a database doesn't show that the database tolerates a second server."""
     awaited = set()
     for other in everything:
         awaited |= {name for name, condition in DEPENDS_ON.of(other.labels) if condition == "completed"}
-    written = set()
+    written = []
     for other in everything:
         ends = _ends(other) or other.name in awaited
         if other.name == spec.name or ends:
             continue
         for slot in planned_slots(Service(id="", spec=other)):
-            written.update(shared_volumes(other, slot))
+            written += writable_mounts(other, shared_volumes(other, slot), slot)
     return written
 
 

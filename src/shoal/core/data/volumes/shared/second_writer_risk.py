@@ -8,13 +8,20 @@ from shoal.core.data.volumes.homes import Homes
 from shoal.core.data.volumes.named_storage import mounted_spec
 from shoal.core.data.volumes.shared.default_leases import possible_nodes
 from shoal.core.data.volumes.sharing import stack_label
-from shoal.core.services.data_sources import all_mounts, has_one_slot, keeps_data
+from shoal.core.services.data_sources import has_one_slot, keeps_data
 from shoal.core.services.scheduled_runs import with_ending_tasks
-from shoal.core.services.shared_storage import exclusive_shared_volumes, shared_volumes, storage_of
+from shoal.core.services.shared_storage import (
+    exclusive_shared_volumes,
+    have_common_files,
+    shared_volumes,
+    storage_of,
+    writable_mounts,
+)
 from shoal.core.services.update_order import may_overlap
 from shoal.core.settings.service import FAILOVER, SHARED_DATA, STATEFUL
 from shoal.core.view import SwarmView
 from shoal.model.base import replace
+from shoal.model.containers.spec import Mount
 from shoal.model.deployments import Remark
 from shoal.model.findings import causes
 from shoal.model.objects import Service
@@ -63,27 +70,33 @@ def further_writers(view: SwarmView, service: Service, changed: Service) -> list
 
 
 def writers_of_other_stacks(view: SwarmView, specs: Sequence[ServiceSpec]) -> Iterator[Remark]:
-    """Yield an obstacle for each new server that would write to the files of another stack's server with a lease."""
-    with_lease = [mounted_spec(view, other.spec) for other in view.services() if FAILOVER.of(other.spec.labels)]
+    """Yield an obstacle for each server that would begin to write to the files of another stack's leased server."""
+    with_lease = [other.spec for other in view.services() if FAILOVER.of(other.spec.labels)]
     for spec in specs if with_lease else ():
-        if view.service_named(spec.name) is not None or SHARED_DATA.of(spec.labels):
+        if SHARED_DATA.of(spec.labels):
             continue
-        own_files = _exclusive_storage(with_ending_tasks(mounted_spec(view, spec)))
+        gained = _gained_mounts(view, spec)
         for other in with_lease:
-            shared = own_files.keys() & _exclusive_storage(other).keys()
-            if shared and stack_label(other) != stack_label(spec):
-                volume = own_files[min(shared)]
+            theirs = _exclusive_mounts(view, other)
+            common = [mount.source for mount in gained if any(have_common_files(mount, each) for each in theirs)]
+            if common and stack_label(other) != stack_label(spec):
                 text = (
-                    f"volume {volume} has the files to which service {other.name} writes, and two writers can ruin "
+                    f"volume {common[0]} has the files to which service {other.name} writes, and two writers can ruin "
                     f'them: give it other storage, or if both are meant to write, add {SHARED_DATA}: "true" to '
                     "deploy.labels"
                 )
-                yield Remark(name=spec.name, text=text, topic="mount", detail=volume)
+                yield Remark(name=spec.name, text=text, topic="mount", detail=common[0])
 
 
-def _exclusive_storage(spec: ServiceSpec) -> dict[tuple[str, ...], str]:
-    names = exclusive_shared_volumes(spec)
-    return {storage_of(mount): mount.source for mount in all_mounts(spec) if mount.source in names}
+def _gained_mounts(view: SwarmView, spec: ServiceSpec) -> list[Mount]:
+    stored = view.service_named(spec.name)
+    before = {storage_of(mount) for mount in _exclusive_mounts(view, stored.spec)} if stored is not None else set()
+    return [mount for mount in _exclusive_mounts(view, spec) if storage_of(mount) not in before]
+
+
+def _exclusive_mounts(view: SwarmView, spec: ServiceSpec) -> list[Mount]:
+    mounted = with_ending_tasks(mounted_spec(view, spec))
+    return writable_mounts(mounted, exclusive_shared_volumes(mounted))
 
 
 def _volume_at_risk(view: SwarmView, spec: ServiceSpec) -> str:
