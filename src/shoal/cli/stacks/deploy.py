@@ -86,20 +86,21 @@ def _spec_to_send(
         template["ContainerSpec"]["PullOptions"] = {"IsBuilt": True}
     if present is not None:
         # without a digest, the spec doesn't show that the image has changed
-        is_renewed = is_only_here and (
-            requested in current.renewed or _runs_other_image(current, desired["Name"], image)
+        is_renewed = is_only_here and _runs_other_image(
+            current, desired["Name"], image, if_unknown=requested in current.renewed
         )
         is_forced = is_renewed or desired["Name"] in current.run_again or _needs_another_run(current, desired["Name"])
         template["ForceUpdate"] = present["TaskTemplate"].get("ForceUpdate", 0) + is_forced
     return {**desired, "TaskTemplate": template}
 
 
-def _runs_other_image(current: CurrentStack, name: str, image: str) -> bool:
-    """Whether an image was built after a service's last release, as by `stack build`."""
+def _runs_other_image(current: CurrentStack, name: str, image: str, *, if_unknown: bool) -> bool:
+    """Whether a service's newest task has another image than the tag. A task that runs counts first."""
     client, service = current.client, current.by_kind["service"][name]
     tasks = client.get("/tasks", filter_query((f"service={service['ID']}",)))
     started = sorted(
-        (each for each in tasks if "ContainerStatus" in each["Status"]), key=lambda each: each["CreatedAt"]
+        (each for each in tasks if "ContainerStatus" in each["Status"]),
+        key=lambda each: (each["Status"]["State"] == "running", each["CreatedAt"]),
     )
     for task in reversed(started):
         # its node may be down
@@ -107,7 +108,7 @@ def _runs_other_image(current: CurrentStack, name: str, image: str) -> bool:
             return bool(
                 client.get(f"/containers/{task['ID']}/json")["Image"] != client.get(f"/images/{image}/json")["Id"]
             )
-    return False
+    return if_unknown
 
 
 def _needs_another_run(current: CurrentStack, name: str) -> bool:
