@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 
 from shoal.core.deployments import history
 from shoal.core.deployments.folder_versions import files_of_members
@@ -118,7 +118,12 @@ def plan_rollback(
     awaited = awaited_services(view, stack)
     runs = tuple(each.spec.name for each in history.services_of(view, stack) if is_single_run(each, awaited))
     # a migration of an undone deployment isn't among the changes, and stays withdrawn
-    withdrawn = [each.spec.name for each in history.services_of(view, stack) if each.is_withdrawn]
+    passed = [each for each in earlier if each.number <= target.number and each.state.was_live]
+    withdrawn = [
+        each.spec.name
+        for each in history.services_of(view, stack)
+        if each.is_withdrawn and not _was_written_by(passed, each.spec)
+    ]
     unreturned = [*withdrawn, *(step.name for step in restoring.steps if step.is_refused)]
     single_runs = [name for name in unreturned if name in runs or name in withdrawn]
     restoring.withdraw(stack, unreturned, single_runs if not target.unproven else ())
@@ -155,3 +160,9 @@ def plan_rollback(
         )
         actions += history.plan_storing(view, record)
     return Planned(actions, (target.number, restoring.steps))
+
+
+def _was_written_by(deployments: Sequence[StackDeployment], spec: ServiceSpec) -> bool:
+    """Whether the last of these deployments to change a service has given it this spec."""
+    written = [each.changes[spec.name].after for each in deployments if spec.name in each.changes]
+    return bool(written) and history.is_same(written[-1], spec)
