@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 
+from shoal.client.connection import Client
 from tests.sim.releases.history import JOB
 
 
@@ -182,3 +183,60 @@ def test_a_migration_runs_again_after_its_release_or_its_volume_has_gone_back(be
     swarm.shoal("service update --mount-add type=volume,source=shop_other,target=/data shop_db")
     history.volume = "other"
     history.deploy()
+
+
+def count_runs(history):
+    history.swarm.pass_seconds(3)
+    return {name: len(history.runs_of(name)) for name in ("web", "worker", "migrate")}
+
+
+def deploy_again(history, command="deploy --timeout 100s", flaws=None):
+    history.write(flaws or {})
+    return history.swarm.shoal(command, fails=None)
+
+
+def test_an_unchanged_deployment_after_another_build_restarts_nothing(begin, images, monkeypatch):
+    history = begin(tag="registry.test/app")
+    own_image, get = images.digest_of(history.tag), Client.get
+
+    def inspect(client, path, *arguments, **options):
+        """The simulated API has no containers of tasks."""
+        if path.startswith("/containers/") and path.count("/") == 3:
+            return {"Image": own_image}
+        if path.startswith(f"/images/{history.tag}"):
+            return {"Id": images.digest_of(history.tag)}
+        return get(client, path, *arguments, **options)
+
+    history.deploy_staging()
+    monkeypatch.setattr(Client, "get", inspect)
+    before = count_runs(history)
+    deploy_again(history)
+    assert count_runs(history) == before
+
+
+def test_an_undo_says_that_the_deployment_before_had_failed_too(begin):
+    history = begin(tag="app", job_mode="replicated")
+    history.number += 1
+    deploy_again(history, "stack deploy --build --wait --timeout 40s shop", {"migrate": "crash:0.3"})
+    history.number += 1
+    assert "deployment 2 had failed too" in deploy_again(history, flaws={"migrate": "crash:0.3"})
+
+
+def test_an_unchanged_deployment_after_a_drain_is_not_what_a_rollback_undoes(begin, swarm):
+    history = begin(tag="app")
+    first = files_of_web(history)
+    history.release()
+    swarm.shoal("node drain --wait h1")
+    deploy_again(history)
+    swarm.shoal("rollback --timeout 100s")
+    assert files_of_web(history) == first
+
+
+def test_a_migration_belongs_to_its_release_again_when_that_is_restored(begin, swarm):
+    history = begin(tag="app")
+    history.release()
+    swarm.shoal("rollback --timeout 100s")
+    swarm.shoal("rollback --timeout 100s --to 2")
+    before = count_runs(history)
+    deploy_again(history)
+    assert count_runs(history) == before

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from shoal.api.views.shared import time_text
 from shoal.core.deployments.history import services_of
 from shoal.core.deployments.phases import OUTCOMES
+from shoal.core.deployments.rollback_target import returns_to_failure
 from shoal.core.deployments.verdict import outages, reports_on
 from shoal.core.routes.labels import routing_of
 from shoal.core.services.port_addresses import addresses_of
@@ -55,6 +56,7 @@ def progress_view(view: View, deployment: DeploymentHead, now_ns: int) -> Json:
         "Obstacle": state.obstacle,
         "Addresses": list(stack_addresses(view, deployment.stack)),
         "Down": outages(view, deployment.stack, now_ns),
+        "ReturnsToFailure": returns_to_failure(view, deployment),
     }
 
 

@@ -59,7 +59,13 @@ def verdict(stack: str, deployment: Json, seconds: int, *, is_new: bool) -> str:
         what = "replaced by the next one" if deployment["Phase"] == "replaced" else "rolled back by somebody"
         return f"{subject} was {what} before it had passed: see `shoal stack history {stack}`"
     cause = "" if deployment["Failure"]["Service"] else f": {deployment['Reason']}"
-    return f"{subject} failed after {seconds} s{cause}. {_aftermath(stack, deployment, addresses, down)}"
+    outcome = f"{subject} failed after {seconds} s{cause}. {_aftermath(stack, deployment, addresses, down)}"
+    if deployment.get("ReturnsToFailure"):
+        return (
+            f"{outcome}\nwarning: {_earlier(deployment)} had failed too, so some services may run an earlier release; "
+            f"`shoal stack rollback {stack}` returns all to the last one that was live"
+        )
+    return outcome
 
 
 def _aftermath(stack: str, deployment: Json, addresses: str, down: str) -> str:

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
-from shoal.core.deployments.history import finished, has_services, history_of, services_of
+from shoal.core.deployments.history import finished, has_services, heads_of, history_of, is_same, services_of
+from shoal.core.settings.service import HOME
 from shoal.core.view import SwarmView
 from shoal.errors import InvalidArgument
 from shoal.model.base import Struct, replace
-from shoal.model.deployments import DeploymentPhase, ServiceChange, StackDeployment
+from shoal.model.deployments import DeploymentHead, DeploymentPhase, ServiceChange, StackDeployment
+from shoal.model.specs import ServiceSpec
 
 
 class StackTarget(Struct):
@@ -51,12 +53,23 @@ def requested_target(view: SwarmView, stack: str, to: int | None) -> StackTarget
 
 
 def _last_live(history: Sequence[StackDeployment]) -> int:
-    # a deployment that has only run a job again leaves nothing to undo
-    present = max((each.number for each in history if each.changes or not each.state.was_live), default=0)
+    present = max((each.number for each in history if _is_release(each) or not each.state.was_live), default=0)
     earlier = [each for each in history if each.number < present]
     live = [each for each in earlier if each.state.was_live]
     unjudged = [each for each in earlier if each.state.phase == DeploymentPhase.REPLACED and not each.state.failure]
     return max((each.number for each in live or unjudged), default=history[0].number - 1)
+
+
+def _is_release(deployment: StackDeployment) -> bool:
+    """A deployment that has only run a job again, or has followed its data to another node, leaves nothing to undo."""
+    changes = deployment.changes.values()
+    return any(not is_same(_without_home(each.before), _without_home(each.after)) for each in changes)
+
+
+def _without_home(spec: ServiceSpec | None) -> ServiceSpec | None:
+    if spec is None:
+        return None
+    return replace(spec, labels={label: text for label, text in spec.labels.items() if label != HOME.label})
 
 
 def _without_kept(deployment: StackDeployment) -> StackDeployment:
@@ -78,6 +91,13 @@ def automatic_target(view: SwarmView, deployment: StackDeployment) -> StackTarge
     standing = [each for each in earlier if each.state.phase in (DeploymentPhase.LIVE, DeploymentPhase.FAILED)]
     number = max((each.number for each in standing or earlier[:1]), default=0)
     return StackTarget(number=number, changes=_combined(view, undone), left_at_ns=undone[0].at_ns)
+
+
+def returns_to_failure(view: SwarmView, deployment: DeploymentHead) -> bool:
+    """Whether an undo has ended at a deployment that had failed without an undo, and that follows a live one."""
+    earlier = [each for each in heads_of(view, deployment.stack) if each.number <= deployment.state.returns_to]
+    has_live_one = any(each.state.was_live for each in earlier)
+    return has_live_one and earlier[-1].state.phase == DeploymentPhase.FAILED
 
 
 def _combined(view: SwarmView, deployments: Iterable[StackDeployment]) -> dict[str, ServiceChange]:
