@@ -76,7 +76,9 @@ def _provide_objects(plan: PreparedDeployment, spec: ReadOnlyJson) -> None:
     for each in needed:
         if each.has_new_data:
             click.echo(
-                f"warning: the command gets the data that {each.kind} {each.name} has before the release", err=True
+                f"warning: the command gets the data that {each.kind} {each.name} has before the release, which is "
+                "what the swarm stores now and not what your file has",
+                err=True,
             )
 
 

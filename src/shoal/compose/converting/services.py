@@ -116,7 +116,10 @@ def _with_traefik_labels(labels: dict[str, str], of_container: Mapping[str, str]
 
 def _image(conversion: Conversion, key: str, cursor: Cursor, fields: Fields) -> str:
     if "build" in fields and "image" in fields and not conversion.builds:
-        conversion.note("services with an image are only built with --build")
+        conversion.note(
+            "services with an image are only built with --build; without it, they get what that tag means now, "
+            "even if another stack has built it, or its release was undone"
+        )
     if "image" in fields and fields["image"].value:
         return fields["image"].text()
     if "build" in fields:
