@@ -240,3 +240,12 @@ def test_a_migration_belongs_to_its_release_again_when_that_is_restored(begin, s
     before = count_runs(history)
     deploy_again(history)
     assert count_runs(history) == before
+
+
+@pytest.mark.parametrize("answered_requests", range(4))
+def test_a_migration_stays_withdrawn_when_the_next_deployment_is_undone_before_it(begin, answered_requests):
+    history = begin(tag="app")
+    fail(history, "migrate")
+    history.chance.randrange = lambda _stop: answered_requests
+    history.lose_client()
+    history.check()

@@ -91,6 +91,8 @@ def _undo(view: View, deployment: StackDeployment, new_id: Callable[[], str], no
     unreturned = target.changes.keys() - state.returned
     has_been_live = any(each.state.was_live for each in history.heads_of(view, deployment.stack))
     single_runs = [name for name, reason in state.kept.items() if reason == RUNS_ONCE and has_been_live]
+    # the migration of an earlier undo stays withdrawn if this deployment hasn't written it
+    single_runs += [each.spec.name for each in history.services_of(view, deployment.stack) if each.is_withdrawn]
     restoring.withdraw(deployment.stack, unreturned, single_runs)
     if not deployment.state.returned and failure.service not in state.kept:
         restoring.blame([failure.service, *returned], f"with deployment {deployment.number}: {failure.text}")
