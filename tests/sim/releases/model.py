@@ -32,6 +32,13 @@ class Release:
         ]
 
 
+def _after_rollback(present: Release, restored: Release) -> Release:
+    """A hotfix or a build by hand stays if no deployment has touched its service since."""
+    may_be_untouched = present.variable == restored.variable
+    has_own_build = present.image != Release.numbered(int(present.variable)).image
+    return replace(restored, hotfix=UNKNOWN, image=UNKNOWN if may_be_untouched and has_own_build else restored.image)
+
+
 class Stack:
     """`expected`: the release of each service. Deployments have the numbers that Shoal has printed."""
 
@@ -56,8 +63,7 @@ class Stack:
         if number is not None:
             self._before[number] = self.expected
             self.live_numbers.append(number)
-        # a hotfix stays if no deployment has touched its service since
-        self.expected = {name: replace(release, hotfix=UNKNOWN) for name, release in restored.items()}
+        self.expected = {name: _after_rollback(self.expected[name], release) for name, release in restored.items()}
 
     def earlier_live_numbers(self) -> list[int]:
         return [number for number in self.live_numbers if number < max(self._before)]
