@@ -138,7 +138,7 @@ def writable_sources(spec: ServiceSpec, service_id: str, slot: int) -> Iterator[
 def may_hold_data(mount: Mount) -> bool:
     """Whether a mount is a writable named volume or host path."""
     is_stored = mount.type == "volume" or (mount.type in ("", "bind") and not is_host_interface(mount.source))
-    return bool(mount.source) and is_stored and not mount.read_only and _driver(mount).options.get("type") != "tmpfs"
+    return bool(mount.source) and is_stored and not mount.read_only and driver_of(mount).options.get("type") != "tmpfs"
 
 
 def is_listed_in(setting: Setting[tuple[str, ...]], spec: ServiceSpec, mount: Mount) -> bool:
@@ -165,7 +165,7 @@ def _sources(mounts: Iterable[Mount], spec: ServiceSpec, service_id: str, slot: 
         if _OF_TASK not in name:
             yield DataSource(
                 name=name,
-                is_plain=mount.type == "volume" and not _driver(mount).options,
+                is_plain=mount.type == "volume" and not driver_of(mount).options,
                 is_per_slot=name != expanded_source(mount.source, spec, service_id, slot + 1),
             )
 
@@ -217,20 +217,20 @@ def is_of_node(mount: Mount) -> bool:
     if not mount.source:
         return False
     if mount.type == "volume":
-        driver = _driver(mount)
+        driver = driver_of(mount)
         return driver.name in ("", LOCAL_DRIVER) and _is_on_node(driver.options)
     return mount.type in ("", "bind") and not is_host_interface(mount.source)
 
 
 def is_in_memory(mount: Mount) -> bool:
-    return _driver(mount).options.get("type") in ("tmpfs", "ramfs")
+    return driver_of(mount).options.get("type") in ("tmpfs", "ramfs")
 
 
 def _is_on_node(options: Mapping[str, str]) -> bool:
     return not _NOT_ON_NODE.fullmatch(options.get("type", ""))
 
 
-def _driver(mount: Mount) -> Driver:
+def driver_of(mount: Mount) -> Driver:
     return (mount.volume_options.driver_config if mount.volume_options is not None else None) or Driver()
 
 

@@ -16,6 +16,7 @@ from shoal.core.containers.volume import ANONYMOUS, LOCAL_DRIVER
 from shoal.core.services.data_sources import (
     MAX_VOLUMES_REPORTED,
     all_mounts,
+    driver_of,
     has_one_slot,
     is_in_memory,
     is_of_node,
@@ -69,7 +70,7 @@ def writable_mounts(spec: ServiceSpec, names: Collection[str], slot: int = 1) ->
 
 
 def is_of_plugin(mount: Mount) -> bool:
-    return mount.type == "volume" and bool(mount.source) and _driver(mount).name not in ("", LOCAL_DRIVER)
+    return mount.type == "volume" and bool(mount.source) and driver_of(mount).name not in ("", LOCAL_DRIVER)
 
 
 def storage_of(mount: Mount) -> tuple[str, ...]:
@@ -80,7 +81,7 @@ def storage_of(mount: Mount) -> tuple[str, ...]:
 
 def export_of(mount: Mount) -> str:
     """Return the address and path of a volume on a file server, or nothing for any other mount."""
-    options = _driver(mount).options
+    options = driver_of(mount).options
     if not is_shared_volume(mount) or is_of_plugin(mount) or "device" not in options:
         return ""
     addresses = [word for word in options.get("o", "").split(",") if word.startswith("addr=")]
@@ -103,17 +104,13 @@ def reported_shared_volumes(volumes: Iterable[Volume]) -> dict[str, str] | None:
     return found if len(found) <= MAX_VOLUMES_REPORTED else None
 
 
-def _driver(mount: Mount) -> Driver:
-    return (mount.volume_options or VolumeOptions()).driver_config or Driver()
-
-
 def merely_named_volumes(spec: ServiceSpec) -> list[str]:
     """Return the volumes for which a spec has neither a plugin nor options, so that they may be anywhere."""
     return [mount.source for mount in all_mounts(spec) if _is_merely_named(mount)]
 
 
 def _is_merely_named(mount: Mount) -> bool:
-    driver = _driver(mount)
+    driver = driver_of(mount)
     is_named = mount.type == "volume" and bool(mount.source) and is_volume_name(mount.source)
     return is_named and driver.name in ("", LOCAL_DRIVER) and not driver.options
 
