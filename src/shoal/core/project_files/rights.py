@@ -6,7 +6,7 @@ import posixpath
 from collections.abc import Collection, Mapping
 from typing import NamedTuple, TypeVar
 
-from shoal.core.project_files.merging import winner_of
+from shoal.core.project_files.merging import owner_of, winner_of
 from shoal.core.project_files.signatures import FOLDER, content_of, mode_of, signature
 from shoal.model.containers.project_files import PROJECT
 
@@ -65,7 +65,8 @@ def rights_on_purpose(
 
 def lacking_rights(own: Rights, deployed: Rights, files: Mapping[str, str]) -> Rights:
     """Return the deployed rights of paths for which the checkout has none, as after `git clone`."""
-    owners = {path: owner for path, owner in deployed.owners.items() if path in files and not _has_owner(own, path)}
+    present = (path for path in deployed.owners if path in files)
+    owners = {path: deployed.owners[path] for path in present if owner_of(path, own.owners) is None}
     folders = (path for path in deployed.modes if content_of(files.get(path)) == FOLDER)
     return Rights(owners, {path: deployed.modes[path] for path in folders if path not in own.modes})
 
@@ -73,10 +74,6 @@ def lacking_rights(own: Rights, deployed: Rights, files: Mapping[str, str]) -> R
 def vanished_paths(deployed: Rights, files: Mapping[str, str]) -> list[str]:
     """Return the paths with rights that the checkout doesn't have at all: git keeps no empty folder."""
     return sorted({*deployed.owners, *deployed.modes} - files.keys())
-
-
-def _has_owner(rights: Rights, path: str) -> bool:
-    return any(not each or f"{path}/".startswith(f"{each}/") for each in rights.owners)
 
 
 def rights_to_send(own: Rights, lacking: Rights, winners: Mapping[str, str]) -> Rights:
