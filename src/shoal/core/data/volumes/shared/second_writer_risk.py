@@ -30,9 +30,11 @@ from shoal.model.status.finding import Finding
 
 
 def second_writer_findings(view: SwarmView, homes: Homes, service: Service) -> Iterator[Finding]:
-    spec = mounted_spec(view, service.spec)
     volume = _volume_at_risk(view, service.spec)
-    if not volume or homes.waits(replace(service, spec=spec)):
+    if not volume:
+        return
+    spec = mounted_spec(view, service.spec)
+    if homes.waits(replace(service, spec=spec)):
         return
     # a lease would declare the service's folders to be on shared storage too
     stops_first = "--update-order stop-first --rollback-order stop-first " if may_overlap(spec) else ""
