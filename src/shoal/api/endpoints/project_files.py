@@ -50,11 +50,13 @@ async def compare_mounts(request: web.Request) -> web.Response:
         f"{name}@{digest}" for spec in specs for digest, name in file_images(spec).items() if holders(nodes, digest)
     }
     answers = await gather(*map(ask, asked))
+    silent = [node for node, answer in zip(asked, answers, strict=True) if answer is None]
     return json_response(
         {
             "Mounts": [each for answer in answers for each in answer or ()],
             "Images": sorted(images),
             "Outdated": sorted(node_name(each, each.id) for each in outdated),
+            "Unanswered": sorted(node_name(node, node.id) for node in silent),
         }
     )
 

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Collection
 from functools import partial
 
+import click
+
 from shoal.cli.session import STATUS_NOT_FOUND
 from shoal.cli.stacks.objects import KINDS, found_by_stack, name_of
 from shoal.client.connection import Client, RemoteError
@@ -15,6 +17,7 @@ from shoal.core.networks.kinds import PREDEFINED
 from shoal.core.validation.payload import template_driver_refusal
 from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.lib.json_types import Json, ReadOnlyJson
+from shoal.lib.safe_text import printable_line
 from shoal.model.deployments import Remark
 
 
@@ -38,6 +41,7 @@ class CurrentStack:
         self.built = built
         self._name = stack.name
         self._about_files: Json | None = None
+        self._silent_nodes: set[str] = set()
         self.renewed: Collection[str] = frozenset()
         self.run_again: Collection[str] = ()
         self.obstacles: list[Remark] = []
@@ -119,6 +123,10 @@ class CurrentStack:
             if error.http_status != STATUS_NOT_FOUND:
                 raise
             found = {"Mounts": [], "Images": [], "Outdated": ["all nodes"]}
+        for node in sorted(set(found.get("Unanswered", ())) - self._silent_nodes):
+            unknown = "so it is unknown whether its services have changed files of this project"
+            click.echo(f"warning: node {printable_line(node)} hasn't answered, {unknown}", err=True)
+            self._silent_nodes.add(node)
         self._about_files = found
         return list(found["Mounts"])
 
