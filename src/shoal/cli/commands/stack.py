@@ -120,8 +120,9 @@ def remove(
                 except RemoteError as error:
                     errors.append(f"Failed to remove {kind} {id_of(kind, item)}: {error.text}")
         # Docker and earlier versions keep no history
-        with suppress(RemoteError):
-            client.delete(f"/shoal/stacks/{name}/deployments")
+        if not (errors and found_by_stack(client, "service", name)):
+            with suppress(RemoteError):
+                client.delete(f"/shoal/stacks/{name}/deployments")
         if wait or detach is False or name in doomed:
             while _has_live_tasks(client, {id_of("service", item) for item in found["service"].values()}):
                 # EXCEPTION to waiting on conditions: the API has no call that waits for tasks
