@@ -16,10 +16,12 @@ from typing import NamedTuple
 
 import pytest
 
+from shoal.cli.deployments import earlier_managers, following, rollback, waiting
 from shoal.cli.main import main
 from shoal.cli.services import converge
-from shoal.cli.stacks import waiting
+from shoal.core.deployments.history import last_deployments
 from shoal.lib.clock import ManualClock
+from shoal.manager.deployments.steps import next_step
 from shoal.model.actions import Action, PatchNode
 from shoal.model.base import replace
 from shoal.model.objects import Plugin, Service
@@ -79,7 +81,13 @@ class CommandedSwarm(ReleasingSwarm):
         self._waited_seconds += 1
         assert self._waited_seconds < MAX_WAIT_SECONDS, "the command hangs"
         self.pass_seconds(1)
+        self._judge_deployments()
         self.meanwhile()
+
+    def _judge_deployments(self) -> None:
+        for last in last_deployments(self.view):
+            if actions := next_step(self.view, last, self.new_id, self.now_ns, has_client=True):
+                self.apply(*actions)
 
     def shoal(self, *words: str) -> Outcome:
         self._waited_seconds = 0
@@ -104,7 +112,7 @@ def commanded_swarm(
     directory: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> Iterator[CommandedSwarm]:
     swarm = CommandedSwarm(directory, capsys)
-    for module in (converge, waiting):
+    for module in (converge, earlier_managers, following, rollback, waiting):
         monkeypatch.setattr(
             module, "time", SimpleNamespace(sleep=swarm.skip_a_second, monotonic=swarm.daemon.clock.monotonic)
         )

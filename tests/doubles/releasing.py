@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from shoal.core.deployments.manual_changes import as_changed_by_hand
 from shoal.core.services.payload_versions import at_version
 from shoal.manager.control.payload_rollout import plan_late_payloads
 from shoal.manager.control.payloads import Deployment, plan_payload_update
@@ -70,6 +71,8 @@ class ReleasingSwarm(PureSwarm):
             version=service.meta.version, spec=change(service.spec), is_run=is_run, registry_auth=token
         )
         changed = updated_service(self.view, service, asked, self.now_ns)
+        if not is_run:
+            changed = as_changed_by_hand(self.view, service, changed, self.now_ns)
         self.apply(Replace(object=changed))
         return warnings_of_update(self.view, service, changed)
 

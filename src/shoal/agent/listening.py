@@ -10,8 +10,8 @@ import asyncio
 import math
 from collections.abc import Awaitable, Callable
 
+from shoal.core.services.kinds import MAX_FINISHING_NS
 from shoal.core.settings.service import PRIMARY, is_routed
-from shoal.core.tasks.identity import MAX_FINISHING_NS
 from shoal.core.tasks.listening import (
     IMAGE_PORT,
     MAX_PORTS_REPORTED,
@@ -56,7 +56,7 @@ class PortWatch:
         task: Callable[[], Task],
         set_status: Callable[[TaskStatus], None],
     ) -> None:
-        self._targets = frozenset(target_ports(spec).values())
+        self._targets = frozenset(target_ports(spec, task().exposed_ports).values())
         self._has_routes = is_routed(spec.labels)
         # A health check doesn't show that the route's port is right. Only a standby may keep that port closed.
         self._required = frozenset[int]() if PRIMARY.is_set(spec.labels) else route_ports(spec)

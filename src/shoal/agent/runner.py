@@ -26,6 +26,7 @@ from shoal.core.data.copies.stamps import stamped_mounts
 from shoal.core.data.volumes.leases import EXPIRED_TEXT
 from shoal.core.dispatch.routes import exposed_port
 from shoal.core.services.data_sources import exclusive_mounts, written_mounts
+from shoal.core.services.kinds import MAX_FINISHING_NS
 from shoal.core.services.privileges import parse_privileges
 from shoal.core.services.update_order import may_overlap
 from shoal.core.settings.service import FAILOVER, is_routed
@@ -33,7 +34,6 @@ from shoal.core.standalone.network import port_conflict
 from shoal.core.status.failed_tasks import failing_output
 from shoal.core.tasks.container_config import container_config, task_name
 from shoal.core.tasks.draining import any_active, drain_seconds
-from shoal.core.tasks.identity import MAX_FINISHING_NS
 from shoal.core.tasks.state_machine import Detail, Instruction, TaskEvent, advance, decide
 from shoal.core.tasks.waits import (
     wait_message,

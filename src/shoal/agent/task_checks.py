@@ -10,7 +10,7 @@ from typing import Any
 from shoal.agent.backups.external import ask_saved_time
 from shoal.agent.node_parts import NodeParts
 from shoal.agent.volumes.unused import watch_unused
-from shoal.core.containers.volume import accompanying_volumes, data_of
+from shoal.core.containers.volume import accompanying_volumes, data_of, uncovering_volumes
 from shoal.core.data.backups import external
 from shoal.core.settings.service import PRIMARY, READY
 from shoal.core.tasks import checks
@@ -68,12 +68,13 @@ class TaskChecks:
 
     def start(self, container: Container) -> list[asyncio.Task[Any]]:
         """Keep checking a running container, until the returned tasks are cancelled."""
+        config = container.config
         watches = (
             (self.ready_command, self._check_readiness),
             (self._primary_command, self._check_primary),
             (self._saving_command, self._check_saving),
             (self._status().is_provisional, self._await_regular_check),
-            (container.config.mounts and accompanying_volumes(container.config), self._check_volumes),
+            (config.mounts and (accompanying_volumes(config) or uncovering_volumes(config)), self._check_volumes),
         )
         return [asyncio.create_task(watch(container.id), name="task check") for reason, watch in watches if reason]
 
@@ -96,7 +97,7 @@ class TaskChecks:
     async def _check_volumes(self, container_id: str) -> None:
         engine = self._parts.engine
         with contextlib.suppress(NotFound):
-            async for targets in watch_unused(engine, accompanying_volumes(engine.get(container_id).config)):
+            async for targets in watch_unused(engine, engine.get(container_id).config):
                 self._note(unused_volumes=targets)
 
     async def _check_readiness(self, container_id: str, until_ready: bool = False) -> bool:

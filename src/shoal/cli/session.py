@@ -47,9 +47,13 @@ def needs_current_version() -> Iterator[None]:
     try:
         yield
     except RemoteError as error:
-        if error.message != "page not found":
+        if not is_unknown_request(error):
             raise
         raise ShoalError("the manager runs a version that doesn't have this command: upgrade it") from None
+
+
+def is_unknown_request(error: RemoteError) -> bool:
+    return error.message == "page not found"
 
 
 def confirm(warning: str, *, force: bool = False) -> None:

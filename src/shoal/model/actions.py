@@ -42,7 +42,9 @@ ARCHIVES_LEVEL = 6
 DEPLOYMENTS_LEVEL = 7
 # of managers that know which data is replaceable
 REPLACEABLE_LEVEL = DEPLOYMENTS_LEVEL
-HIGHEST_FEATURE_LEVEL = DEPLOYMENTS_LEVEL
+# of managers that prune after the verdict, and know the kinds of services; no log entry needs it
+VERDICTS_LEVEL = 8
+HIGHEST_FEATURE_LEVEL = VERDICTS_LEVEL
 
 
 class Create(Struct, tag="create"):

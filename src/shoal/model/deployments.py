@@ -8,6 +8,7 @@ from shoal.model.base import Spec, Struct
 from shoal.model.containers.project_files import FolderVersion, SentFiles
 from shoal.model.records import RecordKind
 from shoal.model.specs import ServiceSpec
+from shoal.model.stacks.deployed_services import DeployedService
 
 
 class ServiceChange(Struct):
@@ -17,6 +18,8 @@ class ServiceChange(Struct):
     after: ServiceSpec | None = None
     # if `before` was still on trial or had failed: what last worked
     stable: ServiceSpec | None = None
+    # what was known about the service with `before`; None up to Shoal 0.6
+    deployed: DeployedService | None = None
 
 
 class DeploymentPhase(StrEnum):
@@ -37,6 +40,8 @@ class DeploymentFailure(Struct):
     reason: str
     service: str = ""
     task_id: str = ""
+    # the service waits for a node that is away, which no undo brings back
+    is_of_node: bool = False
 
     @property
     def text(self) -> str:
@@ -56,9 +61,13 @@ class DeploymentState(Struct):
     actor: str = ""
     undoes_failure: bool = False
     follows_failure: bool = False
-    # these must work, and those among them had never worked when it began
+    # these must work
     watched: tuple[str, ...] = ()
+    # the stack's servers as it found them; see core/deployments/baseline.py
+    worked_before: tuple[str, ...] = ()
     broken_before: tuple[str, ...] = ()
+    # the ids of the services to remove once it is live, by their names
+    to_prune: dict[str, str] = {}
     failure: DeploymentFailure | None = None
 
     # the way back: its goal, the services that have taken it, and the reasons of those that stay
@@ -100,8 +109,11 @@ class DeploymentHead(Struct):
     has_uncommitted_files: bool = False
     # the names of the variables and optional env files that gave its project a value
     inputs: tuple[str, ...] = ()
-    # the services whose files say neither that they are restarted, nor that they serve
+    # what it declares about its services; see model/stacks/deployed_services.py. `awaited` is None up to Shoal 0.6
     may_finish: tuple[str, ...] = ()
+    awaited: tuple[str, ...] | None = None
+    exposed_ports: dict[str, tuple[int, ...]] = {}
+    guards_updates: bool = False
     origin: ProjectOrigin = ProjectOrigin()
     # the services of its files, and the files that it gives their folders; empty up to Shoal 0.6
     members: tuple[str, ...] = ()
@@ -119,22 +131,25 @@ class StackDeployment(DeploymentHead):
 
 
 class TurnRequest(Spec):
-    """Body of `POST /shoal/stacks/{name}/turn`."""
+    """Body of `POST /shoal/stacks/{name}/turn`. `takes_over`: the client doesn't wait for another one."""
 
     client_id: str = ""
     author: str = ""
+    takes_over: bool = False
 
 
 class DeploymentStart(Spec):
     """Body of `POST /shoal/stacks/{name}/deployments`: who deploys, and the services that will be written.
 
     `unchanged`: the other services of its files. `after`: the last deployment when the client got its turn.
+    `to_prune`: the services that the leader removes once the deployment is live.
     """
 
     author: str = ""
     services: tuple[str, ...] = ()
     home_id: str = ""
     unchanged: tuple[str, ...] = ()
+    to_prune: tuple[str, ...] = ()
     client_id: str = ""
     after: int | None = None
     undoes_failure: bool = False
@@ -143,6 +158,8 @@ class DeploymentStart(Spec):
     has_uncommitted_files: bool = False
     inputs: tuple[str, ...] = ()
     may_finish: tuple[str, ...] = ()
+    awaited: tuple[str, ...] | None = None
+    exposed_ports: dict[str, tuple[int, ...]] = {}
     origin: ProjectOrigin = ProjectOrigin()
 
 

@@ -27,6 +27,7 @@ from shoal.model.specs import (
     SecretSpec,
     ServiceSpec,
 )
+from shoal.model.stacks.deployed_services import DeployedService, ManualChange
 from shoal.model.states import HostState, Lifetime, NodeState, Promotion, TaskState, UpdateState
 from shoal.model.status.waits import Wait
 
@@ -263,6 +264,9 @@ class Service(Struct, tag="service"):
     run_node_ids: tuple[str, ...] | None = None
     # until the next deployment writes it
     withdrawn: Withdrawn | None = None
+    manual_change: ManualChange | None = None
+    # None unless a deployment of Shoal 0.7 or later has written it
+    deployed: DeployedService | None = None
 
     @property
     def as_running(self) -> Service:
@@ -341,7 +345,7 @@ class TaskStatus(Struct):
     image: ImagePin | None = None
     # the names of its volumes that the spec doesn't name, such as a VOLUME of its image, by mount point
     anonymous_volumes: dict[str, str] = {}
-    unused_volumes: tuple[str, ...] = ()  # the mount points of those that accompany another mount, and are empty
+    unused_volumes: tuple[str, ...] = ()  # the mount points of those that accompany another mount, and are untouched
     is_provisional: bool = False  # only an early health check has succeeded; an update awaits a regular one
     # why the check in `shoal.ready` keeps it out of the traffic
     unready_because: str = ""
@@ -446,6 +450,8 @@ class Task(Struct, tag="task"):
     # without a health check, it is STARTING until it listens on these ports, or for so long; None: without a limit
     awaited_ports: tuple[int, ...] = ()
     ports_timeout_ns: int | None = None
+    # the ports at which other services reach it, going by its file
+    exposed_ports: tuple[int, ...] = ()
     # the ports on which routes have reached the task before it
     former_ports: tuple[int, ...] = ()
     # The images of its release's other tasks. It uses them if the registry fails or, if it is pinned, in any case.

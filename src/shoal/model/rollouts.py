@@ -12,7 +12,7 @@ SlotKey = int | str
 
 
 class UpdateDefaults(StrEnum):
-    """How a service without an update config is updated. Except with Docker's defaults, a failure is rolled back."""
+    """The order of a service whose update config names none. Except with Docker's, a failure is rolled back too."""
 
     DOCKER = ""
     STOP_FIRST = "stop-first"

@@ -30,7 +30,10 @@ MAX_REPEATS_NS = 3600 * SECOND_NS
 _AUDITED = (Service, Node, Network, Secret, Config, Cluster)
 _CHANGES = ("create", "update", "remove")
 # fields that change even if the caller has changed nothing
-_BOOKKEEPING = ("meta", "feature_level", "deployment_id", "predecessor_ids", "partner_ids", "update_defaults")
+_BOOKKEEPING = (
+    "meta", "feature_level", "deployment_id", "predecessor_ids", "partner_ids", "update_defaults", "deployed",
+    "manual_change",
+)  # fmt: skip
 
 
 class AuditTrail:

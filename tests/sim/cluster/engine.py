@@ -114,6 +114,8 @@ class SimulatedEngine(FakeEngine):
         flaw, _, detail = told.get("FLAW", "").partition(":")
         if flaw == "crash" or (flaw == "node" and detail == self._name):
             self._later(float(detail) if flaw == "crash" else 0.5, run, lambda: self.exit(run, 1))
+        elif flaw == "quit":
+            self._later(float(detail), run, lambda: self.exit(run, 0))
         elif "EXITS" in told:
             self._later(self._chance.uniform(0.5, 4.0), run, lambda: self.exit(run, 0))
         if "PORT" in told and flaw != "deaf":

@@ -28,7 +28,7 @@ def _runs(swarm):
     for host in swarm.hosts.values():
         for container_id, run in host.engine.runs.items():
             variables = dict(each.split("=", 1) for each in host.engine.get(container_id).config.env)
-            yield run, int(variables["RELEASE"])
+            yield run, int(variables.get("RELEASE", 0))
 
 
 def releases_of(swarm, name):

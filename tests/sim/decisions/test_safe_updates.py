@@ -25,7 +25,9 @@ def seconds_of(swarm, web):
         ({}, "+", True),
         ({"volumes": ["data:/data"]}, "-", True),
         ({"ports": [{"mode": "host", "published": 81, "target": 80}]}, "-", True),
-        ({"deploy": {"update_config": {"parallelism": 1}}}, "-", False),
+        ({"deploy": {"update_config": {"monitor": "10s"}}}, "+", True),
+        ({"deploy": {"update_config": {"order": "stop-first"}}}, "-", True),
+        ({"deploy": {"update_config": {"order": "stop-first", "failure_action": "pause"}}}, "-", False),
     ],
 )
 def test_the_order_and_the_way_back(swarm, settings, first, returns):

@@ -1,7 +1,7 @@
 """A team's project, what happens to it, and the rule.
 
 The rule: whenever the swarm is at rest, every task has exactly the release that Shoal's last verdict names for its
-service, plus the changes that a person has made since.
+service, plus the changes that a person has made since. The model has two more rules, about the verdicts themselves.
 """
 
 from __future__ import annotations
@@ -13,18 +13,25 @@ from pathlib import Path
 
 from shoal.client.connection import DaemonUnreachable
 from tests.sim.cluster.engine import slot_of
-from tests.sim.decisions.project import at_request
+from tests.sim.decisions.project import answers, at_request
 from tests.sim.releases.hosts import CODE_FILE, Images
-from tests.sim.releases.model import Release, Stack
+from tests.sim.releases.model import Release, Sight, Stack, faults_of_verdict
 
 SERVERS, JOB = ("web", "worker"), "report"
 JOB_PERIOD_SECONDS = 10
 QUICK = {"update_config": {"monitor": "2s", "failure_action": "rollback"}}
+SLOW = {"update_config": {"monitor": "15s"}}
+LISTENING = ("PORT=80", "LISTENS_IN=0.1")
+PATIENCE = {"shoal.update.progress-deadline": "30s"}
+ROUTE = {"shoal.https": "shop.localhost", "shoal.https.port": "80"}
+RESTART_POLICIES = ("always", "on-failure", "no", "unless-stopped")
+# it crashes at once, prints its usage, crashes after its trial, or hangs
+FLAWS_OF_SERVERS = ("crash:0.3", "quit:0.3", "crash:6", "deaf")
 AFTER_MIGRATION = {"migrate": {"condition": "service_completed_successfully"}}
 
 
 class Broken(AssertionError):
-    """Each fault begins with its part of the rule: image, variable, secret, files, hotfix, job or migration."""
+    """Each fault begins with its subject: image, variable, secret, files, hotfix, job, migration or verdict."""
 
 
 class History:
@@ -37,6 +44,7 @@ class History:
         self.folder_users = self.chance.choice(
             (("web", "migrate"), ("web", "migrate", JOB), ("web", "worker"), ("web",))
         )
+        self.restart_policy = RESTART_POLICIES[seed % len(RESTART_POLICIES)]
         self.labels_of_web = {"shoal.backup.repository": "backups"}
         self.shop = Stack((*SERVERS, JOB))
         self.number, self.volume, self.staged = 0, "data1", None
@@ -63,13 +71,19 @@ class History:
         }.items():
             Path(path).write_text(text)
         backed_up = {"labels": {"shoal.backup.repository": "backups"}, **QUICK}
-        of_web = {"labels": self.labels_of_web, **QUICK}
+        # a late crash comes before the verdict only if the other server takes longer
+        of_web = {
+            "labels": self.labels_of_web | ROUTE | PATIENCE,
+            **(SLOW if flaws.get("worker") == "crash:6" else QUICK),
+        }
+        of_worker = {"labels": PATIENCE, **(SLOW if flaws.get("web") == "crash:6" else QUICK)}
+        policy = self.restart_policy
         schedule = {"mode": self.job_mode, "labels": {"shoal.schedule": f"*/{JOB_PERIOD_SECONDS} * * * * *"}}
         services = {
             "db": {"image": "busybox", "restart": "always", "volumes": [f"{self.volume}:/data"], "deploy": backed_up},
             "migrate": self._service("migrate", flaws, "EXITS=yes", depends_on=["db"]),
-            "web": self._service("web", flaws, restart="always", depends_on=AFTER_MIGRATION, deploy=of_web),
-            "worker": self._service("worker", flaws, restart="always", deploy=QUICK),
+            "web": self._service("web", flaws, *LISTENING, restart=policy, depends_on=AFTER_MIGRATION, deploy=of_web),
+            "worker": self._service("worker", flaws, *LISTENING, restart=policy, expose=[80], deploy=of_worker),
             JOB: self._service(JOB, {}, "EXITS=yes", depends_on=AFTER_MIGRATION, deploy=schedule),
         }
         project = {
@@ -103,6 +117,7 @@ class History:
         """Deploy what is in the files, and tell the model the verdict."""
         swarm, known = self.swarm, {each["Number"] for each in self._deployments()}
         self.write(flaws or {})
+        before = self._sight()
         skip = self.chance.randrange(8)
         with at_request(".*/(deployments|update)" if mishap else "$^", mishap, skip, lasts=mishap is _lose_client):
             swarm.shoal("deploy", fails=None if flaws or mishap else False)
@@ -111,16 +126,26 @@ class History:
         swarm.until(lambda: all(each["Outcome"] != "running" for each in swarm.get(path)))
         for number in sorted({each["Number"] for each in swarm.get(path)} - known):
             verdict, release = swarm.get(f"{path}/{number}"), Release.numbered(self.number)
+            kept = [name.removeprefix("shop_") for name in verdict["Kept"]]
+            swarm.pass_seconds(0.5)
+            if faults := faults_of_verdict(verdict["Outcome"], kept, before, self._sight()):
+                raise Broken("; ".join(faults))
             if verdict["Outcome"] == "live":
                 self.shop.went_live(number, release)
                 self.is_deployed_as_written = True
             else:
                 assert verdict["Outcome"] == "undone", verdict
-                self.shop.was_undone(number, release, [name.removeprefix("shop_") for name in verdict["Kept"]])
+                self.shop.was_undone(number, release, kept)
         if not flaws and not mishap:
             self.is_deployed_as_written = True
             if self.number not in swarm.until(self._databases)[0]:
                 raise Broken(f"migration: the database lacks that of release {self.number}")
+
+    def _sight(self) -> Sight:
+        runs = [run for host in self.swarm.hosts.values() for run in host.engine.runs.values() if run.port]
+        working = {name for name in SERVERS for run in runs if slot_of(run).startswith(f"shop_{name}.")}
+        has_routes = self.swarm.hosts["h1"].kernel.gateway is not None
+        return Sight(frozenset(working), frozenset(map(str, answers(self.swarm) if has_routes else ())))
 
     def release(self) -> None:
         self.number += 1
@@ -128,9 +153,10 @@ class History:
 
     def fail(self) -> None:
         self.number += 1
-        culprit = self.chance.choice(("migrate", "migrate", "web", "worker"))
+        culprit = self.chance.choice(("migrate", "migrate", "web", "web", "worker", "worker"))
         mishap = self.chance.choice((None, None, self.swarm.change_leader))
-        self.deploy({culprit: "crash:0.3"}, mishap)
+        flaw = "crash:0.3" if culprit == "migrate" else self.chance.choice(FLAWS_OF_SERVERS)
+        self.deploy({culprit: flaw}, mishap)
 
     def lose_client(self) -> None:
         self.number += 1
@@ -162,6 +188,9 @@ class History:
         self.swarm.until(lambda: self._deployments()[0]["Outcome"] != "running")
         number = self._deployments()[0]["Number"]
         to = int(re.search(r"to deployment (\d+)", printed)[1])
+        if "only those are undone" in printed:
+            self.shop.undid_hotfixes(number)
+            return
         self.shop.rolled_back(number if number != known["Number"] else None, to)
         self.image_by_hand, self.is_deployed_as_written, self.has_backups = "", False, False
 
@@ -201,6 +230,8 @@ class History:
         self._compare(f"a one-off task of {name}", self.shop.expected[name], self.got_at_start(run))
 
     def drain(self) -> None:
+        if self.restart_policy == "no":
+            return
         (host,) = self.swarm.places("shop_web")
         self.swarm.shoal(f"node drain --wait {host.name}")
         self.swarm.shoal(f"node update --availability active {host.name}")
@@ -218,6 +249,8 @@ class History:
             self.deploy()
 
     def lose_host(self) -> None:
+        if self.restart_policy == "no":
+            return
         host = self.chance.choice(list(self.swarm.hosts.values()))
         host.power_off()
         self.swarm.pass_seconds(self.chance.choice((2, 25)))

@@ -65,8 +65,33 @@ class Stack:
             self.live_numbers.append(number)
         self.expected = {name: _after_rollback(self.expected[name], release) for name, release in restored.items()}
 
+    def undid_hotfixes(self, number: int) -> None:
+        """Those from before the last deployment stay."""
+        self.expected = {
+            name: replace(release, hotfix=UNKNOWN, image=UNKNOWN) for name, release in self.expected.items()
+        }
+        self._before[number] = self.expected
+        self.live_numbers.append(number)
+
     def earlier_live_numbers(self) -> list[int]:
         return [number for number in self.live_numbers if number < max(self._before)]
 
     def changed_by_hand(self, service: str, **parts: str) -> None:
         self.expected = self.expected | {service: replace(self.expected[service], **parts)}
+
+
+@dataclass(frozen=True)
+class Sight:
+    """What somebody sees from outside: the servers that work, and the variable of each release that visitors get."""
+
+    working: frozenset[str]
+    served: frozenset[str]
+
+
+def faults_of_verdict(outcome: str, kept: list[str], before: Sight, after: Sight) -> list[str]:
+    """The rules: "live" loses no server that worked, and after "undone" visitors get what they got before."""
+    if outcome == "live":
+        return [f"verdict: live, but {name} has stopped working" for name in sorted(before.working - after.working)]
+    if "web" not in kept and after.served != before.served:
+        return [f"verdict: undone, but visitors get {sorted(after.served)} instead of {sorted(before.served)}"]
+    return []

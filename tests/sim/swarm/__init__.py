@@ -16,7 +16,8 @@ h1 is the only manager at first. Time passes only while a command or the test wa
 A test fails if a daemon logs an unexpected exception.
 
 Containers run no program. They do what their variables say: `FLAW=crash:5` exits with 1 after five seconds, `FLAW=sick`
-fails its health check, `EXITS=yes` completes, `PORT=80` listens after a random time or after `LISTENS_IN=1`, and
+fails its health check, `FLAW=quit:5` exits with 0 after five seconds, `EXITS=yes` completes,
+ `PORT=80` listens after a random time or after `LISTENS_IN=1`, and
 `STOPS_IN=8` takes that long to stop. A volume is a list in `host.volumes.rows`. Every image exists, unless `missing` is
 in its name.
 

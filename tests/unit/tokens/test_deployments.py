@@ -3,6 +3,7 @@
 import json
 
 from shoal.core.deployments.history import last_deployment
+from shoal.language.stack_labels import CHECKED_DEPLOYMENT, DEPLOYMENT_HEADER
 from shoal.manager.deployments.steps import next_step
 from tests.unit.tokens.team import service, with_team
 
@@ -13,8 +14,8 @@ async def test_the_leader_restores_nothing_that_the_token_may_not_write(team):
     service_id = await team.create("services", service(Mounts=[{"Type": "bind", "Source": "/", "Target": "/host"}]))
     start = {"Services": ["shop_new"], "ClientID": "c", "UndoesFailure": True}
     assert (await token.call("POST", "/shoal/stacks/shop/deployments", start)).status == 201
-    version = store.view.service(service_id).meta.version
-    await team.root.call("POST", f"/services/{service_id}/update?version={version}", service())
+    version, of_deployment = store.view.service(service_id).meta.version, {DEPLOYMENT_HEADER: CHECKED_DEPLOYMENT}
+    await team.root.call("POST", f"/services/{service_id}/update?version={version}", service(), **of_deployment)
     for _ in range(2):
         head = last_deployment(store.view, "shop")
         actions = next_step(store.view, head, team.root.daemon.ids.new, store.clock.now_ns(), has_client=False)

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import os
+
 import pytest
 
+from shoal.agent.volumes.unused import has_changed_since
 from shoal.core.containers.health import after_early_result, after_result, check_of, early_timeout_ns
-from shoal.core.containers.volume import accompanying_volumes, with_names
+from shoal.core.containers.volume import accompanying_volumes, uncovering_volumes, with_names
 from shoal.core.data.backups.inventory import unprotected_findings
 from shoal.core.data.backups.rehearsals import needed_service
 from shoal.core.data.backups.subjects import subjects
@@ -25,7 +28,7 @@ from shoal.model.actions import PatchTask
 from shoal.model.base import replace
 from shoal.model.containers.container import ContainerConfig, Health, HealthResult, HealthStatus
 from shoal.model.containers.spec import HealthConfig, Mount
-from shoal.model.objects import ContainerStatus, NodeDescription, TaskStatus
+from shoal.model.objects import ContainerStatus, NodeDescription, Service, TaskStatus
 from shoal.model.requests import RunRequest
 from shoal.model.specs import EndpointSpec, PortConfig, UpdateConfig
 from shoal.model.states import Availability, NodeState, TaskState, Verdict
@@ -126,7 +129,7 @@ def test_monitoring_begins_with_the_first_regular_check() -> None:
     swarm = DataSwarm(spec := service_spec("db"))
 
     def verdict(task):
-        return judge(task, spec, swarm.node("n1"), 5 * SECOND_NS, swarm.now_ns)
+        return judge(task, Service(id=task.service_id, spec=spec), swarm.node("n1"), 5 * SECOND_NS, swarm.now_ns)
 
     task = report(swarm, swarm.running("s-db")[0], is_provisional=True)
     swarm.pass_seconds(25)
@@ -287,3 +290,20 @@ def test_traefik_knows_the_tasks_of_a_site_as_replicas(spec, follows_compose, na
     task = replace(swarm.running(f"s-{spec.name}")[0], follows_compose=follows_compose)
     config = container_config(task, swarm.view.revision_of(task), "n1", NodeDescription())
     assert config.labels.get("com.docker.compose.service") == name
+
+
+def test_a_volume_that_shows_the_files_of_the_image_is_unused_until_it_is_written_to(tmp_path):
+    mounts = (Mount(type="bind", source="/srv/app", target="/app"), Mount(type="volume", target="/app/node_modules"))
+    config = with_names(
+        ContainerConfig(name="app", image="app", mounts=mounts), ["/data"], iter(("modules", "data")).__next__
+    )
+    assert uncovering_volumes(config) == {"/app/node_modules": "modules"}
+    created_at_ns, of_image = 2000 * SECOND_NS, tmp_path / "left-pad" / "index.js"
+    assert not has_changed_since(str(tmp_path), created_at_ns)
+    of_image.parent.mkdir()
+    of_image.write_text("")
+    for path in (of_image, of_image.parent, tmp_path):
+        os.utime(path, (1000, 1000))
+    assert not has_changed_since(str(tmp_path), created_at_ns)
+    of_image.write_text("patched")
+    assert has_changed_since(str(tmp_path), created_at_ns)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 from aiohttp import web
 
 from shoal.api.context import CONTEXT
@@ -16,9 +18,9 @@ from shoal.core.deployments.earlier_versions import with_state
 from shoal.core.deployments.phases import OUTCOMES
 from shoal.errors import Conflict, InvalidArgument, NotFound
 from shoal.lib.threads import PLANNING_THREADS
-from shoal.manager.deployments.requests import plan_beginning, plan_end_of_writes, plan_rollback
-from shoal.manager.deployments.restoring import RollbackStep, unused_project_files
-from shoal.model.actions import DEPLOYMENTS_LEVEL, Action
+from shoal.manager.deployments.requests import RollbackPlan, plan_beginning, plan_end_of_writes, plan_rollback
+from shoal.manager.deployments.restoring import unused_project_files
+from shoal.model.actions import DEPLOYMENTS_LEVEL, VERDICTS_LEVEL, Action
 from shoal.model.base import replace
 from shoal.model.deployments import (
     DEPLOYMENT_HEADS,
@@ -48,15 +50,17 @@ async def show_progress(request: web.Request) -> web.Response:
     if (head := DEPLOYMENT_HEADS.get(view, f"{stack}/{number}")) is None:
         raise NotFound(f"stack {stack} has no deployment {number}: see `shoal stack history {stack}`")
     now_ns = require_manager(request).store.clock.now_ns()
-    return json_response(await view.examine(lambda copy: progress_view(copy, with_state(head), now_ns)))
+    show = partial(progress_view, deployment=with_state(head), now_ns=now_ns, with_all_services=flag(request, "all"))
+    return json_response(await view.examine(show))
 
 
 async def take_turn(request: web.Request) -> web.Response:
     """Reserve a stack for a client's deployment, for another 20 seconds. Otherwise, say whose turn it is."""
     body, stack = await read_body(request, TurnRequest), request.match_info["name"]
     view, author = await read_view(request), _author(request, body.author)
-    if other := require_manager(request).leader.turns.take(view, stack, body.client_id, author):
-        return json_response({"WaitsFor": other.author})
+    turns = require_manager(request).leader.turns
+    if other := turns.take(view, stack, body.client_id, author, takes_over=body.takes_over):
+        return json_response({"WaitsFor": other.author, "CanTakeOver": True})
     heads = history.heads_of(view, stack)
     own = heads if history.has_services(view, stack) else []
     standing = [each for each in own if each.state.phase != DeploymentPhase.UNDONE]
@@ -67,6 +71,7 @@ async def take_turn(request: web.Request) -> web.Response:
             "Inputs": standing[-1].inputs if standing else (),
             "Origin": standing[-1].origin if standing else {},
             "CanUndo": manager_below_level(view.cluster(), view.managers(), DEPLOYMENTS_LEVEL) is None,
+            "CanPrune": manager_below_level(view.cluster(), view.managers(), VERDICTS_LEVEL) is None,
         }
     )
 
@@ -140,15 +145,17 @@ async def roll_back(request: web.Request) -> web.Response:
         raise InvalidArgument(f"to: use a number from `shoal stack history {stack}`")
     author, ids = _author(request, request.query.get("author", "")), request.app[CONTEXT].ids
 
-    def plan(view: View) -> Planned[tuple[int, list[RollbackStep]]]:
+    def plan(view: View) -> Planned[RollbackPlan]:
         return plan_rollback(view, stack, int(text) if text else None, author, ids.new, store.clock.now_ns())
 
     view = await read_view(request)
     if flag(request, "dryRun"):
-        to, steps = (await PLANNING_THREADS.run(plan, view.copy())).value
+        done = (await PLANNING_THREADS.run(plan, view.copy())).value
     else:
-        to, steps = await store.update_many(plan, actor_of(request))
-    return json_response({"To": to, "Services": steps})
+        done = await store.update_many(plan, actor_of(request))
+    # a manager of Shoal 0.5 that became the leader would never reach a verdict
+    has_verdict = manager_below_level(view.cluster(), view.managers(), DEPLOYMENTS_LEVEL) is None
+    return json_response(done if has_verdict else replace(done, number=0))
 
 
 ROUTES = (

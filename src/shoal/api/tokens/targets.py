@@ -51,6 +51,10 @@ async def confine(request: web.Request, route: Route, view: View, scope: TokenSc
         is_visible = scope.may_use if request.method == "GET" else scope.owns
         named["id"] = find_object(ScopedView(view, is_visible), kind, noun[:-1], named["id"]).id
     elif noun == "stacks" and "name" in named and not (scope.covers(named["name"]) and "/" not in named["name"]):
+        if route.path.endswith("/turn"):
+            # the first request of a deployment. The answer doesn't depend on whether that stack exists
+            own = ", ".join(scope.token.stacks)
+            raise NotFound(f"token {scope.token.name} may deploy only {own}, not {named['name'][:64]}: name that stack")
         raise NotFound(f"nothing found in stack: {named['name']}")
     elif noun in ("images", "build", "distribution"):
         _confine_images(request, noun, view, scope)
@@ -139,7 +143,8 @@ async def check_body(request: web.Request, route: Route, view: View, scope: Toke
             if not scope.is_granted("bind", mount.source):
                 raise Refused(f"mount {mount.name}", [Need("Mounts.Source", "bind", mount.source)])
     elif route.path == "/shoal/stacks/{name}/deployments":
-        names = (await read_body(request, DeploymentStart)).services
+        start = await read_body(request, DeploymentStart)
+        names, removed = start.services, start.to_prune
     if len(specs) + len(names) + len(removed) <= 1:
         _check_writes(view, scope.token, specs, names, removed)
     else:

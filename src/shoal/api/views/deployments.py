@@ -2,18 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-
 from shoal.api.views.shared import time_text
-from shoal.core.deployments.history import services_of
-from shoal.core.deployments.phases import OUTCOMES
+from shoal.core.deployments.history import history_of
+from shoal.core.deployments.phases import OUTCOMES, RUNNING
 from shoal.core.deployments.rollback_target import returns_to_failure
-from shoal.core.deployments.verdict import outages, reports_on
-from shoal.core.routes.labels import routing_of
-from shoal.core.services.port_addresses import addresses_of
+from shoal.core.deployments.service_reports import ServiceReport
+from shoal.core.deployments.sites import sites_of
+from shoal.core.deployments.verdict import crashed_bystanders, outages, present_reports, reports_on
 from shoal.lib.json_types import Json
-from shoal.model.deployments import DeploymentHead, DeploymentPhase, StackDeployment
-from shoal.model.routes import EXACT
+from shoal.model.deployments import DeploymentFailure, DeploymentHead, DeploymentPhase, StackDeployment
 from shoal.store.view import View
 
 
@@ -42,33 +39,57 @@ def head_view(deployment: DeploymentHead) -> Json:
     }
 
 
-def progress_view(view: View, deployment: DeploymentHead, now_ns: int) -> Json:
+def progress_view(view: View, deployment: DeploymentHead, now_ns: int, *, with_all_services: bool = False) -> Json:
     """Return a deployment with what its services and its stack do at present."""
-    state, failure = deployment.state, deployment.state.failure
-    reports = reports_on(view, deployment, dict.fromkeys((*state.watched, *state.returned)), now_ns)
-    return {
+    stack, state, failure = deployment.stack, deployment.state, deployment.state.failure
+    names = dict.fromkeys((*state.watched, *state.returned))
+    if state.phase in RUNNING:
+        names |= dict.fromkeys(crashed_bystanders(view, deployment, now_ns))
+    if failure is not None and failure.service:
+        names[failure.service] = None
+    # only a verdict names releases, and whole deployments take long to decode
+    sites = sites_of(view, stack, [] if state.phase in RUNNING else history_of(view, stack))
+    shown = {
         **head_view(deployment),
-        "Progress": [{"Name": each.name, "Condition": each.condition, "Text": each.text} for each in reports],
-        "Failure": failure and {"Service": failure.service, "Reason": failure.reason, "TaskID": failure.task_id},
+        "Progress": [_report_view(view, report) for report in reports_on(view, deployment, names, now_ns)],
+        "Failure": failure and _failure_view(failure),
         "ReturnsTo": state.returns_to,
         "Returned": state.returned,
         "Kept": state.kept,
         "Obstacle": state.obstacle,
-        "Addresses": list(stack_addresses(view, deployment.stack)),
-        "Down": outages(view, deployment.stack, now_ns),
+        "Addresses": [site.address for site in sites],
+        "Down": outages(view, stack, now_ns),
         "ReturnsToFailure": returns_to_failure(view, deployment),
+        "Sites": [
+            {"Address": site.address, "Service": site.service, "Deployments": site.deployments} for site in sites
+        ],
+    }
+    if with_all_services:
+        shown["AllServices"] = [_report_view(view, report) for report in present_reports(view, stack, now_ns)]
+    return shown
+
+
+def _failure_view(failure: DeploymentFailure) -> Json:
+    return {
+        "Service": failure.service,
+        "Reason": failure.reason,
+        "TaskID": failure.task_id,
+        "IsOfNode": failure.is_of_node,
     }
 
 
-def stack_addresses(view: View, stack: str) -> Iterator[str]:
-    """Yield the routes of a stack as URLs, and then its published ports at a node that serves them."""
-    services = sorted(services_of(view, stack), key=lambda each: each.spec.name)
-    for routing in filter(None, (routing_of(each.spec.labels) for each in services)):
-        yield from (f"https://{each.host}{each.path.removesuffix(EXACT)}" for each in routing.routes)
-    for service in services:
-        nodes = (view.node(task.node_id) for task in view.tasks_of_service(service.id) if task.is_ready)
-        of_nodes = sorted(node.status.address for node in nodes if node is not None)
-        for port in service.endpoint.ports:
-            if port.published_port and (hosts := addresses_of(service.spec, port) or of_nodes):
-                host = f"[{hosts[0]}]" if ":" in hosts[0] else hosts[0]
-                yield f"{host}:{port.published_port}/{port.protocol}".removesuffix("/tcp")
+def _report_view(view: View, report: ServiceReport) -> Json:
+    service = view.service_named(report.name)
+    status = service.update_status if service is not None else None
+    return {
+        "Name": report.name,
+        "Condition": report.condition,
+        "Text": report.text,
+        "TaskID": report.task_id,
+        "Warning": report.warning,
+        "Update": status and {"State": status.state, "Message": status.message, "Cause": status.cause},
+    }
+
+
+def stack_addresses(view: View, stack: str) -> list[str]:
+    return [site.address for site in sites_of(view, stack, [])]

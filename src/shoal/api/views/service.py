@@ -29,7 +29,7 @@ def service_view(
         with_defaults: include defaults explicitly (`insertDefaults`).
         status: the result of `service_status`, if requested.
     """
-    spec = insert_defaults(as_shown(service)) if with_defaults else as_shown(service)
+    spec = insert_defaults(as_shown(service), service.update_defaults) if with_defaults else as_shown(service)
     view = meta_view(service.id, service.meta)
     view["Spec"] = service_spec_view(spec)
     if previous is not None:

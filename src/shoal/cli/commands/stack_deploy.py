@@ -34,6 +34,7 @@ _DEPLOYMENT_FLAGS = flags(
     flag("--quiet", text="Show no progress while waiting", short="-q"),
     flag("--renew-recipes", text="Build the images of providers again, with the latest fixes"),
     flag("--resolve-image", "string", 'When to ask the registry for digests ("always", "changed", "never")'),
+    flag("--take-over", text="Don't wait for a deployment that is in progress, but replace it"),
     flag("--with-registry-auth", text="Send registry credentials to the nodes"),
 )
 
@@ -61,7 +62,7 @@ def deploy_safely(name: str | None, **given: Any) -> None:
 def deploy(name: str | None, **given: Any) -> None:
     """Deploy the stack that the files describe. If a write is refused, the earlier ones are undone."""
     connect().dialer.prepare()
-    from shoal.cli.stacks.workflow import deploy_stack
+    from shoal.cli.deployments.stack import deploy_stack
 
     deploy_stack(given, stack_name(name, given))
 

@@ -6,18 +6,16 @@ from typing import Any
 
 import click
 
+from shoal.cli.deployments.history_table import history_lines
+from shoal.cli.deployments.rollback import MARKS, roll_back_stack
 from shoal.cli.grammar import command, flag
 from shoal.cli.project_names import stack_name
 from shoal.cli.screen import terminal_width
 from shoal.cli.services.findings import time_text
 from shoal.cli.session import Column, connect, needs_current_version, print_list
-from shoal.cli.stacks.waiting import StackWait
-from shoal.client.author import author
 from shoal.language.values import parse_positive_duration, parse_uint
 from shoal.lib.json_types import Json
 from shoal.lib.safe_text import printable_line
-
-_MARKS = {"created": "+", "updated": "~", "restored": "~", "removed": "-"}
 
 
 @command("history", "[OPTIONS] [STACK]", "List the last deployments of a stack")
@@ -28,7 +26,7 @@ def history(name: str | None, format: str | None) -> None:  # noqa: A002
     name = stack_name(name)
 
     def changes(row: Json) -> str:
-        return " ".join(_MARKS[what] + each.removeprefix(f"{name}_") for each, what in row["Services"].items())
+        return " ".join(MARKS[what] + each.removeprefix(f"{name}_") for each, what in row["Services"].items())
 
     columns = [
         Column("Number", "NUMBER", lambda row: row["Number"]),
@@ -43,11 +41,12 @@ def history(name: str | None, format: str | None) -> None:  # noqa: A002
     ]
     with needs_current_version():
         rows = connect().get(f"/shoal/stacks/{name}/deployments")
-    # a terminal would cut a reason short
-    has_reasons_below = format is None and terminal_width() is not None
-    print_list(columns[:-1] if has_reasons_below else columns, rows, format)
-    for row in (each for each in rows if has_reasons_below and each.get("Reason")):
-        click.echo(f"Deployment {row['Number']}: {printable_line(row['Reason'])}")
+    width = terminal_width()
+    if format is not None or width is None:
+        print_list(columns, rows, format)
+        return
+    for line in history_lines(columns, rows, width):
+        click.echo(line)
 
 
 @command("rollback", "[OPTIONS] [STACK]", "Return to the last deployment that was live")
@@ -58,21 +57,5 @@ def history(name: str | None, format: str | None) -> None:  # noqa: A002
 @flag("--to", "uint", "Undo all deployments after this one, see `history`", parse=parse_uint)
 @click.argument("name", metavar="STACK", required=False)
 def rollback(name: str | None, **given: Any) -> None:
-    """Roll back, and wait for the restored services."""
-    name = stack_name(name)
-    client, query = connect(), {"to": given["to"], "dryRun": given["dry_run"], "author": author()}
-    with needs_current_version():
-        plan = client.post(f"/shoal/stacks/{name}/rollback", query=query)
-    click.echo(f"{'Would roll' if given['dry_run'] else 'Rolling'} back {name} to deployment {plan['To']}")
-    for step in plan["Services"]:
-        click.echo(f"{_MARKS.get(step['Outcome'], ' ')} service {step['Name']} is {step['Outcome']}")
-        for warning in step.get("Warnings", ()):
-            click.echo(f"! {step['Name']}: {warning}")
-        if step.get("IsTrial"):
-            click.echo(f"! {step['Name']}: that release has never passed, so it gets a trial first")
-    if all(step["Outcome"] in ("kept", "already gone") for step in plan["Services"]):
-        click.echo(f"No service changes. To go further back, use --to with a number from `shoal stack history {name}`.")
-    rolled_back = [step["Name"] for step in plan["Services"] if not step.get("IsTrial")]
-    written = {step["Name"]: step["ID"] for step in plan["Services"] if step.get("StartsTasks")}
-    if written and not given["detach"] and not given["dry_run"]:
-        StackWait(client, name, written, {}, rolled_back=rolled_back).run(given["timeout"], quiet=bool(given["quiet"]))
+    """Roll back, and print the leader's verdict."""
+    roll_back_stack(given, stack_name(name))

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import math
 import time
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from contextlib import suppress
 
 import click
 
 from shoal.cli.deployments.board import Board, Row
-from shoal.cli.deployments.wording import awaits_promotion, rows_of
+from shoal.cli.deployments.wording import ON_THEIR_WAY, awaits_promotion, rows_of
 from shoal.cli.stacks.history.outages import despite_outages
 from shoal.cli.stacks.task_logs import last_log_lines
 from shoal.client.connection import Client
@@ -23,18 +23,31 @@ RETURN_SECONDS = 15.0
 
 
 def follow(
-    client: Client, stack: str, number: int, board: Board, timeout_ns: int | None, further_rows: Sequence[Row] = ()
+    client: Client,
+    stack: str,
+    number: int,
+    board: Board,
+    timeout_ns: int | None,
+    further_rows: Sequence[Row] = (),
+    *,
+    awaited: Collection[str] = (),
+    prints_log: bool = True,
 ) -> Json:
-    """Return the last view of a deployment, after printing the log of the task that has made it fail."""
+    """Return the last view of a deployment, after printing the log of the task that has made it fail.
+
+    `awaited`: the services that must come to rest too, whether or not the deployment has written them.
+    """
     deadline = time.monotonic() + (timeout_ns / 1e9 if timeout_ns else math.inf)
-    log: list[str] | None = None
+    path, query = f"/shoal/stacks/{stack}/deployments/{number}", {"all": True} if awaited else None
+    log: list[str] | None = None if prints_log else []
     while True:
-        deployment: Json = despite_outages(lambda: client.poll(f"/shoal/stacks/{stack}/deployments/{number}"))
-        rows = list({row.name: row for row in (*rows_of(stack, deployment), *further_rows)}.values())
+        deployment: Json = despite_outages(lambda: client.poll(path, query))
+        rows = list({row.name: row for row in (*rows_of(stack, deployment, awaited), *further_rows)}.values())
         if log is None and deployment["Failure"]:
-            log = _log_of(client, stack, deployment["Failure"])
-        if deployment["Outcome"] != "running" or awaits_promotion(deployment):
-            may_return = deployment["Down"] and deployment["Outcome"] != "failed"
+            log = log_of(client, stack, deployment["Failure"]["Service"], deployment["Failure"]["TaskID"])
+        has_verdict = deployment["Outcome"] != "running" or awaits_promotion(deployment)
+        if has_verdict and not _is_moving(deployment, awaited):
+            may_return = deployment["Down"] and deployment["Outcome"] != "failed" and "AllServices" not in deployment
             deadline = min(deadline, time.monotonic() + (RETURN_SECONDS if may_return else 0))
         if time.monotonic() >= deadline:
             break
@@ -42,13 +55,28 @@ def follow(
         time.sleep(POLL_SECONDS)
     board.close(rows)
     for line in log or ():
-        click.echo(line)
+        click.echo(line, err=bool(awaited))
     return deployment
 
 
-def _log_of(client: Client, stack: str, failure: Json) -> list[str]:
+def _is_moving(deployment: Json, awaited: Collection[str]) -> bool:
+    """Whether a service is still on its way after the verdict, as in its own rollback after a failure."""
+    if deployment["Outcome"] == "failed" and not deployment["Obstacle"]:
+        return any(map(_is_on_its_way, deployment["Progress"]))
+    if deployment["Outcome"] == "live":
+        reports = [report for report in deployment.get("AllServices", ()) if report["Name"] in awaited]
+        return any(report["Condition"] in ON_THEIR_WAY for report in reports)
+    return False
+
+
+def _is_on_its_way(report: Json) -> bool:
+    is_rolling_back = (report.get("Update") or {}).get("State") == "rollback_started"
+    return report["Condition"] in ("busy", "starting") or (report["Condition"] == "failed" and is_rolling_back)
+
+
+def log_of(client: Client, stack: str, service: str, task_id: str) -> list[str]:
     with suppress(ShoalError):
-        if failure["TaskID"]:
-            lines = last_log_lines(client, client.get(f"/tasks/{failure['TaskID']}"))
-            return [f"  {failure['Service'].removeprefix(f'{stack}_')} | {line}" for line in lines]
+        if task_id:
+            lines = last_log_lines(client, client.get(f"/tasks/{task_id}"))
+            return [f"  {service.removeprefix(f'{stack}_')} | {line}" for line in lines]
     return []

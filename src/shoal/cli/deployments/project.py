@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import io
+import sys
 import time
 from collections.abc import Sequence
 from contextlib import redirect_stdout, suppress
@@ -13,7 +14,10 @@ import click
 from shoal.cli.deployments import wording
 from shoal.cli.deployments.board import DONE, FAILED, Board, LastLine, Row, say
 from shoal.cli.deployments.following import follow
+from shoal.cli.deployments.pruning import reason_to_go_first
+from shoal.cli.deployments.remarks import print_warnings, remarks_of_tasks
 from shoal.cli.project_names import stack_name
+from shoal.cli.screen import terminal_width
 from shoal.cli.services.findings import findings_about, print_findings
 from shoal.cli.session import connect
 from shoal.cli.stacks.build_images import build_images
@@ -22,22 +26,19 @@ from shoal.cli.stacks.history.checkout import Checkout, read_checkout
 from shoal.cli.stacks.history.origin import left_out_files, mix_up, origin_of
 from shoal.cli.stacks.history.recording import Recording
 from shoal.cli.stacks.history.turn import turn_for
-from shoal.cli.stacks.recipes import role_of
-from shoal.cli.stacks.task_logs import recipe_notes
 from shoal.cli.stacks.workflow import PreparedDeployment, prepare_deployment, show_plan
 from shoal.client.connection import Client
 from shoal.compose.builds import ImageBuild
 from shoal.compose.plan import REMOVE
-from shoal.compose.recipes.postgres import APPLY
+from shoal.core.settings.service import is_routed
 from shoal.errors import InvalidArgument, ShoalError
-from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.language.texts import ellipsis
 from shoal.lib.json_types import Json
 from shoal.lib.safe_text import printable_line
 from shoal.model.deployments import ProjectOrigin
 from shoal.model.status.kinds import RELEASE
 
-SUBJECT_CHARACTERS = 40
+MIN_SUBJECT_CHARACTERS, SUBJECT_CHARACTERS = 8, 40
 NOT_RUN_AGAIN = "completed earlier, not run again"
 
 
@@ -50,7 +51,7 @@ def deploy_project(given: Json, name: str | None) -> None:
         return
     project = read_project(given)
     names = ["build", *(project.values.get("services") or ())]
-    with turn_for(client, stack, given["timeout"]) as turn:
+    with turn_for(client, stack, given["timeout"], takes_over=bool(given["take_over"])) as turn:
         if not turn.can_undo:
             raise ShoalError(
                 "a manager runs a version that can't undo a deployment: upgrade it, "
@@ -58,11 +59,12 @@ def deploy_project(given: Json, name: str | None) -> None:
             )
         checkout = read_checkout(project.directory)
         _check_origin(stack, turn.origin, origin_of(project, checkout), is_stack_named=name is not None)
-        say(f"Deploying {stack} to {client.get('/info')['Name']}{_checkout_text(checkout)}")
+        say(_opening_line(f"Deploying {stack} to {client.get('/info')['Name']}", checkout))
         build = partial(_build, Board(names, quiet=quiet), quiet)
         plan = prepare_deployment(given, stack, will_deploy=True, deployed_inputs=turn.inputs, build=build)
         plan.announce()
-        recording = Recording(client, turn, checkout, undoes_failure=True)
+        to_prune = _pruned_after_verdict(plan) if turn.can_prune else []
+        recording = Recording(client, turn, checkout, undoes_failure=True, to_prune=to_prune)
         try:
             deployment = _write_and_follow(plan, recording, turn.last_number or 0, given)
         except (KeyboardInterrupt, ShoalError):
@@ -83,11 +85,16 @@ def _check_origin(stack: str, deployed: ProjectOrigin, origin: ProjectOrigin, *,
         click.echo(f"warning: the last deployment had {printable_line(path)}; this one doesn't", err=True)
 
 
-def _checkout_text(checkout: Checkout) -> str:
+def _opening_line(opening: str, checkout: Checkout) -> str:
+    """Add the commit, with as much of its subject as fits into the line."""
     if not checkout.commit:
-        return ""
-    uncommitted = ", and uncommitted files" if checkout.has_uncommitted_files else ""
-    return f' (commit {checkout.commit[:7]} "{ellipsis(checkout.subject, SUBJECT_CHARACTERS)}"{uncommitted})'
+        return opening
+    start = f"{opening} (commit {checkout.commit[:7]}"
+    end = ", and uncommitted files)" if checkout.has_uncommitted_files else ")"
+    free_columns = (terminal_width() or sys.maxsize) - len(f'{start} ""{end}') - 1
+    if free_columns < MIN_SUBJECT_CHARACTERS:
+        return f"{start}{end}"
+    return f'{start} "{ellipsis(checkout.subject, min(free_columns, SUBJECT_CHARACTERS))}"{end}'
 
 
 def _build(board: Board, quiet: bool, client: Client, builds: Sequence[ImageBuild]) -> frozenset[str]:
@@ -108,8 +115,26 @@ def _build(board: Board, quiet: bool, client: Client, builds: Sequence[ImageBuil
     return renewed
 
 
+def _pruned_after_verdict(plan: PreparedDeployment) -> list[str]:
+    """Return the services that can stay until the verdict, and warn of a site that can't."""
+    written = {name: spec for name, spec in plan.specs.items() if name not in plan.current.unchanged_at}
+    late = []
+    for name in (change.name for change in plan.changes if change.action == REMOVE):
+        spec = plan.current.by_kind["service"][name]["Spec"]
+        reason = reason_to_go_first(spec, written)
+        has_clients = is_routed(spec.get("Labels") or {}) or (spec.get("EndpointSpec") or {}).get("Ports")
+        if not reason:
+            late.append(name)
+        elif has_clients:
+            gap = "its routes and ports don't answer until another service has them and works"
+            click.echo(f"warning: {name} is removed first, because {reason}; {gap}", err=True)
+    return late
+
+
 def _write_and_follow(plan: PreparedDeployment, recording: Recording, last_number: int, given: Json) -> Json:
     stack = plan.desired.name
+    removals = [change for change in plan.changes if change.action == REMOVE and change.name in recording.to_prune]
+    plan = plan._replace(changes=[change for change in plan.changes if change not in removals])
     # the board says the same in fewer lines
     with redirect_stdout(io.StringIO()):
         plan.write(recording)
@@ -122,6 +147,13 @@ def _write_and_follow(plan: PreparedDeployment, recording: Recording, last_numbe
     further_rows = [Row(name.removeprefix(f"{stack}_"), NOT_RUN_AGAIN, DONE) for name in not_run]
     number = recording.number or last_number
     deployment = follow(plan.current.client, stack, number, board, given["timeout"], further_rows)
+    for name in recording.to_prune:
+        if deployment["Outcome"] == "live":
+            click.echo(f"Removing service {name}")
+        elif deployment["Outcome"] in ("running", "failed"):
+            click.echo(f"Service {name} is removed once this deployment is live")
+    if recording.number:
+        print_warnings(stack, deployment, plan.specs)
     if given["quiet"] and deployment["Failure"]:
         say(deployment["Reason"])
     return deployment
@@ -130,16 +162,8 @@ def _write_and_follow(plan: PreparedDeployment, recording: Recording, last_numbe
 def _print_remarks(plan: PreparedDeployment, deployment: Json) -> None:
     """Print what the verdict leaves out. Risks stay in `status`, except those of new services."""
     client, written = plan.current.client, plan.specs.keys() - plan.current.unchanged_at.keys()
-    of_stack = {"filters": {"label": [f"{NAMESPACE_LABEL}={plan.desired.name}"]}}
-    names = {each["ID"]: each["Spec"]["Name"] for each in client.get("/services", of_stack)}
-    tasks = client.get("/tasks", of_stack)
-    for service_id, name in names.items():
-        own = [each for each in tasks if each["ServiceID"] == service_id and name in written]
-        for error in {each["Status"].get("Err") for each in own if each["Status"]["State"] == "running"} - {None, ""}:
-            click.echo(f"warning: {name}: {printable_line(error)}", err=True)
-        if own and role_of(plan.specs[name]) == APPLY and not deployment["Failure"]:
-            for note in recipe_notes(client, name, own):
-                say(note)
+    for note in remarks_of_tasks(client, plan.desired.name, {name: plan.specs[name] for name in written}, deployment):
+        say(note)
     found, new = findings_about(client, plan.specs), written - plan.current.by_kind["service"].keys()
     told = {*deployment["Down"], (deployment["Failure"] or {}).get("Service")}
     alerts = [each for each in found["Alerts"] if each["Kind"] != RELEASE and each["Subject"] not in told]

@@ -2,16 +2,29 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 
 from shoal.cli.deployments.board import DONE, FAILED, NOTED, WORKING, Row
 from shoal.lib.json_types import Json
 from shoal.model.status.finding import listed
 
 MAX_ADDRESSES = 4
+ON_THEIR_WAY = ("busy", "starting", "queued")
+_MARKS = {"passed": DONE, "failed": FAILED, "waiting-for-node": NOTED, "blocked": NOTED}
 
 
-def rows_of(stack: str, deployment: Json) -> Iterator[Row]:
+def rows_of(stack: str, deployment: Json, awaited: Collection[str] = ()) -> Iterator[Row]:
+    """`awaited`: further services to show. After the verdict, their present state counts."""
+    present = {report["Name"]: report for report in deployment.get("AllServices", ()) if report["Name"] in awaited}
+    if not present or deployment["Outcome"] != "live":
+        yield from _rows_of_written(stack, deployment)
+        for report in deployment["Progress"]:
+            present.pop(report["Name"], None)
+    for name, report in present.items():
+        yield Row(name.removeprefix(f"{stack}_"), report["Text"], _MARKS.get(report["Condition"], WORKING))
+
+
+def _rows_of_written(stack: str, deployment: Json) -> Iterator[Row]:
     reports = {each["Name"]: each for each in deployment["Progress"]}
     failure = deployment["Failure"] or {}
     for name in dict.fromkeys((*reports, *deployment["Returned"], *deployment["Kept"])):
@@ -23,11 +36,11 @@ def rows_of(stack: str, deployment: Json) -> Iterator[Row]:
             yield Row(short, deployment["Kept"][name], NOTED)
         elif report is None:
             yield Row(short, "removed again", DONE)
-        elif name in deployment["Returned"]:
+        elif name in deployment["Returned"] and report["Condition"] != "waiting-for-node":
             verb, mark = ("returned", DONE) if has_passed else ("returning", WORKING)
             yield Row(short, f"{verb} to {_earlier(deployment)}", mark)
         elif report["Condition"] != "failed" or failure:
-            yield Row(short, report["Text"], DONE if has_passed else WORKING)
+            yield Row(short, report["Text"], _MARKS.get(report["Condition"], WORKING))
 
 
 def _earlier(deployment: Json) -> str:
@@ -36,21 +49,31 @@ def _earlier(deployment: Json) -> str:
 
 def awaits_promotion(deployment: Json) -> bool:
     conditions = {each["Condition"] for each in deployment["Progress"]}
-    return deployment["Phase"] == "watching" and conditions - {"passed"} == {"awaiting-promotion"}
+    return deployment["Phase"] == "watching" and conditions - {"passed", "waiting-for-node"} == {"awaiting-promotion"}
 
 
 def is_success(deployment: Json) -> bool:
     return (deployment["Outcome"] == "live" or awaits_promotion(deployment)) and not deployment["Down"]
 
 
+def warnings_of(stack: str, deployment: Json, members: Collection[str] = ()) -> list[str]:
+    """Return what the verdict leaves out. `members`: the services of the files, if the command has read any."""
+    warnings = [f"{each['Name']}: {each['Warning']}" for each in deployment["Progress"] if each.get("Warning")]
+    if members and deployment["Outcome"] == "live":
+        strangers = [site for site in deployment.get("Sites", ()) if site["Service"] not in members]
+        for site in strangers:
+            name = site["Service"].removeprefix(f"{stack}_")
+            warnings.append(f"{site['Address']} is served by {name}, which isn't in the files; --prune removes it")
+    return warnings
+
+
 def verdict(stack: str, deployment: Json, seconds: int, *, is_new: bool) -> str:
-    subject, addresses = f"Deployment {deployment['Number']}", listed(deployment["Addresses"], MAX_ADDRESSES)
-    down = "; ".join(f"{name.removeprefix(f'{stack}_')} is down: {why}" for name, why in deployment["Down"].items())
+    subject, down = f"Deployment {deployment['Number']}", down_text(stack, deployment)
     if deployment["Outcome"] == "live":
         opening = subject if is_new else f"Nothing has changed. {subject}"
         if down:
             return f"{opening} is in place, but {down}"
-        return f"{opening} is live{f' after {seconds} s' * is_new}{f': {addresses}' if addresses else '.'}"
+        return f"{opening} is live{f' after {seconds} s' * is_new}{_addresses_text(deployment)}"
     if awaits_promotion(deployment):
         return f"{subject} awaits its promotion after {seconds} s{f', but {down}' if down else '.'}"
     if deployment["Outcome"] == "running":
@@ -59,8 +82,8 @@ def verdict(stack: str, deployment: Json, seconds: int, *, is_new: bool) -> str:
         what = "replaced by the next one" if deployment["Phase"] == "replaced" else "rolled back by somebody"
         return f"{subject} was {what} before it had passed: see `shoal stack history {stack}`"
     cause = "" if deployment["Failure"]["Service"] else f": {deployment['Reason']}"
-    outcome = f"{subject} failed after {seconds} s{cause}. {_aftermath(stack, deployment, addresses, down)}"
-    if deployment.get("ReturnsToFailure"):
+    outcome = f"{subject} failed after {seconds} s{cause}. {_aftermath(stack, deployment, down)}"
+    if deployment.get("ReturnsToFailure") and deployment["Phase"] == "undone":
         return (
             f"{outcome}\nwarning: {_earlier(deployment)} had failed too, so some services may run an earlier release; "
             f"`shoal stack rollback {stack}` returns all to the last one that was live"
@@ -68,18 +91,77 @@ def verdict(stack: str, deployment: Json, seconds: int, *, is_new: bool) -> str:
     return outcome
 
 
-def _aftermath(stack: str, deployment: Json, addresses: str, down: str) -> str:
+def rollback_verdict(stack: str, deployment: Json, seconds: int, plan: Json) -> str:
+    """`deployment`: the rollback's own entry or, if it has changed nothing, the last one before it."""
+    subject, down = f"Deployment {plan['To']}", down_text(stack, deployment)
+    if deployment["Outcome"] == "running":
+        return f"The rollback has no verdict after {seconds} s. {goes_on(stack)}"
+    if deployment["Phase"] == "replaced":
+        return f"The next deployment has replaced the rollback: see `shoal stack history {stack}`"
+    if deployment["Outcome"] == "failed":
+        others = f"`shoal stack history {stack}` lists other deployments for --to"
+        return " ".join(filter(None, (f"The rollback failed after {seconds} s; {others}.", _visitors_text(deployment))))
+    left_out = [step for step in plan["Services"] if step.get("Remedy")]
+    if left_out:
+        names = listed([step["Name"].removeprefix(f"{stack}_") for step in left_out])
+        return f"{subject} is back, except for {names}. To return that too: {left_out[0]['Remedy']}"
+    if down:
+        return f"{subject} is back, but {down}"
+    return f"{subject} is live again after {seconds} s{_addresses_text(deployment)}"
+
+
+def down_text(stack: str, deployment: Json) -> str:
+    return "; ".join(f"{name.removeprefix(f'{stack}_')} is down: {why}" for name, why in deployment["Down"].items())
+
+
+def _sites(deployment: Json) -> list[Json]:
+    # a manager of Shoal 0.6 doesn't say which release answers
+    unknown = [{"Address": address, "Deployments": [0]} for address in deployment["Addresses"]]
+    return list(deployment.get("Sites", unknown))
+
+
+def _addresses_text(deployment: Json) -> str:
+    answering = [site["Address"] for site in _sites(deployment) if site["Deployments"]]
+    return f": {listed(answering, MAX_ADDRESSES)}" if answering else "."
+
+
+def _aftermath(stack: str, deployment: Json, down: str) -> str:
     if deployment["Obstacle"]:
         return f"The stack is half changed: {deployment['Obstacle']}"
     if deployment["Phase"] == "replaced":
         return "The next deployment has taken over."
     if deployment["Phase"] != "undone":
-        return "No earlier release of that service has worked, so nothing was undone."
+        why = "That service didn't work before either"
+        if deployment["Failure"].get("IsOfNode"):
+            why = "It goes on when that node is back"
+        return f"{why}, so nothing was undone. {_visitors_text(deployment)}".rstrip()
     kept = listed([name.removeprefix(f"{stack}_") for name in deployment["Kept"]])
     undone = f"It was undone, except for {kept}. " if kept else ""
     if down:
         return f"{undone}The stack has returned to {_earlier(deployment)}, but {down}"
-    return f"{undone}{_earlier(deployment).capitalize()} still {f'serves {addresses}' if addresses else 'runs.'}"
+    return f"{undone}{_visitors_text(deployment) or f'{_earlier(deployment).capitalize()} still runs.'}"
+
+
+def _visitors_text(deployment: Json) -> str:
+    """Say which deployment answers where. After an undo, all that is no later than its goal counts as that goal."""
+    goal = deployment["ReturnsTo"] if deployment["Phase"] == "undone" else 0
+    addresses: dict[tuple[int, ...], list[str]] = {}
+    for site in _sites(deployment):
+        numbers = tuple(sorted({max(number, goal) for number in site["Deployments"]}))
+        addresses.setdefault(numbers, []).append(site["Address"])
+    sentences = []
+    for numbers, found in addresses.items():
+        where = listed(found, MAX_ADDRESSES)
+        if not numbers:
+            sentences.append(f"Nothing answers at {where}")
+        elif len(numbers) > 1:
+            sentences.append(f"Several releases serve {where}")
+        elif numbers[0] == 0:
+            sentences.append(f"An earlier release still serves {where}")
+        else:
+            is_earlier = numbers[0] < deployment["Number"]
+            sentences.append(f"Deployment {numbers[0]} {'still serves' if is_earlier else 'serves'} {where}")
+    return "; ".join(sentences)
 
 
 def goes_on(stack: str) -> str:

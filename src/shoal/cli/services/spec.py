@@ -22,7 +22,6 @@ Flags = Mapping[str, Any]
 DEFAULT_ROLLOUT: Json = {
     "Parallelism": 1,
     "Delay": 0,
-    "FailureAction": "pause",
     "Monitor": 5 * SECOND_NS,
     "MaxFailureRatio": 0,
 }
@@ -180,19 +179,21 @@ def _set_alike(spec: Json, given: Flags) -> None:
     if restart:
         policy = spec["TaskTemplate"].get("RestartPolicy") or DEFAULT_RESTART
         spec["TaskTemplate"]["RestartPolicy"] = {**policy, **restart}
+    _set_rollouts(spec, given)
+    if given.get("log_driver"):
+        spec["TaskTemplate"]["LogDriver"] = {"Name": given["log_driver"], "Options": dict(given.get("log_opt") or ())}
+    _set_health(container, given)
+    _set_capabilities(container, given)
+
+
+def _set_rollouts(spec: Json, given: Flags) -> None:
+    """The manager fills in a missing order and failure action, since a deployed service has defaults of its own."""
     for kind, key in (("update", "UpdateConfig"), ("rollback", "RollbackConfig")):
         config = {
             field: given[f"{kind}_{name}"] for name, field in _ROLLOUT.items() if is_given(given.get(f"{kind}_{name}"))
         }
         if config:
             spec[key] = {**(spec.get(key) or DEFAULT_ROLLOUT), **config}
-            # a rollback without an order follows start-first updates
-            if (spec.get("UpdateConfig") or {}).get("Order") != "start-first":
-                spec[key].setdefault("Order", "stop-first")
-    if given.get("log_driver"):
-        spec["TaskTemplate"]["LogDriver"] = {"Name": given["log_driver"], "Options": dict(given.get("log_opt") or ())}
-    _set_health(container, given)
-    _set_capabilities(container, given)
 
 
 def _set_health(container: Json, given: Flags) -> None:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
-from contextlib import ExitStack
 from pathlib import Path
 from typing import Any, NamedTuple, NoReturn
 
@@ -17,9 +16,7 @@ from shoal.cli.stacks.check import Findings, check_with_swarm
 from shoal.cli.stacks.deploy import apply_changes, specs_to_send
 from shoal.cli.stacks.empty_data import emptied_anonymous_volumes
 from shoal.cli.stacks.files import load_project, load_stack
-from shoal.cli.stacks.history.checkout import read_checkout
 from shoal.cli.stacks.history.recording import Recording
-from shoal.cli.stacks.history.turn import turn_for
 from shoal.cli.stacks.lost_variables import check_variables
 from shoal.cli.stacks.plan import plan_deploy
 from shoal.cli.stacks.ports import opened_databases, opened_ports
@@ -31,9 +28,8 @@ from shoal.cli.stacks.recipes import recipe_builds, recipe_obstacles
 from shoal.cli.stacks.relative_folders import with_stack_folders
 from shoal.cli.stacks.state import CurrentStack
 from shoal.cli.stacks.validation import split_invalid
-from shoal.cli.stacks.waiting import StackWait
 from shoal.cli.windows import local_path
-from shoal.client.connection import Client, DaemonUnreachable, RemoteError
+from shoal.client.connection import Client
 from shoal.compose.builds import ImageBuild, image_builds
 from shoal.compose.converting.aliases import scoped_name
 from shoal.compose.loading.project import Project
@@ -245,26 +241,6 @@ def _print_changes(changes: list[PlannedChange]) -> None:
         f"{counted[CREATE]} to create, {counted[UPDATE]} to update, {counted[KEEP]} to keep, "
         f"{counted[REMOVE]} to remove"
     )
-
-
-def deploy_stack(given: dict[str, Any], name: str) -> None:
-    if given["dry_run"]:
-        show_plan(prepare_deployment(given, name))
-        return
-    with ExitStack() as held:
-        try:
-            turn = held.enter_context(turn_for(connect(), name, given["timeout"]))
-        except (DaemonUnreachable, RemoteError):
-            # the errors of the files come first, and need no swarm
-            prepare_deployment(given, name)
-            raise
-        plan = prepare_deployment(given, name, will_deploy=True)
-        plan.announce()
-        touched = plan.write(Recording(connect(), turn, read_checkout(plan.project.directory), undoes_failure=False))
-        plan.announce_ports()
-        if given["wait"] or given["detach"] is False:
-            wait = StackWait(plan.current.client, name, touched, plan.current.unchanged_at)
-            wait.run(given["timeout"], quiet=bool(given["quiet"]))
 
 
 def print_project(given: dict[str, Any], *, skip_interpolation: bool) -> None:

@@ -40,6 +40,13 @@ def in_write_order(
     return ordered + left
 
 
+def blocks(present: ReadOnlyJson, wanted: ReadOnlyJson) -> bool:
+    """Whether a spec needs a port of another service. A route is no obstacle, since it can be handed over."""
+    theirs, ours = _claims(present), _claims(wanted)
+    shared_routes = {claim for claim in theirs & ours if claim.startswith("https://")}
+    return _clash(theirs - shared_routes, ours) or _clash(theirs, ours - shared_routes)
+
+
 def _routing(spec: ReadOnlyJson) -> Routing | None:
     return routing_of({HTTPS_TRAEFIK.label: "true", **(spec.get("Labels") or {})})
 

@@ -13,12 +13,19 @@ from shoal.core.settings.setting import Labels
 from shoal.core.settings.swarm import SWARM
 from shoal.core.view import SwarmView
 from shoal.errors import InvalidArgument
-from shoal.model.actions import ARCHIVES_LEVEL, RECORDS_LEVEL, SITES_LEVEL
+from shoal.model.actions import ARCHIVES_LEVEL, DEPLOYMENTS_LEVEL, RECORDS_LEVEL, SITES_LEVEL
 from shoal.model.netstate import DEFAULT_FIRST_VNI
 from shoal.model.objects import Cluster, Node, node_name
 
 # the highest level of each released version
-LEVELS_OF_VERSIONS = {"0.1": 1, "0.2": 2, "0.3": RECORDS_LEVEL, "0.4": SITES_LEVEL, "0.5": ARCHIVES_LEVEL}
+LEVELS_OF_VERSIONS = {
+    "0.1": 1,
+    "0.2": 2,
+    "0.3": RECORDS_LEVEL,
+    "0.4": SITES_LEVEL,
+    "0.5": ARCHIVES_LEVEL,
+    "0.6": DEPLOYMENTS_LEVEL,
+}
 _FEATURES = {
     RECORDS_LEVEL: ("routes", "backups", "notifications", "any other state that a feature records by itself"),
     SITES_LEVEL: ("tokens", "quorums", "the floating address", "the newer options of routes"),

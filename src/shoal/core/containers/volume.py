@@ -125,6 +125,16 @@ def accompanying_volumes(config: ContainerConfig) -> dict[str, str]:
     return {target: name for target, name in anonymous_volumes(config).items() if accompanies(target)}
 
 
+def uncovering_volumes(config: ContainerConfig) -> dict[str, str]:
+    """Return the `anonymous_volumes` inside a bind mount. Such a volume shows what the image has there.
+
+    An example is /app/node_modules inside `.:/app`.
+    """
+    binds = [mount.target for mount in config.mounts if mount.type == "bind"]
+    anonymous = anonymous_volumes(config)
+    return {target: name for target, name in anonymous.items() if any(is_within(target, bind) for bind in binds)}
+
+
 def with_inherited(config: ContainerConfig, inherited: Mapping[str, str]) -> ContainerConfig:
     """Return a new container's config with the `anonymous_volumes` of an earlier one."""
     own = {mount.target: mount for mount in config.mounts}

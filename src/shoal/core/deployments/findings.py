@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from functools import partial
 
 from shoal.core.deployments.history import has_services, last_deployments
 from shoal.core.view import SwarmView
 from shoal.model.base import replace
-from shoal.model.deployments import DeploymentPhase
+from shoal.model.deployments import DeploymentHead, DeploymentPhase
 from shoal.model.findings import causes
 from shoal.model.status.finding import RISK, Finding
 from shoal.model.status.kinds import JOB, RELEASE, REPLICAS
@@ -43,3 +44,37 @@ def with_accepted_runs(view: SwarmView, findings: list[Finding]) -> list[Finding
         replace(each, severity=RISK) if each.kind in _OF_RUNS and each.subject in accepted else each
         for each in findings
     ]
+
+
+def with_their_deployments(view: SwarmView, findings: list[Finding]) -> list[Finding]:
+    """Add the commit and the author to the finding about a release that has made a deployment fail."""
+    if not any(finding.kind in _OF_RUNS for finding in findings):
+        return findings
+    origins: dict[str, str] = {}
+    for deployment in last_deployments(view):
+        if deployment.state.failure is not None:
+            concerned = (deployment.state.failure.service, *deployment.state.returned)
+            origins |= dict.fromkeys(
+                filter(partial(_is_untouched, view, deployment), concerned), _origin_text(deployment)
+            )
+    return [
+        replace(finding, text=f"{finding.text} ({origins[finding.subject]})")
+        if finding.subject in origins and _is_of_release(finding)
+        else finding
+        for finding in findings
+    ]
+
+
+def _is_of_release(finding: Finding) -> bool:
+    return finding.kind in (JOB, RELEASE)
+
+
+def _is_untouched(view: SwarmView, deployment: DeploymentHead, name: str) -> bool:
+    service = view.service_named(name)
+    return service is not None and (service.manual_change is None or service.manual_change.at_ns < deployment.at_ns)
+
+
+def _origin_text(deployment: DeploymentHead) -> str:
+    if not deployment.commit:
+        return f"deployed by {deployment.author}"
+    return f'commit {deployment.commit[:7]} "{deployment.commit_subject}", deployed by {deployment.author}'

@@ -7,6 +7,7 @@ from collections.abc import Iterable, Iterator
 from shoal.core.deployments.earlier_versions import with_state
 from shoal.core.images.pins import images_that_ran, with_pins
 from shoal.core.orchestrate.comparison import is_same_spec
+from shoal.core.services.kinds import as_observed
 from shoal.core.view import SwarmView
 from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.model.actions import Action
@@ -29,30 +30,37 @@ KEPT_DEPLOYMENTS = 10
 MAX_KEPT_DEPLOYMENTS = 30
 
 
-def _records_by_stack(view: SwarmView) -> dict[str, list[Record]]:
-    keyed = ((DEPLOYMENTS.key_of(each).rpartition("/"), each) for each in view.records(DEPLOYMENTS.topic))
-    found: dict[str, list[Record]] = {}
-    for (stack, _, _), record in sorted(keyed, key=lambda pair: int(pair[0][2])):
-        found.setdefault(stack, []).append(record)
-    return found
+def _number_of(record: Record) -> int:
+    return int(DEPLOYMENTS.key_of(record).rpartition("/")[2])
+
+
+def stack_of_record(record: Record) -> str:
+    return DEPLOYMENTS.key_of(record).rpartition("/")[0]
+
+
+def _records_of(view: SwarmView, stack: str) -> list[Record]:
+    own = [record for record in view.records(DEPLOYMENTS.topic) if stack_of_record(record) == stack]
+    return sorted(own, key=_number_of)
 
 
 def history_of(view: SwarmView, stack: str) -> list[StackDeployment]:
     """Return the stored deployments, oldest first."""
-    return [with_state(DEPLOYMENTS.decode(each)) for each in _records_by_stack(view).get(stack, ())]
+    return [with_state(DEPLOYMENTS.decode(record)) for record in _records_of(view, stack)]
 
 
 def heads_of(view: SwarmView, stack: str) -> list[DeploymentHead]:
-    return [with_state(DEPLOYMENT_HEADS.decode(each)) for each in _records_by_stack(view).get(stack, ())]
+    return [with_state(DEPLOYMENT_HEADS.decode(record)) for record in _records_of(view, stack)]
 
 
 def last_deployment(view: SwarmView, stack: str) -> DeploymentHead | None:
-    records = _records_by_stack(view).get(stack)
+    records = _records_of(view, stack)
     return with_state(DEPLOYMENT_HEADS.decode(records[-1])) if records else None
 
 
 def last_deployments(view: SwarmView) -> list[DeploymentHead]:
-    return [with_state(DEPLOYMENT_HEADS.decode(records[-1])) for records in _records_by_stack(view).values()]
+    oldest_first = sorted(view.records(DEPLOYMENTS.topic), key=_number_of)
+    last_by_stack = {stack_of_record(record): record for record in oldest_first}
+    return [with_state(DEPLOYMENT_HEADS.decode(record)) for record in last_by_stack.values()]
 
 
 def whole(view: SwarmView, head: DeploymentHead) -> StackDeployment:
@@ -88,15 +96,18 @@ def is_same(one: ServiceSpec | None, other: ServiceSpec | None) -> bool:
 def begun(view: SwarmView, stack: str, names: Iterable[str], author: str, now_ns: int) -> StackDeployment:
     """Return the record of a deployment that is about to write these services."""
     earlier = heads_of(view, stack) if has_services(view, stack) else []
-    changes = {name: ServiceChange(before=_as_it_runs(view, name)) for name in names}
+    changes = {name: change_from(view, name, now_ns) for name in names}
     number = earlier[-1].number + 1 if earlier else 1
     return StackDeployment(stack=stack, number=number, at_ns=now_ns, author=author, changes=changes)
 
 
-def _as_it_runs(view: SwarmView, name: str) -> ServiceSpec | None:
-    if (service := view.service_named(name)) is None:
-        return None
-    return with_pins(service.spec, images_that_ran(service.spec, view.tasks_of_service(service.id), view.revision_of))
+def change_from(view: SwarmView, name: str, now_ns: int) -> ServiceChange:
+    """Return the beginning of a change: a service as it runs now."""
+    service = view.service_named(name)
+    if service is None:
+        return ServiceChange(before=None)
+    images = images_that_ran(service.spec, view.tasks_of_service(service.id), view.revision_of)
+    return ServiceChange(before=with_pins(service.spec, images), deployed=as_observed(view, service, now_ns))
 
 
 def finished(view: SwarmView, deployment: StackDeployment) -> StackDeployment:

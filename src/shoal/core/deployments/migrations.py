@@ -9,12 +9,14 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from shoal.core.data.copies.catalog import Catalog
 from shoal.core.services.data_sources import written_mounts
-from shoal.core.services.defaults import is_job
+from shoal.core.services.defaults import is_job, restart_policy
+from shoal.core.services.kinds import kind_of
 from shoal.core.services.scheduled_runs import has_scheduled_runs
 from shoal.core.settings.service import DEPENDS_ON
 from shoal.core.view import SwarmView
 from shoal.model.objects import Service, Task
 from shoal.model.specs import ServiceSpec
+from shoal.model.stacks.deployed_services import ServiceKind
 from shoal.model.states import TaskState
 
 
@@ -25,6 +27,11 @@ def completed_runs(view: SwarmView, specs: Sequence[ServiceSpec]) -> dict[str, s
         service = view.service_named(spec.name)
         completion = _completion(view, service) if service is not None else None
         if service is None or completion is None:
+            continue
+        if kind_of(service) == ServiceKind.SERVER:
+            # the orchestrator is about to restart any other
+            if completion.has_finished or restart_policy(service.spec.task_template).condition != "any":
+                found[spec.name] = "it is a server, and has exited"
             continue
         if service.is_withdrawn:
             # a run by hand since then has had the files of the earlier release

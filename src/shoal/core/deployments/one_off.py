@@ -22,6 +22,7 @@ from shoal.core.services.data_sources import (
     runs_once,
     sources_of,
 )
+from shoal.core.services.kinds import kind_of
 from shoal.core.services.shared_storage import is_shared_volume
 from shoal.core.services.stateful import is_sole_writer_elsewhere
 from shoal.core.settings import service as settings
@@ -40,6 +41,7 @@ from shoal.model.containers.spec import ContainerSpec, HealthConfig, Mount
 from shoal.model.objects import Service, Task, node_name
 from shoal.model.requests import RunRequest
 from shoal.model.specs import EndpointSpec, NetworkAttachmentConfig, Placement, Resources, RestartPolicy, ServiceSpec
+from shoal.model.stacks.deployed_services import ServiceKind
 from shoal.model.states import TaskState
 
 # so that `shoal status` and notifications report a failure that nobody has watched
@@ -67,7 +69,7 @@ def next_release_spec(
     """Like `one_off_spec`, for a `spec` that is not deployed yet. Also raises InvalidArgument."""
     container, is_deployed = spec.task_template.container_spec or ContainerSpec(), origin.spec.name == spec.name
     if not request.args and request.entrypoint is None:
-        if is_deployed and not runs_once(spec):
+        if is_deployed and (not runs_once(spec) or kind_of(origin) == ServiceKind.SERVER):
             raise InvalidArgument(f"name the command to run: without one, {spec.name} would run twice on the same data")
         request = replace(request, args=container.args)
     having = (node.id for name in mounted_data(spec, origin.id, 1) for node in holders(view, name))

@@ -2,9 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 
-from shoal.core.deployments.history import finished, has_services, heads_of, history_of, is_same, services_of
+from shoal.core.deployments.history import (
+    current_spec,
+    finished,
+    has_services,
+    heads_of,
+    history_of,
+    is_same,
+    services_of,
+)
+from shoal.core.deployments.manual_changes import failed_hotfixes, hotfixes
+from shoal.core.deployments.undoing import RUNS_ONCE, WAS_BROKEN
+from shoal.core.orchestrate.comparison import is_same_but_restarted
 from shoal.core.settings.service import HOME
 from shoal.core.view import SwarmView
 from shoal.errors import InvalidArgument
@@ -16,13 +27,16 @@ from shoal.model.specs import ServiceSpec
 class StackTarget(Struct):
     """`changes` lead from deployment `number` to the present. `unproven`: their release there has never passed.
 
-    `left_at_ns`: when the first of the deployments since then began.
+    `left_at_ns`: when the first of the deployments since then began. `left_out`: the services that only `--to` returns,
+    each with the reason why an undo has kept it. `is_of_hotfixes`: it undoes only what people have changed by hand.
     """
 
     number: int
     changes: dict[str, ServiceChange]
     left_at_ns: int
     unproven: tuple[str, ...] = ()
+    left_out: dict[str, str] = {}
+    is_of_hotfixes: bool = False
 
 
 def requested_target(view: SwarmView, stack: str, to: int | None) -> StackTarget:
@@ -31,6 +45,8 @@ def requested_target(view: SwarmView, stack: str, to: int | None) -> StackTarget
     if not history:
         raise InvalidArgument(f"stack {stack} has no history: only `shoal deploy` and `shoal stack deploy` record one")
     number = _last_live(history) if to is None else to
+    if to is None and (of_hotfixes := _target_of_hotfixes(view, history, number)) is not None:
+        return of_hotfixes
     if not history[0].number - 1 <= number < history[-1].number:
         raise InvalidArgument(f"--to {to}: choose an earlier deployment from `shoal stack history {stack}`")
     later = (each if to is not None else _without_kept(each) for each in history if each.number > number)
@@ -45,11 +61,40 @@ def requested_target(view: SwarmView, stack: str, to: int | None) -> StackTarget
     left_at_ns = min(each.at_ns for each in history if each.number > number)
     target = next((each for each in history if each.number == number and not each.state.was_live), None)
     if target is None:
-        return StackTarget(number=number, left_at_ns=left_at_ns, changes=changes)
+        left_out = _left_out(view, [each for each in history if each.number > number], changes)
+        return StackTarget(number=number, left_at_ns=left_at_ns, changes=changes, left_out=left_out)
     # its releases may have been rolled back before the next deployment began
     for name, change in target.changes.items():
-        changes[name] = ServiceChange(before=change.after, after=changes.get(name, change).after)
+        changes[name] = replace(change, before=change.after, after=changes.get(name, change).after, stable=None)
     return StackTarget(number=number, left_at_ns=left_at_ns, changes=changes, unproven=tuple(target.changes))
+
+
+def _target_of_hotfixes(view: SwarmView, history: Sequence[StackDeployment], number: int) -> StackTarget | None:
+    """A rollback begins with the newest change. Going back to `number` instead would miss it, or undo too much."""
+    last = history[-1]
+    if last.state.phase not in (DeploymentPhase.LIVE, DeploymentPhase.UNDONE):
+        return None
+    by_hand = hotfixes(view, last)
+    # no rollback goes back beyond the first deployment
+    later = [deployment for deployment in history if deployment.number > max(number, 1)]
+    undone_anyway = {name for deployment in later for name in deployment.changes}
+    if by_hand.keys() <= undone_anyway and not failed_hotfixes(view, last):
+        return None
+    standing = last.state.returns_to if last.state.phase == DeploymentPhase.UNDONE else last.number
+    return StackTarget(number=standing, changes=by_hand, left_at_ns=last.at_ns, is_of_hotfixes=True)
+
+
+def _left_out(
+    view: SwarmView, later: Sequence[StackDeployment], changes: Mapping[str, ServiceChange]
+) -> dict[str, str]:
+    reasons = {name: reason for deployment in later for name, reason in deployment.state.kept.items()}
+    left_out = {}
+    for name, complete in _combined(view, later).items():
+        planned = changes[name].before if name in changes else current_spec(view, name)
+        is_reached = planned is None or complete.before is None or is_same_but_restarted(planned, complete.before)
+        if not is_reached and reasons.get(name) not in (None, RUNS_ONCE, WAS_BROKEN):
+            left_out[name] = reasons[name]
+    return left_out
 
 
 def _last_live(history: Sequence[StackDeployment]) -> int:
@@ -104,6 +149,6 @@ def _combined(view: SwarmView, deployments: Iterable[StackDeployment]) -> dict[s
     changes: dict[str, ServiceChange] = {}
     for deployment in deployments:
         for name, change in finished(view, deployment).changes.items():
-            first = changes.get(name) or ServiceChange(before=change.stable or change.before)
+            first = changes.get(name) or ServiceChange(before=change.stable or change.before, deployed=change.deployed)
             changes[name] = replace(first, after=change.after)
     return changes

@@ -1,5 +1,6 @@
-"""Chooses how a service is updated whose Compose file doesn't say. Pure.
+"""Chooses how a service is updated where its Compose file doesn't say. Pure.
 
+The defaults hold key by key: with `update_config: {monitor: 10s}`, a site still starts first and is still rolled back.
 The choice is stored beside the spec, because a change of the spec would show in every stack of an earlier version.
 """
 
@@ -8,25 +9,67 @@ from __future__ import annotations
 from shoal.core.cluster.feature_levels import manager_below_level
 from shoal.core.networks.kinds import PREDEFINED_BY_NAME
 from shoal.core.services.data_sources import all_mounts, may_hold_data, runs_once
-from shoal.core.services.scheduled_runs import has_scheduled_runs
-from shoal.core.settings.service import DEVICES, FAILOVER, HOME, PRIMARY, QUORUM, STATEFUL, is_routed
+from shoal.core.services.kinds import decide_kind, has_clients
+from shoal.core.settings.service import DEVICES, FAILOVER, HOME, PRIMARY, QUORUM, STATEFUL
 from shoal.core.view import SwarmView
 from shoal.model.actions import DEPLOYMENTS_LEVEL
+from shoal.model.base import replace
 from shoal.model.objects import Service
 from shoal.model.rollouts import UpdateDefaults
 from shoal.model.specs import EndpointSpec, ServiceSpec
+from shoal.model.stacks.deployed_services import DeployedService, ServiceKind
 
 
 def safe_defaults(view: SwarmView, service: Service, spec: ServiceSpec) -> UpdateDefaults:
-    """Return the defaults for the update of a service to `spec`."""
-    has_clients = is_routed(spec.labels) or (spec.endpoint_spec or EndpointSpec()).ports
-    if spec.update_config is not None or not has_clients or runs_once(spec) or has_scheduled_runs(spec):
+    """Return the defaults for the update of a service to `spec`. `service.deployed` is that of the new spec."""
+    deployed = service.deployed or DeployedService(may_start_first=True)
+    if not _gets_defaults(deployed, spec) or manager_below_level(view.cluster(), view.nodes(), DEPLOYMENTS_LEVEL):
         return UpdateDefaults.DOCKER
-    if manager_below_level(view.cluster(), view.nodes(), DEPLOYMENTS_LEVEL):
-        return UpdateDefaults.DOCKER
+    if not _is_reached(deployed, spec) or not deployed.may_start_first:
+        return UpdateDefaults.STOP_FIRST
     if has_data(view, service) or _declares_data(spec) or _is_exclusive(spec):
         return UpdateDefaults.STOP_FIRST
     return UpdateDefaults.START_FIRST
+
+
+def is_always_guarded(service: Service) -> bool:
+    """Whether a hotfix or a changed secret has the defaults too."""
+    return service.deployed is not None and service.deployed.declaration.is_always_guarded
+
+
+def _gets_defaults(deployed: DeployedService, spec: ServiceSpec) -> bool:
+    kind = decide_kind(spec, deployed.declaration, has_served=deployed.has_served)
+    if kind in (ServiceKind.ONE_SHOT, ServiceKind.SCHEDULED):
+        return False
+    is_guarded_server = kind == ServiceKind.SERVER and deployed.declaration.is_always_guarded
+    return is_guarded_server or _is_reached(deployed, spec)
+
+
+def _is_reached(deployed: DeployedService, spec: ServiceSpec) -> bool:
+    """Whether a service has clients, if only the proxy of its own project."""
+    return has_clients(spec) or bool(deployed.declaration.exposed_ports)
+
+
+def has_always_started_first(spec: ServiceSpec) -> bool:
+    """Whether Shoal 0.6 had a default for this spec. Any other deployed service may rely on stopping first."""
+    return spec.update_config is None and has_clients(spec) and not runs_once(spec)
+
+
+def with_open_keys(service: Service, prepared: ServiceSpec, submitted: ServiceSpec) -> ServiceSpec:
+    """Return a spec to store, without the order and the failure action that validation has added for Docker."""
+    if service.deployed is None:
+        return prepared
+    stored = service.spec.update_config
+    had_open_keys = stored is not None and not (stored.order and stored.failure_action)
+    if not had_open_keys and not _gets_defaults(service.deployed, prepared):
+        return prepared
+    update, rollback = prepared.update_config, prepared.rollback_config
+    if update is not None and submitted.update_config is not None:
+        given = submitted.update_config
+        update = replace(update, order=given.order, failure_action=given.failure_action)
+    if rollback is not None and submitted.rollback_config is not None:
+        rollback = replace(rollback, order=submitted.rollback_config.order)
+    return replace(prepared, update_config=update, rollback_config=rollback)
 
 
 def has_data(view: SwarmView, service: Service) -> bool:

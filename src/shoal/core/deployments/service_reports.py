@@ -5,24 +5,41 @@ from __future__ import annotations
 from collections import Counter
 from enum import StrEnum
 
-from shoal.core.orchestrate.phase import FINISHED, HALTED, UNDER_WAY, is_rollback, phase_of
+from shoal.core.deployments.manual_changes import has_other_release_since
+from shoal.core.members.primary import primary_of
+from shoal.core.members.quorum import has_majority, has_members
+from shoal.core.orchestrate.phase import FINISHED, HALTED, UNDER_WAY, is_rollback, is_under_way, phase_of
 from shoal.core.orchestrate.ports.route_ports import routed_revisions
 from shoal.core.orchestrate.rollout_requests import present_tasks
-from shoal.core.orchestrate.slots import age_key, is_dirty, is_node_gone
-from shoal.core.orchestrate.trial import has_failed, has_succeeded, judge
-from shoal.core.services.data_sources import runs_once
+from shoal.core.orchestrate.slots import age_key, has_no_place, is_dirty, is_node_gone, waits_for_lost_node
+from shoal.core.orchestrate.trial import has_failed, has_succeeded, has_worked_for, judge
 from shoal.core.services.defaults import is_job, is_replicated, update_config, wanted_replicas
-from shoal.core.services.run_history import runs_text
+from shoal.core.services.kinds import is_meant_to_end, is_server_only_by_its_past
+from shoal.core.services.run_history import RUNNING, runs_of, runs_text
 from shoal.core.services.scheduled_runs import has_scheduled_runs
-from shoal.core.settings.service import HTTPS_PORT, PROMOTE_AFTER
-from shoal.core.tasks.listening import WAITING_MESSAGE, unopened_ports, waiting_message
+from shoal.core.settings.service import DRAIN, HTTPS_PORT, PRIMARY, PROMOTE_AFTER, drain_time_ns
+from shoal.core.tasks.listening import (
+    IMAGE_PORT,
+    WAITING_MESSAGE,
+    ports_text,
+    resolved,
+    unopened_ports,
+    waiting_message,
+)
+from shoal.core.tasks.waits import FOR_DEPENDENCY, wait_of
 from shoal.core.view import SwarmView
+from shoal.language.texts import span_text
+from shoal.lib.units import SECOND_NS
 from shoal.model.base import Struct
 from shoal.model.objects import Service, Task, node_name
 from shoal.model.states import Phase, TaskState, Verdict
 
 # a first task may well crash until its database answers
 MAX_CRASHES = 3
+# A service that has crashed twice in this time keeps crashing. One crash keeps its deployment from recovering as long.
+CRASH_WINDOW_NS = 600 * SECOND_NS
+# right after the change that ends a wait, the task still shows it
+RECONSIDER_NS = 2 * SECOND_NS
 
 
 class Condition(StrEnum):
@@ -33,9 +50,15 @@ class Condition(StrEnum):
     # these two fail at the progress deadline
     STARTING = "starting"
     QUEUED = "queued"
-    # this fails once no other service is on its way
+    # these three fail once no other service is on its way
     CRASHING = "crashing"
+    WAITING_FOR_NODE = "waiting-for-node"
+    # it depends on a service that has one of the conditions in `STUCK`
+    BLOCKED = "blocked"
     FAILED = "failed"
+
+
+STUCK = (Condition.CRASHING, Condition.WAITING_FOR_NODE, Condition.BLOCKED, Condition.FAILED)
 
 
 class ServiceReport(Struct):
@@ -46,6 +69,10 @@ class ServiceReport(Struct):
     text: str
     task_id: str = ""
     moved_at_ns: int = 0
+    # the service for which its new tasks wait
+    dependency: str = ""
+    # what a person should know even if it passes
+    warning: str = ""
 
 
 class ServiceReporter:
@@ -56,71 +83,132 @@ class ServiceReporter:
         self._must_complete = is_awaited or is_job(service.spec)
         self._routed = routed_revisions(view, service)
         iteration = service.job_status.iteration if service.job_status else None
-        tasks = (each for each in view.tasks_of_service(service.id) if each.job_iteration == iteration)
+        tasks = (task for task in view.tasks_of_service(service.id) if task.job_iteration == iteration)
         self._tasks = sorted(tasks, key=age_key)
-        self._recent = [each for each in self._tasks if each.meta.created_at_ns >= since_ns]
+        self._recent = [task for task in self._tasks if task.meta.created_at_ns >= since_ns]
         self._present = list(present_tasks(service, self._tasks, {node.id: node for node in view.nodes()}))
-        self._current = [each for each in self._present if not each.withheld and not self._is_outdated(each)]
+        self._current = [task for task in self._present if not task.withheld and not self._is_outdated(task)]
 
-    def report(self, *, expects_rollback: bool) -> ServiceReport:
+    def report(self, *, expects_rollback: bool, worked_before: bool = False) -> ServiceReport:
+        """Return the report on a service that the deployment has written."""
         service, status, phase = self._service, self._service.update_status, phase_of(self._service)
         if has_scheduled_runs(service.spec) or service.ran_elsewhere:
             return self._as(Condition.PASSED, runs_text(self._view, service, self._now_ns))
-        if status is None:
-            return self._by_tasks(is_monitored=False)
-        is_own = status.started_at_ns >= self._since_ns
-        if phase == Phase.AWAITING_PROMOTION:
+        if (waiting := self._task_without_node()) is not None:
+            return self._as(Condition.WAITING_FOR_NODE, waiting.status.err, waiting)
+        is_own = status is not None and status.started_at_ns >= self._since_ns
+        if status is not None and phase == Phase.AWAITING_PROMOTION:
             is_timed = PROMOTE_AFTER.of(service.spec.labels)
             return self._as(Condition.BUSY if is_timed else Condition.AWAITING_PROMOTION, status.message)
-        if phase in HALTED or (is_own and is_rollback(service) and not expects_rollback):
+        if status is not None and (phase in HALTED or (is_own and is_rollback(service) and not expects_rollback)):
             return self._failed_update(f"rolled back {status.cause}" if status.cause else status.message)
-        if phase in UNDER_WAY:
+        if worked_before and not expects_rollback and (crashed := self._late_crash()) is not None:
+            return self._as(Condition.FAILED, self._end_text(crashed), crashed)
+        if status is not None and phase in UNDER_WAY:
             return self._as(Condition.BUSY, self._progress_text())
         return self._by_tasks(is_monitored=is_own and phase in FINISHED)
 
+    def report_unwritten(self) -> ServiceReport:
+        """Return the report on a service that the deployment has left alone. Its last update is no evidence."""
+        if has_scheduled_runs(self._service.spec) or is_under_way(self._service):
+            return self.report(expects_rollback=True)
+        if (waiting := self._task_without_node()) is not None:
+            return self._as(Condition.WAITING_FOR_NODE, waiting.status.err, waiting)
+        self._current = [task for task in self._present if not task.withheld]
+        return self._by_tasks(is_monitored=False)
+
+    def has_crashed(self) -> bool:
+        return bool(self._crashes())
+
+    def is_meant_to_run(self) -> bool:
+        if self._must_complete or is_meant_to_end(self._service) or not self._wanted_count():
+            return False
+        return not self._present or not all(has_succeeded(task, self._service) for task in self._present)
+
+    def is_broken(self) -> bool:
+        """Whether it is down or keeps crashing. One that is merely between two tasks isn't."""
+        if self._task_without_node() is not None or (self._away() and not self._has_quorum()):
+            return True
+        if self._most_in_one_slot(self._faults()) >= 2:
+            return True
+        has_ended = [has_failed(task, self._service) and not task.is_wanted for task in self._present]
+        return bool(has_ended) and all(has_ended)
+
     def outage(self) -> str:
         """Return why no task works although one should, of whichever release; empty if one does."""
-        spec = self._service.spec
-        is_meant_to_run = not (self._must_complete or runs_once(spec) or has_scheduled_runs(spec))
         # a task that keeps crashing runs now and then
-        works = any(self._has_passed(each, is_monitored=not each.failures_before) for each in self._present)
-        if works or not is_meant_to_run or not self._wanted_count():
+        works = any(self._has_passed(task, is_monitored=not task.failures_before) for task in self._present)
+        if works and self._away() and not self._has_quorum():
+            return f"{self._count_text()}, which is too few to serve"
+        if works or not self.is_meant_to_run():
             return ""
         crashes = self._crashes()
-        is_looping = crashes and any(each.failures_before for each in self._present)
+        is_looping = crashes and any(task.failures_before for task in self._present)
         return self._end_text(crashes[-1]) if is_looping else self._progress_text()
 
     def _failed_update(self, reason: str) -> ServiceReport:
-        named = next((each for each in self._tasks if each.id in reason), None)
+        named = next((task for task in self._tasks if task.id in reason), None)
         if named is None:
             return self._as(Condition.FAILED, reason)
-        if has_failed(named, self._service.spec):
+        if has_failed(named, self._service):
             return self._as(Condition.FAILED, self._end_text(named), named)
         return self._as(Condition.FAILED, reason.partition(named.id)[2].lstrip(": "), named)
 
     def _by_tasks(self, *, is_monitored: bool) -> ServiceReport:
-        spec = self._service.spec
         # a host that is down fails no deployment, as long as the service works elsewhere
-        away = [each for each in self._present if self._waits_for_lost_node(each)]
-        passed = [each for each in self._current if self._has_passed(each, is_monitored)]
-        if len(passed) >= self._wanted_count() - (len(away) if passed else 0):
-            has_ended = passed and all(each.status.state == TaskState.COMPLETE for each in passed)
-            return self._as(Condition.PASSED, "completed" if has_ended else self._count_text())
-        if given_up := [each for each in self._current if has_failed(each, spec) and not each.is_wanted]:
-            return self._as(Condition.FAILED, self._end_text(given_up[-1]), given_up[-1])
+        away = self._away()
+        passed = [task for task in self._current if self._has_passed(task, is_monitored)]
         crashes = self._crashes()
-        if max(Counter(each.slot or each.node_id for each in crashes).values(), default=0) >= MAX_CRASHES:
+        most_crashes = self._most_in_one_slot(crashes)
+        if self._most_in_one_slot([task for task in self._faults() if self._had_passed(task)]) >= MAX_CRASHES:
             return self._as(Condition.CRASHING, self._end_text(crashes[-1]), crashes[-1])
-        behind = [each for each in self._current if each not in passed]
+        if len(passed) >= self._wanted_count() - (len(away) if passed else 0):
+            if away and not self._has_quorum():
+                return self._as(Condition.WAITING_FOR_NODE, f"{self._count_text()}, which is too few to serve", away[0])
+            has_ended = passed and all(task.status.state == TaskState.COMPLETE for task in passed)
+            return self._as(Condition.PASSED, "completed" if has_ended else self._count_text())
+        if given_up := [task for task in self._current if has_failed(task, self._service) and not task.is_wanted]:
+            return self._as(Condition.FAILED, self._end_text(given_up[-1]), given_up[-1])
+        if most_crashes >= MAX_CRASHES:
+            return self._as(Condition.CRASHING, self._end_text(crashes[-1]), crashes[-1])
+        behind = [task for task in self._current if task not in passed]
         return self._as(self._condition_of(behind), self._progress_text(), next(iter(behind), None))
 
     def _crashes(self) -> list[Task]:
-        return [each for each in self._recent if has_failed(each, self._service.spec) and not self._is_outdated(each)]
+        """Return the tasks of the present release that have ended by their own fault, in the order of their starts."""
+        ended = [task for task in self._tasks if task.status.applied_at_ns >= self._since_ns]
+        return [task for task in ended if has_failed(task, self._service) and not self._is_outdated(task)]
+
+    def _faults(self) -> list[Task]:
+        """Return the recent crashes. A worker that exits with 0 after a while only renews itself, and is restarted."""
+        recent = [task for task in self._crashes() if self._now_ns - task.status.applied_at_ns < CRASH_WINDOW_NS]
+        return [task for task in recent if task.status.state != TaskState.COMPLETE or not self._had_passed(task)]
+
+    def _had_passed(self, task: Task) -> bool:
+        return has_worked_for(task, update_config(self._service.spec, rollback=False).monitor, self._now_ns)
+
+    def _late_crash(self) -> Task | None:
+        """Return a new task that has crashed when its rollout no longer watched it, unless the user tolerates that."""
+        config, status = update_config(self._service.spec, rollback=False), self._service.update_status
+        finished_at_ns = status.completed_at_ns if status is not None else 0
+        late = [
+            task
+            for task in self._faults()
+            if task in self._recent and (self._had_passed(task) or 0 < finished_at_ns < task.status.applied_at_ns)
+        ]
+        slot_count = len({task.slot or task.node_id for task in late})
+        if config.failure_action == "continue" or slot_count <= config.max_failure_ratio * self._wanted_count():
+            return None
+        return late[-1]
+
+    @staticmethod
+    def _most_in_one_slot(tasks: list[Task]) -> int:
+        return max(Counter(task.slot or task.node_id for task in tasks).values(), default=0)
 
     def _condition_of(self, behind: list[Task]) -> Condition:
-        if self._must_complete and any(each.status.state == TaskState.RUNNING for each in behind):
+        if self._must_complete and any(task.status.state == TaskState.RUNNING for task in behind):
             return Condition.BUSY
-        is_placed = any(each.status.state >= TaskState.ASSIGNED for each in behind)
+        is_placed = any(task.status.state >= TaskState.ASSIGNED for task in behind)
         return Condition.STARTING if is_placed else Condition.QUEUED
 
     def _wanted_count(self) -> int:
@@ -129,52 +217,121 @@ class ServiceReporter:
             return wanted_replicas(self._service)
         if spec.mode.replicated_job is not None:
             return spec.mode.replicated_job.total_completions or 0
-        return max(len({each.node_id for each in self._present}), 1)
+        return max(len({task.node_id for task in self._present}), 1)
 
     def _is_outdated(self, task: Task) -> bool:
         return is_dirty(task, self._service, self._view.revision_of, self._view.node(task.node_id))
 
+    def _task_without_node(self) -> Task | None:
+        """Return one of its tasks if all of them wait for a node that is away."""
+        revisions = self._view.revisions_of(self._service.id)
+        is_just_written = any(self._now_ns - revision.meta.created_at_ns < RECONSIDER_NS for revision in revisions)
+        if is_just_written or not self._present or not all(map(self._waits_for_lost_node, self._present)):
+            return None
+        return self._present[-1]
+
+    def _away(self) -> list[Task]:
+        """Return the tasks that lack their host. A member of a quorum can't join another member on its node."""
+        has_lost_node = has_members(self._service) and any(map(is_node_gone, self._view.nodes()))
+        return [
+            task for task in self._present if self._waits_for_lost_node(task) or (has_lost_node and has_no_place(task))
+        ]
+
+    def _has_quorum(self) -> bool:
+        view, service = self._view, self._service
+        lacks_primary = PRIMARY.is_set(service.spec.labels) and primary_of(view, service.id) is None
+        return not has_members(service) or (has_majority(view, service) and not lacks_primary)
+
     def _waits_for_lost_node(self, task: Task) -> bool:
-        return not task.node_id and bool(task.awaited_node_id) and is_node_gone(self._view.node(task.awaited_node_id))
+        return waits_for_lost_node(self._view, task)
 
     def _works(self, task: Task) -> bool:
         serves = task.is_ready and not self._must_complete and not unopened_ports(task, self._routed(task).spec)
-        return serves or has_succeeded(task, self._service.spec)
+        return serves or has_succeeded(task, self._service)
 
     def _has_passed(self, task: Task, is_monitored: bool) -> bool:
-        spec = self._service.spec
-        monitor_ns = 0 if is_monitored else update_config(spec, rollback=False).monitor
-        verdict = judge(task, spec, self._view.node(task.node_id), monitor_ns, self._now_ns)
+        # the trial of a task that follows a crash has yet to pass
+        is_spared = is_monitored and not task.failures_before
+        monitor_ns = 0 if is_spared else update_config(self._service.spec, rollback=False).monitor
+        verdict = judge(task, self._service, self._view.node(task.node_id), monitor_ns, self._now_ns)
         return verdict == Verdict.PASSED and self._works(task)
 
     def _count_text(self) -> str:
         return f"{sum(map(self._works, self._current))} of {self._wanted_count()} running"
 
     def _progress_text(self) -> str:
-        behind = [each for each in self._current if not self._works(each)]
+        behind = [task for task in self._current if not self._works(task)]
         if obstacle := next(filter(None, map(self._obstacle, behind)), ""):
             return obstacle
-        if self._must_complete and any(each.is_ready for each in behind):
+        if self._must_complete and any(task.is_ready for task in behind):
             return "running"
-        return f"{self._count_text()}, on trial" if len(behind) < len(self._current) else "starting"
+        if len(behind) < len(self._current):
+            return f"{self._count_text()}, on trial"
+        return self._draining_text() or "starting"
+
+    def _draining_text(self) -> str:
+        """A stream of events never ends, and so holds up a task that must stop first for the whole time to drain."""
+        is_held_back = any(task.desired_state == TaskState.READY for task in self._current)
+        stopping = [task for task in self._tasks if task.status.state == TaskState.RUNNING and not task.is_wanted]
+        if not is_held_back or not any(self._now_ns - task.meta.updated_at_ns > RECONSIDER_NS for task in stopping):
+            return ""
+        seconds = drain_time_ns(self._service.spec.labels) // SECOND_NS
+        return f"the old task is stopping; its connections get {seconds} s ({DRAIN.label})"
 
     def _obstacle(self, task: Task) -> str:
-        status, spec = task.status, self._service.spec
+        status = task.status
         closed = unopened_ports(task, self._routed(task).spec)
         if closed and status.listening_ports and status.state <= TaskState.RUNNING:
             return f"{waiting_message(closed, status.listening_ports)}: check {HTTPS_PORT}"
-        if (task.is_restart or has_failed(task, spec)) and (crashes := self._crashes()):
+        if (task.is_restart or has_failed(task, self._service)) and (crashes := self._crashes()):
             return self._end_text(crashes[-1])
-        is_deaf = status.message.startswith(WAITING_MESSAGE) or (task.is_ready and not self._must_complete)
-        return status.err or status.unready_because or ("not listening yet" if is_deaf else "")
+        is_not_listening = status.message.startswith(WAITING_MESSAGE) or (task.is_ready and not self._must_complete)
+        if status.err or status.unready_because or not is_not_listening:
+            return status.err or status.unready_because
+        ports = (closed or resolved(task.awaited_ports, task)) - {IMAGE_PORT}
+        return f"not listening yet on port {ports_text(ports)}" if ports else "not listening yet"
 
     def _end_text(self, task: Task) -> str:
         code = task.status.container.exit_code if task.status.container else 0
         is_plain_exit = task.status.err in ("", f"task: non-zero exit ({code})")
         what = f"exited with {code}" if is_plain_exit else task.status.err
-        return f"{what}, on {node_name(self._view.node(task.node_id), task.node_id)}"
+        text = f"{what}, on {node_name(self._view.node(task.node_id), task.node_id)}"
+        if task.status.state == TaskState.COMPLETE and is_server_only_by_its_past(self._service):
+            remedy = f"to run it only once, first `shoal service rm {self._service.spec.name}`"
+            return f"{text}; it is a server, since it has kept running before; {remedy}"
+        return text
+
+    def _warning(self, condition: Condition) -> str:
+        service, name = self._service, self._service.spec.name
+        if has_scheduled_runs(service.spec):
+            return self._blocking_run()
+        if self._since_ns and has_other_release_since(service, self._since_ns):
+            return f"it was changed again during the deployment; see `shoal service history {name}`"
+        if condition == Condition.PASSED and (away := self._away()):
+            count = f"{self._wanted_count() - len(away)}/{self._wanted_count()}"
+            return f"it serves with only {count} {'members' if has_members(service) else 'tasks'}; {away[0].status.err}"
+        if condition == Condition.PASSED and (faults := self._faults()):
+            times = "once" if len(faults) == 1 else f"{len(faults)} times"
+            return f"it works now, but has crashed {times}: {self._end_text(faults[-1])}"
+        return ""
+
+    def _blocking_run(self) -> str:
+        runs, written_at_ns = runs_of(self._view, self._service), self._since_ns
+        if self._service.kept_run is None or not runs or runs[0].outcome != RUNNING or runs[0].began_ns > written_at_ns:
+            return ""
+        return (
+            f"its run of the earlier release has lasted {span_text(self._now_ns - runs[0].began_ns)}, and the next one "
+            f"waits for its end; `shoal service update --force {self._service.spec.name}` replaces it now"
+        )
 
     def _as(self, condition: Condition, text: str, task: Task | None = None) -> ServiceReport:
-        moved_at_ns = max((each.status.applied_at_ns for each in self._recent if not each.is_restart), default=0)
-        name, task_id = self._service.spec.name, task.id if task else ""
-        return ServiceReport(name=name, condition=condition, text=text, task_id=task_id, moved_at_ns=moved_at_ns)
+        waits = filter(None, (wait_of(waiting, *FOR_DEPENDENCY) for waiting in self._current))
+        return ServiceReport(
+            name=self._service.spec.name,
+            condition=condition,
+            text=text,
+            task_id=task.id if task else "",
+            moved_at_ns=max((other.status.applied_at_ns for other in self._recent if not other.is_restart), default=0),
+            dependency=next((wait.subject for wait in waits), ""),
+            warning=self._warning(condition),
+        )

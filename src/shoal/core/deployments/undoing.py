@@ -2,31 +2,32 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Mapping
 
 from shoal.core.deployments.folder_versions import filled_sources
+from shoal.core.deployments.manual_changes import has_other_release_since
 from shoal.core.deployments.safe_updates import has_data
 from shoal.core.deployments.service_reports import Condition
-from shoal.core.deployments.verdict import awaited_services, reports_on
-from shoal.core.orchestrate.comparison import is_same_release
-from shoal.core.orchestrate.phase import is_rollback
+from shoal.core.deployments.verdict import reports_on
+from shoal.core.orchestrate.comparison import is_same_but_restarted, is_same_release
 from shoal.core.orchestrate.slots import is_dirty
 from shoal.core.orchestrate.trial import has_started
-from shoal.core.services.data_sources import overlap, runs_once, written_mounts
+from shoal.core.services.data_sources import overlap, written_mounts
+from shoal.core.services.declarations import earlier_declaration
+from shoal.core.services.kinds import as_observed, decide_kind
 from shoal.core.services.scheduled_runs import has_scheduled_runs
 from shoal.core.settings.service import STATEFUL
-from shoal.core.tasks.listening import target_ports
 from shoal.core.view import SwarmView
-from shoal.model.base import Struct, replace
+from shoal.model.base import Struct
 from shoal.model.deployments import DeploymentHead, ServiceChange
 from shoal.model.objects import Service
-from shoal.model.specs import ServiceSpec
+from shoal.model.stacks.deployed_services import ServiceKind
 
 KEEPS_DATA = "keeps the new release, which may have changed its data"
 KEEPS_DATA_WITH_EARLIER_FILES = f"{KEEPS_DATA}, but a folder that it shares has the earlier files again"
 RUNS_ONCE = "isn't undone, because it runs once"
 CHANGED_MEANWHILE = "isn't undone, because somebody has changed it meanwhile"
-NEVER_WORKED = "isn't undone, because no earlier release of it has worked"
+WAS_BROKEN = "isn't undone, because it didn't work before either"
 
 
 class Undoing(Struct):
@@ -37,20 +38,22 @@ class Undoing(Struct):
     undecided: list[str]
 
 
-def sort_out(view: SwarmView, deployment: DeploymentHead, changes: Mapping[str, ServiceChange], now_ns: int) -> Undoing:
-    found, awaited = Undoing(returning={}, kept={}, undecided=[]), awaited_services(view, deployment.stack)
+def choose_what_to_undo(
+    view: SwarmView, deployment: DeploymentHead, changes: Mapping[str, ServiceChange], now_ns: int
+) -> Undoing:
+    found = Undoing(returning={}, kept={}, undecided=[])
     conditions = {each.name: each.condition for each in reports_on(view, deployment, changes, now_ns)}
     culprit = deployment.state.failure.service if deployment.state.failure else ""
     for name, change in changes.items():
         service = view.service_named(name)
         has_failed = name == culprit or conditions.get(name) in (Condition.FAILED, Condition.CRASHING)
-        if _was_changed_by_others(service, change):
+        if _was_changed_by_a_person(service, change, deployment):
             found.kept[name] = CHANGED_MEANWHILE
         elif service is None or has_scheduled_runs(service.spec):
             found.returning[name] = change
-        elif name in deployment.state.broken_before:
-            found.kept[name] = NEVER_WORKED
-        elif is_single_run(service, awaited):
+        elif name in deployment.state.broken_before and conditions[name] != Condition.WAITING_FOR_NODE:
+            found.kept[name] = WAS_BROKEN
+        elif would_run_again(view, service, change, now_ns):
             found.kept[name] = RUNS_ONCE
         elif has_failed or not _may_have_changed_data(view, service, change):
             found.returning[name] = change
@@ -103,23 +106,27 @@ def _has_data_beside_files(view: SwarmView, service: Service) -> bool:
     return bool(other_sources) or has_anonymous_volumes or STATEFUL.of(spec.labels) is True
 
 
-def is_single_run(service: Service, awaited: Collection[str]) -> bool:
-    """Whether a service does its work once for each release. A server may have `restart: "no"` too."""
-    spec = service.spec
-    return not has_scheduled_runs(spec) and (spec.name in awaited or (runs_once(spec) and not target_ports(spec)))
+def would_run_again(view: SwarmView, service: Service | None, change: ServiceChange, now_ns: int) -> bool:
+    """Whether the way back would repeat work that is done once. The release to which it leads decides."""
+    kind = _kind_before(view, change)
+    if kind == ServiceKind.UNDECIDED and service is not None:
+        kind = as_observed(view, service, now_ns).kind
+    return kind == ServiceKind.ONE_SHOT
 
 
-def _was_changed_by_others(service: Service | None, change: ServiceChange) -> bool:
+def _kind_before(view: SwarmView, change: ServiceChange) -> ServiceKind:
+    if change.before is None:
+        return ServiceKind.UNDECIDED
+    if change.deployed is not None:
+        return change.deployed.kind
+    return decide_kind(change.before, earlier_declaration(view, change.before), has_served=False)
+
+
+def _was_changed_by_a_person(service: Service | None, change: ServiceChange, deployment: DeploymentHead) -> bool:
     if service is None:
         return change.after is not None
-    known = filter(None, (change.before, change.after))
-    return not is_rollback(service) and not any(_is_same_but_restarted(service.spec, each) for each in known)
-
-
-def _is_same_but_restarted(spec: ServiceSpec, other: ServiceSpec) -> bool:
-    """A restart or a scheduled run only counts up `force_update`, and changes no release."""
-    template = replace(other.task_template, force_update=spec.task_template.force_update)
-    return is_same_release(spec, replace(other, task_template=template))
+    is_back_already = change.before is not None and is_same_but_restarted(service.spec, change.before)
+    return has_other_release_since(service, deployment.at_ns) and not is_back_already
 
 
 def _may_have_changed_data(view: SwarmView, service: Service, change: ServiceChange) -> bool:

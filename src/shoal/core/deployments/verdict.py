@@ -2,35 +2,79 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 
 from shoal.core.deployments.history import services_of
-from shoal.core.deployments.service_reports import Condition, ServiceReport, ServiceReporter
+from shoal.core.deployments.service_reports import STUCK, Condition, ServiceReport, ServiceReporter
 from shoal.core.settings.service import DEPENDS_ON, PROGRESS_DEADLINE
 from shoal.core.settings.values import COMPLETED
 from shoal.core.view import SwarmView
-from shoal.model.deployments import DeploymentFailure, DeploymentHead
+from shoal.model.base import replace
+from shoal.model.deployments import DeploymentFailure, DeploymentHead, DeploymentState
 
 
 def reports_on(view: SwarmView, deployment: DeploymentHead, names: Iterable[str], now_ns: int) -> list[ServiceReport]:
-    """Return the reports on those of these services that exist."""
-    awaited = awaited_services(view, deployment.stack)
+    """Return the reports on those of these services that exist, and on any other that keeps one of them waiting."""
+    state, awaited = deployment.state, awaited_services(view, deployment.stack)
+    reports: dict[str, ServiceReport] = {}
+    for service in filter(None, map(view.service_named, names)):
+        name = service.spec.name
+        reporter = ServiceReporter(view, service, deployment.at_ns, now_ns, is_awaited=name in awaited)
+        if name in state.watched or name in state.returned:
+            report = reporter.report(expects_rollback=name in state.returned, worked_before=name in state.worked_before)
+        else:
+            report = reporter.report_unwritten()
+        reports[name] = report
+    for name in {report.dependency for report in reports.values()} - reports.keys():
+        if (dependency := view.service_named(name)) is not None:
+            # its crashes count even if they began earlier
+            report = ServiceReporter(view, dependency, 0, now_ns, is_awaited=name in awaited).report_unwritten()
+            if report.condition in STUCK:
+                reports[name] = report
+    return _with_blocked(reports)
+
+
+def _with_blocked(reports: dict[str, ServiceReport]) -> list[ServiceReport]:
+    while True:
+        stuck = {name for name, report in reports.items() if report.condition in STUCK}
+        blocked = [name for name, report in reports.items() if report.dependency in stuck and name not in stuck]
+        if not blocked:
+            return list(reports.values())
+        for name in blocked:
+            reports[name] = replace(reports[name], condition=Condition.BLOCKED)
+
+
+def present_reports(view: SwarmView, stack: str, now_ns: int) -> list[ServiceReport]:
+    """Return how each service of a stack stands, whichever deployment has written it."""
+    awaited, reports = awaited_services(view, stack), {}
+    for service in services_of(view, stack):
+        name = service.spec.name
+        reports[name] = ServiceReporter(view, service, 0, now_ns, is_awaited=name in awaited).report_unwritten()
+    return _with_blocked(reports)
+
+
+def crashed_bystanders(view: SwarmView, deployment: DeploymentHead, now_ns: int) -> list[str]:
+    """Return the servers that a deployment hasn't written, but that have crashed since it began.
+
+    A migration may break an unchanged worker. One that comes back, as after the restart of its database, has passed.
+    """
+    state = deployment.state
+    names = [name for name in state.worked_before if name not in state.watched and name not in state.to_prune]
     return [
-        ServiceReporter(view, each, deployment.at_ns, now_ns, is_awaited=each.spec.name in awaited).report(
-            expects_rollback=each.spec.name in deployment.state.returned
-        )
-        for each in filter(None, map(view.service_named, names))
+        service.spec.name
+        for service in filter(None, map(view.service_named, names))
+        if ServiceReporter(view, service, deployment.at_ns, now_ns, is_awaited=False).has_crashed()
     ]
 
 
 def outages(view: SwarmView, stack: str, now_ns: int) -> dict[str, str]:
     """Return why services of a stack don't work at all, by their names. A deployment needn't have touched them."""
-    awaited = awaited_services(view, stack)
-    found = {
-        each.spec.name: ServiceReporter(view, each, 0, now_ns, is_awaited=each.spec.name in awaited).outage()
-        for each in services_of(view, stack)
-    }
-    return {name: text for name, text in found.items() if text}
+    awaited, found = awaited_services(view, stack), {}
+    for service in services_of(view, stack):
+        name = service.spec.name
+        if text := ServiceReporter(view, service, 0, now_ns, is_awaited=name in awaited).outage():
+            found[name] = text
+    return found
 
 
 def awaited_services(view: SwarmView, stack: str) -> set[str]:
@@ -39,29 +83,48 @@ def awaited_services(view: SwarmView, stack: str) -> set[str]:
     return {name for name, condition in dependencies if condition == COMPLETED}
 
 
-def have_passed(reports: Iterable[ServiceReport]) -> bool:
-    return all(each.condition == Condition.PASSED for each in reports)
+def have_passed(reports: Iterable[ServiceReport], excused: Collection[str] = ()) -> bool:
+    """`excused`: the services that may wait for a node, because they did so before."""
+    return all(report.condition == Condition.PASSED or _is_excused(report, excused) for report in reports)
+
+
+def _is_excused(report: ServiceReport, excused: Collection[str]) -> bool:
+    return report.condition == Condition.WAITING_FOR_NODE and report.name in excused
 
 
 def find_failure(
     view: SwarmView, deployment: DeploymentHead, reports: list[ServiceReport], now_ns: int
 ) -> DeploymentFailure | None:
-    """Return why a deployment fails now, if it does. A service that was broken before is judged last."""
+    """Return why a deployment fails now, if it does. What can't undo it is judged last."""
     state = deployment.state
-    quiet_ns = now_ns - max([state.phase_since_ns, *(each.moved_at_ns for each in reports)])
+    quiet_ns = now_ns - max([state.phase_since_ns, *(report.moved_at_ns for report in reports)])
 
     def among(*conditions: Condition) -> list[ServiceReport]:
-        return [each for condition in conditions for each in reports if each.condition == condition]
+        return [report for condition in conditions for report in reports if report.condition == condition]
 
     def is_overdue(report: ServiceReport) -> bool:
         service = view.service_named(report.name)
         return service is not None and quiet_ns >= PROGRESS_DEADLINE.of(service.spec.labels)
 
-    culprits = [each for each in among(Condition.FAILED) if each.name not in state.broken_before]
+    culprits = [report for report in among(Condition.FAILED) if report.name not in state.broken_before]
     if not culprits and not among(Condition.BUSY) and all(map(is_overdue, among(Condition.STARTING))):
         culprits = among(Condition.FAILED, Condition.CRASHING, Condition.STARTING)
         culprits += filter(is_overdue, among(Condition.QUEUED))
-    culprit = min(culprits, key=lambda each: each.name in state.broken_before, default=None)
-    if culprit is None:
-        return None
-    return DeploymentFailure(service=culprit.name, reason=culprit.text, task_id=culprit.task_id)
+        if not among(Condition.QUEUED, Condition.AWAITING_PROMOTION):
+            blocking = {report.dependency for report in among(Condition.BLOCKED)}
+            waiting = among(Condition.WAITING_FOR_NODE)
+            culprits += [
+                report for report in waiting if report.name in blocking or report.name not in state.broken_before
+            ]
+    failures = [_failure_of(report) for report in culprits]
+    return min(failures, key=lambda failure: not is_reason_to_undo(failure, state), default=None)
+
+
+def _failure_of(report: ServiceReport) -> DeploymentFailure:
+    is_of_node = report.condition == Condition.WAITING_FOR_NODE
+    return DeploymentFailure(service=report.name, reason=report.text, task_id=report.task_id, is_of_node=is_of_node)
+
+
+def is_reason_to_undo(failure: DeploymentFailure, state: DeploymentState) -> bool:
+    """A service that was broken before, or a host that is away, must not keep every fix of the others out."""
+    return not failure.is_of_node and failure.service not in state.broken_before

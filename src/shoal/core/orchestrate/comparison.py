@@ -43,6 +43,12 @@ def is_same_release(one: ServiceSpec, other: ServiceSpec) -> bool:
     return placements[0] == placements[1] and not replaces_all_tasks(one, other)
 
 
+def is_same_but_restarted(one: ServiceSpec, other: ServiceSpec) -> bool:
+    """A restart or a scheduled run only counts up `force_update`, and changes no release."""
+    template = replace(other.task_template, force_update=one.task_template.force_update)
+    return is_same_release(one, replace(other, task_template=template))
+
+
 def is_same_spec(one: ServiceSpec, other: ServiceSpec) -> bool:
     """Whether two specs differ at most in registry credentials, stated defaults and the order of lists."""
     rest = replace(one, task_template=other.task_template, endpoint_spec=other.endpoint_spec)

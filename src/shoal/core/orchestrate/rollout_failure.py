@@ -42,12 +42,12 @@ def _are_tolerated(context: UpdateContext, progress: UpdateProgress, culprits: l
 
 def _has_faltered(context: UpdateContext, canary: Task) -> bool:
     was_unready = bool(canary.status.unready_because) or canary.recovered_at_ns > context.rollout.completed_at_ns
-    return was_unready or has_failed(canary, context.service.spec)
+    return was_unready or has_failed(canary, context.service)
 
 
 def _failure_of(context: UpdateContext, slot: SlotProgress) -> Failure:
     task, spec = slot.task, context.service.spec
-    if has_failed(task, spec):
+    if has_failed(task, context.service):
         return Failure(reason=f"due to failure or early termination of task {task.id}", error=task.status.err)
     if slot.standing != Standing.OVERDUE:
         return Failure(reason=f"because task {task.id} failed its readiness check", error=task.status.unready_because)

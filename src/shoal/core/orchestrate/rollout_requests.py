@@ -17,9 +17,9 @@ from shoal.core.orchestrate.phase import (
 from shoal.core.orchestrate.rollout_adoption import rollout_from_status, rollout_of
 from shoal.core.orchestrate.slots import RevisionOf, group, is_dirty
 from shoal.core.orchestrate.trial import has_succeeded, judge
-from shoal.core.services.data_sources import has_slots, runs_once, writes_data
+from shoal.core.services.data_sources import has_slots, writes_data
 from shoal.core.services.defaults import is_asleep, is_job, update_config
-from shoal.core.services.scheduled_runs import has_scheduled_runs
+from shoal.core.services.kinds import is_meant_to_end
 from shoal.core.settings.service import CANARY, PROGRESS_DEADLINE, STRATEGY
 from shoal.core.tasks.reachability import is_down
 from shoal.model.actions import PatchService
@@ -67,9 +67,11 @@ class CurrentRelease:
         if not all(map(self._is_current, present)):
             return False
         if is_job(spec):
-            return any(has_succeeded(task, spec) for task in present)
+            return any(has_succeeded(task, self._service) for task in present)
         monitor_ns = update_config(spec, rollback=False).monitor
-        verdicts = {judge(task, spec, self._nodes.get(task.node_id), monitor_ns, self._now_ns) for task in present}
+        verdicts = {
+            judge(task, self._service, self._nodes.get(task.node_id), monitor_ns, self._now_ns) for task in present
+        }
         return verdicts == {Verdict.PASSED} if has_begun else Verdict.PASSED in verdicts
 
     def _is_current(self, task: Task) -> bool:
@@ -109,7 +111,7 @@ class CurrentRelease:
 
     def _working_version(self) -> int:
         """Return the revision that further slots can get; if possible one of a task, which keeps it in the store."""
-        if runs_once(self._service.spec) or has_scheduled_runs(self._service.spec):
+        if is_meant_to_end(self._service):
             return 0
         tasks = [task for task in self._tasks if task.is_wanted and self._is_current(task)]
         if not self.is_stable and not any(task.running_since_ns or _follows_a_run(task) for task in tasks):

@@ -12,6 +12,8 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from shoal.core.orchestrate.comparison import comparable_endpoint, comparable_template, differ_by_labels
 from shoal.core.services import constraint
 from shoal.core.services.defaults import Restart, restart_policy
+from shoal.core.tasks.waits import wait_of
+from shoal.core.view import SwarmView
 from shoal.model.base import replace
 from shoal.model.objects import Node, Revision, Service, Task
 from shoal.model.rollouts import SlotKey
@@ -151,6 +153,19 @@ def _ran_ns(task: Task) -> int:
 def is_node_gone(node: Node | None) -> bool:
     """Whether a node's tasks must run elsewhere because it was removed, is down or drained."""
     return node is None or node.status.state == NodeState.DOWN or node.spec.availability == Availability.DRAIN
+
+
+def waits_for_lost_node(view: SwarmView, task: Task) -> bool:
+    """Whether a task can only start on a node that is gone: that has its data, or its constraints allow no other."""
+    if task.node_id or not task.is_wanted:
+        return False
+    if task.awaited_node_id:
+        return is_node_gone(view.node(task.awaited_node_id))
+    if not has_no_place(task) or wait_of(task) is not None:
+        return False
+    spec = view.revision_of(task).spec
+    allowed = [node for node in view.nodes() if suits(spec, node)]
+    return bool(allowed) and all(map(is_node_gone, allowed))
 
 
 def must_leave(task: Task, node: Node | None, revision_of: RevisionOf) -> bool:

@@ -55,7 +55,9 @@ def start(plan: Plan, context: UpdateContext, progress: UpdateProgress, new_id: 
 def _uses_spares(context: UpdateContext) -> bool:
     service = context.service
     is_staged = is_canary_phase(service) or STRATEGY.is_set(service.spec.labels)
-    return service.update_defaults == UpdateDefaults.START_FIRST and not is_staged
+    config = service.spec.update_config
+    has_own_pace = config is not None and bool(config.order or config.delay or config.parallelism != 1)
+    return service.update_defaults == UpdateDefaults.START_FIRST and not is_staged and not has_own_pace
 
 
 def drop_useless(plan: Plan, context: UpdateContext) -> None:

@@ -4,17 +4,18 @@ from __future__ import annotations
 
 from shoal.core.orchestrate.slots import has_ended_by_itself
 from shoal.core.services.defaults import is_job, restart_policy
-from shoal.model.objects import Node, Task
-from shoal.model.specs import ServiceSpec
+from shoal.core.services.kinds import kind_of
+from shoal.model.objects import Node, Service, Task
+from shoal.model.stacks.deployed_services import ServiceKind
 from shoal.model.states import NodeState, TaskState, Verdict
 
 
-def judge(task: Task, spec: ServiceSpec, node: Node | None, monitor_ns: int, now_ns: int) -> Verdict:
+def judge(task: Task, service: Service, node: Node | None, monitor_ns: int, now_ns: int) -> Verdict:
     """Return the verdict on a task, from its exit, its health, its readiness and the silence of its node.
 
     A task that ended after the monitoring period neither fails nor passes: its report may only have been late.
     """
-    if has_succeeded(task, spec):
+    if has_succeeded(task, service):
         return Verdict.PASSED
     has_lasted = has_worked_for(task, monitor_ns, now_ns)
     if has_ended_by_itself(task) and not has_lasted:
@@ -33,16 +34,17 @@ def has_worked_for(task: Task, duration_ns: int, now_ns: int) -> bool:
     return not is_in_doubt and 0 < task.ready_since_ns <= until_ns - duration_ns
 
 
-def has_succeeded(task: Task, spec: ServiceSpec) -> bool:
-    """Whether a task that is meant to run once has exited with 0."""
-    if task.status.state != TaskState.COMPLETE:
+def has_succeeded(task: Task, service: Service) -> bool:
+    """Whether a task has exited with 0, and so has done its work. That of a server never has."""
+    if task.status.state != TaskState.COMPLETE or kind_of(service) == ServiceKind.SERVER:
         return False
+    spec = service.spec
     return task.has_finished or is_job(spec) or restart_policy(spec.task_template).condition != "any"
 
 
-def has_failed(task: Task, spec: ServiceSpec) -> bool:
+def has_failed(task: Task, service: Service) -> bool:
     """Whether a task ended through its own fault, and not because it was done, was stopped or lost its node."""
-    return has_ended_by_itself(task) and not has_succeeded(task, spec)
+    return has_ended_by_itself(task) and not has_succeeded(task, service)
 
 
 def has_started(task: Task) -> bool:

@@ -20,7 +20,7 @@ from shoal.core.orchestrate.trial import has_succeeded
 from shoal.core.orchestrate.update_context import UpdateContext
 from shoal.core.orchestrate.update_progress import Standing, UpdateProgress
 from shoal.core.services.data_sources import keeps_data
-from shoal.core.services.update_order import excludes_overlap
+from shoal.core.services.update_order import excludes_overlap, updates_start_first
 from shoal.lib.units import SECOND_NS
 from shoal.model.actions import PatchTask
 from shoal.model.objects import Task
@@ -154,7 +154,7 @@ def _may_stop_first(context: UpdateContext, new: Task, leaving: Task) -> bool:
 
     If the user has asked for start-first, that is only so for a rollback, which must end, or if no room would help.
     """
-    if context.config.order != "start-first" or context.is_rollback or context.service.update_defaults:
+    if context.config.order != "start-first" or context.is_rollback or not updates_start_first(context.service.spec):
         return True
     on_node = sum(task.node_id == leaving.node_id for slot in context.slots.values() for task in slot.active)
     return new.status.state != TaskState.NEW and excludes_overlap(context.service.spec, on_node)
@@ -162,7 +162,7 @@ def _may_stop_first(context: UpdateContext, new: Task, leaving: Task) -> bool:
 
 def _keep_one_task(plan: Plan, context: UpdateContext, slot: Slot) -> None:
     """Stop the other tasks of a slot once it is decided which one keeps it: the best of those that run."""
-    if has_succeeded(slot.latest, context.service.spec) and not context.is_dirty(slot.latest):
+    if has_succeeded(slot.latest, context.service) and not context.is_dirty(slot.latest):
         plan.stop(filter(context.is_dirty, slot.active), "its successor has done its work")
     wanted = list(filter(plan.is_wanted, slot.active))
     if len(wanted) < 2:

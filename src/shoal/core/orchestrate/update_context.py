@@ -39,6 +39,8 @@ class Lookups(Struct):
     fits_instead: Callable[[Task, Task], bool] = lambda _task, _leaving: False
     # whether a node may still send traffic to the stopping task with this id
     gets_traffic: Callable[[str], bool] = lambda _task_id: False
+    # whether a task can only start on a node that is down or drained
+    waits_for_lost_node: Callable[[Task], bool] = lambda _task: False
 
 
 NO_LOOKUPS = Lookups()
@@ -78,7 +80,7 @@ class UpdateContext(Struct):
         return [task for task in tasks if not is_down(self.nodes.get(task.node_id))]
 
     def judge(self, task: Task) -> Verdict:
-        return judge(task, self.service.spec, self.nodes.get(task.node_id), self.config.monitor, self.now_ns)
+        return judge(task, self.service, self.nodes.get(task.node_id), self.config.monitor, self.now_ns)
 
     def having(self, rollout: Rollout) -> UpdateContext:
         """Return the context as it will be once `rollout` is stored."""

@@ -140,7 +140,7 @@ def _measure_slot(
     fresh = SlotTrial(place=slot.place, verdict=verdict)
     # a leader of Shoal 0.4 stores no trial for the tasks that it starts
     is_recent = task.ready_since_ns >= max(context.rollout.started_at_ns, context.now_ns - watch_ns(context.config))
-    if has_succeeded(task, context.service.spec) or (before is None and verdict == Verdict.PASSED and not is_recent):
+    if has_succeeded(task, context.service) or (before is None and verdict == Verdict.PASSED and not is_recent):
         return SlotProgress(task=task, trial=fresh, standing=Standing.DONE)
     if context.is_rollback and task.spec_version < context.rollout.first_version and not context.has_outdated(slot):
         return _measure_untouched(context, task, verdict, before or fresh)
@@ -148,6 +148,8 @@ def _measure_slot(
         return SlotProgress(task=task, trial=fresh, standing=Standing.ABANDONED)
     if _awaits_majority(context, slot, task):
         return SlotProgress(task=task, trial=fresh, standing=Standing.QUEUED)
+    if not task.node_id and _waits_for_its_host(context):
+        return SlotProgress(task=task, trial=fresh, standing=Standing.BUSY)
     if verdict == Verdict.PENDING and (vacated_at_ns := _vacated_at_ns(context, slot)) > context.now_ns:
         return SlotProgress(task=task, trial=fresh, standing=Standing.BUSY, due_ns=(vacated_at_ns,))
     if has_passed:
@@ -199,6 +201,12 @@ def _standing(context: UpdateContext, trial: SlotTrial, has_passed: bool) -> Sta
     # a slot that has passed and was restarted only has to work again
     is_proven = is_passing or (has_passed and trial.setback_count > 0)
     return Standing.DONE if is_proven and trial.ready_at_ns + watch_ns(context.config) <= now_ns else Standing.WATCHED
+
+
+def _waits_for_its_host(context: UpdateContext) -> bool:
+    """Whether a deployed release can't be tried anywhere. It has no deadline then, and starts when the host is back."""
+    tasks = (task for slot in context.slots.values() for task in slot.present)
+    return context.service.deployed is not None and all(map(context.lookups.waits_for_lost_node, tasks))
 
 
 def _awaits_majority(context: UpdateContext, slot: Slot, successor: Task) -> bool:

@@ -212,7 +212,7 @@ def _has_started(task: Task) -> bool:
 
 def _runs(task: Task, service: Service, view: SwarmView) -> bool:
     is_up = task.is_ready and not task.status.is_provisional and not is_down(view.node(task.node_id))
-    return is_up or has_succeeded(task, service.spec)
+    return is_up or has_succeeded(task, service)
 
 
 def _lack_of_completion(service: Service, other: Service, view: SwarmView) -> Wait | None:

@@ -202,7 +202,7 @@ def has_one_slot(spec: ServiceSpec) -> bool:
 
 
 def runs_once(spec: ServiceSpec) -> bool:
-    """Whether a service's tasks do something and end, like a migration or a backup."""
+    """Whether a task that ends gets no successor. That decides its placement; `kinds.py` says if it should end."""
     return is_job(spec) or restart_policy(spec.task_template).condition == "none"
 
 

@@ -50,14 +50,14 @@ def update_config(spec: ServiceSpec, rollback: bool, defaults: UpdateDefaults = 
     A rollback without an order of its own has that of updates.
     """
     config = spec.rollback_config if rollback else spec.update_config
-    order = (spec.update_config.order if spec.update_config is not None else defaults.value) or "stop-first"
+    order_of_updates = spec.update_config.order if spec.update_config is not None else ""
+    order = order_of_updates or defaults.value or "stop-first"
+    failure_action = "rollback" if defaults and not rollback else "pause"
     if config is None:
-        return replace(
-            DEFAULT_UPDATE_CONFIG, order=order, failure_action="rollback" if defaults and not rollback else "pause"
-        )
+        return replace(DEFAULT_UPDATE_CONFIG, order=order, failure_action=failure_action)
     return replace(
         config,
-        failure_action=config.failure_action or "pause",
+        failure_action=config.failure_action or failure_action,
         monitor=config.monitor or UPDATE_MONITOR_NS,
         order=config.order or order,
     )

@@ -11,12 +11,13 @@ from shoal.core.services.defaults import (
 from shoal.lib.units import SECOND_NS
 from shoal.model.base import replace
 from shoal.model.containers.spec import DNSConfig
+from shoal.model.rollouts import UpdateDefaults
 from shoal.model.specs import Placement, ResourceRequirements, RestartPolicy, ServiceSpec
 
 DEFAULT_RESTART = RestartPolicy(condition="any", delay=RESTART_DELAY_NS, max_attempts=0)
 
 
-def insert_defaults(spec: ServiceSpec) -> ServiceSpec:
+def insert_defaults(spec: ServiceSpec, defaults: UpdateDefaults = UpdateDefaults.DOCKER) -> ServiceSpec:
     """Return `spec` with all defaults, as `GET /services/{id}?insertDefaults=true` shows it."""
     task = spec.task_template
     container = task.container_spec
@@ -37,6 +38,6 @@ def insert_defaults(spec: ServiceSpec) -> ServiceSpec:
     return replace(
         spec,
         task_template=task,
-        update_config=spec.update_config if is_job(spec) else update_config(spec, rollback=False),
-        rollback_config=spec.rollback_config if is_job(spec) else update_config(spec, rollback=True),
+        update_config=spec.update_config if is_job(spec) else update_config(spec, rollback=False, defaults=defaults),
+        rollback_config=spec.rollback_config if is_job(spec) else update_config(spec, rollback=True, defaults=defaults),
     )

@@ -6,7 +6,7 @@ from shoal.core.settings.service import ONE_OFF
 from shoal.core.view import SwarmView
 from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.model.containers.container import ONE_OFF_SERVICE_LABEL
-from shoal.model.deployments import DEPLOYMENT_HEADS, DEPLOYMENTS
+from shoal.model.deployments import DEPLOYMENTS
 from shoal.model.specs import ConfigSpec, NetworkSpec, SecretSpec, ServiceSpec
 
 
@@ -26,11 +26,3 @@ def follows_compose(view: SwarmView, spec: ServiceSpec) -> bool:
     stack = spec.labels.get(NAMESPACE_LABEL)
     records = view.records(DEPLOYMENTS.topic) if stack else ()
     return any(DEPLOYMENTS.key_of(each).startswith(f"{stack}/") for each in records)
-
-
-def may_finish(view: SwarmView, spec: ServiceSpec) -> bool:
-    """Whether the files of the last deployment leave it open if a service ends."""
-    prefix = f"{spec.labels.get(NAMESPACE_LABEL)}/"
-    own = (each for each in view.records(DEPLOYMENTS.topic) if DEPLOYMENTS.key_of(each).startswith(prefix))
-    last = max(own, key=lambda each: each.meta.created_version, default=None)
-    return last is not None and spec.name in DEPLOYMENT_HEADS.decode(last).may_finish

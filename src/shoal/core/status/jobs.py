@@ -135,7 +135,7 @@ def _bad_run(view: SwarmView, service: Service, slots: list[Slot]) -> BadRun | N
 
 
 def _failure(view: SwarmView, service: Service, slot: Slot) -> BadRun | None:
-    failed, latest = [task for task in slot.tasks if has_failed(task, service.spec)], slot.latest
+    failed, latest = [task for task in slot.tasks if has_failed(task, service)], slot.latest
     has_ended = latest.status.state.is_terminal or not slot.active
     is_given_up = has_ended and not should_restart(slot, latest, service.spec.task_template)
     if not is_given_up and max(len(failed), latest.failures_before) < MAX_ATTEMPTS:

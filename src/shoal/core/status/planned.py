@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from shoal.core.cluster.shutdown import shutdown_stage
 from shoal.core.orchestrate.slots import has_no_place
-from shoal.core.services.data_sources import runs_once
+from shoal.core.services.kinds import is_meant_to_end
 from shoal.core.tasks.waits import (
     FOR_DEPENDENCY,
     needs_person,
@@ -51,7 +51,7 @@ def is_maintained(view: SwarmView) -> bool:
 
 def has_planned_work(view: SwarmView) -> bool:
     """Whether any service may be interrupted on purpose. Nobody knows which others need it to answer requests."""
-    by_service = (view.tasks_of_service(service.id) for service in view.services() if not runs_once(service.spec))
+    by_service = (view.tasks_of_service(service.id) for service in view.services() if not is_meant_to_end(service))
     return is_maintained(view) or any(
         any(map(is_on_its_way, tasks))
         and not any(task.is_wanted and task.status.state == TaskState.RUNNING for task in tasks)

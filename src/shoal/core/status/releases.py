@@ -35,7 +35,7 @@ def release_finding(view: SwarmView, service: Service, tasks: list[Task]) -> Fin
     failed = last_changed(
         task
         for task in tasks
-        if has_failed(task, service.spec) and task.status.applied_at_ns >= status.started_at_ns - FAILED_BEFORE_NS
+        if has_failed(task, service) and task.status.applied_at_ns >= status.started_at_ns - FAILED_BEFORE_NS
     )
     if failed is not None and (cause := cause_of(view, failed)) not in text:
         text = (

@@ -44,7 +44,7 @@ def service_findings(view: SwarmView, service: Service, waits: Waits, now_ns: in
     failed = [
         task
         for task in tasks
-        if has_failed(task, service.spec) and not is_dirty(task, service, view.revision_of, view.node(task.node_id))
+        if has_failed(task, service) and not is_dirty(task, service, view.revision_of, view.node(task.node_id))
     ]
     replicas = _replicas(view, service, tasks, failed, waits)
     is_unstable = _is_unstable(tasks, failed, replicas is not None, waits, now_ns)
@@ -129,7 +129,7 @@ def _replicas(view: SwarmView, service: Service, tasks: list[Task], failed: list
         return None
     idle = [slot for place, slot in group(tasks, by_node).items() if place not in running]
     # tasks that have done their work and need not be restarted are not missing
-    missing = [slot for slot in idle if not has_succeeded(slot.latest, service.spec)]
+    missing = [slot for slot in idle if not has_succeeded(slot.latest, service)]
     if by_node:
         missing = [slot for slot in missing if _needs_task(view.node(str(slot.place)), slot)]
     wanted = len(running) + len(missing) if by_node else wanted_replicas(service) - (len(idle) - len(missing))

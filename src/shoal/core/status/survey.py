@@ -12,7 +12,7 @@ from shoal.core.data.backups.inventory import unprotected_findings
 from shoal.core.data.backups.subjects import SecretsView
 from shoal.core.data.volumes.findings import data_findings
 from shoal.core.data.volumes.moves.drain import drain_findings
-from shoal.core.deployments.findings import deployment_findings, with_accepted_runs
+from shoal.core.deployments.findings import deployment_findings, with_accepted_runs, with_their_deployments
 from shoal.core.deployments.hidden_sites import hidden_site_findings
 from shoal.core.deployments.unreadable_schedules import schedule_findings, swarm_schedule_findings
 from shoal.core.project_files.findings import repository_findings
@@ -95,7 +95,7 @@ def survey(
                 found += repository_findings(view, service)
                 found += schedule_findings(service)
     with confinement.to("deployments"):
-        found = with_accepted_runs(view, found)
+        found = with_their_deployments(view, with_accepted_runs(view, found))
     found = [lowered_for_previews(view, each) for each in found]
     if confinement.errors:
         found = [*_about_unexamined(view, confinement.errors), *found]

@@ -6,6 +6,7 @@ None of it is in their specs, since a change there would restart the stacks that
 from __future__ import annotations
 
 from shoal.core.services.data_sources import has_one_slot, runs_once
+from shoal.core.services.kinds import is_meant_to_end
 from shoal.core.services.stack import follows_compose
 from shoal.core.services.update_order import may_overlap
 from shoal.core.settings.service import PROGRESS_DEADLINE
@@ -14,7 +15,7 @@ from shoal.core.view import SwarmView
 from shoal.language.host_paths import mount_point
 from shoal.model.base import replace
 from shoal.model.containers.spec import ContainerSpec
-from shoal.model.objects import Task
+from shoal.model.objects import Service, Task
 from shoal.model.specs import ServiceSpec
 from shoal.model.states import TaskState
 
@@ -36,14 +37,15 @@ def for_its_node(view: SwarmView, task: Task) -> Task:
         follows_compose=True,
         inherited_volumes=task.inherited_volumes or inherited,
         hostname=host_name_after(last, task, spec),
-        lifetime=lifetime_after(view, last, spec, task.meta.created_at_ns),
+        lifetime=lifetime_after(view, last, task, spec),
     )
 
 
 def volume_giver(view: SwarmView, task: Task) -> Task | None:
     """Return the earlier task whose anonymous volumes a task keeps if it gets the same node, as Redis needs."""
     spec = view.revision_of(task).spec
-    if not may_inherit(spec):
+    service = view.service(task.service_id)
+    if service is None or not may_inherit(service, spec):
         return None
     earlier = (
         each
@@ -57,9 +59,10 @@ def volume_giver(view: SwarmView, task: Task) -> Task | None:
     )
 
 
-def may_inherit(spec: ServiceSpec) -> bool:
+def may_inherit(service: Service, spec: ServiceSpec) -> bool:
     """Whether a task takes over the volumes that are `still_anonymous` on its node, if its stack follows Compose."""
-    return has_one_slot(spec) and not runs_once(spec) and not may_overlap(spec)
+    is_single_run = runs_once(spec) and is_meant_to_end(service)
+    return has_one_slot(spec) and not is_single_run and not may_overlap(spec)
 
 
 def still_anonymous(view: SwarmView, before: Task, spec: ServiceSpec) -> dict[str, str]:

@@ -5,8 +5,8 @@ from __future__ import annotations
 import hashlib
 
 from shoal.core.services.data_sources import written_mounts
+from shoal.core.services.declarations import declaration_of
 from shoal.core.services.label_proxies import mounts_engine_socket
-from shoal.core.services.stack import may_finish
 from shoal.core.view import SwarmView
 from shoal.lib.ids import SHORT_ID_LENGTH
 from shoal.lib.units import SECOND_NS
@@ -14,9 +14,8 @@ from shoal.model.objects import Task
 from shoal.model.specs import ServiceSpec
 from shoal.model.states import Lifetime, TaskState
 
-# A task that Shoal stops after this time had no end in sight. One that ends by itself after the second is a worker that
-# renews itself, or has lost its broker.
-STOPPED_SERVER_NS, MAX_FINISHING_NS = 60 * SECOND_NS, 600 * SECOND_NS
+# a task that Shoal stops after this time had no end in sight
+STOPPED_SERVER_NS = 60 * SECOND_NS
 
 
 def predecessor(view: SwarmView, task: Task) -> Task | None:
@@ -49,13 +48,14 @@ def host_name_after(before: Task | None, task: Task, spec: ServiceSpec) -> str:
     return before.status.hostname or container_id[:SHORT_ID_LENGTH]
 
 
-def lifetime_after(view: SwarmView, before: Task | None, spec: ServiceSpec, now_ns: int) -> Lifetime:
-    """Return whether a task has finished if it exits with 0. A server stays one, so that a bad release can't finish."""
-    if spec.task_template.restart_policy is not None or not may_finish(view, spec):
+def lifetime_after(view: SwarmView, before: Task | None, task: Task, spec: ServiceSpec) -> Lifetime:
+    """Return whether a task without a restart policy is restarted if it exits with 0."""
+    service = view.service(task.service_id)
+    if service is None or spec.task_template.restart_policy is not None or not declaration_of(view, service).may_finish:
         return Lifetime.ENDLESS
     if before is None:
         return Lifetime.MAY_FINISH
     status = before.status
-    until_ns = status.applied_at_ns if status.state.is_terminal else now_ns
+    until_ns = status.applied_at_ns if status.state.is_terminal else task.meta.created_at_ns
     was_endless = status.state != TaskState.COMPLETE and 0 < before.running_since_ns <= until_ns - STOPPED_SERVER_NS
     return Lifetime.MAY_FINISH if status.lifetime == Lifetime.MAY_FINISH and not was_endless else Lifetime.ENDLESS

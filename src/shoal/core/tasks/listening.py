@@ -25,14 +25,15 @@ OPENING_NS = 10 * SECOND_NS
 WAITING_MESSAGE = "accepts no connections on port"
 
 
-def target_ports(spec: ServiceSpec) -> dict[str, int]:
-    """Return the container's TCP ports by what clients connect to: a published port or a route."""
+def target_ports(spec: ServiceSpec, exposed: Iterable[int] = ()) -> dict[str, int]:
+    """Return the container's TCP ports by what clients connect to: a published port, a route or an exposed port."""
     published = spec.endpoint_spec.ports if spec.endpoint_spec is not None else ()
     ports = {
         f"port {port.published_port or f'for {port.target_port}'}": port.target_port
         for port in published
         if port.protocol in ("", "tcp")
     }
+    ports |= {f"exposed {port}": port for port in exposed}
     routing = routing_of(spec.labels)
     return ports | {f"route {address}": port for address, port in (routing.ports.items() if routing else ())}
 
@@ -47,7 +48,9 @@ def resolved(ports: Iterable[int], task: Task) -> frozenset[int]:
     return frozenset(task.status.exposed_port if port == IMAGE_PORT else port for port in ports)
 
 
-def ports_to_await(spec: ServiceSpec, predecessor: Task, predecessor_spec: ServiceSpec) -> frozenset[int]:
+def ports_to_await(
+    spec: ServiceSpec, predecessor: Task, predecessor_spec: ServiceSpec, exposed: Iterable[int] = ()
+) -> frozenset[int]:
     """Return the ports on which a task of `spec` must listen to serve the clients of `predecessor`.
 
     A predecessor that never listened passes on the ports that it waited for, so that a bad release lowers no bar.
@@ -55,7 +58,7 @@ def ports_to_await(spec: ServiceSpec, predecessor: Task, predecessor_spec: Servi
     status = predecessor.status
     has_listened = predecessor.running_since_ns and status.listening_ports
     used = frozenset(status.listening_ports or ()) if has_listened else resolved(predecessor.awaited_ports, predecessor)
-    before, after = target_ports(predecessor_spec), target_ports(spec)
+    before, after = target_ports(predecessor_spec, predecessor.exposed_ports), target_ports(spec, exposed)
 
     def was_used(port: int | None) -> bool:
         return port is not None and (port or status.exposed_port) in used

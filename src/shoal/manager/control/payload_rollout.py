@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator
 
+from shoal.core.deployments.manual_changes import with_new_payload
 from shoal.core.services.defaults import is_job
 from shoal.core.services.payload_versions import Payload, shrunk_to, stored_bytes, version_to_use, with_new_data
 from shoal.core.validation.payload import validate_config, validate_secret
@@ -20,7 +21,7 @@ from shoal.lib.clock import Clock
 from shoal.lib.units import SECOND_NS
 from shoal.manager.control.rollback_target import specs_of_unfinished_update
 from shoal.manager.control.service_payloads import current_versions, versions_of, with_versions
-from shoal.manager.control.service_plans import previous_spec, with_spec
+from shoal.manager.control.service_plans import previous_spec, with_new_versions, with_spec
 from shoal.manager.reconciler import Reconciler, ReconcileResult, each_key
 from shoal.model.actions import Action, Replace
 from shoal.model.base import replace
@@ -108,9 +109,8 @@ def roll_out(
         if service.spec.name in deployed:
             yield _write(replace(service, payloads_due_ns=now_ns + DEPLOYMENT_WAIT_NS))
         elif to_others:
-            yield _write(
-                with_spec(view, service, with_versions(service.spec, {payload.id: payload.data_version}), now_ns)
-            )
+            spec = with_versions(service.spec, {payload.id: payload.data_version})
+            yield _write(with_new_payload(with_new_versions(view, service, spec, now_ns), now_ns))
 
 
 def undo_rollout(view: View, restored: Secret | Config, undone_version: int | None, now_ns: int) -> Iterator[Action]:
@@ -153,5 +153,5 @@ def plan_late_payloads(view: View, service_id: str, now_ns: int) -> ReconcileRes
     changed = replace(service, payloads_due_ns=0)
     spec = with_versions(service.spec, current_versions(view, service.spec, service.spec))
     if spec != service.spec:
-        changed = with_spec(view, changed, spec, now_ns)
+        changed = with_new_versions(view, changed, spec, now_ns)
     return ReconcileResult(actions=(_write(changed),), why=(f"{spec.name}: no deployment has brought its new data",))

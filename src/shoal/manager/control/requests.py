@@ -17,6 +17,7 @@ from shoal.core.data.volumes.reused_data import returning_data
 from shoal.core.data.volumes.shared.lost_writers import obstacle_to_removal
 from shoal.core.data.volumes.writers import as_deployed
 from shoal.core.deployments.folder_versions import shared_folder_warnings
+from shoal.core.deployments.manual_changes import as_changed_by_hand
 from shoal.core.deployments.one_off import next_release_spec, one_off_spec, origin_in_stack
 from shoal.core.migrate.adoption import plan_adoption
 from shoal.core.networks.aliases import plan_late_aliases
@@ -28,6 +29,7 @@ from shoal.core.validation.node import prepare_node
 from shoal.core.validation.service import prepare_service
 from shoal.core.validation.swarm import prepare_cluster
 from shoal.errors import InvalidArgument, OutOfSequence
+from shoal.language.stack_labels import CHECKED_DEPLOYMENT
 from shoal.lib.clock import Clock
 from shoal.lib.ids import Ids
 from shoal.manager.control.networks import NetworkControl
@@ -132,7 +134,7 @@ class Control:
 
         def plan(view: View) -> Planned[str]:
             named = spec if spec.name else replace(spec, name=self._free_name(view))
-            service = new_service(view, service_id, named, registry_auth, self._clock.now_ns())
+            service = new_service(view, service_id, named, registry_auth, self._clock.now_ns(), deployment_id)
             return Planned([Create(object=as_deployed(view, service, deployment_id))], service.spec.name)
 
         name = await self._store.update(plan, actor)
@@ -214,10 +216,14 @@ class Control:
         def change(view: View, service: Service) -> tuple[Service, list[str]]:
             changed = updated_service(view, service, update, self._clock.now_ns())
             changed = as_deployed(view, changed, update.deployment_id)
+            is_deployed = update.deployment_id.startswith(CHECKED_DEPLOYMENT)
+            if not is_deployed and not update.is_run:
+                changed = as_changed_by_hand(view, service, changed, self._clock.now_ns())
             if update.rollback == ROLLBACK_PREVIOUS:
                 warnings = warnings_of_rollback(service, changed) + ended_protections(view, service, changed)
                 return changed, warnings + shared_folder_warnings(view, service.spec, changed.spec)
-            return changed, warnings_of_update(view, service, changed) + scaling_warnings(update.spec, service, changed)
+            warnings = warnings_of_update(view, service, changed, is_deployed=is_deployed)
+            return changed, warnings + scaling_warnings(update.spec, service, changed)
 
         service_id, warnings = await self._write_spec(reference, update.version, change, actor)
         _log.info("service updated", service_id=service_id, rollback=update.rollback, actor=actor)
@@ -264,6 +270,7 @@ class Control:
 
         def change(view: View, service: Service) -> tuple[Service, list[str]]:
             changed = rolled_back_to(view, service, spec_version, self._clock.now_ns())
+            changed = as_changed_by_hand(view, service, changed, self._clock.now_ns())
             warnings = ended_protections(view, service, changed)
             return changed, warnings + shared_folder_warnings(view, service.spec, changed.spec)
 

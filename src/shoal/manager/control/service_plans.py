@@ -10,7 +10,8 @@ from shoal.core.data.backups.subjects import check_service_backups
 from shoal.core.data.volumes.changes import ignored_volume_options
 from shoal.core.data.volumes.shared.default_leases import with_kept_lease
 from shoal.core.data.volumes.shared.second_writer_risk import ended_lease, further_writers
-from shoal.core.deployments.safe_updates import safe_defaults
+from shoal.core.deployments.deployed_services import after_deployment, after_other_change, of_new_service
+from shoal.core.deployments.safe_updates import is_always_guarded, safe_defaults, with_open_keys
 from shoal.core.images.auto_update import check_following
 from shoal.core.images.pins import pins_of, with_pins
 from shoal.core.images.shared import file_images
@@ -33,6 +34,7 @@ from shoal.core.services import scheduled_runs
 from shoal.core.services.cron import check_missed
 from shoal.core.services.defaults import is_job, is_replicated, replicas_of, update_config
 from shoal.core.services.earlier_versions import check_managers_know
+from shoal.core.services.kinds import with_kind
 from shoal.core.services.privileges import check_allowed, parse_allowed, parse_privileges
 from shoal.core.services.update_order import updates_start_first
 from shoal.core.settings.service import AUTOSCALE, SCHEDULE, SERVICE, is_routed
@@ -93,7 +95,9 @@ class ServiceUpdate(Struct):
     deployment_id: str = ""
 
 
-def new_service(view: View, service_id: str, spec: ServiceSpec, registry_auth: str, now_ns: int) -> Service:
+def new_service(
+    view: View, service_id: str, spec: ServiceSpec, registry_auth: str, now_ns: int, deployment_id: str = ""
+) -> Service:
     """Return a new service for `spec`. Raises InvalidArgument, NotFound (a network), Unimplemented."""
     prepared = _prepare(view, as_built(with_current_images(view, spec, registry_auth), is_its_build=is_built(spec)))
     prepared = with_versions(prepared, current_versions(view, prepared))
@@ -107,6 +111,10 @@ def new_service(view: View, service_id: str, spec: ServiceSpec, registry_auth: s
         scaling=first_scaling(prepared),
         run_node_ids=scheduled_runs.nodes_of_run(prepared, view.nodes()),
     )
+    if deployment_id.startswith(CHECKED_DEPLOYMENT):
+        service = replace(service, deployed=of_new_service(view, prepared))
+        defaults = safe_defaults(view, service, prepared)
+        service = replace(service, spec=with_open_keys(service, prepared, spec), update_defaults=defaults)
     return scheduled_runs.without_run(service) if SCHEDULE.is_set(prepared.labels) else service
 
 
@@ -133,7 +141,13 @@ def updated_service(view: View, service: Service, update: ServiceUpdate, now_ns:
     spec = resolved(view, service, spec, is_run=update.is_run, is_deployed=is_deployed, builds=is_built(update.spec))
     if is_deployed:
         service = replace(service, withdrawn=None)
-    service = replace(service, update_defaults=_update_defaults(view, service, spec, update.deployment_id))
+    if update.deployment_id.startswith(CHECKED_DEPLOYMENT):
+        service = _as_of_deployment(view, service, spec, now_ns)
+    else:
+        service = _as_of_other_change(view, service, spec, now_ns)
+    # Shoal 0.6 has stored Docker's defaults for these keys, and deploying the same file must change nothing
+    if not is_same_spec(service.spec, spec):
+        spec = with_open_keys(service, spec, update.spec)
     if spec.labels != service.spec.labels:
         spec = with_port_on_trial(service.spec, replace(service, spec=spec), view.tasks_of_service(service.id))
     check_runnable(view, spec, service.spec)
@@ -145,11 +159,26 @@ def updated_service(view: View, service: Service, update: ServiceUpdate, now_ns:
     return replace(changed, job_status=next_run(changed, now_ns), payloads_due_ns=due_ns)
 
 
-def _update_defaults(view: View, service: Service, spec: ServiceSpec, deployment_id: str) -> UpdateDefaults:
-    """A release from another command than Shoal's deployment has Docker's defaults. Scaling keeps those it finds."""
+def _as_of_deployment(view: View, service: Service, spec: ServiceSpec, now_ns: int) -> Service:
+    service = replace(service, deployed=after_deployment(view, service, spec, now_ns), manual_change=None)
+    return replace(service, update_defaults=safe_defaults(view, service, spec))
+
+
+def _as_of_other_change(view: View, service: Service, spec: ServiceSpec, now_ns: int) -> Service:
+    """Such a release has Docker's defaults, unless `shoal deploy` has written the service. Scaling keeps them."""
+    service = replace(service, deployed=after_other_change(view, service, spec, now_ns))
     is_kept = service.update_defaults and is_same_release(service.spec, spec)
-    is_safe = is_kept or deployment_id.startswith(CHECKED_DEPLOYMENT)
-    return safe_defaults(view, service, spec) if is_safe else UpdateDefaults.DOCKER
+    if is_kept or is_always_guarded(service):
+        return replace(service, update_defaults=safe_defaults(view, service, spec))
+    return replace(service, update_defaults=UpdateDefaults.DOCKER)
+
+
+def with_new_versions(view: View, service: Service, spec: ServiceSpec, now_ns: int) -> Service:
+    """Return `service` with a spec that has other data of its secrets or configs."""
+    service = replace(service, deployed=after_other_change(view, service, spec, now_ns))
+    if is_always_guarded(service):
+        service = replace(service, update_defaults=safe_defaults(view, service, spec))
+    return with_spec(view, service, spec, now_ns)
 
 
 def previous_spec(view: View, service: Service) -> ServiceSpec | None:
@@ -209,6 +238,8 @@ def _with_revision(view: View, service: Service, spec: ServiceSpec, now_ns: int,
     is_scaled = spec.mode != service.spec.mode and is_replicated(spec) and is_same_release(service.spec, spec)
     scaled_replicas = replicas_of(spec) if is_scaled and not AUTOSCALE.is_set(spec.labels) else service.scaled_replicas
     is_changed = spec != service.spec
+    if service.deployed is not None:
+        service = replace(service, deployed=with_kind(service.deployed, spec))
     if service.update_defaults:
         # a rollback, too, may bring a volume
         service = replace(service, update_defaults=safe_defaults(view, service, spec))
@@ -231,7 +262,7 @@ def current_release(view: View, service: Service, now_ns: int) -> CurrentRelease
     return CurrentRelease(service, tasks, nodes, view.revision_of, now_ns)
 
 
-def warnings_of_update(view: View, service: Service, changed: Service) -> list[str]:
+def warnings_of_update(view: View, service: Service, changed: Service, *, is_deployed: bool = False) -> list[str]:
     """Return what an update doesn't bring about although its author may expect it, and the reverse."""
     name = service.spec.name
     kept = [
@@ -244,7 +275,8 @@ def warnings_of_update(view: View, service: Service, changed: Service) -> list[s
         kept += filter(None, [unreached_build(view, changed.spec)])
     kept += dropped_auth_warnings(service.spec, changed.spec)
     surprises = _undone_by_restart(view, service, changed) + ended_protections(view, service, changed)
-    if changed.kept_run is not None and not is_same_release(service.spec, changed.spec):
+    # a deployment's board shows the next run
+    if changed.kept_run is not None and not is_deployed and not is_same_release(service.spec, changed.spec):
         kept.append(
             f"service {name} gets this change with its next run; `shoal service update --force {name}` starts one now"
         )

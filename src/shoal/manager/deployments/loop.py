@@ -4,13 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
-from shoal.core.deployments.history import last_deployment, last_deployments
+from shoal.core.data.volumes.sharing import stack_label
+from shoal.core.deployments.history import has_services, heads_of, last_deployment, last_deployments, plan_forgetting
 from shoal.core.deployments.phases import RUNNING
 from shoal.lib.units import SECOND_NS
 from shoal.manager.deployments.turns import Turns
 from shoal.manager.reconciler import Reconciler, ReconcileResult, each_key
-from shoal.model.deployments import DEPLOYMENTS, DeploymentPhase
-from shoal.model.objects import Record
+from shoal.model.deployments import DEPLOYMENTS, DeploymentHead, DeploymentPhase
+from shoal.model.objects import Record, Service
 from shoal.store.apply import Change
 from shoal.store.store import Store
 from shoal.store.view import View
@@ -26,6 +27,9 @@ def deployments(store: Store, turns: Turns, new_id: Callable[[], str]) -> Reconc
         from shoal.manager.deployments.steps import next_step
 
         last = last_deployment(view, stack)
+        if last is not None and _is_abandoned(view, last):
+            # a stack of the same name from `docker stack deploy` would otherwise get Compose's rules
+            return ReconcileResult(actions=plan_forgetting(view, heads_of(view, stack)), why=[f"{stack} was removed"])
         if last is None or last.state.phase not in _OPEN:
             return ReconcileResult()
         turn = turns.attending(view, stack)
@@ -40,16 +44,28 @@ def deployments(store: Store, turns: Turns, new_id: Callable[[], str]) -> Reconc
         "deployments",
         store,
         store.clock,
-        ("record",),
+        ("record", "service"),
         only=lambda change: bool(_stacks_of(change)),
         keys_of_change=lambda _view, change: _stacks_of(change),
-        all_keys=lambda view: [each.stack for each in last_deployments(view) if each.state.phase in _OPEN],
+        all_keys=_stacks_to_plan,
         plan=each_key(plan),
         is_atomic=True,
     )
 
 
+def _is_abandoned(view: View, last: DeploymentHead) -> bool:
+    return last.state.phase not in RUNNING and not has_services(view, last.stack)
+
+
+def _stacks_to_plan(view: View) -> list[str]:
+    lasts = last_deployments(view)
+    with_services = {stack_label(service.spec) for service in view.services()} if lasts else set()
+    return [last.stack for last in lasts if last.state.phase in _OPEN or last.stack not in with_services]
+
+
 def _stacks_of(change: Change) -> Iterable[str]:
+    if isinstance(change.old, Service) and change.new is None and stack_label(change.old.spec):
+        return (stack_label(change.old.spec),)
     if isinstance(change.new, Record) and change.new.topic == DEPLOYMENTS.topic:
         return (DEPLOYMENTS.key_of(change.new).rpartition("/")[0],)
     return ()

@@ -8,12 +8,14 @@ from shoal.core.data.volumes.reused_data import returning_data
 from shoal.core.data.volumes.sharing import stack_label
 from shoal.core.data.volumes.writers import as_deployed
 from shoal.core.deployments import history
+from shoal.core.deployments.safe_updates import safe_defaults
+from shoal.core.deployments.undoing import would_run_again
 from shoal.core.images.pins import pins_of
 from shoal.core.networks.aliases import plan_late_aliases
 from shoal.core.orchestrate.phase import is_rollback, stored_rollout, storing
 from shoal.core.routes.admission import without_withdrawn_routes
 from shoal.core.scaling.specs import first_scaling
-from shoal.core.services.defaults import is_job, restart_policy
+from shoal.core.services.defaults import is_job
 from shoal.core.services.scheduled_runs import has_scheduled_runs, leaves_run_alone, without_run
 from shoal.core.settings.service import DEPENDS_ON
 from shoal.errors import Forbidden, InvalidArgument
@@ -31,10 +33,9 @@ from shoal.manager.control.service_plans import (
 )
 from shoal.model.actions import Action, Create, Remove, Replace
 from shoal.model.base import Spec, replace
-from shoal.model.deployments import ServiceChange
+from shoal.model.deployments import DeploymentFailure, ServiceChange
 from shoal.model.objects import Endpoint, JobStatus, Revision, Secret, Service, Withdrawn
 from shoal.model.specs import ServiceSpec
-from shoal.model.states import TaskState
 from shoal.model.tokens import token_name_of
 from shoal.store.view import View
 
@@ -49,6 +50,8 @@ class RollbackStep(Spec):
     warnings: tuple[str, ...] = ()
     # its release has never passed, so it gets an update with a trial
     is_trial: bool = False
+    # if it is a server or a scheduled job that keeps a later release: the command that returns it
+    remedy: str = ""
 
     @property
     def is_refused(self) -> bool:
@@ -104,10 +107,16 @@ class Restoring:
             check_write(view, token_name, planned, now_ns)
         self._add(planned)
         warnings = [*step.warnings, *(returning_data(self._stored, service, now_ns) if service else ())]
-        if planned and not history.is_same(history.current_spec(self._stored, name), change.after):
+        if planned and self._was_changed_by_hand(name, change):
             warnings.append("it was changed after the deployment; that is undone too")
         starts_tasks = service is not None and not is_job(service.spec) and not has_scheduled_runs(service.spec)
         return replace(step, warnings=tuple(warnings), starts_tasks=starts_tasks, is_trial=is_trial and starts_tasks)
+
+    def _was_changed_by_hand(self, name: str, change: ServiceChange) -> bool:
+        stored = self._stored.service_named(name)
+        if stored is None:
+            return change.after is not None
+        return stored.manual_change is not None and not history.is_same(stored.spec, change.after)
 
     def _with_partners(self, service: Service) -> Service:
         """A pruned service that returns shares its data again with the services that ran beside it."""
@@ -139,10 +148,12 @@ class Restoring:
             if withdrawn != service.withdrawn and (matters or service.withdrawn is not None):
                 self._write(replace(service, withdrawn=withdrawn))
 
-    def blame(self, names: Iterable[str], cause: str) -> None:
-        """Give the first of these services that is rolled back a cause, which makes that a finding."""
-        for service in filter(None, map(self.view.service_named, names)):
+    def blame(self, failure: DeploymentFailure, returned: Iterable[str], number: int) -> None:
+        """Give the culprit, or else the first service that is rolled back, a cause. That makes it a finding."""
+        for service in filter(None, map(self.view.service_named, [failure.service, *returned])):
             if is_rollback(service) and (rollout := stored_rollout(service)):
+                reason = failure.reason if service.spec.name == failure.service else failure.text
+                cause = f"with deployment {number}: {reason}"
                 self._add([storing(service, replace(rollout, cause=cause))] if not rollout.cause else [])
                 return
 
@@ -190,11 +201,16 @@ def _undo(
         return RollbackStep(name=name, outcome="removed", id=service.id), None
     if service is not None and history.is_same(service.spec, spec):
         return kept, None
-    if _would_run_again(view, service, spec):
+    is_created_without_run = service is None and is_job(spec)
+    waits_for_schedule = service is not None and leaves_run_alone(service, spec)
+    if would_run_again(view, service, change, now_ns) and not is_created_without_run and not waits_for_schedule:
         return replace(kept, warnings=("it runs to completion, and restoring it would run it again",)), None
     if service is None:
         spec = without_withdrawn_routes(spec, None, view.cluster())
         service = Service(id=new_id(), spec=spec, spec_version=1, scaling=first_scaling(spec))
+        if change.deployed is not None:
+            service = replace(service, deployed=change.deployed)
+            service = replace(service, update_defaults=safe_defaults(view, service, spec))
         if is_job(spec):
             service = replace(service, job_status=JobStatus(last_execution_ns=now_ns, ran_elsewhere=True))
         if has_scheduled_runs(spec):
@@ -203,10 +219,12 @@ def _undo(
         return RollbackStep(name=name, outcome="created", id=service.id), service
     if mode_word(spec.mode) != mode_word(service.spec.mode):
         raise InvalidArgument("it was created again in another mode: remove it first")
+    declared_as_before = replace(service, deployed=change.deployed or service.deployed)
     changed = replace(
-        start_rollback(view, service, spec, "rollback of its stack", now_ns),
+        start_rollback(view, declared_as_before, spec, "rollback of its stack", now_ns),
         endpoint=_without_released_ports(service, spec),
         payloads_due_ns=0,
+        manual_change=None,
     )
     warnings = tuple(ended_protections(view, service, changed))
     return RollbackStep(name=name, outcome="restored", id=service.id, warnings=warnings), changed
@@ -220,20 +238,6 @@ def _without_released_ports(service: Service, spec: ServiceSpec) -> Endpoint:
     )
     kept = tuple(port for port in service.endpoint.ports if port.published_port not in before - after)
     return replace(service.endpoint, ports=kept)
-
-
-def _would_run_again(view: View, service: Service | None, spec: ServiceSpec) -> bool:
-    waits_for_schedule = has_scheduled_runs(spec) if service is None else leaves_run_alone(service, spec)
-    if waits_for_schedule:
-        return False
-    if is_job(spec):
-        return service is not None
-    if restart_policy(spec.task_template).condition == "any":
-        return service is not None and any(task.has_finished for task in view.tasks_of_service(service.id))
-    if service is None:
-        return restart_policy(spec.task_template).condition == "none"
-    is_awaited = any((spec.name, "completed") in DEPENDS_ON.of(each.spec.labels) for each in view.services())
-    return is_awaited or any(task.status.state == TaskState.COMPLETE for task in view.tasks_of_service(service.id))
 
 
 def unused_project_files(view: View, stack: str) -> list[Action]:

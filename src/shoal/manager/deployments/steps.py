@@ -8,9 +8,11 @@ from itertools import islice
 from shoal.core.deployments import history
 from shoal.core.deployments.folder_versions import are_being_applied
 from shoal.core.deployments.phases import Event, advance
+from shoal.core.deployments.pruning import plan_pruning
 from shoal.core.deployments.rollback_target import automatic_target
-from shoal.core.deployments.undoing import RUNS_ONCE, sort_out
-from shoal.core.deployments.verdict import find_failure, have_passed, reports_on
+from shoal.core.deployments.service_reports import Condition
+from shoal.core.deployments.undoing import RUNS_ONCE, choose_what_to_undo
+from shoal.core.deployments.verdict import crashed_bystanders, find_failure, have_passed, is_reason_to_undo, reports_on
 from shoal.core.orchestrate.comparison import is_same_release
 from shoal.lib.units import SECOND_NS
 from shoal.manager.deployments.restoring import Restoring
@@ -33,7 +35,15 @@ def next_step(
         return _undo(view, history.whole(view, head), new_id, now_ns)
     is_lost = head.state.phase == DeploymentPhase.WRITING and not has_client
     state = broken_off(head.state, LOST_CLIENT, now_ns) if is_lost else judged(view, head, now_ns)
-    return [] if state == head.state else history.plan_state(view, history.whole(view, head), state)
+    return [] if state == head.state else plan_verdict(view, history.whole(view, head), state, now_ns)
+
+
+def plan_verdict(view: View, deployment: StackDeployment, state: DeploymentState, now_ns: int) -> list[Action]:
+    """Store a new state. A deployment that becomes live prunes in the same entry."""
+    removals: list[Action] = []
+    if state.phase == DeploymentPhase.LIVE:
+        deployment, removals = plan_pruning(view, history.finished(view, deployment), now_ns)
+    return [*history.plan_state(view, deployment, state), *removals]
 
 
 def broken_off(state: DeploymentState, reason: str, now_ns: int) -> DeploymentState:
@@ -43,8 +53,7 @@ def broken_off(state: DeploymentState, reason: str, now_ns: int) -> DeploymentSt
 
 
 def _failed(state: DeploymentState, failure: DeploymentFailure, now_ns: int) -> DeploymentState:
-    # a service that was broken before must not keep every fix of the others out
-    undoes = state.undoes_failure and failure.service not in state.broken_before
+    undoes = state.undoes_failure and is_reason_to_undo(failure, state)
     return advance(replace(state, failure=failure), Event.UNDO if undoes else Event.FAIL, now_ns)
 
 
@@ -53,11 +62,12 @@ def judged(view: View, head: DeploymentHead, now_ns: int) -> DeploymentState:
     state = head.state
     if state.phase not in (DeploymentPhase.WATCHING, DeploymentPhase.FAILED) or state.obstacle:
         return state
-    reports = reports_on(view, head, state.watched, now_ns)
+    reports = reports_on(view, head, (*state.watched, *crashed_bystanders(view, head, now_ns)), now_ns)
+    has_passed = have_passed(reports, excused=state.broken_before)
     if state.phase == DeploymentPhase.FAILED:
-        has_recovered = have_passed(reports) and _has_its_releases(view, history.whole(view, head))
+        has_recovered = has_passed and _has_its_releases(view, history.whole(view, head))
         return advance(state, Event.SUCCEED, now_ns) if has_recovered else state
-    if have_passed(reports):
+    if has_passed:
         return state if are_being_applied(view, head.stack, now_ns) else advance(state, Event.SUCCEED, now_ns)
     failure = find_failure(view, head, reports, now_ns)
     return state if failure is None else _failed(state, failure, now_ns)
@@ -77,7 +87,7 @@ def _undo(view: View, deployment: StackDeployment, new_id: Callable[[], str], no
     if of_culprit and of_culprit.before is None and now_ns < state.phase_since_ns + EVIDENCE_NS:
         return []
     left = {name: each for name, each in target.changes.items() if name not in (*state.returned, *state.kept)}
-    undoing = sort_out(view, deployment, left, now_ns)
+    undoing = choose_what_to_undo(view, deployment, left, now_ns)
     restoring = Restoring(view, new_id, now_ns, state.actor)
     # removals first, since they free ports and routes
     ordered = sorted(undoing.returning.items(), key=lambda item: item[1].before is not None)
@@ -95,7 +105,7 @@ def _undo(view: View, deployment: StackDeployment, new_id: Callable[[], str], no
     single_runs += [each.spec.name for each in history.services_of(view, deployment.stack) if each.is_withdrawn]
     restoring.withdraw(deployment.stack, unreturned, single_runs)
     if not deployment.state.returned and failure.service not in state.kept:
-        restoring.blame([failure.service, *returned], f"with deployment {deployment.number}: {failure.text}")
+        restoring.blame(failure, returned, deployment.number)
     is_settled = not restoring.actions and not are_being_applied(view, deployment.stack, now_ns)
     if not restoring.steps and not undoing.undecided and is_settled:
         state = _concluded(view, replace(deployment, state=state), "; ".join(restoring.refusals), now_ns)
@@ -106,6 +116,9 @@ def _concluded(view: View, deployment: StackDeployment, obstacle: str, now_ns: i
     """End the way back once the earlier releases work, or fail in their turn."""
     state = deployment.state
     reports = reports_on(view, deployment, state.returned, now_ns)
+    # they take the earlier release when their node is back
+    reports = [report for report in reports if report.condition not in (Condition.WAITING_FOR_NODE, Condition.BLOCKED)]
+    reports = [report for report in reports if report.name in state.returned]
     if failure := find_failure(view, deployment, reports, now_ns):
         obstacle = f"the earlier release fails too: {failure.text}"
     elif not have_passed(reports):

@@ -24,6 +24,7 @@ class Turn(Struct):
     client_id: str
     author: str
     expires_ns: int
+    is_given_back: bool = False
 
 
 class Turns:
@@ -33,27 +34,32 @@ class Turns:
         self._by_stack: dict[str, Turn] = {}
 
     def attending(self, view: View, stack: str) -> Turn | None:
-        """Return the turn of the client that is there, or may be."""
+        """Return the turn of the client that is there, or may be. It ends with that client's deployment."""
         turn, last = self._by_stack.get(stack), last_deployment(view, stack)
         if turn is None and last is not None and last.state.phase in RUNNING and last.state.client_id:
             turn = Turn(client_id=last.state.client_id, author=last.author, expires_ns=self._first_leases_end_ns)
-        return turn if turn is not None and turn.expires_ns > self._clock.now_ns() else None
+        if turn is None or turn.is_given_back or turn.expires_ns <= self._clock.now_ns():
+            return None
+        has_verdict = last is not None and last.state.client_id == turn.client_id and last.state.phase not in RUNNING
+        return None if has_verdict else turn
 
-    def take(self, view: View, stack: str, client_id: str, author: str) -> Turn | None:
+    def take(self, view: View, stack: str, client_id: str, author: str, *, takes_over: bool = False) -> Turn | None:
         """Give a client the turn, or renew its lease. Otherwise, return whose turn it is."""
         other = self.attending(view, stack) or self._unattended(view, stack)
-        if other is not None and other.client_id != client_id:
+        if other is not None and other.client_id != client_id and not takes_over:
             return other
-        now_ns = self._clock.now_ns()
+        now_ns, known = self._clock.now_ns(), self._by_stack.get(stack)
+        is_late_renewal = known is not None and known.client_id == client_id and known.is_given_back
         self._by_stack = {name: each for name, each in self._by_stack.items() if each.expires_ns + LEASE_NS > now_ns}
         # the client of an earlier version would never give it back
-        if client_id:
+        if client_id and not is_late_renewal:
             self._by_stack[stack] = Turn(client_id=client_id, author=author, expires_ns=now_ns + LEASE_NS)
         return None
 
     def give_back(self, view: View, stack: str, client_id: str) -> None:
-        if (turn := self.attending(view, stack)) is not None and turn.client_id == client_id:
-            self._by_stack[stack] = replace(turn, expires_ns=self._clock.now_ns())
+        turn = self._by_stack.get(stack) or self.attending(view, stack)
+        if turn is not None and turn.client_id == client_id:
+            self._by_stack[stack] = replace(turn, is_given_back=True)
 
     def _unattended(self, view: View, stack: str) -> Turn | None:
         last = last_deployment(view, stack)

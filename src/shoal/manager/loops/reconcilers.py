@@ -37,7 +37,7 @@ from shoal.core.orchestrate.ports.route_ports import routed_revisions
 from shoal.core.orchestrate.reap import plan_reaping
 from shoal.core.orchestrate.restart import plan_orphans
 from shoal.core.orchestrate.scheduled import for_stored_service, nodes_for_run
-from shoal.core.orchestrate.slots import is_node_gone
+from shoal.core.orchestrate.slots import is_node_gone, waits_for_lost_node
 from shoal.core.orchestrate.update_context import NO_LOOKUPS, Lookups
 from shoal.core.placement.filters import takes_tasks
 from shoal.core.placement.nodes import survey
@@ -316,6 +316,7 @@ def _plan_tasks(
             revision=partial(view.revision, service.id),
             fits_instead=has_capacity,
             gets_traffic=gets_traffic,
+            waits_for_lost_node=partial(waits_for_lost_node, view),
         )
         result = plan(service, tasks, nodes, view.revision_of, now_ns, new_id, lookups, crowded_out, waits)
         if result.actions:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from shoal.ca.web_certificates import read_bundle
 from shoal.core.cluster.feature_levels import check_swarm_has_level
+from shoal.core.deployments.pruning import handover_partners
 from shoal.core.routes.addresses import is_covered
 from shoal.core.routes.admission import check_beside, check_routers, mentions_routes
 from shoal.core.routes.labels import Routing, routing_of
@@ -25,9 +26,10 @@ def check_routes(view: View, spec: ServiceSpec) -> None:
     """Check a service's routes, and its ports beside those of others. Raises InvalidArgument."""
     if not mentions_routes(spec):
         return
-    check_beside(view, spec)
+    partners = handover_partners(view, spec)
+    check_beside(view, spec, gone=partners)
     try:
-        check_routers(spec, (each.spec for each in view.services()))
+        check_routers(spec, (each.spec for each in view.services() if each.spec.name not in partners))
     except UndefinedMiddleware:
         # Docker's client creates a stack's services in any order. Until the middleware exists, nobody gets in.
         if NAMESPACE_LABEL not in spec.labels or view.service_named(spec.name) is not None:

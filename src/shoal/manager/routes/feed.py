@@ -52,8 +52,7 @@ class RouteFeed:
             return False
         routes = self.state.routes
         if differing:
-            newest_first = sorted(self._routes.values(), key=lambda each: each[0], reverse=True)
-            routes = {route.address: route for _, own in newest_first for route in own}
+            routes = self._routes_by_address()
         identities = dict(self.state.identities)
         for host in sorted(hosts):
             if not view.services_of_host(host):
@@ -68,6 +67,16 @@ class RouteFeed:
             return False
         self.state = state
         return True
+
+    def _routes_by_address(self) -> dict[str, HttpRoute]:
+        """Two services have one address while a deployment hands it over. The older one keeps it if it has tasks."""
+        routes: dict[str, HttpRoute] = {}
+        for _, own in sorted(self._routes.values(), key=lambda each: each[0], reverse=True):
+            for route in own:
+                of_newer = routes.get(route.address)
+                if of_newer is None or route.targets or not of_newer.targets:
+                    routes[route.address] = route
+        return routes
 
     def _with_dependents(self, batch: ChangeBatch, service_ids: Iterable[str]) -> list[str]:
         """Add the services whose routes use another service's middlewares or tasks, or a config."""

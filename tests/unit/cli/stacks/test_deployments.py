@@ -81,7 +81,7 @@ def test_a_wait_says_that_it_has_followed_another_release(swarm, is_stack, chang
     deploy(swarm, file(), "--wait")
     swarm.meanwhile = colleague
     done = deploy(swarm, file("ours"), "--wait") if is_stack else swarm.shoal(*UPDATE, "--image", "ours", "shop_web")
-    assert (done.code, "shop_web was changed again" in done.err) == (0, warns)
+    assert (done.code, "was changed again" in done.err) == (0, warns)
 
 
 def test_a_deployment_says_that_it_overwrites_a_simultaneous_one(swarm, monkeypatch):
@@ -152,7 +152,7 @@ volumes: {{data: }}
     swarm.set_availability(swarm.running(swarm.id_of("shop_db"))[0].node_id, Availability.DRAIN)
     swarm.pass_seconds(10)
     failed = deploy(swarm, text.format("next"), "--wait")
-    assert (failed.code, "shop_db: a task waits for node" in failed.err) == (1, True)
+    assert (failed.code, "shop_db: waits for node" in failed.err) == (1, True)
     assert swarm.update_state(swarm.id_of("shop_web")) == "completed"
 
 

@@ -10,6 +10,7 @@ import click
 import msgspec
 
 from shoal.cli.stacks.history.checkout import Checkout
+from shoal.cli.stacks.history.declarations import declarations
 from shoal.cli.stacks.history.origin import origin_of
 from shoal.cli.stacks.history.outages import OUTAGE_SECONDS, despite_outages
 from shoal.cli.stacks.history.turn import Turn
@@ -24,10 +25,27 @@ from shoal.lib.json_types import Json
 
 
 class Recording:
-    """`number` is 0 while nothing is recorded. `undoes_failure`: the leader is to undo all if a part fails."""
+    """`number` is 0 while nothing is recorded.
 
-    def __init__(self, client: Client, turn: Turn, checkout: Checkout, *, undoes_failure: bool) -> None:
+    Args:
+        undoes_failure: the leader is to undo all if a part fails.
+        awaits_verdict: the command waits for the verdict, so there must be a deployment to judge.
+        to_prune: the services that the leader is to remove once the deployment is live.
+    """
+
+    def __init__(
+        self,
+        client: Client,
+        turn: Turn,
+        checkout: Checkout,
+        *,
+        undoes_failure: bool,
+        awaits_verdict: bool = False,
+        to_prune: Sequence[str] = (),
+    ) -> None:
         self._client, self._turn, self._checkout, self._undoes_failure = client, turn, checkout, undoes_failure
+        self._awaits_verdict = awaits_verdict and turn.can_undo
+        self.to_prune = to_prune
         self.number = 0
 
     @contextmanager
@@ -38,6 +56,7 @@ class Recording:
         path, outcome = f"/shoal/stacks/{stack.name}/deployments", self._turn.last_outcome
         # after a failure, it is news that the files and the swarm agree
         needs_verdict = outcome != "live" if self._undoes_failure else outcome in ("failed", "undone")
+        needs_verdict = needs_verdict or (self._awaits_verdict and not outcome) or bool(self.to_prune)
         if services or needs_verdict or changes_folders:
             self._begin(path, project, stack, services)
         self._client.write_headers[DEPLOYMENT_HEADER] = self._turn.client_id
@@ -54,7 +73,7 @@ class Recording:
                 "Folders": stack.relative_folders,
                 "Filled": stack.filled_paths,
                 "Error": error,
-                "AwaitsVerdict": self._undoes_failure or changes_folders,
+                "AwaitsVerdict": self._undoes_failure or self._awaits_verdict or changes_folders,
             }
             if self.number:
                 self._finish(f"{path}/{self.number}/finish", end)
@@ -80,7 +99,8 @@ class Recording:
             "Commit": self._checkout.commit,
             "CommitSubject": self._checkout.subject,
             "HasUncommittedFiles": self._checkout.has_uncommitted_files,
-            "MayFinish": stack.may_finish,
+            "ToPrune": self.to_prune,
+            **declarations(project, stack),
             "Inputs": sorted(project.inputs.given),
             "Origin": msgspec.to_builtins(origin_of(project, self._checkout)),
         }

@@ -12,7 +12,7 @@ from typing import NamedTuple
 import click
 import msgspec
 
-from shoal.cli.session import STATUS_NOT_FOUND
+from shoal.cli.session import is_unknown_request
 from shoal.client.author import author
 from shoal.client.connection import Client, RemoteError
 from shoal.errors import ShoalError
@@ -33,14 +33,16 @@ class Turn(NamedTuple):
     inputs: tuple[str, ...] = ()
     can_undo: bool = False
     origin: ProjectOrigin = ProjectOrigin()
+    can_prune: bool = False
 
 
 @contextmanager
-def turn_for(client: Client, stack: str, timeout_ns: int | None) -> Iterator[Turn]:
+def turn_for(client: Client, stack: str, timeout_ns: int | None, *, takes_over: bool = False) -> Iterator[Turn]:
     """It begins before the build, since two builds would take each other's tags. Raises ShoalError."""
     client_id, path = CHECKED_DEPLOYMENT + os.urandom(8).hex(), f"/shoal/stacks/{stack}/turn"
     body = {"ClientID": client_id, "Author": author()}
-    found = _wait(client, path, body, stack, timeout_ns / 1e9 if timeout_ns else MAX_WAIT_SECONDS)
+    seconds = timeout_ns / 1e9 if timeout_ns else MAX_WAIT_SECONDS
+    found = _wait(client, path, {**body, "TakesOver": takes_over}, stack, seconds)
     if found is None:
         yield Turn(client_id)
         return
@@ -55,7 +57,8 @@ def turn_for(client: Client, stack: str, timeout_ns: int | None) -> Iterator[Tur
     threading.Thread(target=renew, daemon=True).start()
     try:
         origin = msgspec.convert(found.get("Origin", {}), ProjectOrigin)
-        yield Turn(client_id, found["Last"], found["Outcome"], tuple(found["Inputs"]), found["CanUndo"], origin)
+        inputs, can_prune = tuple(found["Inputs"]), found.get("CanPrune", False)
+        yield Turn(client_id, found["Last"], found["Outcome"], inputs, found["CanUndo"], origin, can_prune)
     finally:
         is_over.set()
         with suppress(ShoalError):
@@ -68,15 +71,18 @@ def _wait(client: Client, path: str, body: Json, stack: str, seconds: float) -> 
         try:
             found: Json = client.post(path, body)
         except RemoteError as error:
-            if error.http_status != STATUS_NOT_FOUND:
+            # a token for another stack gets the same status
+            if not is_unknown_request(error):
                 raise
             return None
         if "WaitsFor" not in found:
             return found
         other = printable_line(found["WaitsFor"])
+        way_first = "add --take-over" if found.get("CanTakeOver") else f"end it with `shoal rollback {stack}`"
         if time.monotonic() > deadline:
-            raise ShoalError(f"nothing was deployed, because {other} is still deploying {stack}: try again later")
+            reason = f"nothing was deployed, because {other} is still deploying {stack}"
+            raise ShoalError(f"{reason}: try again later, or {way_first}")
         if other != announced:
-            click.echo(f"Waiting for the deployment of {stack} by {other}", err=True)
+            click.echo(f"Waiting for the deployment of {stack} by {other}\nTo go first, {way_first}.", err=True)
             announced = other
         time.sleep(POLL_SECONDS)

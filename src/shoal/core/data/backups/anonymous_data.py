@@ -7,7 +7,8 @@ from collections.abc import Iterator
 
 from shoal.core.data.volumes.inheritance import may_hand_over
 from shoal.core.orchestrate.slots import is_dirty
-from shoal.core.services.data_sources import is_listed_in, runs_once
+from shoal.core.services.data_sources import is_listed_in
+from shoal.core.services.kinds import is_meant_to_end
 from shoal.core.services.stack import follows_compose
 from shoal.core.settings.service import BACKUP_SKIP
 from shoal.core.tasks.as_in_compose import still_anonymous
@@ -50,7 +51,9 @@ def emptied_targets(view: SwarmView, after: Service) -> tuple[str, ...]:
 
 
 def _of_replaced_tasks(view: SwarmView, after: Service) -> Iterator[tuple[Task, str]]:
-    for task in () if runs_once(after.spec) else view.tasks_of_service(after.id):
+    if is_meant_to_end(after):
+        return
+    for task in view.tasks_of_service(after.id):
         has_volumes = task.is_wanted and task.status.anonymous_volumes
         if has_volumes and is_dirty(task, after, view.revision_of, view.node(task.node_id)):
             yield from ((task, target) for target in anonymous_targets(task, after.spec))

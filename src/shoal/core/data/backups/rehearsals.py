@@ -11,7 +11,8 @@ from shoal.core.data.backups.subjects import Subject
 from shoal.core.data.volumes.homes import Homes
 from shoal.core.orchestrate.plan import Plan
 from shoal.core.services.cron import counted_from_ns, due_runs
-from shoal.core.services.data_sources import is_folder, runs_once
+from shoal.core.services.data_sources import is_folder
+from shoal.core.services.kinds import is_meant_to_end
 from shoal.core.services.stack import follows_compose
 from shoal.core.settings.service import BACKUP_CHECK, DEPENDS_ON
 from shoal.core.tasks.reachability import is_down
@@ -117,11 +118,11 @@ def needed_service(view: SwarmView, subject: Subject) -> str:
     """
     if subject.service is None or subject.settings.command:
         return ""
-    specs = [subject.service.spec]
-    if BACKUP_CHECK.is_set(specs[0].labels) or not follows_compose(view, specs[0]):
+    services = [subject.service]
+    if BACKUP_CHECK.is_set(subject.service.spec.labels) or not follows_compose(view, subject.service.spec):
         return ""
     # also through a migration
-    for spec in specs:
-        others = filter(None, (view.service_named(each.service) for each in DEPENDS_ON.of(spec.labels)))
-        specs.extend([each.spec for each in others if each.spec not in specs])
-    return next((each.name for each in specs[1:] if not runs_once(each)), "")
+    for service in services:
+        others = filter(None, (view.service_named(each.service) for each in DEPENDS_ON.of(service.spec.labels)))
+        services.extend([other for other in others if other not in services])
+    return next((other.spec.name for other in services[1:] if not is_meant_to_end(other)), "")

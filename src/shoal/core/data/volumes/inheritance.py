@@ -19,7 +19,7 @@ from shoal.model.states import NodeState
 def may_hand_over(view: SwarmView, task: Task, after: Service) -> bool:
     """Whether a task's successor inherits, and stays on the node. Presupposes that the stack follows Compose."""
     node = view.node(task.node_id)
-    if node is None or not may_inherit(after.spec) or not may_run_on(after.spec, node):
+    if node is None or not may_inherit(after, after.spec) or not may_run_on(after.spec, node):
         return False
     if not task.slot:
         return True

@@ -10,6 +10,7 @@ from shoal.core.orchestrate.phase import is_rollback, is_under_way
 from shoal.core.orchestrate.plan import map_new_tasks
 from shoal.core.orchestrate.slots import RevisionOf, Slot, group
 from shoal.core.services.defaults import is_replicated
+from shoal.core.services.kinds import is_meant_to_end
 from shoal.core.settings.service import AUTOSCALE
 from shoal.core.tasks.listening import ports_to_await, resolved, route_ports, target_ports
 from shoal.lib.units import SECOND_NS
@@ -30,8 +31,14 @@ def with_awaited_ports(
     slots = cache(lambda: group(tasks, by_node))
     peers = cache(lambda: _distinct(_predecessor(slot) for slot in slots().values()))
 
+    exposed_ports = service.deployed.declaration.exposed_ports if service.deployed is not None else ()
+    if is_meant_to_end(service):
+        exposed_ports = ()
+
     def completed(task: Task) -> Task:
-        if not target_ports(revision_of(task).spec):
+        if exposed_ports:
+            task = replace(task, exposed_ports=exposed_ports)
+        elif not target_ports(revision_of(task).spec):
             return task
         slot = slots().get(task.node_id if by_node else task.slot)
         if slot is None:
@@ -57,7 +64,7 @@ def _in_slot(task: Task, service: Service, slot: Slot, revision_of: RevisionOf) 
     same_release = [each for each in slot.tasks if not replaces_all_tasks(revision_of(each).spec, spec)]
     # a release that comes back needs only the ports that it used, even if a later one used more
     examples = (*(each for each in reversed(same_release) if each.running_since_ns), before)
-    found = (ports_to_await(spec, each, revision_of(each).spec) for each in examples)
+    found = (ports_to_await(spec, each, revision_of(each).spec, task.exposed_ports) for each in examples)
     ports = next(filter(None, found), frozenset[int]())
     if len(ports) > 1 and is_rollback(service) and not any(each.running_since_ns for each in same_release):
         # the history no longer tells which of them it used
@@ -76,7 +83,8 @@ def _in_new_slot(task: Task, service: Service, peers: Collection[Task], revision
         # a sleeping service is woken to try its release, and has no task to compare it with
         is_woken = AUTOSCALE.is_set(spec.labels) and is_under_way(service)
         return _awaiting(task, route_ports(spec) if is_woken else (), None)
-    ports = frozenset.intersection(*(ports_to_await(spec, peer, revision_of(peer).spec) for peer in peers))
+    of_peers = (ports_to_await(spec, peer, revision_of(peer).spec, task.exposed_ports) for peer in peers)
+    ports = frozenset.intersection(*of_peers)
     is_restart = any(peer.running_since_ns and not replaces_all_tasks(revision_of(peer).spec, spec) for peer in peers)
     return _awaiting(task, ports, RESTART_TIMEOUT_NS if is_restart else None)
 

@@ -85,7 +85,8 @@ class Stage:
     def write_service(self, spec: ServiceSpec, registry_auth: str) -> None:
         spec, service = self._with_ids(spec), self.view.by_name(Service, spec.name)
         if service is None:
-            self.apply([Create(object=new_service(self.view, f"service {spec.name}", spec, "", self._now_ns))])
+            created = new_service(self.view, f"service {spec.name}", spec, "", self._now_ns, CHECKED_DEPLOYMENT)
+            self.apply([Create(object=created)])
             return
         update = ServiceUpdate(
             version=service.meta.version,

@@ -15,17 +15,14 @@ from shoal.core.services.data_sources import (
     outermost,
     overlap,
     planned_slots,
-    runs_once,
 )
-from shoal.core.services.defaults import is_job
+from shoal.core.services.kinds import works_towards_an_end
 from shoal.core.services.scheduled_runs import has_scheduled_runs
 from shoal.core.settings.service import HOME, has_shared_folders
-from shoal.core.tasks.listening import target_ports
 from shoal.core.tasks.waits import FOR_DAMAGED_DATA, FOR_MISSING_DATA, wait_of
 from shoal.core.view import SwarmView
 from shoal.model.base import Struct
 from shoal.model.objects import Node, Service, Task
-from shoal.model.specs import ServiceSpec
 from shoal.model.states import TaskState
 
 
@@ -58,16 +55,12 @@ def must_finish(view: SwarmView, task: Task) -> bool:
     """Whether a task may have begun work that is done once. A service with its own backup has agreed to be stopped."""
     spec = view.revision_of(task).spec
     has_begun = task.is_wanted and may_be_running(task) and wait_of(task, *FOR_DAMAGED_DATA, *FOR_MISSING_DATA) is None
-    return has_begun and (
-        has_scheduled_runs(spec) or (runs_once(spec) and not has_own_backup(spec) and not _serves(task, spec))
-    )
-
-
-def _serves(task: Task, spec: ServiceSpec) -> bool:
-    """A server has no end to wait for, even if it is never restarted. It has clients, or has passed a health check."""
-    check = spec.task_template.container_spec and spec.task_template.container_spec.healthcheck
-    is_healthy = check and check.test and check.test[0] != "NONE" and task.status.state == TaskState.RUNNING
-    return not is_job(spec) and bool(is_healthy or target_ports(spec))
+    if not has_begun:
+        return False
+    if has_scheduled_runs(spec):
+        return True
+    service = view.service(task.service_id)
+    return service is not None and works_towards_an_end(service, task, spec) and not has_own_backup(spec)
 
 
 def data_of_task(view: SwarmView, task: Task, *, written: bool = False) -> tuple[str, ...]:

@@ -1,4 +1,4 @@
-"""Waits for all services of a stack at once, and explains those that fail."""
+"""Judges a deployment or a rollback in the client, for managers of Shoal 0.5 and earlier, which store no verdict."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ from functools import partial
 
 import click
 
+from shoal.cli.deployments.waiting import DEFAULT_WAIT_NS, print_left_waiting
 from shoal.cli.services.converge import POLL_SECONDS, NotConverged, ProgressScreen, ServiceWatch
 from shoal.cli.services.findings import findings_about, print_findings
 from shoal.cli.services.progress import update_state
@@ -28,7 +29,6 @@ from shoal.lib.json_types import Json
 from shoal.lib.safe_text import printable_line
 from shoal.model.status.kinds import ROUTE
 
-DEFAULT_WAIT_NS = 600_000_000_000
 # for the server behind a route, without `--timeout`; the first tasks of a service count as running before it listens
 MAX_LISTEN_WAIT_SECONDS = 240.0
 FINDINGS_POLL_SECONDS = 1.0
@@ -84,8 +84,7 @@ class StackWait:
                 closed = (each for each in _with_previews(findings) if each.get("ClosedPort"))
                 self._failures.update({each["Subject"]: each["Text"] for each in closed})
         except KeyboardInterrupt:
-            hint = f"Use `shoal stack ps {self._stack}` to check progress."
-            click.echo(f"\nOperation continuing in background.\n{hint}", err=True)
+            print_left_waiting(self._stack)
             self._pending.clear()
             findings = findings_about(self._client, self._ids)
         for watch in self._watches.values():
@@ -211,6 +210,14 @@ class StackWait:
         for line in last_log_lines(self._client, suspects[0]):
             click.echo(f"{name} | {line}", err=True)
         return str(suspects[0]["Status"].get("Err", ""))
+
+
+def wait_for_rollback(client: Client, stack: str, plan: Json, timeout_ns: int | None, *, quiet: bool) -> None:
+    """Raises ShoalError."""
+    rolled_back = [step["Name"] for step in plan["Services"] if not step.get("IsTrial")]
+    written = {step["Name"]: step["ID"] for step in plan["Services"] if step.get("StartsTasks")}
+    if written:
+        StackWait(client, stack, written, {}, rolled_back=rolled_back).run(timeout_ns, quiet=quiet)
 
 
 def _deaf_text(finding: Json) -> str:

@@ -1,0 +1,37 @@
+"""Prints what a deployment's tasks have to say, beside the verdict."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+
+import click
+
+from shoal.cli.deployments.wording import warnings_of
+from shoal.cli.stacks.recipes import role_of
+from shoal.cli.stacks.task_logs import recipe_notes
+from shoal.client.connection import Client
+from shoal.compose.recipes.postgres import APPLY
+from shoal.language.stack_labels import NAMESPACE_LABEL
+from shoal.lib.json_types import Json, ReadOnlyJson
+from shoal.lib.safe_text import printable_line
+
+
+def print_warnings(stack: str, deployment: Json, members: Collection[str] = ()) -> None:
+    for warning in warnings_of(stack, deployment, members):
+        click.echo(f"warning: {printable_line(warning)}", err=True)
+
+
+def remarks_of_tasks(client: Client, stack: str, written: Mapping[str, ReadOnlyJson], deployment: Json) -> list[str]:
+    """Print the warnings of the running tasks of these services, and return the notes of recipes."""
+    if not written:
+        return []
+    of_stack = {"filters": {"label": [f"{NAMESPACE_LABEL}={stack}"]}}
+    names = {service["ID"]: service["Spec"]["Name"] for service in client.get("/services", of_stack)}
+    tasks, notes = client.get("/tasks", of_stack), []
+    for service_id, name in names.items():
+        own = [task for task in tasks if task["ServiceID"] == service_id and name in written]
+        for error in {task["Status"].get("Err") for task in own if task["Status"]["State"] == "running"} - {None, ""}:
+            click.echo(f"warning: {name}: {printable_line(error)}", err=True)
+        if own and role_of(written[name]) == APPLY and not deployment["Failure"]:
+            notes += recipe_notes(client, name, own)
+    return notes

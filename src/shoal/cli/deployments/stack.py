@@ -1,0 +1,45 @@
+"""The steps of `shoal stack deploy`."""
+
+from __future__ import annotations
+
+from contextlib import ExitStack
+
+from shoal.cli.deployments.waiting import wait_for_verdict
+from shoal.cli.session import connect
+from shoal.cli.stacks.history.checkout import read_checkout
+from shoal.cli.stacks.history.recording import Recording
+from shoal.cli.stacks.history.turn import turn_for
+from shoal.cli.stacks.workflow import prepare_deployment, show_plan
+from shoal.client.connection import DaemonUnreachable, RemoteError
+from shoal.lib.json_types import Json
+
+
+def deploy_stack(given: Json, name: str) -> None:
+    if given["dry_run"]:
+        show_plan(prepare_deployment(given, name))
+        return
+    client, waits, quiet = connect(), bool(given["wait"] or given["detach"] is False), bool(given["quiet"])
+    with ExitStack() as held:
+        try:
+            turn = held.enter_context(turn_for(client, name, given["timeout"], takes_over=bool(given["take_over"])))
+        except (DaemonUnreachable, RemoteError):
+            # the errors of the files come first, and need no swarm
+            prepare_deployment(given, name)
+            raise
+        plan = prepare_deployment(given, name, will_deploy=True)
+        plan.announce()
+        checkout = read_checkout(plan.project.directory)
+        recording = Recording(client, turn, checkout, undoes_failure=False, awaits_verdict=waits)
+        service_ids = plan.write(recording)
+        plan.announce_ports()
+        if not waits or not plan.specs:
+            return
+        unchanged = plan.current.unchanged_at
+        is_recorded = bool(recording.number) or unchanged.keys() >= plan.specs.keys()
+        number = recording.number or turn.last_number
+        if turn.can_undo and number and is_recorded:
+            wait_for_verdict(client, name, number, plan.specs, unchanged, given["timeout"], quiet=quiet)
+        else:
+            from shoal.cli.deployments.earlier_managers import StackWait
+
+            StackWait(client, name, service_ids, unchanged).run(given["timeout"], quiet=quiet)

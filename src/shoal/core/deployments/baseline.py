@@ -1,0 +1,43 @@
+"""Records how a stack's servers stand when a deployment begins, so that each is compared with its own past. Pure.
+
+If a worker has been crashing all night, it can't undo the fix of the site. If it worked, its first crash does.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+from shoal.core.deployments.history import services_of
+from shoal.core.deployments.service_reports import ServiceReporter
+from shoal.core.deployments.verdict import awaited_services
+from shoal.core.services.kinds import as_observed
+from shoal.core.view import SwarmView
+from shoal.model.base import replace
+from shoal.model.deployments import DeploymentState
+
+
+def with_baseline(
+    view: SwarmView,
+    stack: str,
+    state: DeploymentState,
+    now_ns: int,
+    *,
+    never_worked: Collection[str] = (),
+    cut_short: DeploymentState | None = None,
+) -> DeploymentState:
+    """Return the state of a new deployment with `worked_before` and `broken_before`.
+
+    `cut_short`: the deployment that it replaces. Both are undone together, so the damage of that one doesn't count.
+    """
+    awaited, worked, broken = awaited_services(view, stack), [], []
+    for service in services_of(view, stack):
+        name = service.spec.name
+        observed = replace(service, deployed=as_observed(view, service, now_ns))
+        reporter = ServiceReporter(view, observed, 0, now_ns, is_awaited=name in awaited)
+        if cut_short is not None and name in cut_short.worked_before:
+            worked.append(name)
+        elif name in never_worked:
+            broken.append(name)
+        elif reporter.is_meant_to_run():
+            (broken if reporter.is_broken() else worked).append(name)
+    return replace(state, worked_before=tuple(worked), broken_before=tuple(broken))

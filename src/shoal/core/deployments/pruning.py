@@ -1,0 +1,36 @@
+"""Removes the services that a deployment's files no longer have, once that deployment is live. Pure.
+
+Until then they keep serving. So if `web` is renamed to `app`, both have the same route for a while, and gateways give
+it to the older one. A failed deployment has nothing to bring back.
+"""
+
+from __future__ import annotations
+
+from shoal.core.deployments.history import change_from, last_deployment
+from shoal.core.deployments.phases import RUNNING
+from shoal.core.view import SwarmView
+from shoal.language.stack_labels import NAMESPACE_LABEL
+from shoal.model.actions import Action, Remove
+from shoal.model.base import replace
+from shoal.model.deployments import DeploymentPhase, StackDeployment
+from shoal.model.specs import ServiceSpec
+
+
+def plan_pruning(view: SwarmView, deployment: StackDeployment, now_ns: int) -> tuple[StackDeployment, list[Action]]:
+    """Return a deployment that becomes live with the removals among its changes, and the removals."""
+    changes, actions = dict(deployment.changes), list[Action]()
+    for name, service_id in deployment.state.to_prune.items():
+        if view.service(service_id) is not None:
+            changes[name] = change_from(view, name, now_ns)
+            actions.append(Remove(kind="service", id=service_id))
+    return replace(deployment, changes=changes), actions
+
+
+def handover_partners(view: SwarmView, spec: ServiceSpec) -> tuple[str, ...]:
+    """Return the services that may have the same routes as this one, because one side is about to be pruned."""
+    last = last_deployment(view, spec.labels.get(NAMESPACE_LABEL, ""))
+    if last is None or last.state.phase not in (*RUNNING, DeploymentPhase.FAILED):
+        return ()
+    if spec.name in last.state.to_prune:
+        return last.members
+    return tuple(last.state.to_prune) if spec.name in last.members else ()

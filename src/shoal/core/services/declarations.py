@@ -1,0 +1,60 @@
+"""Reads from a stack's deployments what they declare about a service. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from shoal.core.settings.service import DEPENDS_ON
+from shoal.core.settings.values import COMPLETED
+from shoal.core.view import SwarmView
+from shoal.language.stack_labels import NAMESPACE_LABEL
+from shoal.model.deployments import DEPLOYMENT_HEADS, DEPLOYMENTS, DeploymentHead, DeploymentPhase
+from shoal.model.objects import Service
+from shoal.model.specs import ServiceSpec
+from shoal.model.stacks.deployed_services import Declaration
+
+_TAKEN_BACK = (DeploymentPhase.UNDOING, DeploymentPhase.UNDONE)
+
+
+def declaration_of(view: SwarmView, service: Service) -> Declaration:
+    if service.deployed is not None:
+        return service.deployed.declaration
+    return earlier_declaration(view, service.spec)
+
+
+def new_declaration(view: SwarmView, spec: ServiceSpec) -> Declaration | None:
+    """Return what the deployment that is being written declares; None if there is none, as in a plan."""
+    newest = next(_newest_first(view, spec), None)
+    if newest is None or newest.is_finished:
+        return None
+    return _declared_by(view, newest, spec.name)
+
+
+def earlier_declaration(view: SwarmView, spec: ServiceSpec) -> Declaration:
+    """Return the declaration of a service that Shoal 0.6 has written, and so has stored without one."""
+    for deployment in _newest_first(view, spec):
+        is_member = not deployment.members or spec.name in deployment.members
+        if is_member and deployment.state.phase not in _TAKEN_BACK:
+            return _declared_by(view, deployment, spec.name)
+    return Declaration(is_awaited=is_awaited(view, spec.name))
+
+
+def is_awaited(view: SwarmView, name: str) -> bool:
+    """Whether a stored service waits for the completion of this one."""
+    return any((name, COMPLETED) in DEPENDS_ON.of(service.spec.labels) for service in view.services())
+
+
+def _declared_by(view: SwarmView, deployment: DeploymentHead, name: str) -> Declaration:
+    return Declaration(
+        may_finish=name in deployment.may_finish,
+        is_awaited=is_awaited(view, name) if deployment.awaited is None else name in deployment.awaited,
+        exposed_ports=deployment.exposed_ports.get(name, ()),
+        is_always_guarded=deployment.guards_updates or deployment.state.undoes_failure,
+    )
+
+
+def _newest_first(view: SwarmView, spec: ServiceSpec) -> Iterator[DeploymentHead]:
+    prefix = f"{spec.labels.get(NAMESPACE_LABEL)}/"
+    own = [record for record in view.records(DEPLOYMENTS.topic) if DEPLOYMENTS.key_of(record).startswith(prefix)]
+    own.sort(key=lambda record: record.meta.created_version, reverse=True)
+    return map(DEPLOYMENT_HEADS.decode, own)

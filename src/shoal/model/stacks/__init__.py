@@ -1,0 +1,1 @@
+"""What the swarm stores about the services and releases of stacks, beside their specs."""

@@ -1,0 +1,53 @@
+"""What the swarm knows about a service of Shoal's deployments, beyond its spec.
+
+None of it is in the spec, because a change there would show in every stack that an earlier version has deployed.
+"""
+
+from __future__ import annotations
+
+from enum import StrEnum
+
+from shoal.model.base import Struct
+from shoal.model.specs import ServiceSpec
+
+
+class ServiceKind(StrEnum):
+    """Whether a service's tasks are meant to end; see core/services/kinds.py."""
+
+    SERVER = "server"
+    ONE_SHOT = "one-shot"
+    SCHEDULED = "scheduled"
+    # its file allows an exit with 0, and it has yet to serve or to finish
+    UNDECIDED = "undecided"
+
+
+class Declaration(Struct):
+    """What a deployment says about a service."""
+
+    # it has no restart policy, `deploy`, ports or health check, so an exit with 0 means that it has finished
+    may_finish: bool = False
+    # another service waits for it to complete
+    is_awaited: bool = False
+    # the TCP ports of `expose`
+    exposed_ports: tuple[int, ...] = ()
+    # `shoal deploy` has written it, so the safe defaults hold for every update
+    is_always_guarded: bool = False
+
+
+class DeployedService(Struct):
+    """`has_served`: a release of it has kept running. `may_start_first`: nothing relies on its stopping first."""
+
+    declaration: Declaration = Declaration()
+    kind: ServiceKind = ServiceKind.UNDECIDED
+    has_served: bool = False
+    may_start_first: bool = False
+
+
+class ManualChange(Struct):
+    """When a person last changed a service without a deployment of Shoal; see core/deployments/manual_changes.py."""
+
+    at_ns: int
+    # when such a change last replaced its tasks; 0: never
+    release_at_ns: int = 0
+    # what it had when its stack's last deployment ended; None if only the data of secrets or configs has changed
+    deployed_spec: ServiceSpec | None = None
