@@ -6,6 +6,7 @@ A name that the swarm knows always keeps its meaning, so scripts behave the same
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from pathlib import Path
@@ -14,6 +15,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from shoal.cli.session import connect, filter_query
+from shoal.cli.windows import local_path
 from shoal.errors import InvalidArgument, ShoalError
 from shoal.language.stack_labels import NAMESPACE_LABEL
 
@@ -39,9 +41,52 @@ def stack_name(name: str | None, given: Mapping[str, Any] | None = None) -> str:
         return name
     if not _may_be_in_project(given or {}):
         raise InvalidArgument("no Compose file found here: run this in the project's folder, or name the stack")
-    if not (found := _project(given or {}).name_in_files):
+    if not (found := _name_of(_project(given or {}))):
         raise InvalidArgument("this folder's name has no letter or digit for a stack: put `name: NAME` into the file")
     return found
+
+
+def _name_of(project: Project) -> str:
+    """Compose names a project after the link that leads to it, such as `shop -> releases/v42`. Shoal 0.6 didn't."""
+    of_link = "" if project.name else _name_of_link(Path(local_path(project.directory)))
+    if of_link in ("", project.name_in_files) or _is_deployed(project.name_in_files):
+        return project.name_in_files
+    return of_link
+
+
+def _name_of_link(folder: Path) -> str:
+    """Return the name of a folder by the way that the shell has taken to it; empty if that is unknown."""
+    with suppress(OSError, ValueError):
+        as_entered = Path(os.path.normpath(Path(os.environ.get("PWD", "")) / os.path.relpath(folder)))
+        # a program that changes its folder leaves the variable behind
+        if as_entered.is_absolute() and as_entered.samefile(folder):
+            return re.sub(r"[^a-z0-9_-]", "", as_entered.name.lower()).lstrip("_-")
+    return ""
+
+
+def check_is_no_service(name: str, project: Project) -> None:
+    """`docker compose up worker` suggests `shoal deploy worker`, which would run a second copy of everything.
+
+    Raises InvalidArgument.
+    """
+    services = list(project.values.get("services") or ())
+    if name not in (*services, *project.inactive_services) or name == _name_of(project) or _is_deployed(name):
+        return
+    specs = (service["Spec"] for service in connect().get("/services", filter_query((f"label={NAMESPACE_LABEL}",))))
+    members: dict[str, set[str]] = {}
+    for spec in specs:
+        stack = spec["Labels"][NAMESPACE_LABEL]
+        members.setdefault(stack, set()).add(spec["Name"].removeprefix(f"{stack}_"))
+    # The project may run under another name. One common service, such as `web`, is no sign of that.
+    copies = [stack for stack, names in members.items() if len(services) > 1 and names.issuperset(services)]
+    stack = _name_of(project) if _name_of(project) in members else min(copies, default="")
+    if stack:
+        raise InvalidArgument(
+            f"nothing was deployed: {name} is a service of this project, which runs as the stack {stack}. "
+            f"`shoal deploy {stack}` updates the services that have changed; for a second stack of that name, "
+            f"set COMPOSE_PROJECT_NAME={name}"
+        )
+    click.echo(f"warning: {name} is a service, but this deploys the whole project, as a stack of that name", err=True)
 
 
 def stack_and_rest(first: str | None, rest: tuple[str, ...], given: Mapping[str, Any]) -> tuple[str, tuple[str, ...]]:
@@ -51,8 +96,8 @@ def stack_and_rest(first: str | None, rest: tuple[str, ...], given: Mapping[str,
             project = _project(given)
             is_service = first in (*(project.values.get("services") or ()), *project.inactive_services)
             # `stack build app` may be about to create the stack `app`
-            if is_service and _is_deployed(project.name_in_files):
-                return project.name_in_files, (first, *rest)
+            if is_service and _is_deployed(_name_of(project)):
+                return _name_of(project), (first, *rest)
     return stack_name(first, given), rest
 
 

@@ -9,6 +9,7 @@ from typing import Any
 from shoal.compose.masking import masked
 from shoal.lib.json_types import ReadOnlyJson
 from shoal.model.base import Struct
+from shoal.model.deployments import ChangesByHand
 
 CREATE, UPDATE, KEEP, REMOVE = "create", "update", "keep", "remove"
 # compared as a whole: entries missing from the file are removed
@@ -42,6 +43,7 @@ class PlannedChange(Struct):
     that it is a job which runs. `effects` and `warnings` are lines about that. `is_outside`: the service isn't in the
     files, but uses one of their secrets or configs. `emptied_targets`: the paths of anonymous volumes that it loses.
     `has_new_data`: of a secret or config, None if unknown. `is_rolled_out`: services get data that they don't have.
+    `by_hand`: people have changed the service since it was deployed.
     """
 
     kind: str
@@ -57,6 +59,7 @@ class PlannedChange(Struct):
     emptied_targets: tuple[str, ...] = ()
     has_new_data: bool | None = None
     is_rolled_out: bool = False
+    by_hand: ChangesByHand | None = None
 
 
 def payload_change(

@@ -6,6 +6,7 @@ from enum import StrEnum
 
 from shoal.model.base import Spec, Struct
 from shoal.model.containers.project_files import FolderVersion, SentFiles
+from shoal.model.containers.release_sources import ReleaseSources
 from shoal.model.records import RecordKind
 from shoal.model.specs import ServiceSpec
 
@@ -116,6 +117,28 @@ class StackDeployment(DeploymentHead):
     """A deployment or a rollback. It is stored before its first write, so an interrupted one can be undone too."""
 
     changes: dict[str, ServiceChange] = {}
+    # None up to Shoal 0.6
+    sources: ReleaseSources | None = None
+
+
+class LiveRelease(Spec):
+    """Answer to `GET /shoal/stacks/{name}/release`: the last deployment that wasn't undone; empty if there is none."""
+
+    number: int = 0
+    author: str = ""
+    commit: str = ""
+    commit_subject: str = ""
+    inputs: tuple[str, ...] = ()
+    members: tuple[str, ...] = ()
+    origin: ProjectOrigin = ProjectOrigin()
+    sources: ReleaseSources | None = None
+
+
+class ChangesByHand(Spec):
+    """Of a service that people have changed since its deployment: the settings that a plan undoes, and by whom."""
+
+    lost: tuple[str, ...] = ()
+    authors: tuple[str, ...] = ()
 
 
 class TurnRequest(Spec):
@@ -144,6 +167,7 @@ class DeploymentStart(Spec):
     inputs: tuple[str, ...] = ()
     may_finish: tuple[str, ...] = ()
     origin: ProjectOrigin = ProjectOrigin()
+    sources: ReleaseSources | None = None
 
 
 class DeploymentEnd(Spec):

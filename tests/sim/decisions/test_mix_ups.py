@@ -31,8 +31,9 @@ def test_a_forgotten_flag_does_not_deploy_the_file_for_development(swarm, first)
     Path(".env").write_text("COMPOSE_FILE=production.yaml")
     assert "warning" not in swarm.shoal(DEPLOY)
     Path(".env").unlink()
-    assert "to switch files, use -c compose.yaml" in swarm.shoal(DEPLOY, fails=True)
-    assert "had production.yaml; this one doesn't" in swarm.shoal(f"{DEPLOY} -c compose.yaml")
+    for flags in ("", "--dry-run", "-c compose.yaml"):
+        assert "was deployed with -c production.yaml" in swarm.shoal(f"{DEPLOY} {flags}", fails=True)
+    assert "warning: production loses its choice of files" in swarm.shoal(f"{DEPLOY} --accept-losses")
     deploy(swarm, web=service(3))
     assert releases_of(swarm, "web") == [3]
 
@@ -40,9 +41,9 @@ def test_a_forgotten_flag_does_not_deploy_the_file_for_development(swarm, first)
 def test_the_files_of_what_runs_count_after_a_failure_a_rollback_and_a_removal(swarm):
     write_both(1)
     swarm.shoal(f"{DEPLOY} -c production.yaml")
-    deploy(swarm, "-c compose.yaml", fails=True, web=service(2, "crash:1"))
+    assert "Deployment 2 failed" in deploy(swarm, "--accept-losses", fails=True, web=service(2, "crash:1"))
     assert "-c production.yaml" in deploy(swarm, fails=True, web=service(3))
-    deploy(swarm, "-c compose.yaml", web=service(3))
+    deploy(swarm, "--accept-losses", web=service(3))
     swarm.shoal("rollback")
     assert "-c production.yaml" in deploy(swarm, fails=True, web=service(4))
     swarm.shoal("stack rm shop")

@@ -24,6 +24,7 @@ from shoal.api.views.rebalance import proposal_view
 from shoal.api.views.service import service_spec_view
 from shoal.api.views.shared import time_text
 from shoal.core.cluster.feature_levels import has_level
+from shoal.core.losses.live import changed_by_hand
 from shoal.core.placement.nodes import survey
 from shoal.core.schedule.fit import plan_fit
 from shoal.core.tasks.reachability import is_down
@@ -156,6 +157,7 @@ def _deployment_view(view: View, body: DeploymentRequest, now_ns: int) -> Json:
         "Refusals": forecast.refusals,
         "Unchanged": forecast.unchanged,
         "Time": time_text(now_ns),
+        "ChangedByHand": changed_by_hand(view, [(each.before, each.after) for each in forecast.services]),
     }
 
 

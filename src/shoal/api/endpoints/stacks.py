@@ -14,6 +14,7 @@ from shoal.core.data.volumes.relative_folders import folder_paths, plan_folder_r
 from shoal.core.deployments import history
 from shoal.core.deployments.earlier_versions import with_state
 from shoal.core.deployments.phases import OUTCOMES
+from shoal.core.losses.live import live_release
 from shoal.errors import Conflict, InvalidArgument, NotFound
 from shoal.lib.threads import PLANNING_THREADS
 from shoal.manager.deployments.requests import plan_beginning, plan_end_of_writes, plan_rollback
@@ -49,6 +50,11 @@ async def show_progress(request: web.Request) -> web.Response:
         raise NotFound(f"stack {stack} has no deployment {number}: see `shoal stack history {stack}`")
     now_ns = require_manager(request).store.clock.now_ns()
     return json_response(await view.examine(lambda copy: progress_view(copy, with_state(head), now_ns)))
+
+
+async def show_release(request: web.Request) -> web.Response:
+    """Return what the live release was made of, for a client that compares its checkout with that."""
+    return json_response(live_release(await read_view(request), request.match_info["name"]))
 
 
 async def take_turn(request: web.Request) -> web.Response:
@@ -157,6 +163,7 @@ ROUTES = (
     Route("DELETE", "/shoal/stacks/{name}/deployments", forget, DEPLOY, Scope.LEADER),
     Route("POST", "/shoal/stacks/{name}/deployments/{number}/finish", finish, DEPLOY, Scope.LEADER),
     Route("GET", "/shoal/stacks/{name}/deployments/{number}", show_progress, VIEW),
+    Route("GET", "/shoal/stacks/{name}/release", show_release, DEPLOY),
     Route("POST", "/shoal/stacks/{name}/turn", take_turn, DEPLOY, Scope.LEADER),
     Route("DELETE", "/shoal/stacks/{name}/turn", give_turn_back, DEPLOY, Scope.LEADER),
     Route("POST", "/shoal/stacks/{name}/folders", find_folders, DEPLOY),

@@ -40,6 +40,7 @@ _DEPLOYMENT_FLAGS = flags(
 
 @command("deploy", "[OPTIONS] [STACK]", "Build and deploy this project, and undo that if it fails")
 @_DEPLOYMENT_FLAGS
+@flag("--accept-losses", text="Deploy this once although production loses files or values")
 @flag("--build", text="Build all images first (default; =false: none)")
 @flag("--timeout", "duration", "Stop waiting after this time; the deployment goes on", parse=parse_positive_duration)
 @click.argument("name", metavar="STACK", required=False)

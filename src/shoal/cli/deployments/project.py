@@ -13,28 +13,27 @@ import click
 from shoal.cli.deployments import wording
 from shoal.cli.deployments.board import DONE, FAILED, Board, LastLine, Row, say
 from shoal.cli.deployments.following import follow
-from shoal.cli.project_names import stack_name
+from shoal.cli.project_names import check_is_no_service, stack_name
 from shoal.cli.services.findings import findings_about, print_findings
 from shoal.cli.session import connect
 from shoal.cli.stacks.build_images import build_images
 from shoal.cli.stacks.files import read_project
-from shoal.cli.stacks.history.checkout import Checkout, read_checkout
-from shoal.cli.stacks.history.origin import left_out_files, mix_up, origin_of
+from shoal.cli.stacks.history.checkout import Checkout, paths_of, read_checkout
 from shoal.cli.stacks.history.recording import Recording
 from shoal.cli.stacks.history.turn import turn_for
 from shoal.cli.stacks.recipes import role_of
 from shoal.cli.stacks.task_logs import recipe_notes
-from shoal.cli.stacks.workflow import PreparedDeployment, prepare_deployment, show_plan
+from shoal.cli.stacks.workflow import LossCheck, PreparedDeployment, prepare_deployment, show_plan
 from shoal.client.connection import Client
 from shoal.compose.builds import ImageBuild
 from shoal.compose.plan import REMOVE
 from shoal.compose.recipes.postgres import APPLY
-from shoal.errors import InvalidArgument, ShoalError
+from shoal.errors import ShoalError
 from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.language.texts import ellipsis
 from shoal.lib.json_types import Json
 from shoal.lib.safe_text import printable_line
-from shoal.model.deployments import ProjectOrigin
+from shoal.model.deployments import LiveRelease
 from shoal.model.status.kinds import RELEASE
 
 SUBJECT_CHARACTERS = 40
@@ -45,10 +44,13 @@ def deploy_project(given: Json, name: str | None) -> None:
     """Exit with 1 unless the deployment is live and its stack works."""
     given, client, began_at = {**given, "build": given["build"] is not False}, connect(), time.monotonic()
     stack, quiet = stack_name(name, given), bool(given["quiet"])
-    if given["dry_run"]:
-        show_plan(prepare_deployment(given, stack, deployed_inputs=()))
-        return
     project = read_project(given)
+    if name is not None:
+        check_is_no_service(name, project)
+    check = LossCheck(are_accepted=bool(given["accept_losses"]), is_stack_named=name is not None)
+    if given["dry_run"]:
+        show_plan(prepare_deployment(given, stack, check=check))
+        return
     names = ["build", *(project.values.get("services") or ())]
     with turn_for(client, stack, given["timeout"]) as turn:
         if not turn.can_undo:
@@ -56,11 +58,11 @@ def deploy_project(given: Json, name: str | None) -> None:
                 "a manager runs a version that can't undo a deployment: upgrade it, "
                 f"or use `shoal stack deploy --build --wait {stack}`"
             )
-        checkout = read_checkout(project.directory)
-        _check_origin(stack, turn.origin, origin_of(project, checkout), is_stack_named=name is not None)
+        checkout = read_checkout(project.directory, paths_of(project))
+        check = check._replace(last=LiveRelease(inputs=turn.inputs, origin=turn.origin))
         say(f"Deploying {stack} to {client.get('/info')['Name']}{_checkout_text(checkout)}")
         build = partial(_build, Board(names, quiet=quiet), quiet)
-        plan = prepare_deployment(given, stack, will_deploy=True, deployed_inputs=turn.inputs, build=build)
+        plan = prepare_deployment(given, stack, will_deploy=True, check=check, build=build)
         plan.announce()
         recording = Recording(client, turn, checkout, undoes_failure=True)
         try:
@@ -74,13 +76,6 @@ def deploy_project(given: Json, name: str | None) -> None:
     say(wording.verdict(stack, deployment, round(time.monotonic() - began_at), is_new=bool(recording.number)))
     if not wording.is_success(deployment):
         raise SystemExit(1)
-
-
-def _check_origin(stack: str, deployed: ProjectOrigin, origin: ProjectOrigin, *, is_stack_named: bool) -> None:
-    if reason := mix_up(stack, deployed, origin, is_stack_named=is_stack_named):
-        raise InvalidArgument(f"nothing was deployed:\n{printable_line(reason)}")
-    for path in left_out_files(deployed, origin):
-        click.echo(f"warning: the last deployment had {printable_line(path)}; this one doesn't", err=True)
 
 
 def _checkout_text(checkout: Checkout) -> str:

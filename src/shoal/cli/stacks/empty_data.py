@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 
-from shoal.compose.plan import PlannedChange
 from shoal.compose.stack import Stack
-from shoal.core.settings.service import BACKUP_SKIP
 from shoal.lib.json_types import Json
 from shoal.model.deployments import Remark
 
@@ -26,15 +24,3 @@ def empty_data(stack: Stack, checked: Json) -> Iterator[Remark]:
                 "set it in the environment or in .env, or give it a default"
             )
             yield Remark(name=service["Name"], text=text, topic="mount", detail=path)
-
-
-def emptied_anonymous_volumes(changes: Iterable[PlannedChange]) -> Iterator[Remark]:
-    """Yield an obstacle for each anonymous volume that the new tasks of a service can't take over."""
-    for change in changes:
-        for target in change.emptied_targets:
-            text = (
-                f"this update would lose the files at {target}, which are in an anonymous volume. To keep them, mount "
-                "a named volume there and deploy: a warning then says how to copy them. If you don't need them, "
-                f"list {target} in the label {BACKUP_SKIP.label} under deploy.labels"
-            )
-            yield Remark(name=change.name, text=text)

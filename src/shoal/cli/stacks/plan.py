@@ -14,18 +14,26 @@ from shoal.client.connection import RemoteError
 from shoal.compose.plan import CREATE, KEEP, REMOVE, PlannedChange, forecast_change, payload_change, service_change
 from shoal.compose.stack import Stack
 from shoal.compose.wording import with_network_names
+from shoal.core.losses.listings import FileChanges
 from shoal.core.services.label_proxies import is_label_proxy
 from shoal.core.settings.service import DEPENDS_ON
 from shoal.language.stack_labels import IMAGE_LABEL
 from shoal.lib.json_types import ReadOnlyJson
-from shoal.model.deployments import Remark
+from shoal.model.base import replace
+from shoal.model.deployments import ChangesByHand, Remark
 from shoal.model.specs import ServiceSpec
 
 STATUS_TOO_LARGE = 413
 
 
 def plan_deploy(
-    current: CurrentStack, stack: Stack, specs: Mapping[str, ReadOnlyJson], logins: Logins | None, *, removed: list[str]
+    current: CurrentStack,
+    stack: Stack,
+    specs: Mapping[str, ReadOnlyJson],
+    logins: Logins | None,
+    *,
+    removed: list[str],
+    files: Mapping[str, FileChanges],
 ) -> tuple[list[PlannedChange], list[Remark]]:
     """Return the changes in order, and the writes that the manager's dry run has refused.
 
@@ -35,6 +43,7 @@ def plan_deploy(
         specs: of its services, as they will be sent.
         logins: the credentials that will be sent with them.
         removed: the services to prune.
+        files: what changes in the project's mounts, by their names.
     """
     names = _in_order(current, stack)
     forecast = _request_preview(current, stack, [specs[name] for name in names], removed, logins)
@@ -49,7 +58,10 @@ def plan_deploy(
             item = current.by_kind[kind].get(name)
             changes.append(payload_change(kind, body, item["Spec"] if item else None, payloads.get((kind, name))))
     services = {each["Name"]: each for each in forecast.get("Services", ())}
-    changes += [with_file_names(_service_change(current, stack, name, services.get(name)), stack) for name in names]
+    by_hand = msgspec.convert(forecast.get("ChangedByHand", {}), dict[str, ChangesByHand])
+    for name in names:
+        change = replace(_service_change(current, stack, name, services.get(name)), by_hand=by_hand.get(name))
+        changes.append(with_file_names(change, stack, files))
     changes += [forecast_change(each, is_outside=True) for name, each in services.items() if name not in specs]
     return changes, msgspec.convert(forecast.get("Refusals", []), list[Remark])
 

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import ExitStack
+from functools import cache
 from pathlib import Path
 from typing import Any, NamedTuple, NoReturn
 
@@ -15,17 +16,17 @@ from shoal.cli.session import connect
 from shoal.cli.stacks.build_images import build_images
 from shoal.cli.stacks.check import Findings, check_with_swarm
 from shoal.cli.stacks.deploy import apply_changes, specs_to_send
-from shoal.cli.stacks.empty_data import emptied_anonymous_volumes
 from shoal.cli.stacks.files import load_project, load_stack
-from shoal.cli.stacks.history.checkout import read_checkout
+from shoal.cli.stacks.history.checkout import paths_of, read_checkout
 from shoal.cli.stacks.history.recording import Recording
 from shoal.cli.stacks.history.turn import turn_for
-from shoal.cli.stacks.lost_variables import check_variables
+from shoal.cli.stacks.losses.comparison import ReleaseComparison, read_live_release
+from shoal.cli.stacks.losses.report import is_refused, planned_losses, print_losses, refusal_lines
 from shoal.cli.stacks.plan import plan_deploy
 from shoal.cli.stacks.ports import opened_databases, opened_ports
 from shoal.cli.stacks.project_files.deliveries import decide_deliveries
 from shoal.cli.stacks.project_files.read_only import with_project_files
-from shoal.cli.stacks.project_files.uploads import send_files
+from shoal.cli.stacks.project_files.uploads import MountContent, Upload, send_files
 from shoal.cli.stacks.project_files.writable import WritableMounts
 from shoal.cli.stacks.recipes import recipe_builds, recipe_obstacles
 from shoal.cli.stacks.relative_folders import with_stack_folders
@@ -42,12 +43,21 @@ from shoal.compose.output import project_text
 from shoal.compose.plan import CREATE, KEEP, REMOVE, UPDATE, PlannedChange
 from shoal.compose.problems import Problems, without_repeats
 from shoal.compose.stack import Stack, check_keys
+from shoal.core.losses.loss import ACCEPT_FLAG, Loss
 from shoal.errors import InvalidArgument, ShoalError
 from shoal.model.base import replace
-from shoal.model.deployments import Remark
+from shoal.model.deployments import LiveRelease, Remark
 
 RESOLVES = ("always", "changed", "never")
 _MARKS = {CREATE: "+", UPDATE: "~", KEEP: " ", REMOVE: "-"}
+
+
+class LossCheck(NamedTuple):
+    """Only `shoal deploy` checks what production would lose. `last`: what a manager of Shoal 0.6 tells about it."""
+
+    are_accepted: bool = False
+    is_stack_named: bool = False
+    last: LiveRelease = LiveRelease()
 
 
 class PreparedDeployment(NamedTuple):
@@ -60,12 +70,23 @@ class PreparedDeployment(NamedTuple):
     findings: Findings
     logins: Logins | None
     project: Project
+    # it reads the checkout and asks the swarm, which a `stack deploy` without changes has no need of
+    compare: Callable[[], ReleaseComparison]
+    losses: Sequence[Loss] = ()
+    check: LossCheck | None = None
+
+    def refusals(self) -> list[str]:
+        """Return the lines that say why nothing may be deployed."""
+        is_accepted = self.check is not None and self.check.are_accepted
+        lost = refusal_lines(self.losses) if is_refused(self.losses) and not is_accepted else []
+        return [*self.lines(self.findings.obstacles), *lost]
 
     def announce(self) -> None:
-        """Print the warnings. Raises InvalidArgument if there are obstacles."""
+        """Print the warnings. Raises InvalidArgument if there are obstacles, or losses that aren't accepted."""
         self.warn(self.findings.warnings)
-        if self.findings.obstacles:
-            raise InvalidArgument("\n".join(["nothing was deployed:", *self.lines(self.findings.obstacles)]))
+        if refusals := self.refusals():
+            raise InvalidArgument("\n".join(["nothing was deployed:", *refusals]))
+        print_losses(self.losses)
         # nodes may be added or labelled later, so these tasks just wait
         self.warn(self.findings.shortages)
         for path, where in self.findings.folders:
@@ -77,7 +98,12 @@ class PreparedDeployment(NamedTuple):
         """Carry out the changes, and return the ids of the stack's services by their names."""
         services = (each.name for each in self.changes if each.kind == "service")
         written = [each for each in services if each not in self.current.unchanged_at]
-        with recording.writing(self.project, self.desired, written, changes_folders=self.findings.has_other_files):
+        sources, is_news = cache(lambda: self.compare().sources()), self.findings.has_other_files
+        if self.check is not None:
+            # otherwise, the next deployment would be told of the same losses, or of a hotfix that the files have now
+            has_changes_by_hand = any(change.by_hand is not None for change in self.changes)
+            is_news = is_news or bool(self.losses) or has_changes_by_hand or self.compare().is_news(sources())
+        with recording.writing(self.project, self.desired, written, sources, is_news=is_news):
             return apply_changes(self.current, self.desired, self.specs, self.changes, self.logins)
 
     def announce_ports(self) -> None:
@@ -98,14 +124,70 @@ def prepare_deployment(
     name: str,
     *,
     will_deploy: bool = False,
-    deployed_inputs: Collection[str] | None = None,
+    check: LossCheck | None = None,
     build: Callable[[Client, Sequence[ImageBuild]], frozenset[str]] | None = None,
 ) -> PreparedDeployment:
     """Compare the files with the swarm, after building images if that is asked for and the plan is carried out.
 
-    With `deployed_inputs`, which only `shoal deploy` gives, guard variables, anonymous volumes and shared storage.
+    With `check`, also list what production would lose, and guard shared storage.
     """
     resolve = _checked_resolve(given["resolve_image"] or "always")
+    draft = _draft(given, name, check, will_deploy=will_deploy)
+    desired, current, findings, writable = draft.desired, draft.current, draft.findings, draft.writable
+
+    @cache
+    def compare() -> ReleaseComparison:
+        live = read_live_release(current.client, name) or (check or LossCheck()).last
+        return ReleaseComparison(given, draft.project, desired, current, live, draft.mounts, draft.builds)
+
+    obstacles, losses = list(writable.obstacles), list[Loss]()
+    if check is None:
+        remedy = f"`shoal deploy {ACCEPT_FLAG}` overwrites it once"
+        obstacles += [
+            Remark(kind="stack", name=name, text=f"it would lose {each.text}; {remedy}") for each in writable.conflicts
+        ]
+    else:
+        losses = [*compare().losses(is_stack_named=check.is_stack_named), *writable.conflicts]
+    is_stopped = check is not None and is_refused(losses) and not check.are_accepted
+    if is_stopped:
+        # Nothing is built from such a checkout. The list must still have what new images would cost.
+        current.run_again = [*current.run_again, *(scoped_name(name, each.service) for each in draft.builds)]
+    elif will_deploy and not current.obstacles:
+        current.renewed = (build or build_images)(current.client, draft.builds)
+    for upload in draft.uploads:
+        send_files(current, name, desired.services, upload, is_plan=not will_deploy or is_stopped or bool(obstacles))
+    logins = read_logins() if given["with_registry_auth"] else None
+    specs = specs_to_send(current, desired, resolve=resolve, logins=logins, quiet=not will_deploy)
+    files = {} if will_deploy else compare().file_changes()
+    changes, refusals = plan_deploy(current, desired, specs, logins, removed=draft.removed, files=files)
+    unchanged = {change.name for change in changes if change.kind == "service" and change.action == KEEP}
+    findings = findings.without(unchanged)
+    warnings = [*findings.warnings, *writable.warnings, *opened_databases(current, desired)]
+    findings = findings._replace(obstacles=[*findings.obstacles, *obstacles], warnings=warnings)
+    if check is not None:
+        losses += planned_losses(changes)
+    # The manager's dry run would repeat these obstacles. A real deployment gets its errors from the writes.
+    if not findings.obstacles and not will_deploy:
+        findings = findings._replace(obstacles=refusals)
+    return PreparedDeployment(desired, current, specs, changes, findings, logins, draft.project, compare, losses, check)
+
+
+class _Draft(NamedTuple):
+    """A stack as it would be deployed, before anything is built or sent. `removed`: the services to prune."""
+
+    project: Project
+    desired: Stack
+    current: CurrentStack
+    findings: Findings
+    builds: Sequence[ImageBuild]
+    removed: list[str]
+    writable: WritableMounts
+    uploads: Sequence[Upload]
+    mounts: Mapping[str, MountContent]
+
+
+def _draft(given: dict[str, Any], name: str, check: LossCheck | None, *, will_deploy: bool) -> _Draft:
+    """Read the files, and adapt them to the swarm. Raises InvalidArgument with all their errors."""
     problems = Problems()
     builds: tuple[ImageBuild, ...] = ()
     files = (given["compose_file"], given["env_file"], given["profile"])
@@ -118,16 +200,15 @@ def prepare_deployment(
     try:
         builds += tuple(recipe_builds(connect(), project, renews=bool(given.get("renew_recipes"))))
         current = CurrentStack(connect(), desired, {each.image for each in builds})
-        if deployed_inputs is not None:
-            check_variables(project.inputs, deployed_inputs, current, desired)
         current.obstacles += recipe_obstacles(project, desired, current)
         removed = _pruned(project, desired, current, given["prune"])
-        deliveries = decide_deliveries(project, desired, current)
-        desired, uploads = with_project_files(project, desired, current, deliveries)
+        deliveries = decide_deliveries(project, desired, current, are_losses_checked=check is not None)
+        desired, uploads, copies = with_project_files(project, desired, current, deliveries)
         desired = with_stack_folders(current.client, project, desired, deliveries)
-        desired, findings = check_with_swarm(current.client, desired, removed, gives_leases=deployed_inputs is not None)
+        desired, findings = check_with_swarm(current.client, desired, removed, gives_leases=check is not None)
         current.run_again = [name for name, reason in findings.completed_runs.items() if reason]
-        writable = WritableMounts(project, desired, current, [path for path, _ in findings.folders])
+        new_folders, is_accepted = [path for path, _ in findings.folders], check is not None and check.are_accepted
+        writable = WritableMounts(project, desired, current, new_folders, settles_conflicts=is_accepted)
         desired = replace(desired, filled_paths=tuple(writable.filled))
     except ShoalError:
         _raise_any(problems, desired, invalid)
@@ -137,22 +218,8 @@ def prepare_deployment(
         _fail_plan(map(desired.places.describe, findings.obstacles))
     if invalid or problems.messages:
         _raise_any(problems, desired, findings.obstacles)
-    if will_deploy and not current.obstacles:
-        current.renewed = (build or build_images)(current.client, builds)
-    for upload in (*uploads, *writable.uploads):
-        send_files(current, name, desired.services, upload, is_plan=not will_deploy or bool(writable.obstacles))
-    logins = read_logins() if given["with_registry_auth"] else None
-    specs = specs_to_send(current, desired, resolve=resolve, logins=logins, quiet=not will_deploy)
-    changes, refusals = plan_deploy(current, desired, specs, logins, removed=removed)
-    unchanged = {change.name for change in changes if change.kind == "service" and change.action == KEEP}
-    findings = findings.without(unchanged)
-    warnings = [*findings.warnings, *writable.warnings, *opened_databases(current, desired)]
-    losses = emptied_anonymous_volumes(changes) if deployed_inputs is not None else ()
-    findings = findings._replace(obstacles=[*findings.obstacles, *writable.obstacles, *losses], warnings=warnings)
-    # The manager's dry run would repeat these obstacles. A real deployment gets its errors from the writes.
-    if not findings.obstacles and not will_deploy:
-        findings = findings._replace(obstacles=refusals)
-    return PreparedDeployment(desired, current, specs, changes, findings, logins, project)
+    uploads, mounts = [*uploads, *writable.uploads], copies | writable.contents
+    return _Draft(project, desired, current, findings, builds, removed, writable, uploads, mounts)
 
 
 def _checked_resolve(resolve: str) -> str:
@@ -214,8 +281,9 @@ def show_plan(plan: PreparedDeployment) -> None:
     # a service that is refused has no tasks to find room for
     refused = {each.name for each in plan.findings.obstacles}
     shortages = plan.lines(each for each in plan.findings.shortages if each.name not in refused)
-    if plan.findings.obstacles:
-        _fail_plan([*plan.lines(plan.findings.obstacles), *shortages])
+    if refusals := plan.refusals():
+        _fail_plan([*refusals, *shortages])
+    print_losses(plan.losses)
     for line in shortages:
         click.echo(f"! {line}")
     if not shortages and any(change.kind == "service" and change.action in (CREATE, UPDATE) for change in plan.changes):
@@ -260,7 +328,8 @@ def deploy_stack(given: dict[str, Any], name: str) -> None:
             raise
         plan = prepare_deployment(given, name, will_deploy=True)
         plan.announce()
-        touched = plan.write(Recording(connect(), turn, read_checkout(plan.project.directory), undoes_failure=False))
+        checkout = read_checkout(plan.project.directory, paths_of(plan.project))
+        touched = plan.write(Recording(connect(), turn, checkout, undoes_failure=False))
         plan.announce_ports()
         if given["wait"] or given["detach"] is False:
             wait = StackWait(plan.current.client, name, touched, plan.current.unchanged_at)

@@ -37,6 +37,8 @@ class Source(NamedTuple):
     may_be_created: bool = False
     looks_like_folder: bool = True
     is_copy_chosen: bool = False
+    # --- from the command: it lists what production would lose, and refuses that unless it is accepted
+    are_losses_checked: bool = False
     # --- from the checkout
     is_here: bool = True
     can_fill_a_folder: bool = True
@@ -51,6 +53,7 @@ class Source(NamedTuple):
 STAYS_FOLDER = Delivery(Way.STACK_FOLDER, "the stack has it on a node, and a service may have written to it")
 SEEMS_READ = Delivery(Way.COPY, "it looks like scripts or settings")
 FOUND_ON_NODE = Delivery(Way.STACK_FOLDER, "a node has it, and its mount lacks :ro")
+EMPTIED = Delivery(Way.COPY, "it had files, and is missing here")
 _ASK = Delivery(Way.ASK_NODES, "a node's own path would go first")
 
 
@@ -87,6 +90,8 @@ def _of_read_only(source: Source) -> Delivery:
     if source.is_here and source.is_in_project:
         return Delivery(Way.COPY, "it is a part of the project that is only read")
     # Compose creates a missing folder. But one that was sent before has only not been built in this checkout.
+    if not source.is_here and source.looks_like_folder and source.had_files and source.are_losses_checked:
+        return EMPTIED
     may_be_empty = source.looks_like_folder and not source.had_files
     if not source.is_here and not may_be_empty:
         return Delivery(Way.NODE_PATH, "it is missing here")

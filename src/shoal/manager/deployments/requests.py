@@ -60,6 +60,7 @@ def plan_beginning(view: View, stack: str, start: DeploymentStart, actor: str, n
         inputs=start.inputs,
         may_finish=start.may_finish,
         origin=start.origin,
+        sources=start.sources,
         members=(*start.services, *start.unchanged),
     )
     return Planned([*actions, *history.plan_storing(view, record)], record.number)
@@ -155,6 +156,7 @@ def plan_rollback(
             inputs=restored.inputs,
             may_finish=restored.may_finish,
             origin=restored.origin,
+            sources=restored.sources,
             members=restored.members,
             folders=restored.folders,
         )

@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import os
+from collections.abc import Iterable
 from pathlib import Path
 from typing import NamedTuple
 
 from shoal.cli.stacks.git import run_git
 from shoal.cli.stacks.project_files.work_trees import work_tree_of
 from shoal.cli.windows import local_path
+from shoal.compose.loading.project import Project
+from shoal.model.deployments import ProjectOrigin
 
 
 class Checkout(NamedTuple):
@@ -17,31 +21,62 @@ class Checkout(NamedTuple):
     repository: str = ""
 
 
-def read_checkout(directory: str) -> Checkout:
-    """Return an empty checkout if there is no git, no repository or no commit."""
-    last = _git(directory, "log", "-1", "--no-show-signature", "--encoding=UTF-8", "--format=%H %s")
+def read_checkout(directory: str, named_paths: Iterable[str] = ()) -> Checkout:
+    """Return an empty checkout if there is no git, no repository or no commit. `named_paths`: by the Compose files."""
+    folder = resolved(directory)
+    last = ask_git(folder, "log", "-1", "--no-show-signature", "--encoding=UTF-8", "--format=%H %s")
     if not last:
         return Checkout()
-    commit, _, subject = last.partition(" ")
+    commit, _, subject = last.strip().partition(" ")
     # if git can't tell, the commit must not be taken for all that was deployed
-    changes = _git(directory, "status", "--porcelain", "--untracked-files=normal")
-    return Checkout(commit, subject, has_uncommitted_files=changes != "", repository=_repository(directory))
+    changes = ask_git(
+        folder, "status", "--porcelain", "--untracked-files=normal", "--", *pathspecs(folder, named_paths)
+    )
+    return Checkout(commit, subject, has_uncommitted_files=changes != "", repository=_repository(folder))
 
 
-def _repository(directory: str) -> str:
+def origin_of(project: Project, checkout: Checkout) -> ProjectOrigin:
+    return ProjectOrigin(
+        files=project.chosen_files, are_files_named=project.are_files_named, repository=checkout.repository
+    )
+
+
+def resolved(path: str) -> Path:
+    return Path(os.path.realpath(local_path(path)))
+
+
+def paths_of(project: Project) -> list[str]:
+    return [*project.relative_paths, *project.files]
+
+
+def pathspecs(folder: Path, named_paths: Iterable[str]) -> list[str]:
+    """Return the parts of a repository that belong to a project: its folder, and what its files name outside that."""
+    tree = work_tree_of(folder)
+    if tree is None:
+        return ["."]
+    named = set(map(resolved, named_paths))
+    outside = [path for path in named if path.is_relative_to(tree.top) and not path.is_relative_to(folder)]
+    # git refuses a path inside a submodule, but takes the submodule itself
+    tops = {path: inner.top for path in outside if (inner := work_tree_of(path)) and inner.top != tree.top}
+    paths = sorted({tops.get(path, path).relative_to(tree.top) for path in outside})
+    return [".", *(f":(top,literal){path.as_posix() if path.parts else ''}" for path in paths)]
+
+
+def _repository(folder: Path) -> str:
     """Return the first commit and the folder, which all clones share. A shallow one doesn't know that commit."""
-    place = _git(directory, "rev-parse", "--is-shallow-repository", "--show-prefix") or ""
-    is_shallow, _, folder = place.partition("\n")
-    first_commit = _git(directory, "rev-list", "--first-parent", "--max-parents=0", "HEAD")
-    return f"{first_commit}:{folder}" if first_commit and is_shallow == "false" else ""
+    place = ask_git(folder, "rev-parse", "--is-shallow-repository", "--show-prefix") or ""
+    is_shallow, _, prefix = place.strip().partition("\n")
+    first_commit = (ask_git(folder, "rev-list", "--first-parent", "--max-parents=0", "HEAD") or "").strip()
+    return f"{first_commit}:{prefix}" if first_commit and is_shallow == "false" else ""
 
 
-def _git(directory: str, *words: str) -> str | None:
+def ask_git(folder: Path, *words: str) -> str | None:
+    """Return what git prints in a resolved folder; None if it fails, or isn't installed."""
     try:
-        folder = Path(local_path(directory)).resolve()
         tree = work_tree_of(folder)
-        options = tree.options if tree is not None and tree.is_from_variables else ()
-        done = run_git(folder, *options, *words)
+        if tree is None:
+            return None
+        done = run_git(folder, *(tree.options if tree.is_from_variables else ()), *words)
     except OSError:
         return None
-    return None if done.returncode else done.stdout.decode(errors="replace").strip()
+    return None if done.returncode else done.stdout.decode(errors="replace")

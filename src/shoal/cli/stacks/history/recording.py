@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from http import HTTPStatus
 
 import click
 import msgspec
 
-from shoal.cli.stacks.history.checkout import Checkout
-from shoal.cli.stacks.history.origin import origin_of
+from shoal.cli.stacks.history.checkout import Checkout, origin_of
 from shoal.cli.stacks.history.outages import OUTAGE_SECONDS, despite_outages
 from shoal.cli.stacks.history.turn import Turn
 from shoal.client.author import author
@@ -21,6 +20,7 @@ from shoal.core.settings.service import HOME
 from shoal.errors import ShoalError
 from shoal.language.stack_labels import DEPLOYMENT_HEADER
 from shoal.lib.json_types import Json
+from shoal.model.containers.release_sources import ReleaseSources
 
 
 class Recording:
@@ -32,14 +32,20 @@ class Recording:
 
     @contextmanager
     def writing(
-        self, project: Project, stack: Stack, services: Sequence[str], *, changes_folders: bool = False
+        self,
+        project: Project,
+        stack: Stack,
+        services: Sequence[str],
+        sources: Callable[[], ReleaseSources],
+        *,
+        is_news: bool = False,
     ) -> Iterator[None]:
-        """Record what the block does to these services."""
+        """Record what the block does to these services. `is_news`: it is recorded even if it writes none."""
         path, outcome = f"/shoal/stacks/{stack.name}/deployments", self._turn.last_outcome
         # after a failure, it is news that the files and the swarm agree
         needs_verdict = outcome != "live" if self._undoes_failure else outcome in ("failed", "undone")
-        if services or needs_verdict or changes_folders:
-            self._begin(path, project, stack, services)
+        if services or needs_verdict or is_news:
+            self._begin(path, project, stack, services, sources())
         self._client.write_headers[DEPLOYMENT_HEADER] = self._turn.client_id
         error = "it was interrupted before everything was written"
         try:
@@ -54,7 +60,7 @@ class Recording:
                 "Folders": stack.relative_folders,
                 "Filled": stack.filled_paths,
                 "Error": error,
-                "AwaitsVerdict": self._undoes_failure or changes_folders,
+                "AwaitsVerdict": self._undoes_failure or is_news,
             }
             if self.number:
                 self._finish(f"{path}/{self.number}/finish", end)
@@ -67,7 +73,9 @@ class Recording:
             if not end["Error"]:
                 click.echo(f"warning: the swarm hasn't confirmed this deployment: {error.message}", err=True)
 
-    def _begin(self, path: str, project: Project, stack: Stack, services: Sequence[str]) -> None:
+    def _begin(
+        self, path: str, project: Project, stack: Stack, services: Sequence[str], sources: ReleaseSources
+    ) -> None:
         homes = (HOME.of(spec["Labels"]) for spec in stack.services.values() if HOME.is_set(spec["Labels"]))
         start = {
             "Author": author(),
@@ -83,6 +91,7 @@ class Recording:
             "MayFinish": stack.may_finish,
             "Inputs": sorted(project.inputs.given),
             "Origin": msgspec.to_builtins(origin_of(project, self._checkout)),
+            "Sources": msgspec.to_builtins(sources),
         }
         try:
             self.number = self._client.post(path, start)["Number"]

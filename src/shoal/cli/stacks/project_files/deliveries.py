@@ -25,12 +25,15 @@ from shoal.language.host_paths import is_data_folder, is_within
 from shoal.lib.json_types import Json
 
 
-def decide_deliveries(project: Project, stack: Stack, current: CurrentStack) -> dict[str, Delivery]:
+def decide_deliveries(
+    project: Project, stack: Stack, current: CurrentStack, *, are_losses_checked: bool
+) -> dict[str, Delivery]:
     """Return the deliveries by the sources in this checkout. Raises InvalidArgument."""
     mounted = {mount["Source"] for spec in stack.services.values() for mount in bind_mounts(spec)}
     names = {path: name for path, name in names_of_paths(project).items() if path in mounted}
     stored = find_folders(current.client, stack, names) or {}
     sources = {path: _source(project, stack, current, path, name, stored.get(name, {})) for path, name in names.items()}
+    sources = {path: source._replace(are_losses_checked=are_losses_checked) for path, source in sources.items()}
     # what is written decides about the paths in and around it
     writable = _decide(stack, current, {path: each for path, each in sources.items() if each.is_writable})
     copies = {path for path, delivery in writable.items() if delivery.way is Way.COPY}

@@ -9,7 +9,9 @@ from __future__ import annotations
 
 import base64
 import copy
+import hashlib
 import posixpath
+import stat
 from collections.abc import Callable, Mapping
 from pathlib import Path
 
@@ -22,7 +24,7 @@ from shoal.cli.stacks.project_files.earlier_versions import (
 )
 from shoal.cli.stacks.project_files.folder_content import checkout_umask
 from shoal.cli.stacks.project_files.scanning import REPOSITORY, Form, Scan
-from shoal.cli.stacks.project_files.uploads import TOO_LARGE, Upload, deployed_files, shown
+from shoal.cli.stacks.project_files.uploads import TOO_LARGE, MountContent, Upload, deployed_files, shown
 from shoal.cli.stacks.state import CurrentStack
 from shoal.cli.windows import local_path
 from shoal.compose.converting.folders import bind_mounts
@@ -31,9 +33,9 @@ from shoal.compose.file_choices import KEY, SEND
 from shoal.compose.loading.encryption import is_encrypted
 from shoal.compose.loading.project import Project
 from shoal.compose.stack import Stack
-from shoal.core.project_files.delivery import SEEMS_READ, Delivery, Way
+from shoal.core.project_files.delivery import EMPTIED, SEEMS_READ, Delivery, Way
 from shoal.core.project_files.rights import usual_mode, with_usual_modes
-from shoal.core.project_files.signatures import digest_of
+from shoal.core.project_files.signatures import digest_of, signature
 from shoal.core.validation.payload import MAX_SECRET_BYTES
 from shoal.language.file_archive import ARCHIVE_UID, PROJECT_FILE_LABEL, Entry, pack
 from shoal.language.host_paths import is_within
@@ -50,8 +52,12 @@ EMPTY_FOLDER = [Entry("", 0o755, None)]
 
 def with_project_files(
     project: Project, stack: Stack, current: CurrentStack, deliveries: Mapping[str, Delivery]
-) -> tuple[Stack, list[Upload]]:
-    """Return the stack without the mounts of copies, and the large ones. What can't be sent stays a path on nodes."""
+) -> tuple[Stack, list[Upload], dict[str, MountContent]]:
+    """Return the stack without the mounts of copies, the large ones, and the content of all by their names.
+
+    What can't be sent stays a path on the nodes.
+    """
+    contents = {}
     stack = replace(stack, services=copy.deepcopy(stack.services), secrets=dict(stack.secrets))
     sources = sorted(source for source, delivery in deliveries.items() if delivery.way is Way.COPY)
     unmarked, uploads = [source for source in sources if deliveries[source] == SEEMS_READ], []
@@ -60,14 +66,22 @@ def with_project_files(
         try:
             if obstacle:
                 raise ValueError(obstacle)
-            if not _as_secret(project, stack, current, source):
+            is_emptied = deliveries[source] == EMPTIED
+            if (entries := _as_secret(project, stack, current, source, is_emptied=is_emptied)) is None:
                 uploads.append(_as_image(project, stack, current, source))
+            signatures = uploads[-1].scan.files if entries is None else _signatures(entries)
+            contents[_name(project, source)] = MountContent(signatures, is_emptied=is_emptied)
         except (OSError, ValueError, RuntimeError) as error:
             click.echo(f"warning: {source} is not sent, so the nodes need their own: {error}", err=True)
     new = {each["Labels"].get(PROJECT_FILE_LABEL) for each in stack.secrets.values() if "Data" in each}
     if names := [shown(_name(project, each)) for each in unmarked if _name(project, each) in new]:
         click.echo(f"Sending {listed(names)} read-only; if a service writes to it, mount it with :rw")
-    return stack, uploads
+    return stack, uploads, contents
+
+
+def _signatures(entries: list[Entry]) -> dict[str, str]:
+    files = {entry.path: entry.content for entry in entries if entry.content is not None}
+    return {path: signature(stat.S_IFREG, hashlib.sha256(content).hexdigest()) for path, content in files.items()}
 
 
 def _name(project: Project, source: str) -> str:
@@ -104,8 +118,10 @@ def _without_umask(entries: list[Entry], umask: int, is_deployed: Callable[[list
     return usual if usual != entries and not is_deployed(entries) and is_deployed(usual) else entries
 
 
-def _as_secret(project: Project, stack: Stack, current: CurrentStack, source: str) -> bool:
-    """Return False, and change nothing, if the files have to be an image."""
+def _as_secret(
+    project: Project, stack: Stack, current: CurrentStack, source: str, *, is_emptied: bool
+) -> list[Entry] | None:
+    """Return what the secret has. Return None, and change nothing, if the files have to be an image."""
 
     def is_deployed(entries: list[Entry]) -> bool:
         return _secret_name(stack, pack(entries)[1]) in current.by_kind["secret"]
@@ -114,7 +130,7 @@ def _as_secret(project: Project, stack: Stack, current: CurrentStack, source: st
     scan = _scan(project, stack, source, Form.ARCHIVE)
     entries = scan.entries() if path.exists() else EMPTY_FOLDER
     if entries is None:
-        return False
+        return None
     _check_left_out(scan, name)
     taken = with_deployed_repositories(scan, lambda whole: is_deployed(whole.entries() or []))
     if taken is not scan:
@@ -124,15 +140,15 @@ def _as_secret(project: Project, stack: Stack, current: CurrentStack, source: st
         entries = _without_umask(entries, checkout_umask(project), is_deployed)
     data, digest = pack(entries)
     if len(data) >= MAX_SECRET_BYTES:
-        return False
+        return None
     if path.exists() and is_deployed_as_image(_scan(project, stack, source, Form.IMAGE), deployed_files(current, name)):
-        return False
+        return None
     _warn_of_repositories(scan, name, is_kept=taken is not scan)
     secret = _secret_name(stack, digest)
     stack.secrets[secret] = {"Name": secret, "Labels": {NAMESPACE_LABEL: stack.name, PROJECT_FILE_LABEL: name}}
     if secret not in current.by_kind["secret"]:
         stack.secrets[secret]["Data"] = base64.b64encode(data).decode()
-        if not path.exists():
+        if not path.exists() and not is_emptied:
             click.echo(f"warning: {shown(name)} doesn't exist, so the folder is empty, as with Compose", err=True)
         if any(is_encrypted((each.content or b"").decode(errors="replace")) for each in entries):
             remedy = "decrypt it first, unless the service does that"
@@ -145,7 +161,7 @@ def _as_secret(project: Project, stack: Stack, current: CurrentStack, source: st
         file = {"Name": target, "UID": ARCHIVE_UID, "GID": next(owners, owner), "Mode": 0o444}
         container = stack.services[service]["TaskTemplate"]["ContainerSpec"]
         container.setdefault("Secrets", []).append({"SecretName": secret, "File": file})
-    return True
+    return entries
 
 
 def deployed_secrets(current: CurrentStack, service: str) -> list[Json]:

@@ -6,7 +6,7 @@ import hashlib
 import re
 import tarfile
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
 from typing import NamedTuple
 
@@ -35,6 +35,19 @@ class Upload(NamedTuple):
     scan: Scan
     files: SentFiles
     users: list[tuple[str, str]]
+
+
+class MountContent(NamedTuple):
+    """What a deployment gives a mount, by paths in it.
+
+    `signatures`: None if its files stay as they were deployed. `forced`: the only paths of a writable mount that are
+    sent although git ignores them. `is_emptied`: it is missing here, and had files.
+    """
+
+    signatures: Mapping[str, str] | None
+    forced: Sequence[str] | None = None
+    winners: Mapping[str, str] = {}
+    is_emptied: bool = False
 
 
 def deployed_files(current: CurrentStack, name: str) -> list[SentFiles]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import posixpath
+import shlex
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 
@@ -10,13 +11,14 @@ import msgspec
 
 from shoal.cli.stacks.project_files.folder_content import PATHS_NAMED, content_to_send
 from shoal.cli.stacks.project_files.scanning import DATABASE, IGNORED, NO_GIT, Form, Scan
-from shoal.cli.stacks.project_files.uploads import TOO_LARGE, Upload, deployed_files, shown
+from shoal.cli.stacks.project_files.uploads import TOO_LARGE, MountContent, Upload, deployed_files, shown
 from shoal.cli.stacks.state import CurrentStack
 from shoal.cli.windows import local_path
 from shoal.compose.converting.folders import bind_mounts
 from shoal.compose.file_choices import KEY, SEND
 from shoal.compose.loading.project import Project
 from shoal.compose.stack import Stack
+from shoal.core.losses.loss import Loss, Response
 from shoal.core.project_files.merging import winner_of
 from shoal.core.project_files.signatures import bucket_of, buckets_of, digest_of
 from shoal.language.host_paths import is_data_folder, is_within
@@ -28,16 +30,27 @@ from shoal.model.status.finding import listed
 # of a checkout whose folder on the node isn't written to, and which may be a copy of all its data
 COMPARED_FILES, COMPARED_BYTES = 5000, 200 << 20
 FILES_PER_REQUEST = 3000
+# the label of a mount names each of them
+MAX_SETTLED_CONFLICTS = 1000
 
 
 class WritableMounts:
     """Plans the relative mounts of a stack. `new`: the paths that this deployment creates on a node.
 
+    With `settles_conflicts`, the project's version replaces a file that both sides have changed.
+
     Attributes:
+        contents: what the mounts get, by their names in the project.
+        conflicts: the versions of files that only the nodes have.
         filled: the paths on the nodes that Shoal keeps up to date from now on.
     """
 
-    def __init__(self, project: Project, stack: Stack, current: CurrentStack, new: Sequence[str]) -> None:
+    def __init__(
+        self, project: Project, stack: Stack, current: CurrentStack, new: Sequence[str], *, settles_conflicts: bool
+    ) -> None:
+        self._settles_conflicts = settles_conflicts
+        self.contents: dict[str, MountContent] = {}
+        self.conflicts: list[Loss] = []
         self._project, self._stack, self._current = project, stack, current
         self.uploads: list[Upload] = []
         self.filled: list[str] = []
@@ -76,6 +89,8 @@ class WritableMounts:
             self._keep_deployed(question, scan, deployed)
         elif is_filled:
             self._fill(question, scan, answers, deployed)
+            if any(upload.scan is scan for upload in self.uploads):
+                self.contents[question.name] = MountContent(scan.files, forced, question.winners)
         elif choices.get("") != NODE:
             self._compare(question, scan)
 
@@ -83,6 +98,7 @@ class WritableMounts:
         """A clone in which `./dist` was never built must not delete the site."""
         if deployed:
             self.uploads.append(Upload(scan, deployed[0], self._users(question)))
+            self.contents[question.name] = MountContent(None)
             text = f"{shown(question.name)} is missing here, so its files stay as they were last deployed"
             self.warnings.append(self._remark(question, text))
 
@@ -105,18 +121,42 @@ class WritableMounts:
             text = f"{shown(name)} can't get the project's files before you upgrade {listed(outdated)}"
             (self.obstacles if deployed or scan.root.is_file() else self.warnings).append(self._remark(question, text))
             return
-        self.uploads.append(Upload(scan, files, self._users(question)))
         # Other nodes may have a copy that a move has left behind. One without a ledger has yet to start a task.
         homes = self._current.nodes_of([service for service, _ in self._users(question)])
         is_news = all(each.content != files.content for each in deployed)
         asked = [each for each in answers if (not homes or each.node in homes) and (each.buckets or is_news)]
-        found = [each for each in self._differences(question, scan.files, asked) if each.conflicts]
-        if conflicts := sorted({shown(name, path) for each in found for path in each.conflicts}):
-            text = (
-                f"both the project and node {found[0].node} have changed {listed(conflicts, PATHS_NAMED)}; to keep one "
-                f"side for good, add `{KEY}: {{{conflicts[0]}: {PROJECT}}}` or `{{{conflicts[0]}: {NODE}}}` to the file"
+        conflicts = self._conflicts(question, scan, asked)
+        if conflicts and self._settles_conflicts:
+            # The content stays the same, so that the next deployment restarts nothing when it drops these choices.
+            # Only a node that has this content already needs another, or it would write nothing.
+            winners = files.winners | dict.fromkeys(conflicts, PROJECT)
+            files = replace(
+                files, winners=winners, content=files.content if is_news else digest_of(scan.files | winners)
             )
-            self.obstacles.append(self._remark(question, text))
+        self.uploads.append(Upload(scan, files, self._users(question)))
+
+    def _conflicts(self, question: MountQuestion, scan: Scan, asked: list[MountAnswer]) -> list[str]:
+        """Note and return the paths that both sides have changed. A node names only a few at a time."""
+        nodes: dict[str, str] = {}
+        while len(nodes) < MAX_SETTLED_CONFLICTS:
+            rest = replace(question, winners=question.winners | dict.fromkeys(nodes, PROJECT))
+            answers = self._differences(rest, scan.files, asked)
+            found = {path: answer.node for answer in answers for path in answer.conflicts if path not in nodes}
+            if not found:
+                break
+            nodes |= found
+        if not (paths := sorted(nodes)):
+            return []
+        (service, target), *_ = self._users(question)
+        names = [shown(question.name, path) for path in paths]
+        theirs = shlex.quote(f"{service}:{posixpath.join(target, paths[0]).rstrip('/')}")
+        what = f"node {nodes[paths[0]]}'s version of {listed(names, PATHS_NAMED)}, which the project has changed too"
+        remedy = (
+            f"see the difference with `shoal cp {theirs} - | tar -xOf - | diff - {shlex.quote(names[0])}`; to keep one "
+            f"side for good, add `{KEY}: {{{names[0]}: {PROJECT}}}` or `{{{names[0]}: {NODE}}}` to the file"
+        )
+        self.conflicts.append(Loss(Response.REFUSE, what, remedy))
+        return paths
 
     def _sends_folders(self, question: MountQuestion, scan: Scan, files: SentFiles) -> bool:
         """Decide about a mount without files, for which nothing has been sent so far."""

@@ -1,0 +1,187 @@
+"""The one step that compares a checkout with the live release, for plans and deployments alike."""
+
+from __future__ import annotations
+
+import os
+import posixpath
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from pathlib import Path
+
+import msgspec
+
+from shoal.cli.stacks.history.checkout import origin_of, paths_of, read_checkout
+from shoal.cli.stacks.losses.git_history import checkout_id, committed_since, read_history
+from shoal.cli.stacks.losses.local_files import files_of_contexts, files_of_mount, files_of_settings, on_disk
+from shoal.cli.stacks.losses.local_variables import (
+    committed_variables,
+    payload_sources,
+    read_variables,
+    variables_by_file,
+)
+from shoal.cli.stacks.project_files.uploads import MountContent
+from shoal.cli.stacks.state import CurrentStack
+from shoal.cli.windows import posix_path
+from shoal.client.connection import Client
+from shoal.compose.builds import ImageBuild
+from shoal.compose.converting.aliases import scoped_name
+from shoal.compose.loading.project import Project
+from shoal.compose.stack import Stack
+from shoal.core.losses import files, inputs
+from shoal.core.losses.commits import ancestors_to_store, commit_losses
+from shoal.core.losses.listings import FileChanges, file_changes
+from shoal.core.losses.loss import Loss, Response
+from shoal.core.losses.storing import is_worth_recording, within_limits
+from shoal.core.losses.variables import variable_losses
+from shoal.lib.json_types import ReadOnlyJson
+from shoal.model.containers.release_sources import ReleaseSources, SourceFiles
+from shoal.model.deployments import LiveRelease
+
+
+def read_live_release(client: Client, stack: str) -> LiveRelease | None:
+    """Return None if the manager is of Shoal 0.6 or earlier."""
+    found = client.find(f"/shoal/stacks/{stack}/release")
+    return None if found is None else msgspec.convert(found, LiveRelease)
+
+
+class ReleaseComparison:
+    """Reads a checkout once.
+
+    Args:
+        given: the command's flags.
+        project: as loaded.
+        stack: as the files describe it.
+        current: what the swarm has of it.
+        live: its last deployment that wasn't undone.
+        mounts: what is sent, by the names of the mounts in the project.
+        builds: of this deployment.
+    """
+
+    def __init__(
+        self,
+        given: ReadOnlyJson,
+        project: Project,
+        stack: Stack,
+        current: CurrentStack,
+        live: LiveRelease,
+        mounts: Mapping[str, MountContent],
+        builds: Sequence[ImageBuild],
+    ) -> None:
+        self._project, self._stack, self._current, self._live = project, stack, current, live
+        self._deployed = live.sources or ReleaseSources()
+        self._checkout = read_checkout(project.directory, paths_of(project))
+        self._origin = origin_of(project, self._checkout)
+        self._history, self._checkout_id = read_history(project, live), checkout_id(project)
+        self._variables = read_variables(project, stack, current)
+
+        named_files = given["env_file"] or _split(os.environ.get("COMPOSE_ENV_FILES", ""))
+        self._env_files = tuple(map(self._name_of, named_files))
+        self._profiles = tuple(given["profile"] or _split(project.variables.get("COMPOSE_PROFILES", "")))
+        self._read_files = [self._name_of(path) for path in project.files if path != "-"]
+        payload_files = map(self._name_of, payload_sources(project, "file"))
+        self._settings = files_of_settings(project, {*self._read_files, *payload_files})
+        self._contexts = files_of_contexts(project, builds)
+        self._kept_mounts = [name for name, content in mounts.items() if content.signatures is None]
+        self._mounts = {
+            name: files_of_mount(project, name, content, self._deployed.mounts.get(name, SourceFiles()))
+            for name, content in mounts.items()
+            if content.signatures is not None
+        }
+        self._emptied_mounts = [name for name, content in mounts.items() if content.is_emptied]
+
+    def _name_of(self, path: str) -> str:
+        absolute = posixpath.join(posix_path(str(Path.cwd())), posix_path(os.path.expanduser(path)))  # noqa: PTH111
+        return posixpath.relpath(absolute, self._project.directory)
+
+    def losses(self, *, is_stack_named: bool) -> list[Loss]:
+        """Return those that need no plan of the manager."""
+        live = self._live
+        if inputs.is_other_project(live, self._origin) and not is_stack_named:
+            return [inputs.project_loss(self._stack.name, live)]
+        found = [*inputs.compose_file_losses(live, self._origin, self._on_disk(live.origin.files))]
+        if (env_files := self._left_out_env_files()) and not self._takes_all_from_environment():
+            found.append(inputs.env_file_loss(live, env_files))
+        inactive = {scoped_name(self._stack.name, name): each for name, each in self._project.inactive_services.items()}
+        running = {name: profiles for name, profiles in inactive.items() if name in self._current.by_kind["service"]}
+        found += inputs.profile_losses(live, running)
+        found += variable_losses(live, self._variables)
+        found += self._file_losses()
+        found += commit_losses(live, self._history)
+        return found
+
+    def _on_disk(self, names: Iterable[str]) -> set[str]:
+        return {name for name in names if on_disk(self._project, name).is_file()}
+
+    def _left_out_env_files(self) -> list[str]:
+        return inputs.left_out_env_files(self._live, self._env_files, self._on_disk(self._deployed.env_files))
+
+    def _takes_all_from_environment(self) -> bool:
+        """CI has its secrets in the environment, and so needs none of the files in which a person has them."""
+        variables = {name for name in self._project.inputs.given if "/" not in name}
+        lacks_none = not any(variable_losses(self._live, self._variables))
+        return lacks_none and all(name in os.environ for name in variables)
+
+    def _file_losses(self) -> Iterator[Loss]:
+        deployed, live = self._deployed, self._live
+        mounts = [(name, deployed.mounts[name], here) for name, here in self._mounts.items() if name in deployed.mounts]
+        others = [(deployed.contexts[name], here) for name, here in self._contexts.items() if name in deployed.contexts]
+        others.append((deployed.settings, self._settings))
+        pairs = [*((before, here) for _, before, here in mounts), *others]
+        has_local_files = any(before.ignored or before.untracked or before.edits for before, _ in pairs)
+        comparison = files.Comparison(
+            live,
+            is_same_checkout=bool(self._checkout_id) and self._checkout_id == deployed.checkout_id,
+            is_same_commit=not live.commit or self._checkout.commit in ("", live.commit),
+            committed_since=committed_since(self._project, live.commit) if has_local_files else {},
+        )
+        unfetched, edits = dict[str, str](), dict[str, Response]()
+        for before, here in pairs:
+            unfetched |= files.unfetched_files(before, here)
+        yield from files.unfetched_losses(unfetched)
+        for before, here in others:
+            edits |= files.undone_edits(before, here, comparison, is_mount=False)
+        for name, before, here in mounts:
+            edits |= files.undone_edits(before, here, comparison, is_mount=True)
+            yield from files.mount_losses(name, before, here, comparison)
+        # Shoal 0.6 and other clients record no files
+        yield from (
+            files.missing_mount_loss(name, live) for name in self._emptied_mounts if name not in deployed.mounts
+        )
+        yield from files.edit_losses(edits, live)
+
+    def file_changes(self) -> dict[str, FileChanges]:
+        """Return them by mount, for those whose deployed files are known."""
+        deployed = self._deployed.mounts
+        known = {name: here for name, here in self._mounts.items() if name in deployed}
+        return {name: file_changes(deployed[name].digests, here.files.digests) for name, here in known.items()}
+
+    def sources(self) -> ReleaseSources:
+        """Return what is stored with this deployment, for the comparison of the next one."""
+        project, deployed = self._project, self._deployed
+        committed = set(self._settings.git_ids or ()) - self._settings.files.edits.keys()
+        stands_in_for_files = bool(self._left_out_env_files()) and self._takes_all_from_environment()
+        # what isn't sent or built this time stays in production as it is
+        kept_mounts = {name: deployed.mounts[name] for name in self._kept_mounts if name in deployed.mounts}
+        sources = ReleaseSources(
+            checkout_id=self._checkout_id,
+            committed_at_seconds=self._history.committed_at_seconds,
+            project_commit=self._history.project_commit,
+            ancestors=ancestors_to_store(self._live, self._history),
+            env_files=deployed.env_files if stands_in_for_files else self._env_files,
+            profiles=self._profiles,
+            committed_files=tuple(sorted(set(self._settings.git_ids or ()).intersection(self._read_files))),
+            committed_variables=committed_variables(project, self._read_files, committed),
+            variables_at_default=tuple(sorted(project.inputs.given_as_default)),
+            variables_by_file=variables_by_file(self._stack, self._variables, committed),
+            mounts=kept_mounts | {name: here.files for name, here in self._mounts.items()},
+            contexts={name: here.files for name, here in self._contexts.items()} or deployed.contexts,
+            settings=self._settings.files,
+        )
+        return within_limits(sources)
+
+    def is_news(self, sources: ReleaseSources) -> bool:
+        """Whether the next comparison needs a record of this deployment, even if no service changes."""
+        return is_worth_recording(self._live, sources, self._origin)
+
+
+def _split(text: str) -> list[str]:
+    return [word.strip() for word in text.split(",") if word.strip()]

@@ -1,0 +1,127 @@
+"""Asks git where the files at a path come from: the commit, an uncommitted change, or this machine alone."""
+
+from __future__ import annotations
+
+import os
+import posixpath
+import unicodedata
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from shoal.cli.stacks.history.checkout import ask_git
+from shoal.cli.stacks.project_files.git_folders import git_folders
+from shoal.cli.stacks.project_files.work_trees import work_tree_of
+from shoal.core.losses.files import OUTDATED_SUBMODULE, SPARSE, SUBMODULE
+from shoal.model.containers.release_sources import Edit
+
+_SUBMODULE_MODE, _LINK_MODE = "160000", "120000"
+# Windows limits the length of a command
+_FILES_PER_COMMAND = 100
+
+
+@dataclass
+class GitFiles:
+    """By paths in the project. `ids`: of the committed files as they are on the disk. `unignored`: the others."""
+
+    ids: dict[str, str] = field(default_factory=dict)
+    links: set[str] = field(default_factory=set)
+    edits: dict[str, Edit] = field(default_factory=dict)
+    unignored: set[str] = field(default_factory=set)
+    unfetched: dict[str, str] = field(default_factory=dict)
+    submodules: dict[str, str] = field(default_factory=dict)
+
+
+def project_path(name: str, inner: str) -> str:
+    """Return the path in the project of what is `inner` in the folder `name`. A Mac has accents apart; git doesn't."""
+    path = posixpath.normpath(posixpath.join(name, inner))
+    return unicodedata.normalize("NFC", path.encode(errors="replace").decode())
+
+
+def read_git_files(root: Path, name: str, project_folder: Path) -> GitFiles | None:
+    """Describe the file or folder that is `name` in the project. None: git knows nothing about it."""
+    root, found = Path(os.path.realpath(root)), GitFiles()
+    tree = work_tree_of(root)
+    if tree is None or not _read(tree.top, root, name, found):
+        return None
+    outer = None if project_folder.is_relative_to(tree.top) else work_tree_of(tree.top.parent)
+    if outer is not None:
+        # the path may be a submodule itself, or be in one
+        entries = _lines(
+            outer.top, "ls-tree", "-z", "HEAD", "--", f":(literal){tree.top.relative_to(outer.top).as_posix()}"
+        )
+        for line in (line for line in entries or () if line.startswith(_SUBMODULE_MODE)):
+            _note_commit(tree.top, f"{name}/" if root.is_dir() else name, line.split()[2], found)
+    return found
+
+
+def _read(top: Path, root: Path, name: str, found: GitFiles) -> bool:
+    inner = root.relative_to(top).as_posix()
+    only = ("--", f":(literal){inner}") if root != top else ()
+
+    def in_project(path: str) -> str:
+        return project_path(name, path if root == top else path[len(inner) + 1 :])
+
+    if (tree := _lines(top, "ls-tree", "-r", "-z", "HEAD", *only)) is None:
+        return False
+    committed = {}
+    for details, path in (line.split("\t", 1) for line in tree):
+        mode, _, git_id = details.split()
+        if mode == _SUBMODULE_MODE:
+            _read_submodule(top / path, in_project(path), git_id, found)
+        elif mode == _LINK_MODE:
+            found.links.add(in_project(path))
+        else:
+            committed[path] = found.ids[in_project(path)] = git_id
+    if not tree and _is_in_submodule(top, inner):
+        found.unfetched[f"{name}/"] = SUBMODULE
+    status = _lines(top, "status", "--porcelain", "-z", "-uno", "--no-renames", "--ignore-submodules", *only)
+    changed = {line[3:] for line in status or ()}
+    for line in _lines(top, "ls-files", "-z", "-v", "--cached", "--others", "--exclude-standard", *only) or ():
+        tag, path = line[0], line[2:]
+        if tag == "S" and not os.path.lexists(top / path):
+            found.unfetched[in_project(path)] = SPARSE
+        elif path not in committed:
+            found.unignored.add(in_project(path))
+        elif tag != "H":
+            # people tell git to overlook the file that has their key
+            changed.add(path)
+    for path, git_id in _ids_on_disk(top, sorted(changed & committed.keys())).items():
+        if git_id != committed[path]:
+            found.edits[in_project(path)] = Edit(committed=committed[path], deployed=git_id)
+            found.ids[in_project(path)] = git_id
+    return True
+
+
+def _read_submodule(folder: Path, name: str, wanted_commit: str, found: GitFiles) -> None:
+    if git_folders(folder) and _read(folder, folder, name, found):
+        _note_commit(folder, f"{name}/", wanted_commit, found)
+    elif not folder.is_dir() or not any(folder.iterdir()):
+        found.unfetched[f"{name}/"] = SUBMODULE
+
+
+def _note_commit(folder: Path, name: str, wanted_commit: str, found: GitFiles) -> None:
+    found.submodules[name] = (ask_git(folder, "rev-parse", "HEAD") or "").strip()
+    # `git pull` leaves a submodule where it was
+    if ask_git(folder, "merge-base", "--is-ancestor", wanted_commit, "HEAD") is None:
+        found.unfetched[name] = OUTDATED_SUBMODULE
+
+
+def _is_in_submodule(top: Path, inner: str) -> bool:
+    """Only a submodule that isn't checked out leaves its paths to the repository around it."""
+    folders = [f":(literal){folder}" for folder in map(Path.as_posix, Path(inner).parents) if folder != "."]
+    entries = _lines(top, "ls-tree", "-z", "HEAD", "--", *folders) if folders else []
+    submodules = (line.split("\t", 1)[1] for line in entries or () if line.startswith(_SUBMODULE_MODE))
+    return any(inner.startswith(f"{path}/") for path in submodules) and not (top / inner).exists()
+
+
+def _ids_on_disk(top: Path, paths: list[str]) -> dict[str, str]:
+    files, ids = [path for path in paths if (top / path).is_file()], dict[str, str]()
+    for start in range(0, len(files), _FILES_PER_COMMAND):
+        some = files[start : start + _FILES_PER_COMMAND]
+        ids |= dict(zip(some, (ask_git(top, "hash-object", "--", *some) or "").split(), strict=False))
+    return ids
+
+
+def _lines(top: Path, *words: str) -> list[str] | None:
+    output = ask_git(top, *words)
+    return None if output is None else output.split("\0")[:-1]

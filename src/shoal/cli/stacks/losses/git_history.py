@@ -1,0 +1,96 @@
+"""Asks git how the commit of a checkout is related to the live one. It fetches nothing."""
+
+from __future__ import annotations
+
+import hashlib
+import socket
+from collections.abc import Sequence
+from pathlib import Path
+
+from shoal.cli.stacks.history.checkout import ask_git, paths_of, pathspecs, resolved
+from shoal.cli.stacks.losses.git_files import project_path
+from shoal.cli.stacks.project_files.work_trees import work_tree_of
+from shoal.compose.loading.project import Project
+from shoal.core.losses.commits import MAX_ANCESTORS, History, short_id
+from shoal.model.deployments import LiveRelease
+
+
+def read_history(project: Project, live: LiveRelease) -> History:
+    folder = resolved(project.directory)
+    # unlike other formats, this one shows the parents that a shallow clone lacks
+    raw = ask_git(folder, "rev-list", "--header", f"--max-count={MAX_ANCESTORS}", "HEAD", "--") or ""
+    headers = [text.partition("\n\n")[0].split("\n") for text in raw.split("\0") if text]
+    if not headers:
+        return History()
+    commits = [short_id(lines[0]) for lines in headers]
+    parents = [short_id(line.split()[1]) for lines in headers for line in lines if line.startswith("parent ")]
+    committer = next(line for line in headers[0] if line.startswith("committer "))
+    seconds = committer.split()[-2]
+    is_shallow = ask_git(folder, "rev-parse", "--is-shallow-repository") == "true\n"
+    only = pathspecs(folder, paths_of(project))
+    history = History(
+        project_commit=(ask_git(folder, "rev-list", "-1", "HEAD", "--", *only) or "").strip(),
+        commit=headers[0][0],
+        committed_at_seconds=int(seconds) if seconds.isdecimal() else 0,
+        ancestors=list(dict.fromkeys(parents)),
+        cut_at=sorted(set(parents) - set(commits)) if is_shallow else (),
+    )
+    if live.commit == history.commit:
+        return history
+    # in a monorepo, this checkout needn't have the commits of other projects
+    for commit in filter(_is_commit_id, (live.commit, live.sources.project_commit if live.sources else "")):
+        if (lacking := _lacking_commits(folder, commit, only)) is not None:
+            return history._replace(lacking=lacking)
+    return history
+
+
+def _is_commit_id(text: str) -> bool:
+    """Any client may have stored the text, and git must not take it for an option."""
+    return bool(text) and set(text) <= set("0123456789abcdef")
+
+
+def _lacking_commits(folder: Path, live_commit: str, only: Sequence[str]) -> list[str] | None:
+    if ask_git(folder, "merge-base", "--is-ancestor", live_commit, "HEAD") is not None:
+        return []
+    live_tree = ask_git(folder, "rev-parse", "--verify", "--quiet", f"{live_commit}^{{tree}}")
+    if live_tree is None or ask_git(folder, "merge-base", live_commit, "HEAD") is None:
+        return None
+    # a squashed branch has left its tree here, and a rebased one its patches
+    is_squashed = live_tree.strip() in (ask_git(folder, "rev-list", "--format=%T", f"{live_commit}..HEAD") or "")
+    if is_squashed or ask_git(folder, "diff-tree", "-r", "--name-only", live_commit, "HEAD", "--", *only) == "":
+        return []
+    only_theirs = ("--cherry-pick", "--right-only", "--no-merges", f"HEAD...{live_commit}")
+    lines = ask_git(folder, "rev-list", *only_theirs, '--format=%h "%s" (%an)', "--", *only)
+    return None if lines is None else [line for line in lines.split("\n") if line and not line.startswith("commit ")]
+
+
+def committed_since(project: Project, live_commit: str) -> dict[str, set[str]]:
+    """Return, by paths in the project, git's ids of what the commits after the live one have put there."""
+    folder = resolved(project.directory)
+    tree = work_tree_of(folder)
+    if tree is None or not _is_commit_id(live_commit):
+        return {}
+    plain = ("--raw", "-z", "--format=", "--no-abbrev", "--no-renames", "--no-relative", "--no-show-signature")
+    output = ask_git(folder, "log", *plain, f"{live_commit}..HEAD", "--", *pathspecs(folder, paths_of(project))) or ""
+    fields, found = output.split("\0"), dict[str, set[str]]()
+    for details, path in zip(fields[::2], fields[1::2], strict=False):
+        found.setdefault(_from_folder(folder.relative_to(tree.top), Path(path)), set()).add(details.split()[3])
+    return found
+
+
+def _from_folder(folder: Path, path: Path) -> str:
+    """Both are relative to the top of the checkout."""
+    shared = next(outer for outer in (folder, *folder.parents) if path.is_relative_to(outer))
+    return project_path("../" * (len(folder.parts) - len(shared.parts)), path.relative_to(shared).as_posix())
+
+
+def checkout_id(project: Project) -> str:
+    """Return what differs for another clone, also one at the same path; empty without git."""
+    tree = work_tree_of(resolved(project.directory))
+    if tree is None or tree.repository is None:
+        return ""
+    # git writes this file only when it creates a repository
+    marker = tree.repository.common / "description"
+    created_at_ns = marker.stat().st_mtime_ns if marker.exists() else tree.repository.common.stat().st_ino
+    text = f"{socket.gethostname()}\0{tree.top}\0{created_at_ns}"
+    return hashlib.sha256(text.encode(errors="replace")).hexdigest()[:16]

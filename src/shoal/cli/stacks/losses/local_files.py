@@ -1,0 +1,192 @@
+"""Describes the files that a checkout gives a release: through mounts, builds, and the Compose files themselves."""
+
+from __future__ import annotations
+
+import posixpath
+from collections.abc import Collection, Iterable
+from pathlib import Path
+
+from shoal.cli.stacks.build_context import included, read_rules
+from shoal.cli.stacks.history.checkout import resolved
+from shoal.cli.stacks.losses.git_files import GitFiles, project_path, read_git_files
+from shoal.cli.stacks.project_files.uploads import MountContent
+from shoal.cli.windows import local_path
+from shoal.compose.builds import ImageBuild
+from shoal.compose.loading.paths import is_remote
+from shoal.compose.loading.project import Project
+from shoal.core.build.ignore import IgnoreRules, Verdict
+from shoal.core.losses.files import LFS, LocalFiles, is_leftover
+from shoal.core.losses.listings import DIGEST_CHARACTERS, entry_for, folders_around, with_folders
+from shoal.core.project_files.merging import winner_of
+from shoal.core.project_files.repositories import is_git_name
+from shoal.core.project_files.signatures import FOLDER, content_of
+from shoal.errors import ShoalError
+from shoal.model.containers.project_files import NODE
+from shoal.model.containers.release_sources import SourceFiles
+
+_POINTER_BEGINNING = b"version https://git-lfs.github.com/spec/"
+# a pointer has that line, a digest and a size; the upper limit is that of Git LFS
+_POINTER_BYTES = range(120, 1024)
+# these only keep a folder in git
+_PLACEHOLDERS = (".gitkeep", ".keep", ".gitignore")
+
+
+def on_disk(project: Project, name: str) -> Path:
+    return Path(local_path(posixpath.normpath(posixpath.join(project.directory, name))))
+
+
+def files_of_mount(project: Project, name: str, content: MountContent, deployed: SourceFiles) -> LocalFiles:
+    root = on_disk(project, name)
+    signatures = {path: text for path, text in (content.signatures or {}).items() if content_of(text) != FOLDER}
+    digests = {project_path(name, path): text[1 : 1 + DIGEST_CHARACTERS] for path, text in signatures.items()}
+    pointers = [project_path(name, path) for path in signatures if _is_pointer(root / path)]
+    git = read_git_files(root, name, resolved(project.directory))
+    if git is None:
+        # a copy without its repository doesn't make these files any less local
+        present = with_folders(digests)
+        ignored = [path for path in deployed.ignored if path in present]
+        untracked = [path for path in deployed.untracked if path in present]
+    else:
+        ignored, untracked = _outside_git(name, digests, git)
+    files = _source_files(digests, git, pointers, ignored, untracked)
+    given_up = _given_up(name, content, deployed)
+    return LocalFiles(files, None if git is None else git.ids, given_up, is_missing=not root.exists())
+
+
+def _source_files(
+    digests: dict[str, str],
+    git: GitFiles | None,
+    pointers: Iterable[str],
+    ignored: Iterable[str] = (),
+    untracked: Iterable[str] = (),
+) -> SourceFiles:
+    git = git or GitFiles()
+    return SourceFiles(
+        digests=digests,
+        ignored=tuple(ignored),
+        untracked=tuple(untracked),
+        edits={path: edit for path, edit in git.edits.items() if path in digests},
+        unfetched=git.unfetched | dict.fromkeys(pointers, LFS),
+        submodules=git.submodules,
+    )
+
+
+def _outside_git(name: str, paths: Collection[str], git: GitFiles) -> tuple[list[str], list[str]]:
+    """Return what git ignores, and what is only untracked. A folder of which git has nothing is one entry."""
+    # a disk may spell a name differently than the commit does
+    committed = {path.lower() for path in git.ids}
+    links = {*git.links, *(f"{link}/" for link in git.links)}
+    local = [path for path in paths if path.lower() not in committed and not entry_for(path, links)]
+    from_git = set(paths).difference(local)
+    shared = with_folders(path for path in from_git if posixpath.basename(path) not in _PLACEHOLDERS)
+    shared |= {*folders_around(name), *with_folders(git.unfetched)}
+    is_ignored: dict[str, bool] = {}
+    for path in local:
+        if not is_leftover(path):
+            entry = next((folder for folder in folders_around(path) if folder not in shared), path)
+            is_ignored[entry] = is_ignored.get(entry, False) or not entry_for(path, git.unignored)
+    return [entry for entry in is_ignored if is_ignored[entry]], [
+        entry for entry in is_ignored if not is_ignored[entry]
+    ]
+
+
+def _given_up(name: str, content: MountContent, deployed: SourceFiles) -> set[str]:
+    """Return the deployed paths whose absence is no accident of this checkout."""
+    found = set(filter(is_leftover, deployed.digests))
+    if content.forced is None:
+        return found
+    ignored, forced = set(deployed.ignored), {project_path(name, path) for path in content.forced}
+    around_forced = with_folders(forced)
+    for path in {*deployed.digests, *deployed.ignored, *deployed.untracked, *deployed.edits}:
+        inner = _inner_path(name, path)
+        is_forced = path in around_forced or any(_is_within(inner, outer) for outer in content.forced)
+        if winner_of(inner, content.winners) == NODE or (entry_for(path, ignored) and not is_forced):
+            found.add(path)
+    return found
+
+
+def _inner_path(name: str, path: str) -> str:
+    """Return where a path of the project is in the folder `name`."""
+    return (path if name == "." else path[len(name) + 1 :]).rstrip("/")
+
+
+def _is_within(path: str, outer: str) -> bool:
+    return not outer or f"{path}/".startswith(f"{outer}/")
+
+
+def files_of_contexts(project: Project, builds: Iterable[ImageBuild]) -> dict[str, LocalFiles]:
+    """Return the files by the names of the contexts. The build itself reports what can't be read."""
+    dockerfiles: dict[str, set[str]] = {}
+    for build in builds:
+        flags = build.flags()
+        further = [value.partition("=")[2] for value in flags.get("--build-context", ())]
+        for context in (build.context, *(path for path in further if path.startswith("/"))):
+            named = flags.get("--file", []) if context == build.context else []
+            dockerfiles.setdefault(context, set()).update(named or [posixpath.join(context, "Dockerfile")])
+    found = {}
+    for context, files in dockerfiles.items():
+        name, root = posixpath.relpath(context, project.directory), Path(local_path(context))
+        if is_remote(context) or name not in _names_in_project(project):
+            continue
+        try:
+            rules = [read_rules(root, Path(local_path(file))) for file in sorted(files)]
+            found[name] = _files_of_context(project, root, name, rules)
+        except (OSError, ShoalError):
+            continue
+    return found
+
+
+def _names_in_project(project: Project) -> set[str]:
+    """The images of recipes are built from Shoal's own files."""
+    return {".", *(posixpath.relpath(path, project.directory) for path in project.relative_paths)}
+
+
+def _files_of_context(project: Project, root: Path, name: str, rules: list[IgnoreRules]) -> LocalFiles:
+    git = read_git_files(root, name, resolved(project.directory))
+    entries = {path: entry for one in rules if root.is_dir() for path, entry in included(root, one)}
+    files = {
+        project_path(name, path): entry.path
+        for path, entry in entries.items()
+        if not entry.is_dir(follow_symlinks=False) and not any(map(is_git_name, path.split("/")))
+    }
+    if git is not None:
+        files = {path: file for path, file in files.items() if path in git.ids}
+        git.unfetched = {path: why for path, why in git.unfetched.items() if _is_built(name, path, rules)}
+    pointers = [path for path, file in files.items() if _is_pointer(Path(file))]
+    return LocalFiles(_source_files(dict.fromkeys(files, ""), git, pointers), None if git is None else git.ids)
+
+
+def _is_built(name: str, path: str, rules: Iterable[IgnoreRules]) -> bool:
+    """Whether a path of the project reaches a build from the context `name`."""
+    inner = _inner_path(name, path)
+    for one in rules:
+        verdict = Verdict()
+        for step in (*folders_around(inner), inner):
+            verdict = one.judge(step.rstrip("/"), verdict) if step else verdict
+        if not verdict.is_ignored or one.may_include_below(inner):
+            return True
+    return False
+
+
+def files_of_settings(project: Project, names: Iterable[str]) -> LocalFiles:
+    """Describe single files: the Compose files, env files, and those of secrets and configs."""
+    whole, has_git = GitFiles(), False
+    files = {name: on_disk(project, name) for name in names}
+    for name, file in files.items():
+        if file.is_file() and (git := read_git_files(file, name, resolved(project.directory))) is not None:
+            whole.ids |= git.ids
+            whole.edits |= git.edits
+            has_git = True
+    pointers = [name for name, file in files.items() if _is_pointer(file)]
+    return LocalFiles(_source_files(dict.fromkeys(files, ""), whole, pointers), whole.ids if has_git else None)
+
+
+def _is_pointer(path: Path) -> bool:
+    """Git needn't have LFS installed to check out a pointer, so only the content tells."""
+    try:
+        if path.stat().st_size not in _POINTER_BYTES or not path.is_file():
+            return False
+        with path.open("rb", buffering=0) as stream:
+            return stream.read(len(_POINTER_BEGINNING)) == _POINTER_BEGINNING
+    except OSError:
+        return False

@@ -1,0 +1,71 @@
+"""Finds out where the variables of a project come from in this checkout. It keeps their names, and no values."""
+
+from __future__ import annotations
+
+import os
+import posixpath
+import re
+from collections.abc import Collection, Iterator, Mapping
+
+from shoal.cli.stacks.losses.local_files import on_disk
+from shoal.cli.stacks.state import CurrentStack
+from shoal.compose.loading.project import Project
+from shoal.compose.stack import Stack
+from shoal.core.losses.variables import LocalVariables
+from shoal.lib.json_types import ReadOnlyJson
+
+# It also matches some lines of a value that spans several. So only names that the project uses may be stored.
+_NAME = re.compile(r"^[\ufeff \t]*(?:export[ \t]+)?([\w.\-\[\]]+)[ \t]*(?:[=:]|\r?$)", re.MULTILINE)
+
+
+def payload_sources(project: Project, key: str) -> Iterator[str]:
+    """Yield the `file` or the `environment` of each secret and config."""
+    for section in ("secrets", "configs"):
+        for payload in (project.values.get(section) or {}).values():
+            if isinstance(payload, Mapping) and isinstance(payload.get(key), str):
+                yield payload[key]
+
+
+def read_variables(project: Project, stack: Stack, current: CurrentStack) -> LocalVariables:
+    inputs, present = project.inputs, current.by_kind["service"]
+    for name in payload_sources(project, "environment"):
+        inputs.note(name, project.variables.get(name))
+    pairs = [(_lines(present[name]["Spec"]), _lines(spec)) for name, spec in stack.services.items() if name in present]
+    return LocalVariables(
+        unset=set(inputs.missing),
+        defaulted=inputs.defaulted,
+        # only a file can consent to an empty value: GitHub Actions sets a missing secret to that
+        emptied={name for name in inputs.empty if os.environ.get(name) == ""},
+        shortened=inputs.shortened(pairs),
+        names_by_file={path: set(_NAME.findall(text)) for path, text in inputs.env_file_texts.items()},
+        environments=[(_values(deployed), _values(desired)) for deployed, desired in pairs],
+    )
+
+
+def variables_by_file(stack: Stack, here: LocalVariables, committed: Collection[str]) -> dict[str, tuple[str, ...]]:
+    """Return the variables that services get from each `env_file` which isn't in git."""
+    used = {name for spec in stack.services.values() for name, value in _values(_lines(spec)).items() if value}
+    files = {path: names for path, names in here.names_by_file.items() if path.removeprefix("./") not in committed}
+    return {path: tuple(sorted(used.intersection(names))) for path, names in files.items()}
+
+
+def committed_variables(project: Project, files: Collection[str], committed: Collection[str]) -> tuple[str, ...]:
+    """Return the variables whose values the commit has. `files`: all that the project has read."""
+    in_git, elsewhere = set[str](), set(os.environ)
+    for name in files:
+        if posixpath.splitext(name)[1] in (".yaml", ".yml") or name in project.chosen_files:
+            continue
+        if (file := on_disk(project, name)).is_file():
+            (in_git if name in committed else elsewhere).update(_NAME.findall(file.read_text(errors="replace")))
+        else:
+            # a pipe can't be read again, and may have set any of them
+            elsewhere |= project.inputs.given
+    return tuple(sorted((project.inputs.given & in_git) - elsewhere))
+
+
+def _lines(spec: ReadOnlyJson) -> list[str]:
+    return list(spec["TaskTemplate"]["ContainerSpec"].get("Env") or ())
+
+
+def _values(lines: list[str]) -> dict[str, str]:
+    return dict(line.partition("=")[::2] for line in lines)

@@ -1,0 +1,109 @@
+"""Finds what people have changed in a service since a deployment wrote it, such as a hotfix or a scaling."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import Any
+
+import msgspec
+
+from shoal.core.deployments.history import is_same
+from shoal.core.losses.loss import Loss, Response, listed_names
+from shoal.core.orchestrate.comparison import comparable_endpoint, comparable_template
+from shoal.core.services.scheduled_runs import has_scheduled_runs
+from shoal.model.deployments import ChangesByHand, DeploymentPhase, StackDeployment
+from shoal.model.objects import Revision
+from shoal.model.specs import ServiceSpec
+
+_CONTAINER = "TaskTemplate.ContainerSpec."
+# a restart changes nothing that could be lost, and the platforms follow the image
+_NO_SETTINGS = ("TaskTemplate.ForceUpdate", "TaskTemplate.Placement.Platforms")
+
+
+def changes_by_hand(
+    deployments: Sequence[StackDeployment], revisions: Sequence[Revision], before: ServiceSpec, after: ServiceSpec
+) -> ChangesByHand | None:
+    """Return what a service has by hand, and which of that is lost if it goes from `before` to `after`."""
+    revisions = sorted(revisions, key=lambda revision: revision.spec_version)
+    deployed, since_ns = _as_deployed(deployments, revisions, before)
+    if deployed is None:
+        return None
+    present, standing = _settings(before), changed_settings(deployed, before)
+    authors: dict[str, str] = {}
+    for name, value, author in _choices(deployed, since_ns, revisions):
+        # the first counts, since an undo brings back a value that somebody else has chosen
+        if name in standing and value == present.get(name):
+            authors.setdefault(name, author)
+    if not authors:
+        return None
+    lost = sorted(authors.keys() & changed_settings(before, after))
+    return ChangesByHand(lost=tuple(lost), authors=tuple(sorted({authors[name] for name in lost})))
+
+
+def _as_deployed(
+    deployments: Sequence[StackDeployment], revisions: Sequence[Revision], current: ServiceSpec
+) -> tuple[ServiceSpec | None, int]:
+    """Return the spec that the files of the last deployment gave a service, and when that deployment began."""
+    agreed_at_ns = 0
+    for deployment in reversed(deployments):
+        change, state = deployment.changes.get(current.name), deployment.state
+        is_undone = state.phase in (DeploymentPhase.UNDOING, DeploymentPhase.UNDONE)
+        if change is not None and (not is_undone or current.name in state.kept or is_same(change.after, current)):
+            return change.after, agreed_at_ns or deployment.at_ns
+        # a rollback has a note, and doesn't compare the services that it leaves alone with the files
+        if current.name in deployment.members and not (is_undone or deployment.note or agreed_at_ns):
+            agreed_at_ns = deployment.at_ns
+            if earlier := [revision for revision in revisions if _written_at_ns(revision) <= agreed_at_ns]:
+                return earlier[-1].spec, agreed_at_ns
+    return None, 0
+
+
+def _written_at_ns(revision: Revision) -> int:
+    return (revision.origin or revision.meta).created_at_ns
+
+
+def _choices(deployed: ServiceSpec, since_ns: int, revisions: Sequence[Revision]) -> Iterator[tuple[str, Any, str]]:
+    """Yield each changed setting with its value and its author, oldest first. The swarm's own changes have none."""
+    previous = deployed
+    for revision in revisions:
+        if _written_at_ns(revision) <= since_ns:
+            continue
+        if author := revision.claimed_author or revision.author:
+            settings = _settings(revision.spec)
+            yield from ((name, settings.get(name), author) for name in changed_settings(previous, revision.spec))
+        previous = revision.spec
+
+
+def changed_settings(one: ServiceSpec, other: ServiceSpec) -> set[str]:
+    first, second = _settings(one), _settings(other)
+    return {name for name in first.keys() | second.keys() if first.get(name) != second.get(name)}
+
+
+def _settings(spec: ServiceSpec) -> dict[str, Any]:
+    """Return the values by names such as `Env.DEBUG`, `Image` and `Replicas`."""
+    fields = msgspec.to_builtins(spec)
+    fields["TaskTemplate"] = msgspec.to_builtins(comparable_template(spec.task_template))
+    fields["EndpointSpec"] = msgspec.to_builtins(comparable_endpoint(spec.endpoint_spec))
+    container = fields["TaskTemplate"].get("ContainerSpec", {})
+    container["Env"] = {line.partition("=")[0]: line for line in container.get("Env", ())}
+    if has_scheduled_runs(spec):
+        # each run changes it
+        fields.pop("Mode", None)
+    return {
+        path.removeprefix(_CONTAINER).removeprefix("TaskTemplate.").removeprefix("Mode.Replicated."): value
+        for path, value in _flattened(fields, "")
+        if path not in _NO_SETTINGS
+    }
+
+
+def _flattened(fields: dict[str, Any], prefix: str) -> Iterator[tuple[str, Any]]:
+    for key, value in fields.items():
+        if isinstance(value, dict):
+            yield from _flattened(value, f"{prefix}{key}.")
+        else:
+            yield f"{prefix}{key}", value
+
+
+def hand_loss(service: str, changes: ChangesByHand) -> Loss:
+    what = f"what {', '.join(changes.authors)} has changed by hand in {service}: {listed_names(changes.lost)}"
+    return Loss(Response.WARN, what, f"to keep it, put it into the files; see `shoal service history {service}`")

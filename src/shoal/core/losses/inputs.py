@@ -1,0 +1,86 @@
+"""Finds the Compose files, env files and profiles that the last deployment had, and that this command leaves out."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+
+from shoal.core.losses.loss import Loss, Response, deployer_of, listed_names
+from shoal.model.containers.release_sources import ReleaseSources
+from shoal.model.deployments import LiveRelease, ProjectOrigin
+
+
+def is_other_project(live: LiveRelease, origin: ProjectOrigin) -> bool:
+    are_both_known = bool(live.origin.repository and origin.repository)
+    return are_both_known and live.origin.repository != origin.repository
+
+
+def project_loss(stack: str, live: LiveRelease) -> Loss:
+    what = f"the project that {deployer_of(live)} has deployed from another git repository, or another folder of it"
+    remedy = f"give this project a `name:` of its own; to replace that stack, use `shoal deploy {stack}`"
+    return Loss(Response.REFUSE, what, remedy)
+
+
+def compose_file_losses(live: LiveRelease, origin: ProjectOrigin, on_disk: Collection[str]) -> Iterator[Loss]:
+    """`on_disk`: those of the live release's files that this checkout has."""
+    deployed = live.origin
+    left_out = _left_out(live, deployed.files, origin.files, on_disk)
+    if any(path not in deployed.files for path in origin.files) and origin.are_files_named:
+        # a script may generate its file under another name each time
+        left_out = [path for path in left_out if path in on_disk]
+    gains_default = not origin.are_files_named and set(origin.files) > set(deployed.files)
+    if deployed.are_files_named and (left_out or gains_default):
+        what = (
+            f"its choice of files: it was deployed with {_flags('-c', deployed.files)}, "
+            f"but this command reads {', '.join(origin.files)}"
+        )
+        yield Loss(Response.REFUSE, what, "name the same files with -c, or as COMPOSE_FILE in .env")
+    elif missing := [path for path in left_out if path not in on_disk]:
+        what = f"the settings of {', '.join(missing)}, which {deployer_of(live)} has deployed, and this checkout lacks"
+        # Shoal 0.6 didn't store whether git had the file
+        yield Loss(Response.WARN if live.sources is None else Response.REFUSE, what, "get a copy")
+    elif left_out:
+        yield Loss(Response.WARN, f"the settings of {', '.join(left_out)}, which the last deployment had")
+
+
+def left_out_env_files(live: LiveRelease, named: Sequence[str], on_disk: Collection[str]) -> list[str]:
+    deployed = live.sources.env_files if live.sources is not None else ()
+    left_out = _left_out(live, deployed, named, on_disk)
+    # a pipe, a temporary file or one in a home folder has another path for everybody
+    replacements = [path for path in named if _is_outside(path) and path not in deployed]
+    replaced = [path for path in left_out if _is_outside(path) and path not in on_disk][: len(replacements)]
+    return [path for path in left_out if path not in replaced]
+
+
+def env_file_loss(live: LiveRelease, left_out: Sequence[str]) -> Loss:
+    deployed = (live.sources or ReleaseSources()).env_files
+    what = f"the values of {', '.join(left_out)}, which {deployer_of(live)} has named"
+    return Loss(Response.REFUSE, what, f"add {_flags('--env-file', deployed)}")
+
+
+def profile_losses(live: LiveRelease, inactive_services: Mapping[str, Sequence[str]]) -> Iterator[Loss]:
+    """`inactive_services`: the profiles of those that the swarm has, by their full names."""
+    deployed = set((live.sources or ReleaseSources()).profiles)
+    forgotten = {
+        name: deployed.intersection([*profiles, "*"])
+        for name, profiles in inactive_services.items()
+        if name in live.members
+    }
+    if profiles := sorted(set().union(*forgotten.values())):
+        services = listed_names(name for name in forgotten if forgotten[name])
+        what = f"the profile {', '.join(profiles)}, so that {services} would stay at the earlier release"
+        yield Loss(Response.REFUSE, what, f"add {_flags('--profile', profiles)}")
+
+
+def _left_out(live: LiveRelease, deployed: Sequence[str], chosen: Sequence[str], on_disk: Collection[str]) -> list[str]:
+    """A file that came from git and is gone has been removed by a commit."""
+    committed = live.sources.committed_files if live.sources is not None else ()
+    return [path for path in deployed if path not in chosen and (path in on_disk or path not in committed)]
+
+
+def _is_outside(path: str) -> bool:
+    return path.startswith(("../", "/"))
+
+
+def _flags(flag: str, values: Iterable[str]) -> str:
+    return " ".join(f"{flag} {shlex.quote(value)}" for value in values)

@@ -1,0 +1,65 @@
+"""Finds the variables that have a value in production, and none in this checkout. Only names leave this module."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from typing import NamedTuple
+
+from shoal.core.losses.loss import Loss, Response, deployer_of, listed_names
+from shoal.model.containers.release_sources import ReleaseSources
+from shoal.model.deployments import LiveRelease
+
+
+class LocalVariables(NamedTuple):
+    """What the Compose files ask for, and don't get.
+
+    `unset`: variables without a value, and optional env files that are missing, as `./PATH`. `defaulted`: variables
+    that get the file's default. `emptied`: the process's environment has them without a value. `shortened`: unset
+    variables whose gap makes a service's value shorter than the live one. `names_by_file`: the variables in each
+    `env_file`. `environments`: for each service, the variables that it has and those that it would get.
+    """
+
+    unset: Collection[str] = ()
+    defaulted: Collection[str] = ()
+    emptied: Collection[str] = ()
+    shortened: Collection[str] = ()
+    names_by_file: Mapping[str, Collection[str]] = {}
+    environments: Sequence[tuple[Mapping[str, str], Mapping[str, str]]] = ()
+
+
+def variable_losses(live: LiveRelease, here: LocalVariables) -> Iterator[Loss]:
+    sources, deployer = live.sources or ReleaseSources(), deployer_of(live)
+    committed = {*sources.committed_variables, *(f"./{path}" for path in sources.committed_files)}
+    # other clients record no inputs, so the services' values count too
+    lacking = set(live.inputs).intersection(here.unset).union(here.shortened) - committed
+    files = {name for name in lacking if "/" in name}
+    if files:
+        what = f"the variables of {listed_names(files)}, which {deployer} has deployed, and this checkout lacks"
+        yield Loss(Response.REFUSE, what, "get a copy, or create an empty file")
+    if names := lacking - files:
+        what = f"the value of {listed_names(names)}, which isn't set here"
+        yield Loss(Response.REFUSE, what, f"set it in .env, or write {min(names)}= there to empty it")
+    defaulted = set(live.inputs).intersection(here.defaulted).difference(sources.variables_at_default)
+    if names := defaulted - committed - lacking:
+        what = (
+            f"the value that {deployer} has given {listed_names(names)}, for which this checkout has only the default"
+        )
+        # Shoal 0.6 didn't store whether that value was the default, or came from git
+        yield Loss(Response.WARN if live.sources is None else Response.REFUSE, what, "set it in .env")
+    for path, deployed_names in sources.variables_by_file.items():
+        if path in here.names_by_file and (names := _dropped(deployed_names, here.names_by_file[path], here)):
+            what = f"{listed_names(names)}, which {deployer} had in {path}, and this checkout's file lacks"
+            yield Loss(Response.REFUSE, what, f"add it there, or write {min(names)}= to empty it")
+    if names := set(live.inputs).intersection(here.emptied):
+        what = f"the value that {deployer} has given {listed_names(names)}, which is empty in this environment"
+        yield Loss(Response.WARN, what, "in CI, check that the secret exists")
+
+
+def _dropped(deployed: Collection[str], in_file: Collection[str], here: LocalVariables) -> set[str]:
+    """A variable that has moved to another file with its value isn't lost."""
+    return {
+        name
+        for name in set(deployed).difference(in_file)
+        for present, desired in here.environments
+        if present.get(name) and desired.get(name) != present[name]
+    }

@@ -1,0 +1,58 @@
+"""What a release was made of, beyond its commit: names and digests, never values.
+
+Paths are relative to the project's folder, and so the same in every checkout.
+"""
+
+from __future__ import annotations
+
+from shoal.model.base import Spec
+
+
+class Edit(Spec):
+    """Git's ids for a file as its commit has it, and as it was deployed."""
+
+    committed: str
+    deployed: str
+
+
+class SourceFiles(Spec):
+    """The files of a mount or a build's context, or the Compose files with those that they name."""
+
+    # By path; only mounts have digests. In a long list, a path that ends with a slash stands for a whole folder.
+    digests: dict[str, str] = {}
+    # what the commit doesn't have; in these, too, a slash ends a folder
+    ignored: tuple[str, ...] = ()
+    untracked: tuple[str, ...] = ()
+    edits: dict[str, Edit] = {}
+    # why git hadn't fetched something, by path
+    unfetched: dict[str, str] = {}
+    # the commits of the submodules that were fetched
+    submodules: dict[str, str] = {}
+
+
+class ReleaseSources(Spec):
+    """The client works this out; the swarm only stores it with the deployment."""
+
+    # a digest that tells one clone from another; empty without git
+    checkout_id: str = ""
+    committed_at_seconds: int = 0
+    # the last commit that has changed the project, which may be a small part of its repository
+    project_commit: str = ""
+    # the beginnings of the ids of the commits before it, newest first
+    ancestors: tuple[str, ...] = ()
+
+    # by a flag, or by one of Compose's variables
+    env_files: tuple[str, ...] = ()
+    profiles: tuple[str, ...] = ()
+    # those of the Compose files and env files that the commit has
+    committed_files: tuple[str, ...] = ()
+
+    # variables whose value came from a committed env file, and those whose value was the default anyway
+    committed_variables: tuple[str, ...] = ()
+    variables_at_default: tuple[str, ...] = ()
+    # the variables that services got from each `env_file` that isn't in git
+    variables_by_file: dict[str, tuple[str, ...]] = {}
+
+    mounts: dict[str, SourceFiles] = {}
+    contexts: dict[str, SourceFiles] = {}
+    settings: SourceFiles = SourceFiles()

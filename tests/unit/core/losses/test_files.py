@@ -1,0 +1,134 @@
+"""Which files count as lost, and how long lists are stored."""
+
+import random
+
+import msgspec
+import pytest
+
+from shoal.core.losses import files
+from shoal.core.losses.files import Comparison, LocalFiles
+from shoal.core.losses.listings import file_changes, shortened
+from shoal.core.losses.loss import Response
+from shoal.core.losses.storing import is_worth_recording, within_limits
+from shoal.model.containers.release_sources import Edit, ReleaseSources, SourceFiles
+from shoal.model.deployments import LiveRelease, ProjectOrigin
+
+LIVE = LiveRelease(author="ann")
+OTHER, OWN = Comparison(LIVE), Comparison(LIVE, is_same_checkout=True)
+LATER = Comparison(LIVE, is_same_commit=False)
+REFUSE, WARN, MENTION = Response
+
+
+def having(paths, **fields):
+    return SourceFiles(digests=dict.fromkeys(paths.split(), "1"), **fields)
+
+
+KEY, DRAFT = having("m/key", ignored=("m/key",)), having("m/draft", untracked=("m/draft",))
+DIST = having("m/d/a.js m/d/page m/d/index", ignored=("m/d/",))
+
+
+@pytest.mark.parametrize(
+    ("deployed", "here", "comparison", "expected"),
+    [
+        (having("m/a"), LocalFiles(having("")), OTHER, []),
+        (KEY, LocalFiles(having("m/key")), OTHER, []),
+        (KEY, LocalFiles(having("")), OTHER, [(REFUSE, "./m/key")]),
+        (KEY, LocalFiles(having("")), OWN, [(REFUSE, "./m/key")]),
+        (KEY, LocalFiles(having("m/new.js")), LATER, [(REFUSE, "./m/key")]),
+        (KEY, LocalFiles(having(""), given_up=["m/key"]), OTHER, []),
+        (KEY, LocalFiles(having("", unfetched={"m/": files.SUBMODULE})), OTHER, []),
+        (having("m/ m2", ignored=("m/key",)), LocalFiles(having("m/a")), OTHER, [(REFUSE, "./m/key")]),
+        (DRAFT, LocalFiles(having("")), OTHER, [(REFUSE, "./m/draft")]),
+        (DRAFT, LocalFiles(having("")), OWN, [(MENTION, "./m/draft")]),
+        (DRAFT, LocalFiles(having("")), Comparison(LIVE, committed_since={"m/draft": {"0"}}), []),
+        (DIST, LocalFiles(having("")), OWN, [(REFUSE, "./m/d/")]),
+        (DIST, LocalFiles(having("m/d/b.js")), OTHER, []),
+        (DIST, LocalFiles(having("m/d/a.js m/d/index")), LATER, [(REFUSE, "./m/d/page")]),
+        (DIST, LocalFiles(having("m/d/a.js m/d/index m/d/new")), LATER, [(WARN, "./m/d/page")]),
+        (DIST, LocalFiles(having("m/d/a.js m/d/index m/d/new")), OTHER, [(REFUSE, "./m/d/page")]),
+        (DIST, LocalFiles(having("m/d/a.js m/d/index")), OWN, [(MENTION, "./m/d/page")]),
+        (having("m/a"), LocalFiles(having(""), is_missing=True), LATER, [(REFUSE, "the files of ./m")]),
+        (having("m/a"), LocalFiles(having(""), {}, is_missing=True), LATER, []),
+    ],
+)
+def test_files_of_a_mount(deployed, here, comparison, expected):
+    losses = files.mount_losses("m", deployed, here, comparison)
+    assert [(loss.response, loss.text.partition(",")[0]) for loss in losses] == expected
+
+
+@pytest.mark.parametrize(
+    ("here", "comparison", "is_mount", "expected"),
+    [
+        (LocalFiles(having("a"), {"a": "old"}), OTHER, True, [REFUSE]),
+        (LocalFiles(having("a"), {"a": "old"}), OTHER, False, [WARN]),
+        (LocalFiles(having("a"), {"a": "old"}), OWN, True, [MENTION]),
+        (LocalFiles(having("a"), {"a": "key"}), OTHER, True, []),
+        (LocalFiles(having("a"), {"a": "later"}), OTHER, True, [WARN]),
+        (LocalFiles(having("a"), {"a": "later"}), Comparison(LIVE, committed_since={"a": {"key"}}), True, []),
+        (LocalFiles(having(""), {}), OTHER, True, []),
+        (LocalFiles(having("a")), OTHER, True, []),
+        (LocalFiles(SourceFiles(digests={"a": "2"})), OTHER, True, [WARN]),
+    ],
+)
+def test_an_uncommitted_change(here, comparison, is_mount, expected):
+    deployed = having("a", edits={"a": Edit(committed="old", deployed="key")})
+    undone = files.undone_edits(deployed, here, comparison, is_mount=is_mount)
+    assert [loss.response for loss in files.edit_losses(undone, LIVE)] == expected
+
+
+@pytest.mark.parametrize(
+    ("deployed", "here", "command"),
+    [
+        (having("a.png"), having("a.png", unfetched={"a.png": files.LFS}), "git lfs pull"),
+        (having("i/"), having("i/a.png", unfetched={"i/a.png": files.LFS}), "git lfs pull"),
+        (having("a.png", unfetched={"a.png": files.LFS}), having("a.png", unfetched={"a.png": files.LFS}), None),
+        (having(""), having("a.png", unfetched={"a.png": files.LFS}), None),
+        (having("t/a"), having("", unfetched={"t/": files.SUBMODULE}), "git submodule"),
+        *(
+            (
+                having("t/a", submodules={"t/": commit}),
+                having("t/a", submodules={"t/": "old"}, unfetched={"t/": files.OUTDATED_SUBMODULE}),
+                command,
+            )
+            for commit, command in (("new", "git submodule"), ("old", None))
+        ),
+    ],
+)
+@pytest.mark.parametrize("git_ids", [None, {}])
+def test_only_what_production_has_can_be_unfetched(deployed, here, command, git_ids):
+    losses = files.unfetched_losses(files.unfetched_files(deployed, LocalFiles(here, git_ids)))
+    assert [command in loss.remedy for loss in losses] == ([True] if command else [])
+
+
+def test_leftovers():
+    paths = ["a/__pycache__/b.pyc", ".a.swp", "a/settings.py"]
+    assert list(map(files.is_leftover, paths)) == [True, True, False]
+
+
+@pytest.mark.parametrize("max_characters", [0, 100, 700, 3000, 10**6])
+def test_a_shortened_list_still_shows_where_something_has_changed(max_characters):
+    chance = random.Random(max_characters)
+    folders = ["/".join(chance.choices("abcd", k=chance.randint(0, 3))) for _ in range(300)]
+    whole = {f"{folder}/{number}".lstrip("/"): "1" for number, folder in enumerate(folders) if folder or number < 3}
+    stored = shortened(shortened(whole, 2 * max_characters), max_characters)
+    assert sum(len(path) + 8 for path in stored) <= max(max_characters, 100)
+    assert file_changes(stored, whole) == ([], [], [])
+    path = chance.choice(list(whole))
+    (changed,) = file_changes(stored, whole | {path: "2"}).changed
+    assert path.startswith(changed)
+
+
+def test_the_largest_mount_fits_into_the_log_and_leaves_a_small_one_whole():
+    large = {f"app/vendor/{number % 900}/{number}.php": "12345678" for number in range(20_000)} | {"app/index.php": "1"}
+    mounts = {"app": SourceFiles(digests=large, ignored=tuple(large), unfetched=dict.fromkeys(large, "lfs")), "m": KEY}
+    stored = within_limits(ReleaseSources(mounts=mounts))
+    assert len(msgspec.msgpack.encode(stored)) < 120_000
+    assert (stored.mounts["m"], stored.mounts["app"].digests["app/index.php"]) == (KEY, "1")
+
+
+@pytest.mark.parametrize(
+    ("deployed", "is_news"),
+    [(None, False), (ReleaseSources(checkout_id="other"), False), (ReleaseSources(mounts={"m": DRAFT}), True)],
+)
+def test_a_deployment_without_changes_is_recorded_only_for_other_sources(deployed, is_news):
+    assert is_worth_recording(LiveRelease(sources=deployed), ReleaseSources(), ProjectOrigin()) == is_news

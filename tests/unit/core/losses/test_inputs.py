@@ -1,0 +1,126 @@
+"""Which named inputs, variables and commits count as lost."""
+
+import pytest
+
+from shoal.compose.loading.inputs import Inputs
+from shoal.core.losses import inputs
+from shoal.core.losses.commits import History, ancestors_to_store, commit_losses
+from shoal.core.losses.loss import Response
+from shoal.core.losses.variables import LocalVariables, variable_losses
+from shoal.model.containers.release_sources import ReleaseSources
+from shoal.model.deployments import LiveRelease, ProjectOrigin
+
+REFUSE, WARN, _ = Response
+
+
+def origin(text):
+    """As in `-c a b`."""
+    return ProjectOrigin(files=tuple(text.removeprefix("-c").split()), are_files_named=text.startswith("-c"))
+
+
+@pytest.mark.parametrize(
+    ("deployed", "chosen", "on_disk", "expected"),
+    [
+        ("-c a", "a", "a", []),
+        ("-c a", "-c a b", "a", []),
+        ("-c a", "a override", "a", [REFUSE]),
+        ("-c a b", "-c a", "a b", [REFUSE]),
+        ("-c a b", "-c a", "a", [REFUSE]),
+        ("-c a committed", "a", "a", []),
+        ("-c generated1", "-c generated2", "", []),
+        ("a override", "a", "a", [REFUSE]),
+        ("a override", "-c a", "a override", [WARN]),
+    ],
+)
+def test_compose_files(deployed, chosen, on_disk, expected):
+    live = LiveRelease(origin=origin(deployed), sources=ReleaseSources(committed_files=("committed",)))
+    assert [loss.response for loss in inputs.compose_file_losses(live, origin(chosen), on_disk.split())] == expected
+
+
+@pytest.mark.parametrize(
+    ("deployed", "named", "is_lost"),
+    [("a", [], True), ("a", ["b"], True), ("a", ["b", "a"], False), ("../1", ["../2"], False), ("../1", [], True)],
+)
+def test_env_files(deployed, named, is_lost):
+    live = LiveRelease(sources=ReleaseSources(env_files=(deployed,)))
+    assert inputs.left_out_env_files(live, named, ()) == [deployed] * is_lost
+    assert inputs.env_file_loss(live, [deployed]).remedy == f"add --env-file {deployed}"
+
+
+@pytest.mark.parametrize(("profiles", "remedies"), [(("a",), ["a"]), (("*",), ["'*'"]), (("b",), []), ((), [])])
+def test_profiles(profiles, remedies):
+    live = LiveRelease(members=("worker",), sources=ReleaseSources(profiles=profiles))
+    losses = inputs.profile_losses(live, {"worker": ["a"], "other": ["b"]})
+    assert [loss.remedy.removeprefix("add --profile ") for loss in losses] == remedies
+
+
+def test_another_project():
+    live = LiveRelease(origin=ProjectOrigin(repository="a"))
+    assert [inputs.is_other_project(live, ProjectOrigin(repository=name)) for name in ("", "a", "b")] == [0, 0, 1]
+    assert "`shoal deploy shop`" in inputs.project_loss("shop", live).remedy
+
+
+@pytest.mark.parametrize(
+    ("here", "expected"),
+    [
+        (LocalVariables(unset=["NEVER", "COMMITTED"], defaulted=["NEVER", "PLAIN"], emptied=["NEVER"]), []),
+        (LocalVariables(unset=["KEY", "./optional"]), [REFUSE, REFUSE]),
+        (LocalVariables(unset=["PLAIN"]), [REFUSE]),
+        (LocalVariables(shortened=["UNRECORDED"]), [REFUSE]),
+        (LocalVariables(defaulted=["KEY"]), [REFUSE]),
+        (LocalVariables(emptied=["KEY"]), [WARN]),
+        (LocalVariables(names_by_file={"./f": []}, environments=[({"A": "1"}, {})]), [REFUSE]),
+        (LocalVariables(names_by_file={"./f": []}, environments=[({"A": "1"}, {"A": "1"})]), []),
+        (LocalVariables(names_by_file={"./f": ["A"]}, environments=[({"A": "1"}, {"A": ""})]), []),
+        (LocalVariables(environments=[({"A": "1"}, {})]), []),
+    ],
+)
+def test_variables(here, expected):
+    sources = ReleaseSources(
+        committed_variables=("COMMITTED",), variables_at_default=("PLAIN",), variables_by_file={"./f": ("A",)}
+    )
+    live = LiveRelease(inputs=("KEY", "COMMITTED", "PLAIN", "./optional"), sources=sources)
+    assert [loss.response for loss in variable_losses(live, here)] == expected
+
+
+def test_what_shoal_0_6_has_recorded_refuses_no_more_than_it_did():
+    live = LiveRelease(inputs=("KEY",), origin=origin("a override"))
+    losses = [
+        *variable_losses(live, LocalVariables(defaulted=["KEY"])),
+        *inputs.compose_file_losses(live, origin("a"), ["a"]),
+    ]
+    assert [loss.response for loss in losses] == [WARN, WARN]
+
+
+def test_the_loader_notes_how_a_variable_gets_its_value():
+    noted = Inputs()
+    for name, value in {"SAME": "1", "OTHER": "2", "EMPTY": "", "UNSET": None}.items():
+        noted.note(name, value, default="1")
+    assert (noted.given_as_default, noted.empty, noted.defaulted) == ({"SAME"}, {"EMPTY"}, {"UNSET"})
+
+
+LIVE = LiveRelease(commit="c3", sources=ReleaseSources(ancestors=("c2", "c1"), committed_at_seconds=30))
+
+
+@pytest.mark.parametrize(
+    ("history", "is_lost"),
+    [
+        (History(), False),
+        (History("c3"), False),
+        (History("c4", lacking=[]), False),
+        (History("c2", lacking=["c3"]), True),
+        (History("c4", 40, ancestors=["c2", "c1"]), True),
+        (History("c4", 10, ancestors=["c3"], cut_at=["c3"]), False),
+        (History("c9", 90, ancestors=["c8"], cut_at=["c8"]), False),
+        (History("c1", 30, ancestors=["c0"], cut_at=["c0"]), True),
+        (History("b3", 40, ancestors=["c2"], cut_at=["c2"]), True),
+        (History("a1", 10, ancestors=["a0"], cut_at=["a0"]), True),
+    ],
+)
+def test_commits(history, is_lost):
+    assert ["c3" in loss.what for loss in commit_losses(LIVE, history)] == [True] * is_lost
+
+
+def test_shallow_clones_pass_the_list_of_commits_on():
+    assert ancestors_to_store(LIVE, History("c5", 50, ancestors=["c4"], cut_at=["c4"])) == ("c4", "c3", "c2", "c1")
+    assert ancestors_to_store(LIVE, History("c2", 20, ancestors=["c1"], cut_at=["c1"])) == ("c1",)
