@@ -110,6 +110,7 @@ def test_a_submodule_counts_in_a_context(images, team, path, context):
 
 
 @pytest.mark.parametrize("is_ignored", [False, True])
+@pytest.mark.long
 def test_pointers_count_in_a_context_unless_the_build_ignores_them(images, team, is_ignored):
     files = {"compose.yaml": building("./api"), "api/Dockerfile": "FROM busybox"}
     files |= {"api/docs/a.png": POINTER, ".gitattributes": "*.png filter=lfs", "api/.dockerignore": "docs" * is_ignored}
@@ -121,6 +122,17 @@ def test_pointers_count_in_a_context_unless_the_build_ignores_them(images, team,
     assert ("git lfs pull" in output, "git submodule update" in output) == (not is_ignored, not is_ignored)
 
 
+def test_an_ignored_file_that_a_build_copies_is_named(images, team):
+    files = {"compose.yaml": building("."), "Dockerfile": "FROM a\nCOPY app /app", "app/main": ""}
+    ann = team.begin(files | {".gitignore": "local.*\nnode_modules\n"})
+    write(ann, {"app/local.py": "", "app/node_modules/a": "", "app/draft": "", "local.txt": ""})
+    team.deploy(ann)
+    bob = team.clone("bob")
+    assert "warning: production loses ./app/local.py, which the build of ann@" in team.deploy(bob, "--dry-run")
+    commit(bob, {".dockerignore": "app/local.py"})
+    assert is_quiet(team.deploy(bob))
+
+
 def test_a_script_that_never_had_the_submodule_goes_on(team):
     ann = team.begin({"site/a.png": POINTER})
     team.add_submodule(ann, "site/theme")
@@ -129,6 +141,7 @@ def test_a_script_that_never_had_the_submodule_goes_on(team):
         assert is_quiet(team.deploy(team.clone(f"ci{number}", "--depth=1")))
 
 
+@pytest.mark.long
 def test_a_sparse_checkout_and_an_archive_lack_files_too(team):
     ann = team.begin({"site/docs/a": ""})
     team.add_submodule(ann, "site/theme")
@@ -192,6 +205,7 @@ def test_variables_that_a_commit_removes_or_that_equal_their_default_are_no_loss
     assert is_quiet(team.deploy(team.clone("ci", "--depth=1")))
 
 
+@pytest.mark.long
 def test_a_hotfix_is_named_with_its_author_until_the_files_have_it(team):
     ann = team.begin({"compose.yaml": compose(worker=WORKER)})
     bob = team.clone("bob")
@@ -211,6 +225,7 @@ def test_a_hotfix_is_named_with_its_author_until_the_files_have_it(team):
         assert is_quiet(team.deploy(ann))
 
 
+@pytest.mark.long
 def test_scheduled_runs_and_restarts_are_no_changes_by_hand(team):
     job = WORKER | {
         "environment": ["EXITS=yes"],
@@ -226,6 +241,7 @@ def test_scheduled_runs_and_restarts_are_no_changes_by_hand(team):
 
 
 @pytest.mark.parametrize("way", [("merge", "--squash"), ("cherry-pick",)])
+@pytest.mark.long
 def test_a_branch_that_was_squashed_or_rebased_is_not_lost(team, way):
     ann = team.begin()
     git(ann, "switch", "-qc", "fix")
@@ -257,6 +273,23 @@ def test_in_a_monorepo_only_what_the_project_names_counts(team):
     write(bob, {"site/index.html": "two"})
     output = team.deploy(bob / "shop")
     assert ("uncommitted files" in output, is_quiet(output)) == (True, True)
+
+
+@pytest.mark.long
+def test_a_project_in_a_folder_may_be_built_from_the_top(images, team):
+    ann = team.begin({"ops/compose.yaml": building(".."), "Dockerfile": "FROM a"})
+    assert "uncommitted" not in team.deploy(ann / "ops")
+    write(ann, {"Dockerfile": "FROM b"})
+    assert "uncommitted" in team.deploy(ann / "ops")
+    assert "changes that ann@" in team.deploy(team.clone("bob") / "ops")
+
+
+def test_a_manager_of_shoal_0_6_still_guards_what_it_knows(team, monkeypatch):
+    monkeypatch.setattr("shoal.cli.stacks.workflow.read_live_release", lambda *_: None)
+    ann = team.begin({"compose.yaml": compose({"command": "serve $KEY"})})
+    write(ann, {".env": "KEY=1"})
+    team.deploy(ann)
+    assert "the value of KEY" in team.deploy(team.clone("bob"), fails=True)
 
 
 def test_a_plan_lists_the_files(team):

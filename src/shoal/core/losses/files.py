@@ -85,7 +85,7 @@ def unfetched_losses(unfetched: Mapping[str, str]) -> Iterator[Loss]:
 def mount_losses(name: str, deployed: SourceFiles, here: LocalFiles, comparison: Comparison) -> Iterator[Loss]:
     """Yield the losses of a mount's files that didn't come from git."""
     deployer = deployer_of(comparison.live)
-    lacking = _lacking_files(deployed, here, comparison)
+    lacking = lacking_files(deployed, here, comparison)
     is_emptied = here.is_missing and bool(deployed.digests)
     if is_emptied and Response.REFUSE not in lacking.values() and not _may_commit_have_removed(here, comparison):
         yield missing_mount_loss(name, comparison.live)
@@ -109,7 +109,7 @@ def _may_commit_have_removed(here: LocalFiles, comparison: Comparison) -> bool:
     return is_gone_from_commit or bool(here.files.unfetched)
 
 
-def _lacking_files(deployed: SourceFiles, here: LocalFiles, comparison: Comparison) -> dict[str, Response]:
+def lacking_files(deployed: SourceFiles, here: LocalFiles, comparison: Comparison) -> dict[str, Response]:
     ignored, outside_git = set(deployed.ignored), {*deployed.ignored, *deployed.untracked}
     if not outside_git:
         return {}

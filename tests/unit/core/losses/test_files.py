@@ -6,6 +6,7 @@ import msgspec
 import pytest
 
 from shoal.core.losses import files
+from shoal.core.losses.contexts import context_losses, copied_patterns, may_be_setting
 from shoal.core.losses.files import Comparison, LocalFiles
 from shoal.core.losses.listings import file_changes, shortened
 from shoal.core.losses.loss import Response
@@ -98,6 +99,20 @@ def test_an_uncommitted_change(here, comparison, is_mount, expected):
 def test_only_what_production_has_can_be_unfetched(deployed, here, command, git_ids):
     losses = files.unfetched_losses(files.unfetched_files(deployed, LocalFiles(here, git_ids)))
     assert [command in loss.remedy for loss in losses] == ([True] if command else [])
+
+
+def test_an_ignored_file_of_a_context_only_warns_if_it_is_copied():
+    dockerfile = 'FROM a\ncopy --chown=1 ./app \\\n *.ini /\nCOPY --from=b other /\nADD ["/${DIR}.d", "/etc"]'
+    paths = ["app/local.py", "a.ini", "conf.d/key", "other/key", "app/node_modules/a", "etc"]
+    assert [path for path in paths if may_be_setting(path, copied_patterns(dockerfile))] == paths[:3]
+    assert may_be_setting("key", copied_patterns("COPY . ."))
+    assert [loss.response for loss in context_losses(KEY, LocalFiles(having("")), OTHER)] == [WARN]
+    assert not list(context_losses(DRAFT, LocalFiles(having("")), OWN))
+
+
+def test_a_list_can_be_shortened_in_steps():
+    whole = {f"a/{folder}/{number}": "1" for folder in "bc" for number in range(9)}
+    assert shortened(shortened(whole, 150), 20) == shortened(whole, 20)
 
 
 def test_leftovers():

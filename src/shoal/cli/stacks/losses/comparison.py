@@ -28,6 +28,7 @@ from shoal.compose.loading.project import Project
 from shoal.compose.stack import Stack
 from shoal.core.losses import files, inputs
 from shoal.core.losses.commits import ancestors_to_store, commit_losses
+from shoal.core.losses.contexts import context_losses
 from shoal.core.losses.listings import FileChanges, file_changes
 from shoal.core.losses.loss import Loss, Response
 from shoal.core.losses.storing import is_worth_recording, within_limits
@@ -79,7 +80,7 @@ class ReleaseComparison:
         self._read_files = [self._name_of(path) for path in project.files if path != "-"]
         payload_files = map(self._name_of, payload_sources(project, "file"))
         self._settings = files_of_settings(project, {*self._read_files, *payload_files})
-        self._contexts = files_of_contexts(project, builds)
+        self._contexts = files_of_contexts(project, builds, self._deployed.contexts, self._settings.files.digests)
         self._kept_mounts = [name for name, content in mounts.items() if content.signatures is None]
         self._mounts = {
             name: files_of_mount(project, name, content, self._deployed.mounts.get(name, SourceFiles()))
@@ -112,11 +113,13 @@ class ReleaseComparison:
         return {name for name in names if on_disk(self._project, name).is_file()}
 
     def _left_out_env_files(self) -> list[str]:
-        return inputs.left_out_env_files(self._live, self._env_files, self._on_disk(self._deployed.env_files))
+        # `--env-file .env` only names the default
+        read = self._env_files or [name for name in self._read_files if name == ".env"]
+        return inputs.left_out_env_files(self._live, read, self._on_disk(self._deployed.env_files))
 
     def _takes_all_from_environment(self) -> bool:
         """CI has its secrets in the environment, and so needs none of the files in which a person has them."""
-        variables = {name for name in self._project.inputs.given if "/" not in name}
+        variables = {name for name in self._project.inputs.given if "/" not in name} - {"COMPOSE_PROJECT_NAME"}
         lacks_none = not any(variable_losses(self._live, self._variables))
         return lacks_none and all(name in os.environ for name in variables)
 
@@ -139,6 +142,7 @@ class ReleaseComparison:
         yield from files.unfetched_losses(unfetched)
         for before, here in others:
             edits |= files.undone_edits(before, here, comparison, is_mount=False)
+            yield from context_losses(before, here, comparison)
         for name, before, here in mounts:
             edits |= files.undone_edits(before, here, comparison, is_mount=True)
             yield from files.mount_losses(name, before, here, comparison)

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import posixpath
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Mapping
+from contextlib import suppress
 from pathlib import Path
+from typing import NamedTuple
 
 from shoal.cli.stacks.build_context import included, read_rules
 from shoal.cli.stacks.history.checkout import resolved
@@ -15,6 +17,7 @@ from shoal.compose.builds import ImageBuild
 from shoal.compose.loading.paths import is_remote
 from shoal.compose.loading.project import Project
 from shoal.core.build.ignore import IgnoreRules, Verdict
+from shoal.core.losses.contexts import copied_patterns, may_be_setting
 from shoal.core.losses.files import LFS, LocalFiles, is_leftover
 from shoal.core.losses.listings import DIGEST_CHARACTERS, entry_for, folders_around, with_folders
 from shoal.core.project_files.merging import winner_of
@@ -114,26 +117,57 @@ def _is_within(path: str, outer: str) -> bool:
     return not outer or f"{path}/".startswith(f"{outer}/")
 
 
-def files_of_contexts(project: Project, builds: Iterable[ImageBuild]) -> dict[str, LocalFiles]:
-    """Return the files by the names of the contexts. The build itself reports what can't be read."""
-    dockerfiles: dict[str, set[str]] = {}
+def files_of_contexts(
+    project: Project, builds: Iterable[ImageBuild], deployed: Mapping[str, SourceFiles], settings: Collection[str]
+) -> dict[str, LocalFiles]:
+    """Return the files by the names of the contexts. `settings`: files that are compared by their variables."""
+    rules: dict[str, list[IgnoreRules]] = {}
+    copied: dict[str, list[str]] = {}
+    found = {}
     for build in builds:
         flags = build.flags()
         further = [value.partition("=")[2] for value in flags.get("--build-context", ())]
         for context in (build.context, *(path for path in further if path.startswith("/"))):
+            name, root = posixpath.relpath(context, project.directory), Path(local_path(context))
+            if is_remote(context) or name not in _names_in_project(project):
+                continue
             named = flags.get("--file", []) if context == build.context else []
-            dockerfiles.setdefault(context, set()).update(named or [posixpath.join(context, "Dockerfile")])
-    found = {}
-    for context, files in dockerfiles.items():
-        name, root = posixpath.relpath(context, project.directory), Path(local_path(context))
-        if is_remote(context) or name not in _names_in_project(project):
-            continue
-        try:
-            rules = [read_rules(root, Path(local_path(file))) for file in sorted(files)]
-            found[name] = _files_of_context(project, root, name, rules)
-        except (OSError, ShoalError):
-            continue
+            dockerfile = Path(local_path(named[0])) if named else root / "Dockerfile"
+            # the build itself reports what can't be read
+            with suppress(OSError, ShoalError):
+                own_rules = read_rules(root, dockerfile)
+                rules.setdefault(name, []).append(own_rules)
+                if context == build.context:
+                    text = build.dockerfile or dockerfile.read_text(errors="replace")
+                    copied.setdefault(name, []).extend(copied_patterns(text))
+    for name, ignore_rules in rules.items():
+        context_rules = _ContextRules(name, ignore_rules, copied.get(name, []), settings)
+        with suppress(OSError):
+            found[name] = _files_of_context(project, context_rules, deployed.get(name, SourceFiles()))
     return found
+
+
+class _ContextRules(NamedTuple):
+    """What the builds take from the context `name`. The methods are given paths of the project."""
+
+    name: str
+    ignore_rules: list[IgnoreRules]
+    copied: list[str]
+    settings: Collection[str]
+
+    def is_sent(self, path: str) -> bool:
+        inner = _inner_path(self.name, path)
+        for rules in self.ignore_rules:
+            verdict = Verdict()
+            for step in (*folders_around(inner), inner):
+                verdict = rules.judge(step.rstrip("/"), verdict) if step else verdict
+            if not verdict.is_ignored or rules.may_include_below(inner):
+                return True
+        return False
+
+    def may_need(self, path: str) -> bool:
+        """Decide about a path that git doesn't have."""
+        return path not in self.settings and may_be_setting(_inner_path(self.name, path), self.copied)
 
 
 def _names_in_project(project: Project) -> set[str]:
@@ -141,31 +175,25 @@ def _names_in_project(project: Project) -> set[str]:
     return {".", *(posixpath.relpath(path, project.directory) for path in project.relative_paths)}
 
 
-def _files_of_context(project: Project, root: Path, name: str, rules: list[IgnoreRules]) -> LocalFiles:
+def _files_of_context(project: Project, rules: _ContextRules, deployed: SourceFiles) -> LocalFiles:
+    name, root = rules.name, on_disk(project, rules.name)
     git = read_git_files(root, name, resolved(project.directory))
-    entries = {path: entry for one in rules if root.is_dir() for path, entry in included(root, one)}
+    entries = {path: entry for one in rules.ignore_rules if root.is_dir() for path, entry in included(root, one)}
     files = {
         project_path(name, path): entry.path
         for path, entry in entries.items()
         if not entry.is_dir(follow_symlinks=False) and not any(map(is_git_name, path.split("/")))
     }
+    ignored: list[str] = []
     if git is not None:
-        files = {path: file for path, file in files.items() if path in git.ids}
-        git.unfetched = {path: why for path, why in git.unfetched.items() if _is_built(name, path, rules)}
+        files = {path: file for path, file in files.items() if path in git.ids or rules.may_need(path)}
+        git.unfetched = {path: why for path, why in git.unfetched.items() if rules.is_sent(path)}
+        ignored, _ = _outside_git(name, files, git)
     pointers = [path for path, file in files.items() if _is_pointer(Path(file))]
-    return LocalFiles(_source_files(dict.fromkeys(files, ""), git, pointers), None if git is None else git.ids)
-
-
-def _is_built(name: str, path: str, rules: Iterable[IgnoreRules]) -> bool:
-    """Whether a path of the project reaches a build from the context `name`."""
-    inner = _inner_path(name, path)
-    for one in rules:
-        verdict = Verdict()
-        for step in (*folders_around(inner), inner):
-            verdict = one.judge(step.rstrip("/"), verdict) if step else verdict
-        if not verdict.is_ignored or one.may_include_below(inner):
-            return True
-    return False
+    known = (*deployed.digests, *deployed.ignored) if deployed.ignored else ()
+    given_up = {path for path in known if is_leftover(path) or not rules.is_sent(path)}
+    source_files = _source_files(dict.fromkeys(files, ""), git, pointers, ignored)
+    return LocalFiles(source_files, None if git is None else git.ids, given_up)
 
 
 def files_of_settings(project: Project, names: Iterable[str]) -> LocalFiles:
