@@ -6,7 +6,7 @@ from contextlib import ExitStack
 
 from shoal.cli.deployments.waiting import wait_for_verdict
 from shoal.cli.session import connect
-from shoal.cli.stacks.history.checkout import read_checkout
+from shoal.cli.stacks.history.checkout import paths_of, read_checkout
 from shoal.cli.stacks.history.recording import Recording
 from shoal.cli.stacks.history.turn import turn_for
 from shoal.cli.stacks.workflow import prepare_deployment, show_plan
@@ -28,7 +28,7 @@ def deploy_stack(given: Json, name: str) -> None:
             raise
         plan = prepare_deployment(given, name, will_deploy=True)
         plan.announce()
-        checkout = read_checkout(plan.project.directory)
+        checkout = read_checkout(plan.project.directory, paths_of(plan.project))
         recording = Recording(client, turn, checkout, undoes_failure=False, awaits_verdict=waits)
         service_ids = plan.write(recording)
         plan.announce_ports()

@@ -72,6 +72,7 @@ def plan_beginning(view: View, stack: str, start: DeploymentStart, actor: str, n
         exposed_ports=start.exposed_ports,
         guards_updates=start.undoes_failure,
         origin=start.origin,
+        sources=start.sources,
         members=(*start.services, *start.unchanged),
     )
     return Planned([*actions, *history.plan_storing(view, record)], record.number)
