@@ -180,3 +180,17 @@ def test_labels_of_a_new_swarm_are_checked() -> None:
     spec = ClusterSpec(labels={"shoal.stateful": "mostly"})
     with pytest.raises(InvalidArgument, match="use true or false"):
         check_init_request(InitRequest(default_addr_pool=("10.8.0.0/16",), spec=spec))
+
+
+def test_the_first_vxlan_id_has_a_limit() -> None:
+    with pytest.raises(InvalidArgument, match="--first-vxlan-id"):
+        check_init_request(InitRequest(first_vxlan_id=1 << 24))
+
+
+@pytest.mark.parametrize(
+    ("label", "good", "bad"), [("shoal.api-port", "2376", "443"), ("shoal.address", "192.0.2.10", "127.0.0.1")]
+)
+def test_the_port_and_the_address_of_a_new_swarm_are_checked(label: str, good: str, bad: str) -> None:
+    check_init_request(InitRequest(spec=ClusterSpec(labels={label: good})))
+    with pytest.raises(InvalidArgument, match="give one such as"):
+        check_init_request(InitRequest(spec=ClusterSpec(labels={label: bad})))
