@@ -17,8 +17,8 @@ from tests.sim.cluster.rules import RULES
 from tests.sim.cluster.seeds import COMMAND, Outcome, run_many, run_seed
 
 REPOSITORY = Path(__file__).resolve().parents[2]
-CI_FULL_SEEDS = 4
-CI_LIGHT_SEEDS = 50
+CI_FULL_SEEDS = 2
+CI_LIGHT_SEEDS = 25
 LONG_BLOCKS = 10
 LONG_FULL_SEEDS = 100
 LONG_LIGHT_SEEDS = 500

@@ -26,7 +26,9 @@ MEASURED_TESTS = (
     "tests/sim/decisions/test_identity",
     "tests/sim/decisions/test_one_entry",
     "tests/sim/decisions/test_schedule_label",
+    "tests/sim/decisions/test_service_kinds",
     "tests/sim/decisions/test_shared_storage",
+    "tests/sim/decisions/test_verdicts",
     "tests/sim/releases/test_ways_back",
 )
 # Measuring makes these slow tests two to three times slower, and other tests take their branches too.
@@ -112,7 +114,7 @@ def main(directory: str) -> int:
         branches = sum(file["summary"]["num_branches"] for file in own.values())
         missed = [(name, *jump) for name, file in own.items() for jump in file["missing_branches"]]
         percent = 100 * (1 - len(missed) / branches)
-        print(f"branches of {package}: {percent:.1f} % of {branches} are taken; {required} % are required")
+        print(f"branches of {package}: {percent:.2f} % of {branches} are taken; {required} % are required")
         if percent < required:
             status = 1
             for name, start, end in missed:

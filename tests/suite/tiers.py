@@ -30,8 +30,16 @@ FEATURES = {
     "the docker command": "conformance/test_docker_command.py",
     "docker-py": "conformance/test_docker_py.py",
 }
-# unit tests that run whole swarms in memory
+# tests in those folders that run many swarms in memory
 SLOW_UNITS = (
+    "sim/decisions/test_anonymous_volumes",
+    "sim/decisions/test_emptied_data",
+    "sim/decisions/test_random_",
+    "sim/decisions/test_safe_updates",
+    "sim/decisions/test_service_kinds",
+    "sim/decisions/test_shared_storage",
+    "sim/decisions/test_verdicts",
+    "sim/remedies/test_data_findings",
     "unit/manager/",
     "unit/cli/stacks/",
     "unit/raft/test_driver",

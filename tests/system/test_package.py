@@ -9,6 +9,9 @@ from pathlib import Path
 
 import pytest
 
+# the build compiles the libraries for four versions of Python
+pytestmark = pytest.mark.long
+
 ROOT = Path(__file__).resolve().parents[2]
 NO_LIBRARIES = 3  # as packaging/build_package.py ends when the package index does not answer
 PYTHONS = ("3.11", "3.12", "3.13", "3.14")
@@ -101,14 +104,12 @@ def test_the_scripts_of_the_package_are_shell(unpacked: Path) -> None:
         subprocess.run(["sh", "-n", script], check=True)
 
 
-@pytest.mark.long
 def test_the_same_commit_gives_the_same_bytes(package: Path, tmp_path: Path) -> None:
     again = build(tmp_path, "amd64")
     assert again.name == package.name
     assert again.read_bytes() == package.read_bytes()
 
 
-@pytest.mark.long
 def test_a_package_for_another_machine(tmp_path: Path) -> None:
     root = tmp_path / "root"
     subprocess.run(["dpkg-deb", "--raw-extract", build(tmp_path, "arm64"), root], check=True)

@@ -3,7 +3,7 @@
 import pytest
 
 STEPS = 6
-IN_CI, IN_SEARCH = range(24), range(24, 1000)
+IN_CI, IN_SEARCH = range(8), range(8, 1000)
 
 
 @pytest.mark.parametrize(

@@ -74,7 +74,8 @@ class Releases:
         return wait_for(container, f"release {number} runs", 40)
 
 
-@pytest.mark.parametrize("count", [18, pytest.param(200, marks=pytest.mark.long)])
+@pytest.mark.long
+@pytest.mark.parametrize("count", [18, 200])
 def test_releases_do_not_fill_the_disk_and_the_last_ten_can_return(tmp_path: Path, count: int) -> None:
     with daemon_with_small_image_root() as daemon:
         with registry(tmp_path, netns=daemon.netns) as address:

@@ -130,6 +130,7 @@ def test_an_image_is_sent_without_the_layers_that_are_there():
         assert "both source and target" in refused.stderr
 
 
+@pytest.mark.long
 def test_trouble_on_the_way_is_told_and_passes():
     with running_lab(managers=1, workers=1, **ASKING_REGISTRIES) as lab, contextlib.ExitStack() as mounts:
         m1, w1 = lab.node("m1"), lab.node("w1")

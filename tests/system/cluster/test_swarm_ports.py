@@ -37,6 +37,7 @@ def listens(node: LabNode, port: int) -> bool:
     return bool(node.execute("ss", "-Hltn", f"sport = {port}").stdout)
 
 
+@pytest.mark.long
 def test_managers_move_to_another_port_and_lose_no_node() -> None:
     with running_lab(2, 1) as lab:
         leader, follower, worker = lab.nodes

@@ -59,6 +59,7 @@ def secrets_of(manager: LabNode) -> list[str]:
     return sorted(each["Spec"]["Name"] for each in get(manager, "/secrets"))
 
 
+@pytest.mark.long
 def test_it_is_replaced_once_all_managers_have_the_new_one(tmp_path: Path) -> None:
     etcd = LabEtcd()
     with running_lab(2, 1, etcd=etcd) as lab:

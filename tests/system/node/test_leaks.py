@@ -76,6 +76,7 @@ def run_and_compare(count: int) -> None:
         assert "level=error" not in daemon.log()
 
 
+@pytest.mark.long
 def test_forty_containers_leave_nothing() -> None:
     run_and_compare(40)
 

@@ -76,7 +76,8 @@ def bound_namespaces(daemon):
 
 
 # twelve kills a seed
-@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(1, 9))])
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(9))
 def test_killed_while_networks_come_and_go(seed):
     chance = random.Random(seed)
     with running_daemon() as daemon:

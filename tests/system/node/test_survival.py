@@ -143,6 +143,7 @@ def send_unheard(daemon, path, body=None):
     return thread
 
 
+@pytest.mark.long
 def test_daemon_killed_while_it_makes_or_leaves_a_swarm():
     """After each kill the node is either in a swarm that works or in none; a swarm left is left whole."""
     seed = random.SystemRandom().randrange(1 << 32)
