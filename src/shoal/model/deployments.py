@@ -67,6 +67,8 @@ class DeploymentState(Struct):
     # the stack's servers as it found them; see core/deployments/baseline.py
     worked_before: tuple[str, ...] = ()
     broken_before: tuple[str, ...] = ()
+    # when the first of the deployments began that it has cut short; 0: there is none
+    cut_short_at_ns: int = 0
     # the ids of the services to remove once it is live, by their names
     to_prune: dict[str, str] = {}
     failure: DeploymentFailure | None = None

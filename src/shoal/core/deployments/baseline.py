@@ -13,7 +13,7 @@ from shoal.core.deployments.verdict import awaited_services
 from shoal.core.services.kinds import as_observed
 from shoal.core.view import SwarmView
 from shoal.model.base import replace
-from shoal.model.deployments import DeploymentState
+from shoal.model.deployments import DeploymentHead, DeploymentState
 
 
 def with_baseline(
@@ -23,7 +23,7 @@ def with_baseline(
     now_ns: int,
     *,
     never_worked: Collection[str] = (),
-    cut_short: DeploymentState | None = None,
+    cut_short: DeploymentHead | None = None,
 ) -> DeploymentState:
     """Return the state of a new deployment with `worked_before` and `broken_before`.
 
@@ -33,11 +33,13 @@ def with_baseline(
     for service in services_of(view, stack):
         name = service.spec.name
         observed = replace(service, deployed=as_observed(view, service, now_ns))
-        reporter = ServiceReporter(view, observed, 0, now_ns, is_awaited=name in awaited)
-        if cut_short is not None and name in cut_short.worked_before:
+        reporter = ServiceReporter(view, observed, 0, now_ns, is_awaited=name in awaited, written_at_ns=now_ns)
+        if cut_short is not None and name in cut_short.state.worked_before:
             worked.append(name)
         elif name in never_worked:
             broken.append(name)
         elif reporter.is_meant_to_run():
             (broken if reporter.is_broken() else worked).append(name)
+    if cut_short is not None:
+        state = replace(state, cut_short_at_ns=cut_short.state.cut_short_at_ns or cut_short.at_ns)
     return replace(state, worked_before=tuple(worked), broken_before=tuple(broken))

@@ -2,40 +2,58 @@
 
 from __future__ import annotations
 
+from shoal.core.data.volumes.sharing import stack_label
+from shoal.core.deployments.history import change_from, last_deployment, whole
 from shoal.core.deployments.safe_updates import has_always_started_first
 from shoal.core.orchestrate.comparison import is_same_but_restarted
-from shoal.core.services.declarations import earlier_declaration, new_declaration
-from shoal.core.services.kinds import as_observed, with_kind
+from shoal.core.services.declarations import new_declaration
+from shoal.core.services.kinds import as_observed, has_clients, with_kind
 from shoal.core.services.stack import follows_compose
+from shoal.core.tasks.listening import target_ports
 from shoal.core.view import SwarmView
 from shoal.model.base import replace
 from shoal.model.objects import Service
 from shoal.model.specs import ServiceSpec
-from shoal.model.stacks.deployed_services import Declaration, DeployedService
+from shoal.model.stacks.deployed_services import Declaration, DeployedService, ServiceKind
 
 
-def of_new_service(view: SwarmView, spec: ServiceSpec) -> DeployedService:
+def of_new_service(view: SwarmView, spec: ServiceSpec, now_ns: int) -> DeployedService:
     declaration = new_declaration(view, spec) or Declaration()
-    return with_kind(DeployedService(declaration=declaration, may_start_first=True), spec)
+    facts = DeployedService(declaration=declaration, may_start_first=True)
+    if (replaced := _replaced_server(view, spec, now_ns)) is not None:
+        facts = replace(facts, served_ns=replaced.served_ns, has_listened=replaced.has_listened, is_successor=True)
+    return with_kind(facts, spec)
+
+
+def _replaced_server(view: SwarmView, spec: ServiceSpec, now_ns: int) -> DeployedService | None:
+    """Return what is known about a pruned server whose route or port a new service takes."""
+    last = last_deployment(view, stack_label(spec))
+    if last is None or last.is_finished or not has_clients(spec):
+        return None
+    removed = [change for name, change in whole(view, last).changes.items() if view.service_named(name) is None]
+    still_running = [change_from(view, name, now_ns) for name in last.state.to_prune]
+    for change in (*removed, *still_running):
+        if change.before is None or change.deployed is None or change.deployed.kind != ServiceKind.SERVER:
+            continue
+        if not target_ports(spec).keys().isdisjoint(target_ports(change.before)):
+            return change.deployed
+    return None
 
 
 def after_deployment(view: SwarmView, service: Service, spec: ServiceSpec, now_ns: int) -> DeployedService:
     """Return what is known about a service to which one of Shoal's deployments gives `spec`."""
     observed = as_observed(view, service, now_ns)
     declaration = new_declaration(view, spec) or observed.declaration
-    return _with_spec(replace(observed, declaration=declaration), service.spec, spec)
+    return _with_spec(replace(observed, declaration=declaration, is_successor=False), service.spec, spec)
 
 
 def after_other_change(view: SwarmView, service: Service, spec: ServiceSpec, now_ns: int) -> DeployedService | None:
     """Like `after_deployment`, for a hotfix, a restart or new data. None: Shoal has never deployed the service."""
     if service.deployed is None and not follows_compose(view, service.spec):
         return None
-    if is_same_but_restarted(service.spec, spec):
-        # whoever restarts a script that is still running hasn't made it a server
-        known = service.deployed or DeployedService(declaration=earlier_declaration(view, service.spec))
-    else:
-        known = as_observed(view, service, now_ns)
-    return _with_spec(known, service.spec, spec)
+    # whoever restarts a script that is still running hasn't made it a server
+    is_replaced = not is_same_but_restarted(service.spec, spec)
+    return _with_spec(as_observed(view, service, now_ns, is_replaced=is_replaced), service.spec, spec)
 
 
 def _with_spec(deployed: DeployedService, before: ServiceSpec, after: ServiceSpec) -> DeployedService:

@@ -6,17 +6,20 @@ the request that a person sends leaves a mark on the service, until the next dep
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 from shoal.core.deployments.history import last_deployment, services_of
 from shoal.core.deployments.phases import RUNNING
 from shoal.core.orchestrate.comparison import is_same_but_restarted, is_same_spec
 from shoal.core.orchestrate.phase import is_rollback, stored_rollout
+from shoal.core.services.kinds import kind_of, with_present_kind
 from shoal.core.view import SwarmView
 from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.model.base import replace
 from shoal.model.deployments import DeploymentHead, ServiceChange
 from shoal.model.objects import Service
 from shoal.model.specs import ServiceSpec
-from shoal.model.stacks.deployed_services import ManualChange
+from shoal.model.stacks.deployed_services import ManualChange, ServiceKind
 
 
 def as_changed_by_hand(view: SwarmView, before: Service, after: Service, now_ns: int) -> Service:
@@ -32,11 +35,19 @@ def as_changed_by_hand(view: SwarmView, before: Service, after: Service, now_ns:
     return replace(after, manual_change=mark)
 
 
-def with_new_payload(service: Service, now_ns: int) -> Service:
-    """Return a service that gets new data of a secret or config from somebody else than its own deployment."""
-    if NAMESPACE_LABEL not in service.spec.labels:
+def with_new_payload(
+    view: SwarmView, service: Service, renewed: Callable[[ServiceSpec], ServiceSpec], now_ns: int
+) -> Service:
+    """Return a service that gets new data of a secret or config from somebody else than its own deployment.
+
+    `renewed` gives a spec that data, so that undoing a hotfix doesn't undo the rotation of a secret.
+    """
+    last = last_deployment(view, service.spec.labels.get(NAMESPACE_LABEL, ""))
+    if last is None:
         return service
-    return replace(service, manual_change=ManualChange(at_ns=now_ns, release_at_ns=now_ns))
+    deployed_spec = _spec_before_hotfix(service, last)
+    mark = ManualChange(at_ns=now_ns, release_at_ns=now_ns, deployed_spec=deployed_spec and renewed(deployed_spec))
+    return replace(service, manual_change=mark)
 
 
 def has_other_release_since(service: Service, since_ns: int) -> bool:
@@ -50,7 +61,9 @@ def hotfixes(view: SwarmView, last: DeploymentHead) -> dict[str, ServiceChange]:
     found = {}
     for service in services_of(view, last.stack):
         deployed_spec = _spec_before_hotfix(service, last)
-        if deployed_spec is not None and not is_same_but_restarted(deployed_spec, service.spec):
+        if deployed_spec is None or kind_of(with_present_kind(view, service, last.at_ns)) == ServiceKind.ONE_SHOT:
+            continue
+        if not is_same_but_restarted(deployed_spec, service.spec):
             found[service.spec.name] = ServiceChange(
                 before=deployed_spec, after=service.spec, deployed=service.deployed
             )

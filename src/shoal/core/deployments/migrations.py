@@ -10,7 +10,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from shoal.core.data.copies.catalog import Catalog
 from shoal.core.services.data_sources import written_mounts
 from shoal.core.services.defaults import is_job, restart_policy
-from shoal.core.services.kinds import kind_of
+from shoal.core.services.kinds import kind_of, with_present_kind
 from shoal.core.services.scheduled_runs import has_scheduled_runs
 from shoal.core.settings.service import DEPENDS_ON
 from shoal.core.view import SwarmView
@@ -28,7 +28,7 @@ def completed_runs(view: SwarmView, specs: Sequence[ServiceSpec]) -> dict[str, s
         completion = _completion(view, service) if service is not None else None
         if service is None or completion is None:
             continue
-        if kind_of(service) == ServiceKind.SERVER:
+        if kind_of(with_present_kind(view, service, completion.status.applied_at_ns)) == ServiceKind.SERVER:
             # the orchestrator is about to restart any other
             if completion.has_finished or restart_policy(service.spec.task_template).condition != "any":
                 found[spec.name] = "it is a server, and has exited"

@@ -26,6 +26,12 @@ def plan_pruning(view: SwarmView, deployment: StackDeployment, now_ns: int) -> t
     return replace(deployment, changes=changes), actions
 
 
+def is_being_replaced(view: SwarmView, spec: ServiceSpec) -> bool:
+    """Whether the deployment that is being written will prune a service. It must stay as it is, for the way back."""
+    last = last_deployment(view, spec.labels.get(NAMESPACE_LABEL, ""))
+    return last is not None and not last.is_finished and spec.name in last.state.to_prune
+
+
 def handover_partners(view: SwarmView, spec: ServiceSpec) -> tuple[str, ...]:
     """Return the services that may have the same routes as this one, because one side is about to be pruned."""
     last = last_deployment(view, spec.labels.get(NAMESPACE_LABEL, ""))

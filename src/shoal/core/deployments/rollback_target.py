@@ -14,7 +14,7 @@ from shoal.core.deployments.history import (
     services_of,
 )
 from shoal.core.deployments.manual_changes import failed_hotfixes, hotfixes
-from shoal.core.deployments.undoing import RUNS_ONCE, WAS_BROKEN
+from shoal.core.deployments.undoing import RUNS_ONCE
 from shoal.core.orchestrate.comparison import is_same_but_restarted
 from shoal.core.settings.service import HOME
 from shoal.core.view import SwarmView
@@ -92,7 +92,7 @@ def _left_out(
     for name, complete in _combined(view, later).items():
         planned = changes[name].before if name in changes else current_spec(view, name)
         is_reached = planned is None or complete.before is None or is_same_but_restarted(planned, complete.before)
-        if not is_reached and reasons.get(name) not in (None, RUNS_ONCE, WAS_BROKEN):
+        if not is_reached and reasons.get(name) not in (None, RUNS_ONCE):
             left_out[name] = reasons[name]
     return left_out
 

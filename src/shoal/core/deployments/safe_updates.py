@@ -38,7 +38,7 @@ def is_always_guarded(service: Service) -> bool:
 
 
 def _gets_defaults(deployed: DeployedService, spec: ServiceSpec) -> bool:
-    kind = decide_kind(spec, deployed.declaration, has_served=deployed.has_served)
+    kind = decide_kind(spec, deployed)
     if kind in (ServiceKind.ONE_SHOT, ServiceKind.SCHEDULED):
         return False
     is_guarded_server = kind == ServiceKind.SERVER and deployed.declaration.is_always_guarded

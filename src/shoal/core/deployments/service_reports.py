@@ -2,19 +2,19 @@
 
 from __future__ import annotations
 
-from collections import Counter
 from enum import StrEnum
 
+from shoal.core.deployments.crashes import SETTLED_NS, Crashes
 from shoal.core.deployments.manual_changes import has_other_release_since
 from shoal.core.members.primary import primary_of
 from shoal.core.members.quorum import has_majority, has_members
 from shoal.core.orchestrate.phase import FINISHED, HALTED, UNDER_WAY, is_rollback, is_under_way, phase_of
 from shoal.core.orchestrate.ports.route_ports import routed_revisions
 from shoal.core.orchestrate.rollout_requests import present_tasks
-from shoal.core.orchestrate.slots import age_key, has_no_place, is_dirty, is_node_gone, waits_for_lost_node
-from shoal.core.orchestrate.trial import has_failed, has_succeeded, has_worked_for, judge
+from shoal.core.orchestrate.slots import age_key, has_no_place, is_dirty, waits_for_lost_node
+from shoal.core.orchestrate.trial import has_failed, has_succeeded, judge
 from shoal.core.services.defaults import is_job, is_replicated, update_config, wanted_replicas
-from shoal.core.services.kinds import is_meant_to_end, is_server_only_by_its_past
+from shoal.core.services.kinds import is_meant_to_end, is_server_only_by_its_past, with_present_kind
 from shoal.core.services.run_history import RUNNING, runs_of, runs_text
 from shoal.core.services.scheduled_runs import has_scheduled_runs
 from shoal.core.settings.service import DRAIN, HTTPS_PORT, PRIMARY, PROMOTE_AFTER, drain_time_ns
@@ -26,7 +26,7 @@ from shoal.core.tasks.listening import (
     unopened_ports,
     waiting_message,
 )
-from shoal.core.tasks.waits import FOR_DEPENDENCY, wait_of
+from shoal.core.tasks.waits import FOR_DAMAGED_DATA, FOR_DEPENDENCY, FOR_MISSING_DATA, wait_of
 from shoal.core.view import SwarmView
 from shoal.language.texts import span_text
 from shoal.lib.units import SECOND_NS
@@ -34,12 +34,9 @@ from shoal.model.base import Struct
 from shoal.model.objects import Service, Task, node_name
 from shoal.model.states import Phase, TaskState, Verdict
 
-# a first task may well crash until its database answers
-MAX_CRASHES = 3
-# A service that has crashed twice in this time keeps crashing. One crash keeps its deployment from recovering as long.
-CRASH_WINDOW_NS = 600 * SECOND_NS
 # right after the change that ends a wait, the task still shows it
 RECONSIDER_NS = 2 * SECOND_NS
+_LASTING_WAITS = (*FOR_DEPENDENCY, *FOR_DAMAGED_DATA, *FOR_MISSING_DATA)
 
 
 class Condition(StrEnum):
@@ -78,14 +75,21 @@ class ServiceReport(Struct):
 class ServiceReporter:
     """Looks at a service. `since_ns`: what happened before is no evidence. `is_awaited`: others need it to complete."""
 
-    def __init__(self, view: SwarmView, service: Service, since_ns: int, now_ns: int, *, is_awaited: bool) -> None:
+    def __init__(
+        self, view: SwarmView, service: Service, since_ns: int, now_ns: int, *, is_awaited: bool, written_at_ns: int = 0
+    ) -> None:
+        """`written_at_ns`: when a deployment began to write its release; 0 if that has left it alone."""
+        if not written_at_ns:
+            service = with_present_kind(view, service, now_ns)
         self._view, self._service, self._since_ns, self._now_ns = view, service, since_ns, now_ns
         self._must_complete = is_awaited or is_job(service.spec)
         self._routed = routed_revisions(view, service)
         iteration = service.job_status.iteration if service.job_status else None
         tasks = (task for task in view.tasks_of_service(service.id) if task.job_iteration == iteration)
         self._tasks = sorted(tasks, key=age_key)
-        self._recent = [task for task in self._tasks if task.meta.created_at_ns >= since_ns]
+        self._written_at_ns = written_at_ns or since_ns
+        ended = [task for task in self._tasks if task.status.state.is_terminal and not self._is_outdated(task)]
+        self._crashes = Crashes(service, ended, since_ns, now_ns)
         self._present = list(present_tasks(service, self._tasks, {node.id: node for node in view.nodes()}))
         self._current = [task for task in self._present if not task.withheld and not self._is_outdated(task)]
 
@@ -100,9 +104,10 @@ class ServiceReporter:
         if status is not None and phase == Phase.AWAITING_PROMOTION:
             is_timed = PROMOTE_AFTER.of(service.spec.labels)
             return self._as(Condition.BUSY if is_timed else Condition.AWAITING_PROMOTION, status.message)
-        if status is not None and (phase in HALTED or (is_own and is_rollback(service) and not expects_rollback)):
+        if status is not None and (phase in HALTED or (self._was_rolled_back() and not expects_rollback)):
             return self._failed_update(f"rolled back {status.cause}" if status.cause else status.message)
-        if worked_before and not expects_rollback and (crashed := self._late_crash()) is not None:
+        must_not_crash = (worked_before or self._is_successor()) and not expects_rollback
+        if must_not_crash and (crashed := self._crashes.late_one(self._written_at_ns, self._wanted_count())):
             return self._as(Condition.FAILED, self._end_text(crashed), crashed)
         if status is not None and phase in UNDER_WAY:
             return self._as(Condition.BUSY, self._progress_text())
@@ -118,7 +123,7 @@ class ServiceReporter:
         return self._by_tasks(is_monitored=False)
 
     def has_crashed(self) -> bool:
-        return bool(self._crashes())
+        return bool(self._crashes.recent or self._given_up())
 
     def is_meant_to_run(self) -> bool:
         if self._must_complete or is_meant_to_end(self._service) or not self._wanted_count():
@@ -129,10 +134,16 @@ class ServiceReporter:
         """Whether it is down or keeps crashing. One that is merely between two tasks isn't."""
         if self._task_without_node() is not None or (self._away() and not self._has_quorum()):
             return True
-        if self._most_in_one_slot(self._faults()) >= 2:
+        if self._crashes.go_on():
             return True
-        has_ended = [has_failed(task, self._service) and not task.is_wanted for task in self._present]
-        return bool(has_ended) and all(has_ended)
+        return bool(self._present) and all(map(self._is_out_of_order, self._present))
+
+    def _is_out_of_order(self, task: Task) -> bool:
+        if not task.is_wanted:
+            return has_failed(task, self._service)
+        is_planned = wait_of(task) is not None and wait_of(task, *_LASTING_WAITS) is None
+        is_stuck = bool(task.status.unready_because) or (has_no_place(task) and not is_planned)
+        return is_stuck and self._now_ns - task.status.applied_at_ns >= SETTLED_NS
 
     def outage(self) -> str:
         """Return why no task works although one should, of whichever release; empty if one does."""
@@ -142,9 +153,26 @@ class ServiceReporter:
             return f"{self._count_text()}, which is too few to serve"
         if works or not self.is_meant_to_run():
             return ""
-        crashes = self._crashes()
+        crashes = self._crashes.ended
         is_looping = crashes and any(task.failures_before for task in self._present)
         return self._end_text(crashes[-1]) if is_looping else self._progress_text()
+
+    def _was_rolled_back(self) -> bool:
+        """Whether a rollback has begun since the deployment did. The update that has failed may be older."""
+        service = self._service
+        if not is_rollback(service) or service.update_status is None:
+            return False
+        first_version = service.rollout.first_version if service.rollout is not None else 0
+        revisions = [each for each in self._view.revisions_of(service.id) if each.spec_version == first_version]
+        began_at_ns = revisions[0].meta.created_at_ns if revisions else service.update_status.started_at_ns
+        return began_at_ns >= self._since_ns
+
+    def _is_successor(self) -> bool:
+        return self._service.deployed is not None and self._service.deployed.is_successor
+
+    def _given_up(self) -> list[Task]:
+        """Return the tasks that have crashed since the deployment began, and aren't restarted."""
+        return [task for task in self._crashes.ended if task in self._present and not task.is_wanted]
 
     def _failed_update(self, reason: str) -> ServiceReport:
         named = next((task for task in self._tasks if task.id in reason), None)
@@ -158,9 +186,8 @@ class ServiceReporter:
         # a host that is down fails no deployment, as long as the service works elsewhere
         away = self._away()
         passed = [task for task in self._current if self._has_passed(task, is_monitored)]
-        crashes = self._crashes()
-        most_crashes = self._most_in_one_slot(crashes)
-        if self._most_in_one_slot([task for task in self._faults() if self._had_passed(task)]) >= MAX_CRASHES:
+        crashes = self._crashes.recent
+        if self._crashes.are_too_many(after_trials=True):
             return self._as(Condition.CRASHING, self._end_text(crashes[-1]), crashes[-1])
         if len(passed) >= self._wanted_count() - (len(away) if passed else 0):
             if away and not self._has_quorum():
@@ -169,41 +196,10 @@ class ServiceReporter:
             return self._as(Condition.PASSED, "completed" if has_ended else self._count_text())
         if given_up := [task for task in self._current if has_failed(task, self._service) and not task.is_wanted]:
             return self._as(Condition.FAILED, self._end_text(given_up[-1]), given_up[-1])
-        if most_crashes >= MAX_CRASHES:
+        if self._crashes.are_too_many(after_trials=False):
             return self._as(Condition.CRASHING, self._end_text(crashes[-1]), crashes[-1])
         behind = [task for task in self._current if task not in passed]
         return self._as(self._condition_of(behind), self._progress_text(), next(iter(behind), None))
-
-    def _crashes(self) -> list[Task]:
-        """Return the tasks of the present release that have ended by their own fault, in the order of their starts."""
-        ended = [task for task in self._tasks if task.status.applied_at_ns >= self._since_ns]
-        return [task for task in ended if has_failed(task, self._service) and not self._is_outdated(task)]
-
-    def _faults(self) -> list[Task]:
-        """Return the recent crashes. A worker that exits with 0 after a while only renews itself, and is restarted."""
-        recent = [task for task in self._crashes() if self._now_ns - task.status.applied_at_ns < CRASH_WINDOW_NS]
-        return [task for task in recent if task.status.state != TaskState.COMPLETE or not self._had_passed(task)]
-
-    def _had_passed(self, task: Task) -> bool:
-        return has_worked_for(task, update_config(self._service.spec, rollback=False).monitor, self._now_ns)
-
-    def _late_crash(self) -> Task | None:
-        """Return a new task that has crashed when its rollout no longer watched it, unless the user tolerates that."""
-        config, status = update_config(self._service.spec, rollback=False), self._service.update_status
-        finished_at_ns = status.completed_at_ns if status is not None else 0
-        late = [
-            task
-            for task in self._faults()
-            if task in self._recent and (self._had_passed(task) or 0 < finished_at_ns < task.status.applied_at_ns)
-        ]
-        slot_count = len({task.slot or task.node_id for task in late})
-        if config.failure_action == "continue" or slot_count <= config.max_failure_ratio * self._wanted_count():
-            return None
-        return late[-1]
-
-    @staticmethod
-    def _most_in_one_slot(tasks: list[Task]) -> int:
-        return max(Counter(task.slot or task.node_id for task in tasks).values(), default=0)
 
     def _condition_of(self, behind: list[Task]) -> Condition:
         if self._must_complete and any(task.status.state == TaskState.RUNNING for task in behind):
@@ -226,27 +222,23 @@ class ServiceReporter:
         """Return one of its tasks if all of them wait for a node that is away."""
         revisions = self._view.revisions_of(self._service.id)
         is_just_written = any(self._now_ns - revision.meta.created_at_ns < RECONSIDER_NS for revision in revisions)
-        if is_just_written or not self._present or not all(map(self._waits_for_lost_node, self._present)):
+        if is_just_written or not self._present or self._away() != self._present:
             return None
         return self._present[-1]
 
     def _away(self) -> list[Task]:
-        """Return the tasks that lack their host. A member of a quorum can't join another member on its node."""
-        has_lost_node = has_members(self._service) and any(map(is_node_gone, self._view.nodes()))
-        return [
-            task for task in self._present if self._waits_for_lost_node(task) or (has_lost_node and has_no_place(task))
-        ]
+        return [task for task in self._present if waits_for_lost_node(self._view, task)]
 
     def _has_quorum(self) -> bool:
         view, service = self._view, self._service
         lacks_primary = PRIMARY.is_set(service.spec.labels) and primary_of(view, service.id) is None
         return not has_members(service) or (has_majority(view, service) and not lacks_primary)
 
-    def _waits_for_lost_node(self, task: Task) -> bool:
-        return waits_for_lost_node(self._view, task)
-
     def _works(self, task: Task) -> bool:
         serves = task.is_ready and not self._must_complete and not unopened_ports(task, self._routed(task).spec)
+        deployed = self._service.deployed
+        if deployed is not None and deployed.is_successor and deployed.has_listened:
+            serves = serves and task.status.listening_ports != ()
         return serves or has_succeeded(task, self._service)
 
     def _has_passed(self, task: Task, is_monitored: bool) -> bool:
@@ -283,7 +275,7 @@ class ServiceReporter:
         closed = unopened_ports(task, self._routed(task).spec)
         if closed and status.listening_ports and status.state <= TaskState.RUNNING:
             return f"{waiting_message(closed, status.listening_ports)}: check {HTTPS_PORT}"
-        if (task.is_restart or has_failed(task, self._service)) and (crashes := self._crashes()):
+        if (task.is_restart or has_failed(task, self._service)) and (crashes := self._crashes.ended):
             return self._end_text(crashes[-1])
         is_not_listening = status.message.startswith(WAITING_MESSAGE) or (task.is_ready and not self._must_complete)
         if status.err or status.unready_because or not is_not_listening:
@@ -310,7 +302,7 @@ class ServiceReporter:
         if condition == Condition.PASSED and (away := self._away()):
             count = f"{self._wanted_count() - len(away)}/{self._wanted_count()}"
             return f"it serves with only {count} {'members' if has_members(service) else 'tasks'}; {away[0].status.err}"
-        if condition == Condition.PASSED and (faults := self._faults()):
+        if condition == Condition.PASSED and (faults := self._crashes.recent):
             times = "once" if len(faults) == 1 else f"{len(faults)} times"
             return f"it works now, but has crashed {times}: {self._end_text(faults[-1])}"
         return ""
@@ -325,13 +317,14 @@ class ServiceReporter:
         )
 
     def _as(self, condition: Condition, text: str, task: Task | None = None) -> ServiceReport:
+        new = [other for other in self._tasks if other.meta.created_at_ns >= self._written_at_ns]
         waits = filter(None, (wait_of(waiting, *FOR_DEPENDENCY) for waiting in self._current))
         return ServiceReport(
             name=self._service.spec.name,
             condition=condition,
             text=text,
             task_id=task.id if task else "",
-            moved_at_ns=max((other.status.applied_at_ns for other in self._recent if not other.is_restart), default=0),
+            moved_at_ns=max((other.status.applied_at_ns for other in new if not other.is_restart), default=0),
             dependency=next((wait.subject for wait in waits), ""),
             warning=self._warning(condition),
         )

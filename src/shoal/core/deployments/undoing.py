@@ -10,6 +10,7 @@ from shoal.core.deployments.safe_updates import has_data
 from shoal.core.deployments.service_reports import Condition
 from shoal.core.deployments.verdict import reports_on
 from shoal.core.orchestrate.comparison import is_same_but_restarted, is_same_release
+from shoal.core.orchestrate.phase import FINISHED, is_rollback, phase_of
 from shoal.core.orchestrate.slots import is_dirty
 from shoal.core.orchestrate.trial import has_started
 from shoal.core.services.data_sources import overlap, written_mounts
@@ -21,7 +22,7 @@ from shoal.core.view import SwarmView
 from shoal.model.base import Struct
 from shoal.model.deployments import DeploymentHead, ServiceChange
 from shoal.model.objects import Service
-from shoal.model.stacks.deployed_services import ServiceKind
+from shoal.model.stacks.deployed_services import DeployedService, ServiceKind
 
 KEEPS_DATA = "keeps the new release, which may have changed its data"
 KEEPS_DATA_WITH_EARLIER_FILES = f"{KEEPS_DATA}, but a folder that it shares has the earlier files again"
@@ -55,7 +56,9 @@ def choose_what_to_undo(
             found.kept[name] = WAS_BROKEN
         elif would_run_again(view, service, change, now_ns):
             found.kept[name] = RUNS_ONCE
-        elif has_failed or not _may_have_changed_data(view, service, change):
+        elif (has_failed and not _has_upgraded_data(view, service)) or not _may_have_changed_data(
+            view, service, change
+        ):
             found.returning[name] = change
         elif conditions[name] == Condition.BUSY:
             found.undecided.append(name)
@@ -99,6 +102,11 @@ def _changed_folders(change: ServiceChange) -> set[str]:
     return {source for source in before.keys() & after.keys() if before[source].content != after[source].content}
 
 
+def _has_upgraded_data(view: SwarmView, service: Service) -> bool:
+    """Whether the update of a service with data has succeeded. A later crash doesn't make it safe to downgrade."""
+    return phase_of(service) in FINISHED and not is_rollback(service) and _has_data_beside_files(view, service)
+
+
 def _has_data_beside_files(view: SwarmView, service: Service) -> bool:
     spec = service.spec
     other_sources = written_mounts(spec, service.id, 1).keys() - filled_sources(spec).keys()
@@ -108,18 +116,17 @@ def _has_data_beside_files(view: SwarmView, service: Service) -> bool:
 
 def would_run_again(view: SwarmView, service: Service | None, change: ServiceChange, now_ns: int) -> bool:
     """Whether the way back would repeat work that is done once. The release to which it leads decides."""
-    kind = _kind_before(view, change)
-    if kind == ServiceKind.UNDECIDED and service is not None:
-        kind = as_observed(view, service, now_ns).kind
-    return kind == ServiceKind.ONE_SHOT
-
-
-def _kind_before(view: SwarmView, change: ServiceChange) -> ServiceKind:
-    if change.before is None:
-        return ServiceKind.UNDECIDED
+    present = as_observed(view, service, now_ns) if service is not None else None
+    kind = ServiceKind.UNDECIDED
     if change.deployed is not None:
-        return change.deployed.kind
-    return decide_kind(change.before, earlier_declaration(view, change.before), has_served=False)
+        kind = change.deployed.kind
+    elif change.before is not None:
+        # Shoal 0.6 has recorded no kind
+        facts = present or DeployedService(declaration=earlier_declaration(view, change.before))
+        kind = decide_kind(change.before, facts)
+    if kind == ServiceKind.UNDECIDED and present is not None:
+        kind = present.kind
+    return kind == ServiceKind.ONE_SHOT
 
 
 def _was_changed_by_a_person(service: Service | None, change: ServiceChange, deployment: DeploymentHead) -> bool:

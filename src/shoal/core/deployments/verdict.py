@@ -6,6 +6,7 @@ from collections.abc import Collection, Iterable
 
 from shoal.core.deployments.history import services_of
 from shoal.core.deployments.service_reports import STUCK, Condition, ServiceReport, ServiceReporter
+from shoal.core.services.kinds import has_clients
 from shoal.core.settings.service import DEPENDS_ON, PROGRESS_DEADLINE
 from shoal.core.settings.values import COMPLETED
 from shoal.core.view import SwarmView
@@ -19,8 +20,12 @@ def reports_on(view: SwarmView, deployment: DeploymentHead, names: Iterable[str]
     reports: dict[str, ServiceReport] = {}
     for service in filter(None, map(view.service_named, names)):
         name = service.spec.name
-        reporter = ServiceReporter(view, service, deployment.at_ns, now_ns, is_awaited=name in awaited)
-        if name in state.watched or name in state.returned:
+        is_written = name in state.watched or name in state.returned
+        written_at_ns = (state.cut_short_at_ns or deployment.at_ns) if is_written else 0
+        reporter = ServiceReporter(
+            view, service, deployment.at_ns, now_ns, is_awaited=name in awaited, written_at_ns=written_at_ns
+        )
+        if is_written:
             report = reporter.report(expects_rollback=name in state.returned, worked_before=name in state.worked_before)
         else:
             report = reporter.report_unwritten()
@@ -83,8 +88,13 @@ def awaited_services(view: SwarmView, stack: str) -> set[str]:
     return {name for name, condition in dependencies if condition == COMPLETED}
 
 
+def excused_services(view: SwarmView, state: DeploymentState) -> list[str]:
+    """Return the services that may wait for a node. One that may take over a pruned service's visitors must work."""
+    services = filter(None, map(view.service_named, state.broken_before))
+    return [service.spec.name for service in services if not (state.to_prune and has_clients(service.spec))]
+
+
 def have_passed(reports: Iterable[ServiceReport], excused: Collection[str] = ()) -> bool:
-    """`excused`: the services that may wait for a node, because they did so before."""
     return all(report.condition == Condition.PASSED or _is_excused(report, excused) for report in reports)
 
 
@@ -112,10 +122,8 @@ def find_failure(
         culprits += filter(is_overdue, among(Condition.QUEUED))
         if not among(Condition.QUEUED, Condition.AWAITING_PROMOTION):
             blocking = {report.dependency for report in among(Condition.BLOCKED)}
-            waiting = among(Condition.WAITING_FOR_NODE)
-            culprits += [
-                report for report in waiting if report.name in blocking or report.name not in state.broken_before
-            ]
+            waiting, excused = among(Condition.WAITING_FOR_NODE), excused_services(view, state)
+            culprits += [report for report in waiting if report.name in blocking or report.name not in excused]
     failures = [_failure_of(report) for report in culprits]
     return min(failures, key=lambda failure: not is_reason_to_undo(failure, state), default=None)
 

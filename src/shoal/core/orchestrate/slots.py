@@ -11,7 +11,8 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
 from shoal.core.orchestrate.comparison import comparable_endpoint, comparable_template, differ_by_labels
 from shoal.core.services import constraint
-from shoal.core.services.defaults import Restart, restart_policy
+from shoal.core.services.defaults import Restart, replicas_of, restart_policy
+from shoal.core.settings.service import QUORUM
 from shoal.core.tasks.waits import wait_of
 from shoal.core.view import SwarmView
 from shoal.model.base import replace
@@ -156,16 +157,29 @@ def is_node_gone(node: Node | None) -> bool:
 
 
 def waits_for_lost_node(view: SwarmView, task: Task) -> bool:
-    """Whether a task can only start on a node that is gone: that has its data, or its constraints allow no other."""
+    """Whether a task lacks a node only because one is gone: that has its data, or the others have no place for it."""
     if task.node_id or not task.is_wanted:
         return False
     if task.awaited_node_id:
         return is_node_gone(view.node(task.awaited_node_id))
-    if not has_no_place(task) or wait_of(task) is not None:
-        return False
     spec = view.revision_of(task).spec
+    if not has_no_place(task) or (wait_of(task) is not None and not QUORUM.of(spec.labels)):
+        return False
     allowed = [node for node in view.nodes() if suits(spec, node)]
-    return bool(allowed) and all(map(is_node_gone, allowed))
+    left_count = sum(not is_node_gone(node) for node in allowed)
+    if left_count == len(allowed):
+        return False
+    limit = _most_tasks_on_a_node(spec)
+    return left_count == 0 or (limit > 0 and left_count * limit < replicas_of(spec))
+
+
+def _most_tasks_on_a_node(spec: ServiceSpec) -> int:
+    """Return 0 if there is no limit."""
+    ports = spec.endpoint_spec.ports if spec.endpoint_spec is not None else ()
+    if QUORUM.of(spec.labels) or any(port.publish_mode == "host" and port.published_port for port in ports):
+        return 1
+    placement = spec.task_template.placement
+    return placement.max_replicas if placement is not None else 0
 
 
 def must_leave(task: Task, node: Node | None, revision_of: RevisionOf) -> bool:

@@ -148,8 +148,11 @@ def _measure_slot(
         return SlotProgress(task=task, trial=fresh, standing=Standing.ABANDONED)
     if _awaits_majority(context, slot, task):
         return SlotProgress(task=task, trial=fresh, standing=Standing.QUEUED)
-    if not task.node_id and _waits_for_its_host(context):
-        return SlotProgress(task=task, trial=fresh, standing=Standing.BUSY)
+    if not task.node_id and _lacks_its_host(context, slot):
+        # If the release can't be tried anywhere, it has no deadline, and starts when the host is back.
+        is_untried = all(_lacks_its_host(context, other) for other in context.slots.values())
+        if is_untried or not (context.in_order or has_members(context.service)):
+            return SlotProgress(task=task, trial=fresh, standing=Standing.BUSY if is_untried else Standing.DONE)
     if verdict == Verdict.PENDING and (vacated_at_ns := _vacated_at_ns(context, slot)) > context.now_ns:
         return SlotProgress(task=task, trial=fresh, standing=Standing.BUSY, due_ns=(vacated_at_ns,))
     if has_passed:
@@ -203,10 +206,9 @@ def _standing(context: UpdateContext, trial: SlotTrial, has_passed: bool) -> Sta
     return Standing.DONE if is_proven and trial.ready_at_ns + watch_ns(context.config) <= now_ns else Standing.WATCHED
 
 
-def _waits_for_its_host(context: UpdateContext) -> bool:
-    """Whether a deployed release can't be tried anywhere. It has no deadline then, and starts when the host is back."""
-    tasks = (task for slot in context.slots.values() for task in slot.present)
-    return context.service.deployed is not None and all(map(context.lookups.waits_for_lost_node, tasks))
+def _lacks_its_host(context: UpdateContext, slot: Slot) -> bool:
+    """Only Shoal's deployments make up for a host that is down; other services keep Docker's rules."""
+    return context.service.deployed is not None and all(map(context.lookups.waits_for_lost_node, slot.present))
 
 
 def _awaits_majority(context: UpdateContext, slot: Slot, successor: Task) -> bool:

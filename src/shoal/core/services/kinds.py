@@ -6,7 +6,9 @@ whenever a spec is written, and stored with the service. The first row that fits
 
     it has a schedule                                      scheduled
     it is a job, or another service awaits its completion  one-shot
-    it has served, has a route, or is always restarted     server
+    it has a route, or is always restarted                 server
+    it is never restarted, has no ports, and has finished  one-shot
+    it has served                                          server
     it is never restarted, and has no ports                one-shot
     anything else                                          undecided, until it has served or finished
 """
@@ -35,38 +37,39 @@ def kind_of(service: Service) -> ServiceKind:
     if service.deployed is not None:
         return service.deployed.kind
     is_of_stack = NAMESPACE_LABEL in service.spec.labels
-    return decide_kind(service.spec, Declaration(may_finish=is_of_stack), has_served=False)
+    return decide_kind(service.spec, DeployedService(declaration=Declaration(may_finish=is_of_stack)))
 
 
 def is_meant_to_end(service: Service) -> bool:
     return kind_of(service) in (ServiceKind.ONE_SHOT, ServiceKind.SCHEDULED)
 
 
-def decide_kind(spec: ServiceSpec, declaration: Declaration, *, has_served: bool) -> ServiceKind:
+def decide_kind(spec: ServiceSpec, facts: DeployedService) -> ServiceKind:
     if has_scheduled_runs(spec):
         return ServiceKind.SCHEDULED
-    if is_job(spec) or declaration.is_awaited:
+    if is_job(spec) or facts.declaration.is_awaited:
         return ServiceKind.ONE_SHOT
     condition = restart_policy(spec.task_template).condition
-    may_finish = declaration.may_finish and spec.task_template.restart_policy is None
+    may_finish = facts.declaration.may_finish and spec.task_template.restart_policy is None
     is_always_restarted = condition == "any" and not may_finish
-    if has_served or is_routed(spec.labels) or is_always_restarted:
+    if is_routed(spec.labels) or is_always_restarted:
         return ServiceKind.SERVER
-    if condition == "none" and not has_clients(spec):
+    looks_like_a_script = condition == "none" and not has_clients(spec)
+    if looks_like_a_script and (facts.has_finished or not facts.served_ns):
         return ServiceKind.ONE_SHOT
-    return ServiceKind.UNDECIDED
+    return ServiceKind.SERVER if facts.served_ns else ServiceKind.UNDECIDED
 
 
 def is_server_only_by_its_past(service: Service) -> bool:
     deployed = service.deployed
     if deployed is None or deployed.kind != ServiceKind.SERVER or has_clients(service.spec):
         return False
-    return decide_kind(service.spec, deployed.declaration, has_served=False) != ServiceKind.SERVER
+    return decide_kind(service.spec, replace(deployed, served_ns=0)) != ServiceKind.SERVER
 
 
 def with_kind(deployed: DeployedService, spec: ServiceSpec) -> DeployedService:
     """Return what is stored with a new spec."""
-    return replace(deployed, kind=decide_kind(spec, deployed.declaration, has_served=deployed.has_served))
+    return replace(deployed, kind=decide_kind(spec, deployed))
 
 
 def has_clients(spec: ServiceSpec) -> bool:
@@ -74,33 +77,57 @@ def has_clients(spec: ServiceSpec) -> bool:
     return is_routed(spec.labels) or (spec.endpoint_spec is not None and bool(spec.endpoint_spec.ports))
 
 
-def as_observed(view: SwarmView, service: Service, now_ns: int) -> DeployedService:
-    """Return what is stored about a service, with what its present tasks show. Ask before they are replaced."""
+def as_observed(view: SwarmView, service: Service, now_ns: int, *, is_replaced: bool = True) -> DeployedService:
+    """Return what is stored about a service, with what its tasks show.
+
+    `is_replaced`: its release ends now. A task that is still running then will never show whether it would have ended.
+    """
     spec, tasks = service.spec, view.tasks_of_service(service.id)
-    deployed = service.deployed or DeployedService(declaration=earlier_declaration(view, spec))
-    if has_scheduled_runs(spec) or is_job(spec) or deployed.declaration.is_awaited:
-        return with_kind(deployed, spec)
+    facts = service.deployed or DeployedService(declaration=earlier_declaration(view, spec))
+    if has_scheduled_runs(spec) or is_job(spec) or facts.declaration.is_awaited:
+        return with_kind(facts, spec)
     has_completed = any(task.status.state == TaskState.COMPLETE for task in tasks)
     # a script that is restarted for ever runs for a while each time
-    least_ns = MAX_FINISHING_NS if has_completed else update_config(spec, rollback=False).monitor
-    has_served = deployed.has_served or any(_has_served(task, least_ns, now_ns) for task in tasks)
-    deployed = with_kind(replace(deployed, has_served=has_served), spec)
-    is_running = any(task.is_wanted and not task.status.state.is_terminal for task in tasks)
-    if deployed.kind == ServiceKind.UNDECIDED and has_completed and not is_running:
-        return replace(deployed, kind=ServiceKind.ONE_SHOT)
-    return deployed
+    trusts_short_runs = is_replaced and not has_completed
+    least_ns = update_config(spec, rollback=False).monitor if trusts_short_runs else MAX_FINISHING_NS
+    served_ns = max([facts.served_ns, *(_served_ns(task, least_ns, now_ns) for task in tasks)])
+    last = max(tasks, key=lambda task: task.meta.created_version, default=None)
+    has_ended = last is not None and last.status.state == TaskState.COMPLETE
+    facts = replace(
+        facts,
+        served_ns=served_ns,
+        has_finished=facts.has_finished or (last is not None and has_ended and _ran_ns(last, now_ns) >= served_ns),
+        has_listened=facts.has_listened or any(task.status.listening_ports for task in tasks),
+    )
+    facts = with_kind(facts, spec)
+    if facts.kind == ServiceKind.UNDECIDED and has_ended:
+        return replace(facts, kind=ServiceKind.ONE_SHOT)
+    return facts
 
 
-def _has_served(task: Task, least_ns: int, now_ns: int) -> bool:
-    if not task.running_since_ns:
-        return False
+def with_present_kind(view: SwarmView, service: Service, now_ns: int) -> Service:
+    """Return a service with what its tasks have proven since it was written, such as that a slow script has ended."""
+    deployed = service.deployed
+    if deployed is None or (deployed.kind != ServiceKind.UNDECIDED and not is_server_only_by_its_past(service)):
+        return service
+    return replace(service, deployed=as_observed(view, service, now_ns, is_replaced=False))
+
+
+def _ran_ns(task: Task, now_ns: int) -> int:
+    until_ns = task.status.applied_at_ns if task.status.state.is_terminal else now_ns
+    return until_ns - task.running_since_ns if task.running_since_ns else 0
+
+
+def _served_ns(task: Task, least_ns: int, now_ns: int) -> int:
+    """Return how long a task has run, if that shows a server; otherwise 0."""
+    ran_ns, has_listened = _ran_ns(task, now_ns), bool(task.status.listening_ports)
     if task.status.state == TaskState.RUNNING:
-        return now_ns - task.running_since_ns >= least_ns
-    has_listened = bool(task.status.listening_ports)
-    if task.status.state == TaskState.COMPLETE:
-        ran_ns = task.status.applied_at_ns - task.running_since_ns
-        return has_listened and ran_ns >= MAX_FINISHING_NS
-    return has_listened
+        shows_server = ran_ns >= least_ns
+    elif task.status.state == TaskState.COMPLETE:
+        shows_server = has_listened and ran_ns >= MAX_FINISHING_NS
+    else:
+        shows_server = has_listened or ran_ns >= MAX_FINISHING_NS
+    return ran_ns if shows_server else 0
 
 
 def works_towards_an_end(service: Service, task: Task, spec: ServiceSpec) -> bool:

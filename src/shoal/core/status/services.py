@@ -10,6 +10,7 @@ from shoal.core.orchestrate.slots import Slot, group, is_dirty
 from shoal.core.orchestrate.trial import has_failed, has_succeeded
 from shoal.core.routes.labels import routing_of
 from shoal.core.services.defaults import UPDATE_MONITOR_NS, is_replicated, wanted_replicas
+from shoal.core.services.kinds import with_present_kind
 from shoal.core.status.failed_tasks import cause_of, down_node_of, is_out_of_memory, last_changed, remedy_for
 from shoal.core.status.jobs import is_batch, job_finding
 from shoal.core.status.notifications.waits import MAX_STABLE_NS, Waits
@@ -34,6 +35,7 @@ CRASH_WINDOW_NS = 15 * 60 * SECOND_NS
 
 def service_findings(view: SwarmView, service: Service, waits: Waits, now_ns: int) -> Iterator[Finding]:
     """Yield the findings of a service. One cause gives one failure: crashes explain missing replicas."""
+    service = with_present_kind(view, service, now_ns)
     tasks = all_as_reachable(view.tasks_of_service(service.id), view)
     release = release_finding(view, service, tasks)
     if is_batch(service):

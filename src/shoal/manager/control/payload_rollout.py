@@ -11,8 +11,10 @@ so that old code never starts with it and a rollback restores both.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator
+from functools import partial
 
 from shoal.core.deployments.manual_changes import with_new_payload
+from shoal.core.deployments.pruning import is_being_replaced
 from shoal.core.services.defaults import is_job
 from shoal.core.services.payload_versions import Payload, shrunk_to, stored_bytes, version_to_use, with_new_data
 from shoal.core.validation.payload import validate_config, validate_secret
@@ -108,9 +110,10 @@ def roll_out(
             continue
         if service.spec.name in deployed:
             yield _write(replace(service, payloads_due_ns=now_ns + DEPLOYMENT_WAIT_NS))
-        elif to_others:
-            spec = with_versions(service.spec, {payload.id: payload.data_version})
-            yield _write(with_new_payload(with_new_versions(view, service, spec, now_ns), now_ns))
+        elif to_others and not is_being_replaced(view, service.spec):
+            renewed = partial(with_versions, versions={payload.id: payload.data_version})
+            changed = with_new_versions(view, service, renewed(service.spec), now_ns)
+            yield _write(with_new_payload(view, changed, renewed, now_ns))
 
 
 def undo_rollout(view: View, restored: Secret | Config, undone_version: int | None, now_ns: int) -> Iterator[Action]:

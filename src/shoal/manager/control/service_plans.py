@@ -112,7 +112,7 @@ def new_service(
         run_node_ids=scheduled_runs.nodes_of_run(prepared, view.nodes()),
     )
     if deployment_id.startswith(CHECKED_DEPLOYMENT):
-        service = replace(service, deployed=of_new_service(view, prepared))
+        service = replace(service, deployed=of_new_service(view, prepared, now_ns))
         defaults = safe_defaults(view, service, prepared)
         service = replace(service, spec=with_open_keys(service, prepared, spec), update_defaults=defaults)
     return scheduled_runs.without_run(service) if SCHEDULE.is_set(prepared.labels) else service

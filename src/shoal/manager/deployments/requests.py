@@ -7,7 +7,7 @@ from collections.abc import Callable, Sequence
 from shoal.core.deployments import history
 from shoal.core.deployments.baseline import with_baseline
 from shoal.core.deployments.folder_versions import files_of_members
-from shoal.core.deployments.manual_changes import failed_hotfixes
+from shoal.core.deployments.manual_changes import failed_hotfixes, hotfixes
 from shoal.core.deployments.phases import Event, advance
 from shoal.core.deployments.rollback_target import StackTarget, requested_target
 from shoal.core.deployments.service_reports import Condition
@@ -57,7 +57,7 @@ def plan_beginning(view: View, stack: str, start: DeploymentStart, actor: str, n
             watched = (*start.services, *(name for name in start.unchanged if name in before.watched))
             never_worked = [name for name in watched if _has_never_worked(view, view.service_named(name), now_ns)]
             state = replace(state, watched=watched, follows_failure=before.failure is not None)
-        cut_short = before if before.phase == DeploymentPhase.REPLACED else None
+        cut_short = last if before.phase == DeploymentPhase.REPLACED else None
     state = with_baseline(view, stack, state, now_ns, never_worked=never_worked, cut_short=cut_short)
     record = replace(
         record,
@@ -160,7 +160,7 @@ def plan_rollback(
     if record.changes:
         restored = next((each for each in stored if each.number == target.number), record)
         actions += history.plan_storing(view, _as_rollback(view, record, restored, target, runs, now_ns))
-    steps = (*restoring.steps, *_left_out_steps(stack, target))
+    steps = (*restoring.steps, *_left_out_steps(stack, target), *_steps_of_hotfixes(view, last, target))
     plan = RollbackPlan(
         to=target.number,
         number=number,
@@ -228,6 +228,16 @@ def _as_rollback(
 def _waiting_for_nodes(view: View, stack: str, now_ns: int) -> tuple[str, ...]:
     reports = present_reports(view, stack, now_ns)
     return tuple(report.name for report in reports if report.condition == Condition.WAITING_FOR_NODE)
+
+
+def _steps_of_hotfixes(view: View, last: DeploymentHead, target: StackTarget) -> list[RollbackStep]:
+    return [
+        RollbackStep(
+            name=name, outcome="kept", warnings=(f"it keeps a hotfix; `shoal service rollback {name}` undoes that",)
+        )
+        for name in hotfixes(view, last)
+        if name not in target.changes
+    ]
 
 
 def _left_out_steps(stack: str, target: StackTarget) -> list[RollbackStep]:

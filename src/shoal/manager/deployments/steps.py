@@ -12,7 +12,14 @@ from shoal.core.deployments.pruning import plan_pruning
 from shoal.core.deployments.rollback_target import automatic_target
 from shoal.core.deployments.service_reports import Condition
 from shoal.core.deployments.undoing import RUNS_ONCE, choose_what_to_undo
-from shoal.core.deployments.verdict import crashed_bystanders, find_failure, have_passed, is_reason_to_undo, reports_on
+from shoal.core.deployments.verdict import (
+    crashed_bystanders,
+    excused_services,
+    find_failure,
+    have_passed,
+    is_reason_to_undo,
+    reports_on,
+)
 from shoal.core.orchestrate.comparison import is_same_release
 from shoal.lib.units import SECOND_NS
 from shoal.manager.deployments.restoring import Restoring
@@ -63,7 +70,7 @@ def judged(view: View, head: DeploymentHead, now_ns: int) -> DeploymentState:
     if state.phase not in (DeploymentPhase.WATCHING, DeploymentPhase.FAILED) or state.obstacle:
         return state
     reports = reports_on(view, head, (*state.watched, *crashed_bystanders(view, head, now_ns)), now_ns)
-    has_passed = have_passed(reports, excused=state.broken_before)
+    has_passed = have_passed(reports, excused_services(view, state))
     if state.phase == DeploymentPhase.FAILED:
         has_recovered = has_passed and _has_its_releases(view, history.whole(view, head))
         return advance(state, Event.SUCCEED, now_ns) if has_recovered else state

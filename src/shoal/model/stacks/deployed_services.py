@@ -35,11 +35,17 @@ class Declaration(Struct):
 
 
 class DeployedService(Struct):
-    """`has_served`: a release of it has kept running. `may_start_first`: nothing relies on its stopping first."""
-
     declaration: Declaration = Declaration()
     kind: ServiceKind = ServiceKind.UNDECIDED
-    has_served: bool = False
+    # the longest time for which a task was seen to keep running; 0: it has never served
+    served_ns: int = 0
+    # a task has outlasted that time and then exited with 0
+    has_finished: bool = False
+    # a task has opened a port
+    has_listened: bool = False
+    # its first release takes a route or a port of a server that is pruned, and must work as that one did
+    is_successor: bool = False
+    # nothing relies on its stopping first
     may_start_first: bool = False
 
 
