@@ -108,7 +108,7 @@ def make_stack(
     top = Cursor(project.values, "", Position())
     conversion = Conversion(name, problems or Problems(), project.warnings, builds=builds)
     _refuse_encrypted(top, conversion.problems)
-    data_of = partial(_data, read=read, variables=project.variables, warn=conversion.warn)
+    data_of = partial(_data, read=read, project=project, warn=conversion.warn)
     payloads = {
         kind: _objects(conversion, top, kind, partial(_payload, kind, data_of=data_of)) for kind in ("secret", "config")
     }
@@ -292,7 +292,7 @@ def _volume(_cursor: Cursor, _name: str, stack: str, fields: Fields) -> Json:
 
 
 def _payload(
-    kind: str, cursor: Cursor, name: str, stack: str, fields: Fields, data_of: Callable[[str, Cursor], bytes]
+    kind: str, cursor: Cursor, name: str, stack: str, fields: Fields, data_of: Callable[[Cursor, str, Cursor], bytes]
 ) -> Json:
     body: Json = {"Name": name, "Labels": _labels(fields, stack)}
     sources = [source for source in ("file", "environment", "content", "driver") if source in fields]
@@ -308,14 +308,14 @@ def _payload(
             "Options": fields["driver_opts"].labels() if "driver_opts" in fields else {},
         }
     else:
-        body["Data"] = base64.b64encode(data_of(sources[0], source)).decode()
+        body["Data"] = base64.b64encode(data_of(cursor, sources[0], source)).decode()
     if "template_driver" in fields:
         body["Templating"] = {"Name": fields["template_driver"].text()}
     return body
 
 
 def _data(
-    kind: str, source: Cursor, read: ReadFile, variables: Mapping[str, str], warn: Callable[[str], None]
+    payload: Cursor, kind: str, source: Cursor, read: ReadFile, project: Project, warn: Callable[[str], None]
 ) -> bytes:
     if kind == "file":
         try:
@@ -327,8 +327,10 @@ def _data(
         return content
     if kind == "content":
         return source.text().encode()
-    if source.text() not in variables:
+    section, _, key = payload.path.partition(".")
+    value = project.variable_of(section, key, source.text())
+    if value is None:
         raise source.error(f"the variable {source.text()} is not set; set it in the environment or in .env")
-    if is_encrypted(variables[source.text()]):
+    if is_encrypted(value):
         raise source.error(f"the variable {source.text()} {STILL_ENCRYPTED}")
-    return variables[source.text()].encode()
+    return value.encode()

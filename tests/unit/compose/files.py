@@ -6,6 +6,7 @@ import posixpath
 from collections.abc import Mapping
 from typing import Any
 
+from shoal.compose.loading.documents import Map, parse_documents
 from shoal.compose.loading.project import Loader, Project
 from shoal.compose.stack import Stack, make_stack
 from shoal.errors import NotFound
@@ -53,3 +54,8 @@ def service(text: str, **environment: str) -> Any:
     lines = "".join(f"    {line}\n" for line in text.splitlines())
     whole = f"services:\n  a:\n    image: i\n{lines}"
     return Files({"c.yml": whole}).stack(environment=environment).services["st_a"]
+
+
+def parse_document(text: str, file: str) -> Map:
+    (document,) = parse_documents(text, file)
+    return document.values

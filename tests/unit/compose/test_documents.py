@@ -7,9 +7,10 @@ from typing import Any
 import pytest
 
 from shoal.compose.loading.cursor import Cursor
-from shoal.compose.loading.documents import Position, decode_text, parse_document
+from shoal.compose.loading.documents import Position, decode_text
 from shoal.compose.loading.scalars import plain_scalar, scalar_text
 from shoal.errors import InvalidArgument
+from tests.unit.compose.files import parse_document
 
 
 @pytest.mark.parametrize(
@@ -120,7 +121,7 @@ def test_merge_keys_and_anchors() -> None:
         ("a: " + "[" * 70 + "]" * 70, "nested too deeply"),
         ("", "c.yml: the file is empty"),
         ("# nothing here\n", "c.yml: the file is empty"),
-        ("a: 1\n---\nb: 2\n", "c.yml:2: but found another document"),
+        ("---\n---\n", "c.yml: the file is empty"),
     ],
 )
 def test_what_is_no_compose_file(text: str, message: str) -> None:

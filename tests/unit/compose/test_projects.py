@@ -185,7 +185,7 @@ def test_includes_bring_their_own_directory_and_variables() -> None:
     assert list(stack.services) == ["st_db", "st_web"]
 
 
-def test_a_file_overrides_what_it_includes_and_included_files_must_agree() -> None:
+def test_a_file_overrides_what_it_includes_and_the_first_included_file_wins() -> None:
     files = {
         "c.yml": "include: [one.yml]\nservices: {a: {image: own}}",
         "one.yml": "services: {a: {image: i, command: run}}",
@@ -193,8 +193,7 @@ def test_a_file_overrides_what_it_includes_and_included_files_must_agree() -> No
         "both.yml": "include: [one.yml, one.yml, two.yml]",
     }
     assert Files(files).project("c.yml").values["services"]["a"] == {"image": "own", "command": "run"}
-    with pytest.raises(InvalidArgument, match=r'include\[2\]: services.a is defined differently in "/p/two.yml"'):
-        Files(files).project("both.yml")
+    assert Files(files).project("both.yml").values["services"]["a"] == {"image": "i", "command": "run"}
 
 
 def test_included_files_see_the_variables_of_the_project() -> None:

@@ -2,8 +2,9 @@
 
 import pytest
 
-from shoal.compose.loading.documents import parse_document
+
 from shoal.errors import InvalidArgument
+from tests.unit.compose.files import parse_document
 
 HEAD = "services:\n  a:\n    image: i\n"
 
@@ -31,7 +32,6 @@ HEAD = "services:\n  a:\n    image: i\n"
         ("    user: \x07", "the control character U+0007 is not allowed; remove it"),
         ("```", "this line is from Markdown"),
         ("    user: x\u00a0", "no-break space"),
-        ("---\na: b", "remove ---"),
         ("    user: !<x", "expected '>'"),
     ],
 )

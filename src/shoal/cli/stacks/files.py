@@ -66,9 +66,9 @@ def load_project(
     """Load a project.
 
     Args:
-        files: the Compose files; if empty, those of COMPOSE_FILE, or with a default name in the current directory.
+        files: the Compose files; if empty, those of COMPOSE_FILE, or with a default name here or further up.
         env_files: replace `.env` next to the first file.
-        profiles: to activate in addition to those of COMPOSE_PROFILES.
+        profiles: to activate instead of those of COMPOSE_PROFILES.
         name: of the project; if empty, it comes from the environment or the files.
         replaces_variables: False leaves `${NAME}` as it is.
         problems: gets the errors after which loading can go on; without it, they are raised.
@@ -81,12 +81,13 @@ def load_project(
     # a file may be a pipe, and a command may load the project for its name before it deploys it
     context = click.get_current_context(silent=True)
     read = (context.meta if context else {}).setdefault("read_file", cache(read_file))
-    chosen = select_files(Selection(paths, env_files), os.environ, Disk(read, _is_file, os.pathsep))
+    directory = posix_path(str(Path.cwd()))
+    chosen = select_files(Selection(paths, env_files), os.environ, Disk(read, _is_file, os.pathsep, directory))
     loader = Loader(
         read,
         os.environ,
         profiles,
-        directory=posix_path(str(Path.cwd())),
+        directory=directory,
         name=name,
         replaces_variables=replaces_variables,
         problems=problems,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import codecs
 import re
-from typing import Any
+from typing import Any, NamedTuple
 
 import yaml
 
@@ -17,6 +17,7 @@ _GAP = re.compile(r"[ \t]+")
 # the rest of a line that has no content
 _BLANKS = re.compile(r"[ \t]+[#\r\n\0]")
 _TEXT_TAG = "tag:yaml.org,2002:str"
+_RESET, _OVERRIDE = "!reset", "!override"
 _BYTE_ORDER_MARKS = (
     (codecs.BOM_UTF8, "utf-8"),
     (codecs.BOM_UTF32_LE, "utf-32-le"),  # before UTF-16, whose mark is a prefix of it
@@ -43,10 +44,9 @@ class Position(Struct):
 
 
 class Map(dict[str, Any]):
-    """A mapping with the position of each key. `replaces` is set for mappings tagged !override."""
+    """A mapping with the position of each key."""
 
     positions: dict[str, Position]
-    replaces: bool = False
 
     def __init__(self, values: dict[str, Any] | None = None, positions: dict[str, Position] | None = None) -> None:
         super().__init__(values or {})
@@ -54,18 +54,23 @@ class Map(dict[str, Any]):
 
 
 class Seq(list[Any]):
-    """A sequence with the position of each element. `replaces` is set for sequences tagged !override."""
+    """A sequence with the position of each element."""
 
     positions: list[Position]
-    replaces: bool = False
 
     def __init__(self, values: list[Any] | None = None, positions: list[Position] | None = None) -> None:
         super().__init__(values or [])
         self.positions = list(positions or [])
 
 
-class Reset:
-    """A value tagged !reset, which removes what earlier files set."""
+KeyPath = tuple[str, ...]
+
+
+class Document(NamedTuple):
+    """`replaced`: the keys tagged !reset or !override, whose earlier values don't count. `values` lacks the former."""
+
+    values: Map
+    replaced: tuple[KeyPath, ...] = ()
 
 
 def decode_text(content: bytes, file: str) -> str:
@@ -86,8 +91,8 @@ def decode_text(content: bytes, file: str) -> str:
         raise InvalidArgument(f"{file}:{line}: not {encoding.upper()} text; save the file as UTF-8") from None
 
 
-def parse_document(text: str, file: str) -> Map:
-    """Parse a Compose file.
+def parse_documents(text: str, file: str) -> list[Document]:
+    """Parse a Compose file, in which `---` may separate several documents.
 
     Args:
         text: the content.
@@ -97,7 +102,7 @@ def parse_document(text: str, file: str) -> Map:
         InvalidArgument: the file is empty, nested too deeply, too large, or not a YAML mapping; names file and line.
     """
     try:
-        node = yaml.compose(text, Loader=_BoundedLoader)
+        nodes = list(yaml.compose_all(text, Loader=_BoundedLoader))
     except yaml.MarkedYAMLError as error:
         line, problem = explain(error, text)
         raise InvalidArgument(f"{file}:{line}: {problem}") from None
@@ -106,12 +111,12 @@ def parse_document(text: str, file: str) -> Map:
         raise InvalidArgument(
             f"{file}:{line}: the control character U+{error.character:04X} is not allowed; remove it"
         ) from None
-    if node is None:
+    builder = _Builder(file)
+    # a last `---` begins an empty document
+    documents = [builder.document(node) for node in nodes if node.value != ""]
+    if not documents:
         raise InvalidArgument(f"{file}: the file is empty; describe the stack below the key services")
-    value = _Builder(file).build(node, 0)
-    if not isinstance(value, Map):
-        raise InvalidArgument(f"{file}: the top level must be a mapping with keys such as services")
-    return value
+    return documents
 
 
 class _BoundedLoader(yaml.SafeLoader):
@@ -158,6 +163,14 @@ class _Builder:
         self._count = 0
         self._characters = 0
         self._resolver = yaml.resolver.Resolver()
+        self._replaced: list[KeyPath] = []
+
+    def document(self, node: yaml.Node) -> Document:
+        self._replaced = []
+        values = self._build(node, 0, ())
+        if not isinstance(values, Map):
+            raise InvalidArgument(f"{self._file}: the top level must be a mapping with keys such as services")
+        return Document(values, tuple(self._replaced))
 
     def _position(self, node: yaml.Node) -> Position:
         return Position(file=self._file, line=node.start_mark.line + 1)
@@ -165,28 +178,24 @@ class _Builder:
     def _fail(self, node: yaml.Node, text: str) -> InvalidArgument:
         return InvalidArgument(f"{self._file}:{node.start_mark.line + 1}: {text}")
 
-    def build(self, node: yaml.Node, depth: int) -> Any:
+    def _build(self, node: yaml.Node, depth: int, path: KeyPath | None) -> Any:
+        """`path` is None inside a list, whose elements are never merged."""
         self._count += 1
         if isinstance(node, yaml.ScalarNode):
             self._characters += len(node.value)
         if depth > MAX_DEPTH or self._count > MAX_NODES or self._characters > MAX_CHARACTERS:
             raise self._fail(node, _TOO_MUCH)
-        if node.tag == "!reset":
-            return Reset()
         if isinstance(node, yaml.MappingNode):
-            return self._mapping(node, depth)
+            return self._mapping(node, depth, path)
         if isinstance(node, yaml.SequenceNode):
-            found = Seq(
-                [self.build(each, depth + 1) for each in node.value], [self._position(each) for each in node.value]
-            )
-            found.replaces = node.tag == "!override"
-            return found
+            elements = [element for element in node.value if element.tag != _RESET]
+            values = [self._build(element, depth + 1, None) for element in elements]
+            return Seq(values, [self._position(element) for element in elements])
         assert isinstance(node, yaml.ScalarNode)
         return self._scalar(node)
 
-    def _mapping(self, node: yaml.MappingNode, depth: int) -> Map:
+    def _mapping(self, node: yaml.MappingNode, depth: int, path: KeyPath | None) -> Map:
         found, merged = Map(), Map()
-        found.replaces = node.tag == "!override"
         for key_node, value_node in node.value:
             if not isinstance(key_node, yaml.ScalarNode):
                 raise self._fail(key_node, "a key must be a string; put a value that begins with { or [ in quotes")
@@ -195,23 +204,29 @@ class _Builder:
             if key_node.style is None and (odd := ODD_SPACE.search(key)):
                 raise self._fail(key_node, odd_space_error(odd[0]))
             if key == "<<" and key_node.style is None:
-                self._merge(merged, value_node, depth)
+                self._merge(merged, value_node, depth, path)
                 continue
-            if key in found:
+            if key in found.positions:
                 first = found.positions[key].line
                 raise self._fail(key_node, f'the key "{key}" is already set in line {first}; remove one of them')
-            found[key] = self.build(value_node, depth + 1)
             found.positions[key] = self._position(key_node)
+            key_path = None if path is None else (*path, key)
+            if key_path is not None and value_node.tag in (_RESET, _OVERRIDE):
+                self._replaced.append(key_path)
+            if value_node.tag == _RESET:
+                self._count += 1
+            else:
+                found[key] = self._build(value_node, depth + 1, key_path)
         for key, value in merged.items():
-            if key not in found:
+            if key not in found.positions:
                 found[key], found.positions[key] = value, merged.positions[key]
         return found
 
-    def _merge(self, merged: Map, node: yaml.Node, depth: int) -> None:
+    def _merge(self, merged: Map, node: yaml.Node, depth: int, path: KeyPath | None) -> None:
         """Add the mappings that `<<` refers to; earlier ones take precedence."""
         sources = node.value if isinstance(node, yaml.SequenceNode) else [node]
         for source in sources:
-            value = self.build(source, depth + 1)
+            value = self._build(source, depth + 1, path)
             if not isinstance(value, Map):
                 raise self._fail(source, "<< needs a mapping or a list of mappings")
             for key, each in value.items():
@@ -226,6 +241,6 @@ class _Builder:
         # `!!str 5`
         implied = self._resolver.resolve(yaml.ScalarNode, text, (True, False))  # type: ignore[no-untyped-call]
         is_tagged = node.tag == _TEXT_TAG and implied != _TEXT_TAG
-        if node.style is not None or is_tagged or (node.tag.startswith("!") and node.tag != "!override"):
+        if node.style is not None or is_tagged or (node.tag.startswith("!") and node.tag != _OVERRIDE):
             return text
         return plain_scalar(text)

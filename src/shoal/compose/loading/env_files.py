@@ -32,6 +32,8 @@ def parse_env_file(
     environment: Mapping[str, str],
     warn: Callable[[str], None] = lambda _: None,
     inputs: Inputs | None = None,
+    *,
+    earlier: Mapping[str, str] | None = None,
 ) -> dict[str, str]:
     """Parse an env file like Compose does.
 
@@ -44,13 +46,14 @@ def parse_env_file(
         environment: variables for values and for names without one; takes precedence over earlier lines.
         warn: called for each variable that is used but not set.
         inputs: notes the variables that are used.
+        earlier: the variables of earlier files; earlier lines take precedence over them.
 
     Raises:
         InvalidArgument: a malformed line or an unclosed quote; names file and line.
     """
     text = "\n".join(split_lines(text))
     found: dict[str, str] = {}
-    variables = Variables(ChainMap(dict(environment), found), inputs=inputs)
+    variables = Variables(ChainMap(dict(environment), found, dict(earlier or {})), inputs=inputs)
     position, counted, line = 0, 0, 1
     while True:
         position = _next_statement(text, position)
@@ -65,8 +68,8 @@ def parse_env_file(
             raise InvalidArgument(f'{file}:{line}: "{written}" is not of the form NAME=VALUE')
         if not name["sign"]:
             position = name.end()
-            if name["name"] in environment:
-                found[name["name"]] = environment[name["name"]]
+            if name["name"] in variables.values:
+                found[name["name"]] = variables.values[name["name"]]
             continue
         try:
             value, is_literal, position = _value(text, name.end())

@@ -1,4 +1,4 @@
-"""Environment and labels of a service, including those from `env_file` and `label_file`."""
+"""Environment, labels and build arguments of a service, including those from `env_file` and `label_file`."""
 
 from __future__ import annotations
 
@@ -14,6 +14,15 @@ from shoal.errors import NotFound, ShoalError
 
 # Returns the content of a file. Raises NotFound.
 ReadFile = Callable[[str], bytes]
+
+
+def with_known_values(pairs: Map, variables: Mapping[str, str], inputs: Inputs) -> Map:
+    """Give the names without a value those of the project's variables."""
+    found = Map(pairs, pairs.positions)
+    for name in (name for name, value in pairs.items() if value is None):
+        found[name] = variables.get(name)
+        inputs.note(name, found[name])
+    return found
 
 
 class EnvironmentFiles:
@@ -56,24 +65,26 @@ class EnvironmentFiles:
             positions = own.value.positions if own is not None and own.is_mapping else {}
             values = own.pairs() if own is not None else {}
             if key == "environment":
-                for name in (name for name, value in values.items() if value is None):
-                    self._inputs.note(name, self._variables.get(name))
-                values = {name: self._variables.get(name) if value is None else value for name, value in values.items()}
+                values = with_known_values(Map(values), self._variables, self._inputs)
             if files is not None:
                 known = {name: value for name, value in values.items() if value is not None}
                 values = {**self._from_files(files, known), **values}
             found[key] = Map(dict(values), positions)
             if key not in found.positions and files is not None:
                 found.positions[key] = files.position
+        build = service.field("build")
+        if build is not None and build.is_mapping and isinstance(build.value.get("args"), Map):
+            found["build"] = Map(build.value, build.value.positions)
+            found["build"]["args"] = with_known_values(build.value["args"], self._variables, self._inputs)
         return found
 
     def _from_files(self, files: Cursor, own: Mapping[str, str]) -> dict[str, str]:
         found: dict[str, str] = {}
         for entry in files.elements() if files.is_sequence else [files]:
-            found |= self._from_file(entry, {**found, **own, **self._variables}, own)
+            found |= self._from_file(entry, found, own)
         return found
 
-    def _from_file(self, entry: Cursor, variables: Mapping[str, str], own: Mapping[str, str]) -> dict[str, str]:
+    def _from_file(self, entry: Cursor, earlier: Mapping[str, str], own: Mapping[str, str]) -> dict[str, str]:
         is_required, is_raw, path = True, False, entry
         if entry.is_mapping:
             fields = entry.fields(frozenset({"path", "required", "format"}))
@@ -94,10 +105,11 @@ class EnvironmentFiles:
                 self._inputs.note_file(name, None)
             return {}
         self._inputs.note_file(name, text)
+        variables = {**own, **self._variables}
         found = (
-            parse_raw_env_file(text, variables)
+            parse_raw_env_file(text, {**earlier, **variables})
             if is_raw
-            else parse_env_file(text, name, variables, self._warn, self._inputs)
+            else parse_env_file(text, name, variables, self._warn, self._inputs, earlier=earlier)
         )
         if any(is_encrypted(value) for key, value in found.items() if key not in own and key != SOPS_CHECKSUM):
             self._problems.add(f"{name} {STILL_ENCRYPTED}")

@@ -49,7 +49,6 @@ class Variables:
         """
         if isinstance(value, Map):
             found = Map(positions=value.positions)
-            found.replaces = value.replaces
             for key, each in value.items():
                 found[key] = self.interpolate(
                     each, f"{path}.{key}" if path else key, value.positions.get(key, position)
@@ -57,7 +56,6 @@ class Variables:
             return found
         if isinstance(value, Seq):
             elements = Seq(positions=value.positions)
-            elements.replaces = value.replaces
             for number, each in enumerate(value):
                 elements.append(self.interpolate(each, f"{path}[{number}]", value.positions[number]))
             return elements

@@ -1,36 +1,43 @@
-"""Merges Compose files: later files add to earlier ones and override them.
+"""Merges values that have one form (`forms.py`): later ones add to earlier ones and override them.
 
-Mappings are merged by key, lists are concatenated, and scalars are replaced. A list that is short for a mapping
-(`environment`, `labels`) is merged as a mapping. Where elements have an identity, such as the target of a mount, later
-ones replace earlier ones. `!reset` removes a value, `!override` replaces it as a whole.
+Mappings are merged by key, lists are concatenated, and scalars are replaced. Where elements have an identity, such as
+the target of a mount, a later one takes the place of an earlier one.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Hashable
+import json
+import posixpath
+import re
+from collections.abc import Callable, Hashable, Iterable
+from functools import partial
 from typing import Any
 
-from shoal.compose.loading.documents import Map, Position, Reset, Seq
+from shoal.compose.loading.documents import KeyPath, Map, Position, Seq
 from shoal.compose.loading.paths import split_mount
-from shoal.compose.loading.scalars import scalar_text
 from shoal.language.host_paths import mount_point
+from shoal.language.ports import MAX_EXPANDED_PORTS
 
-# lists of a service that are short for mappings
-_PAIRS = ("environment", "labels", "sysctls", "annotations")
-# keys of a service for which a single value is short for a list
-_LISTS = ("dns", "dns_search", "dns_opt", "tmpfs", "env_file", "label_file")
-_PAIR_KEYS = frozenset({*((key,) for key in _PAIRS), ("deploy", "labels")})
+# Paths here begin inside a service, or another object.
 _REPLACED = frozenset({("command",), ("entrypoint",), ("healthcheck", "test")})
+# each of their values is replaced as a whole, even by an empty one
+_MAPPINGS_OF_REPLACED = frozenset(
+    {
+        ("environment",), ("labels",), ("sysctls",), ("annotations",), ("ulimits",), ("deploy", "labels"),
+        ("build", "args"), ("build", "labels"), ("build", "additional_contexts"),
+    }
+)  # fmt: skip
+_PORT_RANGES = re.compile(r"(?P<address>.*:)?(\d{1,5})-(\d{1,5}):(\d{1,5})-(\d{1,5})(?P<protocol>/\w+)?")
 
 
 def _port(value: Any) -> Hashable:
     if isinstance(value, Map):
-        parts = [str(value.get("host_ip", "")), str(value.get("published", "")), str(value.get("target", ""))]
-        protocol = str(value.get("protocol", "tcp"))
+        address, published, target = (str(value.get(key, "")) for key in ("host_ip", "published", "target"))
+        protocol = str(value.get("protocol", ""))
     else:
         ports, _, protocol = str(value).partition("/")
-        parts = ["", "", *ports.rsplit(":", 2)][-3:]
-    return (parts[0].replace("0.0.0.0", ""), *parts[1:], protocol.lower() or "tcp")  # noqa: S104 - a text, no socket
+        address, published, target = ["", "", *ports.rsplit(":", 2)][-3:]
+    return address.strip("[]") or "0.0.0.0", published, target, protocol.lower() or "tcp"  # noqa: S104 - no socket
 
 
 def _mount(value: Any) -> Hashable:
@@ -40,11 +47,14 @@ def _mount(value: Any) -> Hashable:
 
 
 def _device(value: Any) -> Hashable:
-    return str(value.get("target") if isinstance(value, Map) else [*str(value).split(":")[:2]][-1])
+    if isinstance(value, Map):
+        return str(value.get("target") or value.get("source"))
+    return str(value).split(":")[:2][-1]
 
 
-def _payload(value: Any) -> Hashable:
-    return str((value.get("target") or value.get("source")) if isinstance(value, Map) else value)
+def _payload(folder: str, value: Any) -> Hashable:
+    target = (value.get("target") or value.get("source")) if isinstance(value, Map) else value
+    return posixpath.join(folder, str(target))
 
 
 def _constraint(value: Any) -> Hashable:
@@ -53,139 +63,139 @@ def _constraint(value: Any) -> Hashable:
     return attribute.strip() if is_equal else str(value)
 
 
-_IDENTITIES: dict[tuple[str, ...], Callable[[Any], Hashable]] = {
+def _host(value: Any) -> Hashable:
+    return str(value).replace("=", ":", 1)
+
+
+_IDENTITIES: dict[KeyPath, Callable[[Any], Hashable]] = {
     ("ports",): _port,
     ("volumes",): _mount,
     ("devices",): _device,
-    ("secrets",): _payload,
-    ("configs",): _payload,
+    ("secrets",): partial(_payload, "/run/secrets"),
+    ("configs",): partial(_payload, "/"),
     ("tmpfs",): lambda value: str(value).partition(":")[0],
     ("env_file",): lambda value: str(value.get("path")) if isinstance(value, Map) else str(value),
     ("deploy", "placement", "constraints"): _constraint,
-    ("extra_hosts",): lambda value: str(value).replace("=", ":", 1),
+    ("extra_hosts",): _host,
+    ("build", "extra_hosts"): _host,
     **{
         (key,): str
         for key in (
-            "dns", "dns_search", "dns_opt", "cap_add", "cap_drop", "expose", "group_add", "security_opt", "label_file",
-            "profiles", "links",
+            "dns", "dns_search", "dns_opt", "cap_add", "cap_drop", "expose", "group_add", "security_opt", "profiles",
+            "links",
         )
     },
 }  # fmt: skip
+# A repetition in other lists is harmless, or the conversion warns of it.
+_UNIQUE_IN_ONE_FILE = ("ports", "devices", "secrets", "configs", "env_file")
 
 
-def normalized_service(service: Any) -> Any:
-    """Return a service in canonical form for merging: pairs as mappings, and lists where a single value is allowed."""
-    if not isinstance(service, Map):
-        return service
-    found = Map(service, service.positions)
-    found.replaces = service.replaces
-    for key in _PAIRS:
-        if isinstance(found.get(key), Seq):
-            found[key] = _as_map(found[key])
-    if isinstance(found.get("extra_hosts"), Map):
-        found["extra_hosts"] = _hosts(found["extra_hosts"])
-    for key in _LISTS:
-        if key in found and isinstance(found[key], str | Map):
-            found[key] = Seq([found[key]], [found.positions.get(key, Position())])
-    for key, value in (("networks", None), ("depends_on", {"condition": "service_started"})):
-        names = found.get(key)
-        if isinstance(names, Seq) and all(isinstance(each, str) for each in names):
-            mapping = Map(positions=dict(zip(names, names.positions, strict=True)))
-            mapping.replaces = names.replaces
-            mapping.update({name: None if value is None else Map(dict(value)) for name in names})
-            found[key] = mapping
-    deploy = found.get("deploy")
-    if isinstance(deploy, Map) and isinstance(deploy.get("labels"), Seq):
-        found["deploy"] = Map(deploy, deploy.positions)
-        found["deploy"]["labels"] = _as_map(deploy["labels"])
-    return found
-
-
-def _hosts(addresses: Map) -> Any:
-    """Return a mapping of hosts as a list, which can hold several addresses of a host, in the order of Docker."""
-    found = []
-    for host, value in addresses.items():
-        for address in value if isinstance(value, Seq) else [value]:
-            if isinstance(address, Map | Seq):
-                return addresses
-            line = f"{host}:{'' if address is None else scalar_text(address)}"
-            found.append((line, addresses.positions.get(host, Position())))
-    found.sort(key=lambda pair: pair[0])
-    hosts = Seq([line for line, _ in found], [position for _, position in found])
-    hosts.replaces = addresses.replaces
-    return hosts
-
-
-def _as_map(pairs: Seq) -> Any:
-    found = Map()
-    found.replaces = pairs.replaces
-    for value, position in zip(pairs, pairs.positions, strict=True):
-        if not isinstance(value, str):
-            return pairs
-        key, has_value, rest = value.partition("=")
-        found[key] = rest if has_value else None
-        found.positions[key] = position
-    return found
-
-
-def merge(base: Any, later: Any, path: tuple[str, ...] = ()) -> Any:
+def merge(base: Any, later: Any, path: KeyPath = ()) -> Any:
     """Merge the values at `path` (from the top level) of an earlier and a later file."""
-    if isinstance(later, Reset):
-        return later
     inner = path[2:]
-    if inner in _REPLACED or inner[:-1] in _PAIR_KEYS:
+    if inner in _REPLACED or inner[:-1] in _MAPPINGS_OF_REPLACED:
         return later
     if later is None:
         return base
-    if len(path) == 2:
-        base, later = _normalized(base, path), _normalized(later, path)
-    if isinstance(base, Map) and isinstance(later, Map) and not later.replaces:
+    if isinstance(base, Map) and isinstance(later, Map):
         if inner == ("logging",) and base.get("driver", later.get("driver")) != later.get("driver", base.get("driver")):
             return later  # the earlier options belong to another driver
         found = Map(base, base.positions)
         for key, value in later.items():
-            found[key] = merge(base.get(key), value, (*path, key)) if key in base else value
+            found[key] = merge(base[key], value, (*path, key)) if key in base else value
             found.positions[key] = later.positions.get(key, Position())
         return found
-    if isinstance(base, Seq) and isinstance(later, Seq) and not later.replaces:
+    if isinstance(base, Seq) and isinstance(later, Seq):
         if inner == ("ipam", "config"):
             return _address_pools(base, later, path)
-        is_aliases = inner[:1] == ("networks",) and inner[2:] == ("aliases",)
-        return _joined(base, later, str if is_aliases else _IDENTITIES.get(inner))
+        if identity := _identity_in(inner):
+            return _unique(Seq([*base, *later], [*base.positions, *later.positions]), identity)
+        return _joined(base, later)
     return later
 
 
-def _normalized(value: Any, path: tuple[str, ...]) -> Any:
-    if path[0] == "services":
-        return normalized_service(value)
-    if isinstance(value, Map) and isinstance(value.get("labels"), Seq):
-        found = Map(value, value.positions)
-        found.replaces = value.replaces
-        found["labels"] = _as_map(value["labels"])
-        return found
-    return value
+def _joined(base: Seq, later: Seq) -> Seq:
+    """What both lists have counts once, so a step of `pre_start` that two files name doesn't run twice."""
+    known = set(map(_content, base))
+    new = [index for index, value in enumerate(later) if _content(value) not in known]
+    return Seq([*base, *(later[index] for index in new)], [*base.positions, *(later.positions[index] for index in new)])
 
 
-def _address_pools(base: Seq, later: Seq, path: tuple[str, ...]) -> Seq:
+def _content(value: Any) -> str:
+    return json.dumps(value, sort_keys=True)
+
+
+def without_repetitions(service: Any) -> Any:
+    """Return a service in whose lists a later element has replaced an earlier one, as between files."""
+    if not isinstance(service, Map):
+        return service
+    found = Map(service, service.positions)
+    for key in _UNIQUE_IN_ONE_FILE:
+        if isinstance(service.get(key), Seq):
+            found[key] = _unique(service[key], _IDENTITIES[key,])
+    return found
+
+
+def _identity_in(inner: KeyPath) -> Callable[[Any], Hashable] | None:
+    is_aliases = inner[:1] == ("networks",) and inner[2:] == ("aliases",)
+    return str if is_aliases else _IDENTITIES.get(inner)
+
+
+def _unique(elements: Seq, identity: Callable[[Any], Hashable]) -> Seq:
+    placed = list(zip(elements, elements.positions, strict=True))
+    if identity is _port:
+        placed = _with_overlapped_ranges_split(placed)
+    latest = {identity(value): (value, position) for value, position in placed}.values()
+    return Seq([value for value, _ in latest], [position for _, position in latest])
+
+
+def _with_overlapped_ranges_split(ports: list[tuple[Any, Position]]) -> list[tuple[Any, Position]]:
+    """Another entry may replace one port of `80-81:80-81`."""
+    singles, count = [], 0
+    for port, _ in ports:
+        singles.append(_single_ports(port))
+        count += len(singles[-1])
+        if count > MAX_EXPANDED_PORTS:
+            return ports  # the conversion refuses them
+    if len({_port(port) for group in singles for port in group}) == count:
+        return ports
+    return [(port, position) for group, (_, position) in zip(singles, ports, strict=True) for port in group]
+
+
+def _single_ports(port: Any) -> list[Any]:
+    ranges = _PORT_RANGES.fullmatch(str(port))
+    if ranges is None:
+        return [port]
+    first, last, first_target, last_target = map(int, ranges.groups()[1:5])
+    if last < first or last - first != last_target - first_target:
+        return [port]
+    address, protocol = ranges["address"] or "", ranges["protocol"] or ""
+    return [f"{address}{first + step}:{first_target + step}{protocol}" for step in range(last - first + 1)]
+
+
+def _address_pools(base: Seq, later: Seq, path: KeyPath) -> Seq:
     """Return the address pools of the later file, with the earlier settings of those whose subnet is the same."""
-    known = {each.get("subnet"): each for each in base if isinstance(each, Map)}
-    pools = [merge(known.get(each.get("subnet")), each, path) if isinstance(each, Map) else each for each in later]
+    known = {pool.get("subnet"): pool for pool in base if isinstance(pool, Map)}
+    pools = [merge(known.get(pool.get("subnet")), pool, path) if isinstance(pool, Map) else pool for pool in later]
     return Seq(pools, later.positions)
 
 
-def _joined(base: Seq, later: Seq, identity: Callable[[Any], Hashable] | None) -> Seq:
-    pairs = [*zip(base, base.positions, strict=True), *zip(later, later.positions, strict=True)]
-    if identity is not None:
-        pairs = list({identity(value): (value, position) for value, position in pairs}.values())
-    return Seq([value for value, _ in pairs], [position for _, position in pairs])
-
-
-def without_resets(value: Any) -> Any:
-    """Return a value without the parts tagged `!reset`."""
-    if isinstance(value, Map):
-        found = Map(positions=value.positions)
-        found.update({key: without_resets(each) for key, each in value.items() if not isinstance(each, Reset)})
-        return found
-    if isinstance(value, Seq):
-        return Seq([without_resets(each) for each in value], value.positions)
-    return value
+def without(value: Any, paths: Iterable[KeyPath]) -> Any:
+    """Return earlier values without those that a later document has tagged `!reset` or `!override`."""
+    below: dict[str, list[KeyPath]] = {}
+    for path in paths:
+        below.setdefault(path[0], []).append(path[1:])
+    if below and isinstance(value, Seq):
+        # only `extra_hosts` is a list that may be written as a mapping
+        placed = zip(value, value.positions, strict=True)
+        kept = [(line, position) for line, position in placed if re.split("[:=]", str(line))[0] not in below]
+        return Seq([line for line, _ in kept], [position for _, position in kept])
+    if not below or not isinstance(value, Map):
+        return value
+    found = Map(value, value.positions)
+    for key in below.keys() & value.keys():
+        if () in below[key]:
+            del found[key]
+        else:
+            found[key] = without(value[key], below[key])
+    return found

@@ -1,4 +1,8 @@
-"""Paths in Compose files: relative ones are relative to the directory of their file."""
+"""Paths in Compose files: relative ones are relative to the folder of their project.
+
+An included or extended file has a folder of its own, so its paths are rewritten before it is merged. They become
+absolute only at the end, since Compose tells `a.env` from `./a.env` when it merges lists of env files.
+"""
 
 from __future__ import annotations
 
@@ -11,8 +15,10 @@ from typing import Any
 from shoal.compose.loading.documents import Map, Seq
 
 _PARTS = re.compile(r"(?:\$\{(?:[^{}]|\{[^{}]*\})*\}|[^:])+|(?<=:)(?=:)|(?<=:)$|^(?=:)")
-# returns the absolute form of a path
+# returns another form of a path
 Resolve = Callable[[str], str]
+# begins a context of a build that is the image of another service
+SERVICE_CONTEXT = "service:"
 _DRIVE = re.compile(r"[a-zA-Z]")
 
 
@@ -59,21 +65,25 @@ def absolute_path(path: str, directory: str, home: str) -> str:
     return posixpath.normpath(posixpath.join(directory, path))
 
 
-def with_absolute_paths(values: Map, resolve: Resolve) -> Map:
-    """Return a project with the paths of its mounts and files made absolute."""
+def seen_from_outside(folder: str, path: str) -> str:
+    """Return a path that is relative to `folder` as one that is relative to where `folder` is seen from."""
+    return absolute_path(path, folder, home="")
+
+
+def with_paths(values: Map, resolve: Resolve) -> Map:
+    """Return a project with the paths of its mounts, builds and files resolved."""
     found = Map(values, values.positions)
-    for section, change in (("services", service_with_absolute_paths), ("secrets", _file), ("configs", _file)):
+    for section, change in (("services", service_with_paths), ("secrets", _file), ("configs", _file)):
         found.update(_changed(values, section, partial(_each, change=change, resolve=resolve)))
     found.update(_changed(values, "volumes", partial(_each, change=_device, resolve=resolve)))
     return found
 
 
-def service_with_absolute_paths(service: Any, resolve: Resolve) -> Any:
-    """Return a service with the paths of its mounts and files made absolute."""
+def service_with_paths(service: Any, resolve: Resolve) -> Any:
+    """Return a service with the paths of its mounts, build and files resolved."""
     if not isinstance(service, Map):
         return service
     found = Map(service, service.positions)
-    found.replaces = service.replaces
     for key, change in (("env_file", _env_file), ("label_file", _text), ("volumes", _mount)):
         found.update(_changed(service, key, partial(_elements, change=change, resolve=resolve)))
     found.update(_changed(service, "build", partial(_build, resolve=resolve)))
@@ -86,14 +96,18 @@ def is_remote(context: str) -> bool:
 
 
 def _build(build: Any, resolve: Resolve) -> Any:
-    if isinstance(build, str):
-        return build if is_remote(build) else resolve(build)
-    if not isinstance(build, Map) or is_remote(str(build.get("context") or "")):
+    if not isinstance(build, Map):
         return build
-    found = _with(build, "context", resolve)
-    found["context"] = found["context"] or resolve(".")
-    found.replaces = build.replaces
+    found = Map(build, build.positions)
+    found.update(_changed(build, "context", partial(_context, resolve=resolve)))
+    found.update(_changed(build, "additional_contexts", partial(_each, change=_context, resolve=resolve)))
+    found.update(_changed(build, "ssh", partial(_each, change=_text, resolve=resolve)))
     return found
+
+
+def _context(context: Any, resolve: Resolve) -> Any:
+    is_folder = isinstance(context, str) and not is_remote(context) and not context.startswith(SERVICE_CONTEXT)
+    return resolve(context) if is_folder else context
 
 
 def _changed(values: Map, key: str, change: Callable[[Any], Any]) -> dict[str, Any]:
@@ -109,9 +123,7 @@ def _each(section: Any, change: Callable[[Any, Resolve], Any], resolve: Resolve)
 def _elements(value: Any, change: Callable[[Any, Resolve], Any], resolve: Resolve) -> Any:
     if not isinstance(value, Seq):
         return change(value, resolve)
-    found = Seq([change(each, resolve) for each in value], value.positions)
-    found.replaces = value.replaces
-    return found
+    return Seq([change(each, resolve) for each in value], value.positions)
 
 
 def _text(value: Any, resolve: Resolve) -> Any:
@@ -135,7 +147,11 @@ def _env_file(entry: Any, resolve: Resolve) -> Any:
 def _mount(mount: Any, resolve: Resolve) -> Any:
     if isinstance(mount, str) and mount.startswith((".", "~")):
         source, *rest = split_mount(mount)
-        return ":".join([resolve(source), *rest]) if rest else mount
+        if not rest:
+            return mount
+        path = resolve(source)
+        # without the dot, it would name a volume
+        return ":".join([path if path.startswith((".", "/", "~")) else f"./{path}", *rest])
     if isinstance(mount, Map) and mount.get("type") == "bind" and mount.get("source"):
         return _with(mount, "source", resolve)
     return mount

@@ -1,26 +1,45 @@
-"""Loads Compose files as one project: variables, `include`, `extends`, profiles and overrides.
+"""Loads Compose files as one project. The order of the steps decides what a service gets, and it is Compose's.
 
-`stack.py` converts the project to objects of the swarm.
+For each document of each file:
+
+1. Parse it, and note the keys that are tagged `!reset` or `!override` (`documents.py`).
+2. Replace its variables (`interpolation.py`).
+3. Bring every value into one form (`forms.py`).
+4. Merge it over the projects that it includes. Each of those goes through steps 1 to 6, with its own folder and `.env`.
+5. Merge its services over those that they extend (`extending.py`).
+6. Merge it over the earlier documents (`merging.py`). In steps 4 to 6, a tagged key first removes the earlier value.
+
+Then once, for the whole project:
+
+7. Make paths absolute (`paths.py`).
+8. Leave out the services of inactive profiles (`profiles.py`).
+9. Read env files, and give values to the variables and build arguments that are only named (`environment.py`).
+
+`stack.py` converts the result to objects of the swarm.
 """
 
 from __future__ import annotations
 
 import posixpath
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from typing import Any
 
 import msgspec
 
 from shoal.compose.loading.cursor import Cursor
-from shoal.compose.loading.documents import Map, Position, decode_text, parse_document
+from shoal.compose.loading.documents import Document, Map, Position, decode_text, parse_documents
 from shoal.compose.loading.env_files import parse_env_file
-from shoal.compose.loading.environment import EnvironmentFiles, ReadFile
+from shoal.compose.loading.environment import EnvironmentFiles, ReadFile, with_known_values
 from shoal.compose.loading.expansion_limit import VALUES_PER_FILE, ExpansionLimit
+from shoal.compose.loading.extending import Extender, Source
+from shoal.compose.loading.forms import in_one_form
 from shoal.compose.loading.inputs import Inputs
 from shoal.compose.loading.interpolation import Variables
-from shoal.compose.loading.merging import merge, normalized_service, without_resets
-from shoal.compose.loading.paths import Resolve, absolute_path, service_with_absolute_paths, with_absolute_paths
+from shoal.compose.loading.merging import merge, without, without_repetitions
+from shoal.compose.loading.paths import absolute_path, seen_from_outside, with_paths
+from shoal.compose.loading.profiles import active_profiles, split_by_profiles
 from shoal.compose.problems import Problems
 from shoal.errors import InvalidArgument, NotFound
 from shoal.model.base import Struct
@@ -28,10 +47,8 @@ from shoal.model.base import Struct
 SECTIONS = ("services", "networks", "volumes", "secrets", "configs")
 TOP_KEYS = frozenset({*SECTIONS, "version", "name", "include", "models"})
 NAME_VARIABLE = "COMPOSE_PROJECT_NAME"
-PROFILES_VARIABLE = "COMPOSE_PROFILES"
 _PERSONAL_FOLDERS = {"HOME": "~", "PWD": "."}
 MAX_INCLUDE_DEPTH = 16
-MAX_EXTENDS_DEPTH = 64
 
 
 class Project(Struct):
@@ -61,6 +78,15 @@ class Project(Struct):
     # with their profiles
     inactive_services: dict[str, list[str]] = {}
     inputs: Inputs = msgspec.field(default_factory=Inputs)
+    # the active ones
+    profiles: tuple[str, ...] = ()
+    # by `secrets.NAME` or `configs.NAME`: the variables of the included project that defines that object
+    variables_of_objects: dict[str, Mapping[str, str]] = {}
+
+    def variable_of(self, section: str, key: str, name: str) -> str | None:
+        """Return the variable that a secret or config names in `environment`."""
+        own = self.variables_of_objects.get(f"{section}.{key}", {})
+        return own.get(name, self.variables.get(name))
 
 
 class Loader:
@@ -69,7 +95,7 @@ class Loader:
     Args:
         read: returns the content of a file.
         environment: of the process.
-        profiles: the active ones; `*` activates all.
+        profiles: the active ones, instead of those in COMPOSE_PROFILES; `*` activates all.
         directory: the absolute working directory.
         name: of the project; if empty, it comes from the environment or the files.
         replaces_variables: False leaves `${NAME}` as it is and doesn't read env files.
@@ -92,11 +118,9 @@ class Loader:
         self._replaces_variables = replaces_variables
         self._read_file = read
         self._expansion_limit = ExpansionLimit()
-        self._documents: dict[str, Map] = {}
-        # files that services extend, with the variables replaced
-        self._sources: dict[tuple[str, Variables], Map] = {}
+        self._documents: dict[str, list[Document]] = {}
         self._environment = environment
-        self._profiles = frozenset(profiles)
+        self._profiles = profiles
         self._directory = directory
         self._name = name
         self._relative_paths: set[str] = set()
@@ -105,8 +129,8 @@ class Loader:
         self._files: dict[str, None] = {}
         self._warnings: dict[str, None] = {}
         self._inputs = Inputs()
-        self._inactive_services: dict[str, list[str]] = {}
         self._included_variables: dict[str, str] = {}
+        self._variables_of_objects: dict[str, Mapping[str, str]] = {}
 
     def load(self, paths: Sequence[str], *, env_files: Sequence[str] | None = None) -> Project:
         """Load files; later ones override earlier ones.
@@ -122,13 +146,16 @@ class Loader:
         directory = posixpath.dirname(paths[0]) if paths[0] != "-" else ""
         self._inputs.directory = self._absolute(directory)
         values = self._variables(directory, env_files, self._environment)
-        documents = [(path, self._document(path)) for path in paths]
-        stated = values.get(NAME_VARIABLE) or _name_in([each for _, each in documents], values)
+        documents = [document.values for path in paths for document in self._parsed(path)]
+        stated = values.get(NAME_VARIABLE) or _name_in(documents, values)
         name, name_in_files = self._name or stated, stated or _name_of_directory(self._absolute(directory))
         values[NAME_VARIABLE] = name or name_in_files
-        self._profiles |= {each.strip() for each in values.get(PROFILES_VARIABLE, "").split(",") if each.strip()}
-        whole = self._assembled(documents, directory, values, 0)
-        found = self._without_inactive(whole)
+        profiles = active_profiles(self._profiles, values)
+        found = self._merged(paths, directory, values, depth=0)
+        found = with_paths(found, partial(self._noted_path, directory))
+        found, inactive_services = split_by_profiles(found, profiles)
+        if self._replaces_variables:
+            found = self._with_environments(found, values)
         if self._raises:
             self._problems.raise_any()
         return Project(
@@ -144,24 +171,22 @@ class Loader:
             files=tuple(self._files),
             chosen_files=tuple(posixpath.relpath(self._absolute(each), self._absolute(directory)) for each in paths),
             inputs=self._inputs,
-            inactive_services=self._inactive_services,
+            inactive_services=inactive_services,
+            profiles=profiles,
+            variables_of_objects=self._variables_of_objects,
         )
 
     def _absolute(self, directory: str) -> str:
         return posixpath.normpath(posixpath.join(self._directory, directory))
 
-    def _resolver(self, directory: str) -> Resolve:
-        """Return a function that makes paths relative to a directory absolute."""
-
-        def resolve(path: str) -> str:
-            found = absolute_path(path, self._absolute(directory), self._environment.get("HOME", ""))
-            if not path.startswith(("/", "~")):
-                self._relative_paths.add(found)
-            elif path.startswith("~") and found != path:
-                self._personal_paths[found] = posixpath.normpath(path)
-            return found
-
-        return resolve
+    def _noted_path(self, directory: str, path: str) -> str:
+        """Return the absolute form of a path, and remember how it was written."""
+        found = absolute_path(path, self._absolute(directory), self._environment.get("HOME", ""))
+        if not path.startswith(("/", "~")):
+            self._relative_paths.add(found)
+        elif path.startswith("~") and found != path:
+            self._personal_paths[found] = posixpath.normpath(path)
+        return found
 
     def _note_mount_sources(self, variables: Variables, directory: str) -> None:
         for source, names in variables.mount_sources.items():
@@ -191,24 +216,21 @@ class Loader:
                 if env_files:
                     raise
                 continue
-            parsed = parse_env_file(text, path, found | dict(outer), self._warn)
+            parsed = parse_env_file(text, path, outer, self._warn, earlier=found)
             self._expansion_limit.count_nested(path, parsed)
             found |= parsed
         return found | dict(outer)
 
-    def _document(self, path: str) -> Map:
+    def _parsed(self, path: str) -> list[Document]:
+        """Step 1."""
         if path not in self._documents:
-            self._documents[path] = self._parsed(path)
+            documents = parse_documents(decode_text(self._read(path), path), path)
+            for document in documents:
+                self._check_top_level(document.values, path)
+            self._documents[path] = documents
         return self._documents[path]
 
-    def _named_by(self, cursor: Cursor, path: str) -> Map:
-        try:
-            return self._document(path)
-        except NotFound as error:
-            raise cursor.error(f"{error.message}; create it, or correct the path") from None
-
-    def _parsed(self, path: str) -> Map:
-        document = parse_document(decode_text(self._read(path), path), path)
+    def _check_top_level(self, document: Map, path: str) -> None:
         for key, value in document.items():
             is_unknown = key not in TOP_KEYS and not key.startswith("x-")
             if is_unknown and isinstance(value, Map) and ("image" in value or "build" in value):
@@ -224,180 +246,121 @@ class Loader:
             self._warn(
                 f"{path}:{position.line}: version {version} is obsolete; the file is read as a current Compose file"
             )
-        return document
 
-    def _assembled(
-        self, documents: Sequence[tuple[str, Map]], directory: str, values: Mapping[str, str], depth: int
-    ) -> Map:
-        """Merge documents, with variables replaced, and included and extended services resolved."""
+    def _prepared(self, path: str, variables: Variables) -> list[Document]:
+        """Steps 1 to 3."""
+        found = []
+        for document in self._parsed(path):
+            values = document.values
+            if self._replaces_variables:
+                values = variables.interpolate(values, "", Position(file=path))
+            self._expansion_limit.count(path, values=VALUES_PER_FILE)
+            self._expansion_limit.count_nested(path, values)
+            values = _with_services(in_one_form(values), without_repetitions)
+            values.pop("name", None)
+            found.append(document._replace(values=values))
+        return found
+
+    # -- projects
+
+    def _merged(self, paths: Sequence[str], directory: str, values: Mapping[str, str], depth: int) -> Map:
+        """Steps 1 to 6. Paths in the result are relative to `directory`."""
         if depth > MAX_INCLUDE_DEPTH:
-            raise InvalidArgument(f"{documents[0][0]}: the file includes itself, or includes are nested too deeply")
+            raise InvalidArgument(f"{paths[0]}: the file includes itself, or includes are nested too deeply")
         merged, variables = Map(), Variables(values, self._problems, self._inputs)
-        for path, raw in documents:
-            document = self._replaced(raw, path, variables)
-            document.pop("name", None)
-            included = document.pop("include", None)
-            if included is not None:
-                position = document.positions.get("include", Position(file=path))
-                self._include(merged, Cursor(included, "include", position), directory, values, depth)
-            merged = merge(merged, self._extended(document, path, variables))
+        extender = Extender(partial(self._prepared, variables=variables), self._expansion_limit, self._directory)
+        for path in paths:
+            for own, replaced in self._prepared(path, variables):
+                includes = Cursor(
+                    own.pop("include", None), "include", own.positions.get("include", Position(file=path))
+                )
+                included = Map()
+                for entry in includes.elements() if includes.is_sequence or includes.value is None else [includes]:
+                    # where two of them differ, the first one wins
+                    included = merge(self._included(entry, directory, values, depth), included)
+                document = Document(merge(without(included, replaced), own), replaced)
+                merged = merge(without(merged, replaced), extender.extended(Source(path, directory, document)))
         for variable in variables.unset:
             self._warn(f"the variable {variable} is not set; using an empty string")
         self._note_mount_sources(variables, directory)
-        merged = with_absolute_paths(without_resets(merged), self._resolver(directory))
-        return self._with_environments(merged, values)
+        return _with_services(merged, _with_build_context)
 
-    def _replaced(self, document: Map, path: str, variables: Variables) -> Map:
-        found = Map(document, document.positions)
-        if self._replaces_variables:
-            found = variables.interpolate(document, "", Position(file=path))
-        self._expansion_limit.count(path, values=VALUES_PER_FILE)
-        self._expansion_limit.count_nested(path, found)
-        return found
+    def _included(self, entry: Cursor, directory: str, outer: Mapping[str, str], depth: int) -> Map:
+        """Return the project that an entry of `include` names, with paths that are relative to `directory`."""
+        fields = {"path": entry}
+        if entry.is_mapping:
+            fields = entry.fields(frozenset({"path", "env_file", "project_directory"}))
+            if "path" not in fields:
+                raise entry.error("path is missing")
+        paths = [posixpath.join(directory, path) for path in fields["path"].texts()]
+        if not paths:
+            raise fields["path"].error("name a file to include, or remove the entry")
+        if any("://" in path for path in paths):
+            raise fields["path"].error("only local files can be included; download this one first")
+        env_files = fields["env_file"].texts() if "env_file" in fields else []
+        own_directory = posixpath.dirname(paths[0])
+        if "project_directory" in fields:
+            own_directory = posixpath.join(directory, fields["project_directory"].text())
+        named_by = entry
+        try:
+            env_paths = [posixpath.join(directory, path) for path in env_files]
+            variables = self._variables(own_directory, env_paths or None, outer)
+            named_by = fields["path"]
+            project = self._merged(paths, own_directory, variables, depth + 1)
+        except NotFound as error:
+            raise named_by.error(f"{error.message}; create it, or correct the path") from None
+        folder = posixpath.relpath(self._absolute(own_directory), self._absolute(directory))
+        return with_paths(self._with_own_variables(project, variables), partial(seen_from_outside, folder))
 
-    def _include(self, merged: Map, included: Cursor, directory: str, outer: Mapping[str, str], depth: int) -> None:
-        """Add the projects in `include`; each has its own directory and variables."""
-        for entry in included.elements() if included.is_sequence else [included]:
-            fields = {"path": entry}
-            if entry.is_mapping:
-                fields = entry.fields(frozenset({"path", "env_file", "project_directory"}))
-                if "path" not in fields:
-                    raise entry.error("path is missing")
-            paths = [posixpath.join(directory, path) for path in fields["path"].texts()]
-            if not paths:
-                raise fields["path"].error("name a file to include, or remove the entry")
-            if any("://" in path for path in paths):
-                raise fields["path"].error("only local files can be included; download this one first")
-            env_files = (
-                [posixpath.join(directory, each) for each in fields["env_file"].texts()] if "env_file" in fields else []
-            )
-            own = posixpath.dirname(paths[0])
-            if "project_directory" in fields:
-                own = posixpath.join(directory, fields["project_directory"].text())
-            try:
-                variables = self._variables(own, env_files or None, outer)
-            except NotFound as error:
-                raise entry.error(f"{error.message}; create it, or correct the path") from None
-            self._included_variables |= variables
-            values = self._assembled(
-                [(path, self._named_by(fields["path"], path)) for path in paths], own, variables, depth + 1
-            )
-            for section in SECTIONS:
-                for key, value in (values.get(section) or {}).items():
-                    if key in (merged.get(section) or ()) and merged[section][key] != value:
-                        raise entry.error(f'{section}.{key} is defined differently in "{paths[0]}"; rename one of them')
-            merged.update(merge(merged, values))
-            merged.positions.update(values.positions)
+    def _with_own_variables(self, project: Map, variables: Mapping[str, str]) -> Map:
+        """What an included project only names comes from its own `.env`, which the including one doesn't see."""
+        self._included_variables |= variables
+        for section in ("secrets", "configs"):
+            for key in project.get(section) or ():
+                self._variables_of_objects.setdefault(f"{section}.{key}", variables)
 
-    # -- services
+        def with_values(service: Any) -> Any:
+            if not isinstance(service, Map) or not isinstance(service.get("environment"), Map):
+                return service
+            environment = with_known_values(service["environment"], variables, self._inputs)
+            return Map({**service, "environment": environment}, service.positions)
+
+        return _with_services(project, with_values) if self._replaces_variables else project
 
     def _with_environments(self, values: Map, variables: Mapping[str, str]) -> Map:
-        services = values.get("services")
-        if not isinstance(services, Map) or not self._replaces_variables:
-            return values
-        files = EnvironmentFiles(self._read, variables, self._warn, self._problems, self._inputs)
-        complete = Map(positions=services.positions)
-        for name, service in services.items():
-            position = services.positions.get(name, Position())
-            cursor = Cursor(normalized_service(service), f"services.{name}", position)
-            # env files of inactive services need not exist
-            complete[name] = service
-            with self._problems.caught():
-                if cursor.is_mapping and self._is_active(cursor):
-                    complete[name] = files.resolve(cursor)
-            if isinstance(service, Map) and ("env_file" in service or "label_file" in service):
-                self._expansion_limit.count_nested(position.file, complete[name])
-        found = Map(values, values.positions)
-        found["services"] = complete
-        return found
-
-    def _extended(self, document: Map, path: str, variables: Variables) -> Map:
-        services = document.get("services")
-        if not isinstance(services, Map) or not any(isinstance(s, Map) and "extends" in s for s in services.values()):
-            return document
-        found = Map(document, document.positions)
-        found["services"] = Map(
-            {name: self._resolve(name, document, path, variables, ()) for name in services}, services.positions
-        )
-        return found
-
-    def _resolve(
-        self, name: str, document: Map, path: str, variables: Variables, seen: tuple[tuple[str, str], ...]
-    ) -> Any:
-        """Return a service merged with the one it extends."""
-        services = document.get("services")
-        service = services.get(name) if isinstance(services, Map) else None
-        if not isinstance(service, Map) or "extends" not in service:
-            return service
-        position = service.positions.get("extends", Position(file=path))
-        extends = Cursor(service["extends"], f"services.{name}.extends", position)
-        if (path, name) in seen:
-            raise extends.error("the service extends itself")
-        if len(seen) == MAX_EXTENDS_DEPTH:
-            raise extends.error(f"more than {MAX_EXTENDS_DEPTH} services extend each other; shorten the chain")
-        fields = extends.fields(frozenset({"service", "file"})) if extends.is_mapping else {"service": extends}
-        if "service" not in fields:
-            raise extends.error("service is missing")
-        other, file = fields["service"].text(), path
-        if "file" in fields:
-            file = posixpath.join(posixpath.dirname(path), fields["file"].text())
-        if file != path and (file, variables) not in self._sources:
-            self._sources[file, variables] = self._replaced(self._named_by(fields["file"], file), file, variables)
-        source = document if file == path else self._sources[file, variables]
-        if other not in (source.get("services") or {}):
-            raise extends.error(f'{file} has no service "{other}"')
-        base = self._resolve(other, source, file, variables, (*seen, (path, name)))
-        self._expansion_limit.count_nested(path, base)
-        if isinstance(base, Map) and file != path:
-            base = service_with_absolute_paths(base, self._resolver(posixpath.dirname(file)))
-            base = _with_optional_dependencies(base)
-        own = Map({key: value for key, value in service.items() if key != "extends"}, service.positions)
-        return merge(base, own, ("services", name))
-
-    # -- profiles
-
-    def _is_active(self, service: Cursor) -> bool:
-        profiles = service.field("profiles") if service.is_mapping else None
-        wanted = profiles.texts() if profiles is not None else []
-        return not wanted or "*" in self._profiles or bool(self._profiles.intersection(wanted))
-
-    def _without_inactive(self, values: Map) -> Map:
-        """Remove services without an active profile."""
+        """Step 9."""
         services = values.get("services")
         if not isinstance(services, Map):
             return values
-        active = Map(positions=services.positions)
+        files = EnvironmentFiles(self._read, variables, self._warn, self._problems, self._inputs)
+        complete = Map(services, services.positions)
         for name, service in services.items():
-            if self._is_active(Cursor(service, f"services.{name}", services.positions.get(name, Position()))):
-                active.positions[name] = services.positions.get(name, Position())
-                active[name] = found = normalized_service(service)
-                if isinstance(found, Map):
-                    found.pop("profiles", None)  # the output would otherwise need them again
-            else:
-                self._inactive_services[name] = list(Cursor(service["profiles"], "", Position()).texts())
-        _check_dependencies(active, services)
-        complete = Map(values, values.positions)
-        complete["services"] = active
-        return complete
+            if not isinstance(service, Map):
+                continue
+            position = services.positions.get(name, Position())
+            with self._problems.caught():
+                complete[name] = files.resolve(Cursor(service, f"services.{name}", position))
+            if "env_file" in service or "label_file" in service:
+                self._expansion_limit.count_nested(position.file, complete[name])
+        return Map({**values, "services": complete}, values.positions)
 
     def _warn(self, text: str) -> None:
         self._warnings[text] = None
 
 
-def _check_dependencies(active: Map, services: Map) -> None:
-    """Raise InvalidArgument if an active service awaits the health or completion of one without an active profile."""
-    for name, service in active.items():
-        dependencies = Cursor(service, f"services.{name}", active.positions[name]).fields().get("depends_on")
-        if dependencies is None or not dependencies.is_mapping:
-            continue
-        for other, dependency in dependencies.fields().items():
-            condition = dependency.field("condition") if dependency.is_mapping else None
-            if condition is None or condition.value == "service_started":
-                continue  # the conversion warns of it
-            required = dependency.field("required")
-            if other in services and other not in active and (required is None or required.boolean()):
-                profiles = " or ".join(Cursor(services[other]["profiles"], "", active.positions[name]).texts())
-                raise dependency.error(f"{other} is inactive; add --profile {profiles}, or remove the dependency")
+def _with_services(values: Map, change: Callable[[Any], Any]) -> Map:
+    found, services = Map(values, values.positions), values.get("services")
+    if isinstance(services, Map):
+        found["services"] = Map({name: change(service) for name, service in services.items()}, services.positions)
+    return found
+
+
+def _with_build_context(service: Any) -> Any:
+    """The default comes after the merging, or it would override the context of an earlier file."""
+    build = service.get("build") if isinstance(service, Map) else None
+    if not isinstance(build, Map) or build.get("context"):
+        return service
+    return Map({**service, "build": Map({**build, "context": "."}, build.positions)}, service.positions)
 
 
 def _name_in(documents: Sequence[Map], values: Mapping[str, str]) -> str:
@@ -411,18 +374,3 @@ def _name_in(documents: Sequence[Map], values: Mapping[str, str]) -> str:
 
 def _name_of_directory(directory: str) -> str:
     return re.sub(r"[^a-z0-9_-]", "", posixpath.basename(directory).lower()).lstrip("_-")
-
-
-def _with_optional_dependencies(service: Map) -> Any:
-    """Return a service from another file, with optional dependencies: they may not be part of this project."""
-    found = normalized_service(service)
-    dependencies = found.get("depends_on")
-    if isinstance(dependencies, Map):
-        found["depends_on"] = Map(
-            {
-                name: Map({**(each or {}), "required": False}) if isinstance(each, Map | None) else each
-                for name, each in dependencies.items()
-            },
-            dependencies.positions,
-        )
-    return found

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import posixpath
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from pathlib import PurePosixPath
 from typing import NamedTuple
 
 from shoal.compose.loading.documents import decode_text
@@ -28,11 +29,12 @@ class Selection(NamedTuple):
 
 
 class Disk(NamedTuple):
-    """`separator` stands between the paths of a list on this system."""
+    """`separator` stands between the paths of a list on this system. `directory` is the current one."""
 
     read: ReadFile
     has_file: Callable[[str], bool]
     separator: str = ":"
+    directory: str = "/"
 
 
 def is_switched_on(variables: Mapping[str, str], name: str) -> bool:
@@ -57,8 +59,11 @@ def select_files(given: Selection, environment: Mapping[str, str], disk: Disk) -
         raise InvalidArgument(f"COMPOSE_FILE: there is no file {missing[0]}; correct the variable, or use -c")
     if files:
         return Selection(files, env_files(posixpath.dirname(files[0]), ""))
-    files = _default_files(disk)
-    return Selection(files, env_files(""), list(_warnings(files, disk)), are_files_named=False)
+    folder = _nearest_project_folder(disk)
+    in_folder = disk._replace(has_file=lambda name: disk.has_file(posixpath.join(folder, name)))
+    names = _default_files(in_folder)
+    files = [posixpath.join(folder, name) for name in names]
+    return Selection(files, env_files(folder, ""), list(_warnings(names, in_folder)), are_files_named=False)
 
 
 def _split(text: str, separator: str) -> list[str]:
@@ -68,14 +73,20 @@ def _split(text: str, separator: str) -> list[str]:
 def _variables(paths: Sequence[str], environment: Mapping[str, str], disk: Disk) -> dict[str, str]:
     found: dict[str, str] = {}
     for path in paths:
-        found |= parse_env_file(decode_text(disk.read(path), path), path, {**found, **environment})
+        found |= parse_env_file(decode_text(disk.read(path), path), path, environment, earlier=found)
     return {**found, **environment}
 
 
+def _nearest_project_folder(disk: Disk) -> str:
+    """Return the first folder from here upwards that has a Compose file; an empty text for the current one."""
+    for folder in ("", *map(str, PurePosixPath(disk.directory).parents)):
+        if any(disk.has_file(posixpath.join(folder, name)) for name in DEFAULT_FILES):
+            return folder
+    raise InvalidArgument(f"no Compose file found here; name one with -c, or create {DEFAULT_FILES[0]}")
+
+
 def _default_files(disk: Disk) -> list[str]:
-    first = next(filter(disk.has_file, DEFAULT_FILES), None)
-    if first is None:
-        raise InvalidArgument(f"no Compose file found here; name one with -c, or create {DEFAULT_FILES[0]}")
+    first = next(filter(disk.has_file, DEFAULT_FILES))
     return [first, *filter(disk.has_file, [first.replace(".", ".override.")])]
 
 

@@ -19,7 +19,6 @@ _REMEDIES = {
     "alphabetic or numeric character": "put a value that begins with * or & in quotes",
     "found unexpected end of stream": "close the quote",
     "expected ',' or": "close the bracket, and put values that contain brackets or commas in quotes",
-    "but found another document": "remove ---, or give each document as a file of its own with -c",
 }
 _SPLIT_LINES = re.compile("\r\n|[\n\r\x85\u2028\u2029]")
 

@@ -1,0 +1,118 @@
+"""`extends`: a service begins with the settings of another, in the same document or in another file."""
+
+from __future__ import annotations
+
+import posixpath
+from collections.abc import Callable
+from functools import partial
+from typing import Any, NamedTuple
+
+from shoal.compose.loading.cursor import Cursor
+from shoal.compose.loading.documents import Document, Map, Position
+from shoal.compose.loading.expansion_limit import ExpansionLimit
+from shoal.compose.loading.merging import merge, without
+from shoal.compose.loading.paths import seen_from_outside, service_with_paths
+from shoal.errors import NotFound
+
+MAX_EXTENDS_DEPTH = 64
+
+
+class Source(NamedTuple):
+    """A document, its file, and the folder to which its paths are relative."""
+
+    file: str
+    folder: str
+    document: Document
+
+    @property
+    def services(self) -> Map:
+        services = self.document.values.get("services")
+        return services if isinstance(services, Map) else Map()
+
+
+class Extender:
+    """Resolves `extends` in the documents of one project.
+
+    Args:
+        read: returns the documents of a file, in one form and with the project's variables replaced.
+        limit: counts what is repeated.
+        working_directory: absolute.
+    """
+
+    def __init__(self, read: Callable[[str], list[Document]], limit: ExpansionLimit, working_directory: str) -> None:
+        self._read = read
+        self._limit = limit
+        self._working_directory = working_directory
+        self._sources: dict[str, Source] = {}
+
+    def extended(self, source: Source) -> Map:
+        """Return the values of a document with complete services. Raises InvalidArgument."""
+        values = source.document.values
+        if not source.services:
+            return values
+        services = Map({name: self._service(name, source, ()) for name in source.services}, source.services.positions)
+        return Map({**values, "services": services}, values.positions)
+
+    def _service(self, name: str, source: Source, seen: tuple[tuple[str, str], ...]) -> Any:
+        service = source.services[name]
+        if not isinstance(service, Map) or "extends" not in service:
+            return service
+        position = service.positions.get("extends", Position(file=source.file))
+        extends = Cursor(service["extends"], f"services.{name}.extends", position)
+        if (source.file, name) in seen:
+            raise extends.error("the service extends itself")
+        if len(seen) == MAX_EXTENDS_DEPTH:
+            raise extends.error(f"more than {MAX_EXTENDS_DEPTH} services extend each other; shorten the chain")
+        fields = extends.fields(frozenset({"service", "file"})) if extends.is_mapping else {"service": extends}
+        if "service" not in fields:
+            raise extends.error("service is missing")
+        base_name = fields["service"].text()
+        base_source = self._named_source(fields["file"], source) if "file" in fields else source
+        if base_name not in base_source.services:
+            raise extends.error(f'{base_source.file} has no service "{base_name}"')
+        base = self._service(base_name, base_source, (*seen, (source.file, name)))
+        self._limit.count_nested(source.file, base)
+        if isinstance(base, Map) and base_source is not source:
+            folder = posixpath.relpath(self._absolute(base_source.folder), self._absolute(source.folder))
+            base = service_with_paths(base, partial(seen_from_outside, folder))
+            if base_source.file != source.file:
+                base = _with_optional_dependencies(base)
+        replaced = (path[2:] for path in source.document.replaced if path[:2] == ("services", name) and path[2:])
+        own = Map({key: value for key, value in service.items() if key != "extends"}, service.positions)
+        return merge(without(base, replaced), own, ("services", name))
+
+    def _absolute(self, folder: str) -> str:
+        return posixpath.join(self._working_directory, folder)
+
+    def _named_source(self, file: Cursor, naming: Source) -> Source:
+        """Compose looks in the project's folder. Earlier versions of Shoal looked beside the file that names it."""
+        errors = []
+        for folder in dict.fromkeys((naming.folder, posixpath.dirname(naming.file))):
+            try:
+                return self._source(posixpath.normpath(posixpath.join(folder, file.text())))
+            except NotFound as error:
+                errors.append(error.message)
+        raise file.error(f"{errors[0]}; create it, or correct the path")
+
+    def _source(self, file: str) -> Source:
+        if file not in self._sources:
+            merged = Document(Map())
+            for values, replaced in self._read(file):
+                merged = Document(merge(without(merged.values, replaced), values), replaced)
+            self._sources[file] = Source(file, posixpath.dirname(file), merged)
+        return self._sources[file]
+
+
+def _with_optional_dependencies(service: Map) -> Map:
+    """Return a service from another file, with optional dependencies: they may not be part of this project."""
+    found = Map(service, service.positions)
+    dependencies = found.get("depends_on")
+    if isinstance(dependencies, Map):
+        found["depends_on"] = Map(
+            {
+                name: Map({**(settings or {}), "required": False}) if isinstance(settings, Map | None) else settings
+                for name, settings in dependencies.items()
+            },
+            dependencies.positions,
+        )
+    return found
