@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import posixpath
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 
 from shoal.compose.loading.cursor import Cursor
 from shoal.compose.loading.documents import Position
-from shoal.compose.loading.paths import is_remote
+from shoal.compose.loading.paths import SERVICE_CONTEXT, is_remote
 from shoal.compose.loading.project import Project
 from shoal.model.base import Struct, replace
 
@@ -35,12 +35,15 @@ class ImageBuild(Struct):
     """An image to build for a service.
 
     `arguments` are those of `docker build`; the context is the last. `dockerfile`: text for its standard input.
+    `variables`: for its environment, from which it takes secrets. `bases`: the services whose images it uses.
     """
 
     service: str
     image: str
     arguments: tuple[str, ...]
     dockerfile: str = ""
+    variables: dict[str, str] = {}
+    bases: tuple[str, ...] = ()
 
     @property
     def context(self) -> str:
@@ -60,7 +63,8 @@ def equal_builds(builds: Iterable[ImageBuild]) -> list[list[ImageBuild]]:
     for build in builds:
         flags = {flag: tuple(values) for flag, values in build.flags().items() if flag != "--tag"}
         flags.setdefault("--file", (posixpath.join(build.context, "Dockerfile"),))
-        groups.setdefault((build.context, build.dockerfile, frozenset(flags.items())), []).append(build)
+        inputs = (build.context, build.dockerfile, frozenset(flags.items()), frozenset(build.variables.items()))
+        groups.setdefault(inputs, []).append(build)
     return list(groups.values())
 
 
@@ -77,31 +81,53 @@ def built_name(stack: str, service: str) -> str:
 
 
 def image_builds(project: Project, stack: str, *, only_unnamed: bool = False) -> tuple[ImageBuild, ...]:
-    """Return what the `build` sections of a project describe, in the order of the file. Raises InvalidArgument.
+    """Return what the `build` sections describe: in the order of the file, but bases first. Raises InvalidArgument.
 
-    `only_unnamed`: leave out services that name an image.
+    `only_unnamed`: leave out services that name an image, unless another build needs them.
     """
-    top = Cursor(project.values, "", Position())
-    services, secrets = top.field("services"), top.field("secrets")
-    found = []
-    for name, service in services.fields().items() if services is not None else ():
-        build, image = service.field("build"), service.field("image")
-        image = image if image is not None and image.value else None
-        if build is None or (only_unnamed and image is not None):
-            continue
-        known = secrets.fields() if secrets is not None else {}
-        found.append(_image_build(name, image.text() if image is not None else built_name(stack, name), build, known))
-    return tuple(found)
+    section = Cursor(project.values, "", Position()).field("services")
+    services = section.fields() if section is not None else {}
+    sections = {name: build for name, service in services.items() if (build := service.field("build")) is not None}
+    named = {name: image.text() for name in sections if (image := services[name].field("image")) and image.value}
+    images = {name: named.get(name, built_name(stack, name)) for name in sections}
+    found: dict[str, ImageBuild] = {}
+
+    def add(name: str, waiting: tuple[str, ...]) -> None:
+        if name in waiting:
+            raise sections[name].error("this build needs its own image: correct additional_contexts")
+        if name not in found:
+            build = _image_build(project, name, _build_fields(services[name], sections[name]), images)
+            for base in build.bases:
+                add(base, (*waiting, name))
+            found[name] = build
+
+    for name in sections:
+        if not (only_unnamed and name in named):
+            add(name, ())
+    return tuple(found.values())
 
 
-def _image_build(service: str, image: str, build: Cursor, secrets: Mapping[str, Cursor]) -> ImageBuild:
-    arguments = ["--tag", image]
-    if not build.is_mapping:
-        return ImageBuild(service=service, image=image, arguments=(*arguments, build.text()))
+def with_bases(builds: Sequence[ImageBuild], services: Iterable[str]) -> list[ImageBuild]:
+    """Return those of `image_builds` that these services need."""
+    needed = set(services)
+    for build in reversed(builds):
+        if build.service in needed:
+            needed.update(build.bases)
+    return [build for build in builds if build.service in needed]
+
+
+def _build_fields(service: Cursor, build: Cursor) -> dict[str, Cursor]:
     fields = {key: field for key, field in build.fields(KEYS).items() if field.value is not None}
     for key in sorted(_UNSUPPORTED & set(fields)):
         raise fields[key].error("docker build has no such option: remove it")
-    context = fields["context"].text() if "context" in fields else "."
+    platform = service.field("platform")
+    return fields if platform is None else {"platforms": platform, **fields}
+
+
+def _image_build(project: Project, service: str, fields: Mapping[str, Cursor], images: Mapping[str, str]) -> ImageBuild:
+    arguments, context = ["--tag", images[service]], fields["context"].text()
+    contexts, bases = _contexts(fields["additional_contexts"], images) if "additional_contexts" in fields else ([], [])
+    secrets = [_secret(secret, project) for secret in fields["secrets"].elements()] if "secrets" in fields else []
     inline = fields["dockerfile_inline"].text() if "dockerfile_inline" in fields else ""
     if inline:
         if "dockerfile" in fields:
@@ -116,16 +142,38 @@ def _image_build(service: str, image: str, build: Cursor, secrets: Mapping[str, 
         **{key: lambda cursor, flag=flag: [flag] * cursor.boolean() for key, flag in _SWITCHES.items()},  # type: ignore[misc]
         "args": lambda cursor: _each("--build-arg", _pairs(cursor)),
         "labels": lambda cursor: _each("--label", [f"{key}={text}" for key, text in cursor.labels().items()]),
-        "additional_contexts": lambda cursor: _each("--build-context", _pairs(cursor)),
+        "additional_contexts": lambda _: _each("--build-context", contexts),
         "extra_hosts": lambda cursor: _each("--add-host", _hosts(cursor)),
         "ssh": lambda cursor: _each("--ssh", _pairs(cursor)),
         "platforms": lambda cursor: ["--platform", ",".join(cursor.texts())] if cursor.value else [],
-        "secrets": lambda cursor: _each("--secret", [_secret(each, secrets) for each in cursor.elements()]),
+        "secrets": lambda _: _each("--secret", [option for option, _ in secrets]),
     }
     for key, read in readers.items():
         if key in fields:
             arguments += read(fields[key])
-    return ImageBuild(service=service, image=image, arguments=(*arguments, context), dockerfile=inline)
+    return ImageBuild(
+        service=service,
+        image=images[service],
+        arguments=(*arguments, context),
+        dockerfile=inline,
+        variables={name: value for _, variables in secrets for name, value in variables.items()},
+        bases=tuple(bases),
+    )
+
+
+def _contexts(cursor: Cursor, images: Mapping[str, str]) -> tuple[list[str], list[str]]:
+    """Return the values for `--build-context`, and the services that they name. Only Compose knows `service:NAME`."""
+    contexts, bases = [], []
+    for name, source in cursor.labels().items():
+        base = source.removeprefix(SERVICE_CONTEXT)
+        if base == source:
+            contexts.append(f"{name}={source}")
+        elif base in images:
+            contexts.append(f"{name}=docker-image://{images[base]}")
+            bases.append(base)
+        else:
+            raise cursor.error(f"there is no active service {base} with a build section: check its name and --profile")
+    return contexts, bases
 
 
 def _each(flag: str, values: list[str]) -> list[str]:
@@ -137,20 +185,21 @@ def _pairs(cursor: Cursor) -> list[str]:
 
 
 def _hosts(cursor: Cursor) -> list[str]:
-    if cursor.is_mapping:
-        return [f"{name}:{address}" for name, address in cursor.labels().items()]
     return [text.replace("=", ":", 1) for text in cursor.texts()]
 
 
-def _secret(cursor: Cursor, secrets: Mapping[str, Cursor]) -> str:
-    """Return a secret for `--secret`; those of a swarm can't be read, so it must have a file or a variable."""
+def _secret(cursor: Cursor, project: Project) -> tuple[str, dict[str, str]]:
+    """Return the value for `--secret`, and its variable. A swarm's secret can't be read, so it needs a source."""
+    section = Cursor(project.values, "", Position()).field("secrets")
+    secrets = section.fields() if section is not None else {}
     fields = cursor.fields() if cursor.is_mapping else {"source": cursor}
     name = fields["source"].text() if "source" in fields else ""
     if name not in secrets:
         raise cursor.error(f'there is no secret "{name}" in the file')
     identity = fields["target"].text() if "target" in fields else name
-    for key, option in (("file", "src"), ("environment", "env")):
-        source = secrets[name].field(key)
-        if source is not None:
-            return f"id={identity},{option}={source.text()}"
-    raise cursor.error(f'the secret "{name}" needs a file or environment to be used in a build')
+    if (file := secrets[name].field("file")) is not None:
+        return f"id={identity},src={file.text()}", {}
+    if (variable := secrets[name].field("environment")) is None:
+        raise cursor.error(f'the secret "{name}" needs a file or environment to be used in a build')
+    value = project.variable_of("secrets", name, variable.text())
+    return f"id={identity},env={variable.text()}", {} if value is None else {variable.text(): value}

@@ -15,7 +15,7 @@ from shoal.cli.stacks.deploy import apply_changes, uses_payload, with_ids
 from shoal.cli.stacks.files import load_project, read_project
 from shoal.cli.stacks.project_files.uploads import deployed_files, shown
 from shoal.cli.stacks.workflow import PreparedDeployment, prepare_deployment
-from shoal.compose.builds import image_builds
+from shoal.compose.builds import image_builds, with_bases
 from shoal.compose.converting.aliases import scoped_name
 from shoal.compose.plan import CREATE, PlannedChange
 from shoal.errors import InvalidArgument
@@ -40,7 +40,7 @@ def build_stack(given: Json, stack: str, services: Sequence[str]) -> None:
     if not builds:
         click.echo("No service has a build section.")
     options = [option for option, key in (("--no-cache", "no_cache"), ("--pull", "pull")) if given[key]]
-    chosen = (builds[name] for name in services or builds)
+    chosen = with_bases(list(builds.values()), services or builds)
     build_images(connect(), (replace(each, arguments=(*options, *each.arguments)) for each in chosen))
     if any(has_registry(each.image) for each in builds.values()):
         click.echo("Give `stack run` and `stack deploy` the flag --build, or they take the images in the registry.")

@@ -84,7 +84,7 @@ def _build_with_docker(client: Client, build: ImageBuild) -> None:
                 command,
                 input=build.dockerfile.encode(),
                 stdout=sys.stderr if sys.stdout is sys.stderr else None,
-                env=_docker_variables(),
+                env=_docker_variables() | build.variables,
                 check=False,
             )
     except FileNotFoundError:
