@@ -11,7 +11,8 @@ _SUBJECTS = {
     "Data and backups": "backup mount stateful home shared-data on-drain failover",
     "Health and restarts": "health no-healthcheck ready primary quorum restart replace-after depends-on",
     "Updates": "update rollback canary progress-deadline auto-update drain",
-    "Placement and scaling": "constraint placement replicas-max rebalance autoscale limit reserve generic-resource",
+    "Placement and scaling": "constraint placement replicas-max rebalance autoscale limit memory reserve "
+    "generic-resource",
     "Schedules and jobs": "cron max-concurrent",
     "Networks": "network dns endpoint-mode host ingress-policy lb port-addresses",
     "The container": "cap container-label credential-spec devices entrypoint group hostname init ipc-mode isolation "

@@ -42,6 +42,7 @@ _KEYS = {
     "TaskTemplate.Resources.Reservations.NanoCPUs": "deploy.resources.reservations.cpus",
     "TaskTemplate.Resources.Reservations.MemoryBytes": "deploy.resources.reservations.memory",
     "TaskTemplate.Resources.MemorySwappiness": "mem_swappiness",
+    "TaskTemplate.Resources.SwapBytes": "swap",
     "TaskTemplate.RestartPolicy": "deploy.restart_policy",
     _CONTAINER: "",
     f"{_CONTAINER}.Args": "command",
@@ -69,7 +70,7 @@ _DURATIONS = frozenset(
 )
 # for these, zero differs from unset
 _ZERO_COUNTS = frozenset(
-    {"deploy.replicas", "deploy.restart_policy.delay", "stop_grace_period", "mem_swappiness"}
+    {"deploy.replicas", "deploy.restart_policy.delay", "stop_grace_period", "mem_swappiness", "swap"}
     | {f"deploy.{each}_config.parallelism" for each in ("update", "rollback")}
 )
 _COMMANDS = frozenset({"command", "entrypoint", "healthcheck.test"})

@@ -12,6 +12,7 @@ from typing import Any
 
 from shoal.lib.units import NANO_CPUS_PER_CPU, parse_duration_ns
 
+NO_SWAP_LIMIT = -1
 _BYTES = re.compile(r"(\d+(?:\.\d+)?) ?([kmgtp]?)(?:i?b)?", re.IGNORECASE)
 _POWERS = "kmgtp"
 MAX_UINT64 = 2**64 - 1
@@ -26,6 +27,11 @@ def parse_bytes(text: str) -> int:
         raise ValueError(f"invalid size: '{text}'; use a number with b, k, m or g")
     power = _POWERS.index(match[2].lower()) + 1 if match[2] else 0
     return int(Decimal(match[1]) * 1024**power)
+
+
+def parse_swap_bytes(text: str) -> int:
+    """Parse a size, or -1 for no limit. Raises ValueError."""
+    return NO_SWAP_LIMIT if text.strip() == "-1" else parse_bytes(text)
 
 
 def parse_nano_cpus(text: str) -> int:

@@ -21,6 +21,7 @@ from shoal.language.values import (
     parse_positive_duration,
     parse_preference,
     parse_ratio,
+    parse_swap_bytes,
     parse_uint,
     parse_ulimit,
 )
@@ -128,6 +129,8 @@ def _shared(*, with_defaults: bool) -> tuple[Add, ...]:
         flag("--log-driver", "string", "Log driver"),
         flag("--log-opt", "list", "Log driver option", many=True, parse=parse_pair),
         flag("--max-concurrent", "uint", "Number of a job's tasks to run at a time", parse=parse_uint),
+        flag("--memory-swap", "bytes", "Swap per task, beside --limit-memory (-1: no limit)", parse=parse_swap_bytes),
+        flag("--memory-swappiness", "int", "Tendency to swap (0 to 100; -1: the host's)", parse=parse_int),
         flag("--no-healthcheck", text="Disable the image's health check"),
         flag("--no-resolve-image", text="Don't ask the registry for the image's digest"),
         flag("--oom-score-adj", "int", "Adjust the out-of-memory score (-1000 to 1000)", parse=parse_int),

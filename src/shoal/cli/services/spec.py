@@ -44,6 +44,8 @@ _SCALARS: dict[str, tuple[str, ...]] = {
     "limit_cpu": ("TaskTemplate", "Resources", "Limits", "NanoCPUs"),
     "limit_memory": ("TaskTemplate", "Resources", "Limits", "MemoryBytes"),
     "limit_pids": ("TaskTemplate", "Resources", "Limits", "Pids"),
+    "memory_swap": ("TaskTemplate", "Resources", "SwapBytes"),
+    "memory_swappiness": ("TaskTemplate", "Resources", "MemorySwappiness"),
     "reserve_cpu": ("TaskTemplate", "Resources", "Reservations", "NanoCPUs"),
     "reserve_memory": ("TaskTemplate", "Resources", "Reservations", "MemoryBytes"),
     "replicas_max_per_node": ("TaskTemplate", "Placement", "MaxReplicas"),

@@ -6,7 +6,14 @@ from collections.abc import Mapping
 
 from shoal.compose.loading.cursor import Cursor
 from shoal.compose.problems import Problems
-from shoal.language.values import parse_bytes, parse_duration, parse_nano_cpus, parse_positive_duration
+from shoal.language.values import (
+    NO_SWAP_LIMIT,
+    parse_bytes,
+    parse_duration,
+    parse_nano_cpus,
+    parse_positive_duration,
+    parse_swap_bytes,
+)
 from shoal.lib.json_types import Json
 
 DEPLOY_KEYS = frozenset(
@@ -117,7 +124,25 @@ def _resources(deploy: Mapping[str, Cursor], service: Mapping[str, Cursor]) -> J
                     target[field] = _amount(field, given[word])
             if "generic_resources" in given:
                 target["GenericResources"] = [_generic(each) for each in given["generic_resources"].elements()]
-    return {key: value for key, value in (("Limits", limits), ("Reservations", reservations)) if value}
+    found = {key: value for key, value in (("Limits", limits), ("Reservations", reservations)) if value}
+    return found | _swap(service, limits.get("MemoryBytes", 0))
+
+
+def _swap(service: Mapping[str, Cursor], memory_bytes: int) -> Json:
+    """`memswap_limit` counts memory and swap together, a service's `SwapBytes` only the swap."""
+    found: Json = {}
+    if "mem_swappiness" in service:
+        found["MemorySwappiness"] = service["mem_swappiness"].integer()
+    limit = service.get("memswap_limit")
+    total_bytes = limit.parsed(parse_swap_bytes) if limit is not None else 0
+    # without a limit on memory, there is none on swap either
+    if limit is None or total_bytes == 0 or (total_bytes == NO_SWAP_LIMIT and not memory_bytes):
+        return found
+    if total_bytes == NO_SWAP_LIMIT:
+        return found | {"SwapBytes": NO_SWAP_LIMIT}
+    if not 0 < memory_bytes <= total_bytes:
+        raise limit.error("this counts memory and swap together; set mem_limit to at most as much")
+    return found | {"SwapBytes": total_bytes - memory_bytes}
 
 
 def _amount(field: str, cursor: Cursor) -> int:

@@ -31,7 +31,7 @@ CONVERTED = frozenset(
         "volumes", "tmpfs", "secrets", "configs", "cap_add", "cap_drop", "sysctls", "ulimits", "oom_score_adj",
         "security_opt", "deploy", "depends_on", "restart", "scale", "platform", "mem_limit", "mem_reservation", "cpus",
         "pids_limit", "profiles", "extends", "privileged", "devices", "shm_size", "pid", "ipc", "label_file", "links",
-        "container_name", "build", "gpus",
+        "container_name", "build", "gpus", "memswap_limit", "mem_swappiness",
     }
 )  # fmt: skip
 # keys that have no effect on services, and are ignored without a warning
@@ -43,13 +43,13 @@ IGNORED = frozenset(
         "device_cgroup_rules", "domainname", "external_links", "mac_address",
         "runtime", "storage_opt", "userns_mode", "uts", "volumes_from", "volume_driver",
         "blkio_config", "cpu_count", "cpu_percent", "cpu_period", "cpu_quota", "cpu_rt_period", "cpu_rt_runtime",
-        "cpu_shares", "cpuset", "mem_swappiness", "memswap_limit", "oom_kill_disable", "post_start", "pre_start",
+        "cpu_shares", "cpuset", "oom_kill_disable", "post_start", "pre_start",
         "pre_stop", "models", "provider", "use_api_socket", "gw_priority",
     }
 )  # fmt: skip
 KEYS = CONVERTED | SILENT | IGNORED
 # an unset variable often makes these empty
-_DEFAULT_IF_EMPTY = frozenset({"restart", "network_mode", "platform", "shm_size"})
+_DEFAULT_IF_EMPTY = frozenset({"restart", "network_mode", "platform", "shm_size", "memswap_limit"})
 # stands in for an image that is missing, so that the other settings can still be checked
 _ANY_IMAGE = "unknown"
 _PLACEHOLDER = re.compile(r"""\{\{.*?\.(Service|Node|Task)\b.*?\}\}|\{\{-? *["`].*?["`] *-?\}\}""", re.DOTALL)
