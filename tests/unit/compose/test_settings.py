@@ -142,7 +142,7 @@ def test_options_of_volumes_networks_and_secrets():
             "deploy",
             "{placement: {preferences: [a]}}",
             "{placement: {preferences: [a]}}",
-            {"placement": {"preferences": ["a", "a"]}},
+            {"placement": {"preferences": ["a"]}},
         ),
         ("logging", "{driver: a, options: {x: y}}", "{driver: b}", {"driver": "b"}),
         ("user", "a", "", "a"),

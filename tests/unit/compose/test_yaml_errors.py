@@ -2,7 +2,6 @@
 
 import pytest
 
-
 from shoal.errors import InvalidArgument
 from tests.unit.compose.files import parse_document
 

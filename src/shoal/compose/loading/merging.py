@@ -115,10 +115,14 @@ def merge(base: Any, later: Any, path: KeyPath = ()) -> Any:
 
 
 def _joined(base: Seq, later: Seq) -> Seq:
-    """What both lists have counts once, so a step of `pre_start` that two files name doesn't run twice."""
-    known = set(map(_content, base))
-    new = [index for index, value in enumerate(later) if _content(value) not in known]
-    return Seq([*base, *(later[index] for index in new)], [*base.positions, *(later.positions[index] for index in new)])
+    """Add only what is new, so a step of `pre_start` that two files name doesn't run twice."""
+    found, known = Seq(base, base.positions), set(map(_content, base))
+    for value, position in zip(later, later.positions, strict=True):
+        if _content(value) not in known:
+            known.add(_content(value))
+            found.append(value)
+            found.positions.append(position)
+    return found
 
 
 def _content(value: Any) -> str:

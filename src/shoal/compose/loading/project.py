@@ -271,14 +271,14 @@ class Loader:
         extender = Extender(partial(self._prepared, variables=variables), self._expansion_limit, self._directory)
         for path in paths:
             for own, replaced in self._prepared(path, variables):
+                found = own
                 includes = Cursor(
                     own.pop("include", None), "include", own.positions.get("include", Position(file=path))
                 )
-                included = Map()
                 for entry in includes.elements() if includes.is_sequence or includes.value is None else [includes]:
-                    # where two of them differ, the first one wins
-                    included = merge(self._included(entry, directory, values, depth), included)
-                document = Document(merge(without(included, replaced), own), replaced)
+                    # so where two of them differ, the first one wins
+                    found = merge(without(self._included(entry, directory, values, depth), replaced), found)
+                document = Document(found, replaced)
                 merged = merge(without(merged, replaced), extender.extended(Source(path, directory, document)))
         for variable in variables.unset:
             self._warn(f"the variable {variable} is not set; using an empty string")
@@ -310,7 +310,8 @@ class Loader:
         except NotFound as error:
             raise named_by.error(f"{error.message}; create it, or correct the path") from None
         folder = posixpath.relpath(self._absolute(own_directory), self._absolute(directory))
-        return with_paths(self._with_own_variables(project, variables), partial(seen_from_outside, folder))
+        project = with_paths(self._with_own_variables(project, variables), partial(seen_from_outside, folder))
+        return _with_services(project, without_repetitions)
 
     def _with_own_variables(self, project: Map, variables: Mapping[str, str]) -> Map:
         """What an included project only names comes from its own `.env`, which the including one doesn't see."""

@@ -7,12 +7,12 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import PurePosixPath
 from typing import NamedTuple
 
+from shoal.compose.loading.default_names import DEFAULT_FILES
 from shoal.compose.loading.documents import decode_text
 from shoal.compose.loading.env_files import parse_env_file
 from shoal.compose.loading.environment import ReadFile
 from shoal.errors import InvalidArgument
 
-DEFAULT_FILES = ("compose.yaml", "compose.yml", "docker-compose.yaml", "docker-compose.yml")
 # in Compose's order of preference
 _OVERRIDES = (
     "compose.override.yml", "compose.override.yaml", "docker-compose.override.yml", "docker-compose.override.yaml",
