@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import posixpath
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 
 from shoal.compose.loading.cursor import Cursor
 from shoal.compose.loading.documents import Position
@@ -80,10 +80,12 @@ def built_name(stack: str, service: str) -> str:
     return f"{stack}-{service}"
 
 
-def image_builds(project: Project, stack: str, *, only_unnamed: bool = False) -> tuple[ImageBuild, ...]:
+def image_builds(
+    project: Project, stack: str, *, only_unnamed: bool = False, also: Collection[str] = ()
+) -> tuple[ImageBuild, ...]:
     """Return what the `build` sections describe: in the order of the file, but bases first. Raises InvalidArgument.
 
-    `only_unnamed`: leave out services that name an image, unless another build needs them.
+    `only_unnamed`: leave out services that name an image, unless they are in `also` or another build needs them.
     """
     section = Cursor(project.values, "", Position()).field("services")
     services = section.fields() if section is not None else {}
@@ -102,7 +104,7 @@ def image_builds(project: Project, stack: str, *, only_unnamed: bool = False) ->
             found[name] = build
 
     for name in sections:
-        if not (only_unnamed and name in named):
+        if not only_unnamed or name not in named or name in also:
             add(name, ())
     return tuple(found.values())
 

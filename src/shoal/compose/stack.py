@@ -15,6 +15,7 @@ from shoal.compose.converting.aliases import add_aliases, name_services
 from shoal.compose.converting.conversion import Conversion, Fields
 from shoal.compose.converting.deploy import NESTED_KEYS
 from shoal.compose.converting.folders import creatable_folders
+from shoal.compose.converting.pre_start import add_steps, finish_step
 from shoal.compose.converting.services import KEYS, PREDEFINED_NETWORKS, convert_service, service_fields
 from shoal.compose.converting.start_order import order_services
 from shoal.compose.converting.surprises import warn_of_surprises
@@ -167,9 +168,14 @@ def check_keys(project: Project, problems: Problems) -> None:
 
 
 def _services(conversion: Conversion, cursors: Mapping[str, Cursor], project: Project) -> dict[str, Json]:
-    name_services(conversion, cursors)
     fields = {key: service_fields(conversion, cursor) for key, cursor in cursors.items()}
+    steps = add_steps(conversion, fields)
+    conversion.steps = {step.key for step in steps}
+    cursors = {**cursors, **{step.key: step.cursor for step in steps}}
+    name_services(conversion, cursors)
     specs = {key: convert_service(conversion, key, cursor, fields[key]) for key, cursor in cursors.items()}
+    for step in steps:
+        finish_step(conversion, step, specs)
     add_aliases(conversion, fields, specs, (conversion.stack, project.name_in_files))
     order = order_services(conversion, fields, specs)
     warn_of_surprises(conversion, fields, specs)

@@ -37,6 +37,8 @@ class Conversion:
         self.folders: set[str] = set()
         self.written_paths: set[str] = set()
         self.notes: dict[str, None] = {}
+        # the names, as in the file, of the services that are steps of `pre_start`
+        self.steps: set[str] = set()
         self.may_finish: list[str] = []
         self.port_count = 0
 

@@ -16,7 +16,9 @@ from shoal.compose.converting.deploy import DEPLOY_KEYS, NESTED_KEYS, convert_de
 from shoal.compose.converting.gpus import gpu_names
 from shoal.compose.converting.mounts import convert_mounts
 from shoal.compose.converting.ports import convert_ports
+from shoal.compose.converting.unavailable import IGNORED, REFUSED, report_unavailable
 from shoal.compose.loading.cursor import Cursor
+from shoal.compose.pull_policies import pull_policy
 from shoal.language.stack_labels import EXPOSE_LABEL, IMAGE_LABEL, NAMESPACE_LABEL
 from shoal.language.values import parse_command, parse_positive_duration
 from shoal.lib.json_types import Json
@@ -31,25 +33,14 @@ CONVERTED = frozenset(
         "volumes", "tmpfs", "secrets", "configs", "cap_add", "cap_drop", "sysctls", "ulimits", "oom_score_adj",
         "security_opt", "deploy", "depends_on", "restart", "scale", "platform", "mem_limit", "mem_reservation", "cpus",
         "pids_limit", "profiles", "extends", "privileged", "devices", "shm_size", "pid", "ipc", "label_file", "links",
-        "container_name", "build", "gpus", "memswap_limit", "mem_swappiness",
+        "container_name", "build", "gpus", "memswap_limit", "mem_swappiness", "pre_start", "pull_policy",
     }
 )  # fmt: skip
 # keys that have no effect on services, and are ignored without a warning
-SILENT = frozenset({"expose", "attach", "pull_policy", "pull_refresh_after", "annotations", "develop"})
-# keys that aren't available for services
-IGNORED = frozenset(
-    {
-        "cgroup", "cgroup_parent", "cgroupns_mode", "credential_spec",
-        "device_cgroup_rules", "domainname", "external_links", "mac_address",
-        "runtime", "storage_opt", "userns_mode", "uts", "volumes_from", "volume_driver",
-        "blkio_config", "cpu_count", "cpu_percent", "cpu_period", "cpu_quota", "cpu_rt_period", "cpu_rt_runtime",
-        "cpu_shares", "cpuset", "oom_kill_disable", "post_start", "pre_start",
-        "pre_stop", "models", "provider", "use_api_socket", "gw_priority",
-    }
-)  # fmt: skip
-KEYS = CONVERTED | SILENT | IGNORED
+SILENT = frozenset({"expose", "attach", "pull_refresh_after", "annotations", "develop"})
+KEYS = CONVERTED | SILENT | IGNORED | frozenset(REFUSED)
 # an unset variable often makes these empty
-_DEFAULT_IF_EMPTY = frozenset({"restart", "network_mode", "platform", "shm_size", "memswap_limit"})
+_DEFAULT_IF_EMPTY = frozenset({"restart", "network_mode", "platform", "shm_size", "memswap_limit", "pull_policy"})
 # stands in for an image that is missing, so that the other settings can still be checked
 _ANY_IMAGE = "unknown"
 _PLACEHOLDER = re.compile(r"""\{\{.*?\.(Service|Node|Task)\b.*?\}\}|\{\{-? *["`].*?["`] *-?\}\}""", re.DOTALL)
@@ -71,8 +62,7 @@ def convert_service(conversion: Conversion, key: str, cursor: Cursor, fields: Fi
     """Return the spec of a service, before aliases and dependencies are added. Invalid settings are left out."""
     name, caught = conversion.services[key], conversion.problems.caught
     conversion.places.note_service(cursor, name)
-    for ignored in sorted(IGNORED & set(fields)):
-        conversion.warn(f"{fields[ignored].where}: {ignored} is ignored: services don't support it")
+    report_unavailable(conversion, fields)
     image, deploy, labels = _ANY_IMAGE, {}, {}
     with caught():
         image = _image(conversion, key, cursor, fields)
@@ -115,7 +105,8 @@ def _with_traefik_labels(labels: dict[str, str], of_container: Mapping[str, str]
 
 
 def _image(conversion: Conversion, key: str, cursor: Cursor, fields: Fields) -> str:
-    if "build" in fields and "image" in fields and not conversion.builds:
+    policy = pull_policy(fields["pull_policy"]) if "pull_policy" in fields else ""
+    if "build" in fields and "image" in fields and not conversion.builds and not policy:
         conversion.note(
             "services with an image are only built with --build; without it, they get what that tag means now, "
             "even if another stack has built it, or its release was undone"
@@ -210,7 +201,7 @@ def _drop_entrypoint(conversion: Conversion, container: Json, cursor: Cursor) ->
     """Apply an empty entrypoint. A service can't clear the image's, so the command becomes the entrypoint."""
     container["Command"] = container.pop("Args", [])
     if not container["Command"]:
-        conversion.warn(f"{cursor.where}: the image's entrypoint still runs; to replace it, set command, too")
+        conversion.problems.add(f"{cursor.where}: the image's entrypoint would still run; set command, too")
 
 
 def _capabilities(fields: Mapping[str, Cursor]) -> Json:
@@ -240,6 +231,8 @@ def _add_privilege_labels(conversion: Conversion, spec: Json, fields: Fields) ->
         mode = fields[key].text() if key in fields else "private"
         if mode == "host":
             add(f"shoal.{key}-mode", mode, fields[key])
+        elif mode.startswith(("service:", "container:")):
+            raise fields[key].error("tasks can't share a namespace; remove it, or run both programs in one service")
         elif mode != "private":
             conversion.warn(f"{fields[key].where}: {key} is ignored: use private or host")
     if "shm_size" in fields and "shoal.ipc-mode" in spec["Labels"]:

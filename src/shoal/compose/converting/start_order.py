@@ -102,7 +102,8 @@ def _drop_cycles(conversion: Conversion, needs: Mapping[str, dict[str, _Need]]) 
     # Kosaraju's algorithm: in this order, each search against the edges finds one strongly connected component
     order = [name for found in _explore(needs, needs) for name in found]
     for members in _explore(dependents, reversed(order)):
-        component = set(members)
+        # a service always waits for its own steps
+        component = set(members) - conversion.steps
         dropped = [needs[name].pop(other) for name in members for other in list(needs[name]) if other in component]
         if dropped:
             names = ", ".join(sorted(members))

@@ -1,0 +1,182 @@
+"""Converts `pre_start`: each step becomes a service that runs once, and its service waits for it.
+
+    web: {image: shop, pre_start: [{command: migrate}, {command: seed}]}
+
+gives `web-pre-start-1`, then `web-pre-start-2`, then `web`. So a step is a migration like any other: a failure fails
+the deployment, and a rollback doesn't run it again.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+from collections.abc import Collection, Iterator, Mapping
+from typing import Any, NamedTuple
+
+from shoal.compose.builds import built_name
+from shoal.compose.converting.conversion import Conversion, Fields
+from shoal.compose.loading.cursor import Cursor
+from shoal.compose.loading.documents import Map
+from shoal.lib.json_types import Json, ReadOnlyJson
+
+# of a step: the full name of its service
+STEP_LABEL = "io.shoal.pre-start"
+# of a step's container: a digest of what the service's tasks get
+RELEASE_LABEL = "io.shoal.pre-start.release"
+_RELEASE_DIGITS = 12
+_STEP_KEYS = frozenset({"command", "image", "user", "privileged", "working_dir", "environment", "per_replica"})
+# what a step needs to see the same files and hosts as its service
+_INHERITED = (
+    "volumes", "tmpfs", "secrets", "configs", "network_mode", "extra_hosts", "dns", "dns_search", "dns_opt", "links",
+    "depends_on", "working_dir", "logging", "platform",
+)  # fmt: skip
+_INHERITED_WITH_IMAGE = ("image", "pull_policy", "user", "group_add")
+# labels that say where the data is, and who may use it
+_DATA_LABELS = ("shoal.home", "shoal.shared-data", "shoal.backup.skip")
+
+
+class Step(NamedTuple):
+    """`key` is its name as a service of the file."""
+
+    key: str
+    service: str
+    cursor: Cursor
+    fields: dict[str, Cursor]
+
+
+def add_steps(conversion: Conversion, services: dict[str, dict[str, Cursor]]) -> list[Step]:
+    """Add the steps to the services, and let each service wait for its last step."""
+    steps = []
+    for name in [name for name, fields in services.items() if "pre_start" in fields]:
+        with conversion.problems.caught():
+            own_steps = list(_steps(conversion.stack, name, services[name], services.keys()))
+            for step in own_steps:
+                services[step.key] = step.fields
+            if own_steps:
+                services[name]["depends_on"] = _awaiting(own_steps[-1], services[name])
+            steps += own_steps
+    return steps
+
+
+def _steps(stack: str, name: str, service: Fields, taken: Collection[str]) -> Iterator[Step]:
+    previous = None
+    for number, cursor in enumerate(service["pre_start"].elements(), 1):
+        key = f"{name}-pre-start-{number}"
+        if key in taken:
+            raise cursor.error(f"this step needs the name of the service {key}; rename that")
+        fields = _step_fields(cursor, service, built_name(stack, name))
+        if previous is not None:
+            fields["depends_on"] = _awaiting(previous, service)
+        previous = Step(key, name, cursor, fields)
+        yield previous
+
+
+def _step_fields(step: Cursor, service: Fields, built_image: str) -> dict[str, Cursor]:
+    own = {key: field for key, field in step.fields(_STEP_KEYS).items() if field.value not in (None, "")}
+    if "per_replica" in own and own.pop("per_replica").boolean():
+        raise step.error("per_replica isn't available: a step runs once; remove it, or use the service's entrypoint")
+    if not (own.keys() & {"command", "image"}):
+        raise step.error("command is missing; without it, the step would run the service's own program")
+    image_of_service = service["image"].value if "image" in service else built_image
+    has_other_image = "image" in own and own["image"].value != image_of_service
+    inherited = _INHERITED if has_other_image else (*_INHERITED, *_INHERITED_WITH_IMAGE)
+    fields = {key: service[key] for key in inherited if key in service} | own
+    if "image" not in fields or not fields["image"].value:
+        fields["image"] = _at(step, built_image)
+    variables = [each["environment"].pairs() for each in (service, own) if "environment" in each]
+    fields["environment"] = _at(step, Map({name: value for pairs in variables for name, value in pairs.items()}))
+    if "networks" in service:
+        # with the aliases, a step would get the service's requests
+        fields["networks"] = _at(service["networks"], Map(dict.fromkeys(service["networks"].fields())))
+    if "deploy" in service:
+        fields["deploy"] = _placed_like(service["deploy"])
+    # the image's check is meant for its server
+    return fields | {"restart": _at(step, "no"), "healthcheck": _at(step, Map({"disable": True}))}
+
+
+def _placed_like(deploy: Cursor) -> Cursor:
+    placement, labels = deploy.field("placement"), deploy.field("labels")
+    constraints = placement.field("constraints") if placement is not None else None
+    found = Map()
+    if constraints is not None:
+        found["placement"] = Map({"constraints": constraints.value})
+    if labels is not None:
+        found["labels"] = Map({name: text for name, text in labels.labels().items() if name in _DATA_LABELS})
+    return _at(deploy, found)
+
+
+def _awaiting(step: Step, service: Fields) -> Cursor:
+    others = service.get("depends_on") or _at(step.cursor, Map())
+    dependencies = {name: cursor.value for name, cursor in others.fields().items()}
+    dependencies[step.key] = Map({"condition": "service_completed_successfully"})
+    return _at(others, Map(dependencies, others.value.positions))
+
+
+def _at(place: Cursor, value: Any) -> Cursor:
+    return Cursor(value, place.path, place.position)
+
+
+def finish_step(conversion: Conversion, step: Step, specs: Mapping[str, Json]) -> None:
+    """Label a converted step, and report the mounts that it can't share with its service."""
+    spec, service = specs[step.key], specs[step.service]
+    spec["Labels"][STEP_LABEL] = service["Name"]
+    for mount in spec["TaskTemplate"]["ContainerSpec"].get("Mounts", ()):
+        source = mount.get("Source", "")
+        if mount["Type"] == "volume" and (not source or "{{" in source):
+            conversion.problems.add(
+                f"{step.cursor.where}: the step can't get the volume at {mount['Target']}, which belongs to a single "
+                "task; give that volume a fixed name"
+            )
+        elif mount["Type"] != "tmpfs" and not mount.get("ReadOnly") and _may_span_nodes(service):
+            conversion.warn(
+                f"{step.cursor.where}: the step runs once, on one node; tasks on other nodes see what it writes to "
+                f"{mount['Target']} only if that is shared storage"
+            )
+
+
+def _may_span_nodes(service: Json) -> bool:
+    return "Global" in service["Mode"] or service["Mode"].get("Replicated", {}).get("Replicas", 1) > 1
+
+
+def service_of_step(spec: ReadOnlyJson) -> str:
+    """Return the full name of the service that a step belongs to; an empty text for other services."""
+    return str((spec.get("Labels") or {}).get(STEP_LABEL, ""))
+
+
+def dropped_steps(services: Mapping[str, ReadOnlyJson], desired: Collection[str]) -> list[str]:
+    """Return the deployed steps that their service no longer has. Nobody wrote them, so they need no `--prune`."""
+    return [name for name in steps_of(services, desired) if name not in desired]
+
+
+def steps_of(services: Mapping[str, ReadOnlyJson], owners: Collection[str]) -> list[str]:
+    """Return the deployed steps of these services."""
+    return [name for name, service in services.items() if service_of_step(service["Spec"]) in owners]
+
+
+def with_releases(specs: Mapping[str, ReadOnlyJson], present: Mapping[str, ReadOnlyJson]) -> dict[str, ReadOnlyJson]:
+    """Make all steps of a service run again whenever its tasks, or one of its steps, get other containers.
+
+    A step with an image of its own would otherwise miss the service's new image. `specs` have resolved images.
+    """
+    groups: dict[str, list[str]] = {}
+    for name, spec in specs.items():
+        if (service := service_of_step(spec)) in specs:
+            groups.setdefault(service, []).append(name)
+    found = dict(specs)
+    for service, steps in groups.items():
+        containers = [specs[name]["TaskTemplate"]["ContainerSpec"] for name in (service, *steps)]
+        release = hashlib.sha256(json.dumps(containers, sort_keys=True).encode()).hexdigest()[:_RELEASE_DIGITS]
+        # that is how a deployment renews an image that has no digest
+        is_forced = service in present and _force_count(specs[service]) != _force_count(present[service])
+        for name in steps:
+            template = dict(specs[name]["TaskTemplate"])
+            container = template["ContainerSpec"]
+            template["ContainerSpec"] = {**container, "Labels": {**container["Labels"], RELEASE_LABEL: release}}
+            if is_forced and name in present:
+                template["ForceUpdate"] = _force_count(present[name]) + 1
+            found[name] = {**specs[name], "TaskTemplate": template}
+    return found
+
+
+def _force_count(spec: ReadOnlyJson) -> int:
+    return int(spec["TaskTemplate"].get("ForceUpdate", 0))

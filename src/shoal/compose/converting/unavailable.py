@@ -1,0 +1,48 @@
+"""The keys of a service that a swarm has no means for.
+
+A key is refused if the service would run without a program, files or isolation that it asks for. A key that only tunes
+or names something gets a warning, as with `docker stack deploy`.
+"""
+
+from __future__ import annotations
+
+from shoal.compose.converting.conversion import Conversion, Fields
+from shoal.compose.converting.gpus import gpu_names
+
+# each with its remedy
+REFUSED = {
+    "post_start": "move its commands to pre_start, or into the entrypoint",
+    "pre_stop": "let the program do that when it gets its stop_signal",
+    "volumes_from": "list the volumes in both services",
+    "volume_driver": "set driver for each volume, in the volumes section",
+    "use_api_socket": "mount /var/run/docker.sock instead",
+    "models": "run the model as a service, and name its address in environment",
+    "provider": "only the type postgres is; describe this service by an image",
+    "runtime": "tasks run with runc; remove it, and for a GPU write gpus: all",
+}
+IGNORED = frozenset(
+    {
+        "cgroup", "cgroup_parent", "cgroupns_mode", "credential_spec", "device_cgroup_rules", "domainname",
+        "external_links", "mac_address", "storage_opt", "userns_mode", "uts", "blkio_config", "cpu_count",
+        "cpu_percent", "cpu_period", "cpu_quota", "cpu_rt_period", "cpu_rt_runtime", "cpu_shares", "cpuset",
+        "oom_kill_disable", "gw_priority",
+    }
+)  # fmt: skip
+
+
+def report_unavailable(conversion: Conversion, fields: Fields) -> None:
+    for key in sorted(IGNORED & fields.keys()):
+        conversion.warn(f"{fields[key].where}: {key} is ignored: services don't support it")
+    for key in sorted(REFUSED.keys() & fields.keys()):
+        with conversion.problems.caught():
+            if _has_effect(key, fields):
+                raise fields[key].error(f"{key} isn't available for services: {REFUSED[key]}")
+
+
+def _has_effect(key: str, fields: Fields) -> bool:
+    value = fields[key].value
+    if key == "use_api_socket":
+        return fields[key].boolean()
+    if key == "runtime" and value == "nvidia":
+        return not gpu_names(fields)
+    return bool(value) and (key, value) not in (("runtime", "runc"), ("volume_driver", "local"))
