@@ -58,6 +58,7 @@ MODULES = {
         "recent_usage",
         "tokens",
         "authorities",
+        "distribution",
     ),
     "swarm": ("swarm",),
     "system": ("system",),

@@ -1,0 +1,148 @@
+"""Asks the swarm where the images of a stack are, and carries out what `compose/pull_policies.py` decides of them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from contextlib import suppress
+from functools import cache
+from typing import NamedTuple
+
+import click
+
+from shoal.cli.registry_logins import Logins, read_logins
+from shoal.cli.stacks.deploy import specs_to_send
+from shoal.cli.stacks.objects import found_by_stack
+from shoal.cli.stacks.state import CurrentStack
+from shoal.client.connection import Client, RemoteError
+from shoal.compose.builds import ImageBuild, image_builds
+from shoal.compose.converting.aliases import scoped_name
+from shoal.compose.converting.pre_start import with_releases
+from shoal.compose.loading.project import Project
+from shoal.compose.problems import Problems
+from shoal.compose.pull_policies import BUILD, Building, Choice, Sources, choose_image, named_images
+from shoal.compose.stack import Stack
+from shoal.language.stack_labels import IMAGE_LABEL
+from shoal.lib.json_types import Json, ReadOnlyJson
+from shoal.model.base import replace
+from shoal.model.deployments import Remark
+
+
+class ImageChoices(NamedTuple):
+    """What to build, and by their names, what to do about the other images."""
+
+    builds: tuple[ImageBuild, ...]
+    others: Mapping[str, Choice]
+
+    @property
+    def local_images(self) -> set[str]:
+        """Those that nodes take from the swarm, even if their name has a registry."""
+        unbuilt = (image for image, choice in self.others.items() if choice.is_local)
+        return {*unbuilt, *(build.image for build in self.builds)}
+
+    def specs(
+        self, current: CurrentStack, stack: Stack, resolve: str | None, logins: Logins | None, *, quiet: bool
+    ) -> dict[str, ReadOnlyJson]:
+        """Like `specs_to_send`. `resolve` is that of the flag, which comes before a policy."""
+        groups: dict[str, dict[str, Json]] = {}
+        for name, spec in stack.services.items():
+            choice = self.others.get(spec["Labels"][IMAGE_LABEL], Choice())
+            groups.setdefault(resolve or choice.resolve or "always", {})[name] = _pinned(spec, choice.digest)
+        found: dict[str, ReadOnlyJson] = {}
+        for when, services in groups.items():
+            found |= specs_to_send(current, replace(stack, services=services), resolve=when, logins=logins, quiet=quiet)
+        present = {name: service["Spec"] for name, service in current.by_kind["service"].items()}
+        return with_releases({name: found[name] for name in stack.services}, present)
+
+
+def _pinned(spec: Json, digest: str) -> Json:
+    template = spec["TaskTemplate"]
+    container = template["ContainerSpec"]
+    if not digest or "@" in container["Image"]:
+        return spec
+    container = {**container, "Image": f"{container['Image']}@{digest}"}
+    return {**spec, "TaskTemplate": {**template, "ContainerSpec": container}}
+
+
+def choose_images(client: Client, project: Project, stack: Stack, given: Json, problems: Problems) -> ImageChoices:
+    """Print the warnings; errors go to `problems`."""
+    building, builds, policies = _building(given), tuple[ImageBuild, ...](), {}
+    # the errors of the files come first, and need no swarm
+    with problems.caught():
+        policies = named_images(project)
+        if building != Building.NOTHING:
+            builds = image_builds(project, stack.name, only_unnamed=True)
+    present = cache(lambda: found_by_stack(client, "service", stack.name))
+    choices: dict[str, tuple[str, Choice]] = {}
+    for service, policy in policies.items():
+        own_building = building if project.values["services"][service].get("build") else Building.NOTHING
+        name = scoped_name(stack.name, service)
+        if name in stack.services and (policy or own_building in (Building.USUAL, Building.EVERYTHING)):
+            image = stack.services[name]["Labels"][IMAGE_LABEL]
+            sources = Sources() if policy == BUILD else _sources(client, image, present().get(name), policy)
+            choices[service] = image, choose_image(image, policy, own_building, sources)
+    if chosen := [service for service, (_, choice) in choices.items() if choice.builds]:
+        with problems.caught():
+            builds = image_builds(project, stack.name, only_unnamed=True, also=chosen)
+    built, others = {build.image for build in builds}, {}
+    for service, (image, choice) in choices.items():
+        # another service's build provides the image
+        if image in built and not choice.builds:
+            continue
+        others[image] = choice
+        remark = Remark(name=scoped_name(stack.name, service), topic="image", text=choice.refusal or choice.warning)
+        if choice.refusal:
+            problems.add(stack.places.describe(remark))
+        elif choice.warning:
+            click.echo(f"warning: {stack.places.describe(remark)}", err=True)
+    return ImageChoices(builds, others)
+
+
+def warn_of_replaced_images(client: Client, project: Project, builds: Iterable[ImageBuild]) -> None:
+    policies = named_images(project)
+    for build in (build for build in builds if policies.get(build.service, BUILD) != BUILD):
+        sources = _sources(client, build.image, None, policy="")
+        if warning := choose_image(build.image, "", Building.EVERYTHING, sources).warning:
+            click.echo(f"warning: service {build.service}: {warning}", err=True)
+
+
+def _building(given: Json) -> Building:
+    if given["build"] is None:
+        return Building.UNNAMED
+    if not given["build"]:
+        return Building.NOTHING
+    return Building.USUAL if given.get("builds_by_default") else Building.EVERYTHING
+
+
+def _sources(client: Client, image: str, deployed: Json | None, policy: str) -> Sources:
+    def ask(reference: str, *, asks_registry: bool = False) -> Json:
+        headers = read_logins().headers(image) if asks_registry else {}
+        return dict(client.get(f"/shoal/distribution/{reference}/sources", {"registry": asks_registry}, headers))
+
+    try:
+        found = ask(image)
+    except RemoteError:
+        return _sources_in_earlier_version(client, image) if policy else Sources()
+    runs_published = False
+    if deployed is not None and deployed["Spec"].get("Labels", {}).get(IMAGE_LABEL) == image:
+        running = ask(deployed["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"])
+        runs_published = not (running["Built"] or running["Loaded"]) and _has_run(client, deployed)
+    return Sources(
+        is_built=found["Built"],
+        is_loaded=found["Loaded"],
+        pulled_digest=found["PulledDigest"],
+        runs_published=runs_published,
+        registry_digest=lambda: str(ask(image, asks_registry=True)["RegistryDigest"]),
+    )
+
+
+def _has_run(client: Client, service: Json) -> bool:
+    tasks = client.get("/tasks", {"filters": {"service": [service["ID"]]}})
+    return any(task["Status"].get("ContainerStatus", {}).get("ContainerID") for task in tasks)
+
+
+def _sources_in_earlier_version(client: Client, image: str) -> Sources:
+    """Such a daemon only tells whether an image can be had, from the swarm or from a registry."""
+    digest = ""
+    with suppress(RemoteError):
+        digest = client.get(f"/distribution/{image}/json", None, read_logins().headers(image))["Descriptor"]["digest"]
+    return Sources(pulled_digest=digest, registry_digest=lambda: digest)
