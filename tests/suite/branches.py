@@ -25,12 +25,14 @@ MEASURED_TESTS = (
     "tests/sim/decisions/test_safe_updates",
     "tests/sim/decisions/test_identity",
     "tests/sim/decisions/test_one_entry",
+    "tests/sim/decisions/test_pre_start",
     "tests/sim/decisions/test_schedule_label",
     "tests/sim/decisions/test_shared_storage",
     "tests/sim/releases/test_ways_back",
 )
 # Measuring makes these slow tests two to three times slower, and other tests take their branches too.
 UNMEASURED_TESTS = (
+    "tests/property/real_compose/",
     "tests/property/test_convergence",
     "tests/property/test_flag_languages",
     "tests/property/test_json_decoder",

@@ -48,7 +48,7 @@ def deploy_safely(name: str | None, **given: Any) -> None:
     connect().dialer.prepare()
     from shoal.cli.deployments.project import deploy_project
 
-    deploy_project(given, name)
+    deploy_project({**given, "builds_by_default": given["build"] is None}, name)
 
 
 @command("deploy", "[OPTIONS] [STACK]", "Create or update a stack")
@@ -122,7 +122,24 @@ def run(first: str, words: tuple[str, ...], **given: Any) -> None:
     connect().dialer.prepare()
     from shoal.cli.stacks.before_release import run_from_files
 
-    stack, words = stack_and_rest(first, words, given)
+    stack, words = _stack_and_command(first, words, given)
     if not words:
         raise WrongWords(f"name the service of {stack} to run", click.get_current_context())
     run_from_files(given, stack, words[0], words[1:])
+
+
+def _stack_and_command(first: str, rest: tuple[str, ...], given: dict[str, Any]) -> tuple[str, tuple[str, ...]]:
+    """Split `[STACK] SERVICE [COMMAND...]`, also before the first deployment."""
+    from shoal.cli.stacks.files import read_project
+    from shoal.cli.stacks.objects import found_by_stack
+
+    stack, words = stack_and_rest(first, rest, given)
+    if stack != first or found_by_stack(connect(), "service", first):
+        return stack, words
+    project = read_project(given)
+    services = {*(project.values.get("services") or ()), *project.inactive_services}
+    # a project may be named after one of its services
+    is_project = first == project.name_in_files and not services.isdisjoint(rest[:1])
+    if first in services and not is_project:
+        return stack_name(None, given), (first, *rest)
+    return stack, words

@@ -13,6 +13,7 @@ from shoal.cli.session import connect
 from shoal.cli.stacks.build_images import build_images
 from shoal.cli.stacks.deploy import apply_changes, uses_payload, with_ids
 from shoal.cli.stacks.files import load_project, read_project
+from shoal.cli.stacks.image_choices import warn_of_replaced_images
 from shoal.cli.stacks.project_files.uploads import deployed_files, shown
 from shoal.cli.stacks.workflow import PreparedDeployment, prepare_deployment
 from shoal.compose.builds import image_builds, with_bases
@@ -41,6 +42,7 @@ def build_stack(given: Json, stack: str, services: Sequence[str]) -> None:
         click.echo("No service has a build section.")
     options = [option for option, key in (("--no-cache", "no_cache"), ("--pull", "pull")) if given[key]]
     chosen = with_bases(list(builds.values()), services or builds)
+    warn_of_replaced_images(connect(), project, chosen)
     build_images(connect(), (replace(each, arguments=(*options, *each.arguments)) for each in chosen))
     if any(has_registry(each.image) for each in builds.values()):
         click.echo("Give `stack run` and `stack deploy` the flag --build, or they take the images in the registry.")
@@ -49,18 +51,19 @@ def build_stack(given: Json, stack: str, services: Sequence[str]) -> None:
 def run_from_files(given: Json, stack: str, service: str, words: tuple[str, ...]) -> None:
     body, name = one_off_request(words, given), scoped_name(stack, service)
     # as with `docker compose run`, naming a service activates its profile
-    given = {**given, "profile": (*given["profile"], *read_project(given).inactive_services.get(service, ()))}
+    project = read_project(given)
+    given = {**given, "profile": (*project.profiles, *project.inactive_services.get(service, ()))}
     # standard output is the command's, which may be a dump
     with redirect_stdout(sys.stderr):
         plan = prepare_deployment({**given, "resolve_image": None, "prune": False}, stack, will_deploy=True)
         if name not in plan.specs:
             raise InvalidArgument(f"the files have no service {service}: check its name")
-        if not plan.current.by_kind["service"]:
-            raise InvalidArgument(f"stack {stack} isn't deployed: run `shoal stack deploy {stack}` first")
         if obstacles := plan.lines(plan.findings.obstacles):
             raise InvalidArgument("\n".join(["nothing was run, since the release would be refused:", *obstacles]))
         spec = plan.specs[name]
         _provide_objects(plan, spec)
+        if not plan.current.by_kind["service"] and plan.project.values["services"].get(service, {}).get("depends_on"):
+            click.echo(f"warning: {stack} isn't deployed, so what {service} depends on isn't running", err=True)
     headers = plan.logins.headers(spec["Labels"][IMAGE_LABEL]) if plan.logins is not None else {}
     body |= {"Spec": with_ids(plan.current, spec), "WithVolumes": True}
     run_one_off(plan.current.client, f"/shoal/stacks/{stack}/run", body, headers)
@@ -71,7 +74,8 @@ def _provide_objects(plan: PreparedDeployment, spec: ReadOnlyJson) -> None:
     needed = [each for each in plan.changes if _is_needed(each, spec)]
     apply_changes(plan.current, plan.desired, {}, [each for each in needed if each.action == CREATE])
     for files in sent_files(spec["TaskTemplate"]["ContainerSpec"].get("Labels") or {}).values():
-        if not files.is_mounted and files not in deployed_files(plan.current, files.name):
+        is_shared = not files.is_mounted and plan.current.by_kind["service"]
+        if is_shared and files not in deployed_files(plan.current, files.name):
             click.echo(f"warning: the command gets {shown(files.name)} as it is before the release", err=True)
     for each in needed:
         if each.has_new_data:

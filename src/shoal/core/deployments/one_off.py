@@ -28,6 +28,7 @@ from shoal.core.settings import service as settings
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
 from shoal.errors import Conflict, InvalidArgument, NotFound
+from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.lib.units import SECOND_NS
 from shoal.model.actions import SITES_LEVEL
 from shoal.model.base import replace
@@ -53,19 +54,25 @@ def one_off_spec(view: SwarmView, service: Service, request: RunRequest, suffix:
     return _one_off(view, replace(service, spec=spec), request, suffix, _node_with_data(view, service))
 
 
-def origin_in_stack(view: SwarmView, stack: str, name: str) -> Service:
-    """Return the service through which a one-off task belongs to a stack: that of its name, or else any."""
+def origin_in_stack(view: SwarmView, stack: str, spec: ServiceSpec, one_off_id: str) -> Service:
+    """Return the service through which a one-off task belongs to a stack: that of its name, or else any.
+
+    Before the first deployment there is none, and the task stands in for it. Raises NotFound.
+    """
     services = [each for each in view.services() if stack_label(each.spec) == stack]
-    if not services:
+    if services:
+        return min(services, key=lambda each: (each.spec.name != spec.name, each.spec.name))
+    if stack_label(spec) != stack:
         raise NotFound(f"nothing found in stack: {stack}")
-    return min(services, key=lambda each: (each.spec.name != name, each.spec.name))
+    return Service(id=one_off_id, spec=spec)
 
 
 def next_release_spec(
     view: SwarmView, origin: Service, spec: ServiceSpec, request: RunRequest, suffix: str
 ) -> tuple[ServiceSpec, list[str]]:
     """Like `one_off_spec`, for a `spec` that is not deployed yet. Also raises InvalidArgument."""
-    container, is_deployed = spec.task_template.container_spec or ContainerSpec(), origin.spec.name == spec.name
+    container, has_release = spec.task_template.container_spec or ContainerSpec(), view.service(origin.id) is not None
+    is_deployed = has_release and origin.spec.name == spec.name
     if not request.args and request.entrypoint is None:
         if is_deployed and not runs_once(spec):
             raise InvalidArgument(f"name the command to run: without one, {spec.name} would run twice on the same data")
@@ -80,7 +87,17 @@ def next_release_spec(
         home.id if home else "",
         *(each for each in of_stack if may_run_on(spec, view.node(each))),
     )
-    return _one_off(view, replace(origin, spec=spec), request, suffix, next(filter(None, node_ids), ""))
+    one_off, warnings = _one_off(view, replace(origin, spec=spec), request, suffix, next(filter(None, node_ids), ""))
+    return one_off if has_release else _before_first_release(one_off, spec), warnings
+
+
+def _before_first_release(one_off: ServiceSpec, spec: ServiceSpec) -> ServiceSpec:
+    """Let the task name its stack itself, and fill the folders that no release has yet."""
+    template = one_off.task_template
+    container, wanted = template.container_spec or ContainerSpec(), spec.task_template.container_spec or ContainerSpec()
+    files = {key: text for key, text in wanted.labels.items() if key.startswith(LABEL_PREFIX)}
+    container = replace(container, labels={**container.labels, **files, NAMESPACE_LABEL: stack_label(spec)})
+    return replace(one_off, task_template=replace(template, container_spec=container))
 
 
 def _one_off(

@@ -17,7 +17,12 @@ def stack_of(view: SwarmView, spec: ServiceSpec | NetworkSpec | SecretSpec | Con
     container = (
         spec.task_template.container_spec if isinstance(spec, ServiceSpec) and ONE_OFF.is_set(spec.labels) else None
     )
-    origin = view.service(container.labels.get(ONE_OFF_SERVICE_LABEL, "")) if container is not None else None
+    if container is None:
+        return ""
+    # before a stack's first deployment, there is no such service
+    if stack := container.labels.get(NAMESPACE_LABEL):
+        return stack
+    origin = view.service(container.labels.get(ONE_OFF_SERVICE_LABEL, ""))
     return origin.spec.labels.get(NAMESPACE_LABEL, "") if origin else ""
 
 

@@ -162,7 +162,7 @@ class Control:
         prepared = prepare_service(request.spec)
 
         def plan(view: View) -> Planned[tuple[Service, list[str]]]:
-            origin = origin_in_stack(view, stack, prepared.name)
+            origin = origin_in_stack(view, stack, prepared, service_id)
             spec, warnings = next_release_spec(view, origin, prepared, request, service_id)
             kept_auth = auth_to_keep(origin.spec, spec) if origin.spec.name == prepared.name else ""
             service = new_service(view, service_id, spec, registry_auth or kept_auth, self._clock.now_ns())

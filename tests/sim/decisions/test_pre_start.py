@@ -1,0 +1,79 @@
+"""The steps of `pre_start` run before each release of their service, and at no other time."""
+
+import pytest
+
+from tests.sim.decisions.project import DATA, deploy, releases_of, service, write
+
+
+def step(flaw="", **settings):
+    return {"command": "migrate", "environment": {"EXITS": "yes", **({"FLAW": flaw} if flaw else {})}, **settings}
+
+
+def web(release, *steps, **settings):
+    return service(release, restart="always", **({"pre_start": list(steps)} if steps else {}), **settings)
+
+
+def starts(swarm):
+    """Return the services whose containers have started since the last call, in their order."""
+    swarm.pass_seconds(20)
+    slots = [line.removeprefix("+shop_") for line in swarm.journal if line.startswith("+")]
+    swarm.journal.clear()
+    return [slot.partition(".")[0] for slot in slots]
+
+
+def test_steps_run_once_and_in_order_before_each_release(swarm):
+    steps, replicas = (step(), step(image="tools")), {"deploy": {"replicas": 2}}
+    release = ["web-pre-start-1", "web-pre-start-2", "web", "web"]
+    deploy(swarm, web=web(1, *steps, **replicas))
+    assert starts(swarm) == release
+    deploy(swarm, web=web(1, *steps, **replicas))
+    assert starts(swarm) == []
+    deploy(swarm, web=web(1, *steps, deploy={"replicas": 3}))
+    assert starts(swarm) == ["web"]
+    # neither step has a setting that this changes
+    deploy(swarm, web=web(1, *steps, command="serve", deploy={"replicas": 3}))
+    assert starts(swarm) == [*release, "web"]
+    swarm.change_leader()
+    swarm.shoal("rollback")
+    assert starts(swarm) == ["web"] * 3
+
+
+def test_a_failed_step_keeps_the_release_back(swarm):
+    deploy(swarm, web=web(1, step()))
+    starts(swarm)
+    assert "web-pre-start-1" in deploy(swarm, web=web(2, step("crash:0.5")), fails=True)
+    assert (starts(swarm), releases_of(swarm, "web")) == (["web-pre-start-1"], [1])
+    deploy(swarm, web=web(2, step()))
+    assert (starts(swarm), releases_of(swarm, "web")) == (["web-pre-start-1", "web"], [2])
+
+
+def test_a_step_goes_with_its_line_and_a_rollback_does_not_run_it(swarm):
+    deploy(swarm, web=web(1, step()))
+    assert "left as they are" not in deploy(swarm, web=web(2))
+    assert swarm.shoal("service ls --format {{.Name}}").split() == ["shop_web"]
+    starts(swarm)
+    swarm.shoal("rollback")
+    assert (starts(swarm), releases_of(swarm, "web")) == (["web"], [1])
+
+
+def test_the_step_of_an_inactive_service_is_kept(swarm):
+    services = {"web": web(1, step(), profiles=["site"]), "worker": service(1)}
+    deploy(swarm, "--profile site", **services)
+    assert "Removing" not in deploy(swarm, "--prune", **services)
+
+
+@pytest.mark.parametrize("is_new", [True, False])
+def test_a_step_runs_where_the_volume_is(swarm, is_new):
+    if not is_new:
+        deploy(swarm, web=web(1, **DATA))
+    deploy(swarm, web=web(2, step(), **DATA))
+    assert len({task["NodeID"] for task in swarm.get("/tasks")}) == 1
+
+
+def test_a_command_runs_before_the_first_deployment(swarm):
+    write(web=web(1, depends_on=["db"], **DATA), db=service(1))
+    assert "isn't running" in swarm.shoal("stack run --detach --rm --no-deps -T -e EXITS=yes web setup")
+    (node,) = swarm.until(lambda: {task["NodeID"] for task in swarm.get("/tasks") if task.get("NodeID")})
+    swarm.pass_seconds(20)
+    swarm.shoal("deploy --resolve-image never")
+    assert [host.node_id for host in swarm.places("shop_web")] == [node]
