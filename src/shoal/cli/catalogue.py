@@ -1,4 +1,4 @@
-"""Catalogue of container and image commands, which both the groups and the top level offer.
+"""The container and image commands, which groups and the top level both offer, and Shoal's way for those it lacks.
 
 It imports nothing, because every start of `shoal` reads it.
 """
@@ -55,4 +55,19 @@ TOP: dict[str, Place] = {
     **{name: place for name, place in IMAGE.items() if name not in ("inspect", "ls", "prune", "rm")},
     "images": IMAGE["ls"],
     "rmi": IMAGE["rm"],
+}
+
+_DEPLOY = "Use `shoal deploy`: it builds, pulls and starts the project in this folder."
+PULL_OF_PROJECT = "A project needs no pull: `shoal deploy` looks for newer images, and the nodes pull them."
+# for the commands of Compose that a product's instructions name, by the group and the unknown word
+OTHER_WAYS = {
+    "shoal up": _DEPLOY,
+    "shoal compose": f"{_DEPLOY} `shoal stack --help` lists the other commands for a project.",
+    "shoal down": "Use `shoal stack rm`: it removes the project in this folder, and keeps its volumes.",
+    "shoal build": "Use `shoal stack build` for a project, or `docker build` for one image.",
+    "shoal run": "Did you mean `shoal service run`? `shoal stack run` takes the service from the project's files.",
+    "stack pull": PULL_OF_PROJECT,
+    "stack exec": "Use `shoal exec SERVICE COMMAND`.",
+    "stack restart": "Use `shoal restart SERVICE`.",
+    "service restart": "Did you mean `shoal service update --force`?",
 }

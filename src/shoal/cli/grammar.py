@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from shoal.cli.catalogue import OTHER_WAYS
 from shoal.errors import ShoalError
 
 if TYPE_CHECKING:
@@ -297,10 +298,10 @@ class LazyGroup(click.Group):
             import difflib
 
             near = [f"`{ctx.command_path} {words}`" for words in self._daily if words.endswith(f" {name}")]
-            if (ctx.info_name, name) == ("service", "restart"):
-                near.append(f"`{ctx.command_path} update --force`")
             near += difflib.get_close_matches(name, [*self._lazy, *self.aliases])
             hint = f" Did you mean {near[0]}?" if near else ""
+            if way := OTHER_WAYS.get(f"{ctx.info_name} {name}"):
+                hint = f" {way}"
             raise WrongWords(f"unknown command: {ctx.command_path} {name}.{hint}", ctx)
         return self.aliases.get(name, name), command, args[1:]
 

@@ -6,16 +6,19 @@ import os
 import signal
 import sys
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from types import FrameType
-from typing import IO
+from typing import IO, Any
 
+from shoal.cli.grammar import flag
 from shoal.cli.windows import IS_WINDOWS, RAW_INPUT, set_console_mode
 from shoal.client.exchange import CHUNK_BYTES, Response
 from shoal.client.streams import STDERR, read_frames
+from shoal.errors import InvalidArgument
 
 Resize = Callable[[int, int], None]
+NO_TTY = flag("--no-tty", text="As in Compose: no pseudo-terminal, and standard input is passed on", short="-T")
 
 
 def join_streams(stream: Response, *, has_terminal: bool, sends_input: bool, resize: Resize | None) -> None:
@@ -106,3 +109,17 @@ def _send_input(stream: Response) -> None:
 def _write(target: IO[bytes], data: bytes) -> None:
     target.write(data)
     target.flush()
+
+
+def terminal_and_input(given: Mapping[str, Any]) -> tuple[bool, bool]:
+    """Return whether a command gets a pseudo-terminal, and standard input. Raises InvalidArgument.
+
+    `-T` comes from Compose, which passes the input on by itself: `exec -T db psql <dump.sql` must not import nothing.
+    """
+    has_terminal = bool(given["tty"]) and not given["no_tty"]
+    sends_input = given["interactive"]
+    if sends_input is None:
+        sends_input = bool(given["no_tty"]) and not given["detach"]
+    if has_terminal and sends_input and not sys.stdin.isatty():
+        raise InvalidArgument("the input device is not a TTY")
+    return has_terminal, sends_input

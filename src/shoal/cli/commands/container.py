@@ -11,6 +11,7 @@ from typing import Any
 import click
 
 from shoal.cli.catalogue import CONTAINER
+from shoal.cli.containers.names import full_name
 from shoal.cli.grammar import LazyGroup, command, flag
 from shoal.cli.log_output import log_query, print_raw
 from shoal.cli.moments import SINCE_HELP
@@ -123,12 +124,15 @@ def _ports_text(item: ReadOnlyJson) -> str:
 @command("logs", "[OPTIONS] CONTAINER", "Show a container's logs")
 @flag("--details", text="Show the log driver's extra attributes")
 @flag("--follow", text="Follow the log output", short="-f")
+@flag("--no-color", text="Don't colour the names of a service's tasks")
+@flag("--no-log-prefix", text="Don't begin a service's lines with their task")
 @flag("--since", "string", SINCE_HELP)
 @flag("--tail", "string", "Number of lines to show from the end", short="-n", default='"all"')
 @flag("--timestamps", text="Show timestamps", short="-t")
 @click.argument("name", metavar="CONTAINER")
 def logs(name: str, **given: Any) -> None:
     """Show the logs of a container, or else of the service with that name, like `shoal exec`."""
+    name = full_name(name)
     try:
         _print_log(name, given)
     except RemoteError as error:
@@ -137,7 +141,7 @@ def logs(name: str, **given: Any) -> None:
         from shoal.cli.commands.service_logs import print_service_log
 
         try:
-            print_service_log(name, defaultdict(lambda: None, given))
+            print_service_log(name, defaultdict(lambda: None, given, raw=given["no_log_prefix"]))
         except ShoalError:
             raise error from None
 

@@ -6,10 +6,12 @@ import json
 
 import click
 
+from shoal.cli.containers.names import all_containers, full_name, service_named
 from shoal.cli.grammar import command, flag
 from shoal.cli.session import STATUS_NOT_FOUND, carry_on, connect, for_each
 from shoal.client.connection import Query, RemoteError
 from shoal.language.values import parse_int
+from shoal.lib.json_types import Json
 
 _NAMES = click.argument("names", metavar="CONTAINER", nargs=-1, required=True)
 _SECONDS = flag(
@@ -22,11 +24,23 @@ def _act(names: tuple[str, ...], action: str, query: Query | None = None) -> Non
     client = connect()
 
     def act(name: str) -> None:
-        # stopping a container may take long
-        with client.stream("POST", f"/containers/{name}/{action}", query):
-            pass
+        if action in ("start", "stop", "restart") and (service := service_named(full_name(name))):
+            _act_on_service(service, action, query or {})
+            return
+        for container in all_containers(name, on_this_node=action != "kill"):
+            # stopping a container may take long
+            with client.stream("POST", f"/containers/{container}/{action}", query):
+                pass
 
     for_each(names, act)
+
+
+def _act_on_service(service: Json, action: str, query: Query) -> None:
+    from shoal.cli.containers.stopping import change_service
+
+    if any(value is not None for value in query.values()):
+        click.echo("warning: a service's tasks stop with its own stop_signal and stop_grace_period", err=True)
+    change_service(service, action)
 
 
 @command("start", "CONTAINER [CONTAINER...]", "Start stopped containers")
@@ -81,7 +95,8 @@ def unpause(names: tuple[str, ...]) -> None:
 @click.argument("new_name", metavar="NEW_NAME")
 def rename(name: str, new_name: str) -> None:
     """Rename a container."""
-    connect().post(f"/containers/{name}/rename", query={"name": new_name})
+    container = all_containers(name, on_this_node=True)[0]
+    connect().post(f"/containers/{container}/rename", query={"name": new_name})
 
 
 @command("wait", "CONTAINER [CONTAINER...]", "Wait until containers have stopped, then print their exit codes")
@@ -91,8 +106,9 @@ def wait(names: tuple[str, ...]) -> None:
     client = connect()
 
     def act(name: str) -> None:
-        with client.stream("POST", f"/containers/{name}/wait") as response:
-            click.echo(json.loads(response.read())["StatusCode"])
+        for container in all_containers(name, or_ended=True):
+            with client.stream("POST", f"/containers/{container}/wait") as response:
+                click.echo(json.loads(response.read())["StatusCode"])
 
     carry_on(names, act)
 
@@ -108,7 +124,8 @@ def remove(names: tuple[str, ...], force: bool | None, volumes: bool | None) -> 
 
     def act(name: str) -> None:
         try:
-            client.delete(f"/containers/{name}", query)
+            for container in all_containers(name, on_this_node=True):
+                client.delete(f"/containers/{container}", query)
         except RemoteError as error:
             if not force or error.http_status != STATUS_NOT_FOUND:
                 raise

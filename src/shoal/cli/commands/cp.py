@@ -14,6 +14,7 @@ from pathlib import Path, PurePosixPath
 
 import click
 
+from shoal.cli.containers.names import full_name
 from shoal.cli.grammar import command, flag
 from shoal.cli.session import STATUS_NOT_FOUND, connect
 from shoal.client.connection import Client, RemoteError
@@ -34,7 +35,7 @@ def copy(source: str, target: str, archive: bool | None, follow_link: bool | Non
     (sender, source), (receiver, target) = _split(source), _split(target)
     if bool(sender) == bool(receiver) or not source or not target:
         raise InvalidArgument("name one local path, and one in a container, task or service, such as web.1:/tmp/report")
-    client, endpoint = connect(), f"/containers/{sender or receiver}/archive"
+    client, endpoint = connect(), f"/containers/{full_name(sender or receiver)}/archive"
     try:
         if sender:
             _download(client, endpoint, source, target, bool(follow_link))

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import click
 
+from shoal.cli.containers.names import all_containers, full_name
 from shoal.cli.grammar import command, flag
 from shoal.cli.session import connect
 from shoal.client.connection import Query
@@ -22,7 +23,7 @@ KINDS: Mapping[int, str] = {0: "C", 1: "A", 2: "D"}
 @click.argument("name", metavar="CONTAINER")
 def diff(name: str) -> None:
     """List changed files."""
-    for change in connect().get(f"/containers/{name}/changes") or ():
+    for change in connect().get(f"/containers/{full_name(name)}/changes") or ():
         click.echo(f"{KINDS[change['Kind']]} {change['Path']}")
 
 
@@ -31,7 +32,8 @@ def diff(name: str) -> None:
 @click.argument("name", metavar="CONTAINER")
 def export(name: str, output: str | None) -> None:
     """Export a container."""
-    _write_archive(f"/containers/{name}/export", None, output)
+    container = all_containers(name, or_ended=True, on_this_node=True)[0]
+    _write_archive(f"/containers/{container}/export", None, output)
 
 
 @command("save", "[OPTIONS] IMAGE [IMAGE...]", "Save images as a tar archive, for `load`")

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import click
 
+from shoal.cli.catalogue import PULL_OF_PROJECT
 from shoal.cli.commands.image import DEFAULT_TAG, show_progress, split_reference
-from shoal.cli.grammar import command, flag
+from shoal.cli.grammar import WrongWords, command, flag
 from shoal.cli.image_sending import local_engine, send_image
+from shoal.cli.project_names import service_name
 from shoal.cli.registry_logins import read_logins
 from shoal.cli.session import connect
 from shoal.client.connection import Client
@@ -16,9 +18,14 @@ from shoal.errors import InvalidArgument
 @command("pull", "[OPTIONS] NAME[:TAG|@DIGEST]", "Pull an image from a registry")
 @flag("--platform", "string", "Platform to pull, such as linux/arm64")
 @flag("--quiet", text="Only show the image's name", short="-q")
-@click.argument("reference", metavar="NAME[:TAG|@DIGEST]")
-def pull(reference: str, platform: str | None, quiet: bool | None) -> None:
+@click.argument("reference", metavar="NAME[:TAG|@DIGEST]", required=False)
+def pull(reference: str | None, platform: str | None, quiet: bool | None) -> None:
     """Pull an image."""
+    if reference is None:
+        context = click.get_current_context()
+        raise WrongWords(f"'{context.command_path}' requires 1 argument, an image. {PULL_OF_PROJECT}", context)
+    if not set(":/@") & set(reference) and service_name(reference) != reference:
+        click.echo(f"note: this pulls the image called {reference}, not that service's. {PULL_OF_PROJECT}", err=True)
     name, tag = split_reference(reference)
     query = {"fromImage": name, "tag": tag or DEFAULT_TAG, "platform": platform}
     headers = read_logins().headers(reference)

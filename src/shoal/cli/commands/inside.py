@@ -9,15 +9,15 @@ from typing import Any
 
 import click
 
+from shoal.cli.containers.names import all_containers, full_name, one_container
 from shoal.cli.grammar import command, flag
-from shoal.cli.project_names import container_name
 from shoal.cli.screen import redraws
 from shoal.cli.session import Column, connect, print_list
-from shoal.cli.terminal import join_streams, window_size
+from shoal.cli.terminal import NO_TTY, join_streams, terminal_and_input, window_size
 from shoal.client.connection import Client, RemoteError
-from shoal.errors import InvalidArgument
 from shoal.language.tables import table_text
 from shoal.language.texts import shorten_id, size_text
+from shoal.language.values import parse_uint
 from shoal.lib.json_types import ReadOnlyJson
 
 CLEAR_SCREEN = "\x1b[2J\x1b[H"
@@ -27,7 +27,9 @@ CLEAR_SCREEN = "\x1b[2J\x1b[H"
 @flag("--detach", text="Run the command in the background", short="-d")
 @flag("--detach-keys", "string", "Keys that detach from the command")
 @flag("--env", "list", "Environment variables", short="-e", many=True)
+@flag("--index", "uint", "Replica of a service to run it in", parse=parse_uint)
 @flag("--interactive", text="Keep standard input open", short="-i")
+@NO_TTY
 @flag("--privileged", text="Give the command all capabilities")
 @flag("--tty", text="Allocate a pseudo-terminal", short="-t")
 @flag("--user", "string", "User to run as (USER[:GROUP])", short="-u")
@@ -36,11 +38,9 @@ CLEAR_SCREEN = "\x1b[2J\x1b[H"
 @click.argument("words", nargs=-1, required=True, metavar="COMMAND")
 def execute(container: str, words: tuple[str, ...], **given: Any) -> None:
     """Run a command in a container, and exit with its code."""
-    container = container_name(container)
+    container = full_name(f"{container}.{given['index']}" if given["index"] else container)
     client = connect()
-    has_terminal, sends_input = bool(given["tty"]), bool(given["interactive"])
-    if has_terminal and sends_input and not sys.stdin.isatty():
-        raise InvalidArgument("the input device is not a TTY")
+    has_terminal, sends_input = terminal_and_input(given)
     body = {
         "AttachStdin": sends_input,
         "AttachStdout": not given["detach"],
@@ -81,7 +81,7 @@ def execute(container: str, words: tuple[str, ...], **given: Any) -> None:
 @click.argument("options", nargs=-1)
 def top(container: str, options: tuple[str, ...]) -> None:
     """List processes."""
-    found = connect().get(f"/containers/{container}/top", {"ps_args": " ".join(options) or None})
+    found = connect().get(f"/containers/{one_container(container)}/top", {"ps_args": " ".join(options) or None})
     click.echo(table_text([found["Titles"], *found["Processes"]]), nl=False)
 
 
@@ -93,7 +93,7 @@ def top(container: str, options: tuple[str, ...]) -> None:
 @click.argument("names", nargs=-1, metavar="CONTAINER")
 def stats(names: tuple[str, ...], format: str | None, **given: Any) -> None:  # noqa: A002
     """Show resource usage."""
-    client = connect()
+    client, names = connect(), tuple(container for name in names for container in all_containers(name))
     whole = bool(given["no_trunc"])
     columns = [
         Column("Container", "CONTAINER", lambda sample: sample["asked"], shown=False),

@@ -8,7 +8,9 @@ from typing import Any
 
 import click
 
+from shoal.cli.containers.names import one_container
 from shoal.cli.grammar import command, flag
+from shoal.cli.project_names import service_name
 from shoal.cli.session import connect, print_inspected
 from shoal.client.connection import RemoteError
 from shoal.errors import InvalidArgument
@@ -25,6 +27,7 @@ PATHS = {
     "secret": "/secrets/{}",
     "config": "/configs/{}",
 }
+_SHORT_NAMES = {"container": one_container, "service": service_name}
 # no such object, and the answer of a node that isn't a manager
 _GOES_ON = (HTTPStatus.NOT_FOUND, HTTPStatus.SERVICE_UNAVAILABLE, HTTPStatus.NOT_ACCEPTABLE)
 
@@ -62,6 +65,8 @@ def _inspect(names: Sequence[str], kinds: Sequence[str], template: str | None, *
     client = connect()
 
     def find(name: str) -> Any:
+        if len(kinds) == 1 and kinds[0] in _SHORT_NAMES:
+            name = _SHORT_NAMES[kinds[0]](name)
         for kind in kinds:
             try:
                 query = {"size": True} if with_size and kind == "container" else None
@@ -69,6 +74,8 @@ def _inspect(names: Sequence[str], kinds: Sequence[str], template: str | None, *
             except RemoteError as error:
                 if len(kinds) == 1 or error.http_status not in _GOES_ON:
                     raise
+        if (full_name := service_name(name)) != name:
+            return client.get(PATHS["service"].format(full_name))
         raise RemoteError(f"Error: No such object: {name}", HTTPStatus.NOT_FOUND, is_quoted=False)
 
     print_inspected(names, find, template)

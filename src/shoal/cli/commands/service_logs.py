@@ -27,6 +27,7 @@ _PREFIX = "com.docker.swarm."
 _FLAGS = flags(
     flag("--details", text="Show the log driver's extra attributes"),
     flag("--follow", text="Follow the log output", short="-f"),
+    flag("--no-color", text="Don't colour the names of tasks"),
     flag("--no-resolve", text="Show ids instead of names"),
     flag("--no-task-ids", text="Don't show task ids"),
     flag("--no-trunc", text="Don't truncate output"),
@@ -104,7 +105,7 @@ class _Names:
         self._get = cache(client.get)
         self._given = given
         self._known: dict[str, str] = {}
-        self._is_terminal, self._width = sys.stdout.isatty(), 0
+        self._is_terminal, self._width = sys.stdout.isatty() and not given["no_color"], 0
         self._colours: dict[str, str] = {}
 
     def prefix(self, task: str) -> str:

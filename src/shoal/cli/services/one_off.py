@@ -18,10 +18,10 @@ from shoal.cli.grammar import flag
 from shoal.cli.services.progress import ENDED
 from shoal.cli.services.sending import print_warnings
 from shoal.cli.session import needs_current_version
-from shoal.cli.terminal import join_streams
+from shoal.cli.terminal import NO_TTY, join_streams, terminal_and_input
 from shoal.client.connection import Client, RemoteError
 from shoal.client.waiting import wait_for
-from shoal.errors import InvalidArgument, ShoalError
+from shoal.errors import ShoalError
 from shoal.lib.json_types import Json
 
 RENEW_SECONDS = 5.0
@@ -36,6 +36,9 @@ def one_off_flags(function: Any) -> Any:
     for add in (
         flag("--workdir", "string", "Working directory in the container", short="-w"),
         flag("--user", "string", "User to run as (USER[:GROUP])", short="-u"),
+        flag("--rm", text="Accepted as in Compose: the task is always removed"),
+        flag("--no-deps", text="Accepted as in Compose: no other service is started"),
+        NO_TTY,
         flag("--tty", text="Allocate a pseudo-terminal", short="-t"),
         flag("--interactive", text="Keep standard input open", short="-i"),
         flag("--env", "list", "Environment variables", short="-e", many=True),
@@ -47,9 +50,7 @@ def one_off_flags(function: Any) -> Any:
 
 
 def one_off_request(words: tuple[str, ...], given: Json) -> Json:
-    has_terminal, sends_input = bool(given["tty"]), bool(given["interactive"])
-    if has_terminal and sends_input and not sys.stdin.isatty():
-        raise InvalidArgument("the input device is not a TTY")
+    has_terminal, sends_input = terminal_and_input(given)
     return {
         "Args": words[1:] if words[:1] == ("--",) else words,
         "Entrypoint": given["entrypoint"],

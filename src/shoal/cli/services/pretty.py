@@ -126,6 +126,10 @@ def _resource_lines(resources: ReadOnlyJson) -> Iterator[str]:
             yield f"  CPU:\t\t{values['NanoCPUs'] / NANO_CPUS_PER_CPU:g}"
         if values.get("MemoryBytes"):
             yield f"  Memory:\t{size_text(values['MemoryBytes'], binary=True, digits=4)}"
+    if (swap_bytes := resources.get("SwapBytes")) is not None:
+        yield f" Swap:\t\t{'no limit' if swap_bytes < 0 else size_text(swap_bytes, binary=True, digits=4)}"
+    if resources.get("MemorySwappiness") is not None:
+        yield f" Swappiness:\t{resources['MemorySwappiness']}"
 
 
 def node_lines(node: ReadOnlyJson) -> Iterator[str]:

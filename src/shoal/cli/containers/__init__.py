@@ -1,0 +1,1 @@
+"""What the commands for containers do with the name of a service."""
