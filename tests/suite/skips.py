@@ -20,6 +20,8 @@ EXPECTED_REASONS = (
     "TRAEFIK",
     # nor does it package BuildKit
     "there is no BuildKit",
+    # nor a current Docker Compose
+    "COMPOSE_PEER",
     # a shallow clone
     "the repository's history does not reach back",
     # what the kernel was built with, and what the host is
@@ -59,3 +61,10 @@ def pytest_make_collect_report():
     report = yield
     fail_if_unexpected(report)
     return report
+
+
+def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
+    """A count of skipped tests wouldn't tell that nothing has judged the loader."""
+    reasons = {report.longrepr[2] for report in terminalreporter.stats.get("skipped", ())}
+    for reason in sorted(reason for reason in reasons if "COMPOSE_PEER" in reason):
+        terminalreporter.write_line(reason)
