@@ -253,7 +253,7 @@ def test_a_command_of_the_next_release_runs_beside_the_data() -> None:
     def run(name, *words, stack="shop"):
         spec = container(image="next", args=("own",))(spec_of(name, DATA))
         request = RunRequest(args=words, with_volumes=True)
-        template = next_release_spec(swarm.view, origin_in_stack(swarm.view, stack, name), spec, request, "id")[
+        template = next_release_spec(swarm.view, origin_in_stack(swarm.view, stack, spec, "id"), spec, request, "id")[
             0
         ].task_template
         return template.container_spec.image, *template.container_spec.args, *template.placement.constraints
