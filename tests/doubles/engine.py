@@ -26,6 +26,7 @@ from shoal.model.containers.container import (
     ImageRecord,
     LogLine,
     LogOptions,
+    RemoteManifest,
     WaitCondition,
 )
 from shoal.model.containers.streams import ContainerStats
@@ -37,6 +38,9 @@ class MemoryImages:
         self.records: dict[str, ImageRecord] = {}
         self.registry: dict[str, ImageRecord] = {}
         self.credentials: list[RegistryCredentials | None] = []
+
+    async def inspect_remote(self, reference: str, credentials: RegistryCredentials | None = None) -> RemoteManifest:
+        raise NotFound(f"manifest for {reference} not found")
 
     def add(self, name: str) -> ImageRecord:
         record = ImageRecord(

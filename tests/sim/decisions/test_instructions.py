@@ -90,7 +90,7 @@ def test_a_published_image_is_built_only_with_a_warning(swarm, monkeypatch):
         return RemoteManifest(digest=DIGEST, media_type="", platforms=())
 
     built = []
-    monkeypatch.setattr(MemoryImages, "inspect_remote", published, raising=False)
+    monkeypatch.setattr(MemoryImages, "inspect_remote", published)
     monkeypatch.setattr(project, "build_images", lambda _client, builds: built.extend(builds) or frozenset())
     web = service(1, image="vendor/app:1.0", build=".")
     write(web=web | {"pull_policy": "always"})
