@@ -138,3 +138,11 @@ def test_the_image_of_another_service_is_built_first():
     for name, message in (("a", "needs its own image"), ("d", "no active service d")):
         with pytest.raises(InvalidArgument, match=message):
             image_builds(Files({"c.yml": text % name}).project(), "st")
+
+
+def test_two_spellings_of_a_path_are_one_env_file_in_an_extended_file():
+    files = {
+        "c.yml": "services: {a: {extends: {file: x.yml, service: b}}}",
+        "x.yml": "services: {c: {env_file: dev.env}, b: {extends: c, env_file: [live.env, ./dev.env]}}",
+    }
+    assert Files(files | ENV_FILES).project().values["services"]["a"]["environment"]["DEBUG"] == "no"

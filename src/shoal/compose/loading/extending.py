@@ -11,7 +11,7 @@ from shoal.compose.loading.cursor import Cursor
 from shoal.compose.loading.documents import Document, Map, Position
 from shoal.compose.loading.expansion_limit import ExpansionLimit
 from shoal.compose.loading.merging import merge, without
-from shoal.compose.loading.paths import seen_from_outside, service_with_paths
+from shoal.compose.loading.paths import seen_from_outside, service_with_paths, with_paths
 from shoal.errors import NotFound
 
 MAX_EXTENDS_DEPTH = 64
@@ -99,7 +99,9 @@ class Extender:
             merged = Document(Map())
             for values, replaced in self._read(file):
                 merged = Document(merge(without(merged.values, replaced), values), replaced)
-            self._sources[file] = Source(file, posixpath.dirname(file), merged)
+            # here, unlike in the project's own files, Compose takes `./a.env` and `a.env` for the same
+            values = with_paths(merged.values, partial(seen_from_outside, "."))
+            self._sources[file] = Source(file, posixpath.dirname(file), merged._replace(values=values))
         return self._sources[file]
 
 
