@@ -34,6 +34,8 @@ def web(settings: str) -> str:
 def _is_tag_on_one_entry(text: str, difference: Difference) -> object:
     if difference.path.endswith("/Hosts"):
         return re.search(r"extra_hosts: \{[^}]*: !", text) and set(difference.shoal) < set(difference.compose)
+    if re.search("/Networks$|_default/|/shoal.depends-on$", difference.path):
+        return re.search(r"(networks|depends_on): \{[^{}]*\w: !reset.*\1: \[", text) and "extends" in text
     *_, mapping, name = ["", *difference.path.split("/")]
     is_entry = mapping in ("Env", "Labels", "ServiceLabels", "Sysctls", "args", "labels", "contexts")
     return is_entry and f"{name}: !reset" in text
@@ -53,10 +55,12 @@ def _is_repeated_element(text: str, difference: Difference) -> object:
     if len(values) > 2 and len(set(values)) < len(values):
         return "extends" in text or "include" in text
     has_identity = re.search("/(Mounts|Secrets|Configs|Ports|shoal.devices)", difference.path)
-    # one line is one document
+    repeated = r'("[^" ]*:[/\d][^"]*"|"(?:key|site|/dev/fuse)")[],].*\1[],]'
+    # one line is one document, but with what it includes, the entries may be in any file
     return has_identity and any(
-        "extends" in line and re.search(r'("[^" ]*:[/\d][^"]*"|"(?:key|site|/dev/fuse)")[],].*\1[],]', line)
+        re.search(repeated, text if "include:" in line else line, re.DOTALL)
         for line in text.splitlines()
+        if "extends" in line
     )
 
 
@@ -85,7 +89,7 @@ TABLE = (
         ),
     ),
     Row(
-        "`!reset` or `!override` on one variable, label or host",
+        "`!reset` or `!override` on one variable, label, host, network or dependency",
         "it always takes effect. Compose skips it if the earlier values are a list, or have been merged before",
         example(web("environment: [DEBUG=1]"), web("environment: {DEBUG: !reset null}")),
         _is_tag_on_one_entry,
@@ -136,6 +140,19 @@ TABLE = (
             difference.path.endswith("/shoal.devices")
             and re.search('gpus: (!override )?"all"', text)
             and "gpu=" in str(difference.shoal)
+        ),
+    ),
+    Row(
+        "several address pools of a network, and a later file with pools",
+        "each pool keeps the settings of its own subnet. Compose may give it those of another",
+        example(
+            web("networks: [n]") + "\nnetworks: {n: {ipam: {config: [{subnet: 10.1.0.0/24}, "
+            "{subnet: 10.2.0.0/24, gateway: 10.2.0.9}]}}}",
+            "networks: {n: {ipam: {config: [{subnet: 10.1.0.0/24}]}}}",
+        ),
+        lambda _text, difference: (
+            difference.path.endswith("/IPAM/Config")
+            and {"Subnet": "10.1.0.0/24", "Gateway": "10.2.0.9"} in (difference.compose or ())
         ),
     ),
     Row(
