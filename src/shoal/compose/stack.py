@@ -15,6 +15,7 @@ from shoal.compose.converting.aliases import add_aliases, name_services
 from shoal.compose.converting.conversion import Conversion, Fields
 from shoal.compose.converting.deploy import NESTED_KEYS
 from shoal.compose.converting.folders import creatable_folders
+from shoal.compose.converting.pre_start import add_steps, finish_step
 from shoal.compose.converting.services import KEYS, PREDEFINED_NETWORKS, convert_service, service_fields
 from shoal.compose.converting.start_order import order_services
 from shoal.compose.converting.surprises import warn_of_surprises
@@ -108,7 +109,7 @@ def make_stack(
     top = Cursor(project.values, "", Position())
     conversion = Conversion(name, problems or Problems(), project.warnings, builds=builds)
     _refuse_encrypted(top, conversion.problems)
-    data_of = partial(_data, read=read, variables=project.variables, warn=conversion.warn)
+    data_of = partial(_data, read=read, project=project, warn=conversion.warn)
     payloads = {
         kind: _objects(conversion, top, kind, partial(_payload, kind, data_of=data_of)) for kind in ("secret", "config")
     }
@@ -167,9 +168,14 @@ def check_keys(project: Project, problems: Problems) -> None:
 
 
 def _services(conversion: Conversion, cursors: Mapping[str, Cursor], project: Project) -> dict[str, Json]:
-    name_services(conversion, cursors)
     fields = {key: service_fields(conversion, cursor) for key, cursor in cursors.items()}
+    steps = add_steps(conversion, fields)
+    conversion.steps = {step.key for step in steps}
+    cursors = {**cursors, **{step.key: step.cursor for step in steps}}
+    name_services(conversion, cursors)
     specs = {key: convert_service(conversion, key, cursor, fields[key]) for key, cursor in cursors.items()}
+    for step in steps:
+        finish_step(conversion, step, specs)
     add_aliases(conversion, fields, specs, (conversion.stack, project.name_in_files))
     order = order_services(conversion, fields, specs)
     warn_of_surprises(conversion, fields, specs)
@@ -292,7 +298,7 @@ def _volume(_cursor: Cursor, _name: str, stack: str, fields: Fields) -> Json:
 
 
 def _payload(
-    kind: str, cursor: Cursor, name: str, stack: str, fields: Fields, data_of: Callable[[str, Cursor], bytes]
+    kind: str, cursor: Cursor, name: str, stack: str, fields: Fields, data_of: Callable[[Cursor, str, Cursor], bytes]
 ) -> Json:
     body: Json = {"Name": name, "Labels": _labels(fields, stack)}
     sources = [source for source in ("file", "environment", "content", "driver") if source in fields]
@@ -308,14 +314,14 @@ def _payload(
             "Options": fields["driver_opts"].labels() if "driver_opts" in fields else {},
         }
     else:
-        body["Data"] = base64.b64encode(data_of(sources[0], source)).decode()
+        body["Data"] = base64.b64encode(data_of(cursor, sources[0], source)).decode()
     if "template_driver" in fields:
         body["Templating"] = {"Name": fields["template_driver"].text()}
     return body
 
 
 def _data(
-    kind: str, source: Cursor, read: ReadFile, variables: Mapping[str, str], warn: Callable[[str], None]
+    payload: Cursor, kind: str, source: Cursor, read: ReadFile, project: Project, warn: Callable[[str], None]
 ) -> bytes:
     if kind == "file":
         try:
@@ -327,8 +333,10 @@ def _data(
         return content
     if kind == "content":
         return source.text().encode()
-    if source.text() not in variables:
+    section, _, key = payload.path.partition(".")
+    value = project.variable_of(section, key, source.text())
+    if value is None:
         raise source.error(f"the variable {source.text()} is not set; set it in the environment or in .env")
-    if is_encrypted(variables[source.text()]):
+    if is_encrypted(value):
         raise source.error(f"the variable {source.text()} {STILL_ENCRYPTED}")
-    return variables[source.text()].encode()
+    return value.encode()
