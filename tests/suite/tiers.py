@@ -34,6 +34,8 @@ FEATURES = {
 SLOW_UNITS = (
     "sim/decisions/test_anonymous_volumes",
     "sim/decisions/test_emptied_data",
+    "sim/decisions/test_instructions",
+    "sim/decisions/test_pre_start",
     "sim/decisions/test_random_",
     "sim/decisions/test_safe_updates",
     "sim/decisions/test_service_kinds",

@@ -16,6 +16,7 @@ import click
 
 from shoal.cli.session import connect, filter_query
 from shoal.cli.windows import local_path
+from shoal.compose.loading.default_names import DEFAULT_FILES
 from shoal.errors import InvalidArgument, ShoalError
 from shoal.language.stack_labels import NAMESPACE_LABEL
 
@@ -32,7 +33,9 @@ def _project(given: Mapping[str, Any]) -> Project:
 def _may_be_in_project(given: Mapping[str, Any]) -> bool:
     """Most commands must not pay for importing the loader."""
     is_named = given.get("compose_file") or given.get("env_file") or "COMPOSE_FILE" in os.environ
-    return bool(is_named) or any(Path().glob("*compose.y*ml")) or any(Path().glob(".env"))
+    folders = (Path.cwd(), *Path.cwd().parents)
+    has_file = any(os.path.exists(folder / name) for folder in folders for name in DEFAULT_FILES)  # noqa: PTH110
+    return bool(is_named) or has_file or any(Path().glob(".env"))
 
 
 def stack_name(name: str | None, given: Mapping[str, Any] | None = None) -> str:

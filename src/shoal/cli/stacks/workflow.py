@@ -14,9 +14,10 @@ from shoal.cli.registry_logins import Logins, read_logins
 from shoal.cli.session import connect
 from shoal.cli.stacks.build_images import build_images
 from shoal.cli.stacks.check import Findings, check_with_swarm
-from shoal.cli.stacks.deploy import apply_changes, specs_to_send
+from shoal.cli.stacks.deploy import apply_changes
 from shoal.cli.stacks.files import load_project, load_stack
 from shoal.cli.stacks.history.recording import Recording
+from shoal.cli.stacks.image_choices import ImageChoices, choose_images
 from shoal.cli.stacks.losses.comparison import ReleaseComparison, read_live_release
 from shoal.cli.stacks.losses.report import is_refused, planned_losses, print_losses, refusal_lines
 from shoal.cli.stacks.plan import plan_deploy
@@ -31,8 +32,9 @@ from shoal.cli.stacks.state import CurrentStack
 from shoal.cli.stacks.validation import split_invalid
 from shoal.cli.windows import local_path
 from shoal.client.connection import Client
-from shoal.compose.builds import ImageBuild, image_builds
+from shoal.compose.builds import ImageBuild
 from shoal.compose.converting.aliases import scoped_name
+from shoal.compose.converting.pre_start import dropped_steps, steps_of
 from shoal.compose.loading.project import Project
 from shoal.compose.loading.selection import is_switched_on
 from shoal.compose.output import project_text
@@ -127,7 +129,7 @@ def prepare_deployment(
 
     With `check`, also list what production would lose, and guard shared storage.
     """
-    resolve = _checked_resolve(given["resolve_image"] or "always")
+    resolve = given["resolve_image"] and _checked_resolve(given["resolve_image"])
     draft = _draft(given, name, check, will_deploy=will_deploy)
     desired, current, findings, writable = draft.desired, draft.current, draft.findings, draft.writable
 
@@ -153,7 +155,7 @@ def prepare_deployment(
     for upload in draft.uploads:
         send_files(current, name, desired.services, upload, is_plan=not will_deploy or is_stopped or bool(obstacles))
     logins = read_logins() if given["with_registry_auth"] else None
-    specs = specs_to_send(current, desired, resolve=resolve, logins=logins, quiet=not will_deploy)
+    specs = draft.images.specs(current, desired, resolve, logins, quiet=not will_deploy)
     files = {} if will_deploy else compare().file_changes()
     changes, refusals = plan_deploy(current, desired, specs, logins, removed=draft.removed, files=files)
     unchanged = {change.name for change in changes if change.kind == "service" and change.action == KEEP}
@@ -175,6 +177,7 @@ class _Draft(NamedTuple):
     desired: Stack
     current: CurrentStack
     findings: Findings
+    images: ImageChoices
     builds: Sequence[ImageBuild]
     removed: list[str]
     writable: WritableMounts
@@ -185,19 +188,18 @@ class _Draft(NamedTuple):
 def _draft(given: dict[str, Any], name: str, check: LossCheck | None, *, will_deploy: bool) -> _Draft:
     """Read the files, and adapt them to the swarm. Raises InvalidArgument with all their errors."""
     problems = Problems()
-    builds: tuple[ImageBuild, ...] = ()
     files = (given["compose_file"], given["env_file"], given["profile"])
     project, desired = load_stack(name, *files, problems, builds=bool(given["build"]))
     if len(project.files) > len(given["compose_file"]):
         click.echo(f"Reading {', '.join(project.files)}")
-    with problems.caught():
-        builds = _builds(project, name, given["build"])
     desired, invalid = split_invalid(desired)
     try:
-        builds += tuple(recipe_builds(connect(), project, renews=bool(given.get("renew_recipes"))))
-        current = CurrentStack(connect(), desired, {each.image for each in builds})
+        images = choose_images(connect(), project, desired, given, problems)
+        builds = (*images.builds, *recipe_builds(connect(), project, renews=bool(given.get("renew_recipes"))))
+        current = CurrentStack(connect(), desired, images.local_images | {each.image for each in builds})
         current.obstacles += recipe_obstacles(project, desired, current)
         removed = _pruned(project, desired, current, given["prune"])
+        removed += dropped_steps(current.by_kind["service"], desired.services)
         deliveries = decide_deliveries(project, desired, current, are_losses_checked=check is not None)
         desired, uploads, copies = with_project_files(project, desired, current, deliveries)
         desired = with_stack_folders(current.client, project, desired, deliveries)
@@ -215,7 +217,7 @@ def _draft(given: dict[str, Any], name: str, check: LossCheck | None, *, will_de
     if invalid or problems.messages:
         _raise_any(problems, desired, findings.obstacles)
     uploads, mounts = [*uploads, *writable.uploads], copies | writable.contents
-    return _Draft(project, desired, current, findings, builds, removed, writable, uploads, mounts)
+    return _Draft(project, desired, current, findings, images, builds, removed, writable, uploads, mounts)
 
 
 def _checked_resolve(resolve: str) -> str:
@@ -227,8 +229,9 @@ def _checked_resolve(resolve: str) -> str:
 def _pruned(project: Project, stack: Stack, current: CurrentStack, wanted: bool | None) -> list[str]:
     """Return the services to remove. As with Compose, one that only lacks its profile is no orphan."""
     prunes = is_switched_on(project.variables, "COMPOSE_REMOVE_ORPHANS") if wanted is None else wanted
-    orphans = [each for each in current.by_kind["service"] if each not in stack.services]
     inactive = {scoped_name(stack.name, each) for each in project.inactive_services}
+    steps = steps_of(current.by_kind["service"], {*stack.services, *inactive})
+    orphans = [each for each in current.by_kind["service"] if each not in stack.services and each not in steps]
     if not prunes:
         if left := [each for each in orphans if each not in inactive]:
             warning = f"not in the files, but left as they are: {', '.join(left)}; --prune removes such services"
@@ -242,11 +245,6 @@ def _pruned(project: Project, stack: Stack, current: CurrentStack, wanted: bool 
     for name in sorted(inactive.intersection(orphans)):
         click.echo(f"Keeping service {name}, whose profile is inactive; `shoal service rm {name}` removes it")
     return [each for each in orphans if each not in inactive]
-
-
-def _builds(project: Project, name: str, wanted: bool | None) -> tuple[ImageBuild, ...]:
-    """Return what to build: everything with --build, and by default the services that name no image."""
-    return () if wanted is False else image_builds(project, name, only_unnamed=not wanted)
 
 
 def _raise_any(problems: Problems, stack: Stack, obstacles: Iterable[Remark]) -> None:

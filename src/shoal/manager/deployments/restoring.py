@@ -204,6 +204,8 @@ def _undo(
     is_created_without_run = service is None and is_job(spec)
     waits_for_schedule = service is not None and leaves_run_alone(service, spec)
     if would_run_again(view, service, change, now_ns) and not is_created_without_run and not waits_for_schedule:
+        if service is None:
+            return replace(kept, outcome="already gone", warnings=("creating it would run it again",)), None
         return replace(kept, warnings=("it runs to completion, and restoring it would run it again",)), None
     if service is None:
         spec = without_withdrawn_routes(spec, None, view.cluster())
