@@ -242,7 +242,7 @@ def test_waiting_ends_when_the_time_is_up(daemon, tmp_path):
     assert "the stack has not converged within 1s" in ended.stderr
     assert "bridge networks become overlay networks" in ended.stderr
     wait_for(lambda: "non-zero exit" in daemon.shoal("service", "ps", "--no-trunc", "shop_a").stdout, "a task fails")
-    assert "has not converged within 1s (task: non-zero exit (1))" in daemon.shoal(*words, check=False).stderr
+    assert "has not converged within 1s (exited with 1, on " in daemon.shoal(*words, check=False).stderr
     daemon.shoal("stack", "rm", "--wait", "shop")
 
 
@@ -257,10 +257,10 @@ services:
     words = [sys.executable, "-um", "shoal.cli", "-H", f"unix://{daemon.socket_path}", "stack", "deploy", "--wait"]
     words += ["--resolve-image", "never", "-c", tmp_path / "stack.yml", "shop"]
     with subprocess.Popen(words, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True) as deploying:
-        assert any("shop_quick: running 1/1, converged" in line for line in deploying.stdout)
+        assert any(line.endswith("quick  1 of 1 running\n") for line in deploying.stdout)
         docker("kill", docker("ps", "-qf", "name=shop_quick").strip())
         docker("exec", docker("ps", "-qf", "name=shop_slow").strip(), "touch", "/go")
-        assert "a task of shop_quick had started, but then failed" in deploying.stdout.read()
+        assert "shop_quick: exited with 137" in deploying.stdout.read()
     assert deploying.returncode == 1
     daemon.shoal("stack", "rm", "--wait", "shop")
 

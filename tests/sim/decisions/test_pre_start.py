@@ -59,7 +59,7 @@ def test_a_step_goes_with_its_line_and_a_rollback_does_not_run_it(swarm):
 def test_the_step_of_an_inactive_service_is_kept(swarm):
     services = {"web": web(1, step(), profiles=["site"]), "worker": service(1)}
     deploy(swarm, "--profile site", **services)
-    assert "Removing" not in deploy(swarm, "--prune", **services)
+    assert "Removing" not in deploy(swarm, "--prune --accept-losses", **services)
 
 
 @pytest.mark.parametrize("is_new", [True, False])

@@ -78,7 +78,7 @@ def test_a_first_deployment_waits_for_the_server_behind_its_route(tmp_path: Path
         node = lab.node("m1")
         command = node.command_line("shoal", "stack", "deploy", "--wait", "-c", str(file), "shop")
         with Popen(command, env=node.command_environment(), stdout=PIPE, stderr=STDOUT, text=True) as deployment:
-            assert "shop_web: not listening yet\n" in deployment.stdout
+            assert any("web  not listening yet" in line for line in deployment.stdout)
             assert "it may still be starting" in node.shoal("status", check=False).stdout
             node.docker("exec", "shop_web.1", "touch", "/migrated")
             assert "Needs a person" not in deployment.stdout.read()
