@@ -8,15 +8,8 @@ import pytest
 
 from shoal.model.deployments import DEPLOYMENTS
 from tests.sim.losses.team import POINTER, WEB, commit, compose, git, is_quiet, write
-from tests.sim.releases.hosts import release_hosts
 
 WORKER = {"image": "busybox", "environment": ["STOPS_IN=0.1"]}
-
-
-@pytest.fixture
-def images(tmp_path_factory):
-    with release_hosts(tmp_path_factory.mktemp("hosts")) as found:
-        yield found
 
 
 def building(context):

@@ -7,10 +7,12 @@ from enum import Enum, auto
 
 from shoal.core.project_files.signatures import FOLDER, content_of
 from shoal.model.base import Struct, replace
-from shoal.model.containers.project_files import NODE, PROJECT
+from shoal.model.containers.project_files import NODE, PROJECT, SentFiles
 
 # a restore can bring back the file of an earlier deployment
 KEPT_VERSIONS = 12
+# as many as there can be deployments to return to
+KEPT_SETTLEMENTS = 30
 # in place of a signature, from before a write until after it
 UNSETTLED = "?"
 
@@ -36,6 +38,8 @@ class Ledger(Struct):
     has_arrived: bool = False
     # the `SentFiles.owners` that have been applied
     owners: dict[str, tuple[int, int]] = {}
+    # the ids of the `SentFiles.settlement`s that have been applied
+    settlements: tuple[str, ...] = ()
 
     def describes(self, identity: str) -> bool:
         return self.identity == identity != ""
@@ -60,6 +64,20 @@ def winner_of(path: str, winners: Mapping[str, str]) -> str:
     """Return the choice for the innermost of the paths that a user has named; empty if there is none."""
     named = (each for each in winners if not each or f"{path}/".startswith(f"{each}/"))
     return winners.get(max(named, key=len, default="/"), "")
+
+
+def winners_for(ledger: Ledger, files: SentFiles) -> dict[str, str]:
+    """Nobody has agreed to lose what a service writes after a settlement, so a rollback doesn't repeat that."""
+    if files.settlement is not None and files.settlement.id in ledger.settlements:
+        return files.settlement.lasting_winners
+    return files.winners
+
+
+def settlements_after(ledger: Ledger, files: SentFiles) -> tuple[str, ...]:
+    """Return `Ledger.settlements` for the time after these files have been written."""
+    if files.settlement is None or files.settlement.id in ledger.settlements:
+        return ledger.settlements
+    return (*ledger.settlements, files.settlement.id)[-KEPT_SETTLEMENTS:]
 
 
 def step_for(ledger: Ledger, path: str, wanted: str | None, found: str | None, winner: str) -> Step:

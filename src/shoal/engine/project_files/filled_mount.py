@@ -16,8 +16,10 @@ from shoal.core.project_files.merging import (
     due_paths,
     on_arrival,
     owner_of,
+    settlements_after,
     step_for,
     winner_of,
+    winners_for,
     with_own,
 )
 from shoal.core.project_files.signatures import bucket_of, buckets_of, content_of, digest_of
@@ -183,7 +185,7 @@ class FilledMount:
         self, before: Ledger, filling: Filling, wanted: dict[str, str], owner: Owner
     ) -> tuple[Ledger, list[Change]]:
         """Return the ledger with the contents that are about to be written, and the changes."""
-        identity, winners = self._identity(), filling.files.winners
+        identity, winners = self._identity(), winners_for(before, filling.files)
         due = due_paths(before, identity, wanted, winners)
         # what came with a move or an import has its owners
         is_claimed = (before.is_claimed or not before.sent) and bool(identity)
@@ -216,6 +218,7 @@ class FilledMount:
             own={path: each for path, each in ledger.own.items() if path not in gone} if gone else ledger.own,
             left=tuple(left[:MAX_PATHS_NAMED]),
             has_arrived=False,
+            settlements=settlements_after(before, filling.files),
         )
         return updated, {change.path for change in changes if change.step == Step.WRITE}.difference(left)
 

@@ -24,6 +24,13 @@ _Reference = Annotated[
 ]
 
 
+class Settlement(Spec):
+    """A person has let the project win some conflicts once. `lasting_winners`: the choices that count after that."""
+
+    id: str
+    lasting_winners: dict[str, str] = {}
+
+
 class SentFiles(Spec):
     """A file or folder that is `name` in the project. `content` identifies it, and `image` carries it.
 
@@ -43,6 +50,7 @@ class SentFiles(Spec):
     winners: dict[str, str] = {}
     owners: dict[str, tuple[_Id, _Id]] | None = None
     modes: dict[str, Annotated[int, msgspec.Meta(ge=0, le=0o777)]] = {}
+    settlement: Settlement | None = None
 
 
 def sent_files(labels: Mapping[str, str]) -> dict[str, SentFiles]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import posixpath
+import secrets
 import shlex
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
@@ -23,7 +24,7 @@ from shoal.core.project_files.merging import winner_of
 from shoal.core.project_files.signatures import bucket_of, buckets_of, digest_of
 from shoal.language.host_paths import is_data_folder, is_within
 from shoal.model.base import replace
-from shoal.model.containers.project_files import NODE, PROJECT, MountAnswer, MountQuestion, SentFiles
+from shoal.model.containers.project_files import NODE, PROJECT, MountAnswer, MountQuestion, SentFiles, Settlement
 from shoal.model.deployments import Remark
 from shoal.model.status.finding import listed
 
@@ -130,9 +131,9 @@ class WritableMounts:
             # The content stays the same, so that the next deployment restarts nothing when it drops these choices.
             # Only a node that has this content already needs another, or it would write nothing.
             winners = files.winners | dict.fromkeys(conflicts, PROJECT)
-            files = replace(
-                files, winners=winners, content=files.content if is_news else digest_of(scan.files | winners)
-            )
+            settlement = Settlement(id=secrets.token_hex(8), lasting_winners=files.winners)
+            content_id = files.content if is_news else digest_of(scan.files | winners)
+            files = replace(files, winners=winners, settlement=settlement, content=content_id)
         self.uploads.append(Upload(scan, files, self._users(question)))
 
     def _conflicts(self, question: MountQuestion, scan: Scan, asked: list[MountAnswer]) -> list[str]:
