@@ -40,3 +40,42 @@ def test_the_way_back_does_not_settle_a_conflict_again(images, team, is_undone):
     if not is_undone:
         team.run(ann, "rollback")
     assert [(node / "app" / name).read_text() for name in ("index.php", "state")] == ["1", "written since"]
+
+
+def test_a_committed_env_file_can_be_forgotten_or_left_behind(team):
+    ann = team.begin({"compose.yaml": with_variables("MODE=${MODE:-development}"), "live.env": "MODE=live"})
+    team.deploy(ann, "--env-file live.env")
+    assert "add --env-file live.env" in team.deploy(ann, fails=True)
+    assert "MODE" in team.deploy(copy_without_git(team, ann, "live.env"), fails=True)
+    assert team.variables()["MODE"] == "live"
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("web", [{"env_file": ".env"}, {"environment": ["KEY=$KEY"]}])
+def test_a_template_that_was_not_filled_in_is_named_once(team, web):
+    ann = team.begin(IGNORED | {"compose.yaml": compose(web)})
+    bob = team.clone("bob")
+    write(ann, {".env": "KEY=live"})
+    write(bob, {".env": "KEY="})
+    team.deploy(ann)
+    assert "KEY, which is empty in an env file" in team.deploy(bob)
+    assert is_quiet(team.deploy(bob))
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("file", [compose({"env_file": "app.env"}), building({"context": ".", "args": ["KEY"]})])
+def test_a_variable_that_is_passed_by_its_name_counts(images, team, monkeypatch, file):
+    ann = team.begin({"compose.yaml": file, "app.env": "KEY\n", "Dockerfile": "FROM a", "site/index.php": ""})
+    monkeypatch.setenv("KEY", "live")
+    team.deploy(ann)
+    monkeypatch.delenv("KEY")
+    assert "the value of KEY" in team.deploy(ann, fails=True)
+
+
+@pytest.mark.long
+def test_a_commit_may_make_the_live_value_the_default(team):
+    ann = team.begin(IGNORED | {"compose.yaml": with_variables("WORKERS=${WORKERS:-1}")})
+    write(ann, {".env": "WORKERS=4"})
+    team.deploy(ann)
+    commit(ann, {"compose.yaml": with_variables("WORKERS=${WORKERS:-4}")})
+    assert is_quiet(team.deploy(team.clone("bob")))

@@ -13,7 +13,7 @@ class Inputs:
         directory: of the project.
         given: those that have a value.
         missing: those that aren't set, and leave a gap.
-        defaulted: those that aren't set, and for which the file has another value.
+        defaulted: those that aren't set, and for which the file has another value, with those values.
         empty: those that are set to nothing.
         given_as_default: those whose value is the one that the file has for them anyway.
         env_file_texts: the content of each `env_file` that was read.
@@ -24,7 +24,7 @@ class Inputs:
         self.directory = "/"
         self.given: set[str] = set()
         self.missing: list[str] = []
-        self.defaulted: set[str] = set()
+        self.defaulted: dict[str, set[str]] = {}
         self.empty: set[str] = set()
         self.given_as_default: set[str] = set()
         self.env_file_texts: dict[str, str] = {}
@@ -38,7 +38,7 @@ class Inputs:
         elif value is not None:
             self.empty.add(name)
         elif default:
-            self.defaulted.add(name)
+            self.defaulted.setdefault(name, set()).add(default)
         else:
             self.missing.append(name)
 

@@ -17,6 +17,7 @@ class LocalVariables(NamedTuple):
     that get the file's default. `emptied`: the process's environment has them without a value. `shortened`: unset
     variables whose gap makes a service's value shorter than the live one. `names_by_file`: the variables in each
     `env_file`. `environments`: for each service, the variables that it has and those that it would get.
+    `empty_in_files`: an env file has them without a value.
     """
 
     unset: Collection[str] = ()
@@ -25,11 +26,15 @@ class LocalVariables(NamedTuple):
     shortened: Collection[str] = ()
     names_by_file: Mapping[str, Collection[str]] = {}
     environments: Sequence[tuple[Mapping[str, str], Mapping[str, str]]] = ()
+    empty_in_files: Collection[str] = ()
 
 
-def variable_losses(live: LiveRelease, here: LocalVariables) -> Iterator[Loss]:
+def variable_losses(live: LiveRelease, here: LocalVariables, *, reads_committed_files: bool = True) -> Iterator[Loss]:
+    """Only a command that reads the committed env files can tell that a commit has removed a variable from them."""
     sources, deployer = live.sources or ReleaseSources(), deployer_of(live)
-    committed = {*sources.committed_variables, *(f"./{path}" for path in sources.committed_files)}
+    committed = {f"./{path}" for path in sources.committed_files}
+    if reads_committed_files:
+        committed.update(sources.committed_variables)
     # other clients record no inputs, so the services' values count too
     lacking = set(live.inputs).intersection(here.unset).union(here.shortened) - committed
     files = {name for name in lacking if "/" in name}
@@ -53,6 +58,18 @@ def variable_losses(live: LiveRelease, here: LocalVariables) -> Iterator[Loss]:
     if names := set(live.inputs).intersection(here.emptied):
         what = f"the value that {deployer} has given {listed_names(names)}, which is empty in this environment"
         yield Loss(Response.WARN, what, "in CI, check that the secret exists")
+
+
+def blank_value_losses(live: LiveRelease, here: LocalVariables) -> Iterator[Loss]:
+    """For another checkout than the live one, whose env file may be a template, or written from a missing secret."""
+    sources = live.sources or ReleaseSources()
+    names = set(live.inputs).intersection(here.empty_in_files).difference(sources.committed_variables)
+    from_files = {name for deployed_names in sources.variables_by_file.values() for name in deployed_names}
+    for present, desired in here.environments:
+        names.update(name for name in from_files if present.get(name) and desired.get(name) == "")
+    if names := names.difference(here.emptied, here.unset):
+        what = f"the value that {deployer_of(live)} has given {listed_names(names)}, which is empty in an env file here"
+        yield Loss(Response.WARN, what, "unless you mean that, fill it in, and deploy again")
 
 
 def _dropped(deployed: Collection[str], in_file: Collection[str], here: LocalVariables) -> set[str]:

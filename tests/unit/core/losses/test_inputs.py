@@ -6,7 +6,7 @@ from shoal.compose.loading.inputs import Inputs
 from shoal.core.losses import inputs
 from shoal.core.losses.commits import History, ancestors_to_store, commit_losses
 from shoal.core.losses.loss import Response
-from shoal.core.losses.variables import LocalVariables, variable_losses
+from shoal.core.losses.variables import LocalVariables, blank_value_losses, variable_losses
 from shoal.model.containers.release_sources import ReleaseSources
 from shoal.model.deployments import LiveRelease, ProjectOrigin
 
@@ -83,6 +83,27 @@ def test_variables(here, expected):
     assert [loss.response for loss in variable_losses(live, here)] == expected
 
 
+def test_a_committed_variable_is_lost_if_its_file_is_not_read():
+    live = LiveRelease(inputs=("MODE",), sources=ReleaseSources(committed_variables=("MODE",)))
+    losses = variable_losses(live, LocalVariables(defaulted=["MODE"]), reads_committed_files=False)
+    assert [loss.response for loss in losses] == [REFUSE]
+
+
+@pytest.mark.parametrize(
+    ("here", "expected"),
+    [
+        (LocalVariables(empty_in_files=["KEY"]), [WARN]),
+        (LocalVariables(empty_in_files=["COMMITTED", "NEVER"]), []),
+        (LocalVariables(environments=[({"A": "1"}, {"A": ""})]), [WARN]),
+        (LocalVariables(environments=[({"A": "1", "B": "1"}, {"A": "2", "B": ""})]), []),
+    ],
+)
+def test_values_that_a_file_leaves_blank(here, expected):
+    sources = ReleaseSources(committed_variables=("COMMITTED",), variables_by_file={"./f": ("A",)})
+    losses = blank_value_losses(LiveRelease(inputs=("KEY", "COMMITTED"), sources=sources), here)
+    assert [loss.response for loss in losses] == expected
+
+
 def test_what_shoal_0_6_has_recorded_refuses_no_more_than_it_did():
     live = LiveRelease(inputs=("KEY",), origin=origin("a override"))
     losses = [
@@ -96,7 +117,7 @@ def test_the_loader_notes_how_a_variable_gets_its_value():
     noted = Inputs()
     for name, value in {"SAME": "1", "OTHER": "2", "EMPTY": "", "UNSET": None}.items():
         noted.note(name, value, default="1")
-    assert (noted.given_as_default, noted.empty, noted.defaulted) == ({"SAME"}, {"EMPTY"}, {"UNSET"})
+    assert (noted.given_as_default, noted.empty, noted.defaulted) == ({"SAME"}, {"EMPTY"}, {"UNSET": {"1"}})
 
 
 LIVE = LiveRelease(commit="c3", sources=ReleaseSources(ancestors=("c2", "c1"), committed_at_seconds=30))

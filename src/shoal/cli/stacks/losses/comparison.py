@@ -32,7 +32,7 @@ from shoal.core.losses.contexts import context_losses
 from shoal.core.losses.listings import FileChanges, file_changes
 from shoal.core.losses.loss import Loss, Response
 from shoal.core.losses.storing import is_worth_recording, within_limits
-from shoal.core.losses.variables import variable_losses
+from shoal.core.losses.variables import blank_value_losses, variable_losses
 from shoal.lib.json_types import ReadOnlyJson
 from shoal.model.containers.release_sources import ReleaseSources, SourceFiles
 from shoal.model.deployments import LiveRelease
@@ -72,7 +72,7 @@ class ReleaseComparison:
         self._checkout = read_checkout(project.directory, paths_of(project))
         self._origin = origin_of(project, self._checkout)
         self._history, self._checkout_id = read_history(project, live), checkout_id(project)
-        self._variables = read_variables(project, stack, current)
+        self._variables = read_variables(project, stack, current, builds)
 
         named_files = given["env_file"] or _split(os.environ.get("COMPOSE_ENV_FILES", ""))
         self._env_files = tuple(map(self._name_of, named_files))
@@ -104,13 +104,24 @@ class ReleaseComparison:
         inactive = {scoped_name(self._stack.name, name): each for name, each in self._project.inactive_services.items()}
         running = {name: profiles for name, profiles in inactive.items() if name in self._current.by_kind["service"]}
         found += inputs.profile_losses(live, running)
-        found += variable_losses(live, self._variables)
+        found += variable_losses(live, self._variables, reads_committed_files=not self._lacks_committed_settings())
+        if self._checkout_id != self._deployed.checkout_id:
+            found += blank_value_losses(live, self._variables)
         found += self._file_losses()
         found += commit_losses(live, self._history)
         return found
 
     def _on_disk(self, names: Iterable[str]) -> set[str]:
         return {name for name in names if on_disk(self._project, name).is_file()}
+
+    def _is_same_commit(self) -> bool:
+        """Without git, nothing shows that it is another one."""
+        return not self._live.commit or self._checkout.commit in ("", self._live.commit)
+
+    def _lacks_committed_settings(self) -> bool:
+        """A copy by `cp *` has no `.env`, although no commit has removed it."""
+        committed = set(self._deployed.committed_files)
+        return self._is_same_commit() and self._on_disk(committed) != committed
 
     def _left_out_env_files(self) -> list[str]:
         # `--env-file .env` only names the default
@@ -120,7 +131,7 @@ class ReleaseComparison:
     def _takes_all_from_environment(self) -> bool:
         """CI has its secrets in the environment, and so needs none of the files in which a person has them."""
         variables = {name for name in self._project.inputs.given if "/" not in name} - {"COMPOSE_PROJECT_NAME"}
-        lacks_none = not any(variable_losses(self._live, self._variables))
+        lacks_none = not any(variable_losses(self._live, self._variables, reads_committed_files=False))
         return lacks_none and all(name in os.environ for name in variables)
 
     def _file_losses(self) -> Iterator[Loss]:
@@ -133,7 +144,7 @@ class ReleaseComparison:
         comparison = files.Comparison(
             live,
             is_same_checkout=bool(self._checkout_id) and self._checkout_id == deployed.checkout_id,
-            is_same_commit=not live.commit or self._checkout.commit in ("", live.commit),
+            is_same_commit=self._is_same_commit(),
             committed_since=committed_since(self._project, live.commit) if has_local_files else {},
         )
         unfetched, edits = dict[str, str](), dict[str, Response]()

@@ -5,10 +5,11 @@ from __future__ import annotations
 import os
 import posixpath
 import re
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 
 from shoal.cli.stacks.losses.local_files import on_disk
 from shoal.cli.stacks.state import CurrentStack
+from shoal.compose.builds import ImageBuild
 from shoal.compose.loading.project import Project
 from shoal.compose.stack import Stack
 from shoal.core.losses.variables import LocalVariables
@@ -16,6 +17,9 @@ from shoal.lib.json_types import ReadOnlyJson
 
 # It also matches some lines of a value that spans several. So only names that the project uses may be stored.
 _NAME = re.compile(r"^[\ufeff \t]*(?:export[ \t]+)?([\w.\-\[\]]+)[ \t]*(?:[=:]|\r?$)", re.MULTILINE)
+_NAME_WITHOUT_VALUE = re.compile(r"^[ \t]*(?:export[ \t]+)?([\w.\-\[\]]+)[ \t]*\r?$", re.MULTILINE)
+# they describe the network of whoever builds, and no image keeps them
+_PROXY_ARGUMENTS = frozenset({"http_proxy", "https_proxy", "ftp_proxy", "no_proxy", "all_proxy"})
 
 
 def payload_sources(project: Project, key: str) -> Iterator[str]:
@@ -26,20 +30,39 @@ def payload_sources(project: Project, key: str) -> Iterator[str]:
                 yield payload[key]
 
 
-def read_variables(project: Project, stack: Stack, current: CurrentStack) -> LocalVariables:
+def _passed_through(project: Project, builds: Iterable[ImageBuild]) -> Iterator[str]:
+    """Yield the variables that the project takes by their name alone, and that the loader doesn't note."""
+    yield from payload_sources(project, "environment")
+    for text in project.inputs.env_file_texts.values():
+        yield from _NAME_WITHOUT_VALUE.findall(text)
+    for build in builds:
+        arguments = build.flags().get("--build-arg", ())
+        yield from (word for word in arguments if "=" not in word and word.lower() not in _PROXY_ARGUMENTS)
+
+
+def read_variables(
+    project: Project, stack: Stack, current: CurrentStack, builds: Iterable[ImageBuild]
+) -> LocalVariables:
     inputs, present = project.inputs, current.by_kind["service"]
-    for name in payload_sources(project, "environment"):
+    for name in _passed_through(project, builds):
         inputs.note(name, project.variables.get(name))
     pairs = [(_lines(present[name]["Spec"]), _lines(spec)) for name, spec in stack.services.items() if name in present]
+    environments = [(_values(deployed), _values(desired)) for deployed, desired in pairs]
     return LocalVariables(
         unset=set(inputs.missing),
-        defaulted=inputs.defaulted,
-        # only a file can consent to an empty value: GitHub Actions sets a missing secret to that
+        defaulted={name for name, values in inputs.defaulted.items() if values != _live_values(name, environments)},
+        # GitHub Actions sets a missing secret to that
         emptied={name for name in inputs.empty if os.environ.get(name) == ""},
         shortened=inputs.shortened(pairs),
         names_by_file={path: set(_NAME.findall(text)) for path, text in inputs.env_file_texts.items()},
-        environments=[(_values(deployed), _values(desired)) for deployed, desired in pairs],
+        environments=environments,
+        empty_in_files={name for name in inputs.empty if os.environ.get(name) != ""},
     )
+
+
+def _live_values(name: str, environments: Iterable[tuple[Mapping[str, str], Mapping[str, str]]]) -> set[str]:
+    """A commit may make production's value the default."""
+    return {present[name] for present, _ in environments if name in present}
 
 
 def variables_by_file(stack: Stack, here: LocalVariables, committed: Collection[str]) -> dict[str, tuple[str, ...]]:
