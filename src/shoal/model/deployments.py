@@ -144,6 +144,8 @@ class LiveRelease(Spec):
     members: tuple[str, ...] = ()
     origin: ProjectOrigin = ProjectOrigin()
     sources: ReleaseSources | None = None
+    # the other releases that some services still have after a failure
+    partly_live: tuple[LiveRelease, ...] = ()
 
 
 class ChangesByHand(Spec):

@@ -79,3 +79,39 @@ def test_a_commit_may_make_the_live_value_the_default(team):
     team.deploy(ann)
     commit(ann, {"compose.yaml": with_variables("WORKERS=${WORKERS:-4}")})
     assert is_quiet(team.deploy(team.clone("bob")))
+
+
+def test_what_an_undo_has_left_in_production_counts(team):
+    def with_worker(worker):
+        return compose({"volumes": ["./site:/www:ro", "data:/data"]}, {"volumes": {"data": {}}}, worker=worker)
+
+    ann = team.begin(IGNORED | {"compose.yaml": with_worker(WORKER)})
+    bob = team.clone("bob")
+    team.deploy(ann)
+    broken = WORKER | {"environment": ["FLAW=crash:1"], "depends_on": ["web"]}
+    commit(ann, {"site/local.php": "key", "compose.yaml": with_worker(broken)})
+    team.deploy(ann, fails=True)
+    assert "local.php" in team.files()
+    assert "./site/local.php" in team.deploy(bob, fails=True)
+    commit(ann, {"compose.yaml": with_worker(WORKER)})
+    assert "production" not in team.deploy(ann)
+
+
+def test_a_stack_deploy_that_has_rolled_itself_back_hides_nothing(team):
+    deployed_with_settings(team)
+    bob = team.clone("bob")
+    web = {"environment": ["FLAW=crash:1"], "deploy": {"update_config": {"failure_action": "rollback"}}}
+    write(bob, {"compose.yaml": compose(web)})
+    team.run(bob, "stack deploy --wait --resolve-image never shop", fails=True)
+    team.swarm.until(lambda: team.replicas() == 1 and "local.php" in team.files())
+    write(bob, {"compose.yaml": compose()})
+    assert "./site/local.php, which ann@" in team.deploy(bob, fails=True)
+
+
+def test_after_a_rollback_the_files_are_still_those_of_their_sender(team):
+    ann = deployed_with_settings(team)
+    commit(ann, {"site/index.html": "two"})
+    team.deploy(ann)
+    bob = team.clone("bob")
+    team.run(bob, "rollback")
+    assert "./site/local.php, which ann@" in team.deploy(bob, fails=True)

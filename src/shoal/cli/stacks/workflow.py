@@ -131,10 +131,12 @@ def prepare_deployment(
     draft = _draft(given, name, check, will_deploy=will_deploy)
     desired, current, findings, writable = draft.desired, draft.current, draft.findings, draft.writable
 
+    def compare_with(live: LiveRelease) -> ReleaseComparison:
+        return ReleaseComparison(given, draft.project, desired, current, live, draft.mounts, draft.builds)
+
     @cache
     def compare() -> ReleaseComparison:
-        live = read_live_release(current.client, name) or (check or LossCheck()).last
-        return ReleaseComparison(given, draft.project, desired, current, live, draft.mounts, draft.builds)
+        return compare_with(read_live_release(current.client, name) or (check or LossCheck()).last)
 
     obstacles, losses = list(writable.obstacles), list[Loss]()
     if check is None:
@@ -143,7 +145,9 @@ def prepare_deployment(
             Remark(kind="stack", name=name, text=f"it would lose {each.text}; {remedy}") for each in writable.conflicts
         ]
     else:
-        losses = [*compare().losses(is_stack_named=check.is_stack_named), *writable.conflicts]
+        for comparison in (compare(), *map(compare_with, compare().live.partly_live)):
+            losses += comparison.losses(is_stack_named=check.is_stack_named)
+        losses = [*dict.fromkeys(losses), *writable.conflicts]
     is_stopped = check is not None and is_refused(losses) and not check.are_accepted
     if is_stopped:
         # Nothing is built from such a checkout. The list must still have what new images would cost.

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 
 from shoal.core.deployments import history
+from shoal.core.deployments.undoing import RUNS_ONCE
 from shoal.core.losses.by_hand import changes_by_hand
 from shoal.core.view import SwarmView
 from shoal.language.stack_labels import NAMESPACE_LABEL
-from shoal.model.deployments import ChangesByHand, DeploymentPhase, LiveRelease, StackDeployment
+from shoal.model.base import replace
+from shoal.model.deployments import ChangesByHand, DeploymentHead, DeploymentPhase, LiveRelease, StackDeployment
 from shoal.model.specs import ServiceSpec
 
 
@@ -18,9 +20,35 @@ def live_release(view: SwarmView, stack: str) -> LiveRelease:
     if not standing:
         return LiveRelease()
     live = history.whole(view, standing[-1])
+    others = [head for head in heads if head.number > live.number and _has_kept_a_release(head)]
+    if live.state.phase == DeploymentPhase.FAILED and _has_gone_back(view, live):
+        others += [head for head in standing[:-1] if head.state.was_live][-1:]
+    partly_live = tuple(_release(history.whole(view, head), heads) for head in others)
+    return replace(_release(live, heads), partly_live=partly_live)
+
+
+def _has_kept_a_release(undone: DeploymentHead) -> bool:
+    return any(reason != RUNS_ONCE for reason in undone.state.kept.values())
+
+
+def _has_gone_back(view: SwarmView, failed: StackDeployment) -> bool:
+    """Nobody undoes a `stack deploy`, but each of its services may roll itself back."""
+    changes = failed.changes.items()
+    return any(not history.is_same(history.current_spec(view, name), change.after) for name, change in changes)
+
+
+def _sender(deployment: DeploymentHead, heads: Sequence[DeploymentHead]) -> str:
+    """Whoever has rolled back doesn't have the files of that release."""
+    for earlier in reversed(heads):
+        if deployment.note and earlier.number == deployment.state.returns_to:
+            deployment = earlier
+    return deployment.author
+
+
+def _release(live: StackDeployment, heads: Sequence[DeploymentHead]) -> LiveRelease:
     return LiveRelease(
         number=live.number,
-        author=live.author,
+        author=_sender(live, heads),
         commit=live.commit,
         commit_subject=live.commit_subject,
         inputs=live.inputs,

@@ -67,7 +67,7 @@ class ReleaseComparison:
         mounts: Mapping[str, MountContent],
         builds: Sequence[ImageBuild],
     ) -> None:
-        self._project, self._stack, self._current, self._live = project, stack, current, live
+        self._project, self._stack, self._current, self.live = project, stack, current, live
         self._deployed = live.sources or ReleaseSources()
         self._checkout = read_checkout(project.directory, paths_of(project))
         self._origin = origin_of(project, self._checkout)
@@ -95,7 +95,7 @@ class ReleaseComparison:
 
     def losses(self, *, is_stack_named: bool) -> list[Loss]:
         """Return those that need no plan of the manager."""
-        live = self._live
+        live = self.live
         if inputs.is_other_project(live, self._origin) and not is_stack_named:
             return [inputs.project_loss(self._stack.name, live)]
         found = [*inputs.compose_file_losses(live, self._origin, self._on_disk(live.origin.files))]
@@ -116,7 +116,7 @@ class ReleaseComparison:
 
     def _is_same_commit(self) -> bool:
         """Without git, nothing shows that it is another one."""
-        return not self._live.commit or self._checkout.commit in ("", self._live.commit)
+        return not self.live.commit or self._checkout.commit in ("", self.live.commit)
 
     def _lacks_committed_settings(self) -> bool:
         """A copy by `cp *` has no `.env`, although no commit has removed it."""
@@ -126,16 +126,16 @@ class ReleaseComparison:
     def _left_out_env_files(self) -> list[str]:
         # `--env-file .env` only names the default
         read = self._env_files or [name for name in self._read_files if name == ".env"]
-        return inputs.left_out_env_files(self._live, read, self._on_disk(self._deployed.env_files))
+        return inputs.left_out_env_files(self.live, read, self._on_disk(self._deployed.env_files))
 
     def _takes_all_from_environment(self) -> bool:
         """CI has its secrets in the environment, and so needs none of the files in which a person has them."""
         variables = {name for name in self._project.inputs.given if "/" not in name} - {"COMPOSE_PROJECT_NAME"}
-        lacks_none = not any(variable_losses(self._live, self._variables, reads_committed_files=False))
+        lacks_none = not any(variable_losses(self.live, self._variables, reads_committed_files=False))
         return lacks_none and all(name in os.environ for name in variables)
 
     def _file_losses(self) -> Iterator[Loss]:
-        deployed, live = self._deployed, self._live
+        deployed, live = self._deployed, self.live
         mounts = [(name, deployed.mounts[name], here) for name, here in self._mounts.items() if name in deployed.mounts]
         others = [(deployed.contexts[name], here) for name, here in self._contexts.items() if name in deployed.contexts]
         others.append((deployed.settings, self._settings))
@@ -180,7 +180,7 @@ class ReleaseComparison:
             checkout_id=self._checkout_id,
             committed_at_seconds=self._history.committed_at_seconds,
             project_commit=self._history.project_commit,
-            ancestors=ancestors_to_store(self._live, self._history),
+            ancestors=ancestors_to_store(self.live, self._history),
             env_files=deployed.env_files if stands_in_for_files else self._env_files,
             profiles=self._profiles,
             committed_files=tuple(sorted(set(self._settings.git_ids or ()).intersection(self._read_files))),
@@ -195,7 +195,7 @@ class ReleaseComparison:
 
     def is_news(self, sources: ReleaseSources) -> bool:
         """Whether the next comparison needs a record of this deployment, even if no service changes."""
-        return is_worth_recording(self._live, sources, self._origin)
+        return is_worth_recording(self.live, sources, self._origin)
 
 
 def _split(text: str) -> list[str]:
