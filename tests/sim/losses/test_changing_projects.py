@@ -115,3 +115,101 @@ def test_after_a_rollback_the_files_are_still_those_of_their_sender(team):
     bob = team.clone("bob")
     team.run(bob, "rollback")
     assert "./site/local.php, which ann@" in team.deploy(bob, fails=True)
+
+
+@pytest.mark.parametrize("source", ["./public", pytest.param(".", marks=pytest.mark.long)])
+def test_a_mount_keeps_its_files_under_another_name(team, source):
+    ann = deployed_with_settings(team)
+    if source == "./public":
+        git(ann, "mv", "site", "public")
+    commit(ann, {"compose.yaml": compose({"volumes": [f"{source}:/www:ro"]})})
+    assert "/local.php, which ann@" in team.deploy(team.clone("bob"), fails=True)
+    assert is_quiet(team.deploy(ann))
+
+
+@pytest.mark.long
+def test_a_service_that_is_left_alone_keeps_its_guard(team):
+    ann = team.begin(IGNORED)
+    bob = team.clone("bob")
+    worker = WORKER | {"volumes": ["./jobs:/jobs:ro"]}
+    commit(ann, {"compose.yaml": compose(worker=worker), "jobs/run": "", "jobs/local.php": ""})
+    team.deploy(ann)
+    team.deploy(bob)
+    git(bob, "pull", "-q")
+    assert "./jobs/local.php" in team.deploy(bob, fails=True)
+
+
+@pytest.mark.long
+def test_a_single_file_is_not_left_to_the_node_in_silence(team):
+    ann = team.begin(IGNORED | {"compose.yaml": compose({"volumes": ["./local.php:/etc/local.php:ro"]})})
+    write(ann, {"local.php": "key"})
+    team.deploy(ann)
+    assert "./local.php, which is missing here" in team.deploy(team.clone("bob"), fails=True)
+
+
+@pytest.mark.long
+def test_a_secret_does_not_become_its_placeholder_again(team):
+    file = compose({"secrets": ["key"]}, {"secrets": {"key": {"file": "key"}}})
+    ann = team.begin({"compose.yaml": file, "key": "CHANGE ME"})
+    write(ann, {"key": "live"})
+    team.deploy(ann)
+    assert "has deployed in ./key" in team.deploy(team.clone("bob"), fails=True)
+
+
+@pytest.mark.long
+def test_a_submodule_counts_when_it_is_ahead_or_has_moved(team):
+    ann = team.begin()
+    team.add_submodule(ann, "site/theme")
+    bob = team.clone("bob", "--recurse-submodules")
+    commit(team.root / "theme", {"style.css": "blue"})
+    git(ann / "site/theme", "pull", "-q")
+    team.deploy(ann)
+    assert "has deployed in ./site/theme" in team.deploy(bob, fails=True)
+    commit(ann)
+    git(bob, "pull", "-q", "--recurse-submodules")
+    assert is_quiet(team.deploy(bob))
+    git(ann, "mv", "site/theme", "site/skin")
+    commit(ann)
+    assert "submodule ./site/skin" in team.deploy(team.clone("ci"), fails=True)
+
+
+@pytest.mark.long
+def test_a_config_from_an_outdated_submodule_is_a_loss(team):
+    file = compose({"configs": ["style"]}, {"configs": {"style": {"file": "theme/style.css"}}})
+    ann = team.begin({"compose.yaml": file})
+    team.add_submodule(ann, "theme")
+    bob = team.clone("bob", "--recurse-submodules")
+    commit(team.root / "theme", {"style.css": "blue"})
+    git(ann / "theme", "pull", "-q")
+    commit(ann)
+    team.deploy(ann)
+    git(bob, "pull", "-q")
+    assert "which is outdated" in team.deploy(bob, fails=True)
+
+
+@pytest.mark.long
+def test_a_copy_without_git_passes_the_guards_on_and_names_what_it_removes(team):
+    ann = team.begin({"site/config": "CHANGE ME"})
+    write(ann, {"site/config": "key"})
+    team.deploy(ann)
+    copy = copy_without_git(team, ann)
+    write(copy, {"site/new": ""})
+    team.deploy(copy)
+    assert "has deployed in ./site/config" in team.deploy(team.clone("bob"), fails=True)
+    write(copy, {"site/new": None})
+    output = team.deploy(copy)
+    assert (is_quiet(output), "Removing ./site/new" in output) == (True, True)
+
+
+@pytest.mark.long
+def test_a_release_of_shoal_0_6_gets_its_guards_without_a_change(team):
+    ann = deployed_with_settings(team)
+    view = team.swarm.store.view
+    for key, deployment in DEPLOYMENTS.all(view).items():
+        team.swarm.apply(DEPLOYMENTS.put(view, key, replace(deployment, sources=None)))
+    bob = team.clone("bob")
+    write(bob, {"site/logo.png": POINTER})
+    assert "git lfs pull" in team.deploy(bob, "--dry-run")
+    team.swarm.journal.clear()
+    assert (is_quiet(team.deploy(ann)), team.swarm.journal) == (True, [])
+    assert "./site/local.php" in team.deploy(bob, fails=True)

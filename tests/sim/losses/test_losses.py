@@ -118,11 +118,13 @@ def test_pointers_count_in_a_context_unless_the_build_ignores_them(images, team,
 def test_an_ignored_file_that_a_build_copies_is_named(images, team):
     files = {"compose.yaml": building("."), "Dockerfile": "FROM a\nCOPY app /app", "app/main": ""}
     ann = team.begin(files | {".gitignore": "local.*\nnode_modules\n"})
-    write(ann, {"app/local.py": "", "app/node_modules/a": "", "app/draft": "", "local.txt": ""})
+    write(ann, {"app/local.py": "", "app/node_modules/a": "", "app/new.py": "", "local.txt": "", "draft": ""})
     team.deploy(ann)
     bob = team.clone("bob")
-    assert "warning: production loses ./app/local.py, which the build of ann@" in team.deploy(bob, "--dry-run")
-    commit(bob, {".dockerignore": "app/local.py"})
+    assert "warning: production loses ./app/local.py, ./app/new.py, which the build of ann@" in team.deploy(
+        bob, "--dry-run"
+    )
+    commit(bob, {".dockerignore": "app/*.py"})
     assert is_quiet(team.deploy(bob))
 
 

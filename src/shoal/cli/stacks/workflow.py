@@ -132,7 +132,9 @@ def prepare_deployment(
     desired, current, findings, writable = draft.desired, draft.current, draft.findings, draft.writable
 
     def compare_with(live: LiveRelease) -> ReleaseComparison:
-        return ReleaseComparison(given, draft.project, desired, current, live, draft.mounts, draft.builds)
+        return ReleaseComparison(
+            given, draft.project, desired, current, live, draft.mounts, draft.builds, draft.removed
+        )
 
     @cache
     def compare() -> ReleaseComparison:
@@ -166,6 +168,8 @@ def prepare_deployment(
     findings = findings._replace(obstacles=[*findings.obstacles, *obstacles], warnings=warnings)
     if check is not None:
         losses += planned_losses(changes)
+        if any(change.kind == "service" and change.action == UPDATE for change in changes):
+            losses += compare().possible_losses()
     # The manager's dry run would repeat these obstacles. A real deployment gets its errors from the writes.
     if not findings.obstacles and not will_deploy:
         findings = findings._replace(obstacles=refusals)

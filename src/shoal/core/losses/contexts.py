@@ -1,4 +1,4 @@
-"""Finds the ignored files that a build may have put into production's image, and that a checkout lacks.
+"""Finds the files from outside git that a build may have put into production's image, and that a checkout lacks.
 
 Only a build knows what its image has in the end. So this is a guess, and can't refuse a deployment.
 """

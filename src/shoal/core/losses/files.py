@@ -7,7 +7,8 @@ can't have it, so his deployment would delete it. If a commit had removed the fi
 from __future__ import annotations
 
 import posixpath
-from collections.abc import Collection, Iterator, Mapping
+from collections import Counter
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import NamedTuple
 
 from shoal.core.losses.listings import entry_for, file_changes, with_folders
@@ -52,6 +53,7 @@ class Comparison(NamedTuple):
     is_same_checkout: bool = False
     is_same_commit: bool = True
     committed_since: Mapping[str, Collection[str]] = {}
+    was_from_git: bool = True
 
 
 def is_leftover(path: str) -> bool:
@@ -61,12 +63,14 @@ def is_leftover(path: str) -> bool:
 def unfetched_files(deployed: SourceFiles, here: LocalFiles) -> dict[str, str]:
     """Return the reasons by path, for what git hasn't fetched here although production has it."""
     present = with_folders(deployed.digests)
+    # a commit may have moved what production has to a path that git hasn't fetched here
+    may_be_moved = not deployed.unfetched and not present <= with_folders({*here.files.digests, *here.files.unfetched})
     found = {}
     for path, reason in here.files.unfetched.items():
         if reason == OUTDATED_SUBMODULE:
             is_lost = deployed.submodules.get(path) not in (None, here.files.submodules[path])
         else:
-            was_sent = path in present or bool(entry_for(path, deployed.digests))
+            was_sent = may_be_moved or path in present or bool(entry_for(path, deployed.digests))
             is_lost = was_sent and not entry_for(path, deployed.unfetched)
         if is_lost:
             found[path] = reason
@@ -82,10 +86,22 @@ def unfetched_losses(unfetched: Mapping[str, str]) -> Iterator[Loss]:
             yield Loss(Response.REFUSE, what.format(listed_paths(paths)), f"run `{command}`, or let CI fetch that")
 
 
+def possible_unfetched_losses(unfetched: Mapping[str, str]) -> Iterator[Loss]:
+    """For a release of Shoal 0.6, which didn't store whether git had fetched everything."""
+    for loss in unfetched_losses(unfetched):
+        yield loss._replace(response=Response.WARN, what=f"{loss.what}, unless the last deployment lacked that too")
+
+
 def mount_losses(name: str, deployed: SourceFiles, here: LocalFiles, comparison: Comparison) -> Iterator[Loss]:
     """Yield the losses of a mount's files that didn't come from git."""
     deployer = deployer_of(comparison.live)
     lacking = lacking_files(deployed, here, comparison)
+    yield from _thinned_folder_losses(deployed, here, comparison, lacking)
+    if not comparison.was_from_git and not here.is_missing:
+        # nothing tells a deleted file from a lacking one
+        removed = set(file_changes(deployed.digests, here.files.digests).removed).difference(here.given_up)
+        if unexplained := [path for path in removed if not entry_for(path, lacking)]:
+            yield Loss(Response.MENTION, f"{listed_paths(unexplained)}, which {deployer} had sent")
     is_emptied = here.is_missing and bool(deployed.digests)
     if is_emptied and Response.REFUSE not in lacking.values() and not _may_commit_have_removed(here, comparison):
         yield missing_mount_loss(name, comparison.live)
@@ -96,6 +112,32 @@ def mount_losses(name: str, deployed: SourceFiles, here: LocalFiles, comparison:
         elif paths:
             what = f"{listed_paths(paths)}, which {deployer} has deployed from outside git, and this checkout lacks"
             yield Loss(response, what, "get a copy, or build it")
+
+
+def count_files(paths: Iterable[str], folders: Collection[str]) -> Counter[str]:
+    """Return the numbers of files in these folders, without those that differ from build to build."""
+    steady = (path for path in paths if not path.endswith(_BUNDLE_ENDINGS) and not is_leftover(path))
+    return Counter(filter(None, (entry_for(path, folders) for path in steady)))
+
+
+def _thinned_folder_losses(
+    deployed: SourceFiles, here: LocalFiles, comparison: Comparison, lacking: Collection[str]
+) -> Iterator[Loss]:
+    """Of a large folder outside git, only the number of files is known."""
+    counts = count_files(here.files.digests, deployed.file_counts)
+    for folder, deployed_count in deployed.file_counts.items():
+        lost_count = deployed_count - counts[folder]
+        is_explained = folder in here.given_up or folder in with_folders(comparison.committed_since)
+        if lost_count <= 0 or is_explained or entry_for(folder, lacking):
+            continue
+        what = f"at least {lost_count} of the files in {listed_paths([folder])}"
+        if comparison.is_same_checkout:
+            yield Loss(Response.MENTION, f"{what}, which this checkout had sent")
+            continue
+        # it may be the output of a build, from which a commit has removed something
+        may_be_release = not comparison.is_same_commit and lost_count < counts[folder]
+        what = f"{what}, which {deployer_of(comparison.live)} has deployed from outside git"
+        yield Loss(Response.WARN if may_be_release else Response.REFUSE, what, "get a copy, or build it")
 
 
 def missing_mount_loss(name: str, live: LiveRelease) -> Loss:

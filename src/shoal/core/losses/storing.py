@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 
-from shoal.core.losses.listings import shortened
+from shoal.core.losses.files import count_files
+from shoal.core.losses.listings import entry_for, shortened
 from shoal.model.base import replace
 from shoal.model.containers.release_sources import ReleaseSources, SourceFiles
 from shoal.model.deployments import LiveRelease, ProjectOrigin
@@ -32,6 +33,7 @@ def _shortened(by_name: dict[str, SourceFiles], max_characters: int) -> dict[str
         unfetched = shortened(dict.fromkeys(files.unfetched, ""), UNFETCHED_CHARACTERS)
         found[name] = replace(
             files,
+            file_counts=files.file_counts | _unlisted_counts(files, digests),
             digests=digests,
             ignored=_outermost(files.ignored),
             untracked=_outermost(files.untracked),
@@ -41,6 +43,14 @@ def _shortened(by_name: dict[str, SourceFiles], max_characters: int) -> dict[str
     return found
 
 
+def _unlisted_counts(files: SourceFiles, listed: Collection[str]) -> dict[str, int]:
+    folders = {*_outermost(files.ignored), *_outermost(files.untracked)}
+    unlisted = {entry_for(path, folders) for path in files.digests if path not in listed}
+    counts = count_files(files.digests, {folder for folder in unlisted if folder.endswith("/")})
+    # a list that has been shortened before no longer shows them
+    return {folder: count for folder, count in counts.items() if folder not in files.file_counts}
+
+
 def _outermost(paths: Iterable[str]) -> tuple[str, ...]:
     return tuple(sorted(paths, key=lambda path: (path.rstrip("/").count("/"), path))[:MAX_LOCAL_PATHS])
 
@@ -48,16 +58,24 @@ def _outermost(paths: Iterable[str]) -> tuple[str, ...]:
 def is_worth_recording(live: LiveRelease, sources: ReleaseSources, origin: ProjectOrigin) -> bool:
     """Whether the same services now have other sources, as when a file that was deployed has been committed since."""
     if live.sources is None:
-        return False
+        # Shoal 0.6 has stored nothing, and the next checkout may be the one that lacks something
+        return bool(live.number) and _needs_more_than_clone(sources)
     is_named_anew = origin.are_files_named and not live.origin.are_files_named
     return is_named_anew or _beyond_commit(live.sources) != _beyond_commit(sources)
 
 
-def _beyond_commit(sources: ReleaseSources) -> list[set[str]]:
+def _local_paths(sources: ReleaseSources) -> set[str]:
     lists = (*sources.mounts.values(), *sources.contexts.values(), sources.settings)
-    local = {path for files in lists for path in (*files.ignored, *files.untracked, *files.edits)}
+    return {path for files in lists for path in (*files.ignored, *files.untracked, *files.edits)}
+
+
+def _needs_more_than_clone(sources: ReleaseSources) -> bool:
+    return any((_local_paths(sources), sources.env_files, sources.profiles, *sources.variables_by_file.values()))
+
+
+def _beyond_commit(sources: ReleaseSources) -> list[set[str]]:
     return [
-        local,
+        _local_paths(sources),
         set(sources.env_files),
         set(sources.profiles),
         {*sources.committed_files, *sources.committed_variables},

@@ -28,6 +28,8 @@ class SourceFiles(Spec):
     unfetched: dict[str, str] = {}
     # the commits of the submodules that were fetched
     submodules: dict[str, str] = {}
+    # of the folders outside git whose files are too many to be listed
+    file_counts: dict[str, int] = {}
 
 
 class ReleaseSources(Spec):
@@ -36,6 +38,8 @@ class ReleaseSources(Spec):
     # a digest that tells one clone from another; empty without git
     checkout_id: str = ""
     committed_at_seconds: int = 0
+    # git's id of all the commit's files, which a squashed commit has too
+    tree: str = ""
     # the last commit that has changed the project, which may be a small part of its repository
     project_commit: str = ""
     # the beginnings of the ids of the commits before it, newest first

@@ -10,6 +10,7 @@ from shoal.core.losses.contexts import context_losses, copied_patterns, may_be_s
 from shoal.core.losses.files import Comparison, LocalFiles
 from shoal.core.losses.listings import file_changes, shortened
 from shoal.core.losses.loss import Response
+from shoal.core.losses.moved_mounts import files_before_move
 from shoal.core.losses.storing import is_worth_recording, within_limits
 from shoal.model.containers.release_sources import Edit, ReleaseSources, SourceFiles
 from shoal.model.deployments import LiveRelease, ProjectOrigin
@@ -32,6 +33,8 @@ DIST = having("m/d/a.js m/d/page m/d/index", ignored=("m/d/",))
     ("deployed", "here", "comparison", "expected"),
     [
         (having("m/a"), LocalFiles(having("")), OTHER, []),
+        (having("m/a"), LocalFiles(having("")), Comparison(LIVE, was_from_git=False), [(MENTION, "./m/a")]),
+        (KEY, LocalFiles(having("")), Comparison(LIVE, was_from_git=False), [(REFUSE, "./m/key")]),
         (KEY, LocalFiles(having("m/key")), OTHER, []),
         (KEY, LocalFiles(having("")), OTHER, [(REFUSE, "./m/key")]),
         (KEY, LocalFiles(having("")), OWN, [(REFUSE, "./m/key")]),
@@ -84,6 +87,7 @@ def test_an_uncommitted_change(here, comparison, is_mount, expected):
         (having("i/"), having("i/a.png", unfetched={"i/a.png": files.LFS}), "git lfs pull"),
         (having("a.png", unfetched={"a.png": files.LFS}), having("a.png", unfetched={"a.png": files.LFS}), None),
         (having(""), having("a.png", unfetched={"a.png": files.LFS}), None),
+        (having("a.png"), having("b.png", unfetched={"b.png": files.LFS}), "git lfs pull"),
         (having("t/a"), having("", unfetched={"t/": files.SUBMODULE}), "git submodule"),
         *(
             (
@@ -147,3 +151,38 @@ def test_the_largest_mount_fits_into_the_log_and_leaves_a_small_one_whole():
 )
 def test_a_deployment_without_changes_is_recorded_only_for_other_sources(deployed, is_news):
     assert is_worth_recording(LiveRelease(sources=deployed), ReleaseSources(), ProjectOrigin()) == is_news
+
+
+@pytest.mark.parametrize(("sources", "is_news"), [(ReleaseSources(), False), (ReleaseSources(mounts={"m": KEY}), True)])
+def test_a_release_of_shoal_0_6_is_recorded_anew_if_a_clone_would_lack_something(sources, is_news):
+    assert is_worth_recording(LiveRelease(number=1), sources, ProjectOrigin()) == is_news
+    assert [loss.response for loss in files.possible_unfetched_losses({"a.png": files.LFS})] == [WARN]
+
+
+@pytest.mark.parametrize(
+    ("count", "comparison", "expected"),
+    [(3000, OTHER, []), (2999, OTHER, [REFUSE]), (2999, LATER, [WARN]), (1, LATER, [REFUSE]), (1, OWN, [MENTION])],
+)
+def test_a_folder_that_is_too_large_to_be_listed_is_counted(count, comparison, expected):
+    paths = [f"m/media/a-picture-with-a-long-name-{number}.jpg" for number in range(3000)]
+    sources = ReleaseSources(mounts={"m": having(" ".join([*paths, "m/media/1f2e.js"]), ignored=("m/media/",))})
+    deployed = within_limits(within_limits(sources)).mounts["m"]
+    assert list(deployed.digests) == ["m/media/"]
+    losses = files.mount_losses("m", deployed, LocalFiles(having(" ".join(paths[:count]))), comparison)
+    assert [loss.response for loss in losses] == expected
+
+
+@pytest.mark.parametrize(
+    ("name", "paths", "ignored"),
+    [
+        (".", "", ("m/key", "m/d/")),
+        ("m/d/inner", "", ("m/d/inner/",)),
+        ("new", "new/a", ("new/key", "new/d/")),
+        ("../new", "../new/a", ("../new/key", "../new/d/")),
+        ("other", "other/b", None),
+    ],
+)
+def test_a_mount_under_another_name(name, paths, ignored):
+    retired = {"m": having("m/a m/key m/d/inner/x", ignored=("m/key", "m/d/"))}
+    before = files_before_move(name, paths.split(), retired)
+    assert (before and before.ignored) == ignored

@@ -4,26 +4,35 @@ from __future__ import annotations
 
 import os
 import posixpath
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 
 import msgspec
 
 from shoal.cli.stacks.history.checkout import origin_of, paths_of, read_checkout
+from shoal.cli.stacks.losses.git_files import project_path
 from shoal.cli.stacks.losses.git_history import checkout_id, committed_since, read_history
-from shoal.cli.stacks.losses.local_files import files_of_contexts, files_of_mount, files_of_settings, on_disk
+from shoal.cli.stacks.losses.local_files import (
+    files_of_contexts,
+    files_of_mount,
+    files_of_settings,
+    names_in_project,
+    on_disk,
+)
 from shoal.cli.stacks.losses.local_variables import (
     committed_variables,
     payload_sources,
     read_variables,
     variables_by_file,
 )
+from shoal.cli.stacks.losses.remaining_mounts import mounts_of
 from shoal.cli.stacks.project_files.uploads import MountContent
 from shoal.cli.stacks.state import CurrentStack
 from shoal.cli.windows import posix_path
 from shoal.client.connection import Client
 from shoal.compose.builds import ImageBuild
 from shoal.compose.converting.aliases import scoped_name
+from shoal.compose.converting.folders import bind_mounts
 from shoal.compose.loading.project import Project
 from shoal.compose.stack import Stack
 from shoal.core.losses import files, inputs
@@ -31,6 +40,7 @@ from shoal.core.losses.commits import ancestors_to_store, commit_losses
 from shoal.core.losses.contexts import context_losses
 from shoal.core.losses.listings import FileChanges, file_changes
 from shoal.core.losses.loss import Loss, Response
+from shoal.core.losses.moved_mounts import files_before_move
 from shoal.core.losses.storing import is_worth_recording, within_limits
 from shoal.core.losses.variables import blank_value_losses, variable_losses
 from shoal.lib.json_types import ReadOnlyJson
@@ -55,6 +65,7 @@ class ReleaseComparison:
         live: its last deployment that wasn't undone.
         mounts: what is sent, by the names of the mounts in the project.
         builds: of this deployment.
+        pruned: the services that it removes.
     """
 
     def __init__(
@@ -66,6 +77,7 @@ class ReleaseComparison:
         live: LiveRelease,
         mounts: Mapping[str, MountContent],
         builds: Sequence[ImageBuild],
+        pruned: Collection[str],
     ) -> None:
         self._project, self._stack, self._current, self.live = project, stack, current, live
         self._deployed = live.sources or ReleaseSources()
@@ -78,16 +90,38 @@ class ReleaseComparison:
         self._env_files = tuple(map(self._name_of, named_files))
         self._profiles = tuple(given["profile"] or _split(project.variables.get("COMPOSE_PROFILES", "")))
         self._read_files = [self._name_of(path) for path in project.files if path != "-"]
-        payload_files = map(self._name_of, payload_sources(project, "file"))
-        self._settings = files_of_settings(project, {*self._read_files, *payload_files})
+        self._payload_files = set(map(self._name_of, payload_sources(project, "file")))
+        self._settings = files_of_settings(project, {*self._read_files, *self._payload_files})
         self._contexts = files_of_contexts(project, builds, self._deployed.contexts, self._settings.files.digests)
-        self._kept_mounts = [name for name, content in mounts.items() if content.signatures is None]
+        left_services = current.by_kind["service"].keys() - stack.services.keys() - set(pruned)
+        self._kept_mounts = mounts_of(current, left_services)
+        self._kept_mounts.update(name for name, content in mounts.items() if content.signatures is None)
+        self._deployed_mounts = self._deployed.mounts | self._moved_mounts(mounts)
         self._mounts = {
-            name: files_of_mount(project, name, content, self._deployed.mounts.get(name, SourceFiles()))
+            name: files_of_mount(project, name, content, self._deployed_mounts.get(name, SourceFiles()))
             for name, content in mounts.items()
             if content.signatures is not None
         }
         self._emptied_mounts = [name for name, content in mounts.items() if content.is_emptied]
+        self._unsent_mounts = self._deployed.mounts.keys() - mounts.keys()
+
+    def _moved_mounts(self, mounts: Mapping[str, MountContent]) -> dict[str, SourceFiles]:
+        deployed, found = self._deployed.mounts, {}
+        retired = {name: deployed[name] for name in deployed.keys() - mounts.keys() - self._kept_mounts}
+        for name in mounts.keys() - deployed.keys():
+            paths = [project_path(name, path) for path in mounts[name].signatures or ()]
+            if (before := files_before_move(name, paths, retired)) is not None:
+                found[name] = before
+        return found
+
+    def _missing_mounts(self) -> list[str]:
+        """Return those that had files, are gone from the disk, and have no list here to be compared with."""
+        # Shoal 0.6 and other clients record no files
+        unrecorded = [name for name in self._emptied_mounts if name not in self._deployed.mounts]
+        # a single file that is missing here is looked for on the nodes
+        mounted = {mount["Source"] for spec in self._stack.services.values() for mount in bind_mounts(spec)}
+        left_to_nodes = self._unsent_mounts.intersection(map(self._name_of, mounted))
+        return sorted({*unrecorded, *(name for name in left_to_nodes if not on_disk(self._project, name).exists())})
 
     def _name_of(self, path: str) -> str:
         absolute = posixpath.join(posix_path(str(Path.cwd())), posix_path(os.path.expanduser(path)))  # noqa: PTH111
@@ -136,7 +170,8 @@ class ReleaseComparison:
 
     def _file_losses(self) -> Iterator[Loss]:
         deployed, live = self._deployed, self.live
-        mounts = [(name, deployed.mounts[name], here) for name, here in self._mounts.items() if name in deployed.mounts]
+        known = self._deployed_mounts
+        mounts = [(name, known[name], here) for name, here in self._mounts.items() if name in known]
         others = [(deployed.contexts[name], here) for name, here in self._contexts.items() if name in deployed.contexts]
         others.append((deployed.settings, self._settings))
         pairs = [*((before, here) for _, before, here in mounts), *others]
@@ -146,6 +181,7 @@ class ReleaseComparison:
             is_same_checkout=bool(self._checkout_id) and self._checkout_id == deployed.checkout_id,
             is_same_commit=self._is_same_commit(),
             committed_since=committed_since(self._project, live.commit) if has_local_files else {},
+            was_from_git=bool(live.commit),
         )
         unfetched, edits = dict[str, str](), dict[str, Response]()
         for before, here in pairs:
@@ -157,11 +193,19 @@ class ReleaseComparison:
         for name, before, here in mounts:
             edits |= files.undone_edits(before, here, comparison, is_mount=True)
             yield from files.mount_losses(name, before, here, comparison)
-        # Shoal 0.6 and other clients record no files
-        yield from (
-            files.missing_mount_loss(name, live) for name in self._emptied_mounts if name not in deployed.mounts
-        )
+        # tasks get the file of a secret or a config just as they get a mounted one
+        settings_edits = files.undone_edits(deployed.settings, self._settings, comparison, is_mount=True)
+        edits |= {path: response for path, response in settings_edits.items() if path in self._payload_files}
+        yield from (files.missing_mount_loss(name, live) for name in self._missing_mounts())
         yield from files.edit_losses(edits, live)
+
+    def possible_losses(self) -> list[Loss]:
+        """Return what a release of Shoal 0.6 may lose, if this deployment changes it."""
+        if self.live.sources is not None or not self.live.number:
+            return []
+        lists = (*self._mounts.values(), *self._contexts.values(), self._settings)
+        unfetched = {path: reason for here in lists for path, reason in here.files.unfetched.items()}
+        return list(files.possible_unfetched_losses(unfetched))
 
     def file_changes(self) -> dict[str, FileChanges]:
         """Return them by mount, for those whose deployed files are known."""
@@ -176,6 +220,8 @@ class ReleaseComparison:
         stands_in_for_files = bool(self._left_out_env_files()) and self._takes_all_from_environment()
         # what isn't sent or built this time stays in production as it is
         kept_mounts = {name: deployed.mounts[name] for name in self._kept_mounts if name in deployed.mounts}
+        named = names_in_project(project)
+        kept_contexts = {name: before for name, before in deployed.contexts.items() if name in named}
         sources = ReleaseSources(
             checkout_id=self._checkout_id,
             committed_at_seconds=self._history.committed_at_seconds,
@@ -188,7 +234,7 @@ class ReleaseComparison:
             variables_at_default=tuple(sorted(project.inputs.given_as_default)),
             variables_by_file=variables_by_file(self._stack, self._variables, committed),
             mounts=kept_mounts | {name: here.files for name, here in self._mounts.items()},
-            contexts={name: here.files for name, here in self._contexts.items()} or deployed.contexts,
+            contexts=kept_contexts | {name: here.files for name, here in self._contexts.items()},
             settings=self._settings.files,
         )
         return within_limits(sources)

@@ -104,6 +104,12 @@ def _note_commit(folder: Path, name: str, wanted_commit: str, found: GitFiles) -
     # `git pull` leaves a submodule where it was
     if ask_git(folder, "merge-base", "--is-ancestor", wanted_commit, "HEAD") is None:
         found.unfetched[name] = OUTDATED_SUBMODULE
+    elif name.endswith("/"):
+        # a submodule that is ahead is an uncommitted change of the repository around it
+        path, commit = name.rstrip("/"), found.submodules[name]
+        found.ids[path] = commit
+        if commit != wanted_commit:
+            found.edits[path] = Edit(committed=wanted_commit, deployed=commit)
 
 
 def _is_in_submodule(top: Path, inner: str) -> bool:

@@ -24,6 +24,7 @@ from shoal.core.project_files.merging import winner_of
 from shoal.core.project_files.repositories import is_git_name
 from shoal.core.project_files.signatures import FOLDER, content_of
 from shoal.errors import ShoalError
+from shoal.model.base import replace
 from shoal.model.containers.project_files import NODE
 from shoal.model.containers.release_sources import SourceFiles
 
@@ -52,6 +53,9 @@ def files_of_mount(project: Project, name: str, content: MountContent, deployed:
     else:
         ignored, untracked = _outside_git(name, digests, git)
     files = _source_files(digests, git, pointers, ignored, untracked)
+    if git is None:
+        unchanged = {path for path in deployed.edits if path in digests and digests[path] == deployed.digests.get(path)}
+        files = replace(files, edits={path: deployed.edits[path] for path in unchanged})
     given_up = _given_up(name, content, deployed)
     return LocalFiles(files, None if git is None else git.ids, given_up, is_missing=not root.exists())
 
@@ -64,11 +68,12 @@ def _source_files(
     untracked: Iterable[str] = (),
 ) -> SourceFiles:
     git = git or GitFiles()
+    present = with_folders(digests) if git.edits else set()
     return SourceFiles(
         digests=digests,
         ignored=tuple(ignored),
         untracked=tuple(untracked),
-        edits={path: edit for path, edit in git.edits.items() if path in digests},
+        edits={path: edit for path, edit in git.edits.items() if path in present or f"{path}/" in present},
         unfetched=git.unfetched | dict.fromkeys(pointers, LFS),
         submodules=git.submodules,
     )
@@ -129,7 +134,7 @@ def files_of_contexts(
         further = [value.partition("=")[2] for value in flags.get("--build-context", ())]
         for context in (build.context, *(path for path in further if path.startswith("/"))):
             name, root = posixpath.relpath(context, project.directory), Path(local_path(context))
-            if is_remote(context) or name not in _names_in_project(project):
+            if is_remote(context) or name not in names_in_project(project):
                 continue
             named = flags.get("--file", []) if context == build.context else []
             dockerfile = Path(local_path(named[0])) if named else root / "Dockerfile"
@@ -170,7 +175,7 @@ class _ContextRules(NamedTuple):
         return path not in self.settings and may_be_setting(_inner_path(self.name, path), self.copied)
 
 
-def _names_in_project(project: Project) -> set[str]:
+def names_in_project(project: Project) -> set[str]:
     """The images of recipes are built from Shoal's own files."""
     return {".", *(posixpath.relpath(path, project.directory) for path in project.relative_paths)}
 
@@ -185,14 +190,16 @@ def _files_of_context(project: Project, rules: _ContextRules, deployed: SourceFi
         if not entry.is_dir(follow_symlinks=False) and not any(map(is_git_name, path.split("/")))
     }
     ignored: list[str] = []
+    untracked: list[str] = []
     if git is not None:
         files = {path: file for path, file in files.items() if path in git.ids or rules.may_need(path)}
         git.unfetched = {path: why for path, why in git.unfetched.items() if rules.is_sent(path)}
-        ignored, _ = _outside_git(name, files, git)
+        ignored, untracked = _outside_git(name, files, git)
     pointers = [path for path, file in files.items() if _is_pointer(Path(file))]
-    known = (*deployed.digests, *deployed.ignored) if deployed.ignored else ()
+    outside_git = (*deployed.ignored, *deployed.untracked)
+    known = (*deployed.digests, *outside_git) if outside_git else ()
     given_up = {path for path in known if is_leftover(path) or not rules.is_sent(path)}
-    source_files = _source_files(dict.fromkeys(files, ""), git, pointers, ignored)
+    source_files = _source_files(dict.fromkeys(files, ""), git, pointers, ignored, untracked)
     return LocalFiles(source_files, None if git is None else git.ids, given_up)
 
 
@@ -204,6 +211,8 @@ def files_of_settings(project: Project, names: Iterable[str]) -> LocalFiles:
         if file.is_file() and (git := read_git_files(file, name, resolved(project.directory))) is not None:
             whole.ids |= git.ids
             whole.edits |= git.edits
+            whole.unfetched |= git.unfetched
+            whole.submodules |= git.submodules
             has_git = True
     pointers = [name for name, file in files.items() if _is_pointer(file)]
     return LocalFiles(_source_files(dict.fromkeys(files, ""), whole, pointers), whole.ids if has_git else None)
