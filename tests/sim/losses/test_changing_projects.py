@@ -213,3 +213,25 @@ def test_a_release_of_shoal_0_6_gets_its_guards_without_a_change(team):
     team.swarm.journal.clear()
     assert (is_quiet(team.deploy(ann)), team.swarm.journal) == (True, [])
     assert "./site/local.php" in team.deploy(bob, fails=True)
+
+
+@pytest.mark.long
+def test_a_commit_may_move_the_project_but_a_copy_is_another_one(team):
+    ann = team.begin()
+    team.deploy(ann)
+    commit(ann, {"shop/compose.yaml": compose(), "shop/site/index.html": "one"})
+    assert "another folder" in team.deploy(ann / "shop", fails=True)
+    commit(ann, {"compose.yaml": None})
+    assert is_quiet(team.deploy(ann / "shop"))
+
+
+@pytest.mark.long
+def test_a_shallow_clone_knows_a_squashed_branch(team):
+    ann = team.begin()
+    git(ann, "switch", "-qc", "fix")
+    commit(ann, {"site/fix": ""})
+    team.deploy(ann)
+    git(ann, "switch", "-q", "main")
+    git(ann, "merge", "--squash", "fix")
+    commit(ann, subject="Squashed")
+    assert is_quiet(team.deploy(team.clone("ci", "--depth=1")))

@@ -31,6 +31,7 @@ class History(NamedTuple):
     ancestors: Sequence[str] = ()
     cut_at: Sequence[str] = ()
     lacking: Sequence[str] | None = None
+    tree: str = ""
 
 
 def short_id(commit: str) -> str:
@@ -45,6 +46,9 @@ def lacks_live_commit(live: LiveRelease, history: History) -> bool:
     if short_id(live.commit) in history.ancestors:
         return False
     sources = live.sources or ReleaseSources()
+    if history.tree and history.tree == sources.tree:
+        # the live branch was squashed into this commit
+        return False
     # all that this clone can't see comes before the live commit
     has_branched_off = set(history.cut_at) <= set(sources.ancestors)
     is_earlier = short_id(history.commit) in sources.ancestors

@@ -120,7 +120,7 @@ def test_the_loader_notes_how_a_variable_gets_its_value():
     assert (noted.given_as_default, noted.empty, noted.defaulted) == ({"SAME"}, {"EMPTY"}, {"UNSET": {"1"}})
 
 
-LIVE = LiveRelease(commit="c3", sources=ReleaseSources(ancestors=("c2", "c1"), committed_at_seconds=30))
+LIVE = LiveRelease(commit="c3", sources=ReleaseSources(ancestors=("c2", "c1"), committed_at_seconds=30, tree="t"))
 
 
 @pytest.mark.parametrize(
@@ -135,6 +135,7 @@ LIVE = LiveRelease(commit="c3", sources=ReleaseSources(ancestors=("c2", "c1"), c
         (History("c9", 90, ancestors=["c8"], cut_at=["c8"]), False),
         (History("c1", 30, ancestors=["c0"], cut_at=["c0"]), True),
         (History("b3", 40, ancestors=["c2"], cut_at=["c2"]), True),
+        (History("b3", 40, ancestors=["c2"], cut_at=["c2"], tree="t"), False),
         (History("a1", 10, ancestors=["a0"], cut_at=["a0"]), True),
     ],
 )

@@ -11,7 +11,7 @@ import msgspec
 
 from shoal.cli.stacks.history.checkout import origin_of, paths_of, read_checkout
 from shoal.cli.stacks.losses.git_files import project_path
-from shoal.cli.stacks.losses.git_history import checkout_id, committed_since, read_history
+from shoal.cli.stacks.losses.git_history import checkout_id, committed_since, has_project_moved, read_history
 from shoal.cli.stacks.losses.local_files import (
     files_of_contexts,
     files_of_mount,
@@ -130,7 +130,8 @@ class ReleaseComparison:
     def losses(self, *, is_stack_named: bool) -> list[Loss]:
         """Return those that need no plan of the manager."""
         live = self.live
-        if inputs.is_other_project(live, self._origin) and not is_stack_named:
+        is_from_elsewhere = inputs.is_other_project(live, self._origin) and not is_stack_named
+        if is_from_elsewhere and not has_project_moved(self._project, live):
             return [inputs.project_loss(self._stack.name, live)]
         found = [*inputs.compose_file_losses(live, self._origin, self._on_disk(live.origin.files))]
         if (env_files := self._left_out_env_files()) and not self._takes_all_from_environment():
@@ -225,6 +226,7 @@ class ReleaseComparison:
         sources = ReleaseSources(
             checkout_id=self._checkout_id,
             committed_at_seconds=self._history.committed_at_seconds,
+            tree=self._history.tree,
             project_commit=self._history.project_commit,
             ancestors=ancestors_to_store(self.live, self._history),
             env_files=deployed.env_files if stands_in_for_files else self._env_files,

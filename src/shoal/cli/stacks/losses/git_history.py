@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import posixpath
 import socket
 from collections.abc import Sequence
 from pathlib import Path
@@ -31,6 +32,7 @@ def read_history(project: Project, live: LiveRelease) -> History:
     history = History(
         project_commit=(ask_git(folder, "rev-list", "-1", "HEAD", "--", *only) or "").strip(),
         commit=headers[0][0],
+        tree=headers[0][1].removeprefix("tree "),
         committed_at_seconds=int(seconds) if seconds.isdecimal() else 0,
         ancestors=list(dict.fromkeys(parents)),
         cut_at=sorted(set(parents) - set(commits)) if is_shallow else (),
@@ -82,6 +84,18 @@ def _from_folder(folder: Path, path: Path) -> str:
     """Both are relative to the top of the checkout."""
     shared = next(outer for outer in (folder, *folder.parents) if path.is_relative_to(outer))
     return project_path("../" * (len(folder.parts) - len(shared.parts)), path.relative_to(shared).as_posix())
+
+
+def has_project_moved(project: Project, live: LiveRelease) -> bool:
+    """Whether the commits since the live one have taken its Compose file away from the folder that it was in."""
+    if not _is_commit_id(live.commit) or not live.origin.files:
+        return False
+    folder = resolved(project.directory)
+    file = posixpath.normpath(posixpath.join(live.origin.repository.partition(":")[2], live.origin.files[0]))
+    is_later = ask_git(folder, "merge-base", "--is-ancestor", live.commit, "HEAD") is not None
+    was_there = ask_git(folder, "cat-file", "-e", f"{live.commit}:{file}") is not None
+    is_there = ask_git(folder, "cat-file", "-e", f"HEAD:{file}") is not None
+    return is_later and was_there and not is_there
 
 
 def checkout_id(project: Project) -> str:
