@@ -63,9 +63,11 @@ def test_a_template_that_was_not_filled_in_is_named_once(team, web):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("file", [compose({"env_file": "app.env"}), building({"context": ".", "args": ["KEY"]})])
+@pytest.mark.parametrize(
+    "file", [compose({"env_file": "app.env", "volumes": []}), building({"context": ".", "args": ["KEY"]})]
+)
 def test_a_variable_that_is_passed_by_its_name_counts(images, team, monkeypatch, file):
-    ann = team.begin({"compose.yaml": file, "app.env": "KEY\n", "Dockerfile": "FROM a", "site/index.php": ""})
+    ann = team.begin({"compose.yaml": file, "app.env": "KEY\n", "Dockerfile": "FROM a"})
     monkeypatch.setenv("KEY", "live")
     team.deploy(ann)
     monkeypatch.delenv("KEY")

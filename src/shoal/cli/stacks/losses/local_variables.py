@@ -56,7 +56,7 @@ def read_variables(
         shortened=inputs.shortened(pairs),
         names_by_file={path: set(_NAME.findall(text)) for path, text in inputs.env_file_texts.items()},
         environments=environments,
-        empty_in_files={name for name in inputs.empty if os.environ.get(name) != ""},
+        empty_in_files={name for name in inputs.empty if "/" not in name and os.environ.get(name) != ""},
     )
 
 
