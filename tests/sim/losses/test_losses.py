@@ -8,15 +8,8 @@ import pytest
 
 from shoal.model.deployments import DEPLOYMENTS
 from tests.sim.losses.team import POINTER, WEB, commit, compose, git, is_quiet, write
-from tests.sim.releases.hosts import release_hosts
 
 WORKER = {"image": "busybox", "environment": ["STOPS_IN=0.1"]}
-
-
-@pytest.fixture
-def images(tmp_path_factory):
-    with release_hosts(tmp_path_factory.mktemp("hosts")) as found:
-        yield found
 
 
 def building(context):
@@ -125,11 +118,13 @@ def test_pointers_count_in_a_context_unless_the_build_ignores_them(images, team,
 def test_an_ignored_file_that_a_build_copies_is_named(images, team):
     files = {"compose.yaml": building("."), "Dockerfile": "FROM a\nCOPY app /app", "app/main": ""}
     ann = team.begin(files | {".gitignore": "local.*\nnode_modules\n"})
-    write(ann, {"app/local.py": "", "app/node_modules/a": "", "app/draft": "", "local.txt": ""})
+    write(ann, {"app/local.py": "", "app/node_modules/a": "", "app/new.py": "", "local.txt": "", "draft": ""})
     team.deploy(ann)
     bob = team.clone("bob")
-    assert "warning: production loses ./app/local.py, which the build of ann@" in team.deploy(bob, "--dry-run")
-    commit(bob, {".dockerignore": "app/local.py"})
+    assert "warning: production loses ./app/local.py, ./app/new.py, which the build of ann@" in team.deploy(
+        bob, "--dry-run"
+    )
+    commit(bob, {".dockerignore": "app/*.py"})
     assert is_quiet(team.deploy(bob))
 
 

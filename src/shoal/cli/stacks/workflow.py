@@ -133,10 +133,14 @@ def prepare_deployment(
     draft = _draft(given, name, check, will_deploy=will_deploy)
     desired, current, findings, writable = draft.desired, draft.current, draft.findings, draft.writable
 
+    def compare_with(live: LiveRelease) -> ReleaseComparison:
+        return ReleaseComparison(
+            given, draft.project, desired, current, live, draft.mounts, draft.builds, draft.removed
+        )
+
     @cache
     def compare() -> ReleaseComparison:
-        live = read_live_release(current.client, name) or (check or LossCheck()).last
-        return ReleaseComparison(given, draft.project, desired, current, live, draft.mounts, draft.builds)
+        return compare_with(read_live_release(current.client, name) or (check or LossCheck()).last)
 
     obstacles, losses = list(writable.obstacles), list[Loss]()
     if check is None:
@@ -145,7 +149,9 @@ def prepare_deployment(
             Remark(kind="stack", name=name, text=f"it would lose {each.text}; {remedy}") for each in writable.conflicts
         ]
     else:
-        losses = [*compare().losses(is_stack_named=check.is_stack_named), *writable.conflicts]
+        for comparison in (compare(), *map(compare_with, compare().live.partly_live)):
+            losses += comparison.losses(is_stack_named=check.is_stack_named)
+        losses = [*dict.fromkeys(losses), *writable.conflicts]
     is_stopped = check is not None and is_refused(losses) and not check.are_accepted
     if is_stopped:
         # Nothing is built from such a checkout. The list must still have what new images would cost.
@@ -164,6 +170,8 @@ def prepare_deployment(
     findings = findings._replace(obstacles=[*findings.obstacles, *obstacles], warnings=warnings)
     if check is not None:
         losses += planned_losses(changes)
+        if any(change.kind == "service" and change.action == UPDATE for change in changes):
+            losses += compare().possible_losses()
     # The manager's dry run would repeat these obstacles. A real deployment gets its errors from the writes.
     if not findings.obstacles and not will_deploy:
         findings = findings._replace(obstacles=refusals)
