@@ -41,6 +41,10 @@ def kind_of(service: Service) -> ServiceKind:
 
 
 def is_meant_to_end(service: Service) -> bool:
+    spec = service.spec
+    if service.deployed is None and spec.task_template.restart_policy is None and not is_job(spec):
+        # most services of a large swarm are spared the table
+        return False
     return kind_of(service) in (ServiceKind.ONE_SHOT, ServiceKind.SCHEDULED)
 
 

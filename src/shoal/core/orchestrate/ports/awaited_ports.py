@@ -31,9 +31,9 @@ def with_awaited_ports(
     slots = cache(lambda: group(tasks, by_node))
     peers = cache(lambda: _distinct(_predecessor(slot) for slot in slots().values()))
 
-    exposed_ports = service.deployed.declaration.exposed_ports if service.deployed is not None else ()
-    if is_meant_to_end(service):
-        exposed_ports = ()
+    exposed_ports: tuple[int, ...] = ()
+    if service.deployed is not None and not is_meant_to_end(service):
+        exposed_ports = service.deployed.declaration.exposed_ports
 
     def completed(task: Task) -> Task:
         if exposed_ports:
