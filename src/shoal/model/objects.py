@@ -205,7 +205,7 @@ class Scaling(Struct):
     `node_id`: where the last task ran before the service went to sleep. That node has the image.
     """
 
-    replicas: int
+    replicas: int | bool  # Shoal 0.6 has logged True for 1, which no manager could then read
     reason: str = ""
     node_id: str = ""
 

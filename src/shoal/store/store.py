@@ -250,7 +250,7 @@ class Store:
         level = max(feature_level_of(actions), level_of_labels(self.view, actions))
         if level >= RECORDS_LEVEL:
             check_swarm_has_level("this change", self.view.cluster(), self.view.managers(), level)
-        return self._encoder.encode(
+        data = self._encoder.encode(
             LogEntry(
                 actions=tuple(actions),
                 at_ns=self.clock.now_ns(),
@@ -259,6 +259,9 @@ class Store:
                 author=current_author(),
             )
         )
+        # Only decoding checks types. An entry that fails there would stop every manager, also after a restart.
+        self._entry_decoder.decode(data)
+        return data
 
     async def _propose(self, data: bytes) -> int:
         result = await self.consensus.propose(data)

@@ -25,6 +25,7 @@ from shoal.model.objects import (
     Node,
     NodeStatus,
     Revision,
+    Scaling,
     Service,
     Task,
     TaskStatus,
@@ -365,3 +366,13 @@ def test_a_steady_stream_of_changes_wakes_a_follower_less_often_and_loses_none()
 
     with asyncio.Runner(loop_factory=VirtualLoop) as runner:
         runner.run(main())
+
+
+def test_an_entry_that_no_manager_could_read_is_never_proposed() -> None:
+    store = make_store()
+    with pytest.raises(msgspec.ValidationError):
+        run(store, Create(object=replace(service("s1", "web"), spec_version="1")))
+    assert store.consensus.applied_index == 0
+    # as Shoal 0.6 has logged it
+    run(store, Create(object=replace(service("s1", "web"), scaling=Scaling(replicas=True))))
+    assert store.view.service("s1").scaling.replicas == 1

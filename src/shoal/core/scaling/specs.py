@@ -42,7 +42,8 @@ def next_scaling(service: Service, spec: ServiceSpec, is_release: bool) -> Scali
     if policy is None:
         # for an automatic rollback, which brings the label back
         return Scaling(replicas=before) if AUTOSCALE.is_set(service.spec.labels) else service.scaling
-    replicas = policy.clamp(max(before, is_release))
+    # a release must be tried, so it wakes the service
+    replicas = policy.clamp(max(before, 1) if is_release else before)
     if replicas == before:
         return service.scaling if AUTOSCALE.is_set(service.spec.labels) else Scaling(replicas=replicas)
     reason = DEPLOYED if policy.clamp(before) != replicas else f"the range is {AUTOSCALE.of(spec.labels)}"
