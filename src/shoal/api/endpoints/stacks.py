@@ -19,8 +19,9 @@ from shoal.core.deployments.phases import OUTCOMES
 from shoal.core.losses.live import live_release
 from shoal.errors import Conflict, InvalidArgument, NotFound
 from shoal.lib.threads import PLANNING_THREADS
-from shoal.manager.deployments.requests import RollbackPlan, plan_beginning, plan_end_of_writes, plan_rollback
+from shoal.manager.deployments.requests import plan_beginning, plan_end_of_writes
 from shoal.manager.deployments.restoring import unused_project_files
+from shoal.manager.deployments.rollback import RollbackPlan, plan_rollback
 from shoal.model.actions import DEPLOYMENTS_LEVEL, VERDICTS_LEVEL, Action
 from shoal.model.base import replace
 from shoal.model.deployments import (

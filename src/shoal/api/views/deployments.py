@@ -57,6 +57,7 @@ def progress_view(view: View, deployment: DeploymentHead, now_ns: int, *, with_a
         "Returned": state.returned,
         "Kept": state.kept,
         "Obstacle": state.obstacle,
+        "ToPrune": sorted(state.to_prune),
         "Addresses": [site.address for site in sites],
         "Down": outages(view, stack, now_ns),
         "ReturnsToFailure": returns_to_failure(view, deployment),

@@ -48,7 +48,7 @@ def follow(
         has_verdict = deployment["Outcome"] != "running" or awaits_promotion(deployment)
         if has_verdict and not _is_moving(deployment, awaited):
             may_return = deployment["Down"] and deployment["Outcome"] != "failed" and "AllServices" not in deployment
-            deadline = min(deadline, time.monotonic() + (RETURN_SECONDS if may_return else 0))
+            deadline = min(deadline, time.monotonic() + (RETURN_SECONDS if may_return or _recovers(deployment) else 0))
         if time.monotonic() >= deadline:
             break
         board.show(rows)
@@ -67,6 +67,12 @@ def _is_moving(deployment: Json, awaited: Collection[str]) -> bool:
         reports = [report for report in deployment.get("AllServices", ()) if report["Name"] in awaited]
         return any(report["Condition"] in ON_THEIR_WAY for report in reports)
     return False
+
+
+def _recovers(deployment: Json) -> bool:
+    """Whether the leader is about to call a failed deployment live, since a late service works now."""
+    conditions = {report["Condition"] for report in deployment["Progress"]}
+    return deployment["Outcome"] == "failed" and not deployment["Obstacle"] and conditions == {"passed"}
 
 
 def _is_on_its_way(report: Json) -> bool:

@@ -115,7 +115,7 @@ def _pruned_after_verdict(plan: PreparedDeployment) -> list[str]:
     late = []
     for name in (change.name for change in plan.changes if change.action == REMOVE):
         spec = plan.current.by_kind["service"][name]["Spec"]
-        reason = reason_to_go_first(spec, written)
+        reason = reason_to_go_first(spec, written, plan.current.by_kind["service"].keys())
         has_clients = is_routed(spec.get("Labels") or {}) or (spec.get("EndpointSpec") or {}).get("Ports")
         if not reason:
             late.append(name)
@@ -142,10 +142,14 @@ def _write_and_follow(plan: PreparedDeployment, recording: Recording, last_numbe
     number = recording.number or last_number
     deployment = follow(plan.current.client, stack, number, board, given["timeout"], further_rows)
     for name in recording.to_prune:
-        if deployment["Outcome"] == "live":
+        if name not in deployment.get("ToPrune", recording.to_prune):
             click.echo(f"Removing service {name}")
         elif deployment["Outcome"] in ("running", "failed"):
             click.echo(f"Service {name} is removed once this deployment is live")
+    if recording.number and deployment["Outcome"] == "live":
+        reported = {report["Name"] for report in deployment["Progress"]}
+        removed = sorted(plan.specs.keys() - plan.current.unchanged_at.keys() - reported)
+        deployment["Down"] |= dict.fromkeys(removed, "somebody has removed it meanwhile")
     if recording.number:
         print_warnings(stack, deployment, plan.specs)
     if given["quiet"] and deployment["Failure"]:

@@ -5,15 +5,18 @@ A renamed site then serves until its successor works. That is impossible if the 
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 
 from shoal.cli.stacks.write_order import blocks
+from shoal.core.settings.service import has_schedule
 from shoal.lib.json_types import ReadOnlyJson
 
 
-def reason_to_go_first(pruned: ReadOnlyJson, written: Mapping[str, ReadOnlyJson]) -> str:
+def reason_to_go_first(pruned: ReadOnlyJson, written: Mapping[str, ReadOnlyJson], present: Collection[str]) -> str:
     """Return why a service must be removed before these specs are written; empty if it can stay until they work."""
     for name, spec in written.items():
+        if name not in present and has_schedule(spec["Labels"]) and has_schedule(pruned.get("Labels") or {}):
+            return f"{name} may do the same work on its schedule"
         if blocks(pruned, spec):
             return f"{name} takes its port"
         if not _written_sources(pruned).isdisjoint(_written_sources(spec)):

@@ -36,6 +36,8 @@ def with_baseline(
         reporter = ServiceReporter(view, observed, 0, now_ns, is_awaited=name in awaited, written_at_ns=now_ns)
         if cut_short is not None and name in cut_short.state.worked_before:
             worked.append(name)
+        elif cut_short is not None and _has_created(cut_short.state, name):
+            continue
         elif name in never_worked:
             broken.append(name)
         elif reporter.is_meant_to_run():
@@ -43,3 +45,8 @@ def with_baseline(
     if cut_short is not None:
         state = replace(state, cut_short_at_ns=cut_short.state.cut_short_at_ns or cut_short.at_ns)
     return replace(state, worked_before=tuple(worked), broken_before=tuple(broken))
+
+
+def _has_created(state: DeploymentState, name: str) -> bool:
+    """Whether a service is new in a deployment that can be undone. It is then new in the next one too."""
+    return state.undoes_failure and name in state.watched and name not in state.broken_before

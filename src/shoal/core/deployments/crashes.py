@@ -43,14 +43,17 @@ class Crashes:
         counted = [task for task in self.recent if self._had_passed(task) or not after_trials]
         return _most_in_one_slot(counted) >= MAX_CRASHES
 
-    def go_on(self) -> bool:
-        """Whether the service keeps crashing. It has recovered after twice the time for which the last task ran."""
-        if _most_in_one_slot(self.recent) < 2:
-            return False
-        last = self.recent[-1]
-        ended_at_ns = last.status.applied_at_ns
-        ran_ns = ended_at_ns - (last.running_since_ns or ended_at_ns)
-        return self._now_ns - ended_at_ns < max(2 * ran_ns, SETTLED_NS)
+    def looping_slot_count(self) -> int:
+        """Return in how many slots tasks keep crashing soon after their starts."""
+        by_slot: dict[int | str, list[Task]] = {}
+        for task in self.recent:
+            by_slot.setdefault(task.slot or task.node_id, []).append(task)
+        return sum(len(crashed) >= 2 and self._is_unsettled(crashed[-1]) for crashed in by_slot.values())
+
+    def _is_unsettled(self, crashed: Task) -> bool:
+        ended_at_ns = crashed.status.applied_at_ns
+        ran_ns = ended_at_ns - (crashed.running_since_ns or ended_at_ns)
+        return ran_ns < SETTLED_NS and self._now_ns - ended_at_ns < SETTLED_NS
 
     def late_one(self, written_at_ns: int, wanted_count: int) -> Task | None:
         """Return a new task that has crashed when its rollout no longer watched it, unless the user tolerates that."""

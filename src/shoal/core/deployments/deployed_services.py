@@ -7,7 +7,7 @@ from shoal.core.deployments.history import change_from, last_deployment, whole
 from shoal.core.deployments.safe_updates import has_always_started_first
 from shoal.core.orchestrate.comparison import is_same_but_restarted
 from shoal.core.services.declarations import new_declaration
-from shoal.core.services.kinds import as_observed, has_clients, with_kind
+from shoal.core.services.kinds import as_observed, with_kind
 from shoal.core.services.stack import follows_compose
 from shoal.core.tasks.listening import target_ports
 from shoal.core.view import SwarmView
@@ -20,22 +20,25 @@ from shoal.model.stacks.deployed_services import Declaration, DeployedService, S
 def of_new_service(view: SwarmView, spec: ServiceSpec, now_ns: int) -> DeployedService:
     declaration = new_declaration(view, spec) or Declaration()
     facts = DeployedService(declaration=declaration, may_start_first=True)
-    if (replaced := _replaced_server(view, spec, now_ns)) is not None:
+    if (replaced := _replaced_server(view, spec, declaration, now_ns)) is not None:
         facts = replace(facts, served_ns=replaced.served_ns, has_listened=replaced.has_listened, is_successor=True)
     return with_kind(facts, spec)
 
 
-def _replaced_server(view: SwarmView, spec: ServiceSpec, now_ns: int) -> DeployedService | None:
+def _replaced_server(
+    view: SwarmView, spec: ServiceSpec, declaration: Declaration, now_ns: int
+) -> DeployedService | None:
     """Return what is known about a pruned server whose route or port a new service takes."""
     last = last_deployment(view, stack_label(spec))
-    if last is None or last.is_finished or not has_clients(spec):
+    taken = target_ports(spec, declaration.exposed_ports).keys()
+    if last is None or last.is_finished or not taken:
         return None
     removed = [change for name, change in whole(view, last).changes.items() if view.service_named(name) is None]
     still_running = [change_from(view, name, now_ns) for name in last.state.to_prune]
     for change in (*removed, *still_running):
         if change.before is None or change.deployed is None or change.deployed.kind != ServiceKind.SERVER:
             continue
-        if not target_ports(spec).keys().isdisjoint(target_ports(change.before)):
+        if not taken.isdisjoint(target_ports(change.before, change.deployed.declaration.exposed_ports)):
             return change.deployed
     return None
 
@@ -44,7 +47,7 @@ def after_deployment(view: SwarmView, service: Service, spec: ServiceSpec, now_n
     """Return what is known about a service to which one of Shoal's deployments gives `spec`."""
     observed = as_observed(view, service, now_ns)
     declaration = new_declaration(view, spec) or observed.declaration
-    return _with_spec(replace(observed, declaration=declaration, is_successor=False), service.spec, spec)
+    return _with_spec(replace(observed, declaration=declaration), service.spec, spec)
 
 
 def after_other_change(view: SwarmView, service: Service, spec: ServiceSpec, now_ns: int) -> DeployedService | None:

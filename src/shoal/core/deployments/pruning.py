@@ -17,7 +17,7 @@ from shoal.model.specs import ServiceSpec
 
 
 def plan_pruning(view: SwarmView, deployment: StackDeployment, now_ns: int) -> tuple[StackDeployment, list[Action]]:
-    """Return a deployment that becomes live with the removals among its changes, and the removals."""
+    """Return a deployment with the removals among its changes, and the removals."""
     changes, actions = dict(deployment.changes), list[Action]()
     for name, service_id in deployment.state.to_prune.items():
         if view.service(service_id) is not None:

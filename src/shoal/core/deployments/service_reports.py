@@ -11,10 +11,10 @@ from shoal.core.members.quorum import has_majority, has_members
 from shoal.core.orchestrate.phase import FINISHED, HALTED, UNDER_WAY, is_rollback, is_under_way, phase_of
 from shoal.core.orchestrate.ports.route_ports import routed_revisions
 from shoal.core.orchestrate.rollout_requests import present_tasks
-from shoal.core.orchestrate.slots import age_key, has_no_place, is_dirty, waits_for_lost_node
+from shoal.core.orchestrate.slots import age_key, has_no_place, is_dirty, is_node_gone, suits, waits_for_lost_node
 from shoal.core.orchestrate.trial import has_failed, has_succeeded, judge
 from shoal.core.services.defaults import is_job, is_replicated, update_config, wanted_replicas
-from shoal.core.services.kinds import is_meant_to_end, is_server_only_by_its_past, with_present_kind
+from shoal.core.services.kinds import has_clients, is_meant_to_end, is_server_only_by_its_past, with_present_kind
 from shoal.core.services.run_history import RUNNING, runs_of, runs_text
 from shoal.core.services.scheduled_runs import has_scheduled_runs
 from shoal.core.settings.service import DRAIN, HTTPS_PORT, PRIMARY, PROMOTE_AFTER, drain_time_ns
@@ -33,6 +33,7 @@ from shoal.lib.units import SECOND_NS
 from shoal.model.base import Struct
 from shoal.model.objects import Service, Task, node_name
 from shoal.model.states import Phase, TaskState, Verdict
+from shoal.model.status.finding import listed
 
 # right after the change that ends a wait, the task still shows it
 RECONSIDER_NS = 2 * SECOND_NS
@@ -93,34 +94,43 @@ class ServiceReporter:
         self._present = list(present_tasks(service, self._tasks, {node.id: node for node in view.nodes()}))
         self._current = [task for task in self._present if not task.withheld and not self._is_outdated(task)]
 
-    def report(self, *, expects_rollback: bool, worked_before: bool = False) -> ServiceReport:
+    def report(self, *, expects_rollback: bool, is_new: bool = True) -> ServiceReport:
         """Return the report on a service that the deployment has written."""
         service, status, phase = self._service, self._service.update_status, phase_of(self._service)
         if has_scheduled_runs(service.spec) or service.ran_elsewhere:
             return self._as(Condition.PASSED, runs_text(self._view, service, self._now_ns))
-        if (waiting := self._task_without_node()) is not None:
-            return self._as(Condition.WAITING_FOR_NODE, waiting.status.err, waiting)
+        if waiting := self._wait_for_lost_node():
+            return self._as(Condition.WAITING_FOR_NODE, waiting)
         is_own = status is not None and status.started_at_ns >= self._since_ns
         if status is not None and phase == Phase.AWAITING_PROMOTION:
             is_timed = PROMOTE_AFTER.of(service.spec.labels)
             return self._as(Condition.BUSY if is_timed else Condition.AWAITING_PROMOTION, status.message)
         if status is not None and (phase in HALTED or (self._was_rolled_back() and not expects_rollback)):
             return self._failed_update(f"rolled back {status.cause}" if status.cause else status.message)
-        must_not_crash = (worked_before or self._is_successor()) and not expects_rollback
+        must_not_crash = (not is_new or self._is_successor()) and not expects_rollback
         if must_not_crash and (crashed := self._crashes.late_one(self._written_at_ns, self._wanted_count())):
             return self._as(Condition.FAILED, self._end_text(crashed), crashed)
         if status is not None and phase in UNDER_WAY:
             return self._as(Condition.BUSY, self._progress_text())
+        if self._crashes.are_too_many(after_trials=True):
+            crashed = self._crashes.recent[-1]
+            return self._as(Condition.CRASHING, self._end_text(crashed), crashed)
         return self._by_tasks(is_monitored=is_own and phase in FINISHED)
 
     def report_unwritten(self) -> ServiceReport:
         """Return the report on a service that the deployment has left alone. Its last update is no evidence."""
         if has_scheduled_runs(self._service.spec) or is_under_way(self._service):
             return self.report(expects_rollback=True)
-        if (waiting := self._task_without_node()) is not None:
-            return self._as(Condition.WAITING_FOR_NODE, waiting.status.err, waiting)
+        if waiting := self._wait_for_lost_node():
+            return self._as(Condition.WAITING_FOR_NODE, waiting)
         self._current = [task for task in self._present if not task.withheld]
-        return self._by_tasks(is_monitored=False)
+        report = self._by_tasks(is_monitored=False)
+        is_looping = self._since_ns and self._crashes.looping_slot_count()
+        if is_looping and report.condition != Condition.FAILED:
+            # it has until the progress deadline to come back for good
+            crashed = self._crashes.recent[-1]
+            return self._as(Condition.STARTING, self._end_text(crashed), crashed)
+        return report
 
     def has_crashed(self) -> bool:
         return bool(self._crashes.recent or self._given_up())
@@ -132,9 +142,9 @@ class ServiceReporter:
 
     def is_broken(self) -> bool:
         """Whether it is down or keeps crashing. One that is merely between two tasks isn't."""
-        if self._task_without_node() is not None or (self._away() and not self._has_quorum()):
+        if self._wait_for_lost_node() or (self._away() and not self._has_quorum()):
             return True
-        if self._crashes.go_on():
+        if self._crashes.looping_slot_count() >= self._wanted_count():
             return True
         return bool(self._present) and all(map(self._is_out_of_order, self._present))
 
@@ -153,6 +163,8 @@ class ServiceReporter:
             return f"{self._count_text()}, which is too few to serve"
         if works or not self.is_meant_to_run():
             return ""
+        if waiting := self._wait_for_lost_node():
+            return waiting
         crashes = self._crashes.ended
         is_looping = crashes and any(task.failures_before for task in self._present)
         return self._end_text(crashes[-1]) if is_looping else self._progress_text()
@@ -187,8 +199,6 @@ class ServiceReporter:
         away = self._away()
         passed = [task for task in self._current if self._has_passed(task, is_monitored)]
         crashes = self._crashes.recent
-        if self._crashes.are_too_many(after_trials=True):
-            return self._as(Condition.CRASHING, self._end_text(crashes[-1]), crashes[-1])
         if len(passed) >= self._wanted_count() - (len(away) if passed else 0):
             if away and not self._has_quorum():
                 return self._as(Condition.WAITING_FOR_NODE, f"{self._count_text()}, which is too few to serve", away[0])
@@ -218,13 +228,22 @@ class ServiceReporter:
     def _is_outdated(self, task: Task) -> bool:
         return is_dirty(task, self._service, self._view.revision_of, self._view.node(task.node_id))
 
-    def _task_without_node(self) -> Task | None:
-        """Return one of its tasks if all of them wait for a node that is away."""
+    def _wait_for_lost_node(self) -> str:
+        """Return what it waits for if it can only run on nodes that are away."""
+        spec = self._service.spec
+        if spec.mode.global_ is not None:
+            allowed = [node for node in self._view.nodes() if suits(spec, node)]
+            names = listed(sorted(node_name(node, node.id) for node in allowed))
+            return (
+                f"waits for node {names}, since it may run on no other"
+                if allowed and all(map(is_node_gone, allowed))
+                else ""
+            )
         revisions = self._view.revisions_of(self._service.id)
         is_just_written = any(self._now_ns - revision.meta.created_at_ns < RECONSIDER_NS for revision in revisions)
         if is_just_written or not self._present or self._away() != self._present:
-            return None
-        return self._present[-1]
+            return ""
+        return self._present[-1].status.err
 
     def _away(self) -> list[Task]:
         return [task for task in self._present if waits_for_lost_node(self._view, task)]
@@ -299,6 +318,9 @@ class ServiceReporter:
             return self._blocking_run()
         if self._since_ns and has_other_release_since(service, self._since_ns):
             return f"it was changed again during the deployment; see `shoal service history {name}`"
+        has_completed = any(task.status.state == TaskState.COMPLETE for task in self._current)
+        if condition == Condition.PASSED and has_completed and has_clients(service.spec) and not self._must_complete:
+            return 'it has exited with 0, so nothing answers at its ports; if it is a server, set restart to "always"'
         if condition == Condition.PASSED and (away := self._away()):
             count = f"{self._wanted_count() - len(away)}/{self._wanted_count()}"
             return f"it serves with only {count} {'members' if has_members(service) else 'tasks'}; {away[0].status.err}"

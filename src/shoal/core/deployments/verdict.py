@@ -26,7 +26,8 @@ def reports_on(view: SwarmView, deployment: DeploymentHead, names: Iterable[str]
             view, service, deployment.at_ns, now_ns, is_awaited=name in awaited, written_at_ns=written_at_ns
         )
         if is_written:
-            report = reporter.report(expects_rollback=name in state.returned, worked_before=name in state.worked_before)
+            is_new = name not in state.worked_before and name not in state.broken_before
+            report = reporter.report(expects_rollback=name in state.returned, is_new=is_new)
         else:
             report = reporter.report_unwritten()
         reports[name] = report
@@ -96,6 +97,21 @@ def excused_services(view: SwarmView, state: DeploymentState) -> list[str]:
 
 def have_passed(reports: Iterable[ServiceReport], excused: Collection[str] = ()) -> bool:
     return all(report.condition == Condition.PASSED or _is_excused(report, excused) for report in reports)
+
+
+def may_prune_despite_failure(view: SwarmView, deployment: DeploymentHead, now_ns: int) -> bool:
+    """Whether only services that were broken before, and have no clients, keep a deployment from being live."""
+    state = deployment.state
+    if (
+        not state.to_prune
+        or state.obstacle
+        or state.failure is None
+        or state.failure.service not in state.broken_before
+    ):
+        return False
+    excused = excused_services(view, state)
+    reports = reports_on(view, deployment, state.watched, now_ns)
+    return all(report.condition == Condition.PASSED or report.name in excused for report in reports)
 
 
 def _is_excused(report: ServiceReport, excused: Collection[str]) -> bool:

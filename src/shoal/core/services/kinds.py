@@ -91,8 +91,9 @@ def as_observed(view: SwarmView, service: Service, now_ns: int, *, is_replaced: 
     if has_scheduled_runs(spec) or is_job(spec) or facts.declaration.is_awaited:
         return with_kind(facts, spec)
     has_completed = any(task.status.state == TaskState.COMPLETE for task in tasks)
+    has_listener = any(task.status.listening_ports for task in tasks if task.status.state == TaskState.RUNNING)
     # a script that is restarted for ever runs for a while each time
-    trusts_short_runs = is_replaced and not has_completed
+    trusts_short_runs = is_replaced and (has_listener or not has_completed)
     least_ns = update_config(spec, rollback=False).monitor if trusts_short_runs else MAX_FINISHING_NS
     served_ns = max([facts.served_ns, *(_served_ns(task, least_ns, now_ns) for task in tasks)])
     last = max(tasks, key=lambda task: task.meta.created_version, default=None)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 
 from shoal.core.cluster.feature_levels import has_level
+from shoal.core.deployments.pruning import handover_partners
 from shoal.core.orchestrate.ports.route_ports import routed_revisions
 from shoal.core.routes.findings import GATEWAY_RETRIES, CertificateStatus, certificate_finding
 from shoal.core.routes.labels import routing_of
@@ -52,7 +53,8 @@ def route_findings(
         routing, name = routing_of(service.spec.labels), service.spec.name
         for address in routing.ports if routing is not None else ():
             by_host.setdefault(address.host, []).append(name)
-            if (owner := owners.setdefault(str(address), name)) != name:
+            owner = owners.setdefault(str(address), name)
+            if owner != name and owner not in handover_partners(view, service.spec):
                 yield causes.TAKEN_ROUTE.about(service, address=address, owner=owner, addresses=[str(address)])
         if routing is not None or closed:
             addresses = [str(address) for address in routing.ports] if routing is not None else []

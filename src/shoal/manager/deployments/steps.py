@@ -18,6 +18,7 @@ from shoal.core.deployments.verdict import (
     find_failure,
     have_passed,
     is_reason_to_undo,
+    may_prune_despite_failure,
     reports_on,
 )
 from shoal.core.orchestrate.comparison import is_same_release
@@ -42,15 +43,13 @@ def next_step(
         return _undo(view, history.whole(view, head), new_id, now_ns)
     is_lost = head.state.phase == DeploymentPhase.WRITING and not has_client
     state = broken_off(head.state, LOST_CLIENT, now_ns) if is_lost else judged(view, head, now_ns)
-    return [] if state == head.state else plan_verdict(view, history.whole(view, head), state, now_ns)
-
-
-def plan_verdict(view: View, deployment: StackDeployment, state: DeploymentState, now_ns: int) -> list[Action]:
-    """Store a new state. A deployment that becomes live prunes in the same entry."""
-    removals: list[Action] = []
-    if state.phase == DeploymentPhase.LIVE:
-        deployment, removals = plan_pruning(view, history.finished(view, deployment), now_ns)
-    return [*history.plan_state(view, deployment, state), *removals]
+    may_prune = state.phase == DeploymentPhase.LIVE or (
+        state.phase == DeploymentPhase.FAILED and may_prune_despite_failure(view, replace(head, state=state), now_ns)
+    )
+    if may_prune and state.to_prune:
+        pruned, removals = plan_pruning(view, history.whole(view, head), now_ns)
+        return [*history.plan_state(view, pruned, replace(state, to_prune={})), *removals]
+    return [] if state == head.state else history.plan_state(view, history.whole(view, head), state)
 
 
 def broken_off(state: DeploymentState, reason: str, now_ns: int) -> DeploymentState:

@@ -43,7 +43,7 @@ class DeployedService(Struct):
     has_finished: bool = False
     # a task has opened a port
     has_listened: bool = False
-    # its first release takes a route or a port of a server that is pruned, and must work as that one did
+    # it has taken a route or a port of a pruned server, and so must work as that one did, from its first release on
     is_successor: bool = False
     # nothing relies on its stopping first
     may_start_first: bool = False

@@ -1,0 +1,162 @@
+"""Plans a person's rollback of a stack: one log entry, and what to tell that person."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+
+from shoal.core.deployments import history
+from shoal.core.deployments.manual_changes import failed_hotfixes
+from shoal.core.deployments.phases import Event, advance
+from shoal.core.deployments.rollback_target import StackTarget, requested_target
+from shoal.core.deployments.service_reports import Condition
+from shoal.core.deployments.verdict import present_reports
+from shoal.core.losses.by_hand import changes_by_hand
+from shoal.core.services.kinds import as_observed, has_clients
+from shoal.errors import InvalidArgument
+from shoal.manager.deployments.requests import begun_deployment, verdict_so_far
+from shoal.manager.deployments.restoring import Restoring, RollbackStep
+from shoal.model.base import Spec, replace
+from shoal.model.deployments import DeploymentPhase, DeploymentState, StackDeployment
+from shoal.model.specs import ServiceSpec
+from shoal.model.stacks.deployed_services import ServiceKind
+from shoal.store.store import Planned
+from shoal.store.view import View
+
+
+class RollbackPlan(Spec):
+    """`to`: the deployment to which it returns. `number`: its own if it `is_recorded`, and else the last one."""
+
+    to: int
+    number: int
+    services: tuple[RollbackStep, ...]
+    is_recorded: bool
+    is_of_hotfixes: bool
+
+
+def plan_rollback(
+    view: View, stack: str, to: int | None, author: str, new_id: Callable[[], str], now_ns: int
+) -> Planned[RollbackPlan]:
+    """Return one log entry, with what it does. Raises InvalidArgument."""
+    target, restoring = requested_target(view, stack, to), Restoring(view, new_id, now_ns)
+    stored = history.history_of(view, stack)
+    last = stored[-1]
+    restoring.restore(target.changes, target.left_at_ns, target.unproven)
+    if restoring.refusals:
+        remedy = f"deploy the earlier files again, or choose another deployment from `shoal stack history {stack}`"
+        raise InvalidArgument("\n".join(["nothing was rolled back:", *restoring.refusals, remedy]))
+    runs = _single_runs(view, stack, now_ns)
+    if not target.is_of_hotfixes:
+        _withdraw_later_releases(view, restoring, target, stored, runs)
+    restoring.accept([*target.changes, *last.state.watched, *failed_hotfixes(view, last)])
+    record = history.finished(restoring.view, begun_deployment(view, stack, tuple(target.changes), author, now_ns))
+    actions, state = restoring.actions, verdict_so_far(view, last, now_ns)
+    if not target.is_of_hotfixes and (record.changes or not state.was_live):
+        state = replace(
+            advance(state, Event.ROLL_BACK, now_ns), returns_to=target.number, accepted_runs=runs, phase_since_ns=now_ns
+        )
+        actions += history.plan_state(view, last, state)
+    number = record.number if record.changes else last.number
+    if record.changes:
+        restored = next((each for each in stored if each.number == target.number), record)
+        actions += history.plan_storing(view, _as_rollback(view, record, restored, target, runs, now_ns))
+    steps = tuple(_with_remarks(view, stored, [*restoring.steps, *_left_out_steps(stack, target)]))
+    plan = RollbackPlan(
+        to=target.number,
+        number=number,
+        services=steps,
+        is_recorded=bool(record.changes),
+        is_of_hotfixes=target.is_of_hotfixes,
+    )
+    return Planned(actions, plan)
+
+
+def _single_runs(view: View, stack: str, now_ns: int) -> tuple[str, ...]:
+    services = history.services_of(view, stack)
+    return tuple(each.spec.name for each in services if as_observed(view, each, now_ns).kind == ServiceKind.ONE_SHOT)
+
+
+def _withdraw_later_releases(
+    view: View, restoring: Restoring, target: StackTarget, stored: Sequence[StackDeployment], runs: Sequence[str]
+) -> None:
+    *earlier, last = stored
+    restoring.withdraw_payloads(last.state.watched)
+    # a migration of an undone deployment isn't among the changes, and stays withdrawn
+    passed = [each for each in earlier if each.number <= target.number and each.state.was_live]
+    withdrawn = [
+        each.spec.name
+        for each in history.services_of(view, last.stack)
+        if each.is_withdrawn and not _was_written_by(passed, each.spec)
+    ]
+    unreturned = [*withdrawn, *(step.name for step in restoring.steps if step.is_refused)]
+    single_runs = [name for name in unreturned if name in runs or name in withdrawn]
+    restoring.withdraw(last.stack, unreturned, single_runs if not target.unproven else ())
+
+
+def _as_rollback(
+    view: View,
+    record: StackDeployment,
+    restored: StackDeployment,
+    target: StackTarget,
+    runs: tuple[str, ...],
+    now_ns: int,
+) -> StackDeployment:
+    """Return the record of a rollback. It has the project of the deployment to which it returns."""
+    watched = tuple(record.changes)
+    state = DeploymentState(
+        phase=DeploymentPhase.WATCHING,
+        phase_since_ns=now_ns,
+        watched=watched,
+        returns_to=target.number,
+        returned=tuple(name for name in watched if name not in target.unproven),
+        accepted_runs=runs,
+    )
+    return replace(
+        restored,
+        number=record.number,
+        at_ns=record.at_ns,
+        author=record.author,
+        home_id="",
+        is_finished=True,
+        note=f"rollback to {target.number}",
+        state=replace(state, broken_before=_waiting_for_nodes(view, record.stack, now_ns)),
+        # no later rollback may bring a hotfix back
+        changes={} if target.is_of_hotfixes else record.changes,
+    )
+
+
+def _waiting_for_nodes(view: View, stack: str, now_ns: int) -> tuple[str, ...]:
+    reports = present_reports(view, stack, now_ns)
+    return tuple(report.name for report in reports if report.condition == Condition.WAITING_FOR_NODE)
+
+
+def _with_remarks(view: View, stored: Sequence[StackDeployment], steps: Sequence[RollbackStep]) -> list[RollbackStep]:
+    """Name what visitors may not expect: a change by hand that stays, and the gap when a renamed site returns."""
+    by_name = {step.name: step for step in steps}
+    for service in history.services_of(view, stored[-1].stack):
+        name, spec = service.spec.name, service.spec
+        step = by_name.get(name, RollbackStep(name=name, outcome="kept"))
+        if step.outcome == "kept" and changes_by_hand(stored, view.revisions_of(service.id), spec, spec):
+            warning = f"it keeps a hotfix or another change by hand; see `shoal service history {name}`"
+            by_name[name] = replace(step, warnings=(*step.warnings, warning))
+    removed = [view.service_named(step.name) for step in steps if step.outcome == "removed"]
+    if any(service is not None and has_clients(service.spec) for service in removed):
+        earlier = {name: change.before for each in stored for name, change in each.changes.items() if change.before}
+        for step in steps:
+            if step.outcome == "created" and step.name in earlier and has_clients(earlier[step.name]):
+                warning = "its routes and ports don't answer until it works"
+                by_name[step.name] = replace(step, warnings=(*step.warnings, warning))
+    return list(by_name.values())
+
+
+def _left_out_steps(stack: str, target: StackTarget) -> list[RollbackStep]:
+    remedy = f"shoal rollback --to {target.number} {stack}"
+    return [
+        RollbackStep(name=name, outcome="kept", warnings=(f"it {reason}",), remedy=remedy)
+        for name, reason in target.left_out.items()
+    ]
+
+
+def _was_written_by(deployments: Sequence[StackDeployment], spec: ServiceSpec) -> bool:
+    """Whether the last of these deployments to change a service has given it this spec."""
+    written = [each.changes[spec.name].after for each in deployments if spec.name in each.changes]
+    return bool(written) and history.is_same(written[-1], spec)
