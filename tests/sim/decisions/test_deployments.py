@@ -68,7 +68,7 @@ def test_a_database_is_not_downgraded_and_a_migration_not_undone(swarm):
     bad = site(2, "crash:0.5", **MIGRATED)
     printed = deploy(swarm, db=service(2, **DATA, **slow), migrate=migration(2), web=bad, fails=True)
     assert "except for migrate, db" in verdict(printed)
-    assert verdict(swarm.shoal("rollback", fails=True)).endswith("db. To return that too: shoal rollback --to 1 shop")
+    assert verdict(swarm.shoal("rollback", fails=True)).endswith("db. `shoal rollback --to 1 shop` returns that too.")
     assert (answers(swarm), releases_of(swarm, "db"), swarm.journal.count("+shop_migrate.1")) == ([1], [2], 2)
     swarm.shoal("rollback --to 1")
     assert releases_of(swarm, "db") == [1]

@@ -312,3 +312,9 @@ def test_the_history_ends_with_the_last_service(swarm):
 def test_the_board_says_why_a_task_with_data_does_not_start(swarm):
     deploy(swarm, db=service(1, **DATA) | {"environment": ["RELEASE=1", "STOPS_IN=8"]})
     assert "the old task is stopping" in deploy(swarm, db=service(2, **DATA))
+
+
+def test_a_volume_that_shows_the_files_of_the_image_gets_no_warning(swarm):
+    for volumes, is_warned_of in ((["/srv/app:/app", "/app/node_modules"], False), (["/data"], True)):
+        write(web=service(1, volumes=volumes))
+        assert ("has no name" in swarm.shoal("stack config")) is is_warned_of

@@ -48,7 +48,7 @@ def _print_plan(stack: str, plan: Json, *, is_dry_run: bool) -> None:
             click.echo(f"! {step['Name']}: that release has never passed, so it gets a trial first")
     if plan.get("IsOfHotfixes"):
         say("The newest changes were made by hand, so only those are undone. To go further back, roll back again.")
-    elif not _changes_services(plan):
+    elif not _changes_services(plan) and not any(step.get("Remedy") for step in plan["Services"]):
         say(f"No service changes. To go further back, use --to with a number from `shoal stack history {stack}`.")
 
 

@@ -104,7 +104,7 @@ def rollback_verdict(stack: str, deployment: Json, seconds: int, plan: Json) -> 
     left_out = [step for step in plan["Services"] if step.get("Remedy")]
     if left_out:
         names = listed([step["Name"].removeprefix(f"{stack}_") for step in left_out])
-        return f"{subject} is back, except for {names}. To return that too: {left_out[0]['Remedy']}"
+        return f"{subject} is back, except for {names}. `{left_out[0]['Remedy']}` returns that too."
     if down:
         return f"{subject} is back, but {down}"
     return f"{subject} is live again after {seconds} s{_addresses_text(deployment)}"
