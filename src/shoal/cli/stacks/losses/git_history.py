@@ -6,6 +6,7 @@ import hashlib
 import posixpath
 import socket
 from collections.abc import Sequence
+from itertools import pairwise
 from pathlib import Path
 
 from shoal.cli.stacks.history.checkout import ask_git, paths_of, pathspecs, resolved
@@ -14,6 +15,9 @@ from shoal.cli.stacks.project_files.work_trees import work_tree_of
 from shoal.compose.loading.project import Project
 from shoal.core.losses.commits import MAX_ANCESTORS, History, short_id
 from shoal.model.deployments import LiveRelease
+
+_RAW = ("--raw", "-z", "--no-abbrev", "--no-renames")
+_RAW_LOG = ("log", *_RAW, "--format=", "--no-relative", "--no-show-signature")
 
 
 def read_history(project: Project, live: LiveRelease) -> History:
@@ -42,8 +46,20 @@ def read_history(project: Project, live: LiveRelease) -> History:
     # in a monorepo, this checkout needn't have the commits of other projects
     for commit in filter(_is_commit_id, (live.commit, live.sources.project_commit if live.sources else "")):
         if (lacking := _lacking_commits(folder, commit, only)) is not None:
-            return history._replace(lacking=lacking)
+            amended = _as_amended(folder, commit) if lacking else commit
+            is_amended_here = amended != commit and _lacking_commits(folder, amended, only) == []
+            return history._replace(lacking=[] if is_amended_here else lacking)
     return history
+
+
+def _as_amended(folder: Path, commit: str) -> str:
+    """Return what `git commit --amend` has made of a commit in this checkout."""
+    reflog = ask_git(folder, "log", "--walk-reflogs", "--no-show-signature", "--format=%H %gs", "HEAD", "--") or ""
+    steps = [line.partition(" ") for line in reversed(reflog.split("\n"))]
+    for (before, _, _), (after, _, action) in pairwise(steps):
+        if before == commit and action.startswith("commit (amend):"):
+            commit = after
+    return commit
 
 
 def _is_commit_id(text: str) -> bool:
@@ -55,15 +71,27 @@ def _lacking_commits(folder: Path, live_commit: str, only: Sequence[str]) -> lis
     if ask_git(folder, "merge-base", "--is-ancestor", live_commit, "HEAD") is not None:
         return []
     live_tree = ask_git(folder, "rev-parse", "--verify", "--quiet", f"{live_commit}^{{tree}}")
-    if live_tree is None or ask_git(folder, "merge-base", live_commit, "HEAD") is None:
+    base = (ask_git(folder, "merge-base", live_commit, "HEAD") or "").strip()
+    if live_tree is None or not base:
         return None
     # a squashed branch has left its tree here, and a rebased one its patches
     is_squashed = live_tree.strip() in (ask_git(folder, "rev-list", "--format=%T", f"{live_commit}..HEAD") or "")
     if is_squashed or ask_git(folder, "diff-tree", "-r", "--name-only", live_commit, "HEAD", "--", *only) == "":
         return []
+    # if the main branch had moved on, a squashed one has left only its files
+    their_files = _written_files(ask_git(folder, "diff-tree", "-r", *_RAW, base, live_commit, "--", *only))
+    if their_files and their_files <= _written_files(ask_git(folder, *_RAW_LOG, f"{base}..HEAD", "--", *only)):
+        return []
     only_theirs = ("--cherry-pick", "--right-only", "--no-merges", f"HEAD...{live_commit}")
     lines = ask_git(folder, "rev-list", *only_theirs, '--format=%h "%s" (%an)', "--", *only)
     return None if lines is None else [line for line in lines.split("\n") if line and not line.startswith("commit ")]
+
+
+def _written_files(raw: str | None) -> set[tuple[str, str, str]]:
+    """Return the path, the new mode and the new id of each change in git's raw format."""
+    fields = (raw or "").split("\0")
+    changes = zip(map(str.split, fields[::2]), fields[1::2], strict=False)
+    return {(path, details[1], details[3]) for details, path in changes}
 
 
 def committed_since(project: Project, live_commit: str) -> dict[str, set[str]]:
@@ -72,11 +100,10 @@ def committed_since(project: Project, live_commit: str) -> dict[str, set[str]]:
     tree = work_tree_of(folder)
     if tree is None or not _is_commit_id(live_commit):
         return {}
-    plain = ("--raw", "-z", "--format=", "--no-abbrev", "--no-renames", "--no-relative", "--no-show-signature")
-    output = ask_git(folder, "log", *plain, f"{live_commit}..HEAD", "--", *pathspecs(folder, paths_of(project))) or ""
-    fields, found = output.split("\0"), dict[str, set[str]]()
-    for details, path in zip(fields[::2], fields[1::2], strict=False):
-        found.setdefault(_from_folder(folder.relative_to(tree.top), Path(path)), set()).add(details.split()[3])
+    output = ask_git(folder, *_RAW_LOG, f"{live_commit}..HEAD", "--", *pathspecs(folder, paths_of(project)))
+    found: dict[str, set[str]] = {}
+    for path, _, git_id in _written_files(output):
+        found.setdefault(_from_folder(folder.relative_to(tree.top), Path(path)), set()).add(git_id)
     return found
 
 
