@@ -7,6 +7,7 @@ can't have it, so his deployment would delete it. If a commit had removed the fi
 from __future__ import annotations
 
 import posixpath
+import re
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import NamedTuple
@@ -26,10 +27,12 @@ _UNFETCHED = {
 # editors, desktops and interpreters leave these behind, and a read-only mount has sent them with the rest
 _LEFTOVER_NAMES = frozenset(
     {"__pycache__", ".DS_Store", "Thumbs.db", "desktop.ini", ".pytest_cache", ".mypy_cache", ".ruff_cache", ".idea"}
+    | {".vscode", ".coverage", ".eslintcache", ".phpunit.cache", ".phpunit.result.cache"}
 )
-_LEFTOVER_ENDINGS = (".swp", ".swo", "~")
+_LEFTOVER_ENDINGS = (".swp", ".swo", "~", ".tsbuildinfo")
 # bundlers put a digest into these names, so each build replaces some of them by others
 _BUNDLE_ENDINGS = (".js", ".mjs", ".css", ".map")
+_DIGEST_IN_NAME = re.compile(r"[.-](?=[\w-]*[0-9A-Z])[\w-]{8,}(?=\.[^/]*$)")
 
 
 class LocalFiles(NamedTuple):
@@ -108,7 +111,8 @@ def mount_losses(name: str, deployed: SourceFiles, here: LocalFiles, comparison:
     for response in Response:
         paths = [path for path in lacking if lacking[path] is response]
         if paths and response is Response.MENTION:
-            yield Loss(response, f"{listed_paths(paths)}, which this checkout had sent")
+            sender = "this checkout" if comparison.is_same_checkout else deployer
+            yield Loss(response, f"{listed_paths(paths)}, which {sender} had sent")
         elif paths:
             what = f"{listed_paths(paths)}, which {deployer} has deployed from outside git, and this checkout lacks"
             yield Loss(response, what, "get a copy, or build it")
@@ -163,6 +167,9 @@ def lacking_files(deployed: SourceFiles, here: LocalFiles, comparison: Compariso
     renewed = {entry_for(path, outside_git) for path in (*added, *changes.changed)}
     present_outside_git = with_folders(path for path in here.files.digests if path not in (here.git_ids or ()))
     accounted_for = with_folders(comparison.committed_since).union(here.given_up)
+    bundles = {_bundle_name(path) for path in here.files.digests if path in present_outside_git} - {""}
+    logs = {path for path in deployed.digests if path.endswith(".log")}
+    only_logs = with_folders(logs) - with_folders(deployed.digests.keys() - logs)
     found = {}
     # a shortened list may have only a folder around an entry
     for path in {*changes.removed, *outside_git} - present - accounted_for:
@@ -170,9 +177,12 @@ def lacking_files(deployed: SourceFiles, here: LocalFiles, comparison: Compariso
         is_in_folder = entry in present_outside_git
         if not entry or entry_for(path, here.files.unfetched):
             continue
-        if _build_folder(path, outside_git) in rebuilt and (is_in_folder or path.endswith(_BUNDLE_ENDINGS)):
+        is_rebuilt = _build_folder(path, outside_git) in rebuilt
+        # a build that doesn't empty its folder leaves the bundles of earlier builds there
+        if (is_rebuilt and path.endswith(_BUNDLE_ENDINGS)) or _bundle_name(path) in bundles:
             continue
-        if comparison.is_same_checkout and (is_in_folder or entry not in ignored):
+        is_taken_back = comparison.is_same_checkout and (is_in_folder or entry not in ignored)
+        if is_taken_back or (is_rebuilt and is_in_folder) or path in only_logs:
             response = Response.MENTION
         elif is_in_folder and entry in renewed and not comparison.is_same_commit:
             # it may be the output of a build, from which a commit has removed something
@@ -181,6 +191,14 @@ def lacking_files(deployed: SourceFiles, here: LocalFiles, comparison: Compariso
             response = Response.REFUSE
         found[path] = response
     return {path: response for path, response in found.items() if not _is_in_lacking_folder(path, found)}
+
+
+def _bundle_name(path: str) -> str:
+    """Return what all builds of a bundle have in common; empty for other files."""
+    if not path.endswith(_BUNDLE_ENDINGS):
+        return ""
+    name, digest_count = _DIGEST_IN_NAME.subn("*", path)
+    return name if digest_count else ""
 
 
 def _build_folder(path: str, outside_git: Collection[str]) -> str:

@@ -27,6 +27,7 @@ def having(paths, **fields):
 
 KEY, DRAFT = having("m/key", ignored=("m/key",)), having("m/draft", untracked=("m/draft",))
 DIST = having("m/d/a.js m/d/page m/d/index", ignored=("m/d/",))
+STALE = having("m/d/app-1f2e3d4c.js m/d/app-B_x9-kQa.js m/d/app.settings.js", ignored=("m/d/",))
 
 
 @pytest.mark.parametrize(
@@ -46,7 +47,12 @@ DIST = having("m/d/a.js m/d/page m/d/index", ignored=("m/d/",))
         (DRAFT, LocalFiles(having("")), OWN, [(MENTION, "./m/draft")]),
         (DRAFT, LocalFiles(having("")), Comparison(LIVE, committed_since={"m/draft": {"0"}}), []),
         (DIST, LocalFiles(having("")), OWN, [(REFUSE, "./m/d/")]),
-        (DIST, LocalFiles(having("m/d/b.js")), OTHER, []),
+        (DIST, LocalFiles(having("m/d/b.js m/d/page m/d/index")), OTHER, []),
+        (DIST, LocalFiles(having("m/d/b.js m/d/index")), OTHER, [(MENTION, "./m/d/page")]),
+        (STALE, LocalFiles(having("m/d/app-B_x9-kQa.js m/d/app.settings.js")), OTHER, []),
+        (STALE, LocalFiles(having("m/d/app-B_x9-kQa.js")), OTHER, [(REFUSE, "./m/d/app.settings.js")]),
+        (having("m/l/a.log", ignored=("m/l/",)), LocalFiles(having("")), OTHER, [(MENTION, "./m/l/")]),
+        (having("m/l/a.log m/l/key", ignored=("m/l/",)), LocalFiles(having("")), OTHER, [(REFUSE, "./m/l/")]),
         (DIST, LocalFiles(having("m/d/a.js m/d/index")), LATER, [(REFUSE, "./m/d/page")]),
         (DIST, LocalFiles(having("m/d/a.js m/d/index m/d/new")), LATER, [(WARN, "./m/d/page")]),
         (DIST, LocalFiles(having("m/d/a.js m/d/index m/d/new")), OTHER, [(REFUSE, "./m/d/page")]),
