@@ -38,3 +38,38 @@ def test_a_branch_may_be_squashed_into_one_that_has_moved_on(team):
     assert "loses commits" in team.deploy(ann, "--dry-run")
     commit(ann, {"site/b": "2", "README": "squashed"})
     assert is_quiet(team.deploy(ann, "--dry-run"))
+
+
+@pytest.mark.parametrize(
+    ("flags", "text"),
+    [
+        ("--env-file", "KEY=live"),
+        pytest.param("-c compose.yaml -c", "services: {web: {environment: [KEY=live]}}", marks=pytest.mark.long),
+    ],
+)
+def test_a_file_that_a_commit_renames_must_still_be_named(team, flags, text):
+    ann = deployed(team, {"compose.yaml": with_variables("KEY=${KEY:-dev}"), "old": text}, flags=f"{flags} old")
+    commit(ann, {"old": None, "new": text})
+    assert f"{flags} new" in team.deploy(ann, fails=True)
+    assert is_quiet(team.deploy(ann, f"{flags} new"))
+    assert team.variables()["KEY"] == "live"
+
+
+@pytest.mark.long
+def test_an_env_file_may_be_temporary_or_behind_a_link(team):
+    ann = deployed(team, {"compose.yaml": with_variables("KEY=${KEY:-dev}")}, {"live": "KEY=1"}, "--env-file live")
+    commit(ann, {"site/new": ""})
+    write(team.root, {"temporary": "KEY=1"})
+    assert is_quiet(team.deploy(team.clone("ci", "--depth=1"), f"--env-file {team.root}/temporary"))
+    assert "add --env-file live" in team.deploy(ann, fails=True)
+    link = team.root / "current"
+    link.symlink_to(ann)
+    assert is_quiet(team.deploy(link, f"--env-file {link}/live"))
+
+
+@pytest.mark.long
+def test_a_service_whose_profile_is_renamed_is_named_once(team):
+    ann = deployed(team, {"compose.yaml": compose(worker=WORKER | {"profiles": ["old"]})}, flags="--profile old")
+    commit(ann, {"compose.yaml": compose(worker=WORKER | {"profiles": ["new"]})})
+    assert "add --profile new" in team.deploy(ann, "--profile old")
+    assert is_quiet(team.deploy(ann, "--profile old"))

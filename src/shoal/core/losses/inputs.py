@@ -6,6 +6,7 @@ import shlex
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 
 from shoal.core.losses.loss import Loss, Response, deployer_of, listed_names
+from shoal.model.base import replace
 from shoal.model.containers.release_sources import ReleaseSources
 from shoal.model.deployments import LiveRelease, ProjectOrigin
 
@@ -19,6 +20,27 @@ def project_loss(stack: str, live: LiveRelease) -> Loss:
     what = f"the project that {deployer_of(live)} has deployed from another git repository, or another folder of it"
     remedy = f"give this project a `name:` of its own; to replace that stack, use `shoal deploy {stack}`"
     return Loss(Response.REFUSE, what, remedy)
+
+
+def with_renamed_files(live: LiveRelease, new_names: Mapping[str, str]) -> LiveRelease:
+    """A file that a commit has renamed must be named all the same."""
+
+    def renamed(paths: Iterable[str]) -> tuple[str, ...]:
+        return tuple(new_names.get(path, path) for path in paths)
+
+    sources = live.sources and replace(live.sources, env_files=renamed(live.sources.env_files))
+    origin = replace(live.origin, files=renamed(live.origin.files)) if live.origin.are_files_named else live.origin
+    return replace(live, origin=origin, sources=sources)
+
+
+def order_losses(live: LiveRelease, origin: ProjectOrigin, env_files: Sequence[str]) -> Iterator[Loss]:
+    """Later files override earlier ones."""
+    deployed_env_files = (live.sources or ReleaseSources()).env_files
+    choices = (("-c", live.origin.files, origin.files), ("--env-file", deployed_env_files, env_files))
+    for flag, deployed, chosen in choices:
+        if [path for path in deployed if path in chosen] != [path for path in chosen if path in deployed]:
+            what = f"its order of files, in which the last one wins: it was deployed with {_flags(flag, deployed)}"
+            yield Loss(Response.WARN, what, "unless you mean that, deploy again in that order")
 
 
 def compose_file_losses(live: LiveRelease, origin: ProjectOrigin, on_disk: Collection[str]) -> Iterator[Loss]:
@@ -48,8 +70,15 @@ def left_out_env_files(live: LiveRelease, named: Sequence[str], on_disk: Collect
     left_out = _left_out(live, deployed, named, on_disk)
     # a pipe, a temporary file or one in a home folder has another path for everybody
     replacements = [path for path in named if _is_outside(path) and path not in deployed]
-    replaced = [path for path in left_out if _is_outside(path) and path not in on_disk][: len(replacements)]
+    replaced = [path for path in left_out if path not in on_disk][: len(replacements)]
     return [path for path in left_out if path not in replaced]
+
+
+def env_files_to_store(live: LiveRelease, named: Sequence[str], on_disk: Collection[str]) -> Sequence[str]:
+    """After a job with a temporary file, people must still name the project's file that it has stood in for."""
+    deployed = (live.sources or ReleaseSources()).env_files
+    replaced = set(_left_out(live, deployed, named, on_disk)).difference(left_out_env_files(live, named, on_disk))
+    return named if all(map(_is_outside, replaced)) else deployed
 
 
 def env_file_loss(live: LiveRelease, left_out: Sequence[str]) -> Loss:
@@ -70,6 +99,11 @@ def profile_losses(live: LiveRelease, inactive_services: Mapping[str, Sequence[s
         services = listed_names(name for name in forgotten if forgotten[name])
         what = f"the profile {', '.join(profiles)}, so that {services} would stay at the earlier release"
         yield Loss(Response.REFUSE, what, f"add {_flags('--profile', profiles)}")
+    # their profiles are new or renamed
+    for name in sorted(name for name in forgotten if not forgotten[name]):
+        what = f"the updates of {name}, which stays at the earlier release because its profile is now inactive"
+        remedy = f"add {_flags('--profile', inactive_services[name][:1])}, or use `shoal service rm {name}`"
+        yield Loss(Response.WARN, what, remedy)
 
 
 def _left_out(live: LiveRelease, deployed: Sequence[str], chosen: Sequence[str], on_disk: Collection[str]) -> list[str]:

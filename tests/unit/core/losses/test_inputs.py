@@ -10,7 +10,8 @@ from shoal.core.losses.variables import LocalVariables, blank_value_losses, vari
 from shoal.model.containers.release_sources import ReleaseSources
 from shoal.model.deployments import LiveRelease, ProjectOrigin
 
-REFUSE, WARN, _ = Response
+REFUSE, WARN, MENTION = Response
+OR_REMOVE = "a, or use `shoal service rm worker`"
 
 
 def origin(text):
@@ -47,11 +48,31 @@ def test_env_files(deployed, named, is_lost):
     assert inputs.env_file_loss(live, [deployed]).remedy == f"add --env-file {deployed}"
 
 
-@pytest.mark.parametrize(("profiles", "remedies"), [(("a",), ["a"]), (("*",), ["'*'"]), (("b",), []), ((), [])])
+@pytest.mark.parametrize(("profiles", "remedies"), [(("a",), ["a"]), (("*",), ["'*'"]), (("b",), [OR_REMOVE])])
 def test_profiles(profiles, remedies):
     live = LiveRelease(members=("worker",), sources=ReleaseSources(profiles=profiles))
     losses = inputs.profile_losses(live, {"worker": ["a"], "other": ["b"]})
     assert [loss.remedy.removeprefix("add --profile ") for loss in losses] == remedies
+
+
+@pytest.mark.parametrize(("on_disk", "stored"), [((), ("a",)), (("a",), ("../1",))])
+def test_a_temporary_env_file_stands_in_for_one_that_is_not_here(on_disk, stored):
+    live = LiveRelease(sources=ReleaseSources(env_files=("a",)))
+    assert inputs.left_out_env_files(live, ("../1",), on_disk) == list(on_disk)
+    assert inputs.env_files_to_store(live, ("../1",), on_disk) == stored
+
+
+@pytest.mark.parametrize(("files", "env_files", "count"), [("a c b", "e f", 0), ("b a", "f", 1), ("b a", "f e", 2)])
+def test_the_order_of_files(files, env_files, count):
+    live = LiveRelease(origin=origin("-c a b"), sources=ReleaseSources(env_files=("e", "f")))
+    assert len(list(inputs.order_losses(live, origin(files), env_files.split()))) == count
+
+
+@pytest.mark.parametrize(("deployed", "expected"), [("-c a b", "-c a c"), ("a b", "a b")])
+def test_only_named_files_are_followed_to_their_new_names(deployed, expected):
+    live = LiveRelease(origin=origin(deployed), sources=ReleaseSources(env_files=("e",)))
+    renamed = inputs.with_renamed_files(live, {"b": "c", "e": "f"})
+    assert (renamed.origin, renamed.sources.env_files) == (origin(expected), ("f",))
 
 
 def test_another_project():

@@ -9,9 +9,15 @@ from pathlib import Path
 
 import msgspec
 
-from shoal.cli.stacks.history.checkout import origin_of, paths_of, read_checkout
+from shoal.cli.stacks.history.checkout import origin_of, paths_of, read_checkout, resolved
 from shoal.cli.stacks.losses.git_files import project_path
-from shoal.cli.stacks.losses.git_history import checkout_id, committed_since, has_project_moved, read_history
+from shoal.cli.stacks.losses.git_history import (
+    checkout_id,
+    committed_since,
+    has_project_moved,
+    read_history,
+    renamed_since,
+)
 from shoal.cli.stacks.losses.local_files import (
     files_of_contexts,
     files_of_mount,
@@ -90,6 +96,8 @@ class ReleaseComparison:
         self._env_files = tuple(map(self._name_of, named_files))
         self._profiles = tuple(given["profile"] or _split(project.variables.get("COMPOSE_PROFILES", "")))
         self._read_files = [self._name_of(path) for path in project.files if path != "-"]
+        self.live = inputs.with_renamed_files(live, self._new_names())
+        self._deployed = self.live.sources or ReleaseSources()
         self._payload_files = set(map(self._name_of, payload_sources(project, "file")))
         self._settings = files_of_settings(project, {*self._read_files, *self._payload_files})
         self._contexts = files_of_contexts(project, builds, self._deployed.contexts, self._settings.files.digests)
@@ -125,7 +133,19 @@ class ReleaseComparison:
 
     def _name_of(self, path: str) -> str:
         absolute = posixpath.join(posix_path(str(Path.cwd())), posix_path(os.path.expanduser(path)))  # noqa: PTH111
-        return posixpath.relpath(absolute, self._project.directory)
+        name = posixpath.relpath(absolute, self._project.directory)
+        folder, project_folder = resolved(posixpath.dirname(absolute)), resolved(self._project.directory)
+        if name.startswith("../") and folder.is_relative_to(project_folder):
+            # `$PWD/.env` may lead through a link to the project
+            return (folder.relative_to(project_folder) / posixpath.basename(absolute)).as_posix()
+        return name
+
+    def _new_names(self) -> dict[str, str]:
+        """Return them for the live release's files that a commit has renamed, and that this command doesn't read."""
+        named = {*self.live.origin.files, *self._deployed.env_files}.intersection(self._deployed.committed_files)
+        gone = named - self._on_disk(named)
+        renamed = renamed_since(self._project, self.live.commit) if gone else {}
+        return {old: new for old, new in renamed.items() if old in gone and new not in self._read_files}
 
     def losses(self, *, is_stack_named: bool) -> list[Loss]:
         """Return those that need no plan of the manager."""
@@ -136,6 +156,7 @@ class ReleaseComparison:
         found = [*inputs.compose_file_losses(live, self._origin, self._on_disk(live.origin.files))]
         if (env_files := self._left_out_env_files()) and not self._takes_all_from_environment():
             found.append(inputs.env_file_loss(live, env_files))
+        found += inputs.order_losses(live, self._origin, self._env_files)
         inactive = {scoped_name(self._stack.name, name): each for name, each in self._project.inactive_services.items()}
         running = {name: profiles for name, profiles in inactive.items() if name in self._current.by_kind["service"]}
         found += inputs.profile_losses(live, running)
@@ -219,6 +240,7 @@ class ReleaseComparison:
         project, deployed = self._project, self._deployed
         committed = set(self._settings.git_ids or ()) - self._settings.files.edits.keys()
         stands_in_for_files = bool(self._left_out_env_files()) and self._takes_all_from_environment()
+        env_files = inputs.env_files_to_store(self.live, self._env_files, self._on_disk(deployed.env_files))
         # what isn't sent or built this time stays in production as it is
         kept_mounts = {name: deployed.mounts[name] for name in self._kept_mounts if name in deployed.mounts}
         named = names_in_project(project)
@@ -229,7 +251,7 @@ class ReleaseComparison:
             tree=self._history.tree,
             project_commit=self._history.project_commit,
             ancestors=ancestors_to_store(self.live, self._history),
-            env_files=deployed.env_files if stands_in_for_files else self._env_files,
+            env_files=deployed.env_files if stands_in_for_files else tuple(env_files),
             profiles=self._profiles,
             committed_files=tuple(sorted(set(self._settings.git_ids or ()).intersection(self._read_files))),
             committed_variables=committed_variables(project, self._read_files, committed),

@@ -107,6 +107,19 @@ def committed_since(project: Project, live_commit: str) -> dict[str, set[str]]:
     return found
 
 
+def renamed_since(project: Project, live_commit: str) -> dict[str, str]:
+    """Return the new paths in the project of the files that have been renamed since the live commit."""
+    folder = resolved(project.directory)
+    tree = work_tree_of(folder)
+    if tree is None or not _is_commit_id(live_commit):
+        return {}
+    renames = ("diff-tree", "-r", "-z", "--find-renames", "--diff-filter=R", "--name-status", live_commit, "HEAD")
+    fields = (ask_git(tree.top, *renames, "--") or "").split("\0")
+    inner = folder.relative_to(tree.top)
+    pairs = zip(fields[1::3], fields[2::3], strict=False)
+    return {_from_folder(inner, Path(old)): _from_folder(inner, Path(new)) for old, new in pairs}
+
+
 def _from_folder(folder: Path, path: Path) -> str:
     """Both are relative to the top of the checkout."""
     shared = next(outer for outer in (folder, *folder.parents) if path.is_relative_to(outer))
