@@ -73,3 +73,64 @@ def test_a_service_whose_profile_is_renamed_is_named_once(team):
     commit(ann, {"compose.yaml": compose(worker=WORKER | {"profiles": ["new"]})})
     assert "add --profile new" in team.deploy(ann, "--profile old")
     assert is_quiet(team.deploy(ann, "--profile old"))
+
+
+def test_only_variables_that_reach_the_stack_count(team):
+    mail = WORKER | {"profiles": ["dev"], "ports": ["${MAIL_PORT:-8025}:80"]}
+    file = compose({"environment": ["DEBUG=${DEBUG:-0}", "TLS=${CERTIFICATE:+on}"]}, mail=mail)
+    flags, override = "-c compose.yaml -c live.yaml", "services: {web: {environment: [DEBUG=never]}}"
+    deployed(
+        team, {"compose.yaml": file, "live.yaml": override}, {".env": "MAIL_PORT=1\nDEBUG=1\nCERTIFICATE=1"}, flags
+    )
+    job = team.clone("ci", "--depth=1")
+    assert "the value of CERTIFICATE, which" in team.deploy(job, flags, fails=True)
+    write(job, {".env": "CERTIFICATE=1"})
+    assert is_quiet(team.deploy(job, flags))
+
+
+@pytest.mark.long
+def test_a_variable_may_lack_a_value_where_it_never_had_one(team):
+    def including(memory):
+        return compose({"environment": [f"OPTIONS=-Xmx{memory} ${{MORE:-}}"]}, {"include": ["a/c.yaml", "b/c.yaml"]})
+
+    service = WORKER | {"command": ["run", "${LEVEL:-info}"]}
+    parts = {f"{name}/c.yaml": json.dumps({"services": {name: service}}) for name in "ab"}
+    ann = deployed(team, parts | {"compose.yaml": including("1024m")}, {"a/.env": "LEVEL=debug"})
+    commit(ann, {"compose.yaml": including("512m")})
+    assert is_quiet(team.deploy(ann))
+    assert "LEVEL" in team.deploy(team.clone("bob"), fails=True)
+
+
+@pytest.mark.long
+def test_a_renamed_variable_does_not_get_its_default_in_silence(team):
+    ann = deployed(team, {"compose.yaml": with_variables("KEY=${OLD:-dev}")}, {".env": "OLD=live"})
+    commit(ann, {"compose.yaml": with_variables("KEY=${NEW:-dev}")})
+    assert "the value of OLD: NEW is new" in team.deploy(ann, "--dry-run")
+    write(ann, {".env": "NEW=live"})
+    assert is_quiet(team.deploy(ann))
+
+
+def test_a_commit_removes_a_variable_through_the_template(team):
+    ann = team.begin({".gitignore": ".env", "compose.yaml": compose({"env_file": ".env"}), ".env.example": "A="})
+    bob = team.clone("bob")
+    write(bob, {".env": "A=1"})
+    commit(ann, {".env.example": "A=\nB=", ".env": "A=1\nB=2"})
+    team.deploy(ann)
+    assert "would lose B, which" in team.deploy(bob, fails=True)
+    commit(ann, {".env.example": "A=", "site/new": ""})
+    team.deploy(ann)
+    git(bob, "pull", "-q")
+    output = team.deploy(bob)
+    assert (is_quiet(output), "Removing B" in output, "B" in team.variables()) == (True, True, False)
+
+
+@pytest.mark.long
+def test_a_job_without_git_passes_on_what_was_committed(team, monkeypatch):
+    ann = deployed(team, {"compose.yaml": with_variables("WORKERS=${WORKERS:-1}"), ".env": "WORKERS=2"})
+    commit(ann, {"site/new": ""})
+    job = team.clone("ci")
+    with monkeypatch.context() as without_git:
+        without_git.setenv("PATH", str(team.root / "nothing"))
+        assert is_quiet(team.deploy(job))
+    commit(ann, {".env": ""})
+    assert is_quiet(team.deploy(ann))

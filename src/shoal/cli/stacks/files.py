@@ -62,6 +62,7 @@ def load_project(
     name: str = "",
     replaces_variables: bool = True,
     problems: Problems | None = None,
+    variables: Mapping[str, str] | None = None,
 ) -> Project:
     """Load a project.
 
@@ -72,6 +73,7 @@ def load_project(
         name: of the project; if empty, it comes from the environment or the files.
         replaces_variables: False leaves `${NAME}` as it is.
         problems: gets the errors after which loading can go on; without it, they are raised.
+        variables: override those of the environment.
 
     Raises:
         InvalidArgument: an error in a file.
@@ -85,7 +87,7 @@ def load_project(
     chosen = select_files(Selection(paths, env_files), os.environ, Disk(read, _is_file, os.pathsep, directory))
     loader = Loader(
         read,
-        os.environ,
+        {**os.environ, **(variables or {})},
         profiles,
         directory=directory,
         name=name,

@@ -54,6 +54,10 @@ class ReleaseSources(Spec):
     # variables whose value came from a committed env file, and those whose value was the default anyway
     committed_variables: tuple[str, ...] = ()
     variables_at_default: tuple[str, ...] = ()
+    # those that the files asked for in some place, and didn't get there
+    variables_without_value: tuple[str, ...] = ()
+    # those of `variables_by_file` that a committed template such as `.env.example` has, or once had
+    template_variables: tuple[str, ...] = ()
     # the variables that services got from each `env_file` that isn't in git
     variables_by_file: dict[str, tuple[str, ...]] = {}
 

@@ -6,7 +6,7 @@ from shoal.compose.loading.inputs import Inputs
 from shoal.core.losses import inputs
 from shoal.core.losses.commits import History, ancestors_to_store, commit_losses
 from shoal.core.losses.loss import Response
-from shoal.core.losses.variables import LocalVariables, blank_value_losses, variable_losses
+from shoal.core.losses.variables import LocalVariables, blank_value_losses, renamed_input_losses, variable_losses
 from shoal.model.containers.release_sources import ReleaseSources
 from shoal.model.deployments import LiveRelease, ProjectOrigin
 
@@ -94,14 +94,36 @@ def test_another_project():
         (LocalVariables(names_by_file={"./f": []}, environments=[({"A": "1"}, {"A": "1"})]), []),
         (LocalVariables(names_by_file={"./f": ["A"]}, environments=[({"A": "1"}, {"A": ""})]), []),
         (LocalVariables(environments=[({"A": "1"}, {})]), []),
+        (LocalVariables(names_by_file={"./f": []}, environments=[({"A": "1"}, {})], retired=["A"]), [MENTION]),
+        (LocalVariables(shortened=["ALWAYS_UNSET"], defaulted=["KEY"], given=["KEY"]), []),
     ],
 )
 def test_variables(here, expected):
     sources = ReleaseSources(
-        committed_variables=("COMMITTED",), variables_at_default=("PLAIN",), variables_by_file={"./f": ("A",)}
+        committed_variables=("COMMITTED",),
+        variables_without_value=("ALWAYS_UNSET", "KEY"),
+        variables_at_default=("PLAIN",),
+        variables_by_file={"./f": ("A",)},
     )
     live = LiveRelease(inputs=("KEY", "COMMITTED", "PLAIN", "./optional"), sources=sources)
     assert [loss.response for loss in variable_losses(live, here)] == expected
+
+
+@pytest.mark.parametrize(
+    ("here", "count"),
+    [
+        (LocalVariables(defaults={"NEW": ["dev"]}, environments=[({"K": "u:live"}, {"K": "u:dev"})]), 1),
+        (LocalVariables(defaults={"NEW": ["dev"]}, environments=[({"K": "live"}, {"OTHER": "dev"})]), 0),
+        (LocalVariables(defaults={"NEW": ["dev"]}, environments=[({"K": "live"}, {"K": "dev"})], given=["OLD"]), 0),
+        (LocalVariables(unset=["./new"], environments=[({"A": "1"}, {})]), 1),
+        (LocalVariables(unset=["./new"], environments=[({"A": "1"}, {"A": "1"})]), 0),
+        (LocalVariables(environments=[({"A": "1"}, {})]), 0),
+    ],
+)
+def test_an_input_that_a_commit_has_renamed(here, count):
+    live = LiveRelease(inputs=("OLD", "./old"), sources=ReleaseSources(variables_by_file={"./old": ("A",)}))
+    assert [loss.response for loss in renamed_input_losses(live, here)] == [WARN] * count
+    assert not list(renamed_input_losses(LiveRelease(inputs=live.inputs), here))
 
 
 def test_a_committed_variable_is_lost_if_its_file_is_not_read():

@@ -29,9 +29,11 @@ from shoal.cli.stacks.losses.local_variables import (
     committed_variables,
     payload_sources,
     read_variables,
+    template_variables,
     variables_by_file,
 )
 from shoal.cli.stacks.losses.remaining_mounts import mounts_of
+from shoal.cli.stacks.losses.unused_variables import unused_variables
 from shoal.cli.stacks.project_files.uploads import MountContent
 from shoal.cli.stacks.state import CurrentStack
 from shoal.cli.windows import posix_path
@@ -42,13 +44,13 @@ from shoal.compose.converting.folders import bind_mounts
 from shoal.compose.loading.project import Project
 from shoal.compose.stack import Stack
 from shoal.core.losses import files, inputs
-from shoal.core.losses.commits import ancestors_to_store, commit_losses
+from shoal.core.losses.commits import ancestors_to_store, commit_losses, lacks_live_commit
 from shoal.core.losses.contexts import context_losses
 from shoal.core.losses.listings import FileChanges, file_changes
 from shoal.core.losses.loss import Loss, Response
 from shoal.core.losses.moved_mounts import files_before_move
 from shoal.core.losses.storing import is_worth_recording, within_limits
-from shoal.core.losses.variables import blank_value_losses, variable_losses
+from shoal.core.losses.variables import blank_value_losses, renamed_input_losses, variable_losses
 from shoal.lib.json_types import ReadOnlyJson
 from shoal.model.containers.release_sources import ReleaseSources, SourceFiles
 from shoal.model.deployments import LiveRelease
@@ -90,7 +92,11 @@ class ReleaseComparison:
         self._checkout = read_checkout(project.directory, paths_of(project))
         self._origin = origin_of(project, self._checkout)
         self._history, self._checkout_id = read_history(project, live), checkout_id(project)
-        self._variables = read_variables(project, stack, current, builds)
+        variables = read_variables(
+            project, stack, current, builds, lambda names: unused_variables(given, stack.name, names & set(live.inputs))
+        )
+        self._in_templates = template_variables(project)
+        self._variables = variables._replace(retired=self._retired_variables())
 
         named_files = given["env_file"] or _split(os.environ.get("COMPOSE_ENV_FILES", ""))
         self._env_files = tuple(map(self._name_of, named_files))
@@ -112,6 +118,12 @@ class ReleaseComparison:
         }
         self._emptied_mounts = [name for name, content in mounts.items() if content.is_emptied]
         self._unsent_mounts = self._deployed.mounts.keys() - mounts.keys()
+
+    def _retired_variables(self) -> set[str]:
+        """The template of an earlier commit lacks variables that nobody has removed."""
+        if self._in_templates is None or lacks_live_commit(self.live, self._history):
+            return set()
+        return set(self._deployed.template_variables) - self._in_templates
 
     def _moved_mounts(self, mounts: Mapping[str, MountContent]) -> dict[str, SourceFiles]:
         deployed, found = self._deployed.mounts, {}
@@ -161,6 +173,7 @@ class ReleaseComparison:
         running = {name: profiles for name, profiles in inactive.items() if name in self._current.by_kind["service"]}
         found += inputs.profile_losses(live, running)
         found += variable_losses(live, self._variables, reads_committed_files=not self._lacks_committed_settings())
+        found += renamed_input_losses(live, self._variables)
         if self._checkout_id != self._deployed.checkout_id:
             found += blank_value_losses(live, self._variables)
         found += self._file_losses()
@@ -245,6 +258,15 @@ class ReleaseComparison:
         kept_mounts = {name: deployed.mounts[name] for name in self._kept_mounts if name in deployed.mounts}
         named = names_in_project(project)
         kept_contexts = {name: before for name, before in deployed.contexts.items() if name in named}
+        by_file = variables_by_file(self._stack, self._variables, committed)
+        from_templates = {*(self._in_templates or ()), *self._variables.retired}
+        committed_files = set(self._settings.git_ids or ())
+        from_commit = committed_variables(project, self._read_files, committed)
+        if self._settings.git_ids is None:
+            # a job without git must not make the next commit that removes one of these look like a loss
+            committed_files = set(deployed.committed_files)
+            in_those_files = committed_variables(project, self._read_files, committed_files)
+            from_commit = tuple(name for name in in_those_files if name in deployed.committed_variables)
         sources = ReleaseSources(
             checkout_id=self._checkout_id,
             committed_at_seconds=self._history.committed_at_seconds,
@@ -253,10 +275,12 @@ class ReleaseComparison:
             ancestors=ancestors_to_store(self.live, self._history),
             env_files=deployed.env_files if stands_in_for_files else tuple(env_files),
             profiles=self._profiles,
-            committed_files=tuple(sorted(set(self._settings.git_ids or ()).intersection(self._read_files))),
-            committed_variables=committed_variables(project, self._read_files, committed),
+            committed_files=tuple(sorted(committed_files.intersection(self._read_files))),
+            committed_variables=from_commit,
             variables_at_default=tuple(sorted(project.inputs.given_as_default)),
-            variables_by_file=variables_by_file(self._stack, self._variables, committed),
+            variables_without_value=tuple(sorted({*project.inputs.missing, *project.inputs.defaulted})),
+            template_variables=tuple(sorted(from_templates & set().union(*by_file.values()))),
+            variables_by_file=by_file,
             mounts=kept_mounts | {name: here.files for name, here in self._mounts.items()},
             contexts=kept_contexts | {name: here.files for name, here in self._contexts.items()},
             settings=self._settings.files,

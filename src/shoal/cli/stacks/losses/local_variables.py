@@ -5,8 +5,9 @@ from __future__ import annotations
 import os
 import posixpath
 import re
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 
+from shoal.cli.stacks.history.checkout import ask_git
 from shoal.cli.stacks.losses.local_files import on_disk
 from shoal.cli.stacks.state import CurrentStack
 from shoal.compose.builds import ImageBuild
@@ -20,6 +21,7 @@ _NAME = re.compile(r"^[\ufeff \t]*(?:export[ \t]+)?([\w.\-\[\]]+)[ \t]*(?:[=:]|\
 _NAME_WITHOUT_VALUE = re.compile(r"^[ \t]*(?:export[ \t]+)?([\w.\-\[\]]+)[ \t]*\r?$", re.MULTILINE)
 # they describe the network of whoever builds, and no image keeps them
 _PROXY_ARGUMENTS = frozenset({"http_proxy", "https_proxy", "ftp_proxy", "no_proxy", "all_proxy"})
+_TEMPLATE_ENDINGS = (".example", ".sample", ".template", ".dist")
 
 
 def payload_sources(project: Project, key: str) -> Iterator[str]:
@@ -41,22 +43,33 @@ def _passed_through(project: Project, builds: Iterable[ImageBuild]) -> Iterator[
 
 
 def read_variables(
-    project: Project, stack: Stack, current: CurrentStack, builds: Iterable[ImageBuild]
+    project: Project,
+    stack: Stack,
+    current: CurrentStack,
+    builds: Iterable[ImageBuild],
+    unused_among: Callable[[set[str]], set[str]],
 ) -> LocalVariables:
+    """`unused_among` returns those of some variables that make no difference to the loaded project."""
     inputs, present = project.inputs, current.by_kind["service"]
-    for name in _passed_through(project, builds):
+    passed_through = set(_passed_through(project, builds))
+    for name in passed_through:
         inputs.note(name, project.variables.get(name))
+    without_value = {name for name in (*inputs.missing, *inputs.defaulted, *inputs.empty) if "/" not in name}
+    unused = unused_among(without_value - passed_through)
+    empty, defaults = inputs.empty - unused, {name: inputs.defaulted[name] for name in inputs.defaulted.keys() - unused}
     pairs = [(_lines(present[name]["Spec"]), _lines(spec)) for name, spec in stack.services.items() if name in present]
     environments = [(_values(deployed), _values(desired)) for deployed, desired in pairs]
     return LocalVariables(
-        unset=set(inputs.missing),
-        defaulted={name for name, values in inputs.defaulted.items() if values != _live_values(name, environments)},
+        unset=set(inputs.missing) - unused,
+        defaulted={name for name, values in defaults.items() if values != _live_values(name, environments)},
         # GitHub Actions sets a missing secret to that
-        emptied={name for name in inputs.empty if os.environ.get(name) == ""},
+        emptied={name for name in empty if os.environ.get(name) == ""},
         shortened=inputs.shortened(pairs),
         names_by_file={path: set(_NAME.findall(text)) for path, text in inputs.env_file_texts.items()},
         environments=environments,
-        empty_in_files={name for name in inputs.empty if "/" not in name and os.environ.get(name) != ""},
+        empty_in_files={name for name in empty if "/" not in name and os.environ.get(name) != ""},
+        given=inputs.given,
+        defaults=defaults,
     )
 
 
@@ -70,6 +83,18 @@ def variables_by_file(stack: Stack, here: LocalVariables, committed: Collection[
     used = {name for spec in stack.services.values() for name, value in _values(_lines(spec)).items() if value}
     files = {path: names for path, names in here.names_by_file.items() if path.removeprefix("./") not in committed}
     return {path: tuple(sorted(used.intersection(names))) for path, names in files.items()}
+
+
+def template_variables(project: Project) -> set[str] | None:
+    """Return the names in the committed templates beside the services' env files; None if there is no template."""
+    texts = []
+    for folder in {on_disk(project, path).parent.resolve() for path in project.inputs.env_file_texts}:
+        for name in (ask_git(folder, "ls-tree", "-z", "--name-only", "HEAD") or "").split("\0"):
+            if "env" in name and name.endswith(_TEMPLATE_ENDINGS):
+                texts.append(ask_git(folder, "cat-file", "blob", f"HEAD:./{name}") or "")
+    # a line that has become a comment is still a setting
+    lines = (line.lstrip("# ") for text in texts for line in text.split("\n"))
+    return {name for line in lines for name in _NAME.findall(line)} if texts else None
 
 
 def committed_variables(project: Project, files: Collection[str], committed: Collection[str]) -> tuple[str, ...]:

@@ -1,0 +1,34 @@
+"""Finds the variables that the Compose files ask for, although no value of theirs reaches the stack.
+
+`${MAIL_PORT:-8025}` may be in a service of an inactive profile, or in a setting that a later file overrides. Only the
+loader knows, so it loads the project again with a value for that variable.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+
+from shoal.cli.stacks.files import load_project
+from shoal.compose.problems import Problems
+from shoal.errors import ShoalError
+from shoal.lib.json_types import ReadOnlyJson
+
+
+def unused_variables(given: ReadOnlyJson, stack: str, names: Collection[str]) -> set[str]:
+    """`given`: the command's flags."""
+
+    def loaded(variables: Mapping[str, str]) -> str | None:
+        files, problems = (given["compose_file"], given["env_file"], given["profile"]), Problems()
+        try:
+            project = load_project(*files, name=stack, problems=problems, variables=variables)
+        except ShoalError:
+            return None
+        return repr((project.values, problems.messages))
+
+    if not names or (as_it_is := loaded({})) is None:
+        return set()
+    markers = {name: f"value-of-{name}-here" for name in names}
+    # a checkout without its `.env` may lack a hundred, most of which show at once
+    with_all = loaded(markers) or ""
+    unseen = [name for name in names if markers[name] not in with_all]
+    return {name for name in unseen if loaded({name: markers[name]}) == as_it_is}
