@@ -71,7 +71,7 @@ def variable_losses(live: LiveRelease, here: LocalVariables, *, reads_committed_
 
 
 def renamed_input_losses(live: LiveRelease, here: LocalVariables) -> Iterator[Loss]:
-    """A commit turns `${OLD:-dev}` into `${NEW:-dev}`, or renames an optional env file. It can't rename what git lacks."""
+    """A commit turns `${OLD:-dev}` into `${NEW:-dev}`, or renames an optional env file, which git ignores."""
     if (sources := live.sources) is None:
         return
     asked_for = {*here.given, *here.unset, *here.defaults, *here.emptied, *here.empty_in_files}

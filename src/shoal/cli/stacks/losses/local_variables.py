@@ -89,9 +89,9 @@ def template_variables(project: Project) -> set[str] | None:
     """Return the names in the committed templates beside the services' env files; None if there is no template."""
     texts = []
     for folder in {on_disk(project, path).parent.resolve() for path in project.inputs.env_file_texts}:
-        for name in (ask_git(folder, "ls-tree", "-z", "--name-only", "HEAD") or "").split("\0"):
-            if "env" in name and name.endswith(_TEMPLATE_ENDINGS):
-                texts.append(ask_git(folder, "cat-file", "blob", f"HEAD:./{name}") or "")
+        committed = (ask_git(folder, "ls-tree", "-z", "--name-only", "HEAD") or "").split("\0")
+        templates = [name for name in committed if "env" in name and name.endswith(_TEMPLATE_ENDINGS)]
+        texts += [ask_git(folder, "cat-file", "blob", f"HEAD:./{name}") or "" for name in templates]
     # a line that has become a comment is still a setting
     lines = (line.lstrip("# ") for text in texts for line in text.split("\n"))
     return {name for line in lines for name in _NAME.findall(line)} if texts else None
