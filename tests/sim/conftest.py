@@ -11,3 +11,5 @@ def swarm(monkeypatch, tmp_path) -> Iterator[Swarm]:
     monkeypatch.setenv("DOCKER_CONFIG", str(tmp_path))
     with running_swarm() as running:
         yield running
+        # Undone later, a test's patch of the client would bring this swarm's own patch back for all further tests.
+        monkeypatch.undo()
