@@ -34,8 +34,8 @@ class Sources(NamedTuple):
     """Where an image of that name is.
 
     `is_built`: a stack's build has given it the name. `is_loaded`: the swarm has it, and it came another way.
-    `pulled_digest`: the connected node has it from a registry. `runs_published`: the deployed service has it, and not
-    from the swarm. `registry_digest` asks the registry; it returns an empty text if that fails.
+    `pulled_digest`: the connected node has it from a registry. `runs_published`: the stack runs it, and not from
+    the swarm. `registry_digest` asks the registry; it returns an empty text if that fails.
     """
 
     is_built: bool = False

@@ -16,7 +16,8 @@ from shoal.cli.stacks.state import CurrentStack
 from shoal.client.connection import Client, RemoteError
 from shoal.compose.builds import ImageBuild, image_builds
 from shoal.compose.converting.aliases import scoped_name
-from shoal.compose.converting.pre_start import with_releases
+from shoal.compose.converting.pre_start import with_images_of_services, with_releases
+from shoal.compose.image_users import user_of_image
 from shoal.compose.loading.project import Project
 from shoal.compose.problems import Problems
 from shoal.compose.pull_policies import BUILD, Building, Choice, Sources, choose_image, named_images
@@ -28,30 +29,40 @@ from shoal.model.deployments import Remark
 
 
 class ImageChoices(NamedTuple):
-    """What to build, and by their names, what to do about the other images."""
+    """What to build, and what to do about the other images.
+
+    `by_service`: for the services that have a say, by their full names. `by_image`: for the others, such as a worker
+    that only names the image of its application.
+    """
 
     builds: tuple[ImageBuild, ...]
-    others: Mapping[str, Choice]
+    by_service: Mapping[str, Choice]
+    by_image: Mapping[str, Choice]
 
     @property
     def local_images(self) -> set[str]:
         """Those that nodes take from the swarm, even if their name has a registry."""
-        unbuilt = (image for image, choice in self.others.items() if choice.is_local)
+        unbuilt = (image for image, choice in self.by_image.items() if choice.is_local)
         return {*unbuilt, *(build.image for build in self.builds)}
 
     def specs(
         self, current: CurrentStack, stack: Stack, resolve: str | None, logins: Logins | None, *, quiet: bool
     ) -> dict[str, ReadOnlyJson]:
         """Like `specs_to_send`. `resolve` is that of the flag, which comes before a policy."""
+        present = {name: service["Spec"] for name, service in current.by_kind["service"].items()}
         groups: dict[str, dict[str, Json]] = {}
         for name, spec in stack.services.items():
-            choice = self.others.get(spec["Labels"][IMAGE_LABEL], Choice())
-            groups.setdefault(resolve or choice.resolve or "always", {})[name] = _pinned(spec, choice.digest)
+            image = spec["Labels"][IMAGE_LABEL]
+            choice = self.by_service.get(name) or self.by_image.get(image, Choice())
+            when, digest = resolve or choice.resolve or "always", choice.digest
+            user = user_of_image(present, name, image)
+            if choice.resolve == "changed" and when != "always" and user not in ("", name):
+                digest = present[user]["TaskTemplate"]["ContainerSpec"]["Image"].partition("@")[2]
+            groups.setdefault(when, {})[name] = _pinned(spec, digest)
         found: dict[str, ReadOnlyJson] = {}
         for when, services in groups.items():
             found |= specs_to_send(current, replace(stack, services=services), resolve=when, logins=logins, quiet=quiet)
-        present = {name: service["Spec"] for name, service in current.by_kind["service"].items()}
-        return with_releases({name: found[name] for name in stack.services}, present)
+        return with_releases(with_images_of_services({name: found[name] for name in stack.services}), present)
 
 
 def _pinned(spec: Json, digest: str) -> Json:
@@ -72,29 +83,34 @@ def choose_images(client: Client, project: Project, stack: Stack, given: Json, p
         if building != Building.NOTHING:
             builds = image_builds(project, stack.name, only_unnamed=True)
     present = cache(lambda: found_by_stack(client, "service", stack.name))
+
+    def deployed_user(name: str, image: str) -> Json | None:
+        specs = {other: service["Spec"] for other, service in present().items()}
+        return present().get(user_of_image(specs, name, image))
+
     choices: dict[str, tuple[str, Choice]] = {}
     for service, policy in policies.items():
         own_building = building if project.values["services"][service].get("build") else Building.NOTHING
         name = scoped_name(stack.name, service)
         if name in stack.services and (policy or own_building in (Building.USUAL, Building.EVERYTHING)):
             image = stack.services[name]["Labels"][IMAGE_LABEL]
-            sources = Sources() if policy == BUILD else _sources(client, image, present().get(name), policy)
+            sources = Sources() if policy == BUILD else _sources(client, image, deployed_user(name, image), policy)
             choices[service] = image, choose_image(image, policy, own_building, sources)
     if chosen := [service for service, (_, choice) in choices.items() if choice.builds]:
         with problems.caught():
             builds = image_builds(project, stack.name, only_unnamed=True, also=chosen)
-    built, others = {build.image for build in builds}, {}
+    built, by_service, by_image = {build.image for build in builds}, {}, {}
     for service, (image, choice) in choices.items():
         # another service's build provides the image
         if image in built and not choice.builds:
             continue
-        others[image] = choice
+        by_service[scoped_name(stack.name, service)] = by_image[image] = choice
         remark = Remark(name=scoped_name(stack.name, service), topic="image", text=choice.refusal or choice.warning)
         if choice.refusal:
             problems.add(stack.places.describe(remark))
         elif choice.warning:
             click.echo(f"warning: {stack.places.describe(remark)}", err=True)
-    return ImageChoices(builds, others)
+    return ImageChoices(builds, by_service, by_image)
 
 
 def warn_of_replaced_images(client: Client, project: Project, builds: Iterable[ImageBuild]) -> None:
@@ -123,7 +139,7 @@ def _sources(client: Client, image: str, deployed: Json | None, policy: str) -> 
     except RemoteError:
         return _sources_in_earlier_version(client, image) if policy else Sources()
     runs_published = False
-    if deployed is not None and deployed["Spec"].get("Labels", {}).get(IMAGE_LABEL) == image:
+    if deployed is not None:
         running = ask(deployed["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"])
         runs_published = not (running["Built"] or running["Loaded"]) and _has_run(client, deployed)
     return Sources(

@@ -17,6 +17,7 @@ from shoal.compose.builds import built_name
 from shoal.compose.converting.conversion import Conversion, Fields
 from shoal.compose.loading.cursor import Cursor
 from shoal.compose.loading.documents import Map
+from shoal.language.stack_labels import IMAGE_LABEL
 from shoal.lib.json_types import Json, ReadOnlyJson
 
 # of a step: the full name of its service
@@ -31,8 +32,8 @@ _INHERITED = (
     "depends_on", "working_dir", "logging", "platform",
 )  # fmt: skip
 _INHERITED_WITH_IMAGE = ("image", "pull_policy", "user", "group_add")
-# labels that say where the data is, and who may use it
-_DATA_LABELS = ("shoal.home", "shoal.shared-data", "shoal.backup.skip")
+# labels that say where the data is, who may use it, and whether it matters
+_DATA_LABELS = ("shoal.home", "shoal.shared-data", "shoal.backup.skip", "shoal.replaceable", "shoal.stateful")
 
 
 class Step(NamedTuple):
@@ -151,6 +152,18 @@ def dropped_steps(services: Mapping[str, ReadOnlyJson], desired: Collection[str]
 def steps_of(services: Mapping[str, ReadOnlyJson], owners: Collection[str]) -> list[str]:
     """Return the deployed steps of these services."""
     return [name for name, service in services.items() if service_of_step(service["Spec"]) in owners]
+
+
+def with_images_of_services(specs: Mapping[str, ReadOnlyJson]) -> dict[str, ReadOnlyJson]:
+    """Give a step that names its service's image the very same digest, or it might migrate for another version."""
+    found = dict(specs)
+    for name, step in specs.items():
+        service = specs.get(service_of_step(step))
+        if service is not None and service["Labels"][IMAGE_LABEL] == step["Labels"][IMAGE_LABEL]:
+            template, image = step["TaskTemplate"], service["TaskTemplate"]["ContainerSpec"]["Image"]
+            container = {**template["ContainerSpec"], "Image": image}
+            found[name] = {**step, "TaskTemplate": {**template, "ContainerSpec": container}}
+    return found
 
 
 def with_releases(specs: Mapping[str, ReadOnlyJson], present: Mapping[str, ReadOnlyJson]) -> dict[str, ReadOnlyJson]:
