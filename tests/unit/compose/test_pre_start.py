@@ -4,7 +4,8 @@ import copy
 
 import pytest
 
-from shoal.compose.converting.pre_start import dropped_steps, with_releases
+from shoal.compose.converting.pre_start import dropped_steps, with_images_of_services, with_releases
+from shoal.compose.image_users import user_of_image
 from shoal.errors import InvalidArgument
 from tests.unit.compose.files import Files, service
 
@@ -94,6 +95,12 @@ def test_a_step_takes_no_name_of_a_service():
         ("models: [m]", "run the model"),
         ("provider: {type: other}", "only the type postgres"),
         ("runtime: nvidia", "gpus: all"),
+        ("uts: host", "write hostname"),
+        ("cgroup: host", "/sys/fs/cgroup"),
+        ("userns_mode: keep-id", "set user"),
+        ("device_cgroup_rules: ['c 188:* rmw']", "name the devices"),
+        ("security_opt: [seccomp=./strict.json]", "write seccomp=unconfined"),
+        ("security_opt: ['apparmor:mine']", "write apparmor=unconfined"),
         ("pid: service:b", "can't share a namespace"),
         ("entrypoint: []", "entrypoint would still run"),
         ("pull_policy: sometimes", "must be always, missing"),
@@ -106,7 +113,20 @@ def test_what_would_change_what_runs_is_refused(text, message):
         service(text)
 
 
-@pytest.mark.parametrize("text", ["post_start: []", "use_api_socket: false", "runtime: runc", "ipc: shareable"])
+@pytest.mark.parametrize(
+    "text",
+    [
+        "post_start: []",
+        "use_api_socket: false",
+        "runtime: runc",
+        "ipc: shareable",
+        "cgroup: private",
+        "userns_mode: host",
+        "security_opt: [apparmor=docker-default]",
+        "cpu_quota: -1",
+        "cpu_period: 5000",
+    ],
+)
 def test_a_key_without_an_effect_is_accepted(text):
     assert service(text) == service("")
 
@@ -124,3 +144,23 @@ def test_a_key_without_an_effect_is_accepted(text):
 def test_the_limit_of_compose_includes_the_memory(text, swap_bytes):
     resources = service(f"{text}\nmem_swappiness: 0")["TaskTemplate"]["Resources"]
     assert (resources.get("SwapBytes"), resources["MemorySwappiness"]) == (swap_bytes, 0)
+
+
+def test_a_step_has_the_version_of_its_service_and_never_decides_about_that():
+    def spec(image, **labels):
+        labels["com.docker.stack.image"] = image.partition("@")[0]
+        return {"Labels": labels, "TaskTemplate": {"ContainerSpec": {"Image": image}}}
+
+    of_web = {"io.shoal.pre-start": "web"}
+    specs = {"migrate": spec("app@new", **of_web), "seed": spec("tools@new", **of_web), "web": spec("app@old")}
+    images = [found["TaskTemplate"]["ContainerSpec"]["Image"] for found in with_images_of_services(specs).values()]
+    assert images == ["app@old", "tools@new", "app@old"]
+    assert [user_of_image(specs, name, "app") for name in ("web", "worker")] == ["web", "web"]
+    assert user_of_image(specs, "worker", "tools") == ""
+
+
+def test_a_step_treats_the_data_as_its_service_does():
+    labels = "{shoal.replaceable: all, shoal.stateful: 'false'}"
+    text = f"services: {{a: {{image: i, deploy: {{labels: {labels}}}, pre_start: [{{command: b}}]}}}}"
+    step, _ = Files({"c.yml": text}).stack().services.values()
+    assert (step["Labels"]["shoal.replaceable"], step["Labels"]["shoal.stateful"]) == ("all", "false")

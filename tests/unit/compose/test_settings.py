@@ -22,6 +22,9 @@ def at(value, path):
     ("text", "path", "value"),
     [
         ("ulimits: {nproc: 5.0}", "ContainerSpec.Ulimits.0", {"Name": "nproc", "Soft": 5, "Hard": 5}),
+        ("cpu_quota: 50000", "Resources.Limits", {"NanoCPUs": 500_000_000}),
+        ("cpu_quota: 50000\ncpu_period: 25000", "Resources.Limits", {"NanoCPUs": 2 * 10**9}),
+        ("cpu_quota: 50000\ncpus: 1", "Resources.Limits", {"NanoCPUs": 10**9}),
         ("group_add: 5", "ContainerSpec.Groups", ["5"]),
         ("healthcheck: {start_period: 1s}", "ContainerSpec.Healthcheck", {"StartPeriod": 10**9}),
         ("security_opt: ['seccomp=unconfined']", "ContainerSpec.Privileges.Seccomp", {"Mode": "unconfined"}),

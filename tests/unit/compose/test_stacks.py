@@ -237,7 +237,7 @@ services:
   a:
     image: i
     build: .
-    userns_mode: host
+    cpu_shares: 512
     networks: {default: {ipv4_address: 10.0.0.5}}
     depends_on: {b: {condition: service_healthy}, c: {condition: service_started, required: false}}
   b: {image: i}
@@ -245,7 +245,7 @@ networks: {spare: {}}
 """
     stack = Files({"c.yml": text}).stack()
     warnings = "\n".join((*stack.warnings, *stack.notes))
-    for word in ("build", "userns_mode", "ipv4_address", "spare"):
+    for word in ("build", "cpu_shares", "ipv4_address", "spare"):
         assert warnings.count(word) >= 1, word
 
 

@@ -15,6 +15,7 @@ from shoal.language.values import (
     parse_swap_bytes,
 )
 from shoal.lib.json_types import Json
+from shoal.lib.units import NANO_CPUS_PER_CPU
 
 DEPLOY_KEYS = frozenset(
     {
@@ -32,6 +33,7 @@ NESTED_KEYS = {
     "deploy.resources.limits": _LIMIT_KEYS,
     "logging": frozenset({"driver", "options"}),
 }
+_CPU_PERIOD_MICROSECONDS = 100_000
 _ROLLOUT_KEYS = frozenset({"parallelism", "delay", "failure_action", "monitor", "max_failure_ratio", "order"})
 
 # Compose also accepts the values of the older key `restart`
@@ -104,7 +106,7 @@ def _rollout(cursor: Cursor) -> Json:
 
 
 def _resources(deploy: Mapping[str, Cursor], service: Mapping[str, Cursor]) -> Json:
-    limits: Json = {}
+    limits: Json = _cpu_quota(service)
     reservations: Json = {}
     for key, target, field in (
         ("cpus", limits, "NanoCPUs"), ("mem_limit", limits, "MemoryBytes"), ("pids_limit", limits, "Pids"),
@@ -126,6 +128,15 @@ def _resources(deploy: Mapping[str, Cursor], service: Mapping[str, Cursor]) -> J
                 target["GenericResources"] = [_generic(each) for each in given["generic_resources"].elements()]
     found = {key: value for key, value in (("Limits", limits), ("Reservations", reservations)) if value}
     return found | _swap(service, limits.get("MemoryBytes", 0))
+
+
+def _cpu_quota(service: Mapping[str, Cursor]) -> Json:
+    """`cpu_quota` is the older way to write `cpus`: the microseconds that a task may use in each `cpu_period`."""
+    quota_microseconds = service["cpu_quota"].integer() if "cpu_quota" in service else 0
+    if quota_microseconds <= 0:
+        return {}
+    period_microseconds = service["cpu_period"].integer() if "cpu_period" in service else 0
+    return {"NanoCPUs": quota_microseconds * NANO_CPUS_PER_CPU // (period_microseconds or _CPU_PERIOD_MICROSECONDS)}
 
 
 def _swap(service: Mapping[str, Cursor], memory_bytes: int) -> Json:

@@ -34,13 +34,16 @@ CONVERTED = frozenset(
         "security_opt", "deploy", "depends_on", "restart", "scale", "platform", "mem_limit", "mem_reservation", "cpus",
         "pids_limit", "profiles", "extends", "privileged", "devices", "shm_size", "pid", "ipc", "label_file", "links",
         "container_name", "build", "gpus", "memswap_limit", "mem_swappiness", "pre_start", "pull_policy",
+        "cpu_quota", "cpu_period",
     }
 )  # fmt: skip
 # keys that have no effect on services, and are ignored without a warning
 SILENT = frozenset({"expose", "attach", "pull_refresh_after", "annotations", "develop"})
 KEYS = CONVERTED | SILENT | IGNORED | frozenset(REFUSED)
 # an unset variable often makes these empty
-_DEFAULT_IF_EMPTY = frozenset({"restart", "network_mode", "platform", "shm_size", "memswap_limit", "pull_policy"})
+_DEFAULT_IF_EMPTY = frozenset(
+    {"restart", "network_mode", "platform", "shm_size", "memswap_limit", "pull_policy", "cpu_quota", "cpu_period"}
+)
 # stands in for an image that is missing, so that the other settings can still be checked
 _ANY_IMAGE = "unknown"
 _PLACEHOLDER = re.compile(r"""\{\{.*?\.(Service|Node|Task)\b.*?\}\}|\{\{-? *["`].*?["`] *-?\}\}""", re.DOTALL)
@@ -303,6 +306,9 @@ def _healthcheck(cursor: Cursor) -> Json:
     return check
 
 
+_USUAL_PROFILES = {"seccomp": "builtin", "apparmor": "docker-default"}
+
+
 def _privileges(conversion: Conversion, container: Json, cursor: Cursor) -> None:
     for each in cursor.elements():
         key, _, value = each.text().replace("=", ":", 1).partition(":")
@@ -312,6 +318,10 @@ def _privileges(conversion: Conversion, container: Json, cursor: Cursor) -> None
             container["Privileges"]["Seccomp"] = {"Mode": "unconfined"}
         elif key == "apparmor" and value == "unconfined":
             container["Privileges"]["AppArmor"] = {"Mode": "disabled"}
+        elif key in _USUAL_PROFILES and value != _USUAL_PROFILES[key]:
+            raise each.error(
+                f"a profile of your own isn't available for services: remove it, or write {key}=unconfined"
+            )
         else:
             conversion.warn(f"{each.where}: {each.text()} is ignored: services don't support it")
 

@@ -19,13 +19,18 @@ REFUSED = {
     "models": "run the model as a service, and name its address in environment",
     "provider": "only the type postgres is; describe this service by an image",
     "runtime": "tasks run with runc; remove it, and for a GPU write gpus: all",
+    "uts": "remove it, and for the node's name write hostname: '{{.Node.Hostname}}'",
+    "cgroup": "remove it; a mount of /sys/fs/cgroup shows the node's groups",
+    "userns_mode": "tasks have the node's users; remove it, and set user",
+    "device_cgroup_rules": "name the devices, or their directory, in devices",
 }
+# what tasks get anyway
+_USUAL_VALUES = {"runtime": "runc", "volume_driver": "local", "cgroup": "private", "userns_mode": "host"}
 IGNORED = frozenset(
     {
-        "cgroup", "cgroup_parent", "cgroupns_mode", "credential_spec", "device_cgroup_rules", "domainname",
-        "external_links", "mac_address", "storage_opt", "userns_mode", "uts", "blkio_config", "cpu_count",
-        "cpu_percent", "cpu_period", "cpu_quota", "cpu_rt_period", "cpu_rt_runtime", "cpu_shares", "cpuset",
-        "oom_kill_disable", "gw_priority",
+        "cgroup_parent", "cgroupns_mode", "credential_spec", "domainname", "external_links", "mac_address",
+        "storage_opt", "blkio_config", "cpu_count", "cpu_percent", "cpu_rt_period", "cpu_rt_runtime", "cpu_shares",
+        "cpuset", "oom_kill_disable", "gw_priority",
     }
 )  # fmt: skip
 
@@ -45,4 +50,4 @@ def _has_effect(key: str, fields: Fields) -> bool:
         return fields[key].boolean()
     if key == "runtime" and value == "nvidia":
         return not gpu_names(fields)
-    return bool(value) and (key, value) not in (("runtime", "runc"), ("volume_driver", "local"))
+    return bool(value) and value != _USUAL_VALUES.get(key)

@@ -142,11 +142,9 @@ def test_decrypted_variables_take_the_place_of_an_encrypted_file(swarm, write, m
 
 
 def test_a_warning_about_many_services_takes_one_line(swarm, write):
-    write(
-        {"compose.yaml": json.dumps({"services": {name: {"image": "good", "userns_mode": "host"} for name in "abc"}})}
-    )
+    write({"compose.yaml": json.dumps({"services": {name: {"image": "good", "cpu_shares": 512} for name in "abc"}})})
     (line,) = deploy(swarm).err.splitlines()
-    assert line.endswith("(also services.b.userns_mode, services.c.userns_mode)")
+    assert line.endswith("(also services.b.cpu_shares, services.c.cpu_shares)")
 
 
 @pytest.fixture
