@@ -5,11 +5,13 @@ from pathlib import Path
 import pytest
 
 from shoal.cli.deployments import project
+from shoal.cli.services.sending import ResolvedImage
 from shoal.cli.terminal import terminal_and_input
 from shoal.client.connection import Client
 from shoal.model.containers.container import RemoteManifest
 from tests.doubles.engine import MemoryImages
-from tests.sim.decisions.project import deploy, releases_of, service, write
+from tests.sim.decisions.project import DATA, at_request, deploy, releases_of, service, write
+from tests.sim.decisions.shared_storage import ON_WORKERS
 
 DIGEST = f"sha256:{'a' * 64}"
 
@@ -62,6 +64,65 @@ def test_a_service_stays_stopped_until_it_is_started(swarm, monkeypatch):
     swarm.journal.clear()
     swarm.shoal("restart web")
     assert sorted(swarm.journal) == ["+shop_web.1", "+shop_web.2", "-shop_web.1", "-shop_web.2"]
+
+
+@pytest.fixture
+def without_inspection(monkeypatch):
+    """The simulation can't inspect containers."""
+    find = Client.find
+    monkeypatch.setattr(Client, "find", lambda client, path: None if "/containers/" in path else find(client, path))
+
+
+@pytest.mark.usefixtures("without_inspection")
+def test_stop_succeeds_only_if_nothing_runs_any_more(swarm):
+    database = {"image": "busybox", "environment": ["STOPS_IN=8"], "deploy": {"placement": ON_WORKERS}, **DATA}
+    deploy(swarm, db=database, report=service(1, deploy={"labels": {"shoal.schedule": "@daily"}}))
+    assert "has a schedule" in swarm.shoal("stop report db", fails=True)
+    assert swarm.places("shop_db") == []
+    swarm.shoal("start db")
+    (host,) = swarm.places("shop_db")
+    swarm.cut_off(host)
+    for _ in range(2):
+        assert f"may still run on node {host.name}" in swarm.shoal("stop db", fails=True)
+
+
+@pytest.mark.usefixtures("without_inspection")
+def test_start_never_waits_for_a_stopped_dependency(swarm):
+    deploy(swarm, db=service(1), web=service(1, depends_on={"db": {"condition": "service_healthy"}}))
+    swarm.shoal("stop web db")
+    swarm.shoal("start web db")
+    assert releases_of(swarm, "web") == [1]
+    swarm.shoal("stop web db")
+    assert "shop_db" in swarm.shoal("start web", fails=True)
+
+
+def test_restart_and_rm_take_no_files_away(swarm):
+    deploy(swarm, one=service(1, volumes=["/data"]), two=service(1, volumes=["/data"], deploy={"replicas": 2}))
+    swarm.journal.clear()
+    assert "would lose the volume at /data" in swarm.shoal("restart two", fails=True)
+    with at_request("DELETE ", lambda: pytest.fail("a container was to be removed")):
+        assert "shoal stop" in swarm.shoal("rm -f -v one")
+        swarm.shoal("rm one", fails=True)
+    assert swarm.journal == []
+    swarm.shoal("restart one")
+
+
+def test_each_service_gets_the_version_that_its_policy_means(swarm, monkeypatch):
+    def resolve(_client, image, *_, **__):
+        return ResolvedImage(image if "@" in image else f"{image}@{newest}")
+
+    monkeypatch.setattr("shoal.cli.stacks.deploy.resolve_image", resolve)
+    kept, newest = service(1, pull_policy="missing", restart="always"), DIGEST
+    write(edge=service(1, pull_policy="always"), web=kept)
+    swarm.shoal("deploy")
+    newest, step = DIGEST.replace("aa", "bb"), {"command": "migrate", "environment": {"EXITS": "yes"}}
+    write(edge=service(1, pull_policy="always"), web=kept | {"pre_start": [step]}, worker=kept)
+    for _ in range(2):
+        swarm.shoal("deploy")
+        specs = [found["Spec"] for found in swarm.get("/services")]
+        assert [spec["Name"] for spec in specs if newest in spec["TaskTemplate"]["ContainerSpec"]["Image"]] == [
+            "shop_edge"
+        ]
 
 
 def test_the_verbs_of_compose_are_answered(swarm):

@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Callable, Iterable
 
 import click
 
 from shoal.cli.containers.names import all_containers, full_name, service_named
 from shoal.cli.grammar import command, flag
-from shoal.cli.session import STATUS_NOT_FOUND, carry_on, connect, for_each
-from shoal.client.connection import Query, RemoteError
+from shoal.cli.session import STATUS_NOT_FOUND, carry_on, connect, fail_with
+from shoal.client.connection import DaemonUnreachable, Query, RemoteError
+from shoal.errors import ShoalError
 from shoal.language.values import parse_int
 from shoal.lib.json_types import Json
 
@@ -23,24 +25,51 @@ def _act(names: tuple[str, ...], action: str, query: Query | None = None) -> Non
     """Call an action of the API for each container, continuing after errors."""
     client = connect()
 
+    changed_services: dict[str, Json] = {}
+
     def act(name: str) -> None:
         if action in ("start", "stop", "restart") and (service := service_named(full_name(name))):
-            _act_on_service(service, action, query or {})
+            changed_services[name] = _change_service(service, action, query or {})
             return
         for container in all_containers(name, on_this_node=action != "kill"):
             # stopping a container may take long
             with client.stream("POST", f"/containers/{container}/{action}", query):
                 pass
+        click.echo(name)
 
-    for_each(names, act)
+    def await_service(name: str) -> None:
+        from shoal.cli.containers.stopping import await_change
+
+        await_change(changed_services[name], action)
+        click.echo(name)
+
+    # all changes come first, since a service may depend on one that is named later
+    errors = _errors_of(names, act)
+    errors += _errors_of(changed_services, await_service)
+    fail_with(errors)
 
 
-def _act_on_service(service: Json, action: str, query: Query) -> None:
+def _errors_of(names: Iterable[str], act: Callable[[str], None]) -> list[str]:
+    """Call `act` for each name: a service that is refused must not keep the others from being stopped."""
+    errors = []
+    for name in names:
+        try:
+            act(name)
+        except RemoteError as error:
+            errors.append(error.text)
+        except DaemonUnreachable:
+            raise
+        except ShoalError as error:
+            errors.append(error.message)
+    return errors
+
+
+def _change_service(service: Json, action: str, query: Query) -> Json:
     from shoal.cli.containers.stopping import change_service
 
     if any(value is not None for value in query.values()):
         click.echo("warning: a service's tasks stop with its own stop_signal and stop_grace_period", err=True)
-    change_service(service, action)
+    return change_service(service, action)
 
 
 @command("start", "CONTAINER [CONTAINER...]", "Start stopped containers")
@@ -124,8 +153,9 @@ def remove(names: tuple[str, ...], force: bool | None, volumes: bool | None) -> 
 
     def act(name: str) -> None:
         try:
-            for container in all_containers(name, on_this_node=True):
-                client.delete(f"/containers/{container}", query)
+            if service := service_named(full_name(name)):
+                raise _no_container_to_remove(name, service["Spec"]["Name"])
+            client.delete(f"/containers/{full_name(name)}", query)
         except RemoteError as error:
             if not force or error.http_status != STATUS_NOT_FOUND:
                 raise
@@ -134,3 +164,9 @@ def remove(names: tuple[str, ...], force: bool | None, volumes: bool | None) -> 
             click.echo(name)
 
     carry_on(names, act)
+
+
+def _no_container_to_remove(name: str, service: str) -> RemoteError:
+    """Compose's `rm -f` leaves running containers alone, and scripts clear the way for a container of their own."""
+    remedy = f"the swarm removes the containers of {service} itself: use `shoal stop` or `shoal service rm`"
+    return RemoteError(f"No such container: {name}; {remedy}", STATUS_NOT_FOUND, is_quoted=False)

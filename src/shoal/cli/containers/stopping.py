@@ -6,28 +6,75 @@ service to zero, and a label keeps the number of replicas for `start`.
 
 from __future__ import annotations
 
+import copy
+import math
+
+import click
+
 from shoal.cli.services.converge import wait_until_converged
+from shoal.cli.services.progress import ENDED
 from shoal.cli.services.sending import print_warnings
-from shoal.cli.session import connect
-from shoal.core.settings.service import AUTOSCALE
-from shoal.errors import InvalidArgument
+from shoal.cli.session import connect, needs_current_version
+from shoal.client.waiting import wait_for
+from shoal.core.settings.service import AUTOSCALE, has_schedule
+from shoal.errors import InvalidArgument, ShoalError
 from shoal.language.host_paths import mount_point
 from shoal.lib.json_types import Json
 
 STOPPED_LABEL = "io.shoal.stopped-replicas"
 
 
-def change_service(service: Json, action: str) -> None:
-    """Stop, start or restart a service, and wait for its tasks. Raises ShoalError."""
-    client, edit = connect(), {"stop": _stopped, "start": _started, "restart": _restarted}[action]
+def change_service(service: Json, action: str) -> Json:
+    """Stop, start or restart a service, and return it as it was before. Raises ShoalError."""
+    edit = {"stop": _stopped, "start": _started, "restart": _restarted}[action]
     if action == "stop":
-        _refuse_loss_of_data(service)
-    before = client.change(f"/services/{service['ID']}", edit, {"registryAuthFrom": "spec"})
+        _refuse_loss_by_stop(service)
+    elif action == "restart":
+        _refuse_loss_by_restart(service)
+    before = connect().change(f"/services/{service['ID']}", edit, {"registryAuthFrom": "spec"})
     print_warnings(before)
-    wait_until_converged(client, service["ID"], quiet=True, before=before)
+    return before
 
 
-def _refuse_loss_of_data(service: Json) -> None:
+def await_change(before: Json, action: str) -> None:
+    """Wait until the tasks of a changed service have ended, or run. Raises ShoalError."""
+    client, name = connect(), before["Spec"]["Name"]
+    if action == "stop":
+        wait_for(lambda: _has_ended(before), f"the end of {name}", math.inf)
+        click.echo(f"note: {name} has no replicas until `shoal start {name}` or its next deployment", err=True)
+        return
+    # a task would wait for these without a limit
+    stopped = [service["Spec"]["Name"] for service in client.get("/services") if _has_no_replicas(service["Spec"])]
+    wait_until_converged(client, before["ID"], quiet=True, before=before, failed_services=stopped)
+
+
+def _has_ended(service: Json) -> bool:
+    """Whether no container of a service runs. Raises ShoalError if only a node that is down could tell."""
+    client = connect()
+    tasks = client.get("/tasks", {"filters": {"service": [service["ID"]]}})
+    busy_ids = {task["NodeID"] for task in tasks if task.get("NodeID") and task["Status"]["State"] not in ENDED}
+    busy_nodes = [node for node in client.get("/nodes") if node["ID"] in busy_ids]
+    if busy_nodes and all(node["Status"]["State"] == "down" for node in busy_nodes):
+        raise ShoalError(
+            f"{service['Spec']['Name']} is scaled to zero, but may still run on node "
+            f"{busy_nodes[0]['Description']['Hostname']}, which is down: leave its data alone until that node is back"
+        )
+    return not busy_nodes
+
+
+def _refuse_loss_by_restart(service: Json) -> None:
+    """A restart in Compose keeps every file. The manager knows whether these tasks would keep their volumes."""
+    name, plan = service["Spec"]["Name"], {"Services": [_restarted(copy.deepcopy(service["Spec"]))]}
+    with needs_current_version():
+        forecasts = connect().post("/shoal/stacks/plan", plan)["Services"]
+    if targets := [target for forecast in forecasts for target in forecast.get("EmptiedTargets", ())]:
+        raise InvalidArgument(
+            f"{name} would lose the volume at {targets[0]}, which has no name: give it one, or if its files aren't "
+            f"needed, use `shoal service update --force {name}`"
+        )
+
+
+def _refuse_loss_by_stop(service: Json) -> None:
     """A volume without a name goes with its task. Only the container shows those that come from the image."""
     client, name = connect(), service["Spec"]["Name"]
     mounts = service["Spec"]["TaskTemplate"]["ContainerSpec"].get("Mounts") or ()
@@ -47,6 +94,11 @@ def _stopped(spec: Json) -> Json:
     name, labels = spec["Name"], spec.setdefault("Labels", {})
     if AUTOSCALE.is_set(labels):
         raise InvalidArgument(f'{name} scales by load: first run `shoal service update --autoscale "" {name}`')
+    if has_schedule(labels):
+        raise InvalidArgument(
+            f"{name} has a schedule, which would start it again: remove that first, or end only the current run with "
+            f"`shoal service scale {name}=0`"
+        )
     if "Replicated" not in spec["Mode"]:
         raise InvalidArgument(f"{name} has no replicas to scale to zero: `shoal service rm {name}` stops it")
     replicated = spec["Mode"]["Replicated"]
@@ -66,8 +118,12 @@ def _started(spec: Json) -> Json:
     return spec
 
 
+def _has_no_replicas(spec: Json) -> bool:
+    return bool(spec["Mode"].get("Replicated", {}).get("Replicas") == 0)
+
+
 def _restarted(spec: Json) -> Json:
-    if spec["Mode"].get("Replicated", {}).get("Replicas") == 0:
+    if _has_no_replicas(spec):
         return _started(spec)
     spec["TaskTemplate"]["ForceUpdate"] = spec["TaskTemplate"].get("ForceUpdate", 0) + 1
     return spec

@@ -89,7 +89,13 @@ def _painted(line: str) -> str:
 
 
 def wait_until_converged(
-    client: Client, service_id: str, *, quiet: bool, is_rollback: bool = False, before: Json | None = None
+    client: Client,
+    service_id: str,
+    *,
+    quiet: bool,
+    is_rollback: bool = False,
+    before: Json | None = None,
+    failed_services: Collection[str] = (),
 ) -> None:
     """Wait until all tasks have run for the monitoring period, a job is complete, or canaries await promotion.
 
@@ -101,13 +107,14 @@ def wait_until_converged(
         quiet: show no progress.
         is_rollback: the user has asked for a rollback, so that one is no failure.
         before: the service before the change. A rollback that was under way then is no failure either.
+        failed_services: the dependencies for which a task would wait in vain.
 
     Raises:
         NotConverged: the update was rolled back or has paused, a task has failed for good, or waits without a limit.
         RemoteError: the service was removed.
     """
     screen = ProgressScreen(quiet=quiet)
-    watch = ServiceWatch(client, service_id, is_rollback, bar_width=screen.bar_width)
+    watch = ServiceWatch(client, service_id, is_rollback, failed_services, bar_width=screen.bar_width)
     current = {"filters": {"service": [service_id], "_up-to-date": ["true"]}}
     try:
         while True:
