@@ -16,7 +16,7 @@ import click
 
 from shoal.cli.session import connect, filter_query
 from shoal.cli.windows import local_path
-from shoal.compose.loading.default_names import DEFAULT_FILES
+from shoal.compose.loading.default_names import DEFAULT_FILES, searched_folders
 from shoal.errors import InvalidArgument, ShoalError
 from shoal.language.stack_labels import NAMESPACE_LABEL
 
@@ -33,7 +33,7 @@ def _project(given: Mapping[str, Any]) -> Project:
 def _may_be_in_project(given: Mapping[str, Any]) -> bool:
     """Most commands must not pay for importing the loader."""
     is_named = given.get("compose_file") or given.get("env_file") or "COMPOSE_FILE" in os.environ
-    folders = (Path.cwd(), *Path.cwd().parents)
+    folders = searched_folders(Path.cwd(), os.path.exists)
     has_file = any(os.path.exists(folder / name) for folder in folders for name in DEFAULT_FILES)  # noqa: PTH110
     return bool(is_named) or has_file or any(Path().glob(".env"))
 

@@ -187,6 +187,20 @@ TABLE = (
         "Shoal reads what its earlier versions did, and a warning names Compose's choice",
         Sample({"compose.yaml": web("user: a"), "docker-compose.override.yml": web("user: b")}),
     ),
+    Row(
+        "`COMPOSE_FILE` in the project's `.env`, and a start from a subfolder",
+        "it counts, as in the project's folder. "
+        "Compose reads the default files instead, which may be those for development",
+        Sample(
+            {"compose.yaml": web("user: a"), "live.yaml": web("user: b"), ".env": "COMPOSE_FILE=live.yaml\n"},
+            start_folder="src",
+        ),
+    ),
+    Row(
+        "a start in another git repository below a project",
+        "Shoal finds no project, so that `stack rm` or `stop` can't hit the wrong one. Compose takes the outer project",
+        Sample({"compose.yaml": web("user: a"), "other/.git/HEAD": ""}, start_folder="other"),
+    ),
 )
 
 

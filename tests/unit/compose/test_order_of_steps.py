@@ -118,6 +118,19 @@ def test_a_project_is_found_from_a_subfolder():
     disk = Disk(lambda _path: b"", present.__contains__, directory="/p/src/app")
     chosen = select_files(Selection((), ()), {}, disk)
     assert (chosen.files, chosen.env_files) == (["/p/compose.yaml", "/p/compose.override.yaml"], ["/p/.env", ".env"])
+    assert "run this in /p" in chosen.warnings[0]
+
+
+def test_a_subfolder_has_the_files_that_the_project_lists():
+    present = {"/p/compose.yaml", "/p/compose.override.yaml", "/p/live.yaml", "/p/.env", "/p/.git/HEAD"}
+    disk = Disk(lambda _path: b"COMPOSE_FILE=compose.yaml:live.yaml", present.__contains__, directory="/p/src")
+    assert select_files(Selection((), ()), {}, disk) == Selection(["/p/compose.yaml", "/p/live.yaml"], ["/p/.env"], [])
+
+
+def test_another_repository_is_no_subfolder():
+    disk = Disk(lambda _path: b"", {"/p/compose.yaml", "/p/blog/.git/HEAD"}.__contains__, directory="/p/blog/src")
+    with pytest.raises(InvalidArgument, match="no Compose file found"):
+        select_files(Selection((), ()), {}, disk)
 
 
 def test_a_build_gets_the_variables_and_the_paths_of_its_project():

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import PurePosixPath
 from typing import NamedTuple
 
-from shoal.compose.loading.default_names import DEFAULT_FILES
+from shoal.compose.loading.default_names import DEFAULT_FILES, searched_folders
 from shoal.compose.loading.documents import decode_text
 from shoal.compose.loading.env_files import parse_env_file
 from shoal.compose.loading.environment import ReadFile
@@ -53,17 +53,30 @@ def select_files(given: Selection, environment: Mapping[str, str], disk: Disk) -
 
     if given.files:
         return Selection(given.files, env_files(posixpath.dirname(given.files[0])))
-    variables = _variables(env_files(""), environment, disk)
-    files = _split(variables.get("COMPOSE_FILE", ""), variables.get("COMPOSE_PATH_SEPARATOR") or disk.separator)
-    if missing := [each for each in files if each != "-" and not disk.has_file(each)]:
-        raise InvalidArgument(f"COMPOSE_FILE: there is no file {missing[0]}; correct the variable, or use -c")
-    if files:
+    if files := _listed_files("", _variables(env_files(""), environment, disk), disk):
         return Selection(files, env_files(posixpath.dirname(files[0]), ""))
     folder = _nearest_project_folder(disk)
+    warnings = []
+    if folder and not named and env_files(""):
+        warnings.append(
+            f"the .env of this folder comes before that of the project, as with Compose; if it isn't meant for "
+            f"the stack, run this in {folder}"
+        )
+    # Compose overlooks this from a subfolder, and takes the files for development instead
+    if folder and (files := _listed_files(folder, _variables(env_files(folder), environment, disk), disk)):
+        return Selection(files, env_files(posixpath.dirname(files[0]), folder, ""), warnings)
     in_folder = disk._replace(has_file=lambda name: disk.has_file(posixpath.join(folder, name)))
     names = _default_files(in_folder)
     files = [posixpath.join(folder, name) for name in names]
-    return Selection(files, env_files(folder, ""), list(_warnings(names, in_folder)), are_files_named=False)
+    return Selection(files, env_files(folder, ""), [*warnings, *_warnings(names, in_folder)], are_files_named=False)
+
+
+def _listed_files(folder: str, variables: Mapping[str, str], disk: Disk) -> list[str]:
+    names = _split(variables.get("COMPOSE_FILE", ""), variables.get("COMPOSE_PATH_SEPARATOR") or disk.separator)
+    files = [name if name == "-" else posixpath.join(folder, name) for name in names]
+    if missing := [file for file in files if file != "-" and not disk.has_file(file)]:
+        raise InvalidArgument(f"COMPOSE_FILE: there is no file {missing[0]}; correct the variable, or use -c")
+    return files
 
 
 def _split(text: str, separator: str) -> list[str]:
@@ -79,7 +92,9 @@ def _variables(paths: Sequence[str], environment: Mapping[str, str], disk: Disk)
 
 def _nearest_project_folder(disk: Disk) -> str:
     """Return the first folder from here upwards that has a Compose file; an empty text for the current one."""
-    for folder in ("", *map(str, PurePosixPath(disk.directory).parents)):
+    here = PurePosixPath(disk.directory)
+    for path in searched_folders(here, disk.has_file):
+        folder = "" if path == here else str(path)
         if any(disk.has_file(posixpath.join(folder, name)) for name in DEFAULT_FILES):
             return folder
     raise InvalidArgument(f"no Compose file found here; name one with -c, or create {DEFAULT_FILES[0]}")
