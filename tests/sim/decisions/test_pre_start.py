@@ -71,8 +71,8 @@ def test_a_step_runs_where_the_volume_is(swarm, is_new):
 
 
 def test_a_command_runs_before_the_first_deployment(swarm):
-    write(web=web(1, depends_on=["db"], **DATA), db=service(1))
-    assert "isn't running" in swarm.shoal("stack run --detach --rm --no-deps -T -e EXITS=yes web setup")
+    write(web=web(1, **DATA), db=service(1))
+    assert "shop isn't deployed" in swarm.shoal("stack run --detach --rm --no-deps -T -e EXITS=yes web setup")
     (node,) = swarm.until(lambda: {task["NodeID"] for task in swarm.get("/tasks") if task.get("NodeID")})
     swarm.pass_seconds(20)
     swarm.shoal("deploy --resolve-image never")

@@ -62,8 +62,10 @@ def run_from_files(given: Json, stack: str, service: str, words: tuple[str, ...]
             raise InvalidArgument("\n".join(["nothing was run, since the release would be refused:", *obstacles]))
         spec = plan.specs[name]
         _provide_objects(plan, spec)
-        if not plan.current.by_kind["service"] and plan.project.values["services"].get(service, {}).get("depends_on"):
-            click.echo(f"warning: {stack} isn't deployed, so what {service} depends on isn't running", err=True)
+        if not plan.current.by_kind["service"]:
+            # the project may be live under another name, and a dump of empty volumes would succeed
+            consequence = f"its volumes may be empty, and what {service} depends on isn't running"
+            click.echo(f"warning: the stack {stack} isn't deployed, so {consequence}", err=True)
     headers = plan.logins.headers(spec["Labels"][IMAGE_LABEL]) if plan.logins is not None else {}
     body |= {"Spec": with_ids(plan.current, spec), "WithVolumes": True}
     run_one_off(plan.current.client, f"/shoal/stacks/{stack}/run", body, headers)
