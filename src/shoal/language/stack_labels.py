@@ -19,3 +19,5 @@ def is_short_name(name: str, stack: str, service_name: str) -> bool:
 
 # who makes a change, as the client claims; percent-encoded
 AUTHOR_HEADER = "X-Shoal-Author"
+# on a service that `shoal stop` has scaled to zero: the number of replicas that `shoal start` gives it back
+STOPPED_LABEL = "io.shoal.stopped-replicas"

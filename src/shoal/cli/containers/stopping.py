@@ -19,9 +19,8 @@ from shoal.client.waiting import wait_for
 from shoal.core.settings.service import AUTOSCALE, has_schedule
 from shoal.errors import InvalidArgument, ShoalError
 from shoal.language.host_paths import mount_point
+from shoal.language.stack_labels import STOPPED_LABEL
 from shoal.lib.json_types import Json
-
-STOPPED_LABEL = "io.shoal.stopped-replicas"
 
 
 def change_service(service: Json, action: str) -> Json:

@@ -11,13 +11,14 @@ from shoal.core.deployments.history import is_same
 from shoal.core.losses.loss import Loss, Response, listed_names
 from shoal.core.orchestrate.comparison import comparable_endpoint, comparable_template
 from shoal.core.services.scheduled_runs import has_scheduled_runs
+from shoal.language.stack_labels import STOPPED_LABEL
 from shoal.model.deployments import ChangesByHand, DeploymentPhase, StackDeployment
 from shoal.model.objects import Revision
 from shoal.model.specs import ServiceSpec
 
 _CONTAINER = "TaskTemplate.ContainerSpec."
 # a restart changes nothing that could be lost, and the platforms follow the image
-_NO_SETTINGS = ("TaskTemplate.ForceUpdate", "TaskTemplate.Placement.Platforms")
+_NO_SETTINGS = ("TaskTemplate.ForceUpdate", "TaskTemplate.Placement.Platforms", f"Labels.{STOPPED_LABEL}")
 
 
 def changes_by_hand(
