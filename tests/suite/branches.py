@@ -30,6 +30,7 @@ MEASURED_TESTS = (
     "tests/sim/decisions/test_service_kinds",
     "tests/sim/decisions/test_shared_storage",
     "tests/sim/decisions/test_verdicts",
+    "tests/sim/decisions/test_whole_undos",
     "tests/sim/releases/test_ways_back",
 )
 # Measuring makes these slow tests two to three times slower, and other tests take their branches too.

@@ -41,6 +41,7 @@ SLOW_UNITS = (
     "sim/decisions/test_service_kinds",
     "sim/decisions/test_shared_storage",
     "sim/decisions/test_verdicts",
+    "sim/decisions/test_whole_undos",
     "sim/remedies/test_data_findings",
     "unit/manager/",
     "unit/cli/stacks/",

@@ -21,6 +21,8 @@ class ServiceChange(Struct):
     stable: ServiceSpec | None = None
     # what was known about the service with `before`; None up to Shoal 0.6
     deployed: DeployedService | None = None
+    # a person had changed `before` since a deployment wrote it
+    had_manual_change: bool = False
 
 
 class DeploymentPhase(StrEnum):
@@ -77,6 +79,8 @@ class DeploymentState(Struct):
     returns_to: int = 0
     returned: tuple[str, ...] = ()
     kept: dict[str, str] = {}
+    # it was undone, but no service has a finding that says so; a person's rollback ends this
+    is_unreported: bool = False
     # why it was neither completed nor undone
     obstacle: str = ""
     # a person's rollback has left these as they are, since they run once

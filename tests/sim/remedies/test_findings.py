@@ -344,6 +344,14 @@ def test_a_deployment_that_cannot_be_undone(swarm, reader):
     reader.ends()
 
 
+def test_a_new_service_that_was_removed_again(swarm, reader):
+    deploy(swarm, worker=service(1))
+    deploy(swarm, worker=service(1), new=service(2, "crash:1"), fails=True)
+    reader.finds("undone-deployment")
+    reader.follow("stack rollback")
+    reader.ends()
+
+
 def test_an_update_that_fails_its_health_check(swarm, reader):
     check = {"test": ["CMD", "check"], "interval": "2s"}
     deploy(swarm, db=service(1, healthcheck=check, volumes=["data:/data"]))

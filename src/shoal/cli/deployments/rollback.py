@@ -9,6 +9,7 @@ import click
 from shoal.cli.deployments import wording
 from shoal.cli.deployments.board import Board, say
 from shoal.cli.deployments.following import follow
+from shoal.cli.deployments.remarks import print_warnings
 from shoal.cli.deployments.waiting import print_left_waiting
 from shoal.cli.session import connect, needs_current_version
 from shoal.client.author import author
@@ -68,6 +69,8 @@ def _wait(client: Client, stack: str, plan: Json, given: Json, began_at: float) 
     is_recorded = plan.get("IsRecorded", _changes_services(plan))
     board = Board(names, quiet=quiet or not is_recorded)
     deployment = follow(client, stack, number, board, given["timeout"], prints_log=is_recorded)
+    if is_recorded:
+        print_warnings(stack, deployment)
     if quiet and deployment["Outcome"] == "failed":
         say(deployment["Reason"])
     say(wording.rollback_verdict(stack, deployment, round(time.monotonic() - began_at), plan))

@@ -28,6 +28,11 @@ def deployment_findings(view: SwarmView) -> Iterator[Finding]:
                 services=state.watched,
                 occurrence=deployment.at_ns,
             )
+        if state.is_unreported and state.failure is not None:
+            why = f"{state.failure.text} ({_origin_text(deployment)})"
+            yield causes.UNDONE_DEPLOYMENT.about(
+                stack, state.phase_since_ns, number=deployment.number, why=why, occurrence=deployment.at_ns
+            )
 
 
 def with_accepted_runs(view: SwarmView, findings: list[Finding]) -> list[Finding]:

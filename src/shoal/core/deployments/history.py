@@ -107,7 +107,8 @@ def change_from(view: SwarmView, name: str, now_ns: int) -> ServiceChange:
     if service is None:
         return ServiceChange(before=None)
     images = images_that_ran(service.spec, view.tasks_of_service(service.id), view.revision_of)
-    return ServiceChange(before=with_pins(service.spec, images), deployed=as_observed(view, service, now_ns))
+    deployed, had_manual_change = as_observed(view, service, now_ns), service.manual_change is not None
+    return ServiceChange(before=with_pins(service.spec, images), deployed=deployed, had_manual_change=had_manual_change)
 
 
 def finished(view: SwarmView, deployment: StackDeployment) -> StackDeployment:

@@ -91,7 +91,9 @@ def _left_out(
     left_out = {}
     for name, complete in _combined(view, later).items():
         planned = changes[name].before if name in changes else current_spec(view, name)
-        is_reached = planned is None or complete.before is None or is_same_but_restarted(planned, complete.before)
+        is_reached = complete.before is None or (
+            planned is not None and is_same_but_restarted(planned, complete.before)
+        )
         if not is_reached and reasons.get(name) not in (None, RUNS_ONCE):
             left_out[name] = reasons[name]
     return left_out
@@ -149,6 +151,6 @@ def _combined(view: SwarmView, deployments: Iterable[StackDeployment]) -> dict[s
     changes: dict[str, ServiceChange] = {}
     for deployment in deployments:
         for name, change in finished(view, deployment).changes.items():
-            first = changes.get(name) or ServiceChange(before=change.stable or change.before, deployed=change.deployed)
+            first = changes.get(name) or replace(change, before=change.stable or change.before, stable=None)
             changes[name] = replace(first, after=change.after)
     return changes

@@ -94,7 +94,7 @@ class ServiceReporter:
         self._present = list(present_tasks(service, self._tasks, {node.id: node for node in view.nodes()}))
         self._current = [task for task in self._present if not task.withheld and not self._is_outdated(task)]
 
-    def report(self, *, expects_rollback: bool, is_new: bool = True) -> ServiceReport:
+    def report(self, *, expects_rollback: bool, may_crash: bool = True) -> ServiceReport:
         """Return the report on a service that the deployment has written."""
         service, status, phase = self._service, self._service.update_status, phase_of(self._service)
         if has_scheduled_runs(service.spec) or service.ran_elsewhere:
@@ -107,9 +107,11 @@ class ServiceReporter:
             return self._as(Condition.BUSY if is_timed else Condition.AWAITING_PROMOTION, status.message)
         if status is not None and (phase in HALTED or (self._was_rolled_back() and not expects_rollback)):
             return self._failed_update(f"rolled back {status.cause}" if status.cause else status.message)
-        must_not_crash = (not is_new or self._is_successor()) and not expects_rollback
+        must_not_crash = not may_crash or (self._is_successor() and not expects_rollback)
         if must_not_crash and (crashed := self._crashes.late_one(self._written_at_ns, self._wanted_count())):
             return self._as(Condition.FAILED, self._end_text(crashed), crashed)
+        if phase in UNDER_WAY and (kept_because := self._held_by_absent_member()):
+            return self._as(Condition.WAITING_FOR_NODE, kept_because)
         if status is not None and phase in UNDER_WAY:
             return self._as(Condition.BUSY, self._progress_text())
         if self._crashes.are_too_many(after_trials=True):
@@ -244,6 +246,14 @@ class ServiceReporter:
         if is_just_written or not self._present or self._away() != self._present:
             return ""
         return self._present[-1].status.err
+
+    def _held_by_absent_member(self) -> str:
+        """Return why an update has come to a halt, if a quorum can't spare a second member while one is away."""
+        kept = [task for task in self._present if task.kept_because]
+        changed_at_ns = max((task.meta.updated_at_ns for task in self._present), default=0)
+        if not kept or not self._away() or self._now_ns - changed_at_ns < SETTLED_NS:
+            return ""
+        return f"{self._away()[0].status.err}; until then, the other members keep their release"
 
     def _away(self) -> list[Task]:
         return [task for task in self._present if waits_for_lost_node(self._view, task)]

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from shoal.core.deployments.folder_versions import filled_sources
+from shoal.core.deployments.kept_services import held_by_kept
 from shoal.core.deployments.manual_changes import has_other_release_since
 from shoal.core.deployments.safe_updates import has_data
 from shoal.core.deployments.service_reports import Condition
@@ -42,7 +43,10 @@ class Undoing(Struct):
 def choose_what_to_undo(
     view: SwarmView, deployment: DeploymentHead, changes: Mapping[str, ServiceChange], now_ns: int
 ) -> Undoing:
-    found = Undoing(returning={}, kept={}, undecided=[])
+    """`changes`: all of the deployment. The result leaves out those that an earlier step has decided."""
+    state, found = deployment.state, Undoing(returning={}, kept={}, undecided=[])
+    created = [name for name, change in changes.items() if change.before is None]
+    changes = {name: change for name, change in changes.items() if name not in (*state.returned, *state.kept)}
     conditions = {each.name: each.condition for each in reports_on(view, deployment, changes, now_ns)}
     culprit = deployment.state.failure.service if deployment.state.failure else ""
     for name, change in changes.items():
@@ -56,19 +60,32 @@ def choose_what_to_undo(
             found.kept[name] = WAS_BROKEN
         elif would_run_again(view, service, change, now_ns):
             found.kept[name] = RUNS_ONCE
-        elif (has_failed and not _has_upgraded_data(view, service)) or not _may_have_changed_data(
-            view, service, change
-        ):
+        elif _may_return(view, service, change, has_failed=has_failed):
             found.returning[name] = change
         elif conditions[name] == Condition.BUSY:
             found.undecided.append(name)
         else:
             found.kept[name] = KEEPS_DATA
-    state = deployment.state
     on_earlier_release = [name for name in state.watched if name not in changes and name not in state.kept]
     earlier_specs = [service.spec for service in filter(None, map(view.service_named, on_earlier_release))]
     earlier_folders = {source for spec in earlier_specs for source in filled_sources(spec)}
-    return _with_shared_folders(view, found, changes, earlier_folders)
+    found = _with_shared_folders(view, found, changes, earlier_folders)
+    # what has failed is of no use to anybody
+    removable = {name: change for name, change in found.returning.items() if name != culprit}
+    staying = [name for name, reason in (state.kept | found.kept).items() if reason != RUNS_ONCE]
+    for name, holder in held_by_kept(view, removable, [*staying, *found.undecided], created).items():
+        del found.returning[name]
+        if holder in found.undecided:
+            found.undecided.append(name)
+        else:
+            found.kept[name] = f"isn't undone, because {holder} keeps the new release"
+    return found
+
+
+def _may_return(view: SwarmView, service: Service, change: ServiceChange, *, has_failed: bool) -> bool:
+    if has_failed and not _has_upgraded_data(view, service):
+        return True
+    return not _may_have_changed_data(view, service, change)
 
 
 def _with_shared_folders(

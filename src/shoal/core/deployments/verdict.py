@@ -27,7 +27,9 @@ def reports_on(view: SwarmView, deployment: DeploymentHead, names: Iterable[str]
         )
         if is_written:
             is_new = name not in state.worked_before and name not in state.broken_before
-            report = reporter.report(expects_rollback=name in state.returned, is_new=is_new)
+            # an undo has nothing better to go to
+            is_undone = state.failure is not None and state.undoes_failure and name in state.returned
+            report = reporter.report(expects_rollback=name in state.returned, may_crash=is_new or is_undone)
         else:
             report = reporter.report_unwritten()
         reports[name] = report

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 
 from shoal.core.deployments import history
 from shoal.core.deployments.manual_changes import failed_hotfixes
@@ -11,6 +11,7 @@ from shoal.core.deployments.rollback_target import StackTarget, requested_target
 from shoal.core.deployments.service_reports import Condition
 from shoal.core.deployments.verdict import present_reports
 from shoal.core.losses.by_hand import changes_by_hand
+from shoal.core.services.defaults import is_replicated, replicas_of
 from shoal.core.services.kinds import as_observed, has_clients
 from shoal.errors import InvalidArgument
 from shoal.manager.deployments.requests import begun_deployment, verdict_so_far
@@ -54,12 +55,14 @@ def plan_rollback(
         state = replace(
             advance(state, Event.ROLL_BACK, now_ns), returns_to=target.number, accepted_runs=runs, phase_since_ns=now_ns
         )
-        actions += history.plan_state(view, last, state)
+        actions += history.plan_state(view, last, replace(state, is_unreported=False))
     number = record.number if record.changes else last.number
     if record.changes:
         restored = next((each for each in stored if each.number == target.number), record)
         actions += history.plan_storing(view, _as_rollback(view, record, restored, target, runs, now_ns))
-    steps = tuple(_with_remarks(view, stored, [*restoring.steps, *_left_out_steps(stack, target)]))
+    steps = tuple(
+        _with_remarks(view, stored, [*_with_old_changes(restoring.steps, target), *_left_out_steps(stack, target)])
+    )
     plan = RollbackPlan(
         to=target.number,
         number=number,
@@ -106,6 +109,7 @@ def _as_rollback(
         phase=DeploymentPhase.WATCHING,
         phase_since_ns=now_ns,
         watched=watched,
+        worked_before=watched,
         returns_to=target.number,
         returned=tuple(name for name in watched if name not in target.unproven),
         accepted_runs=runs,
@@ -146,6 +150,20 @@ def _with_remarks(view: View, stored: Sequence[StackDeployment], steps: Sequence
                 warning = "its routes and ports don't answer until it works"
                 by_name[step.name] = replace(step, warnings=(*step.warnings, warning))
     return list(by_name.values())
+
+
+def _with_old_changes(steps: Sequence[RollbackStep], target: StackTarget) -> Iterator[RollbackStep]:
+    """A service returns to what it was before the deployment, and a person may have changed it by then."""
+    for step in steps:
+        change = target.changes[step.name]
+        if step.outcome not in ("restored", "created") or not change.had_manual_change or change.before is None:
+            yield step
+        elif is_replicated(change.before) and not replicas_of(change.before) and has_clients(change.before):
+            remedy = f"shoal service scale {step.name}={replicas_of(change.after or change.before) or 1}"
+            yield replace(step, warnings=(*step.warnings, "it had been scaled to 0 by hand"), remedy=remedy)
+        else:
+            warning = f"it gets back a hotfix or another change by hand; see `shoal service history {step.name}`"
+            yield replace(step, warnings=(*step.warnings, warning))
 
 
 def _left_out_steps(stack: str, target: StackTarget) -> list[RollbackStep]:

@@ -7,6 +7,7 @@ from itertools import islice
 
 from shoal.core.deployments import history
 from shoal.core.deployments.folder_versions import are_being_applied
+from shoal.core.deployments.kept_services import lost_entrance
 from shoal.core.deployments.phases import Event, advance
 from shoal.core.deployments.pruning import plan_pruning
 from shoal.core.deployments.rollback_target import automatic_target
@@ -22,6 +23,7 @@ from shoal.core.deployments.verdict import (
     reports_on,
 )
 from shoal.core.orchestrate.comparison import is_same_release
+from shoal.core.orchestrate.phase import stored_rollout
 from shoal.lib.units import SECOND_NS
 from shoal.manager.deployments.restoring import Restoring
 from shoal.model.actions import Action
@@ -92,8 +94,7 @@ def _undo(view: View, deployment: StackDeployment, new_id: Callable[[], str], no
     of_culprit = target.changes.get(failure.service)
     if of_culprit and of_culprit.before is None and now_ns < state.phase_since_ns + EVIDENCE_NS:
         return []
-    left = {name: each for name, each in target.changes.items() if name not in (*state.returned, *state.kept)}
-    undoing = choose_what_to_undo(view, deployment, left, now_ns)
+    undoing = choose_what_to_undo(view, deployment, target.changes, now_ns)
     restoring = Restoring(view, new_id, now_ns, state.actor)
     # removals first, since they free ports and routes
     ordered = sorted(undoing.returning.items(), key=lambda item: item[1].before is not None)
@@ -114,7 +115,10 @@ def _undo(view: View, deployment: StackDeployment, new_id: Callable[[], str], no
         restoring.blame(failure, returned, deployment.number)
     is_settled = not restoring.actions and not are_being_applied(view, deployment.stack, now_ns)
     if not restoring.steps and not undoing.undecided and is_settled:
-        state = _concluded(view, replace(deployment, state=state), "; ".join(restoring.refusals), now_ns)
+        obstacles = list(restoring.refusals)
+        if lost := lost_entrance(view, target.changes, state.kept):
+            obstacles.append(f"{lost}; `shoal rollback --to {target.number} {deployment.stack}` returns it")
+        state = _concluded(view, replace(deployment, state=state), "; ".join(obstacles), now_ns)
     return restoring.actions + ([] if state == deployment.state else history.plan_state(view, deployment, state))
 
 
@@ -129,4 +133,14 @@ def _concluded(view: View, deployment: StackDeployment, obstacle: str, now_ns: i
         obstacle = f"the earlier release fails too: {failure.text}"
     elif not have_passed(reports):
         return state
-    return advance(replace(state, obstacle=obstacle), Event.FAIL if obstacle else Event.SUCCEED, now_ns)
+    if obstacle:
+        return advance(replace(state, obstacle=obstacle), Event.FAIL, now_ns)
+    return advance(replace(state, is_unreported=_is_unreported(view, state)), Event.SUCCEED, now_ns)
+
+
+def _is_unreported(view: View, state: DeploymentState) -> bool:
+    """Whether the culprit is gone, and no other service was rolled back."""
+    if state.failure is None or not state.failure.service or view.service_named(state.failure.service) is not None:
+        return False
+    rollouts = (stored_rollout(service) for service in filter(None, map(view.service_named, state.returned)))
+    return not any(rollout is not None and rollout.cause for rollout in rollouts)

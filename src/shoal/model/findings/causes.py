@@ -244,6 +244,10 @@ HALF_DEPLOYED = Cause("half-deployed", kinds.RELEASE, "deployment {number} has l
     steps=(Step("deploy again, or", "shoal stack rollback {name}"),),
     explained_by=(PAUSED_RELEASE,), effect="deployment {number} has left stack {name} half changed",
     over="stack {name} is no longer half changed", key="stack/{name}")
+UNDONE_DEPLOYMENT = Cause("undone-deployment", kinds.RELEASE, "deployment {number} of stack {name} was undone: {why}",
+    meaning="A deployment was undone, and no service is left to show that: only new ones had changed.",
+    steps=(Step("deploy a fix, or accept the earlier release with", "shoal stack rollback {name}"),),
+    over="stack {name} has no undone deployment any more", key="stack/{name}")
 CRASHES = Cause("crashes", kinds.CRASHES, "service {name} {what}: {why}",
     meaning="Tasks of the current release have failed three times within 15 minutes, or one has run out of memory. It "
     "is over when they have run for 5 minutes, or another release runs. A risk for a day afterwards, and after three "

@@ -1,0 +1,54 @@
+"""Says what follows for the rest of an undo when a service keeps the new release. Pure.
+
+A site with uploads keeps release 2. If that release depends on a new Redis, the Redis must stay too. If the site had
+another name in release 1, that service must not come back beside it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+
+from shoal.core.services.data_sources import overlap, written_mounts
+from shoal.core.settings.service import DEPENDS_ON
+from shoal.core.tasks.listening import target_ports
+from shoal.core.view import SwarmView
+from shoal.model.deployments import ServiceChange
+from shoal.model.specs import ServiceSpec
+
+
+def held_by_kept(
+    view: SwarmView, returning: Mapping[str, ServiceChange], staying: Collection[str], created: Collection[str]
+) -> dict[str, str]:
+    """Return those of `returning` that must stay as they are, each with the service of `staying` that holds it.
+
+    `created`: the services that the deployment has added.
+    """
+    specs = [service.spec for service in filter(None, map(view.service_named, staying))]
+    held: dict[str, str] = {}
+    # this list grows, since a dependency may have new dependencies of its own
+    for spec in specs:
+        for name, change in returning.items():
+            if name not in held and _holds(view, spec, name, change, created):
+                held[name] = spec.name
+                specs.extend(filter(None, [change.after]))
+    return held
+
+
+def _holds(view: SwarmView, kept: ServiceSpec, name: str, change: ServiceChange, created: Collection[str]) -> bool:
+    if change.before is None:
+        return any(dependency.service == name for dependency in DEPENDS_ON.of(kept.labels))
+    if view.service_named(name) is not None or kept.name not in created:
+        return False
+    return bool(overlap(written_mounts(kept, "", 1).keys(), written_mounts(change.before, "", 1).keys()))
+
+
+def lost_entrance(view: SwarmView, changes: Mapping[str, ServiceChange], kept: Collection[str]) -> str:
+    """Return a route or a published port that a kept service has given to one that is gone now; empty if none."""
+    present = {entrance for service in view.services() for entrance in target_ports(service.spec)}
+    given_to = {entrance for change in changes.values() if change.after for entrance in target_ports(change.after)}
+    for name in kept:
+        before = changes[name].before if name in changes else None
+        lost = sorted(given_to.intersection(target_ports(before) if before else ()) - present)
+        if lost:
+            return f"no service has the {lost[0]} any more, since {name} keeps the new release"
+    return ""
