@@ -4,6 +4,8 @@ NAMESPACE_LABEL = "com.docker.stack.namespace"
 # which part of a recipe a service is, and the value for the part that has the data
 RECIPE_LABEL, RECIPE_MEMBER = "io.shoal.recipe", "member"
 IMAGE_LABEL = "com.docker.stack.image"
+# of a step of `pre_start`: the full name of its service
+STEP_LABEL = "io.shoal.pre-start"
 # of a task's container: what `expose` lists, separated by commas, since a service has no field for it
 EXPOSE_LABEL = "shoal.expose"
 # of requests: has the same value for all services that one deployment writes, and marks its builds

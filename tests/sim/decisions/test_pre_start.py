@@ -1,5 +1,7 @@
 """The steps of `pre_start` run before each release of their service, and at no other time."""
 
+from pathlib import Path
+
 import pytest
 
 from tests.sim.decisions.project import DATA, deploy, releases_of, service, write
@@ -77,3 +79,32 @@ def test_a_command_runs_before_the_first_deployment(swarm):
     swarm.pass_seconds(20)
     swarm.shoal("deploy --resolve-image never")
     assert [host.node_id for host in swarm.places("shop_web")] == [node]
+
+
+def test_a_new_secret_runs_the_steps_only_in_a_deployment(swarm):
+    for data in ("first", "second"):
+        Path("key").write_text(data)
+        deploy(swarm, web=web(1, step(), secrets=["key"]))
+        assert starts(swarm) == ["web-pre-start-1", "web"]
+    swarm.shoal("secret update shop_key -", "third")
+    assert starts(swarm) == ["web"]
+
+
+@pytest.mark.parametrize("flaw", ["", "crash:0.5"])
+def test_a_new_secret_runs_no_migration_that_was_taken_back(swarm, flaw):
+    def services(release, flaw=""):
+        migration = service(release, flaw, ["EXITS=yes"], restart="no", secrets=["key"])
+        awaited = {"migrate": {"condition": "service_completed_successfully"}}
+        return {"migrate": migration, "web": web(release, step(), secrets=["key"], depends_on=awaited)}
+
+    Path("key").write_text("first")
+    deploy(swarm, **services(1))
+    deploy(swarm, fails=bool(flaw), **services(2, flaw))
+    if not flaw:
+        swarm.shoal("rollback")
+    starts(swarm)
+    swarm.shoal("secret update shop_key -", "second")
+    assert (starts(swarm), releases_of(swarm, "web")) == (["web"], [1])
+    Path("key").write_text("third")
+    deploy(swarm, "--accept-losses", **services(2))
+    assert starts(swarm) == ["migrate", "web-pre-start-1", "web"]

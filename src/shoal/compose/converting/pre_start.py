@@ -17,11 +17,9 @@ from shoal.compose.builds import built_name
 from shoal.compose.converting.conversion import Conversion, Fields
 from shoal.compose.loading.cursor import Cursor
 from shoal.compose.loading.documents import Map
-from shoal.language.stack_labels import IMAGE_LABEL
+from shoal.language.stack_labels import IMAGE_LABEL, STEP_LABEL
 from shoal.lib.json_types import Json, ReadOnlyJson
 
-# of a step: the full name of its service
-STEP_LABEL = "io.shoal.pre-start"
 # of a step's container: a digest of what the service's tasks get
 RELEASE_LABEL = "io.shoal.pre-start.release"
 _RELEASE_DIGITS = 12

@@ -2,7 +2,7 @@
 
 The data becomes a new version, and each service gets a revision that refers to it, so the service's own update policy
 applies and a rollback restores the old data. Jobs keep their version until they are updated, because a new revision
-would run them again.
+would run them again. So do the steps of `pre_start`, and migrations whose release was taken back.
 
 A deployment writes secrets and configs first and services afterwards. Its services take the data with their own update,
 so that old code never starts with it and a rollback restores both.
@@ -19,6 +19,7 @@ from shoal.core.services.defaults import is_job
 from shoal.core.services.payload_versions import Payload, shrunk_to, stored_bytes, version_to_use, with_new_data
 from shoal.core.validation.payload import validate_config, validate_secret
 from shoal.errors import InvalidArgument
+from shoal.language.stack_labels import STEP_LABEL
 from shoal.lib.clock import Clock
 from shoal.lib.units import SECOND_NS
 from shoal.manager.control.rollback_target import specs_of_unfinished_update
@@ -106,7 +107,7 @@ def roll_out(
         to_others: also update the other services.
     """
     for service, version in users_of(view, payload):
-        if version_to_use(payload, version) == version:
+        if version_to_use(payload, version) == version or _runs_only_when_deployed(service):
             continue
         if service.spec.name in deployed:
             yield _write(replace(service, payloads_due_ns=now_ns + DEPLOYMENT_WAIT_NS))
@@ -114,6 +115,11 @@ def roll_out(
             renewed = partial(with_versions, versions={payload.id: payload.data_version})
             changed = with_new_versions(view, service, renewed(service.spec), now_ns)
             yield _write(with_new_payload(view, changed, renewed, now_ns))
+
+
+def _runs_only_when_deployed(service: Service) -> bool:
+    """A withdrawn migration keeps its spec, and would change the database for code that no longer runs."""
+    return STEP_LABEL in service.spec.labels or service.is_withdrawn
 
 
 def undo_rollout(view: View, restored: Secret | Config, undone_version: int | None, now_ns: int) -> Iterator[Action]:
