@@ -108,3 +108,12 @@ def test_a_new_secret_runs_no_migration_that_was_taken_back(swarm, flaw):
     Path("key").write_text("third")
     deploy(swarm, "--accept-losses", **services(2))
     assert starts(swarm) == ["migrate", "web-pre-start-1", "web"]
+
+
+@pytest.mark.long
+def test_the_deadline_of_a_service_holds_for_all_its_steps(swarm):
+    patient = {"deploy": {"labels": {"shoal.update.progress-deadline": "30m"}}}
+    deploy(swarm, web=web(1, step(), step(command="seed"), **patient))
+    endless = {"command": "migrate"}
+    report = deploy(swarm, "--timeout 12m", fails=True, web=web(2, endless, step(command="seed"), **patient))
+    assert "did not start within" not in report

@@ -160,7 +160,8 @@ def test_a_step_has_the_version_of_its_service_and_never_decides_about_that():
 
 
 def test_a_step_treats_the_data_as_its_service_does():
-    labels = "{shoal.replaceable: all, shoal.stateful: 'false'}"
+    labels = "{shoal.replaceable: all, shoal.stateful: 'false', shoal.update.progress-deadline: 1h}"
     text = f"services: {{a: {{image: i, deploy: {{labels: {labels}}}, pre_start: [{{command: b}}]}}}}"
     step, _ = Files({"c.yml": text}).stack().services.values()
     assert (step["Labels"]["shoal.replaceable"], step["Labels"]["shoal.stateful"]) == ("all", "false")
+    assert step["Labels"]["shoal.update.progress-deadline"] == "1h"

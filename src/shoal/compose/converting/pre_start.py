@@ -32,6 +32,8 @@ _INHERITED = (
 _INHERITED_WITH_IMAGE = ("image", "pull_policy", "user", "group_add")
 # labels that say where the data is, who may use it, and whether it matters
 _DATA_LABELS = ("shoal.home", "shoal.shared-data", "shoal.backup.skip", "shoal.replaceable", "shoal.stateful")
+# a step waits for the earlier ones as long as its service does
+_INHERITED_LABELS = (*_DATA_LABELS, "shoal.update.progress-deadline")
 
 
 class Step(NamedTuple):
@@ -100,7 +102,7 @@ def _placed_like(deploy: Cursor) -> Cursor:
     if constraints is not None:
         found["placement"] = Map({"constraints": constraints.value})
     if labels is not None:
-        found["labels"] = Map({name: text for name, text in labels.labels().items() if name in _DATA_LABELS})
+        found["labels"] = Map({name: text for name, text in labels.labels().items() if name in _INHERITED_LABELS})
     return _at(deploy, found)
 
 
