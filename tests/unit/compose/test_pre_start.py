@@ -86,6 +86,7 @@ def test_a_step_takes_no_name_of_a_service():
     [
         ("pre_start: [{command: a, per_replica: true}]", r"pre_start\[0\]: per_replica isn't available"),
         ("pre_start: [{user: a}]", "command is missing"),
+        ("pre_start: [{command: []}]", "command is missing"),
         ("pre_start: [{comand: a}]", "did you mean command"),
         ("pre_start: [{command: a}]\nvolumes: [/data]\ndeploy: {}", "give that volume a fixed name"),
         ("post_start: [{command: a}]", "post_start isn't available for services: move"),
@@ -165,3 +166,14 @@ def test_a_step_treats_the_data_as_its_service_does():
     step, _ = Files({"c.yml": text}).stack().services.values()
     assert (step["Labels"]["shoal.replaceable"], step["Labels"]["shoal.stateful"]) == ("all", "false")
     assert step["Labels"]["shoal.update.progress-deadline"] == "1h"
+
+
+def test_a_step_with_the_image_of_its_service_needs_a_command():
+    with pytest.raises(InvalidArgument, match="command is missing"):
+        Files({"c.yml": "services: {a: {image: i, pre_start: [{image: i}]}}"}).stack()
+
+
+def test_a_variable_that_a_step_does_not_get_is_named():
+    text = "services: {a: {image: i, pre_start: [{command: b, environment: [ADMIN, A=1]}]}}"
+    (warning,) = Files({"c.yml": text}).stack().warnings
+    assert "write ADMIN=${ADMIN}" in warning

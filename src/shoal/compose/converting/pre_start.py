@@ -76,10 +76,11 @@ def _step_fields(step: Cursor, service: Fields, built_image: str) -> dict[str, C
     own = {key: field for key, field in step.fields(_STEP_KEYS).items() if field.value not in (None, "")}
     if "per_replica" in own and own.pop("per_replica").boolean():
         raise step.error("per_replica isn't available: a step runs once; remove it, or use the service's entrypoint")
-    if not (own.keys() & {"command", "image"}):
-        raise step.error("command is missing; without it, the step would run the service's own program")
     image_of_service = service["image"].value if "image" in service else built_image
     has_other_image = "image" in own and own["image"].value != image_of_service
+    has_command = "command" in own and bool(own["command"].value)
+    if not (has_command or has_other_image):
+        raise step.error("command is missing; without it, the step would run the service's own program")
     inherited = _INHERITED if has_other_image else (*_INHERITED, *_INHERITED_WITH_IMAGE)
     fields = {key: service[key] for key in inherited if key in service} | own
     if "image" not in fields or not fields["image"].value:
@@ -121,6 +122,7 @@ def finish_step(conversion: Conversion, step: Step, specs: Mapping[str, Json]) -
     """Label a converted step, and report the mounts that it can't share with its service."""
     spec, service = specs[step.key], specs[step.service]
     spec["Labels"][STEP_LABEL] = service["Name"]
+    _warn_of_variables_without_value(conversion, step)
     for mount in spec["TaskTemplate"]["ContainerSpec"].get("Mounts", ()):
         source = mount.get("Source", "")
         if mount["Type"] == "volume" and (not source or "{{" in source):
@@ -132,6 +134,18 @@ def finish_step(conversion: Conversion, step: Step, specs: Mapping[str, Json]) -
             conversion.warn(
                 f"{step.cursor.where}: the step runs once, on one node; tasks on other nodes see what it writes to "
                 f"{mount['Target']} only if that is shared storage"
+            )
+
+
+def _warn_of_variables_without_value(conversion: Conversion, step: Step) -> None:
+    environment = step.cursor.field("environment")
+    if environment is None or not environment.value:
+        return
+    for name, value in environment.pairs().items():
+        if value is None:
+            conversion.warn(
+                f"{environment.where}: {name} has no value, which unsets it in a step, as with Compose; "
+                f"write {name}=${{{name}}} for that of the environment or .env"
             )
 
 
