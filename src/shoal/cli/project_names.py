@@ -97,11 +97,18 @@ def stack_and_rest(first: str | None, rest: tuple[str, ...], given: Mapping[str,
     with suppress(ShoalError):
         if first is not None and _may_be_in_project(given) and not _is_deployed(first):
             project = _project(given)
-            is_service = first in (*(project.values.get("services") or ()), *project.inactive_services)
             # `stack build app` may be about to create the stack `app`
-            if is_service and _is_deployed(_name_of(project)):
+            if _is_in_files(first, project) and _is_deployed(_name_of(project)):
                 return _name_of(project), (first, *rest)
     return stack_name(first, given), rest
+
+
+def _is_in_files(name: str, project: Project) -> bool:
+    """Whether the files have a service of this name, or one whose step it may be."""
+    from shoal.compose.converting.pre_start import owner_of_step_key
+
+    services = {*(project.values.get("services") or ()), *project.inactive_services}
+    return name in services or owner_of_step_key(name) in services
 
 
 def _is_deployed(stack: str) -> bool:
@@ -112,9 +119,19 @@ def service_name(name: str) -> str:
     """Return the full name for a short one such as `web`, and any other name as it is."""
     with suppress(ShoalError):
         if _may_be_in_project({}) and not _is_service(name):
-            full = f"{stack_name(None)}_{name}"
+            full = _full_name(name)
             return full if _is_service(full) else name
     return name
+
+
+def _full_name(name: str) -> str:
+    """The swarm's name for a service of the files has no dots, and a limited length."""
+    from shoal.compose.converting.aliases import scoped_name
+
+    stack = stack_name(None)
+    plain, scoped = f"{stack}_{name}", scoped_name(stack, name)
+    # the replica `web.2` is not the service `web-2`
+    return scoped if scoped != plain and _is_in_files(name, _project({})) else plain
 
 
 def _is_service(name: str) -> bool:

@@ -117,3 +117,12 @@ def test_the_deadline_of_a_service_holds_for_all_its_steps(swarm):
     endless = {"command": "migrate"}
     report = deploy(swarm, "--timeout 12m", fails=True, web=web(2, endless, step(command="seed"), **patient))
     assert "did not start within" not in report
+
+
+@pytest.mark.parametrize("name", ["my.web", "w" * 55])
+def test_services_and_steps_answer_to_their_names_in_the_file(swarm, name):
+    deploy(swarm, **{name: web(1, step()), "web-2": web(1)})
+    assert "Running" in swarm.shoal(f"service ps {name}")
+    assert "Complete" in swarm.shoal(f"service ps {name}-pre-start-1")
+    swarm.shoal("service ps web.2", fails=True)
+    swarm.shoal(f"stack run --detach {name}-pre-start-1")

@@ -4,7 +4,7 @@ import copy
 
 import pytest
 
-from shoal.compose.converting.pre_start import dropped_steps, with_images_of_services, with_releases
+from shoal.compose.converting.pre_start import dropped_steps, owner_of_step_key, with_images_of_services, with_releases
 from shoal.compose.image_users import user_of_image
 from shoal.errors import InvalidArgument
 from tests.unit.compose.files import Files, service
@@ -177,3 +177,7 @@ def test_a_variable_that_a_step_does_not_get_is_named():
     text = "services: {a: {image: i, pre_start: [{command: b, environment: [ADMIN, A=1]}]}}"
     (warning,) = Files({"c.yml": text}).stack().warnings
     assert "write ADMIN=${ADMIN}" in warning
+
+
+def test_the_name_of_a_step_tells_its_service():
+    assert [owner_of_step_key(key) for key in ("web-pre-start-2", "web-pre-start-x", "web", "2")] == ["web", "", "", ""]

@@ -23,6 +23,7 @@ from shoal.lib.json_types import Json, ReadOnlyJson
 # of a step's container: a digest of what the service's tasks get
 RELEASE_LABEL = "io.shoal.pre-start.release"
 _RELEASE_DIGITS = 12
+_BEFORE_NUMBER = "-pre-start-"
 _STEP_KEYS = frozenset({"command", "image", "user", "privileged", "working_dir", "environment", "per_replica"})
 # what a step needs to see the same files and hosts as its service
 _INHERITED = (
@@ -62,7 +63,7 @@ def add_steps(conversion: Conversion, services: dict[str, dict[str, Cursor]]) ->
 def _steps(stack: str, name: str, service: Fields, taken: Collection[str]) -> Iterator[Step]:
     previous = None
     for number, cursor in enumerate(service["pre_start"].elements(), 1):
-        key = f"{name}-pre-start-{number}"
+        key = f"{name}{_BEFORE_NUMBER}{number}"
         if key in taken:
             raise cursor.error(f"this step needs the name of the service {key}; rename that")
         fields = _step_fields(cursor, service, built_name(stack, name))
@@ -151,6 +152,12 @@ def _warn_of_variables_without_value(conversion: Conversion, step: Step) -> None
 
 def _may_span_nodes(service: Json) -> bool:
     return "Global" in service["Mode"] or service["Mode"].get("Replicated", {}).get("Replicas", 1) > 1
+
+
+def owner_of_step_key(key: str) -> str:
+    """Return `web` for `web-pre-start-1`, and an empty text for a name that no step has."""
+    owner, _, number = key.rpartition(_BEFORE_NUMBER)
+    return owner if number.isdecimal() else ""
 
 
 def service_of_step(spec: ReadOnlyJson) -> str:
