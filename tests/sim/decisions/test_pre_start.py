@@ -126,3 +126,10 @@ def test_services_and_steps_answer_to_their_names_in_the_file(swarm, name):
     assert "Complete" in swarm.shoal(f"service ps {name}-pre-start-1")
     swarm.shoal("service ps web.2", fails=True)
     swarm.shoal(f"stack run --detach {name}-pre-start-1")
+
+
+def test_a_hotfix_says_that_it_runs_no_steps(swarm):
+    deploy(swarm, web=web(1, step()), worker=web(1))
+    hotfix = "service update --detach --no-resolve-image --image busybox:2"
+    assert "pre_start" in swarm.shoal(f"{hotfix} web")
+    assert "pre_start" not in swarm.shoal(f"{hotfix} worker")

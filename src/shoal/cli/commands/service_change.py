@@ -17,9 +17,10 @@ from shoal.cli.services.flags import CREATE, UPDATE
 from shoal.cli.services.references import set_references
 from shoal.cli.services.sending import print_warnings, resolve_image, with_platforms
 from shoal.cli.services.spec import change_spec, is_given, make_spec
-from shoal.cli.session import connect
+from shoal.cli.session import connect, filter_query
 from shoal.client.connection import Client
 from shoal.errors import InvalidArgument
+from shoal.language.stack_labels import STEP_LABEL
 
 
 def _credentials(given: Mapping[str, Any], spec: Mapping[str, Any]) -> dict[str, str]:
@@ -71,6 +72,13 @@ def _resolve_image(client: Client, spec: dict[str, Any], headers: Mapping[str, s
         spec["TaskTemplate"] = with_platforms(spec["TaskTemplate"], platforms)
 
 
+def _warn_of_skipped_steps(name: str) -> None:
+    if connect().get("/services", filter_query((f"label={STEP_LABEL}={name}",))):
+        click.echo(
+            f"warning: the steps in pre_start of {name} don't run for this image; `shoal deploy` runs them", err=True
+        )
+
+
 @command("update", "[OPTIONS] SERVICE", "Update a service")
 @UPDATE
 @service_argument("name")
@@ -95,6 +103,8 @@ def update(name: str, **given: Any) -> None:
         found = client.change(f"/services/{name}", query={"rollback": "previous"})
     else:
         found = client.change(f"/services/{name}", edit, {"registryAuthFrom": "spec"}, headers, always=True)
+        if given["image"]:
+            _warn_of_skipped_steps(found["Spec"]["Name"])
     print_warnings(found)
     click.echo(name)
     if not given["detach"]:
