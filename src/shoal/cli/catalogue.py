@@ -66,8 +66,14 @@ OTHER_WAYS = {
     "shoal down": "Use `shoal stack rm`: it removes the project in this folder, and keeps its volumes.",
     "shoal build": "Use `shoal stack build` for a project, or `docker build` for one image.",
     "shoal run": "Did you mean `shoal service run`? `shoal stack run` takes the service from the project's files.",
+    "shoal port": "Use `shoal service ls`: it lists the published ports.",
     "stack pull": PULL_OF_PROJECT,
     "stack exec": "Use `shoal exec SERVICE COMMAND`.",
     "stack restart": "Use `shoal restart SERVICE`.",
     "service restart": "Did you mean `shoal service update --force`?",
+}
+# for the commands that take any number of services in Compose, if they get a wrong number of arguments
+WAYS_FOR_PROJECTS = {
+    "shoal logs": "For several services of a project, or all of them, use `shoal stack logs`.",
+    "shoal ps": "For the tasks of a project or a service, use `shoal stack ps` or `shoal service ps`.",
 }

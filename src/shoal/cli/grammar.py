@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from shoal.cli.catalogue import OTHER_WAYS
+from shoal.cli.catalogue import OTHER_WAYS, WAYS_FOR_PROJECTS
 from shoal.errors import ShoalError
 
 if TYPE_CHECKING:
@@ -142,6 +142,8 @@ class DockerCommand(click.Command):
             if type(error) is not click.UsageError or not error.message.startswith(EXTRA_WORDS):
                 raise
         message = f"'{ctx.command_path}' {self._words_text()}"
+        if way := WAYS_FOR_PROJECTS.get(ctx.command_path):
+            message += f"\n{way}"
         raise WrongWords(f"{message}\n\nUsage:  {ctx.command_path} {self.usage}".rstrip() + "\n", ctx)
 
     def _words_text(self) -> str:

@@ -160,3 +160,8 @@ def test_a_published_image_is_built_only_with_a_warning(swarm, monkeypatch):
     assert swarm.get("/services/shop_web")["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"].endswith(DIGEST)
     assert "replaces vendor/app:1.0" in deploy(swarm, web=web)
     assert [build.image for build in built] == ["vendor/app:1.0"]
+
+
+def test_a_command_for_one_container_names_the_one_for_a_project(swarm):
+    for line, way in {"logs -f": "stack logs", "logs web db": "stack logs", "ps web": "service ps"}.items():
+        assert f"`shoal {way}`" in swarm.shoal(line, fails=True)
