@@ -88,6 +88,11 @@ def test_a_new_secret_runs_the_steps_only_in_a_deployment(swarm):
         assert starts(swarm) == ["web-pre-start-1", "web"]
     swarm.shoal("secret update shop_key -", "third")
     assert starts(swarm) == ["web"]
+    Path("key").write_text("third")
+    assert "earlier data" not in deploy(swarm, web=web(1, step(), secrets=["key"], deploy={"replicas": 2}))
+    deploy(swarm, web=web(2, step(), secrets=["key"]))
+    of_web, of_step = (swarm.store.view.service_named(name).spec for name in ("shop_web", "shop_web-pre-start-1"))
+    assert of_step.task_template.container_spec.secrets == of_web.task_template.container_spec.secrets
 
 
 @pytest.mark.parametrize("flaw", ["", "crash:0.5"])

@@ -107,11 +107,11 @@ def roll_out(
         to_others: also update the other services.
     """
     for service, version in users_of(view, payload):
-        if version_to_use(payload, version) == version or _runs_only_when_deployed(service):
+        if version_to_use(payload, version) == version:
             continue
         if service.spec.name in deployed:
             yield _write(replace(service, payloads_due_ns=now_ns + DEPLOYMENT_WAIT_NS))
-        elif to_others and not is_being_replaced(view, service.spec):
+        elif to_others and not (is_being_replaced(view, service.spec) or _runs_only_when_deployed(service)):
             renewed = partial(with_versions, versions={payload.id: payload.data_version})
             changed = with_new_versions(view, service, renewed(service.spec), now_ns)
             yield _write(with_new_payload(view, changed, renewed, now_ns))

@@ -41,7 +41,7 @@ from shoal.core.settings.service import AUTOSCALE, SCHEDULE, SERVICE, is_routed
 from shoal.core.tasks.container_config import check_placeholders
 from shoal.core.validation.service import check_replicas, prepare_service
 from shoal.errors import InvalidArgument, Unimplemented
-from shoal.language.stack_labels import CHECKED_DEPLOYMENT
+from shoal.language.stack_labels import CHECKED_DEPLOYMENT, STEP_LABEL
 from shoal.manager.control.renewals import is_deployment, resolved, unreached_build, withdrawal
 from shoal.manager.control.runnable import check_runnable
 from shoal.manager.control.service_images import (
@@ -265,10 +265,12 @@ def current_release(view: View, service: Service, now_ns: int) -> CurrentRelease
 def warnings_of_update(view: View, service: Service, changed: Service, *, is_deployed: bool = False) -> list[str]:
     """Return what an update doesn't bring about although its author may expect it, and the reverse."""
     name = service.spec.name
+    # a step takes the current data whenever it runs
+    outdated = [] if STEP_LABEL in changed.spec.labels else outdated_uses(view, changed.spec)
     kept = [
         f"service {name} keeps the earlier data of {use.kind} {use.name}, to which it was rolled back; "
         f"`shoal service update --force {name}` gives it the current data"
-        for use in outdated_uses(view, changed.spec)
+        for use in outdated
         if changed.withdrawn is None or use.id not in changed.withdrawn.payloads
     ]
     if service.spec.task_template.force_update != changed.spec.task_template.force_update:
