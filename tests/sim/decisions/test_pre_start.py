@@ -1,5 +1,7 @@
 """The steps of `pre_start` run before each release of their service, and at no other time."""
 
+from pathlib import Path
+
 import pytest
 
 from tests.sim.decisions.project import DATA, deploy, releases_of, service, write
@@ -77,3 +79,62 @@ def test_a_command_runs_before_the_first_deployment(swarm):
     swarm.pass_seconds(20)
     swarm.shoal("deploy --resolve-image never")
     assert [host.node_id for host in swarm.places("shop_web")] == [node]
+
+
+def test_a_new_secret_runs_the_steps_only_in_a_deployment(swarm):
+    for data in ("first", "second"):
+        Path("key").write_text(data)
+        deploy(swarm, web=web(1, step(), secrets=["key"]))
+        assert starts(swarm) == ["web-pre-start-1", "web"]
+    swarm.shoal("secret update shop_key -", "third")
+    assert starts(swarm) == ["web"]
+    Path("key").write_text("third")
+    assert "earlier data" not in deploy(swarm, web=web(1, step(), secrets=["key"], deploy={"replicas": 2}))
+    deploy(swarm, web=web(2, step(), secrets=["key"]))
+    of_web, of_step = (swarm.store.view.service_named(name).spec for name in ("shop_web", "shop_web-pre-start-1"))
+    assert of_step.task_template.container_spec.secrets == of_web.task_template.container_spec.secrets
+
+
+@pytest.mark.parametrize("flaw", ["", "crash:0.5"])
+def test_a_new_secret_runs_no_migration_that_was_taken_back(swarm, flaw):
+    def services(release, flaw=""):
+        migration = service(release, flaw, ["EXITS=yes"], restart="no", secrets=["key"])
+        awaited = {"migrate": {"condition": "service_completed_successfully"}}
+        return {"migrate": migration, "web": web(release, step(), secrets=["key"], depends_on=awaited)}
+
+    Path("key").write_text("first")
+    deploy(swarm, **services(1))
+    deploy(swarm, fails=bool(flaw), **services(2, flaw))
+    if not flaw:
+        swarm.shoal("rollback")
+    starts(swarm)
+    swarm.shoal("secret update shop_key -", "second")
+    assert (starts(swarm), releases_of(swarm, "web")) == (["web"], [1])
+    Path("key").write_text("third")
+    deploy(swarm, "--accept-losses", **services(2))
+    assert starts(swarm) == ["migrate", "web-pre-start-1", "web"]
+
+
+@pytest.mark.long
+def test_the_deadline_of_a_service_holds_for_all_its_steps(swarm):
+    patient = {"deploy": {"labels": {"shoal.update.progress-deadline": "30m"}}}
+    deploy(swarm, web=web(1, step(), step(command="seed"), **patient))
+    endless = {"command": "migrate"}
+    report = deploy(swarm, "--timeout 12m", fails=True, web=web(2, endless, step(command="seed"), **patient))
+    assert "did not start within" not in report
+
+
+@pytest.mark.parametrize("name", ["my.web", "w" * 55])
+def test_services_and_steps_answer_to_their_names_in_the_file(swarm, name):
+    deploy(swarm, **{name: web(1, step()), "web-2": web(1)})
+    assert "Running" in swarm.shoal(f"service ps {name}")
+    assert "Complete" in swarm.shoal(f"service ps {name}-pre-start-1")
+    swarm.shoal("service ps web.2", fails=True)
+    swarm.shoal(f"stack run --detach {name}-pre-start-1")
+
+
+def test_a_hotfix_says_that_it_runs_no_steps(swarm):
+    deploy(swarm, web=web(1, step()), worker=web(1))
+    hotfix = "service update --detach --no-resolve-image --image busybox:2"
+    assert "pre_start" in swarm.shoal(f"{hotfix} web")
+    assert "pre_start" not in swarm.shoal(f"{hotfix} worker")

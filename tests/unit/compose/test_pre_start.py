@@ -4,7 +4,7 @@ import copy
 
 import pytest
 
-from shoal.compose.converting.pre_start import dropped_steps, with_images_of_services, with_releases
+from shoal.compose.converting.pre_start import dropped_steps, owner_of_step_key, with_images_of_services, with_releases
 from shoal.compose.image_users import user_of_image
 from shoal.errors import InvalidArgument
 from tests.unit.compose.files import Files, service
@@ -86,6 +86,7 @@ def test_a_step_takes_no_name_of_a_service():
     [
         ("pre_start: [{command: a, per_replica: true}]", r"pre_start\[0\]: per_replica isn't available"),
         ("pre_start: [{user: a}]", "command is missing"),
+        ("pre_start: [{command: []}]", "command is missing"),
         ("pre_start: [{comand: a}]", "did you mean command"),
         ("pre_start: [{command: a}]\nvolumes: [/data]\ndeploy: {}", "give that volume a fixed name"),
         ("post_start: [{command: a}]", "post_start isn't available for services: move"),
@@ -160,7 +161,23 @@ def test_a_step_has_the_version_of_its_service_and_never_decides_about_that():
 
 
 def test_a_step_treats_the_data_as_its_service_does():
-    labels = "{shoal.replaceable: all, shoal.stateful: 'false'}"
+    labels = "{shoal.replaceable: all, shoal.stateful: 'false', shoal.update.progress-deadline: 1h}"
     text = f"services: {{a: {{image: i, deploy: {{labels: {labels}}}, pre_start: [{{command: b}}]}}}}"
     step, _ = Files({"c.yml": text}).stack().services.values()
     assert (step["Labels"]["shoal.replaceable"], step["Labels"]["shoal.stateful"]) == ("all", "false")
+    assert step["Labels"]["shoal.update.progress-deadline"] == "1h"
+
+
+def test_a_step_with_the_image_of_its_service_needs_a_command():
+    with pytest.raises(InvalidArgument, match="command is missing"):
+        Files({"c.yml": "services: {a: {image: i, pre_start: [{image: i}]}}"}).stack()
+
+
+def test_a_variable_that_a_step_does_not_get_is_named():
+    text = "services: {a: {image: i, pre_start: [{command: b, environment: [ADMIN, A=1]}]}}"
+    (warning,) = Files({"c.yml": text}).stack().warnings
+    assert "write ADMIN=${ADMIN}" in warning
+
+
+def test_the_name_of_a_step_tells_its_service():
+    assert [owner_of_step_key(key) for key in ("web-pre-start-2", "web-pre-start-x", "web", "2")] == ["web", "", "", ""]

@@ -17,14 +17,13 @@ from shoal.compose.builds import built_name
 from shoal.compose.converting.conversion import Conversion, Fields
 from shoal.compose.loading.cursor import Cursor
 from shoal.compose.loading.documents import Map
-from shoal.language.stack_labels import IMAGE_LABEL
+from shoal.language.stack_labels import IMAGE_LABEL, STEP_LABEL
 from shoal.lib.json_types import Json, ReadOnlyJson
 
-# of a step: the full name of its service
-STEP_LABEL = "io.shoal.pre-start"
 # of a step's container: a digest of what the service's tasks get
 RELEASE_LABEL = "io.shoal.pre-start.release"
 _RELEASE_DIGITS = 12
+_BEFORE_NUMBER = "-pre-start-"
 _STEP_KEYS = frozenset({"command", "image", "user", "privileged", "working_dir", "environment", "per_replica"})
 # what a step needs to see the same files and hosts as its service
 _INHERITED = (
@@ -34,6 +33,8 @@ _INHERITED = (
 _INHERITED_WITH_IMAGE = ("image", "pull_policy", "user", "group_add")
 # labels that say where the data is, who may use it, and whether it matters
 _DATA_LABELS = ("shoal.home", "shoal.shared-data", "shoal.backup.skip", "shoal.replaceable", "shoal.stateful")
+# a step waits for the earlier ones as long as its service does
+_INHERITED_LABELS = (*_DATA_LABELS, "shoal.update.progress-deadline")
 
 
 class Step(NamedTuple):
@@ -62,7 +63,7 @@ def add_steps(conversion: Conversion, services: dict[str, dict[str, Cursor]]) ->
 def _steps(stack: str, name: str, service: Fields, taken: Collection[str]) -> Iterator[Step]:
     previous = None
     for number, cursor in enumerate(service["pre_start"].elements(), 1):
-        key = f"{name}-pre-start-{number}"
+        key = f"{name}{_BEFORE_NUMBER}{number}"
         if key in taken:
             raise cursor.error(f"this step needs the name of the service {key}; rename that")
         fields = _step_fields(cursor, service, built_name(stack, name))
@@ -76,10 +77,11 @@ def _step_fields(step: Cursor, service: Fields, built_image: str) -> dict[str, C
     own = {key: field for key, field in step.fields(_STEP_KEYS).items() if field.value not in (None, "")}
     if "per_replica" in own and own.pop("per_replica").boolean():
         raise step.error("per_replica isn't available: a step runs once; remove it, or use the service's entrypoint")
-    if not (own.keys() & {"command", "image"}):
-        raise step.error("command is missing; without it, the step would run the service's own program")
     image_of_service = service["image"].value if "image" in service else built_image
     has_other_image = "image" in own and own["image"].value != image_of_service
+    has_command = "command" in own and bool(own["command"].value)
+    if not (has_command or has_other_image):
+        raise step.error("command is missing; without it, the step would run the service's own program")
     inherited = _INHERITED if has_other_image else (*_INHERITED, *_INHERITED_WITH_IMAGE)
     fields = {key: service[key] for key in inherited if key in service} | own
     if "image" not in fields or not fields["image"].value:
@@ -102,7 +104,7 @@ def _placed_like(deploy: Cursor) -> Cursor:
     if constraints is not None:
         found["placement"] = Map({"constraints": constraints.value})
     if labels is not None:
-        found["labels"] = Map({name: text for name, text in labels.labels().items() if name in _DATA_LABELS})
+        found["labels"] = Map({name: text for name, text in labels.labels().items() if name in _INHERITED_LABELS})
     return _at(deploy, found)
 
 
@@ -121,6 +123,7 @@ def finish_step(conversion: Conversion, step: Step, specs: Mapping[str, Json]) -
     """Label a converted step, and report the mounts that it can't share with its service."""
     spec, service = specs[step.key], specs[step.service]
     spec["Labels"][STEP_LABEL] = service["Name"]
+    _warn_of_variables_without_value(conversion, step)
     for mount in spec["TaskTemplate"]["ContainerSpec"].get("Mounts", ()):
         source = mount.get("Source", "")
         if mount["Type"] == "volume" and (not source or "{{" in source):
@@ -135,8 +138,26 @@ def finish_step(conversion: Conversion, step: Step, specs: Mapping[str, Json]) -
             )
 
 
+def _warn_of_variables_without_value(conversion: Conversion, step: Step) -> None:
+    environment = step.cursor.field("environment")
+    if environment is None or not environment.value:
+        return
+    for name, value in environment.pairs().items():
+        if value is None:
+            conversion.warn(
+                f"{environment.where}: {name} has no value, which unsets it in a step, as with Compose; "
+                f"write {name}=${{{name}}} for that of the environment or .env"
+            )
+
+
 def _may_span_nodes(service: Json) -> bool:
     return "Global" in service["Mode"] or service["Mode"].get("Replicated", {}).get("Replicas", 1) > 1
+
+
+def owner_of_step_key(key: str) -> str:
+    """Return `web` for `web-pre-start-1`, and an empty text for a name that no step has."""
+    owner, _, number = key.rpartition(_BEFORE_NUMBER)
+    return owner if number.isdecimal() else ""
 
 
 def service_of_step(spec: ReadOnlyJson) -> str:
