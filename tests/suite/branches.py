@@ -27,11 +27,9 @@ MEASURED_TESTS = (
     "tests/sim/decisions/test_one_entry",
     "tests/sim/decisions/test_pre_start",
     "tests/sim/decisions/test_schedule_label",
-    "tests/sim/decisions/test_service_kinds",
     "tests/sim/decisions/test_shared_storage",
-    "tests/sim/decisions/test_verdicts",
-    "tests/sim/decisions/test_whole_undos",
     "tests/sim/releases/test_ways_back",
+    "tests/sim/verdicts/",
 )
 # Measuring makes these slow tests two to three times slower, and other tests take their branches too.
 UNMEASURED_TESTS = (

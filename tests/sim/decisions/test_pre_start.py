@@ -49,6 +49,12 @@ def test_a_failed_step_keeps_the_release_back(swarm):
     assert (starts(swarm), releases_of(swarm, "web")) == (["web-pre-start-1", "web"], [2])
 
 
+def test_a_step_that_has_never_worked_can_be_dropped(swarm):
+    deploy(swarm, web=web(1, step("crash:0.5")), fails=True)
+    deploy(swarm, web=web(1))
+    assert releases_of(swarm, "web") == [1]
+
+
 def test_a_step_goes_with_its_line_and_a_rollback_does_not_run_it(swarm):
     deploy(swarm, web=web(1, step()))
     assert "left as they are" not in deploy(swarm, web=web(2))

@@ -17,7 +17,7 @@ from shoal.core.services.defaults import is_job, is_replicated, update_config, w
 from shoal.core.services.kinds import has_clients, is_meant_to_end, is_server_only_by_its_past, with_present_kind
 from shoal.core.services.run_history import RUNNING, runs_of, runs_text
 from shoal.core.services.scheduled_runs import has_scheduled_runs
-from shoal.core.settings.service import DRAIN, HTTPS_PORT, PRIMARY, PROMOTE_AFTER, drain_time_ns
+from shoal.core.settings.service import DEPENDS_ON, DRAIN, HTTPS_PORT, PRIMARY, PROMOTE_AFTER, drain_time_ns
 from shoal.core.tasks.listening import (
     IMAGE_PORT,
     WAITING_MESSAGE,
@@ -350,6 +350,7 @@ class ServiceReporter:
 
     def _as(self, condition: Condition, text: str, task: Task | None = None) -> ServiceReport:
         new = [other for other in self._tasks if other.meta.created_at_ns >= self._written_at_ns]
+        needed = {dependency.service for dependency in DEPENDS_ON.of(self._service.spec.labels)}
         waits = filter(None, (wait_of(waiting, *FOR_DEPENDENCY) for waiting in self._current))
         return ServiceReport(
             name=self._service.spec.name,
@@ -357,6 +358,7 @@ class ServiceReporter:
             text=text,
             task_id=task.id if task else "",
             moved_at_ns=max((other.status.applied_at_ns for other in new if not other.is_restart), default=0),
-            dependency=next((wait.subject for wait in waits), ""),
+            # a task still shows its wait for a moment after the dependency was dropped
+            dependency=next((wait.subject for wait in waits if wait.subject in needed), ""),
             warning=self._warning(condition),
         )

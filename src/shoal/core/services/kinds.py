@@ -143,6 +143,8 @@ def works_towards_an_end(service: Service, task: Task, spec: ServiceSpec) -> boo
     if is_job(spec) or is_awaited:
         return True
     # the first release of a server with `restart: "no"`
+    if task.status.listening_ports:
+        return False
     container = spec.task_template.container_spec
     check = container.healthcheck if container is not None else None
     has_check = check is not None and bool(check.test) and check.test[0] != "NONE"

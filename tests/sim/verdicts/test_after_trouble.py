@@ -4,7 +4,7 @@ import pytest
 
 from tests.sim.decisions.project import answers, at_request, deploy, releases_of, service, site, write
 from tests.sim.decisions.test_deployments import verdict
-from tests.sim.decisions.test_verdicts_together import SOON, end_task, on, published
+from tests.sim.verdicts.test_together import SOON, end_task, on, published
 
 WAIT = "stack deploy --wait --timeout 120s --resolve-image never"
 TWENTY_SECONDS = {"update_config": {"monitor": "20s"}}

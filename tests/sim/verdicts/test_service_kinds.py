@@ -26,6 +26,7 @@ TABLE = [
     (NEVER | ROUTE, RUNS, False, SERVER),
     (NEVER | PORT, RUNS, False, SERVER),
     (NEVER | CHECK, RUNS, False, SERVER),
+    (NEVER | {"expose": [80]}, RUNS, False, SERVER),
     ({}, ENDS, False, ONE_SHOT),
     (ON_FAILURE, ENDS, False, ONE_SHOT),
     (NEVER, ENDS, True, ONE_SHOT),
@@ -39,7 +40,7 @@ TABLE = [
 
 
 def services(release, settings, behaviour):
-    variables = ["PORT=80", "LISTENS_IN=0.1"] if settings.keys() & {"ports", "deploy"} else []
+    variables = ["PORT=80", "LISTENS_IN=0.1"] if settings.keys() & {"ports", "expose", "deploy"} else []
     found = {"a": service(release, variables=variables if behaviour == RUNS else ["EXITS=yes"], **settings)}
     if behaviour == IS_AWAITED:
         found["b"] = service(1, restart="always", depends_on={"a": {"condition": "service_completed_successfully"}})

@@ -7,7 +7,7 @@ import pytest
 
 from tests.sim.decisions.project import DATA, answers, deploy, outcomes, releases_of, service, site
 from tests.sim.decisions.test_deployments import alarms, verdict
-from tests.sim.decisions.test_verdicts_together import SOON, on, published
+from tests.sim.verdicts.test_together import SOON, on, published
 
 TWENTY_SECONDS = {"update_config": {"monitor": "20s"}}
 

@@ -1,0 +1,1 @@
+"""What the leader makes of deployments, undos and rollbacks, on the simulated swarm."""
