@@ -31,6 +31,7 @@ from shoal.cli.stacks.losses.local_variables import (
     read_variables,
     template_variables,
     variables_by_file,
+    variables_without_value,
 )
 from shoal.cli.stacks.losses.remaining_mounts import mounts_of
 from shoal.cli.stacks.losses.unused_variables import unused_variables
@@ -278,7 +279,7 @@ class ReleaseComparison:
             committed_files=tuple(sorted(committed_files.intersection(self._read_files))),
             committed_variables=from_commit,
             variables_at_default=tuple(sorted(project.inputs.given_as_default)),
-            variables_without_value=tuple(sorted({*project.inputs.missing, *project.inputs.defaulted})),
+            variables_without_value=variables_without_value(project, self._stack),
             template_variables=tuple(sorted(from_templates & set().union(*by_file.values()))),
             variables_by_file=by_file,
             mounts=kept_mounts | {name: here.files for name, here in self._mounts.items()},

@@ -85,6 +85,18 @@ def variables_by_file(stack: Stack, here: LocalVariables, committed: Collection[
     return {path: tuple(sorted(used.intersection(names))) for path, names in files.items()}
 
 
+def variables_without_value(project: Project, stack: Stack) -> tuple[str, ...]:
+    """Return those that the next comparison may ask about.
+
+    Other names may be parts of values: what follows the dollar sign in `PASSWORD=ab$cd`, or a line of a private key.
+    """
+    inputs = project.inputs
+    in_environments = {line for spec in stack.services.values() for line in _lines(spec) if "=" not in line}
+    known = inputs.given.union(in_environments, *inputs.gaps.values())
+    missing = [name for name in inputs.missing if name in known or "/" in name]
+    return tuple(sorted({*missing, *inputs.defaulted}))
+
+
 def template_variables(project: Project) -> set[str] | None:
     """Return the names in the committed templates beside the services' env files; None if there is no template."""
     texts = []
