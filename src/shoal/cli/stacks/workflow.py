@@ -19,6 +19,7 @@ from shoal.cli.stacks.files import load_project, load_stack
 from shoal.cli.stacks.history.recording import Recording
 from shoal.cli.stacks.image_choices import ImageChoices, choose_images
 from shoal.cli.stacks.losses.comparison import ReleaseComparison, read_live_release
+from shoal.cli.stacks.losses.outcome import ComparisonOutcome, compare_release
 from shoal.cli.stacks.losses.report import is_refused, planned_losses, print_losses, refusal_lines
 from shoal.cli.stacks.plan import plan_deploy
 from shoal.cli.stacks.ports import opened_databases, opened_ports
@@ -69,7 +70,7 @@ class PreparedDeployment(NamedTuple):
     logins: Logins | None
     project: Project
     # it reads the checkout and asks the swarm, which a `stack deploy` without changes has no need of
-    compare: Callable[[], ReleaseComparison]
+    compare: Callable[[], ComparisonOutcome]
     losses: Sequence[Loss] = ()
     check: LossCheck | None = None
 
@@ -96,12 +97,12 @@ class PreparedDeployment(NamedTuple):
         """Carry out the changes, and return the ids of the stack's services by their names."""
         services = (each.name for each in self.changes if each.kind == "service")
         written = [each for each in services if each not in self.current.unchanged_at]
-        sources, is_news = cache(lambda: self.compare().sources()), self.findings.has_other_files
+        is_news = self.findings.has_other_files
         if self.check is not None:
             # otherwise, the next deployment would be told of the same losses, or of a hotfix that the files have now
             has_changes_by_hand = any(change.by_hand is not None for change in self.changes)
-            is_news = is_news or bool(self.losses) or has_changes_by_hand or self.compare().is_news(sources())
-        with recording.writing(self.project, self.desired, written, sources, is_news=is_news):
+            is_news = is_news or bool(self.losses) or has_changes_by_hand or self.compare().is_news
+        with recording.writing(self.project, self.desired, written, lambda: self.compare().sources, is_news=is_news):
             return apply_changes(self.current, self.desired, self.specs, self.changes, self.logins)
 
     def announce_ports(self) -> None:
@@ -139,8 +140,10 @@ def prepare_deployment(
         )
 
     @cache
-    def compare() -> ReleaseComparison:
-        return compare_with(read_live_release(current.client, name) or (check or LossCheck()).last)
+    def compare() -> ComparisonOutcome:
+        asked = check or LossCheck()
+        live = read_live_release(current.client, name) or asked.last
+        return compare_release(live, compare_with, is_stack_named=asked.is_stack_named)
 
     obstacles, losses = list(writable.obstacles), list[Loss]()
     if check is None:
@@ -149,9 +152,7 @@ def prepare_deployment(
             Remark(kind="stack", name=name, text=f"it would lose {each.text}; {remedy}") for each in writable.conflicts
         ]
     else:
-        for comparison in (compare(), *map(compare_with, compare().live.partly_live)):
-            losses += comparison.losses(is_stack_named=check.is_stack_named)
-        losses = [*dict.fromkeys(losses), *writable.conflicts]
+        losses = [*dict.fromkeys(compare().losses), *writable.conflicts]
     is_stopped = check is not None and is_refused(losses) and not check.are_accepted
     if is_stopped:
         # Nothing is built from such a checkout. The list must still have what new images would cost.
@@ -162,7 +163,7 @@ def prepare_deployment(
         send_files(current, name, desired.services, upload, is_plan=not will_deploy or is_stopped or bool(obstacles))
     logins = read_logins() if given["with_registry_auth"] else None
     specs = draft.images.specs(current, desired, resolve, logins, quiet=not will_deploy)
-    files = {} if will_deploy else compare().file_changes()
+    files = {} if will_deploy else compare().file_changes
     changes, refusals = plan_deploy(current, desired, specs, logins, removed=draft.removed, files=files)
     unchanged = {change.name for change in changes if change.kind == "service" and change.action == KEEP}
     findings = findings.without(unchanged)
@@ -171,7 +172,7 @@ def prepare_deployment(
     if check is not None:
         losses += planned_losses(changes)
         if any(change.kind == "service" and change.action == UPDATE for change in changes):
-            losses += compare().possible_losses()
+            losses += compare().possible_losses
     # The manager's dry run would repeat these obstacles. A real deployment gets its errors from the writes.
     if not findings.obstacles and not will_deploy:
         findings = findings._replace(obstacles=refusals)

@@ -54,7 +54,7 @@ class Recording:
         project: Project,
         stack: Stack,
         services: Sequence[str],
-        sources: Callable[[], ReleaseSources],
+        sources: Callable[[], ReleaseSources | None],
         *,
         is_news: bool = False,
     ) -> Iterator[None]:
@@ -93,7 +93,7 @@ class Recording:
                 click.echo(f"warning: the swarm hasn't confirmed this deployment: {error.message}", err=True)
 
     def _begin(
-        self, path: str, project: Project, stack: Stack, services: Sequence[str], sources: ReleaseSources
+        self, path: str, project: Project, stack: Stack, services: Sequence[str], sources: ReleaseSources | None
     ) -> None:
         homes = (HOME.of(spec["Labels"]) for spec in stack.services.values() if HOME.is_set(spec["Labels"]))
         start = {

@@ -1,0 +1,50 @@
+"""Runs the comparison so that no fault of it can stop a deployment, which may be an urgent fix."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from typing import NamedTuple
+
+import click
+
+from shoal.cli.stacks.losses.comparison import ReleaseComparison
+from shoal.core.losses.listings import FileChanges
+from shoal.core.losses.loss import Loss
+from shoal.lib.safe_text import printable_line
+from shoal.model.base import replace
+from shoal.model.containers.release_sources import ReleaseSources
+from shoal.model.deployments import LiveRelease
+
+
+class ComparisonOutcome(NamedTuple):
+    """The fields are what the methods of `ReleaseComparison` with these names return."""
+
+    sources: ReleaseSources | None
+    is_news: bool = False
+    losses: Sequence[Loss] = ()
+    possible_losses: Sequence[Loss] = ()
+    file_changes: Mapping[str, FileChanges] = {}
+
+
+def compare_release(
+    live: LiveRelease, compare_with: Callable[[LiveRelease], ReleaseComparison], *, is_stack_named: bool
+) -> ComparisonOutcome:
+    try:
+        comparison = compare_with(live)
+        losses = comparison.losses(is_stack_named=is_stack_named)
+        for release in live.partly_live:
+            losses += compare_with(release).losses(is_stack_named=is_stack_named)
+        sources = comparison.sources()
+        is_news = comparison.is_news(sources)
+        return ComparisonOutcome(sources, is_news, losses, comparison.possible_losses(), comparison.file_changes())
+    except Exception as error:
+        # the texts of other errors may quote a value
+        reason = str(error) if isinstance(error, OSError) else type(error).__name__
+        warning = f"this checkout can't be compared with the live release ({reason}), so a loss may go unnoticed"
+        click.echo(printable_line(f"warning: {warning}"), err=True)
+        return ComparisonOutcome(live.sources and _without_checkout(live.sources))
+
+
+def _without_checkout(sources: ReleaseSources) -> ReleaseSources:
+    """The next deployment must still have the files and variables of the last one that is known."""
+    return replace(sources, checkout_id="", committed_at_seconds=0, tree="", project_commit="", ancestors=())
