@@ -30,3 +30,51 @@ def test_a_fault_of_the_comparison_stops_nothing_and_keeps_the_guards(team, monk
     assert ("can't be compared" in output, "hunter2" in output) == (True, False)
     assert team.files()["index.html"] == "fix"
     assert "./site/local" in team.deploy(team.clone("bob"), fails=True)
+
+
+@pytest.mark.parametrize(
+    "damage",
+    [
+        "git config i18n.logOutputEncoding UTF-16",
+        "echo junk > .git/index",
+        pytest.param(
+            "git update-ref HEAD $(git cat-file commit HEAD | sed '/^committer/s/> /> 99999999999999/'"
+            " | git hash-object -t commit -w --literally --stdin)",
+            marks=pytest.mark.long,
+        ),
+    ],
+)
+def test_an_odd_repository_deploys_and_hides_no_hotfix(team, damage):
+    ann = team.begin()
+    bob = team.clone("bob")
+    subprocess.run(["sh", "-c", damage], cwd=ann, check=True)
+    write(ann, {"site/index.html": "fix"})
+    assert is_quiet(team.deploy(ann))
+    assert "uncommitted changes that ann@" in team.deploy(bob, fails=True)
+
+
+@pytest.mark.long
+def test_a_git_that_hangs_is_named_once_and_stops_nothing(team, monkeypatch):
+    ann = team.begin({".gitattributes": "*.html filter=slow"})
+    os.mkfifo(team.root / "pipe")
+    pipe = os.open(team.root / "pipe", os.O_RDWR)
+    git(ann, "config", "filter.slow.clean", f"cat {team.root / 'pipe'}")
+    write(ann, {"site/index.html": "fix"})
+    monkeypatch.setattr("shoal.cli.stacks.history.checkout.GIT_TIMEOUT_SECONDS", 2)
+    try:
+        assert team.deploy(ann).count("`git status` gave no answer") == 1
+    finally:
+        # this ends the filters
+        os.close(pipe)
+    assert team.files() == {"index.html": "fix"}
+
+
+def test_a_partial_clone_fetches_nothing(team):
+    ann = team.begin()
+    git(ann, "config", "uploadpack.allowFilter", "true")
+    bob = team.clone("bob", "--filter=blob:none")
+    git(bob, "config", "remote.origin.uploadpack", f"touch {team.root / 'fetched'}; git-upload-pack")
+    commit(ann, {"site/new": ""})
+    team.deploy(ann)
+    assert "production loses commits" in team.deploy(bob, "--dry-run")
+    assert not (team.root / "fetched").exists()

@@ -17,14 +17,25 @@ _HOOK_VARIABLES = frozenset(
     }
 )  # fmt: skip
 
+# A partial clone would fetch what it lacks, and may wait for a password. An older git knows only the second one.
+_WITHOUT_FETCHING = {"GIT_NO_LAZY_FETCH": "1", "GIT_ALLOW_PROTOCOL": "none"}
+_OPTIONS = ("--no-optional-locks", "-c", "core.fsmonitor=", "-c", "i18n.logOutputEncoding=UTF-8")
 
-def run_git(folder: Path, *words: str) -> subprocess.CompletedProcess[bytes]:
-    """Raises FileNotFoundError if git isn't installed."""
+
+def run_git(folder: Path, *words: str, timeout_seconds: float | None = None) -> subprocess.CompletedProcess[bytes]:
+    """Raises FileNotFoundError if git isn't installed, and subprocess.TimeoutExpired."""
     variables = {
         name: value
         for name, value in os.environ.items()
         # hooks also inherit options such as --literal-pathspecs
         if name not in _HOOK_VARIABLES and not (name.startswith("GIT_") and name.endswith("_PATHSPECS"))
     }
-    command = ["git", "--no-optional-locks", *words]
-    return subprocess.run(command, cwd=folder, env=variables, input=b"", capture_output=True, check=False)
+    return subprocess.run(
+        ["git", *_OPTIONS, *words],
+        cwd=folder,
+        env=variables | _WITHOUT_FETCHING,
+        input=b"",
+        capture_output=True,
+        check=False,
+        timeout=timeout_seconds,
+    )

@@ -3,15 +3,22 @@
 from __future__ import annotations
 
 import os
+import subprocess
 from collections.abc import Iterable
 from pathlib import Path
 from typing import NamedTuple
+
+import click
 
 from shoal.cli.stacks.git import run_git
 from shoal.cli.stacks.project_files.work_trees import work_tree_of
 from shoal.cli.windows import local_path
 from shoal.compose.loading.project import Project
 from shoal.model.deployments import ProjectOrigin
+
+GIT_TIMEOUT_SECONDS = 30.0
+# by the top of the checkout; each would cost that time again for every mount
+_unanswered_commands: set[tuple[Path, str]] = set()
 
 
 class Checkout(NamedTuple):
@@ -24,7 +31,7 @@ class Checkout(NamedTuple):
 def read_checkout(directory: str, named_paths: Iterable[str] = ()) -> Checkout:
     """Return an empty checkout if there is no git, no repository or no commit. `named_paths`: by the Compose files."""
     folder = resolved(directory)
-    last = ask_git(folder, "log", "-1", "--no-show-signature", "--encoding=UTF-8", "--format=%H %s")
+    last = ask_git(folder, "log", "-1", "--no-show-signature", "--format=%H %s")
     if not last:
         return Checkout()
     commit, _, subject = last.strip().partition(" ")
@@ -71,12 +78,19 @@ def _repository(folder: Path) -> str:
 
 
 def ask_git(folder: Path, *words: str) -> str | None:
-    """Return what git prints in a resolved folder; None if it fails, or isn't installed."""
+    """Return what git prints in a resolved folder; None if it fails, hangs, or isn't installed."""
     try:
         tree = work_tree_of(folder)
-        if tree is None:
+        if tree is None or (tree.top, words[0]) in _unanswered_commands:
             return None
-        done = run_git(folder, *(tree.options if tree.is_from_variables else ()), *words)
+        options = tree.options if tree.is_from_variables else ()
+        try:
+            done = run_git(folder, *options, *words, timeout_seconds=GIT_TIMEOUT_SECONDS)
+        except subprocess.TimeoutExpired:
+            _unanswered_commands.add((tree.top, words[0]))
+            warning = f"`git {words[0]}` gave no answer in {GIT_TIMEOUT_SECONDS:g} s, so a loss may go unnoticed"
+            click.echo(f"warning: {warning}", err=True)
+            return None
     except OSError:
         return None
     return None if done.returncode else done.stdout.decode(errors="replace")

@@ -75,7 +75,8 @@ def _read(top: Path, root: Path, name: str, found: GitFiles) -> bool:
     if not tree and _is_in_submodule(top, inner):
         found.unfetched[f"{name}/"] = SUBMODULE
     status = _lines(top, "status", "--porcelain", "-z", "-uno", "--no-renames", "--ignore-submodules", *only)
-    changed = {line[3:] for line in status or ()}
+    # with a damaged index, only their content tells
+    changed = set(committed) if status is None else {line[3:] for line in status}
     for line in _lines(top, "ls-files", "-z", "-v", "--cached", "--others", "--exclude-standard", *only) or ():
         tag, path = line[0], line[2:]
         if tag == "S" and not os.path.lexists(top / path):

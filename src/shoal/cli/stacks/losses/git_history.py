@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import posixpath
+import re
 import socket
 from collections.abc import Sequence
 from itertools import pairwise
@@ -18,6 +19,7 @@ from shoal.model.deployments import LiveRelease
 
 _RAW = ("--raw", "-z", "--no-abbrev", "--no-renames")
 _RAW_LOG = ("log", *_RAW, "--format=", "--no-relative", "--no-show-signature")
+_COMMITTED_AT = re.compile(r"^committer .* ([0-9]{1,12}) \S+$", re.MULTILINE)
 
 
 def read_history(project: Project, live: LiveRelease) -> History:
@@ -29,15 +31,14 @@ def read_history(project: Project, live: LiveRelease) -> History:
         return History()
     commits = [short_id(lines[0]) for lines in headers]
     parents = [short_id(line.split()[1]) for lines in headers for line in lines if line.startswith("parent ")]
-    committer = next(line for line in headers[0] if line.startswith("committer "))
-    seconds = committer.split()[-2]
+    committed_at = _COMMITTED_AT.search("\n".join(headers[0]))
     is_shallow = ask_git(folder, "rev-parse", "--is-shallow-repository") == "true\n"
     only = pathspecs(folder, paths_of(project))
     history = History(
         project_commit=(ask_git(folder, "rev-list", "-1", "HEAD", "--", *only) or "").strip(),
         commit=headers[0][0],
         tree=headers[0][1].removeprefix("tree "),
-        committed_at_seconds=int(seconds) if seconds.isdecimal() else 0,
+        committed_at_seconds=int(committed_at[1]) if committed_at else 0,
         ancestors=list(dict.fromkeys(parents)),
         cut_at=sorted(set(parents) - set(commits)) if is_shallow else (),
     )
