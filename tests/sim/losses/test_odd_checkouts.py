@@ -78,3 +78,11 @@ def test_a_partial_clone_fetches_nothing(team):
     team.deploy(ann)
     assert "production loses commits" in team.deploy(bob, "--dry-run")
     assert not (team.root / "fetched").exists()
+
+
+def test_a_file_that_no_commit_has_removed_is_named(team):
+    ann = team.begin({"site/a": "", "site/b": ""})
+    team.deploy(ann)
+    commit(ann, {"site/a": None})
+    write(ann, {"site/b": None})
+    assert "Removing ./site/b, which" in team.deploy(ann)

@@ -100,11 +100,10 @@ def mount_losses(name: str, deployed: SourceFiles, here: LocalFiles, comparison:
     deployer = deployer_of(comparison.live)
     lacking = lacking_files(deployed, here, comparison)
     yield from _thinned_folder_losses(deployed, here, comparison, lacking)
-    if not comparison.was_from_git and not here.is_missing:
-        # nothing tells a deleted file from a lacking one
-        removed = set(file_changes(deployed.digests, here.files.digests).removed).difference(here.given_up)
-        if unexplained := [path for path in removed if not entry_for(path, lacking)]:
-            yield Loss(Response.MENTION, f"{listed_paths(unexplained)}, which {deployer} had sent")
+    if unexplained := [
+        path for path in _removed_by_no_commit(deployed, here, comparison) if not entry_for(path, lacking)
+    ]:
+        yield Loss(Response.MENTION, f"{listed_paths(unexplained)}, which {deployer} had sent")
     is_emptied = here.is_missing and bool(deployed.digests)
     if is_emptied and Response.REFUSE not in lacking.values() and not _may_commit_have_removed(here, comparison):
         yield missing_mount_loss(name, comparison.live)
@@ -116,6 +115,21 @@ def mount_losses(name: str, deployed: SourceFiles, here: LocalFiles, comparison:
         elif paths:
             what = f"{listed_paths(paths)}, which {deployer} has deployed from outside git, and this checkout lacks"
             yield Loss(response, what, "get a copy, or build it")
+
+
+def _removed_by_no_commit(deployed: SourceFiles, here: LocalFiles, comparison: Comparison) -> set[str]:
+    """Nothing tells whether such a file was deleted on purpose."""
+    if here.is_missing:
+        return set()
+    removed = set(file_changes(deployed.digests, here.files.digests).removed).difference(here.given_up)
+    if not comparison.was_from_git:
+        return removed
+    if here.git_ids is None:
+        return set()
+    if not comparison.is_same_commit:
+        removed &= with_folders(here.git_ids)
+    judged_elsewhere = {*deployed.ignored, *deployed.untracked, *here.files.unfetched}
+    return {path for path in removed if not entry_for(path, judged_elsewhere)}
 
 
 def count_files(paths: Iterable[str], folders: Collection[str]) -> Counter[str]:
