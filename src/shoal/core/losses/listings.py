@@ -13,6 +13,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import NamedTuple
 
 DIGEST_CHARACTERS = 8
+MAX_OUTERMOST_ENTRIES = 1500
 
 
 class FileChanges(NamedTuple):
@@ -38,7 +39,7 @@ def with_folders(paths: Iterable[str]) -> set[str]:
 
 
 def shortened(digests: Mapping[str, str], max_characters: int) -> dict[str, str]:
-    """Return a list within this size, unless its outermost entries alone are larger."""
+    """Return a list within this size, or else the first of its outermost entries."""
     found = dict(digests)
     while (excess := sum(map(_size, found)) - max_characters) > 0:
         savings: Counter[str] = Counter()
@@ -46,7 +47,7 @@ def shortened(digests: Mapping[str, str], max_characters: int) -> dict[str, str]
             savings.update(dict.fromkeys(folders_around(path), _size(path)))
         folders = _folders_to_join(savings, excess)
         if not folders:
-            break
+            return {path: found[path] for path in sorted(found)[:MAX_OUTERMOST_ENTRIES]}
         found = _joined(found, folders)
     return found
 

@@ -128,6 +128,11 @@ def test_a_list_can_be_shortened_in_steps():
     assert shortened(shortened(whole, 150), 20) == shortened(whole, 20)
 
 
+def test_a_list_without_folders_stays_small_too():
+    flat = SourceFiles(digests={f"picture-{number}.jpg": "12345678" for number in range(20_000)})
+    assert len(msgspec.msgpack.encode(within_limits(ReleaseSources(mounts={".": flat})))) < 120_000
+
+
 def test_leftovers():
     paths = ["a/__pycache__/b.pyc", ".a.swp", "a/settings.py"]
     assert list(map(files.is_leftover, paths)) == [True, True, False]
