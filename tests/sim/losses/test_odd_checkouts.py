@@ -86,3 +86,14 @@ def test_a_file_that_no_commit_has_removed_is_named(team):
     commit(ann, {"site/a": None})
     write(ann, {"site/b": None})
     assert "Removing ./site/b, which" in team.deploy(ann)
+
+
+def test_the_list_fits_a_terminal(team, monkeypatch):
+    ann = team.begin({".gitignore": "local*"})
+    bob = team.clone("bob")
+    commit(ann, {"site/local\x1b[2J": "", "site/new": ""}, "Stop charging \x1b[31mtwice")
+    team.deploy(ann)
+    monkeypatch.setattr("shoal.cli.stacks.losses.report.terminal_width", lambda: 80)
+    lines = team.deploy(bob, fails=True).partition("nothing was deployed:")[2].splitlines()
+    assert "  -> get a copy, or build it" in lines
+    assert all(len(line) < 80 and line.isprintable() for line in lines)

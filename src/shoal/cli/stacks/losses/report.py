@@ -2,15 +2,21 @@
 
 from __future__ import annotations
 
+import re
+import textwrap
 from collections.abc import Iterable, Iterator
 
 import click
 
+from shoal.cli.screen import terminal_width
 from shoal.compose.plan import PlannedChange
 from shoal.core.losses.by_hand import hand_loss
 from shoal.core.losses.loss import ACCEPT_FLAG, Loss, Response
 from shoal.core.settings.service import BACKUP_SKIP
 from shoal.lib.safe_text import printable_line
+
+# a plan puts a mark before each loss
+_MARGIN_COLUMNS = 3
 
 
 def planned_losses(changes: Iterable[PlannedChange]) -> Iterator[Loss]:
@@ -32,7 +38,7 @@ def is_refused(losses: Iterable[Loss]) -> bool:
 def refusal_lines(losses: Iterable[Loss]) -> list[str]:
     """Return all losses, since the flag accepts them all."""
     ordered = sorted(losses, key=lambda loss: loss.response)
-    lines = [printable_line(f"production would lose {loss.text}") for loss in ordered]
+    lines = [_entry("production would lose", loss) for loss in ordered]
     return [*lines, f"to accept {'these losses' if len(lines) > 1 else 'this loss'} once, add {ACCEPT_FLAG}"]
 
 
@@ -40,8 +46,31 @@ def print_losses(losses: Iterable[Loss]) -> None:
     """Print those of a deployment that goes ahead."""
     for loss in sorted(losses, key=lambda loss: loss.response):
         if loss.response is Response.MENTION:
-            click.echo(printable_line(f"Removing {loss.what}"))
+            click.echo(_entry("Removing", loss))
         else:
             # it is too late for the remedy of what has been accepted
-            text = loss.text if loss.response is Response.WARN else loss.what
-            click.echo(printable_line(f"warning: production loses {text}"), err=True)
+            shown = loss if loss.response is Response.WARN else loss._replace(remedy="")
+            click.echo(_entry("warning: production loses", shown), err=True)
+
+
+def _entry(opening: str, loss: Loss) -> str:
+    """Return one line for a log, and on a terminal a paragraph with the remedy below it."""
+    width = terminal_width()
+    if width is None:
+        return printable_line(f"{opening} {loss.text}")
+    lines = _wrapped(f"{opening} {loss.what}", width, "") + _wrapped(loss.remedy, width, "  -> ")
+    return "\n".join(lines)
+
+
+def _wrapped(text: str, width: int, prefix: str) -> list[str]:
+    """A command stays on one line, so that it can be copied."""
+    glued = re.sub("`[^`]*`", lambda command: command[0].replace(" ", "\0"), printable_line(text))
+    lines = textwrap.wrap(
+        glued,
+        max(width - _MARGIN_COLUMNS, 1),
+        initial_indent=prefix,
+        subsequent_indent=" " * max(len(prefix), 2),
+        break_long_words=False,
+        break_on_hyphens=False,
+    )
+    return [line.replace("\0", " ") for line in lines]
