@@ -47,6 +47,7 @@ def test_a_fault_of_the_comparison_stops_nothing_and_keeps_the_guards(team, monk
 def test_an_odd_repository_deploys_and_hides_no_hotfix(team, damage):
     ann = team.begin()
     bob = team.clone("bob")
+    commit(ann)
     subprocess.run(["sh", "-c", damage], cwd=ann, check=True)
     write(ann, {"site/index.html": "fix"})
     assert is_quiet(team.deploy(ann))
