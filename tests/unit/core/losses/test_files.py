@@ -36,6 +36,9 @@ STALE = having("m/d/app-1f2e3d4c.js m/d/app-B_x9-kQa.js m/d/app.settings.js", ig
         (having("m/a"), LocalFiles(having("")), OTHER, []),
         (having("m/a"), LocalFiles(having("")), Comparison(LIVE, was_from_git=False), [(MENTION, "./m/a")]),
         (KEY, LocalFiles(having("")), Comparison(LIVE, was_from_git=False), [(REFUSE, "./m/key")]),
+        (having("m/a m/b"), LocalFiles(having(""), {"m/a": "1"}), LATER, [(MENTION, "./m/a")]),
+        (having("m/a"), LocalFiles(having(""), {}), OTHER, [(MENTION, "./m/a")]),
+        (having("m/a"), LocalFiles(having("", unfetched={"m/a": files.SPARSE}), {"m/a": "1"}), OTHER, []),
         (KEY, LocalFiles(having("m/key")), OTHER, []),
         (KEY, LocalFiles(having("")), OTHER, [(REFUSE, "./m/key")]),
         (KEY, LocalFiles(having("")), OWN, [(REFUSE, "./m/key")]),
@@ -123,6 +126,11 @@ def test_an_ignored_file_of_a_context_only_warns_if_it_is_copied():
 def test_a_list_can_be_shortened_in_steps():
     whole = {f"a/{folder}/{number}": "1" for folder in "bc" for number in range(9)}
     assert shortened(shortened(whole, 150), 20) == shortened(whole, 20)
+
+
+def test_a_list_without_folders_stays_small_too():
+    flat = SourceFiles(digests={f"picture-{number}.jpg": "12345678" for number in range(20_000)})
+    assert len(msgspec.msgpack.encode(within_limits(ReleaseSources(mounts={".": flat})))) < 120_000
 
 
 def test_leftovers():
