@@ -125,6 +125,20 @@ def test_each_service_gets_the_version_that_its_policy_means(swarm, monkeypatch)
         ]
 
 
+def test_a_moved_tag_is_not_followed_with_an_earlier_manager(swarm, monkeypatch):
+    def get_as_in_0_6(client, path, *rest):
+        if path.startswith("/distribution/"):
+            return {"Descriptor": {"digest": newest}}
+        return get(client, path.replace("/sources", "/unknown"), *rest)
+
+    get = Client.get
+    monkeypatch.setattr(Client, "get", get_as_in_0_6)
+    write(db=service(1, pull_policy="missing", restart="always"))
+    for newest in (DIGEST, DIGEST.replace("aa", "bb")):  # noqa: B007
+        swarm.shoal("deploy")
+        assert swarm.get("/services/shop_db")["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"].endswith(DIGEST)
+
+
 def test_the_verbs_of_compose_are_answered(swarm):
     for line, way in {"up -d": "shoal deploy", "down": "shoal stack rm", "pull": "shoal deploy"}.items():
         assert f"`{way}`" in swarm.shoal(line, fails=True)

@@ -10,6 +10,7 @@ from typing import NamedTuple
 import click
 
 from shoal.cli.registry_logins import Logins, read_logins
+from shoal.cli.session import is_unknown_request
 from shoal.cli.stacks.deploy import specs_to_send
 from shoal.cli.stacks.objects import found_by_stack
 from shoal.cli.stacks.state import CurrentStack
@@ -136,8 +137,9 @@ def _sources(client: Client, image: str, deployed: Json | None, policy: str) -> 
 
     try:
         found = ask(image)
-    except RemoteError:
-        return _sources_in_earlier_version(client, image) if policy else Sources()
+    except RemoteError as error:
+        is_earlier_version = is_unknown_request(error)
+        return _sources_in_earlier_version(client, image, deployed) if policy and is_earlier_version else Sources()
     runs_published = False
     if deployed is not None:
         running = ask(deployed["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"])
@@ -156,9 +158,10 @@ def _has_run(client: Client, service: Json) -> bool:
     return any(task["Status"].get("ContainerStatus", {}).get("ContainerID") for task in tasks)
 
 
-def _sources_in_earlier_version(client: Client, image: str) -> Sources:
+def _sources_in_earlier_version(client: Client, image: str, deployed: Json | None) -> Sources:
     """Such a daemon only tells whether an image can be had, from the swarm or from a registry."""
     digest = ""
     with suppress(RemoteError):
         digest = client.get(f"/distribution/{image}/json", None, read_logins().headers(image))["Descriptor"]["digest"]
-    return Sources(pulled_digest=digest, registry_digest=lambda: digest)
+    has_run = deployed is not None and _has_run(client, deployed)
+    return Sources(pulled_digest=digest, runs_published=has_run, registry_digest=lambda: digest, knows_builds=False)
