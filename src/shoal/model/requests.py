@@ -106,9 +106,14 @@ class RunRequest(Spec):
 
 
 class StackRunRequest(RunRequest):
-    """Body of `POST /shoal/stacks/{name}/run`. `spec`: a service of the stack, as its next deployment would have it."""
+    """Body of `POST /shoal/stacks/{name}/run`. `spec`: a service of the stack, as its next deployment would have it.
+
+    `folders` and `filled`: as at the end of a deployment.
+    """
 
     spec: ServiceSpec = ServiceSpec()
+    folders: dict[str, str] = {}
+    filled: tuple[str, ...] = ()
 
 
 class ExecRequest(Spec):

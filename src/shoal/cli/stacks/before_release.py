@@ -68,6 +68,9 @@ def run_from_files(given: Json, stack: str, service: str, words: tuple[str, ...]
             click.echo(f"warning: the stack {stack} isn't deployed, so {consequence}", err=True)
     headers = plan.logins.headers(spec["Labels"][IMAGE_LABEL]) if plan.logins is not None else {}
     body |= {"Spec": with_ids(plan.current, spec), "WithVolumes": True}
+    # only a deployment may begin to write to a folder that exists
+    created = [path for path, _ in plan.findings.folders if path in plan.desired.filled_paths]
+    body |= {"Folders": plan.desired.relative_folders, "Filled": created}
     run_one_off(plan.current.client, f"/shoal/stacks/{stack}/run", body, headers)
 
 

@@ -11,8 +11,14 @@ from typing import TypeVar
 
 import structlog
 
-from shoal.core.cluster.feature_levels import check_may_manage, check_swarm_has_level, check_swarm_settings
+from shoal.core.cluster.feature_levels import (
+    can_store_records,
+    check_may_manage,
+    check_swarm_has_level,
+    check_swarm_settings,
+)
 from shoal.core.data.backups.subjects import check_swarm_backups
+from shoal.core.data.volumes.relative_folders import plan_folder_record
 from shoal.core.data.volumes.reused_data import returning_data
 from shoal.core.data.volumes.shared.lost_writers import obstacle_to_removal
 from shoal.core.data.volumes.writers import as_deployed
@@ -168,7 +174,10 @@ class Control:
             spec, warnings = next_release_spec(view, origin, prepared, request, service_id)
             kept_auth = auth_to_keep(origin.spec, spec) if origin.spec.name == prepared.name else ""
             service = new_service(view, service_id, spec, registry_auth or kept_auth, self._clock.now_ns())
-            return Planned([Create(object=service)], (service, warnings))
+            # the next deployment would otherwise take a folder that this task creates for somebody else's
+            record = plan_folder_record(view, stack, request.folders, request.filled, [spec])
+            actions = [Create(object=service), *(record if can_store_records(view) else ())]
+            return Planned(actions, (service, warnings))
 
         return await self._store.update(plan, actor)
 

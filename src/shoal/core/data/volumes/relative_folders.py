@@ -12,6 +12,7 @@ from shoal.language.host_paths import is_within, mount_point
 from shoal.model.actions import Action
 from shoal.model.base import Spec, replace
 from shoal.model.deployments import STACK_FOLDERS, RelativeFolder, StackFolders
+from shoal.model.specs import ServiceSpec
 
 MAX_FOLDERS_KEPT = 500
 
@@ -87,13 +88,17 @@ def _is_taken(view: SwarmView, catalog: Catalog, stack: str, folder: RelativeFol
 
 
 def plan_folder_record(
-    view: SwarmView, stack: str, paths: Mapping[str, str], filled: Sequence[str] = ()
+    view: SwarmView,
+    stack: str,
+    paths: Mapping[str, str],
+    filled: Sequence[str] = (),
+    one_offs: Sequence[ServiceSpec] = (),
 ) -> list[Action]:
-    """Store the paths that a deployment has used.
+    """Store the paths that a deployment has used, or that these new `one_offs` of the stack use.
 
     Only those count to which the stack writes. A token could otherwise make the next deployment mount any path.
     """
-    specs = (each.spec for each in view.services() if stack_label(each.spec) == stack)
+    specs = [*one_offs, *(each.spec for each in view.services() if stack_label(each.spec) == stack)]
     written = {mount.source for spec in specs for mount in mounts_of(spec, "bind") if not mount.read_only}
     before = STACK_FOLDERS.get(view, stack) or StackFolders()
     new = [(name, path) for name, path in paths.items() if name not in before.paths and path in written]
