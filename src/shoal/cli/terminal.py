@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import os
 import signal
+import stat
 import sys
 import threading
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from types import FrameType
 from typing import IO, Any
+
+import click
 
 from shoal.cli.grammar import flag
 from shoal.cli.windows import IS_WINDOWS, RAW_INPUT, set_console_mode
@@ -120,6 +123,28 @@ def terminal_and_input(given: Mapping[str, Any]) -> tuple[bool, bool]:
     sends_input = given["interactive"]
     if sends_input is None:
         sends_input = bool(given["no_tty"]) and not given["detach"]
+        if not sends_input and _has_waiting_input():
+            click.echo("warning: the command doesn't get your standard input; -T passes it on", err=True)
+    if sys.stdin is None:
+        # it has been closed, as by `<&-`
+        return has_terminal, False
     if has_terminal and sends_input and not sys.stdin.isatty():
         raise InvalidArgument("the input device is not a TTY")
     return has_terminal, sends_input
+
+
+def _has_waiting_input() -> bool:
+    """Whether standard input is a file or a pipe with data, which Compose would pass on even without `-T`."""
+    if sys.stdin is None or IS_WINDOWS:
+        return False
+    import fcntl
+    import termios
+
+    try:
+        status = os.fstat(sys.stdin.fileno())
+        if stat.S_ISFIFO(status.st_mode):
+            waiting_bytes = fcntl.ioctl(sys.stdin.fileno(), termios.FIONREAD, bytes(4))
+            return any(waiting_bytes)
+    except OSError:
+        return False
+    return stat.S_ISREG(status.st_mode) and status.st_size > 0

@@ -1,5 +1,6 @@
 """What a product's instructions say for Compose works, or is answered with Shoal's way."""
 
+import os
 from pathlib import Path
 
 import pytest
@@ -150,6 +151,26 @@ def test_the_verbs_of_compose_are_answered(swarm):
 def test_the_flag_of_compose_for_scripts_passes_the_input_on(interactive, detach, sends):
     given = {"tty": True, "no_tty": True, "interactive": interactive, "detach": detach}
     assert terminal_and_input(given) == (False, sends)
+
+
+@pytest.mark.parametrize("data", [b"", b"insert"])
+@pytest.mark.parametrize("is_pipe", [True, False])
+def test_input_that_is_not_passed_on_gets_a_warning(tmp_path, monkeypatch, capsys, is_pipe, data):
+    (tmp_path / "dump").write_bytes(data)
+    reading, writing = os.pipe()
+    os.write(writing, data)
+    os.close(writing)
+    given = {"tty": None, "no_tty": None, "interactive": None, "detach": None}
+    with os.fdopen(reading) as pipe, (tmp_path / "dump").open() as file:
+        monkeypatch.setattr("sys.stdin", pipe if is_pipe else file)
+        for flags, warns in (({}, bool(data)), ({"no_tty": True}, False), ({"interactive": False}, False)):
+            terminal_and_input(given | flags)
+            assert ("-T passes it on" in capsys.readouterr().err) == warns
+
+
+def test_closed_input_is_not_read(monkeypatch):
+    monkeypatch.setattr("sys.stdin", None)
+    assert terminal_and_input({"tty": None, "no_tty": True, "interactive": None, "detach": None}) == (False, False)
 
 
 def test_the_flags_for_swap_reach_the_container(swarm):
