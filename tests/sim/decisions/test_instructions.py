@@ -97,6 +97,27 @@ def test_start_never_waits_for_a_stopped_dependency(swarm):
     assert "shop_db" in swarm.shoal("start web", fails=True)
 
 
+@pytest.mark.usefixtures("without_inspection")
+@pytest.mark.parametrize("policy", [{}, {"restart": "no"}])
+def test_stop_leaves_a_completed_migration_completed(swarm, policy):
+    awaited = {"migrate": {"condition": "service_completed_successfully"}}
+    deploy(swarm, migrate=service(1, "", ["EXITS=yes"], **policy), web=service(1, depends_on=awaited))
+    swarm.shoal("stop migrate web")
+    swarm.journal.clear()
+    swarm.shoal("start web")
+    assert swarm.journal == ["+shop_web.1"]
+
+
+@pytest.mark.usefixtures("without_inspection")
+def test_start_takes_no_earlier_rollback_for_its_own_failure(swarm):
+    for release in (1, 2):
+        deploy(swarm, web=service(release, restart="always"))
+    swarm.shoal("rollback")
+    for line in ("start web", "stop web", "start web"):
+        swarm.shoal(line)
+    assert releases_of(swarm, "web") == [1]
+
+
 def test_restart_and_rm_take_no_files_away(swarm):
     deploy(swarm, one=service(1, volumes=["/data"]), two=service(1, volumes=["/data"], deploy={"replicas": 2}))
     swarm.journal.clear()

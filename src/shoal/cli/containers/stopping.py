@@ -16,7 +16,8 @@ from shoal.cli.services.progress import ENDED
 from shoal.cli.services.sending import print_warnings
 from shoal.cli.session import connect, needs_current_version
 from shoal.client.waiting import wait_for
-from shoal.core.settings.service import AUTOSCALE, has_schedule
+from shoal.core.settings.service import AUTOSCALE, DEPENDS_ON, has_schedule
+from shoal.core.settings.values import COMPLETED
 from shoal.errors import InvalidArgument, ShoalError
 from shoal.language.host_paths import mount_point
 from shoal.language.stack_labels import STOPPED_LABEL
@@ -26,6 +27,9 @@ from shoal.lib.json_types import Json
 def change_service(service: Json, action: str) -> Json:
     """Stop, start or restart a service, and return it as it was before. Raises ShoalError."""
     edit = {"stop": _stopped, "start": _started, "restart": _restarted}[action]
+    if action == "stop" and _has_completed(service):
+        # without its task, a migration would hold up the services that wait for it, and `start` would repeat it
+        return service
     if action == "stop":
         _refuse_loss_by_stop(service)
     elif action == "restart":
@@ -40,11 +44,32 @@ def await_change(before: Json, action: str) -> None:
     client, name = connect(), before["Spec"]["Name"]
     if action == "stop":
         wait_for(lambda: _has_ended(before), f"the end of {name}", math.inf)
-        click.echo(f"note: {name} has no replicas until `shoal start {name}` or its next deployment", err=True)
+        if _has_no_replicas(client.get(f"/services/{before['ID']}")["Spec"]):
+            click.echo(f"note: {name} has no replicas until `shoal start {name}` or its next deployment", err=True)
         return
     # a task would wait for these without a limit
     stopped = [service["Spec"]["Name"] for service in client.get("/services") if _has_no_replicas(service["Spec"])]
-    wait_until_converged(client, before["ID"], quiet=True, before=before, failed_services=stopped)
+    # `start` replaces no task, so it leaves the state of an earlier rollback in place
+    is_start = action == "start" or _has_no_replicas(before["Spec"])
+    wait_until_converged(client, before["ID"], quiet=True, is_rollback=is_start, before=before, failed_services=stopped)
+
+
+def _has_completed(service: Json) -> bool:
+    """Whether a service is a migration that has run, and that nothing would start again."""
+    spec = service["Spec"]
+    policy = spec["TaskTemplate"].get("RestartPolicy") or {}
+    labels = spec.get("Labels") or {}
+    if policy.get("Condition", "any") == "any" or has_schedule(labels) or AUTOSCALE.is_set(labels):
+        return False
+    tasks = connect().get("/tasks", {"filters": {"service": [service["ID"]], "_up-to-date": ["true"]}})
+    by_age = sorted(tasks, key=lambda task: task["CreatedAt"])
+    last_states = {task.get("Slot") or task.get("NodeID"): task["Status"]["State"] for task in by_age}
+    return set(last_states.values()) == {"complete"} and _is_awaited(spec["Name"])
+
+
+def _is_awaited(name: str) -> bool:
+    services = connect().get("/services")
+    return any((name, COMPLETED) in DEPENDS_ON.of(other["Spec"].get("Labels") or {}) for other in services)
 
 
 def _has_ended(service: Json) -> bool:
