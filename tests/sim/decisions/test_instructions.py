@@ -1,5 +1,6 @@
 """What a product's instructions say for Compose works, or is answered with Shoal's way."""
 
+import os
 from pathlib import Path
 
 import pytest
@@ -96,6 +97,27 @@ def test_start_never_waits_for_a_stopped_dependency(swarm):
     assert "shop_db" in swarm.shoal("start web", fails=True)
 
 
+@pytest.mark.usefixtures("without_inspection")
+@pytest.mark.parametrize("policy", [{}, {"restart": "no"}])
+def test_stop_leaves_a_completed_migration_completed(swarm, policy):
+    awaited = {"migrate": {"condition": "service_completed_successfully"}}
+    deploy(swarm, migrate=service(1, "", ["EXITS=yes"], **policy), web=service(1, depends_on=awaited))
+    swarm.shoal("stop migrate web")
+    swarm.journal.clear()
+    swarm.shoal("start web")
+    assert swarm.journal == ["+shop_web.1"]
+
+
+@pytest.mark.usefixtures("without_inspection")
+def test_start_takes_no_earlier_rollback_for_its_own_failure(swarm):
+    for release in (1, 2):
+        deploy(swarm, web=service(release, restart="always"))
+    swarm.shoal("rollback")
+    for line in ("start web", "stop web", "start web"):
+        swarm.shoal(line)
+    assert releases_of(swarm, "web") == [1]
+
+
 def test_restart_and_rm_take_no_files_away(swarm):
     deploy(swarm, one=service(1, volumes=["/data"]), two=service(1, volumes=["/data"], deploy={"replicas": 2}))
     swarm.journal.clear()
@@ -125,6 +147,20 @@ def test_each_service_gets_the_version_that_its_policy_means(swarm, monkeypatch)
         ]
 
 
+def test_a_moved_tag_is_not_followed_with_an_earlier_manager(swarm, monkeypatch):
+    def get_as_in_0_6(client, path, *rest):
+        if path.startswith("/distribution/"):
+            return {"Descriptor": {"digest": newest}}
+        return get(client, path.replace("/sources", "/unknown"), *rest)
+
+    get = Client.get
+    monkeypatch.setattr(Client, "get", get_as_in_0_6)
+    write(db=service(1, pull_policy="missing", restart="always"))
+    for newest in (DIGEST, DIGEST.replace("aa", "bb")):  # noqa: B007
+        swarm.shoal("deploy")
+        assert swarm.get("/services/shop_db")["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"].endswith(DIGEST)
+
+
 def test_the_verbs_of_compose_are_answered(swarm):
     for line, way in {"up -d": "shoal deploy", "down": "shoal stack rm", "pull": "shoal deploy"}.items():
         assert f"`{way}`" in swarm.shoal(line, fails=True)
@@ -136,6 +172,26 @@ def test_the_verbs_of_compose_are_answered(swarm):
 def test_the_flag_of_compose_for_scripts_passes_the_input_on(interactive, detach, sends):
     given = {"tty": True, "no_tty": True, "interactive": interactive, "detach": detach}
     assert terminal_and_input(given) == (False, sends)
+
+
+@pytest.mark.parametrize("data", [b"", b"insert"])
+@pytest.mark.parametrize("is_pipe", [True, False])
+def test_input_that_is_not_passed_on_gets_a_warning(tmp_path, monkeypatch, capsys, is_pipe, data):
+    (tmp_path / "dump").write_bytes(data)
+    reading, writing = os.pipe()
+    os.write(writing, data)
+    os.close(writing)
+    given = {"tty": None, "no_tty": None, "interactive": None, "detach": None}
+    with os.fdopen(reading) as pipe, (tmp_path / "dump").open() as file:
+        monkeypatch.setattr("sys.stdin", pipe if is_pipe else file)
+        for flags, warns in (({}, bool(data)), ({"no_tty": True}, False), ({"interactive": False}, False)):
+            terminal_and_input(given | flags)
+            assert ("-T passes it on" in capsys.readouterr().err) == warns
+
+
+def test_closed_input_is_not_read(monkeypatch):
+    monkeypatch.setattr("sys.stdin", None)
+    assert terminal_and_input({"tty": None, "no_tty": True, "interactive": None, "detach": None}) == (False, False)
 
 
 def test_the_flags_for_swap_reach_the_container(swarm):
