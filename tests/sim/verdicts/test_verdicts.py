@@ -136,7 +136,7 @@ def test_a_host_that_was_down_decides_nothing(swarm, data, web_flaw):
         return {"web": site(release, flaw, deploy=on("h1") | site(0)["deploy"]), "thumbs": thumbs(release)}
 
     def thumbs(release):
-        return service(release, **data, deploy=on("h2"))
+        return service(release, **data, deploy=on("h2", **{"shoal.update.progress-deadline": "30s"}))
 
     deploy(swarm, **project(1))
     swarm.hosts["h2"].power_off()
@@ -144,7 +144,7 @@ def test_a_host_that_was_down_decides_nothing(swarm, data, web_flaw):
     printed, release = deploy(swarm, **project(2, web_flaw), fails=True), 1 if web_flaw else 2
     assert "thumbs is down" in verdict(printed)
     assert swarm.world.loop.now < 100
-    swarm.pass_seconds(1300)
+    swarm.pass_seconds(70)
     assert (answers(swarm), outcomes(swarm)) == ([release], ["live", "undone" if web_flaw else "live"])
     swarm.switch_on(swarm.hosts["h2"])
     swarm.until(lambda: releases_of(swarm, "thumbs") == [release], 60)

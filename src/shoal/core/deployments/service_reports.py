@@ -28,6 +28,7 @@ from shoal.core.tasks.listening import (
 )
 from shoal.core.tasks.waits import FOR_DAMAGED_DATA, FOR_DEPENDENCY, FOR_MISSING_DATA, wait_of
 from shoal.core.view import SwarmView
+from shoal.language.stack_labels import STOPPED_LABEL
 from shoal.language.texts import span_text
 from shoal.lib.units import SECOND_NS
 from shoal.model.base import Struct
@@ -328,6 +329,8 @@ class ServiceReporter:
             return self._blocking_run()
         if self._since_ns and has_other_release_since(service, self._since_ns):
             return f"it was changed again during the deployment; see `shoal service history {name}`"
+        if STOPPED_LABEL in service.spec.labels and not self._wanted_count():
+            return f"it is stopped, as it was before; `shoal start {name}` starts it"
         has_completed = any(task.status.state == TaskState.COMPLETE for task in self._current)
         if condition == Condition.PASSED and has_completed and has_clients(service.spec) and not self._must_complete:
             return 'it has exited with 0, so nothing answers at its ports; if it is a server, set restart to "always"'

@@ -16,6 +16,7 @@ from shoal.model.deployments import ChangesByHand, DeploymentPhase, StackDeploym
 from shoal.model.objects import Revision
 from shoal.model.specs import ServiceSpec
 
+MAX_DIGITS = 20
 _CONTAINER = "TaskTemplate.ContainerSpec."
 # a restart changes nothing that could be lost, and the platforms follow the image
 _NO_SETTINGS = ("TaskTemplate.ForceUpdate", "TaskTemplate.Placement.Platforms", f"Labels.{STOPPED_LABEL}")
@@ -87,6 +88,12 @@ def _settings(spec: ServiceSpec) -> dict[str, Any]:
     fields["EndpointSpec"] = msgspec.to_builtins(comparable_endpoint(spec.endpoint_spec))
     container = fields["TaskTemplate"].get("ContainerSpec", {})
     container["Env"] = {line.partition("=")[0]: line for line in container.get("Env", ())}
+    if spec.labels.get(STOPPED_LABEL, "").isdecimal():
+        # `shoal stop` lasts only until the next deployment
+        fields["Mode"] = {"Replicated": {"Replicas": int(spec.labels[STOPPED_LABEL][:MAX_DIGITS])}}
+    for key in ("UpdateConfig", "RollbackConfig"):
+        # the API shows a 0 where a file has left a setting out, and clients send that back
+        fields[key] = {name: value for name, value in fields.get(key, {}).items() if value}
     if has_scheduled_runs(spec):
         # each run changes it
         fields.pop("Mode", None)

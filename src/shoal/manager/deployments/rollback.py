@@ -158,7 +158,7 @@ def _with_old_changes(steps: Sequence[RollbackStep], target: StackTarget) -> Ite
         change = target.changes[step.name]
         if step.outcome not in ("restored", "created") or not change.had_manual_change or change.before is None:
             yield step
-        elif is_replicated(change.before) and not replicas_of(change.before) and has_clients(change.before):
+        elif is_replicated(change.before) and not replicas_of(change.before) and step.starts_tasks:
             remedy = f"shoal service scale {step.name}={replicas_of(change.after or change.before) or 1}"
             yield replace(step, warnings=(*step.warnings, "it had been scaled to 0 by hand"), remedy=remedy)
         else:

@@ -9,8 +9,7 @@ from shoal.core.orchestrate.comparison import replaces_all_tasks
 from shoal.core.orchestrate.phase import is_rollback, is_under_way
 from shoal.core.orchestrate.plan import map_new_tasks
 from shoal.core.orchestrate.slots import RevisionOf, Slot, group
-from shoal.core.services.defaults import is_replicated
-from shoal.core.services.kinds import is_meant_to_end
+from shoal.core.services.defaults import is_job, is_replicated
 from shoal.core.settings.service import AUTOSCALE
 from shoal.core.tasks.listening import ports_to_await, resolved, route_ports, target_ports
 from shoal.lib.units import SECOND_NS
@@ -32,7 +31,7 @@ def with_awaited_ports(
     peers = cache(lambda: _distinct(_predecessor(slot) for slot in slots().values()))
 
     exposed_ports: tuple[int, ...] = ()
-    if service.deployed is not None and not is_meant_to_end(service):
+    if service.deployed is not None and not is_job(service.spec) and not service.deployed.declaration.is_awaited:
         exposed_ports = service.deployed.declaration.exposed_ports
 
     def completed(task: Task) -> Task:
