@@ -18,7 +18,7 @@ from tests.system.lab import node_id, nodes, running_lab
 from tests.system.swarm import get, running
 from tests.waiting import wait_for
 
-pytestmark = pytest.mark.root
+pytestmark = [pytest.mark.root, pytest.mark.long]
 
 NO_LEADER = (
     "The swarm does not have a leader. It's possible that too few managers are online. "
@@ -76,7 +76,6 @@ def join_command(manager: LabNode, role: str) -> list[str]:
     return printed.strip().splitlines()[-1].split()
 
 
-@pytest.mark.long
 def test_two_managers_cannot_spare_one():
     with running_lab(2, 1) as lab:
         first, second, worker = lab.nodes

@@ -15,7 +15,7 @@ from shoal.model.status.kinds import KINDS
 from tests.system.dashboard.browser import Page, open_browser, running_dashboard
 from tests.system.dashboard.canned_swarm import ago, canned_swarm, node, service, task
 
-pytestmark = pytest.mark.root
+pytestmark = [pytest.mark.root, pytest.mark.long]
 
 MARKUP = "<img src=x onerror=alert(1)>"
 OF_SHOP = {"com.docker.stack.namespace": "shop"}
