@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import subprocess
 import sys
 
@@ -74,7 +75,7 @@ def test_a_failed_release_takes_its_files_along_and_leaves_those_of_the_service(
             == f"1own1k1{name}"
         )
         laptop.inside("echo theirs >/users.json")
-        assert "have changed ./users.json" in laptop.deploy(code=1)
+        assert re.search(r"would lose node \w+'s version of ./users.json", laptop.deploy(code=1))
 
 
 @pytest.mark.long
