@@ -49,7 +49,12 @@ def test_exposed_ports():
 def test_published_ports(monkeypatch):
     monkeypatch.setattr("shoal.compose.converting.ports.MAX_EXPANDED_PORTS", 2000)
     with pytest.raises(InvalidArgument, match="more than 2000 ports"):
-        service("ports: [" + "1-1500," * 20_000 + "]")
+        service("ports: [" + "".join(f"{first}-{first + 1499}," for first in range(1, 20_000)) + "]")
+
+
+def test_a_repeated_range_of_ports():
+    spec = service("ports: [" + "1-1500," * 20_000 + "]")
+    assert len(spec["EndpointSpec"]["Ports"]) == 1500
 
 
 def test_variants_of_a_platform():
