@@ -71,7 +71,9 @@ class View:
 
     def cluster(self) -> Cluster | None:
         """Return the cluster object; None before the swarm is initialized."""
-        return next(iter(self._tables.clusters.rows.values()), None)
+        for cluster in self._tables.clusters.rows.values():
+            return cluster
+        return None
 
     def node(self, node_id: str) -> Node | None:
         """Return a node by its id, or None."""

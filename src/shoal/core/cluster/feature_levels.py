@@ -41,7 +41,7 @@ def features_above(level: int) -> list[str]:
 
 def no_return_warning(before: Cluster | None, after: Cluster | None) -> str:
     """Return a warning if a change has shut out a version that this swarm may have run."""
-    if before is None or after is None:
+    if before is None or after is None or after.feature_level == before.feature_level:
         return ""
     levels = range(max(before.feature_level, before.founding_level), after.feature_level)
     shut_out = [version for version, level in LEVELS_OF_VERSIONS.items() if level in levels]

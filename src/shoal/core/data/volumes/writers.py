@@ -18,6 +18,7 @@ from shoal.core.data.volumes.one_copy import keeps_one_copy
 from shoal.core.data.volumes.sharing import stack_label
 from shoal.core.services.constraint import may_run_on
 from shoal.core.services.data_sources import (
+    all_mounts,
     exclusive_mounts,
     has_one_slot,
     has_slots,
@@ -121,7 +122,7 @@ def writer_warnings(view: SwarmView, service: Service) -> list[str]:
 def split_warnings(view: SwarmView, service_name: str) -> list[str]:
     """Warn if data that had one writer gets several, because its service becomes global or has more replicas."""
     service = view.service_named(service_name)
-    if service is None or SHARED_DATA.of(service.spec.labels):
+    if service is None or not all_mounts(service.spec) or SHARED_DATA.of(service.spec.labels):
         return []
     spec, warnings = service.spec, []
     for name in (each for each in mounted_data(spec, "", 1, written=True) if each in mounted_data(spec, "", 2)):
@@ -282,6 +283,8 @@ def _wait_for(rival: Rival, service: Service) -> Wait:
 
 
 def _written(service: Service, slot: int = 1) -> dict[str, Mount]:
+    if not all_mounts(service.spec):
+        return {}
     return _with_exports(service.spec, written_mounts(service.spec, service.id, slot))
 
 
