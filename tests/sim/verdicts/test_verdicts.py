@@ -232,6 +232,18 @@ def test_a_deployed_service_that_stops_first_goes_on_doing_so(swarm):
         assert [[line[0] for line in swarm.journal if name in line] for name in ("web", "app")] == [["-", "+"]] * 2
 
 
+def test_an_exposed_port_is_still_awaited_after_a_move_of_the_data(swarm):
+    def app(release, flaw=""):
+        labels = {"shoal.update.progress-deadline": "20s"}
+        return service(release, flaw, ["PORT=8000"], expose=[8000], deploy={"labels": labels}, **DATA)
+
+    deploy(swarm, app=app(1))
+    (host,) = swarm.places("shop_app")
+    swarm.shoal(f"node drain --wait {host.name}")
+    swarm.pass_seconds(10)
+    assert "port 8000" in deploy(swarm, app=app(2, "deaf"), fails=True)
+
+
 def test_an_application_behind_its_own_proxy_must_open_its_port(swarm):
     def app(release, flaw=""):
         labels = {"shoal.update.progress-deadline": "20s"}

@@ -29,10 +29,7 @@ def with_awaited_ports(
     by_node = not is_replicated(service.spec)
     slots = cache(lambda: group(tasks, by_node))
     peers = cache(lambda: _distinct(_predecessor(slot) for slot in slots().values()))
-
-    exposed_ports: tuple[int, ...] = ()
-    if service.deployed is not None and not is_job(service.spec) and not service.deployed.declaration.is_awaited:
-        exposed_ports = service.deployed.declaration.exposed_ports
+    exposed_ports = exposed_ports_of(service)
 
     def completed(task: Task) -> Task:
         if exposed_ports:
@@ -48,6 +45,13 @@ def with_awaited_ports(
         return _in_slot(task, service, slot, revision_of)
 
     return map_new_tasks(actions, completed)
+
+
+def exposed_ports_of(service: Service) -> tuple[int, ...]:
+    """Every new task needs these: without them, its node doesn't report its ports, and its successor awaits none."""
+    if service.deployed is None or is_job(service.spec) or service.deployed.declaration.is_awaited:
+        return ()
+    return service.deployed.declaration.exposed_ports
 
 
 def _predecessor(slot: Slot) -> Task:

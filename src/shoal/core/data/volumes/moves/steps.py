@@ -18,6 +18,7 @@ from shoal.core.data.volumes.sharing import memory_volumes
 from shoal.core.images.pins import with_known_images
 from shoal.core.members.quorum import interrupting
 from shoal.core.orchestrate.plan import NewId, new_task
+from shoal.core.orchestrate.ports.awaited_ports import exposed_ports_of
 from shoal.core.orchestrate.slots import age_key, is_dirty
 from shoal.core.services.data_sources import has_slots, is_folder, is_part_of, keeps_data, sources_of
 from shoal.core.services.label_proxies import is_label_proxy, is_site
@@ -61,6 +62,7 @@ def replacing(view: SwarmView, tasks: Iterable[Task], new_id: NewId, now_ns: int
                 replaces=task.id,
                 inherited_volumes=task.anonymous_volumes,
                 is_restart=True,
+                exposed_ports=exposed_ports_of(service),
             )
             actions += with_known_images([Create(object=successor)], service, [task], view.revision_of)
     return actions
