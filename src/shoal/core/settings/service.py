@@ -213,7 +213,7 @@ BACKUP_SETTINGS = [
 
 
 def is_routed(labels: Labels) -> bool:
-    if HTTPS.label not in labels and HTTPS_TRAEFIK.label not in labels:
+    if not labels or not (HTTPS.is_set(labels) or HTTPS_TRAEFIK.is_set(labels)):
         return False
     return bool(HTTPS.of(labels) if HTTPS.is_set(labels) else HTTPS_TRAEFIK.of(labels))
 
