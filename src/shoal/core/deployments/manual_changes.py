@@ -8,13 +8,13 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from shoal.core.data.volumes.sharing import stack_label
 from shoal.core.deployments.history import last_deployment, services_of
 from shoal.core.deployments.phases import RUNNING
 from shoal.core.orchestrate.comparison import is_same_but_restarted, is_same_spec
 from shoal.core.orchestrate.phase import is_rollback, stored_rollout
 from shoal.core.services.kinds import kind_of, with_present_kind
 from shoal.core.view import SwarmView
-from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.model.base import replace
 from shoal.model.deployments import DeploymentHead, ServiceChange
 from shoal.model.objects import Service
@@ -24,7 +24,7 @@ from shoal.model.stacks.deployed_services import ManualChange, ServiceKind
 
 def as_changed_by_hand(view: SwarmView, before: Service, after: Service, now_ns: int) -> Service:
     """Return a service that a person has updated or rolled back. A mere restart is no change."""
-    last = last_deployment(view, before.spec.labels.get(NAMESPACE_LABEL, ""))
+    last = last_deployment(view, stack_label(before.spec))
     restarted = replace(before.spec.task_template, force_update=after.spec.task_template.force_update)
     if last is None or is_same_spec(replace(before.spec, task_template=restarted), after.spec):
         return after
@@ -42,7 +42,7 @@ def with_new_payload(
 
     `renewed` gives a spec that data, so that undoing a hotfix doesn't undo the rotation of a secret.
     """
-    last = last_deployment(view, service.spec.labels.get(NAMESPACE_LABEL, ""))
+    last = last_deployment(view, stack_label(service.spec))
     if last is None:
         return service
     deployed_spec = _spec_before_hotfix(service, last)

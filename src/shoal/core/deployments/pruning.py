@@ -6,10 +6,10 @@ it to the older one. A failed deployment has nothing to bring back.
 
 from __future__ import annotations
 
+from shoal.core.data.volumes.sharing import stack_label
 from shoal.core.deployments.history import change_from, last_deployment
 from shoal.core.deployments.phases import RUNNING
 from shoal.core.view import SwarmView
-from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.model.actions import Action, Remove
 from shoal.model.base import replace
 from shoal.model.deployments import DeploymentPhase, StackDeployment
@@ -28,13 +28,13 @@ def plan_pruning(view: SwarmView, deployment: StackDeployment, now_ns: int) -> t
 
 def is_being_replaced(view: SwarmView, spec: ServiceSpec) -> bool:
     """Whether the deployment that is being written will prune a service. It must stay as it is, for the way back."""
-    last = last_deployment(view, spec.labels.get(NAMESPACE_LABEL, ""))
+    last = last_deployment(view, stack_label(spec))
     return last is not None and not last.is_finished and spec.name in last.state.to_prune
 
 
 def handover_partners(view: SwarmView, spec: ServiceSpec) -> tuple[str, ...]:
     """Return the services that may have the same routes as this one, because one side is about to be pruned."""
-    last = last_deployment(view, spec.labels.get(NAMESPACE_LABEL, ""))
+    last = last_deployment(view, stack_label(spec))
     if last is None or last.state.phase not in (*RUNNING, DeploymentPhase.FAILED):
         return ()
     if spec.name in last.state.to_prune:
