@@ -18,13 +18,16 @@ from typing import TypeVar
 
 from shoal.client.connection import DaemonUnreachable
 from shoal.errors import Conflict, NotFound, ShoalError, Unavailable
-from shoal.lab import image, kernel, swarm
+from shoal.lab import image, kernel, shaping, swarm
 from shoal.lab.disk import require_disks
+from shoal.lab.links import ALL_NODES, PERFECT, links_between, links_without, with_links
 from shoal.lab.node import SHARED_IMAGES, LabNode, with_daemons
 from shoal.lab.plan import (
     DEFAULT_NAME,
     Direction,
     LabState,
+    Link,
+    LinkQuality,
     Process,
     Role,
     SavedNode,
@@ -142,6 +145,11 @@ class Lab:
     def nodes(self) -> list[LabNode]:
         return [LabNode(self._file, record.name) for record in self._file.read().nodes]
 
+    @property
+    def links(self) -> tuple[Link, ...]:
+        """The links that were changed, the latest last."""
+        return self._file.read().links
+
     def node(self, name: str) -> LabNode:
         """Return a node.
 
@@ -191,6 +199,7 @@ class Lab:
             state = self._file.read()
             record = next_node(state.nodes, role)
             self._file.write(replace(state, nodes=(*state.nodes, record)))
+            shaping.apply_links(self._file)
             self._start([record])
             self._join([record])
         return self.node(record.name)
@@ -212,8 +221,9 @@ class Lab:
             node.erase()
             state = self._file.read()
             kept = tuple(record for record in state.nodes if record.name != name)
-            self._file.write(replace(state, nodes=kept, cuts=cuts_without(state.cuts, name)))
-            self._apply_cuts()
+            links = links_without(state.links, name)
+            self._file.write(replace(state, nodes=kept, cuts=cuts_without(state.cuts, name), links=links))
+            self._apply_network_faults()
 
     def _remove_from_swarm(self, node: LabNode) -> None:
         others = [other for other in self.nodes if other.name != node.name]
@@ -252,10 +262,28 @@ class Lab:
             for node in (name, *others):
                 state.find(node)
             self._file.write(replace(state, cuts=add_cuts(state.cuts, name, one_way, others)))
-            self._apply_cuts()
+            self._apply_network_faults()
+
+    def link(self, one: str, other: str, quality: LinkQuality, *, is_one_way: bool = False) -> None:
+        """Replace the quality of the link between two nodes, either of which may be "all".
+
+        Raises:
+            NotFound: there is no such node.
+            InvalidArgument: both are the same node.
+        """
+        with self._file.lock():
+            state = self._file.read()
+            added = links_between(state, one, other, quality, is_one_way)
+            self._file.write(replace(state, links=with_links(state.links, added)))
+            shaping.apply_links(self._file)
+
+    def blip(self, one: str, other: str, seconds: float, *, is_one_way: bool = False) -> None:
+        """Let a link drop everything for a time, and return when it is as before. Raises like `link`."""
+        state = self._file.read()
+        shaping.blip(state, links_between(state, one, other, LinkQuality(loss_percent=100), is_one_way), seconds)
 
     def heal(self, name: str | None = None) -> None:
-        """Remove the partitions of a node, or all partitions.
+        """Remove the partitions and bad links of a node, or of all nodes.
 
         Raises:
             NotFound: there is no such node.
@@ -264,15 +292,17 @@ class Lab:
             state = self._file.read()
             if name is not None:
                 state.find(name)
-            self._file.write(replace(state, cuts=cuts_without(state.cuts, name)))
-            self._apply_cuts()
+            healed = links_between(state, name or ALL_NODES, ALL_NODES, PERFECT, is_one_way=False)
+            self._file.write(replace(state, cuts=cuts_without(state.cuts, name), links=with_links(state.links, healed)))
+            self._apply_network_faults()
 
     def down(self) -> None:
         """Stop and remove the lab, even if it was only partly created."""
         take_down(self.name)
 
-    def _apply_cuts(self) -> None:
+    def _apply_network_faults(self) -> None:
         kernel.apply_cuts(self.name, self._file.read().cuts)
+        shaping.apply_links(self._file)
 
     # creating; the caller holds the lock
 
@@ -281,7 +311,7 @@ class Lab:
         state = self._file.read()
         self.scratch.mkdir(parents=True, exist_ok=True, mode=0o711)
         kernel.make_bridge(self.name)
-        self._apply_cuts()
+        self._apply_network_faults()
         if prepare is not None:
             prepare(state.network)
         self._start(state.nodes)
@@ -370,6 +400,7 @@ def take_down(name: str) -> bool:
             # disconnect all nodes first, so that none notices that others end
             kernel.disconnect(name)
         if state is not None:
+            shaping.stop_shaper(state)
             if state.relay is not None:
                 send(state.relay, signal.SIGKILL)
                 wait_for_end(state.relay, KILL_SECONDS)

@@ -58,11 +58,32 @@ class Cut(Struct):
     receiver: str
 
 
+class LinkQuality(Struct):
+    """What a link does to packets. A rate or MTU of 0 is no limit. `lost_protocol`: the only one that suffers loss."""
+
+    delay_seconds: float = 0.0
+    jitter_seconds: float = 0.0
+    loss_percent: float = 0.0
+    lost_protocol: str = ""
+    bits_per_second: float = 0.0
+    queue_seconds: float = 0.1
+    mtu: int = 0
+
+
+class Link(Struct):
+    """The quality of the path from `sender` to `receiver`, each a node or `EVERYBODY`."""
+
+    sender: str
+    receiver: str
+    quality: LinkQuality
+
+
 class LabState(Struct):
     """The saved state of a lab. `network`: the first three bytes of its addresses. `flags`: more flags for shoald.
 
     `owner`: the user who made it with sudo, and may use its sockets. `relay`: offers its ports on loopback.
     `has_disks`: each node gets a disk of its own when it starts.
+    `links`: the last one that matches a packet counts. `shaper`: carries their packets.
     """
 
     name: str
@@ -76,6 +97,8 @@ class LabState(Struct):
     owner: int = 0
     relay: Process | None = None
     has_disks: bool = False
+    links: tuple[Link, ...] = ()
+    shaper: Process | None = None
 
     def find(self, name: str) -> SavedNode:
         """Return a node.

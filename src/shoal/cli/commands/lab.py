@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import re
 import shlex
 import signal
 import sys
@@ -23,7 +24,8 @@ from shoal.lab import relay, sickness
 from shoal.lab.disk import CONDITIONS, DEFAULT_DELAY_SECONDS
 from shoal.lab.disk_server import SLOW
 from shoal.lab.lab import Lab, take_down
-from shoal.lab.plan import DEFAULT_NAME, Direction, check_name
+from shoal.lab.links import PROTOCOLS, describe_link
+from shoal.lab.plan import DEFAULT_NAME, Direction, LinkQuality, check_name
 from shoal.lab.state import DEFAULT_SCRATCH, was_made_with_sudo
 from shoal.lab.user_namespace import become_root
 from shoal.language.tables import table_text
@@ -36,6 +38,8 @@ _HERE = "shoal.cli.commands.lab"
 HEADS = ("NODE", "ROLE", "ADDRESS", "DAEMON", "SWARM", "STATUS", "MANAGER STATUS", "NETWORK")
 MAX_SECONDS = 3600
 MIN_MEMORY_BYTES, MAX_MEMORY_BYTES = 6 << 20, 1 << 50
+MIN_MTU, MAX_MTU = 68, 1500
+RATE_UNITS = {"k": 1e3, "m": 1e6, "g": 1e9}
 
 lab = LazyGroup(
     "lab",
@@ -49,6 +53,7 @@ lab = LazyGroup(
         "freeze": (f"{_HERE}:freeze", "Stop a node's shoald where it is (SIGSTOP)"),
         "heal": (f"{_HERE}:heal", "Let nodes hear each other again"),
         "kill": (f"{_HERE}:kill", "Cut the power of a node, or kill its shoald only"),
+        "link": (f"{_HERE}:link", "Make the link between nodes slow or lossy, or list such links"),
         "logs": (f"{_HERE}:logs", "Show the log of a node's shoald"),
         "memory": (f"{_HERE}:memory", "Limit the memory that a node's containers share"),
         "partition": (f"{_HERE}:partition", "Cut a node's network off from the others"),
@@ -142,6 +147,8 @@ def _print_status(of: Lab) -> None:
         for row in nodes
     ]
     click.echo(table_text([heads, *(row[: len(heads)] for row in rows)], terminal_width()), nl=False)
+    if of.links:
+        click.echo("\n" + _links_table(of), nl=False)
     if offered := [published.describe(port) for published, port in relay.offers(of.name)]:
         click.echo("\n" + table_text([["NAME", "IN THE LAB", "ON THIS MACHINE"], *offered], terminal_width()), nl=False)
 
@@ -299,10 +306,94 @@ def partition(name: str, node: str, one_way: Direction | None, **given: Any) -> 
     click.echo(node)
 
 
-@_lab_command("heal", "[OPTIONS] [NODE]", "Undo the partitions of a node, or all")
+def _parse_link_seconds(text: str) -> float:
+    with contextlib.suppress(ValueError, InvalidArgument):
+        if (seconds := parse_positive_duration(text) / SECOND_NS) <= MAX_SECONDS:
+            return seconds
+    raise ValueError("use a time of up to an hour with its unit, such as 50ms or 2s")
+
+
+def _parse_percent(text: str) -> float:
+    with contextlib.suppress(ValueError):
+        if 0 <= (percent := float(text.removesuffix("%"))) <= 100:
+            return percent
+    raise ValueError("use a percentage from 0 to 100")
+
+
+def _parse_protocol(text: str) -> str:
+    if text not in PROTOCOLS:
+        raise ValueError(f"use one of {', '.join(PROTOCOLS)}")
+    return text
+
+
+def _parse_rate(text: str) -> float:
+    match = re.fullmatch(r"([0-9]{1,9}(?:\.[0-9]{1,3})?)([kmg])bit(?:/s)?", text.lower())
+    if match is None or not float(match[1]):
+        raise ValueError("use a rate above 0 with its unit, such as 500kbit or 10mbit")
+    return float(match[1]) * RATE_UNITS[match[2]]
+
+
+def _parse_mtu(text: str) -> int:
+    if not text.isdecimal() or not MIN_MTU <= int(text) <= MAX_MTU:
+        raise ValueError(f"use a number of bytes from {MIN_MTU} to {MAX_MTU}")
+    return int(text)
+
+
+def _link_quality(flags: dict[str, Any]) -> LinkQuality:
+    for dependent, needed in (("jitter", "delay"), ("only", "loss"), ("queue", "rate")):
+        if dependent in flags and needed not in flags:
+            raise InvalidArgument(f"--{dependent} has no effect alone: add --{needed}")
+    fields = {
+        "delay": "delay_seconds",
+        "jitter": "jitter_seconds",
+        "loss": "loss_percent",
+        "only": "lost_protocol",
+        "rate": "bits_per_second",
+        "queue": "queue_seconds",
+        "mtu": "mtu",
+    }
+    return LinkQuality(**{fields[name]: value for name, value in flags.items()})
+
+
+def _links_table(of: Lab) -> str:
+    return table_text([["FROM", "TO", "LINK"], *map(describe_link, of.links)], terminal_width())
+
+
+@_lab_command("link", "[OPTIONS] [NODE|all NODE|all]", "Make the link between nodes slow or lossy, or list such links")
+@flag("--delay", "duration", "Delay in each direction, such as 50ms", parse=_parse_link_seconds)
+@flag("--jitter", "duration", "Vary the delay by up to this much", parse=_parse_link_seconds)
+@flag("--loss", "percent", "Share of the packets to drop in each direction", parse=_parse_percent)
+@flag("--only", "protocol", 'Limit the loss to "tcp", "udp" or "icmp"', parse=_parse_protocol)
+@flag("--rate", "rate", "Bandwidth in each direction, such as 10mbit", parse=_parse_rate)
+@flag("--queue", "duration", "How long packets may wait for that bandwidth (default 100ms)", parse=_parse_link_seconds)
+@flag("--mtu", "bytes", "Drop larger packets without an ICMP error", parse=_parse_mtu)
+@flag("--one-way", text="Only change the direction from the first node to the second")
+@flag("--blip", "seconds", "Drop everything for this long, then return")
+@flag("--clear", text="Make the link perfect again")
+@click.argument("nodes", metavar="NODE", nargs=-1)
+def link(
+    name: str, nodes: tuple[str, ...], one_way: bool | None, blip: str | None, clear: bool | None, **given: Any
+) -> None:
+    """Change a link, and list the changed ones."""
+    settings = {flag_name: value for flag_name, value in given.items() if value is not None}
+    action_count = sum((bool(settings), blip is not None, bool(clear)))
+    chosen = Lab(name)
+    if nodes or action_count:
+        if len(nodes) != 2:
+            raise InvalidArgument('NODE: name two nodes, or "all": shoal lab link m1 all --delay 50ms')
+        if action_count != 1:
+            raise InvalidArgument("use exactly one of --blip, --clear, or settings such as --delay and --loss")
+        if blip is not None:
+            chosen.blip(*nodes, _parse_seconds("--blip", blip), is_one_way=bool(one_way))
+            return
+        chosen.link(*nodes, _link_quality(settings), is_one_way=bool(one_way))
+    click.echo(_links_table(chosen), nl=False)
+
+
+@_lab_command("heal", "[OPTIONS] [NODE]", "Undo the partitions and bad links of a node, or all")
 @click.argument("node", metavar="NODE", required=False)
 def heal(name: str, node: str | None) -> None:
-    """Undo partitions."""
+    """Undo partitions and bad links."""
     Lab(name).heal(node)
 
 
