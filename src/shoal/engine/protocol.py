@@ -8,6 +8,8 @@ from contextlib import AbstractContextManager
 from pathlib import Path
 from typing import Any, NamedTuple, Protocol
 
+from aiohttp import BaseConnector
+
 from shoal.engine.events import NodeEvents
 from shoal.engine.project_files.filled_mount import FilledMount
 from shoal.language.platform import Platform
@@ -57,6 +59,7 @@ class SwarmRegistry(NamedTuple):
     addresses: tuple[str, ...]
     context: ssl.SSLContext
     server_name: str
+    make_connector: Callable[[], BaseConnector] | None = None
 
 
 class PullProgress(Struct):

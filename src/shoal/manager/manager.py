@@ -90,7 +90,7 @@ class Manager:
         self._clock = clock
         self._ids = ids
         self._open_raft = open_raft
-        self._dialer = dialer
+        self.dialer = dialer
         self._known = known
         self._hello = hello
         self.store = Store(clock)
@@ -354,7 +354,7 @@ class Manager:
         # These managers have no links to each other, so this one has to ask.
         address = self.transport.address_of(raft_id)
         try:
-            await self._dialer.call(address, HEALTH_PATH, Acknowledged(), Acknowledged, HOST_TIMEOUT_SECONDS)
+            await self.dialer.call(address, HEALTH_PATH, Acknowledged(), Acknowledged, HOST_TIMEOUT_SECONDS)
         except Unavailable as error:
             return is_refused(error)
         except ShoalError:
@@ -363,7 +363,7 @@ class Manager:
 
     async def _check_reachable(self, address: str) -> None:
         try:
-            await self._dialer.call(address, HEALTH_PATH, Acknowledged(), Acknowledged, HEALTH_TIMEOUT_SECONDS)
+            await self.dialer.call(address, HEALTH_PATH, Acknowledged(), Acknowledged, HEALTH_TIMEOUT_SECONDS)
         except ShoalError as error:
             raise Unavailable(
                 f"could not connect to prospective new cluster member using its advertised address: {error.message}"
@@ -411,7 +411,7 @@ class Manager:
             if not address:
                 return ManagerEnd(await self.streams_of(node_id).open(), name)
             path = RELAY_PATH.format(id=node_id)
-            frames = await self._dialer.open_frames(address, path, RELAY_TIMEOUT_SECONDS, may_stall=True)
+            frames = await self.dialer.open_frames(address, path, RELAY_TIMEOUT_SECONDS, may_stall=True)
             return ManagerEnd(frames, name)
         except (Unavailable, Unimplemented, NotFound) as error:
             raise Unavailable(f"node {name} cannot be reached: {error.message}") from error

@@ -1,6 +1,7 @@
 """Client for the node port of managers: calls, links, and explanations of refused connections.
 
-A follower that can't handle a call names the leader; the call is then repeated there, once.
+A follower that can't handle a call names the leader; the call is then repeated there, once. A manager that this
+node can't reach is reached through another one (`tunnel.py`).
 """
 
 from __future__ import annotations
@@ -10,14 +11,15 @@ import datetime as dt
 import socket
 import ssl
 from collections.abc import AsyncIterable, Callable, Mapping
+from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
-from typing import TypeVar
-from urllib.parse import unquote
+from typing import NamedTuple, TypeVar
+from urllib.parse import unquote, urlencode
 
 import msgspec
 from aiohttp import (
-    AddrInfoType,
+    ClientConnectionError,
     ClientConnectorCertificateError,
     ClientConnectorError,
     ClientError,
@@ -27,7 +29,6 @@ from aiohttp import (
     ClientWebSocketResponse,
     DummyCookieJar,
     ServerDisconnectedError,
-    TCPConnector,
     TraceConfig,
     TraceRequestHeadersSentParams,
     WSServerHandshakeError,
@@ -37,15 +38,23 @@ from yarl import URL
 
 from shoal.errors import NotLeader, ShoalError, Unavailable, make_error
 from shoal.lib.addresses import host_of
+from shoal.lib.supervise import cancel_and_wait
 from shoal.model.base import Struct
 from shoal.model.node_port import RefusedCall, RootResponse
+from shoal.rpc.attempts import connect_insistently
+from shoal.rpc.connector import ManagerConnector
+from shoal.rpc.paths import ManagerPaths
 from shoal.rpc.port import MEDIA_TYPE, REFUSAL_HEADERS
+from shoal.rpc.successors import Successors
 from shoal.rpc.tls import MANAGER_NAME, unverified_context
-from shoal.rpc.websocket import MAX_FRAME_BYTES, SILENCE_SECONDS, FrameSocket, WebSocketLink
+from shoal.rpc.tunnel import TUNNEL_PATH, TunnelEnd
+from shoal.rpc.websocket import MAX_FRAME_BYTES, FrameSocket, WebSocketLink
 
 CONNECT_TIMEOUT_SECONDS = 5.0
 CALL_TIMEOUT_SECONDS = 20.0
 MAX_REDIRECTS = 3
+# at 20 % loss in each direction, a third of all attempts get no answer
+SEARCH_ATTEMPTS = 10
 ROOT_PATH = "/root"
 
 A = TypeVar("A", bound=Struct)
@@ -72,16 +81,15 @@ async def _note_sent(
     progress.sent = True
 
 
-def _make_socket(information: AddrInfoType) -> socket.socket:
-    """Create a socket that notices within seconds that the peer's host is dead, even if idle."""
-    family, kind, protocol, _, _ = information
-    made = socket.socket(family, kind, protocol)
-    made.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, int(SILENCE_SECONDS * 1000))
-    made.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-    for option in (socket.TCP_KEEPIDLE, socket.TCP_KEEPINTVL):
-        made.setsockopt(socket.IPPROTO_TCP, option, 1)
-    made.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPCNT, 3)
-    return made
+class _Pool(NamedTuple):
+    """The kind of a connection. A lasting link never reuses that of a call, whose path may have broken since."""
+
+    may_tunnel: bool = True
+    may_stall: bool = False
+    is_for_calls: bool = False
+
+
+_CALLS = _Pool(is_for_calls=True)
 
 
 class Dialer:
@@ -95,13 +103,33 @@ class Dialer:
     def __init__(self, context: ssl.SSLContext, certificate: Path | None = None) -> None:
         self._context = context
         self._certificate = certificate
-        timeout = ClientTimeout(total=None, sock_connect=CONNECT_TIMEOUT_SECONDS)
-        tracing = TraceConfig()
-        tracing.on_request_headers_sent.append(_note_sent)
-        connector = TCPConnector(limit=0, socket_factory=_make_socket)
-        self._session = ClientSession(
-            connector=connector, timeout=timeout, trace_configs=[tracing], cookie_jar=DummyCookieJar()
-        )
+        self.paths = ManagerPaths()
+        self._sessions: dict[_Pool, ClientSession] = {}
+        self._successors = Successors(self.paths, self._open_successor)
+        self._tunnels: set[asyncio.Task[None]] = set()
+        self._is_closed = False
+
+    def _session(self, pool: _Pool) -> ClientSession:
+        if self._is_closed:
+            raise ClientConnectionError("this node has closed its connections")
+        if pool not in self._sessions:
+            tracing = TraceConfig()
+            tracing.on_request_headers_sent.append(_note_sent)
+            self._sessions[pool] = ClientSession(
+                connector=self._connector(pool),
+                timeout=ClientTimeout(total=None, sock_connect=CONNECT_TIMEOUT_SECONDS),
+                trace_configs=[tracing],
+                cookie_jar=DummyCookieJar(),
+            )
+        return self._sessions[pool]
+
+    def _connector(self, pool: _Pool) -> ManagerConnector:
+        open_tunnel = partial(self._open_tunnel, may_stall=pool.may_stall) if pool.may_tunnel else None
+        return ManagerConnector(self.paths, open_tunnel, pool.may_stall)
+
+    def download_connector(self) -> ManagerConnector:
+        """Return a connector for an HTTP client that downloads from managers. That client closes it."""
+        return self._connector(_Pool(may_stall=True))
 
     def renew(self, context: ssl.SSLContext) -> None:
         """Use other certificates for new connections."""
@@ -109,7 +137,11 @@ class Dialer:
 
     async def close(self) -> None:
         """Close all connections."""
-        await self._session.close()
+        self._is_closed = True
+        await self._successors.stop()
+        for session in self._sessions.values():
+            await session.close()
+        await cancel_and_wait(*self._tunnels)
 
     async def call(
         self, address: str, path: str, body: Struct, response: type[A], timeout_seconds: float = CALL_TIMEOUT_SECONDS
@@ -133,12 +165,14 @@ class Dialer:
 
     async def is_listening(self, address: str, timeout_seconds: float) -> bool:
         """Return whether the host at `address` accepts a connection. Its kernel does, even if the manager is busy."""
+        host, port = host_of(address), int(address.rpartition(":")[2])
         try:
             async with asyncio.timeout(timeout_seconds):
-                _, writer = await asyncio.open_connection(host_of(address), int(address.rpartition(":")[2]))
-        except (OSError, TimeoutError):
+                targets = await asyncio.get_running_loop().getaddrinfo(host, port, type=socket.SOCK_STREAM)
+                connection = await connect_insistently(targets[0], SEARCH_ATTEMPTS, timeout_seconds / SEARCH_ATTEMPTS)
+        except OSError:
             return False
-        writer.close()
+        connection.close()
         return True
 
     async def post_stream(self, address: str, path: str, chunks: AsyncIterable[bytes], timeout_seconds: float) -> None:
@@ -149,7 +183,7 @@ class Dialer:
         try:
             async with (
                 asyncio.timeout(timeout_seconds),
-                self._session.post(
+                self._session(_CALLS).post(
                     f"https://{address}{path}",
                     data=data,
                     headers={"Content-Type": MEDIA_TYPE},
@@ -171,7 +205,7 @@ class Dialer:
 
         `progress` is updated even if the request is cancelled.
         """
-        return await self._session.request(
+        return await self._session(_CALLS).request(
             method,
             URL(f"https://{address}{path}", encoded=True),
             headers=headers,
@@ -190,20 +224,54 @@ class Dialer:
         timeout_seconds: float = CONNECT_TIMEOUT_SECONDS,
     ) -> WebSocketLink:
         """Open a link; `silence_timeout` as for FrameSocket. Raises like `call`."""
-        return WebSocketLink(await self._open(address, path, timeout_seconds), silence_timeout)
+        link = WebSocketLink(await self._open_lasting(address, path, timeout_seconds), silence_timeout)
+        self._successors.watch(link.frames, address, path)
+        return link
 
     async def open_frames(
         self, address: str, path: str, timeout_seconds: float = CONNECT_TIMEOUT_SECONDS, may_stall: bool = False
     ) -> FrameSocket:
         """Open a link that carries frames of bytes; `may_stall` as for FrameSocket. Raises like `call`."""
-        return FrameSocket(await self._open(address, path, timeout_seconds), may_stall=may_stall)
+        if may_stall:
+            return FrameSocket(await self._open(address, path, _Pool(may_stall=True), timeout_seconds), may_stall=True)
+        frames = FrameSocket(await self._open_lasting(address, path, timeout_seconds))
+        self._successors.watch(frames, address, path)
+        return frames
+
+    def has_successor(self, address: str, path: str) -> bool:
+        """Return whether a link was ended in favour of a new one, which is open already."""
+        return self._successors.is_ready(address, path)
+
+    async def _open_lasting(self, address: str, path: str, timeout_seconds: float) -> ClientWebSocketResponse:
+        return self._successors.take(address, path) or await self._open(address, path, _Pool(), timeout_seconds)
+
+    async def _open_successor(self, address: str, path: str, may_tunnel: bool) -> ClientWebSocketResponse:
+        return await self._open(address, path, _Pool(may_tunnel=may_tunnel))
+
+    async def open_hop(self, address: str, path: str, query: Mapping[str, str], may_stall: bool) -> FrameSocket:
+        """Open one hop of a tunnel, which is always direct. Raises like `call`."""
+        target = f"{path}?{urlencode({**query, 'may-stall': int(may_stall)})}"
+        web_socket = await self._open(address, target, _Pool(may_tunnel=False, may_stall=may_stall))
+        return FrameSocket(web_socket, may_stall=may_stall)
+
+    async def _open_tunnel(self, intermediary: str, address: str, may_stall: bool) -> TunnelEnd:
+        hop = await self.open_hop(intermediary, TUNNEL_PATH, {"target": address}, may_stall)
+        try:
+            end = TunnelEnd(hop, intermediary=intermediary)
+        except OSError:
+            hop.close()
+            raise
+        carrying = asyncio.create_task(end.carry(), name="tunnel")
+        self._tunnels.add(carrying)
+        carrying.add_done_callback(self._tunnels.discard)
+        return end
 
     async def _open(
-        self, address: str, path: str, timeout_seconds: float = CONNECT_TIMEOUT_SECONDS
+        self, address: str, path: str, pool: _Pool, timeout_seconds: float = CONNECT_TIMEOUT_SECONDS
     ) -> ClientWebSocketResponse:
         try:
             async with asyncio.timeout(timeout_seconds):
-                return await self._session.ws_connect(
+                return await self._session(pool).ws_connect(
                     f"https://{address}{path}",
                     ssl=self._context,
                     server_hostname=MANAGER_NAME,

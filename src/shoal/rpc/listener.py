@@ -14,6 +14,8 @@ from collections import Counter
 from collections.abc import Callable
 from typing import cast
 
+from shoal.rpc.tunnel import TunnelEnd
+
 MAX_STRANGERS = 1024
 MAX_STRANGER_BYTES = 64 << 10
 MAX_STRANGER_SECONDS = 60.0
@@ -38,6 +40,7 @@ class Listener:
         self._make_protocol = make_protocol
         self._loop = asyncio.get_running_loop()
         self._socket: socket.socket | None = None
+        self._context: ssl.SSLContext | None = None
         # oldest first
         self._strangers: dict[_Connection, None] = {}
         self._handshakes: set[asyncio.Task[None]] = set()
@@ -52,6 +55,7 @@ class Listener:
         """Accept connections from a socket, which now belongs to the listener."""
         listening.setblocking(False)
         self._socket = listening
+        self._context = context
         self._watch(listening, context)
 
     def close(self) -> None:
@@ -83,13 +87,24 @@ class Listener:
                 self._loop.remove_reader(listening.fileno())
                 self._loop.call_later(ACCEPT_RETRY_SECONDS, self._watch, listening, context)
                 return
-            if not self._free_capacity(host):
-                accepted.close()
-                continue
-            connection = _Connection(accepted, host, self._make_protocol, self._strangers)
-            handshake = self._loop.create_task(connection.shake_hands(context), name="node port handshake")
-            self._handshakes.add(handshake)
-            handshake.add_done_callback(self._handshakes.discard)
+            self._serve(accepted, host, context)
+
+    def serve_tunnel(self, tunnel: TunnelEnd) -> None:
+        """Serve the connection in a tunnel as if its origin had connected to this listener."""
+        assert self._context is not None, "the listener has been opened"
+        self._serve(tunnel.connection, tunnel.origin, self._context, tunnel)
+
+    def _serve(
+        self, accepted: socket.socket, host: str, context: ssl.SSLContext, tunnel: TunnelEnd | None = None
+    ) -> None:
+        if not self._free_capacity(host):
+            accepted.close()
+            return
+        connection = _Connection(accepted, host, self._make_protocol, self._strangers)
+        connection.tunnel = tunnel
+        handshake = self._loop.create_task(connection.shake_hands(context), name="node port handshake")
+        self._handshakes.add(handshake)
+        handshake.add_done_callback(self._handshakes.discard)
 
     def _free_capacity(self, host: str) -> bool:
         """Return whether there is room for another stranger. The host with the most connections gives way first."""
@@ -107,6 +122,8 @@ class _Connection(asyncio.Protocol):
     """Passes a connection on to the server's protocol, and is in `strangers` for as long as it is a stranger's."""
 
     _protocol: asyncio.Protocol
+    # keeps it known to `tunnel_of`, for requests that are read after the tunnel has ended
+    tunnel: TunnelEnd | None = None
 
     def __init__(
         self, accepted: socket.socket, host: str, make_protocol: MakeProtocol, strangers: dict[_Connection, None]

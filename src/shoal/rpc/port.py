@@ -28,6 +28,7 @@ from shoal.model.states import Role
 from shoal.rpc.begun_response import break_off_if_begun
 from shoal.rpc.listener import Listener
 from shoal.rpc.tls import has_expired, identity_of
+from shoal.rpc.tunnel import TunnelEnd
 
 _log = structlog.get_logger(__name__)
 
@@ -135,6 +136,13 @@ class NodePort:
             listener = Listener(self._runner.server, self._node_count)
             self._listen(listener, port, context)
             self._listeners[port] = listener
+
+    def serve_tunnel(self, tunnel: TunnelEnd) -> None:
+        """Serve the connection in a tunnel like any other, unless the port has stopped."""
+        if self._listeners:
+            next(iter(self._listeners.values())).serve_tunnel(tunnel)
+        else:
+            tunnel.close()
 
     async def close(self, port: int) -> None:
         """Stop listening on one of the ports. Connections of nodes stay open."""

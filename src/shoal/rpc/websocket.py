@@ -14,17 +14,17 @@ import errno
 import math
 import os
 import socket
-import struct
 from collections.abc import Callable
-from typing import Protocol
 
 import msgspec
 from aiohttp import ClientError, ClientWebSocketResponse, WSMsgType, web
 
 from shoal.core.dispatch.session_pace import SIGNS_BEFORE_SILENCE
 from shoal.lib.supervise import cancel_and_wait
+from shoal.lib.tcp_state import TcpSocket, TcpState, read_tcp_state, try_tcp_option
 from shoal.model.messages import Message
 from shoal.rpc.link import LinkClosed, LinkSilent, PeerHangs
+from shoal.rpc.tunnel import tunnel_of
 
 MAX_FRAME_BYTES = 64 << 20
 PING_PERIOD_SECONDS = 1.0
@@ -40,22 +40,13 @@ MAX_LATE_SECONDS = 1.0
 # the kernel gives up later than we do: it doesn't say why a connection ended
 KERNEL_SILENCE_SECONDS = SILENCE_SECONDS + 1.0
 CLOSE_TIMEOUT_SECONDS = 1.0
-# struct tcp_info: tcpi_unacked, tcpi_last_data_recv and tcpi_last_ack_recv (linux/tcp.h)
-_TCP_INFO_BYTES = 60
-_UNACKED = struct.Struct("=24xI24xII")
+# The first six repeats of a lost segment come at equal intervals instead of doubling ones (Linux 2.6.34).
+_TCP_THIN_LINEAR_TIMEOUTS = 16
 
 WebSocket = ClientWebSocketResponse | web.WebSocketResponse
 
 _encoder = msgspec.msgpack.Encoder()
 _decoder: msgspec.msgpack.Decoder[Message] = msgspec.msgpack.Decoder(Message)
-
-
-class _Socket(Protocol):
-    def fileno(self) -> int: ...
-
-    def setsockopt(self, level: int, option: int, value: int, /) -> None: ...
-
-    def getsockopt(self, level: int, option: int, size: int, /) -> bytes: ...
 
 
 class FrameSocket:
@@ -83,7 +74,8 @@ class FrameSocket:
         self._min_check_interval = min_check_interval
         self._reason = ""
         self._silence_seconds = STALLABLE_SILENCE_SECONDS if may_stall else SILENCE_SECONDS
-        self._socket: _Socket | None = web_socket.get_extra_info("socket")
+        self._socket: TcpSocket | None = web_socket.get_extra_info("socket")
+        self.tunnel = tunnel_of(web_socket.get_extra_info)
         self._silent = False
         self._closing: asyncio.Task[None] | None = None
         if self._socket is not None:
@@ -91,6 +83,7 @@ class FrameSocket:
                 limit_ms = 0 if may_stall else int(KERNEL_SILENCE_SECONDS * 1000)
                 self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, limit_ms)
                 self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            try_tcp_option(self._socket, _TCP_THIN_LINEAR_TIMEOUTS, 1)
         self._pinging: asyncio.Task[None] | None = None
         self._next_check: asyncio.TimerHandle | None = None
         self._check_due_at = 0.0
@@ -132,7 +125,7 @@ class FrameSocket:
             self._silent = True
         if self._reason:
             return PeerHangs(self._reason)
-        if self._silent:
+        if self._silent or (self.tunnel is not None and self.tunnel.is_silent):
             return LinkSilent(f"nothing was acknowledged for {self._silence_seconds:g} s")
         return LinkClosed(f"the link is closed: {reason}")
 
@@ -217,12 +210,17 @@ class FrameSocket:
         """Return the number of unacknowledged segments, and the seconds since the last data and acknowledgement."""
         if self._socket is None:
             return 0, 0.0, 0.0
-        if self._socket.fileno() < 0:
-            # uvloop's sockets would raise ValueError
-            raise OSError(errno.EBADF, "the connection is closed")
-        information = self._socket.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO_BYTES)
-        unacknowledged, last_data_ms, last_heard_ms = _UNACKED.unpack(information)
-        return unacknowledged, last_data_ms / 1000, last_heard_ms / 1000
+        state = read_tcp_state(self._socket)
+        return state.unacknowledged_segments, state.last_data_ms / 1000, state.last_acknowledgement_ms / 1000
+
+    def tcp_state(self) -> TcpState | None:
+        """Return what the kernel knows about the connection; None once the link is closed."""
+        if self._socket is None or self._web_socket.closed:
+            return None
+        try:
+            return read_tcp_state(self._socket)
+        except OSError:
+            return None
 
     def abort(self) -> None:
         """Close at once, without a closing handshake."""
@@ -263,20 +261,22 @@ class WebSocketLink:
         min_check_interval: Callable[[], float] = lambda: MIN_CHECK_SECONDS,
     ) -> None:
         self.notices_silence = silence_timeout is not None
-        self._frames = FrameSocket(web_socket, silence_timeout, min_check_interval=min_check_interval)
+        self.frames = FrameSocket(web_socket, silence_timeout, min_check_interval=min_check_interval)
+        # the address of the manager that passes this link on, if this node has opened it through a tunnel
+        self.intermediary = self.frames.tunnel.intermediary if self.frames.tunnel is not None else ""
 
     async def send(self, message: Message) -> None:
         """Send a message; wait while the peer is too slow. Raises LinkClosed."""
-        await self._frames.send(_encoder.encode(message))
+        await self.frames.send(_encoder.encode(message))
 
     async def receive(self) -> Message:
         """Return the next message. Raises LinkClosed when the peer has closed the link, LinkSilent when it is dead."""
-        return _decoder.decode(await self._frames.receive())
+        return _decoder.decode(await self.frames.receive())
 
     def close(self) -> None:
         """Close the link for both ends."""
-        self._frames.close()
+        self.frames.close()
 
     async def wait_closed(self) -> None:
         """Return when the link is closed and its background tasks have ended."""
-        await self._frames.wait_closed()
+        await self.frames.wait_closed()

@@ -31,6 +31,7 @@ from shoal.model.node_port import Acknowledged, CertificateCall, Identity, JoinG
 from shoal.model.states import Role
 from shoal.rpc.dialer import CALL_TIMEOUT_SECONDS, MAX_REDIRECTS, Dialer
 from shoal.rpc.link import LinkClosed
+from shoal.rpc.paths import ManagerPaths
 from shoal.rpc.port import Admits
 from shoal.rpc.websocket import WATCH_PERIOD_SECONDS
 from tests.sim.cluster.network import Connection, Listener, Machine, Network, Serve
@@ -71,6 +72,7 @@ class MessageLink:
     """Like `rpc.websocket.WebSocketLink`, over a simulated connection."""
 
     notices_silence = False
+    intermediary = ""
 
     def __init__(self, connection: Connection) -> None:
         self._connection = connection
@@ -93,6 +95,10 @@ class SimulatedDialer(Dialer):
         self._machine = machine
         self._read_identity = identity
         self._identity = identity()
+        self.paths = ManagerPaths()
+
+    def has_successor(self, address: str, path: str) -> bool:
+        return False
 
     def renew(self, context: object) -> None:
         self._identity = self._read_identity()

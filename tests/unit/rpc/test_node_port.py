@@ -85,6 +85,8 @@ ROUTES: dict[tuple[str, str], dict[str, int | str]] = {
     ("GET", "/v2/{name:.+}/manifests/{reference}"): NODES,
     ("GET", "/v2/{image}/blobs/{digest}"): NODES,
     ("GET", "/nodes/{id}/stream"): MANAGERS,
+    ("GET", "/tunnel"): NODES,
+    ("GET", "/tunnel/exit"): MANAGERS,
     ("POST", "/health"): MANAGERS,
     ("POST", "/raft/join"): MANAGERS,
     ("GET", "/raft"): MANAGERS,

@@ -9,8 +9,8 @@ from aiohttp import web
 from shoal.core.data.volumes.kept_from_pruning import needed_volumes
 from shoal.core.dispatch.session_pace import check_period_seconds
 from shoal.daemon.node_port.image_registry import BLOB_PATH, MANIFEST_PATH, ImageRegistry
+from shoal.daemon.node_port.tunnels import Tunnels, client_host
 from shoal.errors import Conflict, Forbidden, Unauthenticated, Unavailable
-from shoal.lib.addresses import without_mapping
 from shoal.manager.group.former_address import HELLO_PATH
 from shoal.manager.group.raft_transport import RAFT_PATH, SNAPSHOT_PATH
 from shoal.manager.manager import HEALTH_PATH, RELAY_PATH, Manager
@@ -33,6 +33,7 @@ from shoal.model.states import Role
 from shoal.rpc.dialer import ROOT_PATH
 from shoal.rpc.port import Admits, NodePort, PortRoute, read_call, reply
 from shoal.rpc.relay import splice
+from shoal.rpc.tunnel import TUNNEL_EXIT_PATH, TUNNEL_PATH, TunnelEnd
 from shoal.rpc.websocket import MAX_FRAME_BYTES, FrameSocket, WebSocketLink
 
 CERTIFICATE_PATH = "/certificate"
@@ -59,6 +60,11 @@ def make_node_port(manager: Manager, cluster_id: str, api: web.Application, imag
     `api` is Docker's API for requests forwarded by other managers; `images` serves the swarm's own images.
     """
     handlers = _Handlers(manager, images)
+
+    def serve_tunnel(tunnel: TunnelEnd) -> None:
+        port.serve_tunnel(tunnel)
+
+    tunnels = Tunnels(manager, serve_tunnel)
     routes = (
         PortRoute("POST", ROOT_PATH, Admits.ANYONE, handlers.root),
         PortRoute("POST", CERTIFICATE_PATH, Admits.ANYONE, handlers.certificate),
@@ -72,6 +78,8 @@ def make_node_port(manager: Manager, cluster_id: str, api: web.Application, imag
         PortRoute("GET", STREAM_PATH, Admits.NODES, handlers.stream),
         PortRoute("GET", MANIFEST_PATH, Admits.NODES, handlers.image_manifest),
         PortRoute("GET", BLOB_PATH, Admits.NODES, handlers.image_blob),
+        PortRoute("GET", TUNNEL_PATH, Admits.NODES, tunnels.pass_on),
+        PortRoute("GET", TUNNEL_EXIT_PATH, Admits.MANAGERS, tunnels.serve_exit),
         PortRoute("GET", RELAY_PATH, Admits.MANAGERS, handlers.relay),
         PortRoute("POST", HEALTH_PATH, Admits.MANAGERS, handlers.health),
         PortRoute("POST", JOIN_PATH, Admits.MANAGERS, handlers.join),
@@ -180,7 +188,7 @@ class _Handlers:
         if members is None:
             self._manager.require_leader("adds managers")
             raise Unavailable("this manager has just been elected: try again")
-        return reply(await members.join(call, required(identity), _client(request)))
+        return reply(await members.join(call, required(identity), client_host(request)))
 
     async def data_key(self, _request: web.Request, _identity: Identity | None) -> web.Response:
         """Give a new manager the key of the state in etcd."""
@@ -217,7 +225,7 @@ class _Handlers:
             min_check_interval=lambda: check_period_seconds(store.view.count(Node)),
         )
         try:
-            await self._manager.serve_session(link, required(identity), _client(request))
+            await self._manager.serve_session(link, required(identity), client_host(request))
         finally:
             await link.wait_closed()
         return web_socket
@@ -273,8 +281,3 @@ async def _accept(request: web.Request) -> web.WebSocketResponse:
     web_socket = web.WebSocketResponse(max_msg_size=MAX_FRAME_BYTES, compress=False)
     await web_socket.prepare(request)
     return web_socket
-
-
-def _client(request: web.Request) -> str:
-    """Return the caller's address, as other nodes write it."""
-    return without_mapping(request.remote or "")

@@ -8,6 +8,8 @@ import random
 from collections.abc import Awaitable, Callable
 from typing import TypeVar
 
+import structlog
+
 from shoal.core.dispatch.session_pace import manager_silence_seconds, opening_seconds
 from shoal.daemon.node_port.routes import SESSION_PATH, STREAM_PATH
 from shoal.daemon.settings.addresses import split_address
@@ -21,6 +23,8 @@ from shoal.rpc.dialer import Dialer
 from shoal.rpc.link import Frames, Link, make_frame_pair, make_pair
 from shoal.rpc.relay import MAX_FRAMES_QUEUED
 from shoal.rpc.tls import MANAGER_NAME
+
+_log = structlog.get_logger(__name__)
 
 T = TypeVar("T")
 A = TypeVar("A", bound=Struct)
@@ -47,11 +51,23 @@ class ManagerLinks:
         self._leader_hint = ""
         # the address of the manager that serves the current session; empty if it is the one on this node
         self._session_address = ""
+        self._session_intermediary = ""
         self._manager_silence_seconds = DEFAULT_SILENCE_SECONDS
 
     def open(self) -> None:
         """Start using this node's certificate for connections."""
         self._dialer = self._state.runtime.transport.dialer(self._state.credentials)
+        self._dialer.paths.other_managers = self._other_managers
+
+    def _other_managers(self) -> list[str]:
+        membership = self._state.membership
+        return [each.address for each in membership.managers if each.node_id != membership.node_id]
+
+    @property
+    def session_intermediary_id(self) -> str:
+        """The node id of the manager through which the session passes; empty if it is direct, or there is none."""
+        managers = self._state.membership.managers
+        return next((each.node_id for each in managers if each.address == self._session_intermediary), "")
 
     async def close(self) -> None:
         """Close all connections."""
@@ -73,6 +89,7 @@ class ManagerLinks:
             Forbidden: this node has been removed from the swarm.
             ShoalError: no manager accepts the connection.
         """
+        self._session_intermediary = ""
         identity = self._state.credentials.identity()
         manager = self._local_manager()
         if manager is not None and manager.is_leader:
@@ -83,7 +100,9 @@ class ManagerLinks:
         last: ShoalError = Unavailable("no manager of the swarm is known")
         timeout_seconds = opening_seconds(self._manager_silence_seconds)
         is_large = self._manager_silence_seconds > DEFAULT_SILENCE_SECONDS
-        for address in self._addresses_to_try(likely_leader_first=is_large):
+        addresses = self._addresses_to_try(likely_leader_first=is_large)
+        addresses.sort(key=lambda address: not self.dialer.has_successor(address, SESSION_PATH))
+        for address in addresses:
             try:
                 link = await self.dialer.open_link(address, SESSION_PATH, self._max_silence_seconds, timeout_seconds)
             except Forbidden:
@@ -92,7 +111,10 @@ class ManagerLinks:
                 last = error
                 continue
             self._session_address = address
-            if self._state.membership.join_address not in ("", address):
+            self._session_intermediary = link.intermediary
+            if self._session_intermediary:
+                _log.info("the session passes through another manager", to=address, through=self._session_intermediary)
+            elif self._state.membership.join_address not in ("", address):
                 # a full disk mustn't cost the session
                 with contextlib.suppress(OSError):
                     await self._state.remember(join_address="")
@@ -112,6 +134,8 @@ class ManagerLinks:
     def set_silence_timeout(self, seconds: float) -> None:
         """Apply what the current manager says about its signs of life; 0 from managers of older versions."""
         self._manager_silence_seconds = seconds or DEFAULT_SILENCE_SECONDS
+        # if the leader of a large swarm died, thousands of requests for tunnels would delay its successor
+        self.dialer.paths.replaces_stalled_links = self._manager_silence_seconds <= DEFAULT_SILENCE_SECONDS
 
     async def open_stream(self, stream_id: str) -> Frames:
         """Open a stream that was requested by the manager of the current session."""
@@ -152,7 +176,8 @@ class ManagerLinks:
         if self._local_manager() is not None:
             # it knows who has the image; its advertised address may not be reachable from this host itself
             addresses.insert(0, self._own_address())
-        registry = SwarmRegistry(tuple(addresses), self._state.credentials.client_context(), MANAGER_NAME)
+        context = self._state.credentials.client_context()
+        registry = SwarmRegistry(tuple(addresses), context, MANAGER_NAME, self.dialer.download_connector)
         return await self._state.runtime.engine.images.obtain(reference, registry)
 
     def _own_address(self) -> str:

@@ -77,7 +77,8 @@ class RegistryHttp:
         # named from the start: some registries answer a token that may only pull with 403, not with a new challenge
         self._scopes = (repository_scope(reference.path, pushes=action == "push"),) if reference.path else ()
         self._order = EndpointOrder(endpoints)
-        self._connections = Connections({"User-Agent": user_agent(), "Accept-Encoding": "identity"}, STALL_SECONDS)
+        headers = {"User-Agent": user_agent(), "Accept-Encoding": "identity"}
+        self._connections = Connections(headers, STALL_SECONDS, swarm.make_connector if swarm is not None else None)
         self._clients = {
             endpoint: EndpointClient(endpoint, reference.registry, credentials, self._connections, swarm)
             for endpoint in endpoints

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import ssl
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Any
 from urllib.parse import unquote, urlsplit
 
@@ -37,9 +37,16 @@ class Connections:
     Args:
         headers: for every request.
         stall_seconds: how long a server may send nothing.
+        make_connector: replaces the usual way to connect.
     """
 
-    def __init__(self, headers: Mapping[str, str], stall_seconds: float) -> None:
+    def __init__(
+        self,
+        headers: Mapping[str, str],
+        stall_seconds: float,
+        make_connector: Callable[[], aiohttp.BaseConnector] | None = None,
+    ) -> None:
+        self._make_connector = make_connector or aiohttp.TCPConnector
         self._headers = headers
         self._stall_seconds = stall_seconds
         # by SOCKS proxy, as each needs a connector of its own
@@ -89,7 +96,7 @@ class Connections:
     def _session(self, socks_proxy: str) -> aiohttp.ClientSession:
         if socks_proxy not in self._sessions:
             self._sessions[socks_proxy] = aiohttp.ClientSession(
-                connector=_socks_connector(socks_proxy) if socks_proxy else None,
+                connector=_socks_connector(socks_proxy) if socks_proxy else self._make_connector(),
                 auto_decompress=False,
                 cookie_jar=aiohttp.DummyCookieJar(),
                 headers=self._headers,
