@@ -21,6 +21,7 @@ from shoal.core.data.backups.repository import PASSWORD, sftp_server
 from shoal.engine.project_files.carried_ledgers import LEDGERS
 from shoal.engine.volumes.local_volumes import DATA, RECORD_FILE
 from shoal.engine.volumes.transfer.programs import Ended, require, result_of, started
+from shoal.engine.volumes.transfer.uploads import keeping_queues_short
 from shoal.errors import Conflict, NotFound, ShoalError
 from shoal.lib.units import parse_time_ns
 from shoal.model.backups import Repository, Snapshot
@@ -215,7 +216,10 @@ class Restic:
         with self._ssh() as (options, read_ssh_errors), self._authority() as trust:
             command = ["restic", "--cleanup-cache", *options, *style, *trust, *words]
             place = directory or self._scratch
-            async with started(command, place, variables, GRACE_SECONDS, stdout=asyncio.subprocess.PIPE) as process:
+            async with (
+                started(command, place, variables, GRACE_SECONDS, stdout=asyncio.subprocess.PIPE) as process,
+                keeping_queues_short(process.pid),
+            ):
                 ended = await _result_within(timeout_seconds, process, harmless, on_output)
             if ended.code == _TIMED_OUT:
                 said = ended._replace(errors=ended.errors + read_ssh_errors())

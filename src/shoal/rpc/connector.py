@@ -22,7 +22,7 @@ from aiohttp import (
 from aiohttp.client_proto import ResponseHandler
 
 from shoal.lib.addresses import join_address
-from shoal.lib.short_queues import keep_queue_short
+from shoal.lib.tcp.short_queues import keep_queue_short
 from shoal.rpc.attempts import connect_insistently, first_success
 from shoal.rpc.paths import ManagerPaths
 from shoal.rpc.tunnel import TunnelEnd

@@ -14,6 +14,7 @@ from collections import Counter
 from collections.abc import Callable
 from typing import cast
 
+from shoal.lib.tcp.short_queues import keep_queue_short
 from shoal.rpc.tunnel import TunnelEnd
 
 MAX_STRANGERS = 1024
@@ -163,6 +164,7 @@ class _Connection(asyncio.Protocol):
         self._transport = cast("asyncio.Transport", transport)
         if transport.get_extra_info("peercert"):
             self._bytes_left = None
+            keep_queue_short(transport.get_extra_info("socket"))
             self._release()
         self._protocol = self._make_protocol()
         self._protocol.connection_made(transport)

@@ -15,7 +15,7 @@ from aiohttp import ClientWebSocketResponse
 from shoal.errors import ShoalError
 from shoal.lib.backoff import Backoff
 from shoal.lib.supervise import cancel_and_wait
-from shoal.lib.tcp_state import TcpState
+from shoal.lib.tcp.state import TcpState
 from shoal.rpc.paths import ManagerPaths
 from shoal.rpc.websocket import MIN_CHECK_SECONDS, PING_PERIOD_SECONDS, FrameSocket
 

@@ -21,7 +21,7 @@ from aiohttp import ClientError, ClientWebSocketResponse, WSMsgType, web
 
 from shoal.core.dispatch.session_pace import SIGNS_BEFORE_SILENCE
 from shoal.lib.supervise import cancel_and_wait
-from shoal.lib.tcp_state import TcpSocket, TcpState, read_tcp_state, try_tcp_option
+from shoal.lib.tcp.state import TcpSocket, TcpState, read_tcp_state, try_tcp_option
 from shoal.model.messages import Message
 from shoal.rpc.link import LinkClosed, LinkSilent, PeerHangs
 from shoal.rpc.tunnel import tunnel_of

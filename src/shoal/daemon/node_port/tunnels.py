@@ -11,7 +11,6 @@ from aiohttp import web
 
 from shoal.errors import Forbidden, InvalidArgument, NotFound, Unavailable
 from shoal.lib.addresses import without_mapping
-from shoal.lib.short_queues import keep_queue_short
 from shoal.manager.manager import Manager
 from shoal.model.node_port import Identity
 from shoal.rpc.tunnel import MAX_TUNNEL_FRAME_BYTES, TUNNEL_EXIT_PATH, TunnelEnd, pass_on, tunnel_of
@@ -96,5 +95,4 @@ def _may_stall(request: web.Request) -> bool:
 async def _accept_hop(request: web.Request) -> tuple[web.WebSocketResponse, FrameSocket]:
     web_socket = web.WebSocketResponse(max_msg_size=MAX_TUNNEL_FRAME_BYTES, compress=False)
     await web_socket.prepare(request)
-    keep_queue_short(request.get_extra_info("socket"))
     return web_socket, FrameSocket(web_socket, may_stall=_may_stall(request))

@@ -11,14 +11,15 @@ import contextlib
 import socket
 import struct
 
-from shoal.lib.tcp_state import TcpSocket, TcpState, read_tcp_state, try_tcp_option
+from shoal.lib.tcp.state import TcpSocket, TcpState, read_tcp_state, try_tcp_option
 
 MAX_QUEUE_US = 50_000
 # so that a transfer also ends if others keep the queue full
 MIN_BYTES_PER_SECOND = 64 << 10
+INITIAL_WINDOW_SEGMENTS = 10
 UNLIMITED = 0xFFFF_FFFF
 SLOWER, FASTER = 0.75, 1.1
-BUSY_PERIOD_SECONDS, IDLE_PERIOD_SECONDS = 0.1, 0.5
+BUSY_PERIOD_SECONDS, IDLE_PERIOD_SECONDS = 0.1, 5.0
 # TCP heeds it without the fq queueing discipline since Linux 4.13
 _SO_MAX_PACING_RATE = 47
 
@@ -37,21 +38,26 @@ def keep_queue_short(connection: TcpSocket | None) -> None:
 def next_bytes_per_second(state: TcpState) -> int:
     """Return the rate at which a connection may send until it is looked at again."""
     limit = min(state.max_bytes_per_second, UNLIMITED)
-    if not state.unsent_bytes and state.unacknowledged_segments <= 1:
-        # the rate of a sender that has little to say tells nothing about the link
-        return limit
     if state.round_trip_us - state.min_round_trip_us > MAX_QUEUE_US:
         return max(MIN_BYTES_PER_SECOND, min(limit, int(state.delivered_bytes_per_second * SLOWER)))
     return min(int(limit * FASTER), UNLIMITED)
 
 
-def pace(connection: TcpSocket) -> float:
-    """Adjust a connection's rate once, and return the seconds until the next time. Raises OSError."""
+def pace(connection: TcpSocket) -> bool:
+    """Adjust a connection's rate once, and return whether it has much to send. Raises OSError."""
     state = read_tcp_state(connection)
+    if not state.unsent_bytes and state.unacknowledged_segments < INITIAL_WINDOW_SEGMENTS:
+        # the rate of a sender that has little to say tells nothing about the link
+        return False
     connection.setsockopt(socket.SOL_SOCKET, _SO_MAX_PACING_RATE, struct.pack("I", next_bytes_per_second(state)))
-    return BUSY_PERIOD_SECONDS if state.unacknowledged_segments or state.unsent_bytes else IDLE_PERIOD_SECONDS
+    return True
 
 
-def _keep_pacing(connection: TcpSocket) -> None:
+def _keep_pacing(connection: TcpSocket, waited_seconds: float = 0.0) -> None:
     with contextlib.suppress(OSError):
-        asyncio.get_running_loop().call_later(pace(connection), _keep_pacing, connection)
+        is_busy = pace(connection)
+        # a manager has thousands of idle connections
+        wait_seconds = (
+            BUSY_PERIOD_SECONDS if is_busy else min(waited_seconds + BUSY_PERIOD_SECONDS, IDLE_PERIOD_SECONDS)
+        )
+        asyncio.get_running_loop().call_later(wait_seconds, _keep_pacing, connection, wait_seconds)

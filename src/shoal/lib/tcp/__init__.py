@@ -1,0 +1,1 @@
+"""The state and the pace of TCP connections."""
