@@ -278,6 +278,7 @@ class Manager:
         self._raft = await self._open_raft(self.store, self.transport)
         if isinstance(self._raft, RaftDriver):
             self.transport.attach(self._raft)
+            self._raft.set_loss_check(self.dialer.paths.is_any_lossy)
         self.store.attach(self._raft)
         self._tasks = [
             asyncio.create_task(supervise("leadership", self._follow_leadership), name="leadership"),

@@ -203,6 +203,10 @@ class RaftDriver:
         """Wait so many times as long for members that are silent."""
         self._loop.tick_factor = factor
 
+    def set_loss_check(self, are_links_lossy: Callable[[], bool]) -> None:
+        """While this returns true, wait longer for silent members, except for a leader whose host is down."""
+        self._loop.are_links_lossy = are_links_lossy
+
     def set_snapshots(self, interval: int, entries_kept: int, files_kept: int) -> None:
         """Set the entries between snapshots, the entries kept before one, and the older files kept."""
         self._loop.keeper.set(interval, entries_kept, files_kept)

@@ -68,6 +68,8 @@ DEPOSED = "this manager lost leadership; the change may still be made"
 STALLED = "the disk of this manager has stalled: see `shoal doctor` on its node"
 # a leader that is silent for so long is busy, or its host has lost power
 TICKS_UNTIL_SEARCH = 4
+# On a lossy link, TCP holds all messages back for seconds while it repeats a lost one.
+LOSSY_TICK_FACTOR = 5
 BEFORE_WRITE_TYPES = frozenset({MessageType.APPEND, MessageType.HEARTBEAT})
 # Snapshots are sent by the snapshot keeper, with their file.
 NOT_AFTER_WRITE_TYPES = BEFORE_WRITE_TYPES | {MessageType.SNAPSHOT}
@@ -88,6 +90,7 @@ class RunLoop:
         failure: the error that ended this member, once there is one.
         applied_index: of the last entry that the state machine has applied.
         tick_factor: stretches the ticks while a leader is known. Safety doesn't depend on any member's pace.
+        are_links_lossy: returns whether links to other members have lost packets lately.
     """
 
     def __init__(
@@ -125,6 +128,7 @@ class RunLoop:
         self._was_removed = False
         self._tick = 0
         self.tick_factor = 1.0
+        self.are_links_lossy: Callable[[], bool] = lambda: False
         self._proposals: deque[_Proposal] = deque()
         # Proposals that were appended, by the index of their entry.
         self._appended: dict[int, _Proposal] = {}
@@ -310,11 +314,21 @@ class RunLoop:
 
     def _note_tick(self) -> None:
         self._tick += 1
+        if self._tick % LOSSY_TICK_FACTOR and self._may_be_waiting_for_lost_packet():
+            self.node.tick(counts_silence=False)
+            return
         self.membership.note_tick()
         self.node.tick()
         raft = self.node.raft
         if raft.leader not in (NO_ONE, raft.id) and raft.election_elapsed == TICKS_UNTIL_SEARCH:
             self._transport.look_for(raft.leader)
+
+    def _may_be_waiting_for_lost_packet(self) -> bool:
+        """The search for a silent leader is never put off, and if its host is down, the leader is overdue at once."""
+        raft = self.node.raft
+        if raft.leader == NO_ONE or not self.are_links_lossy():
+            return False
+        return raft.leader == raft.id or TICKS_UNTIL_SEARCH <= raft.election_elapsed < self._settings.election_ticks
 
     def _campaign_at_once(self) -> None:
         """Skip the first election timeout of a single voter: no other member could win.

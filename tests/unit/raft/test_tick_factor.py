@@ -4,7 +4,28 @@ import asyncio
 
 import pytest
 
+from shoal.raft import run_loop
 from tests.doubles.raft_group import Group
+
+
+def test_on_lossy_links_a_dead_leader_is_replaced_but_silence_deposes_none(tmp_path, monkeypatch):
+    monkeypatch.setattr(run_loop, "LOSSY_TICK_FACTOR", 1_000_000)
+
+    async def check():
+        async with Group(tmp_path, 0) as group:
+            index = await (await group.found(3)).propose(b"last")
+            for driver in group.drivers.values():
+                assert await driver.read_barrier() >= index
+                driver.set_loss_check(lambda: True)
+                for _ in range(50):
+                    driver._loop._note_tick()
+                assert driver.leader_id == 1
+            for driver in group.drivers.values():
+                await driver.read_barrier()
+            await group.kill(1)
+            assert (await group.leader()).raft_id != 1
+
+    asyncio.run(check())
 
 
 @pytest.mark.parametrize("seed", range(5))

@@ -19,19 +19,18 @@ class Raft(RaftState):
 
     # -- time
 
-    def tick(self) -> None:
-        """Advance the timers by one tick."""
+    def tick(self, counts_silence: bool = True) -> None:
+        """Advance the timers by one tick. Without `counts_silence`, only the timer for heartbeats advances."""
+        if counts_silence:
+            self.election_elapsed += 1
         if self.role is RaftRole.LEADER:
             self._tick_leader()
-        else:
-            self.election_elapsed += 1
-            if self.is_promotable and self.election_elapsed >= self.randomized_election_ticks:
-                self.election_elapsed = 0
-                self.step(Message(MessageType.HUP, sender=self.id))
+        elif self.is_promotable and self.election_elapsed >= self.randomized_election_ticks:
+            self.election_elapsed = 0
+            self.step(Message(MessageType.HUP, sender=self.id))
 
     def _tick_leader(self) -> None:
         self.heartbeat_elapsed += 1
-        self.election_elapsed += 1
         if self.election_elapsed >= self.config.election_ticks:
             self.election_elapsed = 0
             if self.config.check_quorum:

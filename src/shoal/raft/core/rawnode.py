@@ -64,9 +64,9 @@ class RawNode:
         self._snapshots_held: list[Message] = []
         self._accepted: Ready | None = None
 
-    def tick(self) -> None:
-        """Advance the timers by one tick."""
-        self.raft.tick()
+    def tick(self, counts_silence: bool = True) -> None:
+        """Advance the timers by one tick; see `Raft.tick`."""
+        self.raft.tick(counts_silence)
 
     def campaign(self) -> None:
         """Start an election now."""
