@@ -113,6 +113,7 @@ class Agent:
         self._network = network
         self._streams = streams
         self._open_streams: set[asyncio.Task[None]] = set()
+        self._leads_since_ns = 0
         self._works: set[asyncio.Task[None]] = set()
         self.session_id = ""
         self._heartbeat_period_seconds = 5.0
@@ -173,6 +174,12 @@ class Agent:
 
     async def run(self) -> None:
         """Keep a session open forever."""
+        try:
+            await self._keep_session()
+        finally:
+            await cancel_and_wait(*self._open_streams)
+
+    async def _keep_session(self) -> None:
         backoff = Backoff(max_seconds=MAX_RETRY_SECONDS)
         redirected = False
         while True:
@@ -220,10 +227,16 @@ class Agent:
         if not isinstance(opened, SessionOpened):
             if isinstance(opened, EndSession):
                 self._keeper.session_refused(opened)
+                if opened.removed or opened.is_clone:
+                    await cancel_and_wait(*self._open_streams)
                 if opened.leader_address:
                     raise LeaderElsewhere(opened.reason)
                 raise LinkClosed(opened.reason)
             raise LinkClosed("the manager opened no session")
+        if opened.leads_since_ns != self._leads_since_ns:
+            # no request of a former leader may be carried out after one of this leader
+            await cancel_and_wait(*self._open_streams)
+            self._leads_since_ns = opened.leads_since_ns
         self.session_id = opened.session_id
         self.leader_takes_shutdown = opened.takes_shutdown
         self._heartbeat_period_seconds = opened.heartbeat_period_seconds
@@ -245,6 +258,8 @@ class Agent:
             self._monitoring.begin_session(None)
             await cancel_and_wait(*tasks)
             await cancel_and_wait(*self._works)
+            if not self._leads_since_ns:
+                await cancel_and_wait(*self._open_streams)
         for task in done:
             task.result()
 
@@ -304,7 +319,7 @@ class Agent:
             reason = f"the node already serves {MAX_STREAMS} streams: end some and try again"
             await link.send(StreamRefused(stream_id=stream_id, message=reason))
             return
-        task = self._begin(self._serve_stream(link, stream_id), "stream")
+        task = asyncio.create_task(self._serve_stream(link, stream_id), name="stream")
         self._open_streams.add(task)
         task.add_done_callback(self._open_streams.discard)
 

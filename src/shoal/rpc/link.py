@@ -32,6 +32,11 @@ class PeerHangs(LinkSilent):
     """The link is closed because the peer's process is silent, although its host responds."""
 
 
+def may_be_network_fault(error: BaseException | None) -> bool:
+    """Whether a link may have ended although nothing is wrong with its peer."""
+    return isinstance(error, LinkClosed) and not isinstance(error, PeerHangs)
+
+
 class Link(Protocol):
     """One end of a link.
 

@@ -1,5 +1,6 @@
 """Sessions and streams on links that break between two hosts, or drop out for seconds."""
 
+import subprocess
 from collections.abc import Iterator
 
 import pytest
@@ -25,6 +26,15 @@ def container_on_worker(lab: Lab) -> str:
     service = create(leader, "idle", ["sleep", "999"], more={"Mode": {"Global": {}}}, Placement=placement)
     assert wait_until(lambda: bool(running(leader, service)), 60)
     return running(leader, service)[0]["Status"]["ContainerStatus"]["ContainerID"]
+
+
+def test_a_command_sits_out_a_blip(lab: Lab) -> None:
+    command = ["docker", "-H", lab.node("m2").host, "exec", "-i", container_on_worker(lab), "cat"]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0) as process:
+        process.stdin.write(b"before\n")
+        assert process.stdout.readline() == b"before\n"
+        lab.blip("w1", "all", 5)
+        assert process.communicate(b"after\n", timeout=60)[0] == b"after\n"
 
 
 def test_a_worker_that_reaches_only_a_follower_works_until_it_dies(lab: Lab) -> None:

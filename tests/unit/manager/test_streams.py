@@ -109,11 +109,11 @@ def test_cancelled_request_leaves_no_open_stream() -> None:
     asyncio.run(scenario())
 
 
-def test_agent_closes_streams_with_its_session(tmp_path, monkeypatch) -> None:
+def test_streams_outlast_a_session_but_not_their_leader(tmp_path, monkeypatch) -> None:
     monkeypatch.setattr(agent_module, "MAX_STREAMS", 2)
 
     async def scenario() -> None:
-        async with running_cluster(tmp_path, 1) as cluster:
+        async with running_cluster(tmp_path, 1) as cluster, asyncio.timeout(30):
             node = cluster.nodes[0]
             session = cluster.leader.dispatcher.session_of(node.id)
             ends = [ManagerEnd(await session.streams.open(), "h1") for _ in range(2)]
@@ -126,6 +126,11 @@ def test_agent_closes_streams_with_its_session(tmp_path, monkeypatch) -> None:
             ends[0].close()
             await cluster.until(lambda: len(node.agent._open_streams) == 1, "one has ended")
             node.agent.reconnect("the test wants it")
+            await cluster.until(lambda: node.agent.session_id not in ("", session.id), "it has a new session")
+            with pytest.raises(NotFound, match="No such container"):
+                await ends[1].request(InspectContainer(task_id="none"))
+            cluster.leader.dispatcher._leads_since_ns += 1
+            node.agent.reconnect("another manager leads")
             with pytest.raises(LinkClosed):
                 await ends[1].receive()
             await cluster.until(lambda: not node.agent._open_streams, "none is left")

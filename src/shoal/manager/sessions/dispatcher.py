@@ -84,6 +84,7 @@ class Dispatcher:
         self._is_host_up = is_host_up
         self._store = store
         self._ids = ids
+        self._leads_since_ns = store.clock.now_ns()
         self._sessions: dict[str, Session] = {}
         self._clones = CloneGuard(store, self._sessions)
         self._serving: set[asyncio.Task[None]] = set()
@@ -198,9 +199,11 @@ class Dispatcher:
 
     async def _serve(self, link: Link, identity: Identity, address: str, opening: OpenSession) -> None:
         node_id = identity.node_id
-        session = Session(self._store, self._feed, link, self._ids, opening, identity.role)
+        session = Session(self._store, self._feed, link, self._ids, opening, identity.role, self._leads_since_ns)
         previous = self._sessions.get(node_id)
         if previous is not None:
+            if previous.run_id == session.run_id:
+                previous.streams.detach()
             previous.end("replaced by a new session of this node")
         self._sessions[node_id] = session
         absence = self._absences.pop(node_id, None)

@@ -54,7 +54,7 @@ from shoal.model.netstate import DataPath, DataPathChange, IngressState, Network
 from shoal.model.objects import Cluster, Meta, Node, NodeDescription, NodeStatus, Revision, Task, TaskStatus
 from shoal.model.routes import GatewayState
 from shoal.model.states import Role, ShutdownStage, TaskState
-from shoal.rpc.link import Link, LinkClosed
+from shoal.rpc.link import Link, LinkClosed, may_be_network_fault
 from shoal.store.store import Store
 from shoal.store.view import View
 
@@ -93,11 +93,20 @@ class Session:
         ids: generates ids for the session and its streams.
         opening: the node's first message; its node id has been checked against the certificate.
         certified_role: the role in the node's certificate.
+        leads_since_ns: as in `SessionOpened`.
     """
 
     def __init__(
-        self, store: Store, feed: SessionFeed, link: Link, ids: Ids, opening: OpenSession, certified_role: Role
+        self,
+        store: Store,
+        feed: SessionFeed,
+        link: Link,
+        ids: Ids,
+        opening: OpenSession,
+        certified_role: Role,
+        leads_since_ns: int,
     ) -> None:
+        self._leads_since_ns = leads_since_ns
         self.id = ids.new()
         self.run_id = opening.run_id
         self._feed = feed
@@ -146,6 +155,7 @@ class Session:
                 wants_heartbeats=self.has_heartbeats,
                 takes_upkeep=monitoring is not None,
                 takes_shutdown=True,
+                leads_since_ns=self._leads_since_ns,
             )
         )
         self.streams.begin()
@@ -160,6 +170,8 @@ class Session:
                 monitoring.connected(self._node_id, self._link) if monitoring is not None else contextlib.nullcontext()
             ):
                 done, _ = await asyncio.wait((*tasks, self._ending), return_when=asyncio.FIRST_COMPLETED)
+            if any(may_be_network_fault(task.exception()) for task in done):
+                self.streams.detach()
         finally:
             await cancel_and_wait(*tasks)
             self.streams.close("the node's session ended")

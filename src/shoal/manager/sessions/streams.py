@@ -1,6 +1,7 @@
 """Streams from a node to the leader: requested through the node's session, opened by the node, used by the caller.
 
-Each session has its own streams, which end with it. A stream's id is a secret known only to that session's node.
+Each session has its own streams, which end with it unless the network is the cause. A stream's id is a secret known
+only to that session's node.
 """
 
 from __future__ import annotations
@@ -21,6 +22,7 @@ class NodeStream:
     def __init__(self, frames: Frames, on_close: Callable[[NodeStream], None]) -> None:
         self._frames = frames
         self._on_close = on_close
+        self.ends_with_session = False
         self._closed = asyncio.Event()
 
     async def send(self, frame: bytes) -> None:
@@ -112,6 +114,10 @@ class NodeStreams:
         awaited = self._awaited.get(stream_id)
         if awaited is not None and not awaited.done():
             awaited.set_exception(Unavailable(reason))
+
+    def detach(self) -> None:
+        """Let the open streams outlast the session. Each has its own connection, which may sit out a blip."""
+        self._open -= {stream for stream in self._open if not stream.ends_with_session}
 
     def close(self, reason: str) -> None:
         """End all streams because the session has ended."""

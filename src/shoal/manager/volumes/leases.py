@@ -76,7 +76,8 @@ class Leases:
         return min(map(renewal_period_ns, durations_ns), default=SECOND_NS) / SECOND_NS
 
     async def _renew(self, node_id: str) -> None:
-        async with stream_to(self._work, node_id) as end:
+        # a lease is too short to wait for a broken path, when the next session may take another
+        async with stream_to(self._work, node_id, ends_with_session=True) as end:
             await end.request(OfferLeases())
             await self._store.consensus.propose(self._store.encode(()))
             holders = [pair for pair in self._holders() if pair[0].node_id == node_id]

@@ -22,7 +22,7 @@ from shoal.rpc.relay import A, ManagerEnd, expect
 
 
 @contextlib.asynccontextmanager
-async def stream_to(work: DataWork, node_id: str) -> AsyncIterator[ManagerEnd]:
+async def stream_to(work: DataWork, node_id: str, *, ends_with_session: bool = False) -> AsyncIterator[ManagerEnd]:
     """Provide a stream to a node. Raises Unavailable, or Conflict if its version doesn't know these requests."""
     node, session = work.store.view.node(node_id), work.dispatcher.session_of(node_id)
     name = node_name(node, node_id)
@@ -30,7 +30,9 @@ async def stream_to(work: DataWork, node_id: str) -> AsyncIterator[ManagerEnd]:
         raise Unavailable(f"node {name} is not connected")
     if not has_level(node):
         raise Conflict(f"node {name} runs a version that can't move or back up volumes: upgrade it")
-    end = ManagerEnd(await session.streams.open(), name)
+    stream = await session.streams.open()
+    stream.ends_with_session = ends_with_session
+    end = ManagerEnd(stream, name)
     try:
         yield end
     finally:
