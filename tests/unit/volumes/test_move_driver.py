@@ -17,7 +17,7 @@ from tests.unit.volumes.swarm import DataSwarm, spec_of
 
 @pytest.fixture
 def requests_of_nodes(monkeypatch):
-    monkeypatch.setattr(move_driver, "request_of_node", requests := AsyncMock())
+    monkeypatch.setattr(move_driver.KeptStreams, "request", requests := AsyncMock())
     return requests
 
 

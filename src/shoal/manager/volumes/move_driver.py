@@ -21,7 +21,13 @@ from shoal.errors import Conflict, NotLeader, OutOfSequence, ShoalError, Unavail
 from shoal.lib.backoff import Backoff
 from shoal.lib.units import SECOND_NS
 from shoal.manager.volumes.archives import relay_upload
-from shoal.manager.volumes.nodes import find_shared_folders, follow_request, relay_pass, request_of_node, stream_to
+from shoal.manager.volumes.nodes import (
+    KeptStreams,
+    find_shared_folders,
+    follow_request,
+    relay_pass,
+    stream_to,
+)
 from shoal.manager.volumes.scratch_services import subject_of, trial_service
 from shoal.manager.volumes.work import DataWork
 from shoal.model.actions import Action
@@ -42,6 +48,8 @@ MAX_TIDY_RETRY_SECONDS = 10.0
 MAX_PASSES = 6
 SHRINKING_SHARE = 0.7
 SHORT_PASS_SECONDS = 1.0
+# A later pass that has sent less has spent its time on round trips or on looking, which the next one would too.
+SMALL_PASS_BYTES = 64 << 10
 # for an update or a job to end
 MAX_WAIT_SECONDS = 900.0
 # for a node to report its volumes
@@ -54,6 +62,7 @@ class MoveDriver:
     def __init__(self, work: DataWork, move: Move) -> None:
         self._work = work
         self._store = work.store
+        self._streams = KeptStreams(work)
         self._id = move.id
         self._has_ended = move.has_ended
         self._upload_warnings: tuple[str, ...] | None = None
@@ -68,8 +77,9 @@ class MoveDriver:
                 try:
                     await self._step(move)
                 except OutOfSequence:
-                    continue
+                    await self._streams.close()
                 except ShoalError as error:
+                    await self._streams.close()
                     attempts[move.phase] += 1
                     is_passing = isinstance(error, Unavailable) and attempts[move.phase] < MAX_ATTEMPTS
                     is_swapping = isinstance(error, Unavailable) and steps.may_have_swapped(move)
@@ -81,6 +91,7 @@ class MoveDriver:
         finally:
             self._work.progress.pop(self._id, None)
             self._work.uploads.pop(self._id, None)
+            await self._streams.close()
 
     async def _step(self, move: Move) -> None:
         _log.info("moving volumes", volumes=move.volumes, phase=str(move.phase), target=move.target_id)
@@ -100,8 +111,9 @@ class MoveDriver:
         self._report("checking the nodes, and pulling images")
         measured, checked = calls.Measured(size_bytes=0), move
         if not move.is_restore:
+            await self._streams.open_together((move.source_id, move.target_id))
             checked = replace(move, shared=await find_shared_folders(self._work, move))
-            measured = await request_of_node(self._work, move.source_id, calls.CheckSource(volumes=checked.copied))
+            measured = await self._streams.request(move.source_id, calls.CheckSource(volumes=checked.copied))
         check = calls.CheckTarget(
             move_id=move.id,
             volumes=checked.copied,
@@ -110,7 +122,7 @@ class MoveDriver:
             is_restore=move.is_restore,
             is_import=move.is_import,
         )
-        await request_of_node(self._work, move.target_id, check)
+        await self._streams.request(move.target_id, check)
         checked = replace(checked, phase=Phase.COPYING, size_bytes=measured.size_bytes, labels=measured.labels)
         await self._write(move, lambda view: [MOVES.put(view, move.id, checked)])
 
@@ -159,7 +171,9 @@ class MoveDriver:
             self._report("copying" if number == 1 else "copying what has changed", move.size_bytes * (number == 1))
             flaw = await self._make_pass(move, is_last=False)
             seconds = self._work.clock.monotonic() - began_at
-            if not flaw and not SHORT_PASS_SECONDS < seconds < SHRINKING_SHARE * last_seconds:
+            is_shrinking = SHORT_PASS_SECONDS < seconds < SHRINKING_SHARE * last_seconds
+            was_small = number > 1 and self._work.progress[self._id].done_bytes < SMALL_PASS_BYTES
+            if not flaw and (was_small or not is_shrinking):
                 return
             last_seconds = seconds
         if flaw:
@@ -173,7 +187,7 @@ class MoveDriver:
         flaws = []
         for volume in move.copied:
             seal = calls.SealCopy(move_id=move.id, volume=volume)
-            state = await request_of_node(self._work, move.target_id, seal)
+            state = await self._streams.request(move.target_id, seal)
             if state.is_adopted:
                 continue  # an earlier attempt has got further than this pass
             send = calls.SendCopy(
@@ -183,10 +197,10 @@ class MoveDriver:
                 is_last=is_last,
                 with_ledgers=state.takes_ledgers,
             )
-            flaws.append(await relay_pass(self._work, move, send, count))
+            flaws.append(await relay_pass(self._streams, move, send, count))
             if not is_last:
                 # now, so that the last pass has little to flush
-                await request_of_node(self._work, move.target_id, seal)
+                await self._streams.request(move.target_id, seal)
         return next(filter(None, flaws), "")
 
     async def _fetch(self, move: Move) -> None:
@@ -247,7 +261,7 @@ class MoveDriver:
         if not move.is_restore:
             await self._make_pass(move, is_last=True)
         adopt = calls.AdoptCopies(move_id=move.id, volumes=move.copied, replaces=move.is_restore, labels=move.labels)
-        await request_of_node(self._work, move.target_id, adopt)
+        await self._streams.request(move.target_id, adopt)
         try:
             await self._until(lambda view: _unlisted(view, move, move.target_id, are_there=True), LISTING_SECONDS)
         except Conflict:
@@ -271,7 +285,7 @@ class MoveDriver:
                 adopted = tuple(names) if move.source_id != move.target_id else ()
                 call = calls.DiscardCopies(move_id=move.id, adopted=adopted)
             try:
-                await request_of_node(self._work, move.spare_id, call)
+                await self._streams.request(move.spare_id, call)
                 if move.phase == Phase.DONE:
                     await self._until(
                         lambda view: _unlisted(view, move, move.spare_id, are_there=False), LISTING_SECONDS

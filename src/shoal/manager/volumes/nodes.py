@@ -79,16 +79,48 @@ async def find_shared_folders(work: DataWork, move: Move) -> tuple[str, ...]:
     return tuple(each.path.removesuffix(f"/{call.mark}") for each in marks.folders)
 
 
-async def relay_pass(work: DataWork, move: Move, call: calls.SendCopy, count: Callable[[int], None]) -> str:
+class KeptStreams:
+    """One stream to each node for a series of requests, since opening one takes four round trips."""
+
+    def __init__(self, work: DataWork) -> None:
+        self._work = work
+        self._ends: dict[str, ManagerEnd] = {}
+        self._closing = contextlib.AsyncExitStack()
+
+    async def to(self, node_id: str) -> ManagerEnd:
+        """Return the stream to a node. Raises like `stream_to`."""
+        if node_id not in self._ends:
+            self._ends[node_id] = await self._closing.enter_async_context(stream_to(self._work, node_id))
+        return self._ends[node_id]
+
+    async def open_together(self, node_ids: Iterable[str]) -> None:
+        """Open the streams to several nodes at the same time. Raises like `stream_to`."""
+        openings = [asyncio.create_task(self.to(node_id)) for node_id in dict.fromkeys(node_ids)]
+        try:
+            await gather(*openings)
+        finally:
+            await cancel_and_wait(*openings)
+
+    async def request(self, node_id: str, call: Call[A]) -> A:
+        """Like `request_of_node`."""
+        return await (await self.to(node_id)).request(call)
+
+    async def close(self) -> None:
+        """Close the streams, as is necessary after any error. Later requests get new ones."""
+        self._ends.clear()
+        await self._closing.aclose()
+
+
+async def relay_pass(streams: KeptStreams, move: Move, call: calls.SendCopy, count: Callable[[int], None]) -> str:
     """Have one pass of a copy made, and `count` its bytes; return its flaw. Raises like `stream_to`."""
-    async with stream_to(work, move.source_id) as source, stream_to(work, move.target_id) as target:
-        await source.send(call)
-        while isinstance(frame := await source.receive(), calls.RunWanted):
-            await target.send(calls.ReceiveCopy(move_id=move.id, volume=call.volume))
-            with FREE_PAGES.kept():
-                await _relay_run(_Side(source), _Side(target), count)
-            expect(await target.receive(), Done)
-        return expect(frame, calls.PassEnded).flaw
+    source, target = await streams.to(move.source_id), await streams.to(move.target_id)
+    await source.send(call)
+    while isinstance(frame := await source.receive(), calls.RunWanted):
+        await target.send(calls.ReceiveCopy(move_id=move.id, volume=call.volume))
+        with FREE_PAGES.kept():
+            await _relay_run(_Side(source), _Side(target), count)
+        expect(await target.receive(), Done)
+    return expect(frame, calls.PassEnded).flaw
 
 
 @dataclass
