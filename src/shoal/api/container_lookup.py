@@ -22,12 +22,17 @@ from shoal.model.objects import Service, Task
 from shoal.model.states import TaskState
 from shoal.store.view import View
 
+SHORT_ID_CHARACTERS = 12
+
 
 @asynccontextmanager
-async def open_container(request: web.Request, *, or_service: bool = False) -> AsyncIterator[ContainerHandle]:
+async def open_container(
+    request: web.Request, *, or_service: bool = False, needs_state: bool = True
+) -> AsyncIterator[ContainerHandle]:
     """Open the container named in the path for the duration of the request.
 
     `or_service`: the name of a service stands for its primary, or else its running task with the lowest slot.
+    `needs_state`: if not, the state of a container on another node may be outdated, which saves asking for it.
 
     Raises:
         NotFound: `No such container: …`.
@@ -48,7 +53,7 @@ async def open_container(request: web.Request, *, or_service: bool = False) -> A
     else:
         yield local
         return
-    task = find_container(await _latest_view(manager), reference)
+    task = _task_named_by_id(manager.store.view, reference) or find_container(await _latest_view(manager), reference)
     if not task.node_id:
         raise NotFound(f"No such container: {reference}: its task has not been assigned to a node yet")
     if task.node_id == context.node_id:
@@ -57,8 +62,20 @@ async def open_container(request: web.Request, *, or_service: bool = False) -> A
             raise NotFound(f"No such container: {reference}")
         yield _local_container(context.engine, task.id)
         return
-    async with manager.remote_containers.container(task.node_id, task.id) as remote:
+    async with manager.remote_containers.container(task.node_id, task.id, needs_state) as remote:
         yield remote
+
+
+def _task_named_by_id(view: View, reference: str) -> Task | None:
+    """Return the running task that a reference would also name in a later view, which takes two round trips to get."""
+    try:
+        task = find_container(view, reference)
+    except ShoalError:
+        return None
+    container_id = task.status.container.container_id if task.status.container is not None else ""
+    is_container_id = len(reference) >= SHORT_ID_CHARACTERS and container_id.startswith(reference)
+    is_running = task.is_wanted and task.status.state == TaskState.RUNNING and not is_down(view.node(task.node_id))
+    return task if is_running and (is_container_id or reference.endswith(task.id)) else None
 
 
 async def _task_of_service(context: ApiContext, name: str) -> str:

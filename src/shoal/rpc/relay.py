@@ -12,7 +12,7 @@ import msgspec
 from shoal.errors import ShoalError, Unimplemented, make_error
 from shoal.lib.supervise import cancel_and_wait
 from shoal.model.base import Call, Done
-from shoal.model.relay import Failed, InputTaken, KeepAlive, OutputChunk, Response, ToManager, ToNode
+from shoal.model.relay import Failed, InputTaken, KeepAlive, OutputChunk, Response, StreamOpened, ToManager, ToNode
 from shoal.rpc.link import Frames, LinkClosed, LinkSilent
 
 # how long a manager waits for a node to open a requested stream
@@ -53,14 +53,16 @@ class NodeEnd:
 
 
 class ManagerEnd:
-    """The manager's end; `node_name` is for error messages."""
+    """The manager's end; `node_name` is for error messages. `is_idle`: the last call has ended for certain."""
 
     def __init__(self, frames: Frames, node_name: str) -> None:
         self._frames = frames
         self._node_name = node_name
+        self.is_idle = True
 
     async def send(self, frame: ToNode | Call[A]) -> None:
         """Send a frame; wait while the node is too slow. Raises LinkClosed."""
+        self.is_idle = False
         try:
             await self._frames.send(_encoder.encode(frame))
         except LinkClosed as error:
@@ -99,7 +101,9 @@ class ManagerEnd:
     async def request(self, call: Call[A]) -> A:
         """Make a call that has a single response. Raises like `receive`."""
         await self.send(call)
-        return expect(await self.receive(), call.response_type())
+        response = expect(await self.receive(), call.response_type())
+        self.is_idle = not isinstance(response, StreamOpened)
+        return response
 
     async def replies(self, call: Call[A]) -> AsyncIterator[A]:
         """Make a call that has a series of responses, which ends with `Done`. Raises like `receive`."""
@@ -109,6 +113,7 @@ class ManagerEnd:
 
     def close(self) -> None:
         """Close the stream."""
+        self.is_idle = False
         self._frames.close()
 
 

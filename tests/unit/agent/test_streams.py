@@ -14,7 +14,7 @@ from shoal.core.tasks.container_config import NODE_ID_LABEL
 from shoal.errors import Conflict, InvalidArgument, NotFound, Unimplemented
 from shoal.lib.clock import ManualClock
 from shoal.lib.ids import Ids
-from shoal.manager.sessions import remote_containers
+from shoal.manager.sessions import idle_streams, remote_containers
 from shoal.manager.sessions.remote_containers import RemoteContainers, RemoteStream
 from shoal.model.base import Done
 from shoal.model.containers.container import TASK_ID_LABEL, ContainerConfig, FileInContainer, LogLine, LogOptions
@@ -59,6 +59,11 @@ class World:
         await asyncio.gather(*self.serving)
 
 
+@pytest.fixture(autouse=True)
+def _short_idle_time(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(idle_streams, "IDLE_SECONDS", 0.01)
+
+
 @contextlib.asynccontextmanager
 async def world() -> AsyncIterator[World]:
     async with asyncio.timeout(DEADLINE_SECONDS):
@@ -71,6 +76,24 @@ async def world() -> AsyncIterator[World]:
         yield made
         # the callers have closed their streams: none is left on the node
         await made.all_served()
+
+
+def test_requests_in_a_row_share_a_stream_while_it_is_usable() -> None:
+    async def scenario() -> None:
+        async with world() as made:
+            async with made.remote.container("n1", "t1"):
+                pass
+            async with made.remote.container("n1", "t1"):
+                assert len(made.node_frames) == 1
+            made.node_frames[0].close()
+            async with made.remote.container("n1", "t1") as container:
+                assert len(made.node_frames) == 2
+                with pytest.raises(TimeoutError):
+                    await asyncio.wait_for(container.wait(), 0.01)
+            # the answer to that call must not reach the next one
+            assert made.remote._idle.take("n1") is None
+
+    asyncio.run(scenario())
 
 
 def test_calls_match_the_engine() -> None:

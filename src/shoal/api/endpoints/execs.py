@@ -45,7 +45,7 @@ async def create(request: web.Request) -> web.Response:
         detach_keys=body.detach_keys,
         console_size=_size(body.console_size),
     )
-    async with open_container(request, or_service=True) as found:
+    async with open_container(request, or_service=True, needs_state=False) as found:
         record = await found.exec_create(config)
     return json_response({"Id": record.id}, 201)
 

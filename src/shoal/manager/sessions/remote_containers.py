@@ -5,10 +5,11 @@ from __future__ import annotations
 import asyncio
 from collections import OrderedDict
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Sequence
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 
 from shoal.engine.protocol import ContainerStream
 from shoal.errors import NotFound, ShoalError
+from shoal.manager.sessions.idle_streams import IdleStreams, UsedStream
 from shoal.model.base import Call, Done
 from shoal.model.containers.container import (
     ArchivedLine,
@@ -18,6 +19,7 @@ from shoal.model.containers.container import (
     LogLine,
     LogOptions,
     PathStat,
+    RunStatus,
     WaitCondition,
 )
 from shoal.model.containers.streams import AttachOptions, ContainerStats, ExecConfig, ExecRecord, Output, ProcessTable
@@ -59,6 +61,8 @@ from shoal.rpc.relay import A, ManagerEnd, expect
 
 # execs created through this manager that clients can still refer to; beyond this limit the oldest are forgotten
 MAX_EXECS_KNOWN = 10_000
+# after this time without an answer, a stream that was idle is given up for a new one
+REUSE_SECONDS = 1.5
 
 # opens a stream to a node, through the leader if necessary. Raises Unavailable.
 OpenStream = Callable[[str], Awaitable[ManagerEnd]]
@@ -70,19 +74,22 @@ class RemoteStream:
     def __init__(self, end: ManagerEnd) -> None:
         self._end = end
         self._may_send = asyncio.Semaphore(MAX_INPUT_FRAMES)
+        # from then on, the stream to the node may serve another request
+        self._has_ended = False
 
     async def read(self) -> Output | None:
         """Return the next output, None at the end. Raises Unavailable if the node does not respond."""
-        while True:
+        while not self._has_ended:
             match await self._end.receive():
                 case OutputChunk(stream=stream, data=data):
                     return Output(stream=stream, data=data)
                 case InputTaken():
                     self._may_send.release()
                 case Done():
-                    return None
+                    self._has_ended = self._end.is_idle = True
                 case other:
                     raise ShoalError(f"unexpected {type(other).__name__} from the node in a process stream")
+        return None
 
     async def write(self, data: bytes) -> None:
         """Send input, waiting until the process accepts it. Ignored after the end of the stream."""
@@ -95,6 +102,8 @@ class RemoteStream:
         await self._send(InputEnded())
 
     async def _send(self, frame: Input | InputEnded) -> None:
+        if self._has_ended:
+            return
         try:
             await self._end.send(frame)
         except LinkClosed:
@@ -102,7 +111,8 @@ class RemoteStream:
             return
 
     async def close(self) -> None:
-        self._end.close()
+        if not self._has_ended:
+            self._end.close()
 
 
 class RemoteContainer:
@@ -219,19 +229,44 @@ class RemoteExec:
         await self._end.request(ResizeExec(exec_id=self.record.id, height=height, width=width))
 
 
+async def _request_or_close(end: ManagerEnd, call: Call[A]) -> A:
+    try:
+        return await end.request(call)
+    except BaseException:
+        end.close()
+        raise
+
+
 class RemoteContainers:
     """Opens containers and execs on other nodes."""
 
     def __init__(self, open_stream: OpenStream) -> None:
         self._open_stream = open_stream
+        self._idle = IdleStreams()
         self._nodes_of_execs: OrderedDict[str, str] = OrderedDict()
 
     @asynccontextmanager
-    async def container(self, node_id: str, task_id: str) -> AsyncIterator[RemoteContainer]:
-        """Open the container of a task on a node. Raises Unavailable (the node does not respond), NotFound."""
-        async with self._open_end(node_id) as end:
-            found = await end.request(InspectContainer(task_id=task_id))
-            yield RemoteContainer(end, task_id, found, lambda record: self._note_exec(record.id, node_id))
+    async def container(self, node_id: str, task_id: str, needs_state: bool = True) -> AsyncIterator[RemoteContainer]:
+        """Open the container of a task on a node. Unless it `needs_state`, that may be from the previous request.
+
+        Raises Unavailable (the node does not respond), NotFound.
+        """
+        idle = self._idle.take(node_id)
+        if not needs_state and idle is not None and idle.container is not None and idle.task_id == task_id:
+            end, found = idle.end, idle.container
+        else:
+            end, found = await self._inspect(node_id, idle, InspectContainer(task_id=task_id))
+        used = UsedStream(end, task_id, found)
+
+        def note_exec(record: ExecRecord) -> None:
+            self._note_exec(record.id, node_id)
+            if found.container.state.status == RunStatus.RUNNING:
+                used.new_exec = ExecFound(record=record, container=found.container)
+
+        try:
+            yield RemoteContainer(end, task_id, found, note_exec)
+        finally:
+            self._idle.put(node_id, used)
 
     @asynccontextmanager
     async def command(self, exec_id: str) -> AsyncIterator[RemoteExec]:
@@ -239,8 +274,24 @@ class RemoteContainers:
         node_id = self._nodes_of_execs.get(exec_id)
         if node_id is None:
             raise NotFound(f"No such exec instance: {exec_id}")
-        async with self._open_end(node_id) as end:
-            yield RemoteExec(end, await end.request(InspectExec(exec_id=exec_id)))
+        idle = self._idle.take(node_id)
+        if idle is not None and idle.new_exec is not None and idle.new_exec.record.id == exec_id:
+            end, found = idle.end, idle.new_exec
+        else:
+            end, found = await self._inspect(node_id, idle, InspectExec(exec_id=exec_id))
+        try:
+            yield RemoteExec(end, found)
+        finally:
+            self._idle.put(node_id, UsedStream(end))
+
+    async def _inspect(self, node_id: str, idle: UsedStream | None, call: Call[A]) -> tuple[ManagerEnd, A]:
+        """Make a call that is safe to repeat; return the stream that has answered, and the answer."""
+        if idle is not None:
+            with suppress(LinkClosed, TimeoutError):
+                async with asyncio.timeout(REUSE_SECONDS):
+                    return idle.end, await _request_or_close(idle.end, call)
+        end = await self._open_stream(node_id)
+        return end, await _request_or_close(end, call)
 
     async def request(self, node_id: str, call: Call[A]) -> A:
         """Return a node's response. Raises Unavailable, Unimplemented (older version), or the node's refusal."""
