@@ -122,6 +122,7 @@ class Agent:
         self._describing = asyncio.Lock()
         self._link: Link | None = None
         self._monitoring = LeaderLink()
+        self._had_session = False
         # as managers have last described it, in this session or an earlier one
         self._data_path = DataPath()
         self._stage = self.confirmed_stage = ShutdownStage.NONE
@@ -210,6 +211,7 @@ class Agent:
             can_omit_heartbeats=True,
             accepts_any_label=True,
             takes_upkeep=bool(self._monitoring.parts),
+            had_session=self._had_session,
             data_path_digest=data_path_digest(self._data_path) if self._data_path.peers else "",
             shutdown=described.shutdown,
             ended=ended,
@@ -227,6 +229,7 @@ class Agent:
         self.session_id = opened.session_id
         self.leader_takes_shutdown = opened.takes_shutdown
         self._heartbeat_period_seconds = opened.heartbeat_period_seconds
+        self._had_session = True
         backoff.reset()
         self._worker.report_all()
         for serve in self._monitoring.begin_session(link if opened.takes_upkeep else None):

@@ -139,6 +139,7 @@ class Leader:
             rebalancer(store, store.clock, ids.new),
             CertificateLoop(store, clock, orders).loop,
             disks.loop,
+            self.dispatcher.silences.loop,
             self.notifier.alerts,
             self.notifier.delivery,
             self.heartbeat.loop,

@@ -38,6 +38,7 @@ class OpenSession(Struct, tag="open-session"):
 
     `run_id` differs for each start of a daemon. `may_be_copy`: nothing shows that this host has been the node since it
     booted. `is_clone`: it knows that another host is the node, and only asks so that it is reported.
+    `had_session`: this run of the daemon has had a session before.
     """
 
     node_id: str
@@ -58,6 +59,7 @@ class OpenSession(Struct, tag="open-session"):
     run_id: str = ""
     may_be_copy: bool = False
     is_clone: bool = False
+    had_session: bool = False
 
 
 class SessionOpened(Struct, tag="session-opened"):

@@ -145,6 +145,24 @@ class Swarm:
         incoming = {(target, source) for source, target in outgoing}
         self.world.network.set_cut(self.world.network.cut | outgoing | incoming)
 
+    def blip(self, host: Host, seconds: float) -> None:
+        before = self.world.network.cut
+        self.cut_off(host)
+        self.pass_seconds(seconds)
+        self.world.network.set_cut(before)
+
+    def break_pair(self, one: str, other: str) -> None:
+        """Drop all packets between two hosts, which still reach the others."""
+        self.world.network.set_cut(self.world.network.cut | self._directions(one, other))
+
+    def delay(self, one: str, other: str, round_trip_seconds: float) -> None:
+        """Set the shortest round trip between two hosts. A packet takes up to twice as long."""
+        self.world.network.far |= dict.fromkeys(self._directions(one, other), round_trip_seconds / 2)
+
+    def _directions(self, one: str, other: str) -> set[tuple[str, str]]:
+        first, second = self.hosts[one].address, self.hosts[other].address
+        return {(first, second), (second, first)}
+
     def heal(self) -> None:
         self.world.network.set_cut(set())
 

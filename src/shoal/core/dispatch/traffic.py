@@ -12,6 +12,7 @@ from shoal.core.members.quorum import has_members
 from shoal.core.services.stateful import has_no_data
 from shoal.core.settings.service import PRIMARY
 from shoal.core.tasks.reachability import is_down
+from shoal.core.tasks.silent_nodes import is_lost, is_silent
 from shoal.core.view import SwarmView
 from shoal.model.base import replace
 from shoal.model.objects import Node, Service, Task
@@ -82,8 +83,8 @@ def _is_given_up(view: SwarmView, task: Task, node: Node, has_others: bool) -> b
     if shutdown_stage(node) == ShutdownStage.STOPPED:
         return True
     # A host without its daemon still sends its own clients to the task, which needs its peers to answer them.
-    if not is_down(node) or node.status.host == HostState.UP:
+    if not is_silent(node):
         return False
     if not task.is_wanted:
         return True
-    return has_others and has_no_data(view.revision_of(task).spec)
+    return has_others and has_no_data(view.revision_of(task).spec) and is_lost(view, node)

@@ -55,6 +55,7 @@ from shoal.core.settings.service import FAILOVER, HOME, STATEFUL
 from shoal.core.tasks import data_texts
 from shoal.core.tasks.as_in_compose import volume_giver
 from shoal.core.tasks.reachability import is_down
+from shoal.core.tasks.silent_nodes import has_returned_recently, is_silent
 from shoal.core.tasks.waits import new_wait
 from shoal.core.view import SwarmView
 from shoal.language.texts import duration_text
@@ -406,8 +407,10 @@ class Homing:
         """Hold a task for the swarm's failover delay if a node is down; return whether it is held."""
         if not is_down(node) or node.spec.availability == Availability.DRAIN:
             return False
-        can_wait = not has_said_goodbye(node) and self._can_wait(task)
-        delay_ns = failover_delay_ns(self._view.cluster(), has_data=has_data, can_wait=can_wait)
+        can_wait = not has_said_goodbye(node) and (self._can_wait(task) or has_returned_recently(self._view, node.id))
+        delay_ns = failover_delay_ns(
+            self._view.cluster(), has_data=has_data, can_wait=can_wait, is_silent=is_silent(node)
+        )
         if peer := stranded_peer(self._view, self._homes, task, node):
             delay_ns = max(delay_ns, STRANDED_PEER_DELAY_NS)
         stranded = {other.id for other in self._slot_of(task) if other.is_wanted and other.node_id == node.id}

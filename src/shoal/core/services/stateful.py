@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from shoal.core.services.data_sources import DataSource, has_one_slot, keeps_data, sources_of
+from shoal.core.services.defaults import HEARTBEAT_PERIOD_NS
 from shoal.core.services.shared_storage import exclusive_shared_volumes
 from shoal.core.services.update_order import may_overlap
 from shoal.core.settings.service import FAILOVER, HOME, QUORUM, STATEFUL
@@ -15,8 +16,10 @@ from shoal.model.specs import ServiceSpec
 
 # without the label: about as long as Docker takes, so that a crash of a daemon separates no task from its data
 DATA_FAILOVER_DELAY_NS = 20 * SECOND_NS
-# outlasts a pause of 10 seconds, and the time that its node then takes to connect
+# Three default heartbeat periods. That outlasts a pause of 10 seconds, and the time that its node takes to connect.
 PAUSE_FAILOVER_DELAY_NS = 15 * SECOND_NS
+# so much of that time has passed when a silent node counts as down
+SILENCE_BEFORE_DOWN_NS = 3 * SECOND_NS
 
 
 def is_stateful(spec: ServiceSpec, sources: Iterable[DataSource], cluster: Cluster | None) -> bool:
@@ -55,17 +58,32 @@ def is_stateful_by_default(cluster: Cluster | None) -> bool:
     return cluster.stateful_by_default if stated is None else stated
 
 
-def failover_delay_ns(cluster: Cluster | None, *, has_data: bool, can_wait: bool = False) -> int:
+def has_own_heartbeat(cluster: Cluster | None) -> bool:
+    """Whether the owner has set another heartbeat period than the default."""
+    return cluster is not None and cluster.spec.dispatcher.heartbeat_period not in (0, HEARTBEAT_PERIOD_NS)
+
+
+def failover_delay_ns(
+    cluster: Cluster | None, *, has_data: bool, can_wait: bool = False, is_silent: bool = False
+) -> int:
     """Return how long a task that isn't stateful waits for a node that is down.
 
     `can_wait`: a replacement would do more harm than a short wait, as it repeats a job or isn't needed to serve.
+    `is_silent`: the node's host doesn't answer at all.
     """
     delay_ns = FAILOVER_DELAY.of(cluster.spec.labels if cluster is not None else {})
     if delay_ns is not None:
         return delay_ns
     if has_data:
         return DATA_FAILOVER_DELAY_NS
-    return PAUSE_FAILOVER_DELAY_NS if can_wait else 0
+    if not can_wait:
+        return 0
+    if not is_silent:
+        return PAUSE_FAILOVER_DELAY_NS
+    if has_own_heartbeat(cluster):
+        # the node counts as down only after all three periods
+        return 0
+    return PAUSE_FAILOVER_DELAY_NS - SILENCE_BEFORE_DOWN_NS
 
 
 def has_one_writer(spec: ServiceSpec) -> bool:

@@ -6,6 +6,7 @@ A node is READY while its session lasts. How the session ends decides how soon t
 - The link went silent: the host or the network has failed, so the node is DOWN at once. But if the leader's own host
   has just been paused, that is the likely cause, and the node has time to reconnect.
 - Three heartbeats were missed though the host responds: the daemon hangs, so the node is DOWN at once.
+If the owner has set a heartbeat period, a node has three of them to reconnect after a closed or silent link.
 The status also says whether the host is up, in which case its tasks may still answer (`core/dispatch/traffic.py`).
 A new leader gives all nodes three heartbeat periods to connect, and more while they keep arriving: the rest may be
 waiting in its own queue.
@@ -23,10 +24,12 @@ import structlog
 from shoal.core.cluster.restarts import is_excused
 from shoal.core.cluster.shutdown import connected_status, shutdown_stage
 from shoal.core.dispatch.session_pace import manager_silence_seconds, opening_seconds
+from shoal.core.services.stateful import SILENCE_BEFORE_DOWN_NS, has_own_heartbeat
 from shoal.errors import Forbidden, NotFound, ShoalError
 from shoal.lib.backoff import Backoff
 from shoal.lib.ids import Ids
 from shoal.lib.supervise import cancel_and_wait, supervise
+from shoal.lib.units import SECOND_NS
 from shoal.manager.sessions.clones import CloneGuard
 from shoal.manager.sessions.monitoring import NodeLinks
 from shoal.manager.sessions.node_reports import write_node_report
@@ -40,6 +43,7 @@ from shoal.manager.sessions.session import (
     max_silence_seconds,
 )
 from shoal.manager.sessions.session_feed import SessionFeed
+from shoal.manager.sessions.silent_nodes import SilenceRecorder
 from shoal.model.actions import PatchNode
 from shoal.model.base import replace
 from shoal.model.messages import EndSession, OpenSession
@@ -85,6 +89,7 @@ class Dispatcher:
         self._store = store
         self._ids = ids
         self._sessions: dict[str, Session] = {}
+        self.silences = SilenceRecorder(store)
         self._clones = CloneGuard(store, self._sessions)
         self._serving: set[asyncio.Task[None]] = set()
         self._absences: dict[str, asyncio.Task[None]] = {}
@@ -135,6 +140,14 @@ class Dispatcher:
 
     def _grace_seconds(self) -> float:
         return max_silence_seconds(self._store.view)
+
+    def _chosen_grace_seconds(self, node_id: str) -> float:
+        """Return three heartbeat periods if the owner has set them, else 0. A host that shuts down isn't waited for."""
+        view = self._store.view
+        node = view.node(node_id)
+        if node is None or shutdown_stage(node) or not has_own_heartbeat(view.cluster()):
+            return 0.0
+        return self._grace_seconds()
 
     async def stop(self) -> None:
         """End all sessions because this manager lost the lead or the daemon stops. No node is marked DOWN for that."""
@@ -189,6 +202,7 @@ class Dispatcher:
             if (refusal := await self._clones.refusal(node, opening, address)) is not None:
                 await link.send(refusal)
                 return
+            self.silences.note_opening(node, opening)
             await self._serve(link, identity, address, opening)
         except asyncio.CancelledError:
             await _send_end(link, "this manager is no longer the leader")
@@ -215,15 +229,20 @@ class Dispatcher:
             await session.run(self._monitoring)
         except (HeartbeatMissed, PeerHangs) as error:
             self._session_lost(session, node_id, 0.0, error.message)
-        except (NodeLeft, LinkSilent) as error:
+        except NodeLeft as error:
             self._session_lost(session, node_id, 0.0, error.message, HostState.LOST)
+        except LinkSilent as error:
+            left_seconds = max(0.0, self._chosen_grace_seconds(node_id) - SILENCE_BEFORE_DOWN_NS / SECOND_NS)
+            self._session_lost(session, node_id, left_seconds, error.message, HostState.LOST)
         except NodeRestarting as error:
             self._session_lost(session, node_id, self._grace_seconds(), error.message)
         except SessionEnded as error:
             await _send_end(link, error.message)
             self._session_lost(session, node_id, RETURN_SECONDS, error.message)
         except LinkClosed as error:
-            self._session_lost(session, node_id, RETURN_SECONDS, error.message)
+            self._session_lost(
+                session, node_id, max(RETURN_SECONDS, self._chosen_grace_seconds(node_id)), error.message
+            )
         except ShoalError as error:
             await _send_end(link, error.message)
             self._session_lost(session, node_id, RETURN_SECONDS, error.message)
@@ -314,6 +333,8 @@ class Dispatcher:
         if await self._is_member_dead(node_id):
             # right after a crash, nobody may have tried to connect to it again yet
             host = host if host == HostState.UP else HostState.LOST
+            if self._chosen_grace_seconds(node_id):
+                await asyncio.sleep(within_seconds - first_wait_seconds)
         else:
             if host == HostState.UNKNOWN and self._can_ask_about(node_id):
                 host = HostState.UP

@@ -25,6 +25,7 @@ from shoal.core.networks.keys import is_encrypted
 from shoal.core.networks.kinds import OVERLAY_DRIVER, is_overlay
 from shoal.core.settings.service import is_routed
 from shoal.core.tasks.reachability import is_down
+from shoal.core.tasks.silent_nodes import NODE_SILENCES
 from shoal.manager.lookup import ingress_network
 from shoal.manager.loop_failures import LoopFailures
 from shoal.manager.routes.feed import RouteFeed
@@ -293,6 +294,8 @@ def _services_of(view: View, batch: ChangeBatch) -> Iterator[str]:
             yield PRIMARIES.key_of(value)
         elif isinstance(value, Record) and value.topic == DISK_FAULTS.topic:
             yield from (task.service_id for task in view.tasks_of_node(DISK_FAULTS.key_of(value)))
+        elif isinstance(value, Record) and value.topic == NODE_SILENCES.topic:
+            yield from (task.service_id for task in view.tasks_of_node(NODE_SILENCES.key_of(value)))
         elif isinstance(value, Node) and _seen_by_tasks(change.old) != _seen_by_tasks(change.new):
             yield from (task.service_id for task in view.tasks_of_node(value.id))
 

@@ -214,9 +214,10 @@ defaults route
   option redispatch 1
   option http-no-delay
   option srvtcpka
-  srvtcpka-idle 5s
+  # a silent task keeps its connections about as long as the swarm waits for its node
+  srvtcpka-idle 3s
   srvtcpka-intvl 2s
-  srvtcpka-cnt 3
+  srvtcpka-cnt 7
 
   acl has_no_task var(txn.pool),nbsrv eq 0
   http-request allow if {{ var(txn.route),field(2,:) -m str -- - }} !has_no_task

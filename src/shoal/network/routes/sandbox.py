@@ -11,8 +11,8 @@ from shoal.network.routes.layout import WEBSOCKET_SOURCE
 from shoal.network.routes.place import GatewayPlace
 
 TABLE = "shoal_gateway"
-# gives up on a node that has lost its power after 13 s instead of 15 minutes
-RETRANSMISSIONS = ("net/ipv4/tcp_retries2", "5")
+# The last retransmission comes after 13 s, which outlasts a blip. A dead node is given up after 25 s, not 15 minutes.
+RETRANSMISSIONS = ("net/ipv4/tcp_retries2", "6")
 # HAProxy could choose from these ports itself, but two routes to one task would choose the same
 _RULES = f"""\
     ip saddr {WEBSOCKET_SOURCE} meta l4proto tcp masquerade to :{WEBSOCKET_SOURCE_PORTS[0]}-{WEBSOCKET_SOURCE_PORTS[-1]}
