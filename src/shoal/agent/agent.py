@@ -232,6 +232,7 @@ class Agent:
         self._had_session = True
         backoff.reset()
         self._worker.report_all()
+        self._monitoring.takes_paths = opened.takes_paths
         for serve in self._monitoring.begin_session(link if opened.takes_upkeep else None):
             self._begin(supervise("monitoring", serve), "monitoring")
         # holds only the latest, which includes the earlier ones

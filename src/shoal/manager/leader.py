@@ -42,6 +42,7 @@ from shoal.manager.status.heartbeat import Heartbeat
 from shoal.manager.status.job_outcomes import job_outcomes
 from shoal.manager.status.node_checks import NodeChecks
 from shoal.manager.status.notifier import Notifier
+from shoal.manager.status.paths import PathRecorder
 from shoal.manager.status.votes import VoteRecorder
 from shoal.manager.volumes.work import DataWork
 from shoal.model.backups import BACKUPS, COVERAGES
@@ -120,9 +121,9 @@ class Leader:
         self.one_offs = OneOffs(store)
         self.turns = Turns(store.clock)
         self.scaler = Scaler(store, links)
-        checks, disks = NodeChecks(store, links), DiskRecorder(store)
+        checks, disks, paths = NodeChecks(store, links), DiskRecorder(store), PathRecorder(store)
         self.floating_address = FloatingAddress(store, links, ids)
-        links.listeners += [self.floating_address, self.images, disks, self.scaler, checks]
+        links.listeners += [self.floating_address, self.images, disks, paths, self.scaler, checks]
         orders = AcmeOrders(store, clock, acme_server.request_from_acme_server, self.dispatcher.wait_for_gateways)
         # Schedules and certificates follow the wall clock, everything else the swarm's.
         table = (
@@ -139,6 +140,7 @@ class Leader:
             rebalancer(store, store.clock, ids.new),
             CertificateLoop(store, clock, orders).loop,
             disks.loop,
+            paths.loop,
             self.dispatcher.silences.loop,
             self.notifier.alerts,
             self.notifier.delivery,

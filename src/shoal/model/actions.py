@@ -44,6 +44,8 @@ DEPLOYMENTS_LEVEL = 7
 REPLACEABLE_LEVEL = DEPLOYMENTS_LEVEL
 # of managers that prune after the verdict, and know the kinds of services; no log entry needs it
 VERDICTS_LEVEL = 8
+# of nodes that watch and report their paths; no log entry needs it
+PATHS_LEVEL = VERDICTS_LEVEL
 HIGHEST_FEATURE_LEVEL = VERDICTS_LEVEL
 
 

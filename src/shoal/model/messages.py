@@ -67,7 +67,7 @@ class SessionOpened(Struct, tag="session-opened"):
 
     `wants_heartbeats`: False if the manager asks for a sign of life itself when it has heard nothing for long.
     `takes_upkeep`: both sides support the messages of `model/monitoring.py`. `takes_shutdown`: the leader supports
-    `DescribeNode.shutdown`.
+    `DescribeNode.shutdown`. `takes_paths`: it supports `PathReport`.
     """
 
     session_id: str
@@ -75,6 +75,7 @@ class SessionOpened(Struct, tag="session-opened"):
     wants_heartbeats: bool = True
     takes_upkeep: bool = False
     takes_shutdown: bool = False
+    takes_paths: bool = False
 
 
 class NodeChanged(Struct, tag="node-changed"):

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from shoal.model.base import Struct
 from shoal.model.floating_address import AddressRequest, AddressResponse
+from shoal.model.paths import PathReport
 from shoal.model.routes import TaskTraffic
 from shoal.model.status.incidents import Absence
 
@@ -156,6 +157,13 @@ class WatchLoad(Struct, tag="watch-load"):
 
 
 FromNode = (
-    RequestNeededImages | ImagesCollected | DiskReport | LoadReport | WakeServices | NodeChecked | AddressResponse
+    RequestNeededImages
+    | ImagesCollected
+    | DiskReport
+    | LoadReport
+    | WakeServices
+    | NodeChecked
+    | AddressResponse
+    | PathReport
 )
 FromLeader = NeededImages | CollectImages | WatchLoad | CheckNode | AddressRequest

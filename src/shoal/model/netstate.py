@@ -32,7 +32,8 @@ class IngressPort(Struct):
     `affinity`: random (round robin), source (a client address stays with one task) or prefer-local. `policy`: cluster
     (every node answers) or local (only nodes with such tasks, and only with their own). `host_addresses`: the only
     addresses of the nodes on which it answers, if any are named. `other_backends`: tasks of revisions with another
-    target port. They are apart, or nodes of earlier versions would send to the wrong port.
+    target port. They are apart, or nodes of earlier versions would send to the wrong port. `prefers_near`: each node
+    leaves out the tasks that are much further away than others.
     """
 
     protocol: str
@@ -44,6 +45,7 @@ class IngressPort(Struct):
     policy: str = "cluster"
     host_addresses: tuple[str, ...] = ()
     other_backends: tuple[Backend, ...] = ()
+    prefers_near: bool = False
 
 
 class IngressState(Struct):
@@ -52,6 +54,7 @@ class IngressState(Struct):
     `endpoints`: every task with an address in the mesh and a node, even if it gets no new traffic: connections to a
     task that is being stopped survive. `encrypted`: traffic between nodes goes through WireGuard only.
     `limited_ports`: those with `host_addresses`. They are apart, or nodes of earlier versions would open them to all.
+    `cut_off_tasks`: those of any network that a broken path cuts off from another service. A higher number is worse.
     """
 
     version: int = 0
@@ -59,6 +62,7 @@ class IngressState(Struct):
     endpoints: tuple[Backend, ...] = ()
     encrypted: bool = False
     limited_ports: tuple[IngressPort, ...] = ()
+    cut_off_tasks: dict[str, int] = {}
 
     @property
     def open_addresses(self) -> set[str]:
@@ -146,6 +150,8 @@ class OverlayService(Struct):
     alias_ranks: tuple[tuple[str, int], ...] = ()
     # it stands for one container of Compose, so its task gets its own address for these names
     is_single: bool = False
+    # see `IngressPort`
+    prefers_near: bool = False
 
 
 class Overlay(Struct):

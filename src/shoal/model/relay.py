@@ -24,6 +24,7 @@ from shoal.model.containers.container import (
 )
 from shoal.model.containers.streams import AttachOptions, ContainerStats, ExecConfig, ExecRecord, ProcessTable
 from shoal.model.containers.volume import Volume
+from shoal.model.paths import PathsRead, ReadPaths
 from shoal.model.routes import ReadRouteLog, RouteLogRead
 from shoal.model.status.usage import ReadUsage, UsageRead
 from shoal.model.volumes.calls import CopyFrame, DataCall, DataResponse
@@ -338,6 +339,7 @@ KnownCall = (
     | ReadBlob
     | ReadUsage
     | ReadRouteLog
+    | ReadPaths
     | DataCall
 )
 ToNode = KnownCall | Input | InputEnded | CopyFrame
@@ -349,6 +351,7 @@ Response = (
     | UsageSampled
     | UsageRead
     | RouteLogRead
+    | PathsRead
     | ProcessesListed
     | Exited
     | ArchivedLines

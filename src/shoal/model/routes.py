@@ -32,6 +32,7 @@ class HttpRoute(Struct):
     of `SERVICE_ID:USER:PASSWORD` for each user, in hexadecimal; None: it needs none.
     `ignored_paths`: their requests don't count for scaling, and get 200 while the service `is_asleep`.
     `is_text_prefix`: `/api` also gets `/apis`, as in Traefik. `hsts`: the value of that header.
+    `affinity`, `prefers_near`: see `IngressPort`; of the affinities, routes know only prefer-local.
     """
 
     host: str
@@ -49,6 +50,8 @@ class HttpRoute(Struct):
     steps: tuple[Step, ...] = ()
     hsts: str = ""
     compresses: bool = False
+    affinity: str = "random"
+    prefers_near: bool = False
 
     @property
     def address(self) -> str:
@@ -103,6 +106,8 @@ class TaskTraffic(Struct):
     errors: int = 0
     # those of `requests` whose connection was refused, timed out or broke
     failed_attempts: int = 0
+    # not a counter: the requests that the task has now
+    in_progress: int = 0
 
 
 class RouteTiming(Struct):

@@ -19,6 +19,9 @@ from pathlib import Path
 
 import structlog
 
+from shoal.core.paths.backends import NodePaths, node_paths
+from shoal.core.paths.peers import peers_to_watch
+from shoal.core.paths.routes import GatewayPaths
 from shoal.errors import Forbidden, Unavailable
 from shoal.model.base import replace
 from shoal.model.migrate import PortGates
@@ -28,9 +31,11 @@ from shoal.model.netstate import (
     IngressState,
     NetworkChange,
     OverlayUpdate,
+    Peer,
     Sandbox,
     SandboxRequest,
 )
+from shoal.model.paths import MeasuredPath, PathsRead
 from shoal.model.status.diagnosis import PortConflict
 from shoal.network.firewall.entry_table import EntryTable
 from shoal.network.ingress.balancer import PortBalancer
@@ -44,7 +49,10 @@ from shoal.network.kernel.ruleset_events import RulesetEvents
 from shoal.network.kernel.sock_diag import SOCK_DIAG
 from shoal.network.names.name_server import NameServer, NullNameServer
 from shoal.network.overlay.networks import OverlayNetworks
-from shoal.network.peer_checks import MeshCheck, WireGuardCheck, with_next_peers
+from shoal.network.overlay_state import own_address
+from shoal.network.paths.open_tunnels import OpenTunnels
+from shoal.network.paths.tunnels import KernelTunnel
+from shoal.network.peer_checks import MeshCheck, WireGuardCheck
 from shoal.network.port_conflicts import PortConflicts, claims_of
 from shoal.network.proxy.supervisor import ProxySupervisor, addressed_ports, proxied_ports
 from shoal.network.records import DataPathRecord, NetworkRecords
@@ -58,8 +66,8 @@ _log = structlog.get_logger(__name__)
 class KernelState:
     """Only the worker thread of `NodeNetwork` calls the methods. The arguments are those of that class.
 
-    Other threads may read `ingress_state`, `gates`, `attached` and `has_overlays`, which are replaced but not changed,
-    and ask `ingress`, `overlays` and `tasks` for names, addresses and versions.
+    Other threads may read `ingress_state`, `gates`, `paths`, `attached` and `has_overlays`, which are replaced but not
+    changed, and ask `ingress`, `overlays` and `tasks` for names, addresses and versions.
     """
 
     def __init__(
@@ -90,6 +98,8 @@ class KernelState:
         self.attached: dict[str, SandboxRequest] = {}
         self.gates = PortGates()
         self.has_overlays = False
+        self.paths: tuple[MeasuredPath, ...] = ()
+        self._tunnels = OpenTunnels(self.ingress)
 
     def set_egress(self, options: GatewayNetwork) -> None:
         """Change the subnet through which containers reach the outside."""
@@ -180,6 +190,7 @@ class KernelState:
             self.tasks.exits(without),
             self._settings.connects_neighbours,
             self.ingress.addresses.sandbox_link_address,
+            self._node_paths(),
         )
         return without_ports(state, (*self.gates.withheld, *self.gates.held))
 
@@ -197,6 +208,8 @@ class KernelState:
         self._entry_table.load(self._data_path_port(), is_gateway_running(self._exec_root))
         self.tasks.adopt()
         self.ingress_state, self.gates = self._records.read_ingress(), self._records.read_gates()
+        self.paths = self._records.read_paths().paths
+        self._update_virtual_ips()
         self._announce_encrypted_mesh()
         self.overlays.start(self.tasks.networks(), self._settings.node_number)
         self.tasks.resume_changes()
@@ -279,9 +292,49 @@ class KernelState:
             # so that the same state does not count as applied when it comes again
             self.ingress_state = before
             raise
+        if state.cut_off_tasks != before.cut_off_tasks:
+            self._update_virtual_ips()
         if gone := before.open_addresses - state.open_addresses:
             self._balancer.reset_connections(gone)
         _log.debug("updated published ports", version=state.version, changes=count)
+
+    def set_paths(self, paths: tuple[MeasuredPath, ...]) -> None:
+        """Choose the backends of published ports and virtual IPs by these paths. No connection is reset."""
+        self._records.write_paths(PathsRead(paths=paths))
+        self.paths = paths
+        self._update_ports()
+        self._update_virtual_ips()
+        broken_numbers = self._node_paths().broken_numbers
+        unreachable = {task.address for task in self.ingress_state.endpoints if task.node_number in broken_numbers}
+        if unreachable:
+            self._balancer.forget_attempts(unreachable)
+
+    def _node_paths(self, *, is_encrypted: bool = False) -> NodePaths:
+        return node_paths(self.paths, self.ingress_state.cut_off_tasks, is_encrypted=is_encrypted)
+
+    def _update_virtual_ips(self) -> None:
+        self.overlays.set_paths(self._node_paths(), self._node_paths(is_encrypted=True))
+
+    def gateway_paths(self) -> GatewayPaths:
+        """Return what routes choose their tasks by. Any thread may ask."""
+        endpoints = {endpoint.address: endpoint for endpoint in self.ingress_state.endpoints}
+        return GatewayPaths(own_number=self._settings.node_number, paths=self._node_paths(), endpoints=endpoints)
+
+    def _watched_peers(self) -> tuple[Peer, ...]:
+        own_number = self._settings.node_number
+        others = {peer.node_number: peer for peer in self._data_path.peers if peer.node_number != own_number}
+        in_use = {endpoint.node_number for endpoint in self.ingress_state.endpoints}
+        for is_encrypted in (False, True):
+            in_use |= self.overlays.nodes_with_started_tasks(is_encrypted=is_encrypted)
+        return tuple(others[number] for number in peers_to_watch(own_number, others, in_use))
+
+    def tunnels(self) -> list[KernelTunnel]:
+        """Return the tunnels whose paths should be watched. Those of the last call may be closed."""
+        peers, in_mesh = self._watched_peers(), self._mesh.reachable
+        encrypted = self.overlays.nodes_with_started_tasks(is_encrypted=True)
+        mesh_hosts = {peer.node_number: peer.address for peer in peers if peer.node_number in in_mesh}
+        encrypted_hosts = {peer.node_number: peer.address for peer in peers if peer.node_number in encrypted}
+        return self._tunnels.update(mesh_hosts, encrypted_hosts, is_mesh_encrypted=self.ingress_state.encrypted)
 
     def set_gates(self, gates: PortGates) -> None:
         """Set the gates of these ports, and open all others. A hold covers the moment in which a port changes hands."""
@@ -346,6 +399,7 @@ class KernelState:
         events, self.events = self.events, None
         if events is not None:
             events.close()
+        self._tunnels.close()
         self.overlays.close(remove=False)
         self.tasks.close()
         self.ingress.close()
@@ -373,14 +427,18 @@ class KernelState:
         routed = rtnetlink.routed_networks(self.ingress.host_links, frozenset(self.ingress.network_links()))
         return (*map(str, routed), self.ingress.link_network, self.ingress.gateway_network)
 
-    def peer_checks(self, max_peers: int | None) -> tuple[MeshCheck, WireGuardCheck, int]:
+    def peer_checks(self, *, only_watched: bool) -> tuple[MeshCheck, WireGuardCheck, int]:
         """Return the checks of the paths to other nodes, and the port of the data path."""
         overlays, data_path = self.overlays, self._data_path
-        if max_peers is not None:
-            data_path = with_next_peers(data_path, self._settings.node_number, max_peers)
+        if only_watched:
+            data_path = replace(data_path, peers=self._watched_peers())
         mesh = MeshCheck(self.ingress, self._mesh, data_path, self._settings.node_number)
         wireguard = WireGuardCheck(self.ingress, overlays.wireguard, data_path, overlays.encrypted_peers())
         return mesh, wireguard, data_path.port
+
+    def own_address(self) -> str:
+        """Return the address to which other nodes send containers' packets. Any thread may ask."""
+        return own_address(self._data_path, self._settings.node_number) or ""
 
     def is_published(self, protocol: str, port: int) -> bool:
         """Whether the kernel sends a port's packets to containers. Any thread may ask."""

@@ -30,16 +30,19 @@ from shoal.model.netstate import (
     Sandbox,
     SandboxRequest,
 )
+from shoal.model.paths import MeasuredPath
 from shoal.model.routes import HTTP_PORT, HTTPS_PORT
-from shoal.model.status.diagnosis import PathFacts, PortConflict
+from shoal.model.status.diagnosis import PathFacts, PortConflict, SwarmFacts
 from shoal.network.firewall.host_firewall import HostFirewall, has_legacy_rules
 from shoal.network.firewall.watcher import RulesetWatcher
 from shoal.network.ingress.gates import lacks_backends
 from shoal.network.ingress.sandbox import check_requirements
 from shoal.network.kernel import rtnetlink
+from shoal.network.kernel.path_mtu import KernelMtus
 from shoal.network.kernel_state import KernelState
 from shoal.network.names.name_server import NameServer
-from shoal.network.peer_checks import run_checks
+from shoal.network.paths.watch import PathWatch
+from shoal.network.peer_checks import run_checks, watched_facts
 from shoal.network.routes_on_demand import GatewayOnDemand
 from shoal.network.settings import NetworkSettings
 
@@ -82,6 +85,7 @@ class NodeNetwork:
         self._firewall = HostFirewall(self._state.ingress.names, settings)
         access_log = access_log or exec_root / "gateway" / "access.log"
         self.gateway = GatewayOnDemand(exec_root, access_log, daemon_id, self._state, self._open_for_gateway)
+        self.path_watch = PathWatch(lambda: self._run(self._state.tunnels), self._set_paths, KernelMtus())
         self._watchers: tuple[asyncio.Task[None], ...] = ()
         self._worker: ThreadPoolExecutor | None = None
         # set, and replaced by a new one, after each change
@@ -144,7 +148,10 @@ class NodeNetwork:
                 raise
             await self._firewall.update_promptly()
             await self.gateway.adopt()
+            self.path_watch.adopt(self._state.paths)
             runs = {
+                "paths-watch": self.path_watch.run,
+                "mtus-watch": self.path_watch.renew_mtus,
                 "network-watch": self._watch,
                 "rules-watch": self._watch_ruleset,
                 "handshakes-watch": self._watch_handshakes,
@@ -166,6 +173,7 @@ class NodeNetwork:
         """Remove everything of the swarm. The tasks in `kept`, which are on none of its networks, stay."""
         await self.gateway.close(remove=True)
         await self._run(lambda: self._state.forget_swarm(kept))
+        self.path_watch.note_change()
 
     async def attach(self, request: SandboxRequest) -> Sandbox:
         """Create a task's namespace with links, addresses, routes and host ports, or change an existing one.
@@ -209,9 +217,12 @@ class NodeNetwork:
         try:
             await self._run(lambda: self._state.change(update))
         finally:
+            self.path_watch.note_change()
             # After the mesh, which has the way to new tasks. That to old ones stays until they have ended.
             if update.gateway is not None:
                 await self.gateway.change(update.gateway)
+            elif update.ingress is not None:
+                self.gateway.follow_paths()
         self._change_applied.set()
         self._change_applied = asyncio.Event()
 
@@ -289,6 +300,7 @@ class NodeNetwork:
     async def set_node_number(self, number: int) -> None:
         """Set this node's number in the swarm (0: none), which tells its own tasks from others'."""
         await self._run(lambda: self._state.set_node_number(number))
+        self.path_watch.note_change()
 
     async def set_data_path(self, data_path: DataPath) -> None:
         """Connect the routing mesh to these nodes, so that published ports lead to tasks on all of them.
@@ -296,11 +308,24 @@ class NodeNetwork:
         If that fails, the reason is logged and published ports lead to this node's own tasks.
         """
         await self._run(lambda: self._state.set_data_path(data_path))
+        self.path_watch.note_change()
 
-    async def probe_peers(self, max_peers: int | None = None) -> PathFacts:
+    async def probe_peers(self) -> PathFacts:
         """Return whether the other nodes can be reached, and how well. Takes up to 2 s."""
-        mesh, wireguard, port = await self._run(lambda: self._state.peer_checks(max_peers))
+        mesh, wireguard, port = await self._run(lambda: self._state.peer_checks(only_watched=False))
         return await run_checks(mesh, wireguard, port, self._settings.wireguard_port)
+
+    async def watched_peers(self) -> SwarmFacts:
+        """Like `probe_peers`, but at once, and only for the nodes whose paths this one watches all the time."""
+        mesh, wireguard, port = await self._run(lambda: self._state.peer_checks(only_watched=True))
+        paths = watched_facts(mesh, wireguard, self.path_watch, port, self._settings.wireguard_port)
+        return SwarmFacts(own_address=self._state.own_address(), paths=paths)
+
+    async def _set_paths(self, paths: tuple[MeasuredPath, ...]) -> None:
+        try:
+            await self._run(lambda: self._state.set_paths(paths))
+        finally:
+            self.gateway.follow_paths()
 
     async def port_conflicts(self) -> tuple[PortConflict, ...]:
         """Return the published ports on which other programs of this host listen."""

@@ -11,11 +11,12 @@ import hashlib
 import ipaddress
 from collections.abc import Collection, Iterable, Mapping
 
+from shoal.core.paths.backends import ALL_GOOD, NodePaths, choose_backends
 from shoal.model.base import Struct, replace
-from shoal.model.netstate import DataPath, NetworkChange, Overlay, OverlayService, OverlayUpdate
+from shoal.model.netstate import DataPath, NetworkChange, Overlay, OverlayEndpoint, OverlayService, OverlayUpdate
 from shoal.network.kernel.rtnetlink import mac_of
 
-SOURCE, PREFER_LOCAL = "source", "prefer-local"
+SOURCE = "source"
 
 
 class NetworkState(Struct):
@@ -23,6 +24,9 @@ class NetworkState(Struct):
 
     overlay: Overlay
     services: dict[str, OverlayService] = {}
+
+    def endpoints(self) -> list[OverlayEndpoint]:
+        return [endpoint for service in self.services.values() for endpoint in service.endpoints]
 
 
 class OverlayState(Struct):
@@ -145,14 +149,15 @@ class VipBackends(Struct):
     is_by_source: bool = False
 
 
-def vip_backends(services: Iterable[OverlayService], node_number: int) -> dict[str, VipBackends]:
+def vip_backends(
+    services: Iterable[OverlayService], node_number: int, paths: NodePaths = ALL_GOOD
+) -> dict[str, VipBackends]:
     """Return the backends of each virtual IP, as the node with this number balances it."""
     found = {}
     for service in services:
         serving = [endpoint for endpoint in service.endpoints if endpoint.serving]
-        if service.affinity == PREFER_LOCAL:
-            serving = [endpoint for endpoint in serving if endpoint.node_number == node_number] or serving
-        addresses = [address for endpoint in serving for address in endpoint.addresses]
+        chosen = choose_backends(serving, paths, node_number, service.affinity, prefers_near=service.prefers_near)
+        addresses = [address for endpoint in chosen for address in endpoint.addresses]
         for virtual_ip in service.virtual_ips:
             family = is_ipv4(virtual_ip)
             found[virtual_ip] = VipBackends(

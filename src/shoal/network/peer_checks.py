@@ -10,17 +10,19 @@ import asyncio
 import contextlib
 import errno
 import socket
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 
 from shoal.lib.supervise import gather
 from shoal.model.base import replace
 from shoal.model.netstate import DataPath, Peer
+from shoal.model.paths import PathState
 from shoal.model.status.diagnosis import PathFacts, PeerFacts, WireGuardPeerFacts
 from shoal.network.ingress import mesh_link
 from shoal.network.ingress.mesh import IngressMesh
 from shoal.network.ingress.mesh_state import link_address
 from shoal.network.ingress.sandbox import IngressSandbox
 from shoal.network.kernel import icmp_probe, namespace
+from shoal.network.paths.watch import PathWatch
 from shoal.network.wireguard.mesh import WireGuardMesh
 
 NO_MESH = "this node has no mesh with the others"
@@ -38,10 +40,20 @@ async def run_checks(mesh: MeshCheck, wireguard: WireGuardCheck, port: int, wire
     )
 
 
-def with_next_peers(data_path: DataPath, number: int, count: int) -> DataPath:
-    """Keep only the nodes that follow this one in a ring of all numbers."""
-    ring = sorted(data_path.peers, key=lambda peer: (peer.node_number <= number, peer.node_number))
-    return replace(data_path, peers=tuple(ring[:count]))
+def watched_facts(
+    mesh: MeshCheck, wireguard: WireGuardCheck, watch: PathWatch, port: int, wireguard_port: int
+) -> PathFacts:
+    """Answer both checks from what the watch of the paths knows, without sending anything."""
+    plain: dict[int, icmp_probe.PeerReply] = {}
+    encrypted: dict[int, icmp_probe.PeerReply] = {}
+    for path in watch.paths():
+        replies = encrypted if path.is_encrypted else plain
+        replies[path.node_number] = icmp_probe.PeerReply(
+            answers=path.state != PathState.BROKEN, passes_full_size=not path.state.fails, skew_ms=watch.skew_ms(path)
+        )
+    return PathFacts(
+        port=port, peers=mesh.answer(plain), secret_port=wireguard_port, secret_peers=wireguard.answer(encrypted)
+    )
 
 
 class MeshCheck:
@@ -71,6 +83,15 @@ class MeshCheck:
             }
             replies = icmp_probe.probe(self._channel, addresses, self._mtu_bytes)
         return tuple(self._facts_of(peer, replies.get(peer.node_number)) for peer in self._peers)
+
+    def answer(self, replies: Mapping[int, icmp_probe.PeerReply]) -> tuple[PeerFacts, ...]:
+        """Instead of `run`. A node that could be probed, but hasn't been yet, is left out."""
+        if self._channel is not None:
+            self._channel.close()
+        judged = [
+            peer for peer in self._peers if peer.node_number in replies or peer.node_number not in self._reachable
+        ]
+        return tuple(self._facts_of(peer, replies.get(peer.node_number)) for peer in judged)
 
     def _facts_of(self, peer: Peer, reply: icmp_probe.PeerReply | None) -> PeerFacts:
         if reply is None:
@@ -125,7 +146,16 @@ class WireGuardCheck:
         """Return what was found out about each node."""
         if self._channel is None:
             return tuple(self._facts)
-        replies = icmp_probe.probe(self._channel, self._addresses, self._mtu_bytes)
+        return self._with(icmp_probe.probe(self._channel, self._addresses, self._mtu_bytes))
+
+    def answer(self, replies: Mapping[int, icmp_probe.PeerReply]) -> tuple[WireGuardPeerFacts, ...]:
+        """Instead of `run`. A node that could be probed, but hasn't been yet, is left out."""
+        if self._channel is None:
+            return tuple(self._facts)
+        self._channel.close()
+        return tuple(facts for facts in self._with(replies) if facts.node_number in replies or not facts.has_key)
+
+    def _with(self, replies: Mapping[int, icmp_probe.PeerReply]) -> tuple[WireGuardPeerFacts, ...]:
         return tuple(
             replace(facts, answers=reply.answers, carries_whole=reply.passes_full_size)
             if (reply := replies.get(facts.node_number)) is not None

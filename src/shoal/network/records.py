@@ -18,6 +18,7 @@ from shoal.lib.files import make_private_directory, write_atomically
 from shoal.model.base import Struct
 from shoal.model.migrate import PortGates
 from shoal.model.netstate import DataPath, GatewayNetwork, IngressState, OverlayUpdate, SandboxRequest
+from shoal.model.paths import PathsRead
 from shoal.network.overlay_state import NetworkState, OverlayState, apply_update
 
 RecordType = TypeVar("RecordType", bound=Struct)
@@ -136,6 +137,13 @@ class NetworkRecords:
     def write_ingress(self, state: IngressState) -> None:
         """Write the routing mesh."""
         _write(self._directory / "ingress.json", state)
+
+    def read_paths(self) -> PathsRead:
+        """Return the paths by which the balancers have last chosen their backends."""
+        return _read(self._directory / "paths.json", PathsRead) or PathsRead()
+
+    def write_paths(self, paths: PathsRead) -> None:
+        _write(self._directory / "paths.json", paths)
 
     def read_gates(self) -> PortGates:
         """Return the ports that are withheld, held or shared."""

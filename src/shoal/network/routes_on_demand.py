@@ -89,7 +89,13 @@ class GatewayOnDemand:
             if self._gateway is None:
                 await self._start()
             if self._gateway is not None:
+                self.follow_paths()
                 await self._gateway.serve(self._state)
+
+    def follow_paths(self) -> None:
+        """Let the routes choose their tasks by the node's present paths."""
+        if self._gateway is not None:
+            self._gateway.set_paths(self._kernel.gateway_paths())
 
     async def wait_until_settled(self) -> None:
         """Wait until the last change is served, or has failed."""

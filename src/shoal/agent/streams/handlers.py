@@ -16,6 +16,7 @@ from shoal.lib.threads import STREAM_THREADS
 from shoal.model import relay
 from shoal.model.base import Done, replace
 from shoal.model.containers.container import Container
+from shoal.model.paths import PathsRead, ReadPaths
 from shoal.model.relay import ToNode
 from shoal.model.routes import ReadRouteLog, RouteLogRead
 from shoal.model.status.usage import ReadUsage, UsageRead
@@ -35,6 +36,7 @@ def handler_table(
     read_usage: Callable[[ReadUsage], Awaitable[UsageRead]] | None = None,
     reach_manager: Callable[[relay.ReachManager], Awaitable[None]] | None = None,
     read_route_log: Callable[[ReadRouteLog], Awaitable[RouteLogRead]] | None = None,
+    read_paths: Callable[[ReadPaths], Awaitable[PathsRead]] | None = None,
 ) -> dict[type, Handler]:
     """Return the handler of each call. The arguments are the parts of the node beside its engine, if it has them."""
     table: dict[type, Handler] = {
@@ -63,6 +65,8 @@ def handler_table(
         table[ReadUsage] = _responding(lambda _, call: read_usage(call))
     if read_route_log is not None:
         table[ReadRouteLog] = _responding(lambda _, call: read_route_log(call))
+    if read_paths is not None:
+        table[ReadPaths] = _responding(lambda _, call: read_paths(call))
     if reach_manager is not None:
         table[relay.ReachManager] = _responding(lambda _, call: reach_manager(call))
     if handle_data is not None:

@@ -7,6 +7,7 @@ from collections.abc import Collection, Iterable
 from shoal.core.allocate.plan import dynamic_ports_of, ingress_ports, requested_ingress_ports
 from shoal.core.allocate.ports import with_numbers
 from shoal.core.members.primary import primary_of
+from shoal.core.orchestrate.phase import is_canary_phase
 from shoal.core.services.port_addresses import addresses_of
 from shoal.core.settings.service import BALANCING, INGRESS_POLICY
 from shoal.core.view import SwarmView
@@ -47,6 +48,11 @@ def awaits_health(task: Task) -> bool:
     return (
         task.status.state == TaskState.STARTING and task.status.container is not None and task.status.container.pid > 0
     )
+
+
+def prefers_near(service: Service) -> bool:
+    """Whether nodes may keep a service's traffic near. A canary must get its share, wherever it runs."""
+    return not BALANCING.is_set(service.spec.labels) and not is_canary_phase(service)
 
 
 def publish(
@@ -159,6 +165,7 @@ def _ingress_port(
         backends=tuple(backends),
         other_backends=tuple(replace(each, target_port=target) for target in targets for each in targets[target]),
         affinity=BALANCING.of(service.spec.labels),
+        prefers_near=prefers_near(service),
         policy=INGRESS_POLICY.of(service.spec.labels),
         host_addresses=addresses_of(spec, port),
     )

@@ -9,7 +9,7 @@ from collections.abc import Iterable
 
 import msgspec
 
-from shoal.core.dispatch.ingress import awaits_health, is_placed, is_serving
+from shoal.core.dispatch.ingress import awaits_health, is_placed, is_serving, prefers_near
 from shoal.core.members.primary import primary_of
 from shoal.core.networks.aliases import alias_ranks
 from shoal.core.networks.kinds import overlay_options
@@ -85,6 +85,7 @@ def overlay_service(
         stack=service.spec.labels.get(NAMESPACE_LABEL, ""),
         alias_ranks=alias_ranks(view, service, network_id, specs),
         is_single=is_single,
+        prefers_near=len(endpoints) > 1 and prefers_near(service),
     )
 
 

@@ -6,7 +6,7 @@ import base64
 import contextlib
 from collections.abc import Mapping, Sequence
 
-from shoal.core.dispatch.ingress import is_serving
+from shoal.core.dispatch.ingress import is_serving, prefers_near
 from shoal.core.dispatch.traffic import tasks_for_traffic
 from shoal.core.orchestrate.comparison import replaces_all_tasks
 from shoal.core.orchestrate.phase import is_canary_phase
@@ -18,7 +18,7 @@ from shoal.core.routes.options import RouteOptions
 from shoal.core.routes.references import find_auth_service, served_routing
 from shoal.core.routes.view import RouteView, find_config, find_secret
 from shoal.core.services.defaults import is_asleep
-from shoal.core.settings.service import AUTOSCALE_IGNORE, drain_time_ns, is_routed
+from shoal.core.settings.service import AUTOSCALE_IGNORE, BALANCING, drain_time_ns, is_routed
 from shoal.errors import InvalidArgument
 from shoal.model.base import replace
 from shoal.model.objects import Service, Task
@@ -72,6 +72,8 @@ def routes_of(view: RouteView, service: Service) -> tuple[HttpRoute, ...]:
             steps=tuple(steps[step] for step in options.steps) if options.steps != (Login(),) else (),
             hsts=options.hsts,
             compresses=options.compresses,
+            affinity=BALANCING.of(service.spec.labels),
+            prefers_near=prefers_near(service),
         )
         for address, options in routing.routes.items()
     )

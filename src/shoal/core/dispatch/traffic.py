@@ -9,6 +9,7 @@ from shoal.core.cluster.sick_nodes import stalled_node_ids
 from shoal.core.dispatch.ingress import is_serving
 from shoal.core.members.primary import primary_of
 from shoal.core.members.quorum import has_members
+from shoal.core.paths.reports import nodes_that_still_reach
 from shoal.core.services.stateful import has_no_data
 from shoal.core.settings.service import PRIMARY
 from shoal.core.tasks.reachability import is_down
@@ -85,6 +86,11 @@ def _is_given_up(view: SwarmView, task: Task, node: Node, has_others: bool) -> b
     # A host without its daemon still sends its own clients to the task, which needs its peers to answer them.
     if not is_silent(node):
         return False
+    is_stateless = has_no_data(view.revision_of(task).spec)
+    # So does a host that only the leader has lost, if the task is behind a route or a published port.
+    is_in_mesh = any(not attachment.driver for attachment in task.attachments)
+    if is_stateless and is_in_mesh and nodes_that_still_reach(view, node):
+        return False
     if not task.is_wanted:
         return True
-    return has_others and has_no_data(view.revision_of(task).spec) and is_lost(view, node)
+    return has_others and is_stateless and is_lost(view, node)

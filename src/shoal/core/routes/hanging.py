@@ -103,6 +103,14 @@ def _hangs(backlog: Backlog, all_backlogs: Mapping[str, Backlog], now_seconds: f
     return is_overdue and any(does_better(*each) for each in all_backlogs.items())
 
 
+def without_suspicions(backlogs: Backlogs) -> Backlogs:
+    """Keep only the tasks that hang already. When a path fails or returns, any task may owe requests because of it."""
+    kept = {}
+    for address, of_route in backlogs.items():
+        kept[address] = {task_id: backlog for task_id, backlog in of_route.items() if backlog.is_hanging}
+    return kept
+
+
 def weight_limits(backlogs: Backlogs, now_seconds: float) -> dict[tuple[str, str], int]:
     """Return the highest weights of hanging tasks, by route and task. None is 0, so the last task gets all requests."""
 

@@ -6,6 +6,7 @@ from collections.abc import Iterator, Mapping
 
 from shoal.core.cluster.feature_levels import has_level
 from shoal.core.cluster.shutdown import shutdown_stage
+from shoal.core.dispatch.cut_off_tasks import unserved_site_counts
 from shoal.core.floating_address.job import address_job, address_settings, holder_of
 from shoal.core.placement.filters import takes_tasks
 from shoal.core.status.reports import stored_problems
@@ -26,8 +27,9 @@ def candidates(view: SwarmView, avoided_id: str = "") -> list[str]:
     A drained or faulty node comes last but isn't left out, since it is better than none.
     """
     holder_id = holder_of(view).node_id
+    unserved_sites = unserved_site_counts(view)
 
-    def rank(node: Node) -> tuple[bool | str, ...]:
+    def rank(node: Node) -> tuple[int | str, ...]:
         is_faulty = any(each.kind in (GATEWAY, HOST) and not each.is_risk for each in stored_problems(view, node.id))
         is_leaving = node.spec.availability == Availability.DRAIN or node.id == avoided_id
         lacks_gateway = not node.description.has_haproxy
@@ -35,6 +37,7 @@ def candidates(view: SwarmView, avoided_id: str = "") -> list[str]:
             bool(shutdown_stage(node)),
             is_faulty,
             lacks_gateway,
+            unserved_sites.get(node.id, 0),
             is_leaving,
             node.id != holder_id,
             not takes_tasks(node),

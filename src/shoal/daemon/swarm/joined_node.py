@@ -169,7 +169,8 @@ class JoinedNode:
         data = DataRequests(runtime.engine, parts, runtime.layout.exec_root)
         monitoring = runtime.monitoring
         read_usage, read_log = (monitoring.usage.handle, monitoring.read_route_log) if monitoring else (None, None)
-        handlers = handler_table(data.handle, read_usage, self._reach_manager, read_log)
+        read_paths = monitoring.paths.read if monitoring else None
+        handlers = handler_table(data.handle, read_usage, self._reach_manager, read_log, read_paths)
         streams = StreamServer(runtime.engine, node_id, handlers)
         self._agent = Agent(node_id, self.describe, self, self._worker, runtime.network, streams, self._introduce)
         if runtime.monitoring is not None:

@@ -13,6 +13,7 @@ from shoal.agent.monitoring import LeaderLink
 from shoal.agent.scaling import LoadMeter, RouteUse, TaskUse
 from shoal.agent.status.checks import SelfCheck
 from shoal.agent.status.disks import DiskReporter
+from shoal.agent.status.paths import PathReporter
 from shoal.agent.status.presence import Presence
 from shoal.agent.usage import UsageRecorder
 from shoal.core.tasks.container_config import SERVICE_ID_LABEL
@@ -66,7 +67,8 @@ class NodeMonitoring:
         check = SelfCheck(
             self.leader, problems.find, gateway.traffic, lambda: self.presence.absences, gateway.forget_backlogs
         )
-        self.leader.parts += [self._disks, meter, self.presence, check]
+        self.paths = PathReporter(self.leader, network.path_watch)
+        self.leader.parts += [self._disks, meter, self.presence, check, self.paths]
         self.leader.parts.append(AddressHolder(self.leader, KernelAddresses(), clock))
         self._route_counters: Counters = {}
         self.usage = UsageRecorder(self._read_counters, disks.uses, clock, settings.data_root / "usage")

@@ -17,8 +17,6 @@ from shoal.model.status.checks import Check
 from shoal.model.status.diagnosis import SwarmFacts
 from shoal.network.node import NodeNetwork
 
-# In a larger swarm each node probes its next neighbours, so that all nodes are probed but not all pairs.
-MAX_PEERS = 8
 # reading the firewall starts a program, so it is only part of every so many checks while it works
 HOST_CHECK_EVERY = 8
 
@@ -35,14 +33,15 @@ class OwnProblems:
         self._of_host: list[Problem] = []
 
     async def find(self) -> list[Problem]:
-        """Takes 2 s if a node doesn't answer. Raises ShoalError, OSError."""
+        """Raises ShoalError, OSError."""
         network = self._network
         is_due = self._check_count % HOST_CHECK_EVERY == 0 or any(not each.is_risk for each in self._of_host)
         if is_due or await asyncio.to_thread(self._has_news_of_reboot):
             conflicts = host_problems(examine_port_conflicts(await network.port_conflicts()))
             self._of_host = [*await asyncio.to_thread(self._examine_host), *conflicts]
         self._check_count += 1
-        paths = path_problems(await network.probe_peers(MAX_PEERS))
+        watched = await network.watched_peers()
+        paths = path_problems(watched.paths, watched.own_address)
         return [*self._of_host, *self._shortages(), *paths, *network.gateway.problems(), *await self._closed_ports()]
 
     def _has_news_of_reboot(self) -> bool:

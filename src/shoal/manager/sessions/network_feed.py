@@ -11,6 +11,7 @@ from shoal.core.allocate.plan import requested_ingress_ports
 from shoal.core.cluster.shutdown import shutdown_stage
 from shoal.core.cluster.sick_nodes import DISK_FAULTS
 from shoal.core.confinement import Confinement
+from shoal.core.dispatch.cut_off_tasks import cut_off_tasks
 from shoal.core.dispatch.ingress import Published, is_placed, mesh_ports, publish
 from shoal.core.dispatch.overlay import (
     data_path,
@@ -23,6 +24,7 @@ from shoal.core.dispatch.overlay import (
 from shoal.core.dispatch.traffic import tasks_for_traffic
 from shoal.core.networks.keys import is_encrypted
 from shoal.core.networks.kinds import OVERLAY_DRIVER, is_overlay
+from shoal.core.paths.reports import PATH_REPORTS
 from shoal.core.settings.service import is_routed
 from shoal.core.tasks.reachability import is_down
 from shoal.core.tasks.silent_nodes import NODE_SILENCES
@@ -167,10 +169,14 @@ class NetworkFeed:
                 mesh_differs |= self._update_published(view, network, service_id)
                 for network_id in self._update_overlays(view, service_id):
                     differing.setdefault(network_id, set()).add(service_id)
+        cut_off = self.mesh.cut_off_tasks
+        with confinement.to("broken paths"):
+            cut_off = _cut_off_tasks(view)
+        mesh_differs |= cut_off != self.mesh.cut_off_tasks
         had_routes = bool(self.routes.state.routes)
         routes_differ = self.routes.update(view, batch, affected, confinement)
         if mesh_differs or had_routes != bool(self.routes.state.routes):
-            self._set_mesh(encrypted)
+            self._set_mesh(encrypted, cut_off)
         if routes_differ:
             self.routes_version = self.version
         self.left_out = tuple(confinement.errors)
@@ -204,7 +210,7 @@ class NetworkFeed:
             self._published[service_id] = published
         return published != before
 
-    def _set_mesh(self, encrypted: bool) -> None:
+    def _set_mesh(self, encrypted: bool, cut_off: dict[str, int]) -> None:
         ports = mesh_ports(self._published.values(), bool(self.routes.state.routes))
         endpoints = (endpoint for published in self._published.values() for endpoint in published.endpoints)
         self.mesh = IngressState(
@@ -213,6 +219,7 @@ class NetworkFeed:
             limited_ports=tuple(port for port in ports if port.host_addresses),
             endpoints=tuple(sorted(endpoints, key=lambda endpoint: endpoint.task_id)),
             encrypted=encrypted,
+            cut_off_tasks=cut_off,
         )
 
     def _update_overlays(self, view: View, service_id: str) -> Iterator[str]:
@@ -277,6 +284,12 @@ class NetworkFeed:
         return differs
 
 
+def _cut_off_tasks(view: View) -> dict[str, int]:
+    if not view.records(PATH_REPORTS.topic):
+        return {}
+    return cut_off_tasks(view, {network.id for network in view.find(Network) if is_encrypted(network)})
+
+
 def _specs(view: View, service_id: str) -> Iterator[ServiceSpec]:
     """Yield every spec that a task of the service may have. That is much cheaper than looking at its tasks."""
     return (revision.spec for revision in view.revisions_of(service_id))
@@ -284,6 +297,7 @@ def _specs(view: View, service_id: str) -> Iterator[ServiceSpec]:
 
 def _services_of(view: View, batch: ChangeBatch) -> Iterator[str]:
     """Yield the services whose network state may be affected by a batch of changes."""
+    may_change_reach = False
     for change in batch.changes:
         value = change.new or change.old
         if isinstance(value, Task):
@@ -298,6 +312,13 @@ def _services_of(view: View, batch: ChangeBatch) -> Iterator[str]:
             yield from (task.service_id for task in view.tasks_of_node(NODE_SILENCES.key_of(value)))
         elif isinstance(value, Node) and _seen_by_tasks(change.old) != _seen_by_tasks(change.new):
             yield from (task.service_id for task in view.tasks_of_node(value.id))
+        is_path_report = isinstance(value, Record) and value.topic == PATH_REPORTS.topic
+        if is_path_report or (isinstance(value, Node) and view.records(PATH_REPORTS.topic)):
+            may_change_reach = True
+    if may_change_reach:
+        # their tasks keep their connections while any node still reaches them
+        for node in filter(is_down, view.nodes()):
+            yield from (task.service_id for task in view.tasks_of_node(node.id))
 
 
 def _seen_by_tasks(node: object) -> tuple[object, ...] | None:

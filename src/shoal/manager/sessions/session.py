@@ -145,6 +145,7 @@ class Session:
                 heartbeat_period_seconds=period_seconds,
                 wants_heartbeats=self.has_heartbeats,
                 takes_upkeep=monitoring is not None,
+                takes_paths=monitoring is not None,
                 takes_shutdown=True,
             )
         )

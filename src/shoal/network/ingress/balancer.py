@@ -5,6 +5,7 @@ Blocking: runs in the network's worker thread only.
 
 from __future__ import annotations
 
+import contextlib
 import socket
 from collections.abc import Collection
 
@@ -121,6 +122,11 @@ class PortBalancer:
             _log.warning("could not delete stale UDP flows: they will expire", reason=str(error))
         if count:
             _log.info("deleted stale UDP flows", count=count)
+
+    def forget_attempts(self, addresses: Collection[str]) -> None:
+        """Let unanswered connections to these tasks go to another backend when their clients repeat the SYN."""
+        with contextlib.suppress(OSError):
+            conntrack.delete_attempts(self._ingress.sandbox_rules, lambda flow: flow.replying_address in addresses)
 
     def reset_connections(self, addresses: Collection[str]) -> None:
         """Reset the connections through published ports to tasks that are gone. A failure is only logged."""

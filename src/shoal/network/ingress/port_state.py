@@ -5,13 +5,14 @@ mesh_state.py covers how packets reach tasks on other nodes.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 
+from shoal.core.paths.backends import ALL_GOOD, NodePaths, choose_backends
 from shoal.model.base import Struct
-from shoal.model.netstate import IngressPort, IngressState, SandboxRequest
+from shoal.model.netstate import Backend, IngressPort, IngressState, SandboxRequest
 
 PROTOCOL_NUMBERS = {"tcp": 6, "udp": 17, "sctp": 132}
-BY_SOURCE, PREFER_LOCAL, LOCAL_POLICY = "source", "prefer-local", "local"
+BY_SOURCE, LOCAL_POLICY = "source", "local"
 Key = tuple[str, int]
 
 
@@ -177,6 +178,7 @@ def desired_ports(
     exits: Iterable[Exit] = (),
     connects_neighbours: bool = True,
     sandbox_address: str = "",
+    paths: NodePaths = ALL_GOOD,
 ) -> PortState:
     """Return the published ports that the kernel should have.
 
@@ -188,9 +190,10 @@ def desired_ports(
         exits: the tasks that reach the outside through a network of this node.
         connects_neighbours: whether tasks on the predefined bridge reach each other without links.
         sandbox_address: the address at which the host reaches the ingress sandbox.
+        paths: what this node knows of its paths to the others.
     """
     ports = [port for port in ingress.all_ports if port.protocol in PROTOCOL_NUMBERS]
-    balanced = {made.key: made for made in (_balanced(port, node_number, reachable) for port in ports)}
+    balanced = {made.key: made for made in (_balanced(port, node_number, reachable, paths) for port in ports)}
     forwarded = {made.key: made for port in ports for made in _entrances(port, sandbox_address)}
     neighbours = []
     known = list(tasks)
@@ -244,17 +247,15 @@ def _linked(tasks: list[tuple[SandboxRequest, str]]) -> tuple[tuple[str, str], .
     return tuple(sorted(pairs))
 
 
-def _balanced(port: IngressPort, node_number: int, reachable: frozenset[int]) -> BalancedPort:
-    backends = (*port.backends, *port.other_backends)
-    addresses = {
-        backend.address
-        for backend in backends
-        if not node_number or backend.node_number == node_number or backend.node_number in reachable
-    }
-    if port.policy == LOCAL_POLICY or port.affinity == PREFER_LOCAL:
-        own = {backend.address for backend in backends if node_number in (0, backend.node_number)}
-        if own or port.policy == LOCAL_POLICY:
-            addresses = own
+def _balanced(port: IngressPort, node_number: int, reachable: frozenset[int], paths: NodePaths) -> BalancedPort:
+    backends: Sequence[Backend] = (*port.backends, *port.other_backends)
+    if node_number:
+        others = frozenset() if port.policy == LOCAL_POLICY else reachable
+        allowed = [
+            backend for backend in backends if backend.node_number == node_number or backend.node_number in others
+        ]
+        backends = choose_backends(allowed, paths, node_number, port.affinity, prefers_near=port.prefers_near)
+    addresses = {backend.address for backend in backends}
     return BalancedPort(
         protocol=port.protocol,
         published_port=port.published_port,

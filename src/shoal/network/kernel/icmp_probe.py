@@ -74,7 +74,7 @@ class _EchoExchange:
 
     def send(self, channel: socket.socket) -> None:
         for address, kind in sorted(self.missing):
-            packet = _icmp(TIMESTAMP if kind == TIMESTAMP_ECHO else ECHO, self._identity, kind, self._body(kind))
+            packet = icmp_packet(TIMESTAMP if kind == TIMESTAMP_ECHO else ECHO, self._identity, kind, self._body(kind))
             try:
                 channel.sendto(packet, (address, 0))
             except OSError:
@@ -83,7 +83,7 @@ class _EchoExchange:
 
     def _body(self, kind: int) -> bytes:
         if kind == TIMESTAMP_ECHO:
-            return struct.pack(">III", _now_ms(), 0, 0)
+            return struct.pack(">III", now_ms(), 0, 0)
         return self._full_payload if kind == FULL_ECHO else b""
 
     def receive(self, packet: bytes, sender: str) -> None:
@@ -100,7 +100,7 @@ class _EchoExchange:
             self.missing.discard((sender, TIMESTAMP_ECHO))
             # the high bit says that the value is not milliseconds since midnight (RFC 792)
             if received < DAY_MS:
-                self._skews[self._addresses[sender]] = skew_ms(sent, received, _now_ms())
+                self._skews[self._addresses[sender]] = skew_ms(sent, received, now_ms())
 
     def answers(self) -> dict[int, PeerReply]:
         return {
@@ -119,13 +119,13 @@ def skew_ms(sent: int, received: int, now: int) -> int:
     return (received - middle + DAY_MS // 2) % DAY_MS - DAY_MS // 2
 
 
-def _now_ms() -> int:
+def now_ms() -> int:
     return time.time_ns() // 1_000_000 % DAY_MS
 
 
-def _icmp(kind: int, identity: int, sequence: int, body: bytes) -> bytes:
-    header = struct.pack(">BBHHH", kind, 0, 0, identity, sequence)
-    return struct.pack(">BBHHH", kind, 0, _checksum(header + body), identity, sequence) + body
+def icmp_packet(kind: int, identity: int, sequence: int, body: bytes, code: int = 0) -> bytes:
+    header = struct.pack(">BBHHH", kind, code, 0, identity, sequence)
+    return struct.pack(">BBHHH", kind, code, _checksum(header + body), identity, sequence) + body
 
 
 def _checksum(data: bytes) -> int:

@@ -39,7 +39,7 @@ def find(channel: Socket, own: str | None, peers: tuple[str, ...]) -> Underlay:
     for peer in peers:
         if not index:
             index = _index_towards(channel, peer)
-    mtu_bytes = _mtu_of(channel, index) if index else DEFAULT_MTU_BYTES
+    mtu_bytes = mtu_of(channel, index) if index else DEFAULT_MTU_BYTES
     reference = own or next(iter(peers), "0.0.0.0")  # noqa: S104 - stands for its family
     overhead = VXLAN_BYTES[4 if ipaddress.ip_address(reference).version == 4 else 6]
     return Underlay(local=local, mtu_bytes=max(mtu_bytes - overhead, MIN_MTU_BYTES))
@@ -68,7 +68,7 @@ def _index_towards(channel: Socket, address: str) -> int:
     return 0 if device is None else int(struct.unpack("=I", device)[0])
 
 
-def _mtu_of(channel: Socket, index: int) -> int:
+def mtu_of(channel: Socket, index: int) -> int:
     response = channel.request(GETLINK, struct.pack("=BBHiII", 0, 0, 0, index, 0, 0))
     if response is None:
         return DEFAULT_MTU_BYTES

@@ -26,6 +26,7 @@ from typing import NamedTuple
 import structlog
 
 from shoal.core.networks.kinds import BRIDGE_DRIVER, IPVLAN_DRIVER, MACVLAN_DRIVER, OVERLAY_DRIVER
+from shoal.core.paths.backends import ALL_GOOD, NodePaths
 from shoal.errors import Unavailable
 from shoal.model.base import replace
 from shoal.model.netstate import (
@@ -91,6 +92,7 @@ class OverlayNetworks:
         self._mesh_nodes: frozenset[int] = frozenset()
         self.sandboxes = OverlaySandboxes(directory, ingress, records)
         self.clients = VipClients()
+        self._plain_paths = self._encrypted_paths = ALL_GOOD
         self.version = 0
 
     def start(self, used: Collection[str], node_number: int) -> None:
@@ -211,7 +213,36 @@ class OverlayNetworks:
             if network is not None:
                 services = list(network.services.values())
                 self._bring_up(network_id)
-                self.clients.change(network_id, services, services, number)
+                self.clients.change(network_id, services, services, number, self._paths_of(network))
+
+    def set_paths(self, plain: NodePaths, encrypted: NodePaths) -> None:
+        """Choose the backends of all virtual IPs anew, if this node's paths have changed."""
+        if (plain, encrypted) == (self._plain_paths, self._encrypted_paths):
+            return
+        self._plain_paths, self._encrypted_paths = plain, encrypted
+        for network_id, network in self._state.networks.items():
+            if not self.clients.has_network(network_id):
+                continue
+            services, paths = list(network.services.values()), self._paths_of(network)
+            self.clients.change(network_id, services, services, self._node_number, paths)
+            broken_numbers = paths.broken_numbers
+            unreachable = [endpoint for endpoint in network.endpoints() if endpoint.node_number in broken_numbers]
+            if unreachable:
+                addresses = {address for endpoint in unreachable for address in endpoint.addresses}
+                self.clients.forget_attempts(network_id, addresses)
+
+    def _paths_of(self, network: NetworkState | None) -> NodePaths:
+        return self._encrypted_paths if network is not None and network.overlay.encrypted else self._plain_paths
+
+    def nodes_with_started_tasks(self, *, is_encrypted: bool) -> set[int]:
+        """Return the nodes that share a network with this one. One that still pulls an image has no link there yet."""
+        numbers = set()
+        for network_id, network in self._state.networks.items():
+            if network_id in self.sandboxes and network.overlay.encrypted == is_encrypted:
+                for endpoint in network.endpoints():
+                    if endpoint.serving or endpoint.is_standby or endpoint.awaits_health:
+                        numbers.add(endpoint.node_number)
+        return numbers
 
     def prepare(self, request: SandboxRequest) -> None:
         """Create the namespaces of a task's networks.
@@ -305,7 +336,7 @@ class OverlayNetworks:
         elif old_services or new_services:
             self.sandboxes.set_remote_tasks(network_id, (), remote_tasks(new_services, self._vxlan_peers(after)))
         if old_services or new_services:
-            self.clients.change(network_id, old_services, new_services, self._node_number)
+            self.clients.change(network_id, old_services, new_services, self._node_number, self._paths_of(after))
         self._out_of_sync.discard(network_id)
 
     def _remove_tasks(self, transition: NetworkTransition) -> None:
@@ -323,7 +354,7 @@ class OverlayNetworks:
         self.sandboxes.create(network.overlay, self._vxlan_config(network))
         wanted = remote_tasks(network.services.values(), self._vxlan_peers(network))
         self.sandboxes.set_remote_tasks(network_id, tuple(self.sandboxes[network_id].remote_tasks), wanted)
-        self.clients.add_network(network_id, network.services.values(), self._node_number)
+        self.clients.add_network(network_id, network.services.values(), self._node_number, self._paths_of(network))
 
     def _vxlan_config(self, network: NetworkState) -> VxlanConfig:
         overlay = network.overlay

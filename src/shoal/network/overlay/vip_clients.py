@@ -8,11 +8,12 @@ from __future__ import annotations
 
 import contextlib
 import itertools
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection, Iterable
 from typing import NamedTuple
 
 import structlog
 
+from shoal.core.paths.backends import ALL_GOOD, NodePaths
 from shoal.model.netstate import OverlayService
 from shoal.network.kernel import conntrack, tcp_reset
 from shoal.network.kernel.netlink import Socket
@@ -65,10 +66,12 @@ class VipClients:
         """Tell whether the virtual IPs of a network are tracked."""
         return network_id in self._backends
 
-    def add_network(self, network_id: str, services: Iterable[OverlayService], node_number: int) -> None:
+    def add_network(
+        self, network_id: str, services: Iterable[OverlayService], node_number: int, paths: NodePaths = ALL_GOOD
+    ) -> None:
         """Track the virtual IPs of a network, before its first container."""
         if network_id not in self._backends:
-            self._backends[network_id] = vip_backends(services, node_number)
+            self._backends[network_id] = vip_backends(services, node_number, paths)
             self._gone[network_id] = {}
             self._full_batches.clear()
 
@@ -108,11 +111,16 @@ class VipClients:
             client.rules.close()
 
     def change(
-        self, network_id: str, old_services: list[OverlayService], new_services: list[OverlayService], node_number: int
+        self,
+        network_id: str,
+        old_services: list[OverlayService],
+        new_services: list[OverlayService],
+        node_number: int,
+        paths: NodePaths = ALL_GOOD,
     ) -> None:
         """Update the tables of a network's containers for services that have changed, and end stale flows."""
         known = self._backends[network_id]
-        wanted = vip_backends(new_services, node_number)
+        wanted = vip_backends(new_services, node_number, paths)
         touched = {vip for service in old_services for vip in service.virtual_ips} | wanted.keys()
         before = {vip: known[vip] for vip in touched if vip in known}
         after = {vip: with_least_reordering(known.get(vip), backends) for vip, backends in wanted.items()}
@@ -135,6 +143,13 @@ class VipClients:
         if not stale.is_empty:
             for client in clients:
                 _delete_stale_flows(client, stale)
+
+    def forget_attempts(self, network_id: str, addresses: Collection[str]) -> None:
+        """Let unanswered connections to these tasks go to another backend when their clients repeat the SYN."""
+        for client in self._clients.values():
+            if network_id in client.network_ids:
+                with contextlib.suppress(OSError):
+                    conntrack.delete_attempts(client.rules, lambda flow: flow.replying_address in addresses)
 
     def _track_gone(
         self, network_id: str, addresses: Iterable[str], new_services: Iterable[OverlayService]

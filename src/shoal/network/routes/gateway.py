@@ -18,6 +18,7 @@ from typing import Protocol, TypeVar
 
 import structlog
 
+from shoal.core.paths.routes import GatewayPaths
 from shoal.core.routes import hanging
 from shoal.errors import ShoalError, Unavailable
 from shoal.lib.backoff import Backoff
@@ -26,6 +27,7 @@ from shoal.lib.supervise import cancel_and_wait, supervise
 from shoal.lib.units import SECOND_NS
 from shoal.model.monitoring import FULL_GATEWAY, HANGING_TASK, Problem
 from shoal.model.routes import GatewayState, RouteTraffic
+from shoal.network.routes.near_tasks import NearTasks
 from shoal.network.routes.place import GatewayPlace
 from shoal.network.routes.proxies import Proxies
 from shoal.network.routes.supervisor import WAITING_SOCKET
@@ -38,6 +40,7 @@ Result = TypeVar("Result")
 PROMPT_SECONDS = 1.5
 WATCH_SECONDS = 5.0
 TRAFFIC_SECONDS = 5.0
+LOAD_SECONDS = 2.0
 
 
 class GatewayHost(Protocol):
@@ -71,6 +74,8 @@ class Gateway:
         self._error = ""
         self._backlogs: hanging.Backlogs = {}
         self._weight_limits: dict[tuple[str, str], int] = {}
+        self._near_tasks = NearTasks()
+        self._spilling: asyncio.Task[None] | None = None
         self._watching: asyncio.Task[None] | None = None
         self._work: asyncio.Task[None] | None = None
         self._notices = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK)
@@ -82,6 +87,14 @@ class Gateway:
         await self._host.set_open(self._proxies.is_listening)
         self._work = asyncio.create_task(supervise("gateway", self._follow), name="gateway")
         self._watching = asyncio.create_task(supervise("hanging tasks", self._avoid_hanging), name="hanging tasks")
+        self._spilling = asyncio.create_task(supervise("load of routes", self._spill_over), name="load of routes")
+
+    def set_paths(self, paths: GatewayPaths) -> None:
+        before, self._near_tasks.paths = self._near_tasks.paths, paths
+        if paths.paths.broken_numbers != before.paths.broken_numbers:
+            self._backlogs = hanging.without_suspicions(self._backlogs)
+        if paths.paths != before.paths and self._wanted is not None:
+            self._changed.set()
 
     async def serve(self, state: GatewayState) -> None:
         """Serve a state. Returns when it does, or soon if the proxy is slow, or at once if it is failing."""
@@ -123,7 +136,7 @@ class Gateway:
 
     async def close(self, remove: bool) -> None:
         """Stop. `remove`: end the processes, too."""
-        await cancel_and_wait(self._work, self._watching)
+        await cancel_and_wait(self._work, self._watching, self._spilling)
         self._settled.set()
         asyncio.get_running_loop().remove_reader(self._notices.fileno())
         self._notices.close()
@@ -162,7 +175,8 @@ class Gateway:
                 continue
             if self._changed.is_set() or self._is_failing or await self._run(self._proxies.needs_change):
                 self._changed.clear()
-                await self._apply(hanging.with_weight_limits(self._wanted, self._weight_limits))
+                chosen = self._near_tasks.choose(self._wanted, {address for address, _ in self._weight_limits})
+                await self._apply(hanging.with_weight_limits(chosen, self._weight_limits))
             if not self._is_failing:
                 backoff.reset()
             if not self._changed.is_set():
@@ -178,15 +192,29 @@ class Gateway:
             except Unavailable:
                 continue  # the node's check reports that
             now = time.monotonic()
-            self._backlogs = {
-                each.address: hanging.next_backlogs(self._backlogs.get(each.address, {}), each.tasks, now)
-                for each in traffic
-            }
+            self._backlogs = {route.address: self._next_backlogs(route, now) for route in traffic}
             limits = hanging.weight_limits(self._backlogs, now)
             for address, task_id in limits.keys() - self._weight_limits.keys():
                 _log.warning("avoiding a task that leaves requests unanswered", route=address, task=task_id)
             if limits != self._weight_limits:
                 self._weight_limits = limits
+                self._changed.set()
+
+    def _next_backlogs(self, route: RouteTraffic, now_seconds: float) -> dict[str, hanging.Backlog]:
+        """A task isn't to blame for the requests that a broken path has left unanswered."""
+        unusable_ids = self._near_tasks.unusable_task_ids(route.address)
+        counters = {task_id: traffic for task_id, traffic in route.tasks.items() if task_id not in unusable_ids}
+        return hanging.next_backlogs(self._backlogs.get(route.address, {}), counters, now_seconds)
+
+    async def _spill_over(self) -> None:
+        while True:
+            await asyncio.sleep(LOAD_SECONDS)
+            service_ids = self._near_tasks.services_with_far_tasks
+            try:
+                traffic = await self.traffic(service_ids) if service_ids else []
+            except Unavailable:
+                continue  # the node's check reports that
+            if self._near_tasks.note_traffic(traffic, time.monotonic()):
                 self._changed.set()
 
     async def _apply(self, state: GatewayState) -> None:

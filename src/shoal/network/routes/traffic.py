@@ -113,6 +113,7 @@ def _by_task(servers: Iterable[Row]) -> dict[str, TaskTraffic]:
             responses=before.responses + responses,
             errors=before.errors + _number(row, "hrsp_5xx") + _number(row, "eresp"),
             failed_attempts=before.failed_attempts + sum(_number(row, each) for each in FAILURE_COLUMNS),
+            in_progress=before.in_progress + _number(row, "scur"),
         )
     return tasks
 

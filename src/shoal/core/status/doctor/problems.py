@@ -27,12 +27,12 @@ def host_problems(results: Iterable[CheckResult]) -> Iterator[Problem]:
             )
 
 
-def path_problems(paths: PathFacts) -> Iterator[Problem]:
+def path_problems(paths: PathFacts, own_address: str = "") -> Iterator[Problem]:
     """Yield the paths that fail, and the clocks that differ."""
     single = [(peer.node_number, replace(paths, peers=(peer,), secret_peers=())) for peer in paths.peers]
     single += [(peer.node_number, replace(paths, peers=(), secret_peers=(peer,))) for peer in paths.secret_peers]
     for number, path in single:
-        for each in host_problems(examine_swarm(SwarmFacts(own_address="the first node", paths=path))):
+        for each in host_problems(examine_swarm(SwarmFacts(own_address=own_address, paths=path))):
             is_clock = check_of(each.about) == Check.CLOCK
             yield each if is_clock else replace(each, kind=PATH, about=str(number), is_risk=False)
 

@@ -1,0 +1,33 @@
+"""Tells the leader which of this node's paths are in trouble, and answers `shoal node links`."""
+
+from __future__ import annotations
+
+from shoal.agent.monitoring import LeaderLink
+from shoal.model.monitoring import FromLeader
+from shoal.model.paths import PathsRead, ReadPaths
+from shoal.network.paths.watch import PathWatch
+
+
+class PathReporter:
+    """A `MonitoringPart`."""
+
+    def __init__(self, leader: LeaderLink, watch: PathWatch) -> None:
+        self._leader = leader
+        self._watch = watch
+
+    async def serve(self) -> None:
+        try:
+            while True:
+                self._watch.report_changed.clear()
+                if self._leader.takes_paths:
+                    await self._leader.send(self._watch.report)
+                await self._watch.report_changed.wait()
+        finally:
+            # a smaller MTU ends a session too, and must be found before this node counts as lost
+            self._watch.check_sizes_soon()
+
+    async def handle(self, message: FromLeader) -> None:
+        """The node reports by itself."""
+
+    async def read(self, _call: ReadPaths) -> PathsRead:
+        return PathsRead(paths=self._watch.paths())

@@ -1,0 +1,102 @@
+"""What nodes tell the leader about their paths, and what follows from all reports together. Pure.
+
+A node reports only the paths that are in trouble, so a healthy swarm stores nothing.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+from typing import NamedTuple
+
+from shoal.core.cluster.feature_levels import has_level
+from shoal.core.paths.peers import NEXT_PEERS
+from shoal.core.tasks.reachability import is_down
+from shoal.core.view import SwarmView
+from shoal.model.actions import PATHS_LEVEL, Action
+from shoal.model.objects import Node
+from shoal.model.paths import MeasuredPath, PathReport, PathState
+from shoal.model.records import RecordKind
+from shoal.model.states import NodeState
+
+# by the id of the node that has measured
+PATH_REPORTS = RecordKind("path-report", PathReport)
+MIN_LOSS_CHANGE_PERCENT = 10
+
+
+class ReportedPath(NamedTuple):
+    start: Node
+    end: Node
+    path: MeasuredPath
+
+
+def next_report(before: PathReport, latest: Iterable[MeasuredPath]) -> PathReport:
+    """Return what the leader should know. A path keeps its reported figures until they have changed much."""
+    reported = {(path.node_number, path.is_encrypted): path for path in before.paths}
+    paths = []
+    for path in latest:
+        if not (path.state.fails or path.is_lossy or path.is_flapping):
+            continue
+        old = reported.get((path.node_number, path.is_encrypted), path)
+        is_same_trouble = _trouble(old) == _trouble(path)
+        is_same_loss = abs(old.loss_percent - path.loss_percent) < MIN_LOSS_CHANGE_PERCENT
+        paths.append(old if is_same_trouble and is_same_loss else path)
+    return PathReport(paths=tuple(paths))
+
+
+def _trouble(path: MeasuredPath) -> tuple[object, ...]:
+    return path.state, path.is_lossy, path.is_flapping
+
+
+def plan_path_reports(view: SwarmView, received: Mapping[str, PathReport]) -> list[Action]:
+    """Store the latest reports. Drop those of nodes that were removed, or went back to a version that sends none."""
+    stored = PATH_REPORTS.all(view)
+    actions = []
+    for node_id, report in {**stored, **received}.items():
+        node = view.node(node_id)
+        is_kept = bool(report.paths) and node is not None and has_level(node, PATHS_LEVEL)
+        if is_kept and report != stored.get(node_id):
+            actions.append(PATH_REPORTS.put(view, node_id, report))
+        elif not is_kept and node_id in stored:
+            actions.append(PATH_REPORTS.remove(view, node_id))
+    return actions
+
+
+def reported_paths(view: SwarmView) -> Iterator[ReportedPath]:
+    """Yield the paths that are in trouble. What a node has reported before it went down is outdated."""
+    reports = PATH_REPORTS.all(view)
+    if not reports:
+        return
+    by_number = {node.number: node for node in view.nodes()}
+    for node_id, report in reports.items():
+        start = view.node(node_id)
+        if start is None or is_down(start):
+            continue
+        for path in report.paths:
+            if path.node_number in by_number:
+                yield ReportedPath(start, by_number[path.node_number], path)
+
+
+def nodes_that_still_reach(view: SwarmView, node: Node) -> list[Node]:
+    """Return the nodes that reach a host which some other node doesn't. Then a path is broken, and the host is up.
+
+    Only in a small swarm does every node watch every other, so that the lack of a report means a good path.
+    """
+    complaining_ids = set()
+    for start, end, path in reported_paths(view):
+        if end.id == node.id and path.state == PathState.BROKEN and not path.is_encrypted:
+            complaining_ids.add(start.id)
+    if not complaining_ids:
+        return []
+    others = [other for other in view.nodes() if other.id != node.id]
+    if len(others) > NEXT_PEERS:
+        return []
+    watching = [other for other in others if other.status.state == NodeState.READY and has_level(other, PATHS_LEVEL)]
+    return [other for other in watching if other.id not in complaining_ids]
+
+
+def failing_paths(view: SwarmView) -> list[ReportedPath]:
+    """Return the paths that fail although both hosts are up."""
+    failing = [reported for reported in reported_paths(view) if reported.path.state.fails]
+    down = {reported.end.id: reported.end for reported in failing if is_down(reported.end)}
+    dead_ids = {node.id for node in down.values() if not nodes_that_still_reach(view, node)}
+    return [reported for reported in failing if reported.end.id not in dead_ids]

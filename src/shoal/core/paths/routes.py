@@ -1,0 +1,110 @@
+"""Applies a node's choice of backends to its routes, and lets requests spill over to far tasks under load. Pure.
+
+One host may get all visitors, for example by a floating address. Its near task would then have to answer all of them,
+while the far tasks are idle. So a route uses all tasks while requests queue at the near ones, or mostly fail there.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+
+from shoal.core.paths.backends import ALL_GOOD, NodePaths, choose_backends, usable_backends
+from shoal.model.base import Struct, replace
+from shoal.model.netstate import Backend
+from shoal.model.route_steps import ForwardAuth, Step
+from shoal.model.routes import FULL_WEIGHT, GatewayState, HttpRoute, TaskTraffic
+
+# not 0, so that a request which the near task refuses is still tried at a far one
+FAR_WEIGHT = 1
+QUEUED_PER_TASK = 4
+# one for the connection, and one for the request
+ROUND_TRIPS_PER_REQUEST = 2
+MIN_FAILURES = 2
+SPILL_SECONDS = 30.0
+
+
+class GatewayPaths(Struct):
+    """The paths of a gateway's node. `endpoints`: the tasks in the routing mesh, by their addresses there."""
+
+    own_number: int = 0
+    paths: NodePaths = ALL_GOOD
+    endpoints: dict[str, Backend] = {}
+
+    def backend_at(self, address: str) -> Backend:
+        """A task that the mesh doesn't have yet counts as near."""
+        return self.endpoints.get(address) or Backend(task_id="", address=address, node_number=0)
+
+
+class RouteChoice(Struct):
+    """The ids of a route's tasks, by what they get. `detour_ms`: what a request to the nearest far task costs."""
+
+    near: frozenset[str]
+    far: frozenset[str]
+    unusable: frozenset[str]
+    detour_ms: float = 0.0
+
+
+def choose_targets(route: HttpRoute, gateway: GatewayPaths) -> RouteChoice:
+    # a canary with a share of 0 can't stand in for the others
+    targets = [target for target in route.targets if target.weight]
+    backends = [replace(gateway.backend_at(target.address), task_id=target.task_id) for target in targets]
+    usable = usable_backends(backends, gateway.paths)
+    near = usable
+    # a canary must get its share, wherever it runs
+    if all(target.weight == FULL_WEIGHT for target in targets):
+        near = choose_backends(
+            usable, gateway.paths, gateway.own_number, route.affinity, prefers_near=route.prefers_near
+        )
+    near_ids = frozenset(backend.task_id for backend in near)
+    usable_ids = frozenset(backend.task_id for backend in usable)
+    far = [backend for backend in usable if backend.task_id not in near_ids]
+    far_ms = [gateway.paths.round_trips_ms.get(backend.node_number, 0.0) for backend in far]
+    return RouteChoice(
+        near=near_ids,
+        far=usable_ids - near_ids,
+        unusable=frozenset(backend.task_id for backend in backends) - usable_ids,
+        detour_ms=ROUND_TRIPS_PER_REQUEST * min(far_ms, default=0.0),
+    )
+
+
+def with_chosen_targets(state: GatewayState, gateway: GatewayPaths, spilling: Collection[str]) -> GatewayState:
+    """Return the routes as this node serves them. `spilling`: the addresses of those that use their far tasks too."""
+    routes = {}
+    for key, route in state.routes.items():
+        choice = choose_targets(route, gateway)
+        targets = []
+        for target in route.targets:
+            if target.task_id in choice.far and route.address not in spilling:
+                targets.append(replace(target, weight=FAR_WEIGHT))
+            elif target.task_id not in choice.unusable:
+                targets.append(target)
+        steps = tuple(_with_usable_tasks(step, gateway) for step in route.steps)
+        routes[key] = replace(route, targets=tuple(targets), steps=steps)
+    return replace(state, routes=routes)
+
+
+def _with_usable_tasks(step: Step, gateway: GatewayPaths) -> Step:
+    if not isinstance(step, ForwardAuth):
+        return step
+    usable = usable_backends([gateway.backend_at(address) for address in step.addresses], gateway.paths)
+    return replace(step, addresses=tuple(backend.address for backend in usable))
+
+
+def must_spill(
+    choice: RouteChoice, before: Mapping[str, TaskTraffic], after: Mapping[str, TaskTraffic], seconds: float
+) -> bool:
+    """Whether the near tasks need help, given two readings of the gateway's counters that are `seconds` apart."""
+    responses = failures = queued = 0
+    for task_id in choice.near & before.keys() & after.keys():
+        old, new = before[task_id], after[task_id]
+        responses += new.responses - old.responses
+        failures += new.errors - old.errors + new.failed_attempts - old.failed_attempts
+        # a page that asks for ten files at once is no load, so the queue must be there both times
+        queued += min(old.in_progress, new.in_progress)
+    if failures >= MIN_FAILURES and 2 * failures > responses:
+        return True
+    if queued < QUEUED_PER_TASK * len(choice.near):
+        return False
+    # Little's law: a request takes as long as it takes to answer all that are in progress
+    request_ms = 1000 * seconds * queued / max(responses, 1)
+    return request_ms > choice.detour_ms

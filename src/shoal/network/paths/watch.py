@@ -1,0 +1,161 @@
+"""The loop that probes this node's paths, and gives the results to its balancers at once. It needs no leader."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Protocol
+
+import structlog
+
+from shoal.core.paths.backends import paths_for_balancers
+from shoal.core.paths.history import HURRIED_PROBE_SECONDS, PROBE_SECONDS
+from shoal.core.paths.reports import next_report
+from shoal.model.base import replace
+from shoal.model.paths import MeasuredPath, PathReport
+from shoal.network.paths.probing import PathProbing, Tunnel
+
+_log = structlog.get_logger(__name__)
+
+# a link may be made again without any change from a manager
+REFRESH_SECONDS = 10.0
+# the kernel forgets a path's MTU after ten minutes
+RENEW_MTU_SECONDS = 30.0
+
+# a node's number, and whether the tunnel is encrypted
+PathKey = tuple[int, bool]
+
+
+class HostMtus(Protocol):
+    """See `network/kernel/path_mtu.py`. Both raise OSError."""
+
+    def lower(self, address: str, mtu_bytes: int) -> None: ...
+
+    async def renew(self, address: str, full_bytes: int) -> int: ...
+
+
+class PathWatch:
+    """Answers are read at the next probe, with the kernel's time of arrival, so an idle node wakes once a second.
+
+    Args:
+        find_tunnels: returns the tunnels as they are now.
+        apply: gives the balancers the result of `paths_for_balancers`.
+        mtus: makes the kernel send smaller packets.
+
+    Attributes:
+        report: what the leader should know. `report_changed` is set with each change.
+    """
+
+    def __init__(
+        self,
+        find_tunnels: Callable[[], Awaitable[Sequence[Tunnel]]],
+        apply: Callable[[tuple[MeasuredPath, ...]], Awaitable[None]],
+        mtus: HostMtus,
+    ) -> None:
+        self._find_tunnels = find_tunnels
+        self._apply = apply
+        self._mtus = mtus
+        self._tunnels: Sequence[Tunnel] = ()
+        self._probings: dict[PathKey, PathProbing] = {}
+        self._mtus_bytes: dict[int, int] = {}
+        self._applied: tuple[MeasuredPath, ...] = ()
+        self._is_outdated = asyncio.Event()
+        self.report = PathReport()
+        self.report_changed = asyncio.Event()
+
+    def adopt(self, applied: tuple[MeasuredPath, ...]) -> None:
+        """Begin with what an earlier daemon has given the balancers."""
+        self._applied = applied
+        self.report = next_report(self.report, applied)
+
+    def note_change(self) -> None:
+        """Look for the tunnels again: nodes or networks may have come or gone."""
+        self._is_outdated.set()
+
+    def check_sizes_soon(self) -> None:
+        for probing in self._probings.values():
+            probing.check_size_soon()
+
+    def paths(self) -> tuple[MeasuredPath, ...]:
+        now = asyncio.get_running_loop().time()
+        paths = []
+        for (number, _), probing in self._probings.items():
+            paths.append(replace(probing.path(now), mtu_bytes=self._mtus_bytes.get(number, 0)))
+        return tuple(paths)
+
+    def skew_ms(self, path: MeasuredPath) -> int | None:
+        """Return how far the clock at the end of one of the `paths` is ahead."""
+        return self._probings[path.node_number, path.is_encrypted].skew_ms
+
+    async def run(self) -> None:
+        loop = asyncio.get_running_loop()
+        refresh_at = loop.time()
+        while True:
+            if self._is_outdated.is_set() or loop.time() >= refresh_at:
+                await self._refresh()
+                refresh_at = loop.time() + REFRESH_SECONDS
+            now = loop.time()
+            for tunnel in self._tunnels:
+                self._probe(tunnel, now)
+            await self._publish()
+            if not self._probings:
+                await self._is_outdated.wait()
+            is_hurried = any(probing.is_hurried(now) for probing in self._probings.values())
+            await asyncio.sleep(HURRIED_PROBE_SECONDS if is_hurried else PROBE_SECONDS)
+
+    async def renew_mtus(self) -> None:
+        """Keep the kernel's limits for as long as the paths need them, including those that an earlier daemon set."""
+        while True:
+            await asyncio.sleep(RENEW_MTU_SECONDS)
+            for tunnel in self._tunnels[:1]:
+                for number, address in tunnel.hosts.items():
+                    try:
+                        self._mtus_bytes[number] = await self._mtus.renew(address, tunnel.full_bytes)
+                    except OSError as error:
+                        _log.debug("could not renew a path's MTU", address=address, reason=str(error))
+
+    async def _refresh(self) -> None:
+        self._is_outdated.clear()
+        self._tunnels = await self._find_tunnels()
+        known = {(path.node_number, path.is_encrypted): path for path in self._applied}
+        probings = {}
+        mtus_bytes: dict[int, int] = {}
+        for tunnel in self._tunnels:
+            for number in tunnel.hosts:
+                key = number, tunnel.is_encrypted
+                path = known.get(key) or MeasuredPath(node_number=number, is_encrypted=tunnel.is_encrypted)
+                probings[key] = self._probings.get(key) or PathProbing(path)
+                mtus_bytes.setdefault(number, self._mtus_bytes.get(number, tunnel.full_bytes))
+        self._probings, self._mtus_bytes = probings, mtus_bytes
+
+    def _probe(self, tunnel: Tunnel, now: float) -> None:
+        for number, event in tunnel.receive():
+            self._probings[number, tunnel.is_encrypted].note(event, now)
+        for number, address in tunnel.hosts.items():
+            probing = self._probings[number, tunnel.is_encrypted]
+            mtu_bytes = probing.judge(now)
+            if mtu_bytes is not None:
+                self._lower_mtu(number, address, mtu_bytes)
+            probing.send(tunnel, now)
+
+    def _lower_mtu(self, number: int, address: str, mtu_bytes: int) -> None:
+        if mtu_bytes < self._mtus_bytes[number]:
+            _log.warning("a path drops large packets: sending smaller ones", address=address, mtu_bytes=mtu_bytes)
+            self._mtus_bytes[number] = mtu_bytes
+        try:
+            self._mtus.lower(address, mtu_bytes)
+        except OSError as error:
+            # the next check fails too, which makes a finding
+            _log.warning("could not lower a path's MTU", address=address, reason=str(error))
+
+    async def _publish(self) -> None:
+        paths = self.paths()
+        report = next_report(self.report, paths)
+        if report != self.report:
+            self.report = report
+            self.report_changed.set()
+        for_balancers = paths_for_balancers(self._applied, paths)
+        if for_balancers != self._applied:
+            _log.info("paths have changed", states=[f"{path.node_number}: {path.state}" for path in for_balancers])
+            await self._apply(for_balancers)
+            self._applied = for_balancers

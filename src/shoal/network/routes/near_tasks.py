@@ -1,0 +1,53 @@
+"""Keeps a gateway's requests on good paths and at near tasks, unless these need help (rules: core/paths/routes.py)."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable
+
+from shoal.core.paths.routes import (
+    SPILL_SECONDS,
+    GatewayPaths,
+    RouteChoice,
+    choose_targets,
+    must_spill,
+    with_chosen_targets,
+)
+from shoal.model.routes import GatewayState, RouteTraffic
+
+
+class NearTasks:
+    """All dictionaries are by the address of a route.
+
+    Attributes:
+        services_with_far_tasks: the ids of those whose traffic `note_traffic` needs.
+    """
+
+    def __init__(self) -> None:
+        self.paths = GatewayPaths()
+        self.services_with_far_tasks: set[str] = set()
+        self._choices: dict[str, RouteChoice] = {}
+        self._readings: dict[str, RouteTraffic] = {}
+        self._read_at_seconds = 0.0
+        self._spills_until_seconds: dict[str, float] = {}
+
+    def choose(self, state: GatewayState, with_hanging_tasks: Collection[str]) -> GatewayState:
+        """Return the routes as this node should serve them. One with a task that hangs needs all its others."""
+        routes = state.routes.values()
+        self._choices = {route.address: choose_targets(route, self.paths) for route in routes}
+        self.services_with_far_tasks = {route.service_id for route in routes if self._choices[route.address].far}
+        return with_chosen_targets(state, self.paths, {*self._spills_until_seconds, *with_hanging_tasks})
+
+    def unusable_task_ids(self, address: str) -> frozenset[str]:
+        return self._choices[address].unusable if address in self._choices else frozenset()
+
+    def note_traffic(self, traffic: Iterable[RouteTraffic], now_seconds: float) -> bool:
+        """Return whether a route begins or ceases to spill over."""
+        readings = {route.address: route for route in traffic}
+        seconds = now_seconds - self._read_at_seconds
+        spills = {address: until for address, until in self._spills_until_seconds.items() if until > now_seconds}
+        for address in readings.keys() & self._readings.keys() & self._choices.keys():
+            if must_spill(self._choices[address], self._readings[address].tasks, readings[address].tasks, seconds):
+                spills[address] = now_seconds + SPILL_SECONDS
+        has_changed = spills.keys() != self._spills_until_seconds.keys()
+        self._readings, self._read_at_seconds, self._spills_until_seconds = readings, now_seconds, spills
+        return has_changed
