@@ -56,6 +56,7 @@ MODULES = {
         "logs",
         "attach",
         "recent_usage",
+        "links",
         "tokens",
         "authorities",
         "distribution",

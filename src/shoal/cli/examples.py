@@ -104,6 +104,7 @@ EXAMPLES: dict[str, str] = {
     "node inspect": "shoal node inspect --pretty self",
     "node ls": "shoal node ls --filter role=worker",
     "node promote": "shoal node promote w1",
+    "node links": "shoal node links w1",
     "node ps": "shoal node ps w1",
     "node rm": "shoal node rm w2",
     "node update": "shoal node update --availability drain w1",

@@ -40,6 +40,7 @@ PASSED_ON: Mapping[str, tuple[str, tuple[str, ...]]] = {
     "volumes": ("/shoal/volumes", ()),
     "backups": ("/shoal/backups", ()),
     "snapshots": ("/shoal/snapshots", ("volume",)),
+    "links": ("/shoal/nodes/links", ("node",)),
     "usage": ("/shoal/nodes/usage", ("node", "past", "hours")),
 }
 # each open log, and each request that waits for a node, takes one

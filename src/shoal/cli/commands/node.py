@@ -37,6 +37,7 @@ node = LazyGroup(
             "Move a node's tasks, and the volumes of stateful ones, to other nodes",
         ),
         "inspect": (f"{_HERE}:inspect", "Show node details"),
+        "links": (f"{_HERE}_links:links", "Show the round trip, loss and state of the links between nodes"),
         "ls": (f"{_HERE}:list_nodes", "List the nodes of the swarm"),
         "promote": (f"{_HERE}:promote", "Promote workers to managers"),
         "ps": (f"{_HERE}:list_tasks", "List the tasks of nodes (default: this one)"),

@@ -42,11 +42,13 @@ class NodePaths(Struct):
 
     Attributes:
         states, round_trips_ms: by node number.
+        lossy_numbers: the nodes behind lossy paths. Their tasks still get traffic, since TCP copes with loss.
         cut_off_tasks: see `IngressState`.
     """
 
     states: dict[int, PathState] = {}
     round_trips_ms: dict[int, float] = {}
+    lossy_numbers: frozenset[int] = frozenset()
     cut_off_tasks: dict[str, int] = {}
 
     @property
@@ -65,6 +67,7 @@ def node_paths(
     return NodePaths(
         states={path.node_number: path.state for path in own},
         round_trips_ms={path.node_number: path.round_trip_ms or 0.0 for path in own},
+        lossy_numbers=frozenset(path.node_number for path in own if path.is_lossy),
         cut_off_tasks=cut_off_tasks,
     )
 
@@ -78,13 +81,14 @@ def paths_for_balancers(before: Iterable[MeasuredPath], latest: Iterable[Measure
         latest_ms = path.round_trip_ms or 0.0
         if abs(latest_ms - round_trip_ms) > max(MIN_CHANGE_MS, MIN_CHANGE_SHARE * round_trip_ms):
             round_trip_ms = latest_ms
-        if round_trip_ms > MIN_CHANGE_MS or path.state != PathState.GOOD:
+        if round_trip_ms > MIN_CHANGE_MS or path.state != PathState.GOOD or path.is_lossy:
             notable.append(
                 MeasuredPath(
                     node_number=path.node_number,
                     is_encrypted=path.is_encrypted,
                     state=path.state,
                     round_trip_ms=round_trip_ms,
+                    is_lossy=path.is_lossy,
                 )
             )
     return tuple(notable)

@@ -29,7 +29,10 @@ def explained(view: SwarmView, findings: Collection[Finding]) -> Iterator[Findin
     ]
     by_owner: defaultdict[str, list[Finding]] = defaultdict(list)
     for each in failures:
-        by_owner[_owner(each)].append(each)
+        # a path belongs to every service at its ends
+        owners = each.services if each.kind == kinds.PATH else (_owner(each),)
+        for owner in owners:
+            by_owner[owner].append(each)
     direct: dict[str, Finding] = {}
     for each in failures:
         # services may depend on each other

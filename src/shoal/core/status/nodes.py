@@ -10,6 +10,7 @@ from shoal.core.cluster.sick_nodes import DISK_FAULTS, LOST_VOTES, can_vote
 from shoal.core.settings.service import FAILOVER
 from shoal.core.status.failed_tasks import affecting, services_of
 from shoal.core.status.notifications.waits import Waits
+from shoal.core.status.paths import advice_for_reached_host
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
 from shoal.model.base import replace
@@ -40,6 +41,7 @@ def node_findings(view: SwarmView, waits: Waits) -> Iterator[Finding]:
                 node.meta.updated_at_ns,
                 why=node.status.message or "it does not answer",
                 affected=affecting(services),
+                advice=advice_for_reached_host(view, node),
                 reference=node_reference(view, node),
                 services=services,
                 patience_ns=waits.planned_ns if shutdown_stage(node) else 0,

@@ -6,13 +6,15 @@ A streak is a time in which enough of a route's requests were bad. The same rule
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from functools import cache
 
+from shoal.core.paths.reports import nodes_that_still_reach
 from shoal.core.settings.service import ERROR_SHARE
 from shoal.core.status.notifications.waits import Waits, waits_of
 from shoal.core.status.planned import has_planned_work
 from shoal.core.tasks.container_config import task_name
+from shoal.core.tasks.silent_nodes import is_silent
 from shoal.core.view import SwarmView
 from shoal.lib.units import SECOND_NS
 from shoal.model.actions import Action
@@ -124,6 +126,20 @@ def slow_counts(counts: Iterable[RouteCount]) -> list[RouteCount]:
     ]
 
 
+def unknown_routes(
+    view: SwarmView, last_counts: Mapping[str, Iterable[RouteCount]], heard_ids: Collection[str]
+) -> set[str]:
+    """Return the routes that last failed at a gateway which no longer reports, although its host may have visitors."""
+    addresses = set()
+    for node_id, counts in last_counts.items():
+        node = view.node(node_id)
+        if node is None or node_id in heard_ids:
+            continue
+        if not is_silent(node) or nodes_that_still_reach(view, node):
+            addresses |= {count.address for count in counts if count.failed}
+    return addresses
+
+
 def next_streaks(
     view: SwarmView,
     streaks: Mapping[str, Streak],
@@ -131,8 +147,12 @@ def next_streaks(
     now_ns: int,
     clock_speed: float = 1.0,
     share: float = 0.0,
+    unknown: Collection[str] = (),
 ) -> dict[str, Streak]:
-    """Add the nodes' counts of one round of checks. `share`: of bad requests; by default that of each service."""
+    """Add the nodes' counts of one round of checks.
+
+    `share`: of bad requests; by default that of each service. `unknown`: routes whose streaks can't end now.
+    """
     result, waits = _with_counts(view, streaks, counts, now_ns), waits_of(view)
     is_planned = cache(lambda: has_planned_work(view))
     for address, before in tuple(result.items()):
@@ -146,7 +166,8 @@ def next_streaks(
             del result[address]
             continue
         is_changed = service is None or service.spec_version != streak.route.spec_version
-        result[address] = replace(streak, is_over=is_changed or _has_ended(streak, own_share, waits, now_ns))
+        has_ended = address not in unknown and _has_ended(streak, own_share, waits, now_ns)
+        result[address] = replace(streak, is_over=is_changed or has_ended)
     return result
 
 

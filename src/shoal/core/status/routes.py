@@ -16,6 +16,7 @@ from shoal.core.settings.service import HTTPS_MAINTENANCE, is_routed
 from shoal.core.status.doctor.problems import closed_ports
 from shoal.core.status.failed_tasks import affecting
 from shoal.core.status.notifications.waits import Waits
+from shoal.core.status.paths import bad_pairs, link_advice
 from shoal.core.status.planned import is_maintained
 from shoal.core.status.reports import stored_problems
 from shoal.core.status.requests import FAILING_ROUTES, SLOW_ROUTES, FailingRoute, culprit_text
@@ -45,6 +46,9 @@ def route_findings(
 ) -> Iterator[Finding]:
     """`seen_here`: tasks that this node's gateway can't connect to, which no report may have mentioned yet."""
     reported = (each for node in view.nodes() if not is_down(node) for each in stored_problems(view, node.id))
+    # behind a bad link, only the task's own node can tell whether it listens
+    with_bad_links = {node_id for pair in bad_pairs(view) for node_id in pair}
+    seen_here = [problem for problem in seen_here if _node_id_of(view, problem.about) not in with_bad_links]
     closed = {each.about: each for each in (*seen_here, *reported) if each.kind == ROUTE}
     failing = FAILING_ROUTES.all(view)
     owners: dict[str, str] = {}
@@ -152,6 +156,7 @@ def _failing(view: SwarmView, service: Service, bad: Mapping[str, FailingRoute],
         route=_route_text(list(bad)),
         share="most" if worst.is_mostly_failing else "some",
         counts=f": {worst.failed} of {worst.requests}{culprit_text(view, worst)}" if worst.last_ns else "",
+        advice=link_advice(view, {task.node_id for task in running}),
         addresses=bad,
         task_id=worst.task_id or next((task.id for task in running), ""),
         patience_ns=0 if any(each.has_lasted for each in bad.values()) else FOREVER_NS,
@@ -174,12 +179,12 @@ def _slow(view: SwarmView) -> Iterator[Finding]:
 
 def _hanging(view: SwarmView, closed: Mapping[str, Problem]) -> Iterator[Finding]:
     """Yield a finding for each service with tasks that gateways avoid, unless a closed port explains that."""
-    reported = (each for node in view.nodes() if not is_down(node) for each in stored_problems(view, node.id))
+    reported = _hanging_behind_good_links(view)
     # of several gateways, the first to notice counts
     since_ns = {
         each.about: each.since_ns
         for each in sorted(reported, key=lambda each: -each.since_ns)
-        if each.kind == HANGING_TASK and each.about not in closed
+        if each.about not in closed
     }
     for service in view.services() if since_ns else ():
         tasks = all_as_reachable(view.tasks_of_service(service.id), view)
@@ -192,16 +197,35 @@ def _hanging(view: SwarmView, closed: Mapping[str, Problem]) -> Iterator[Finding
             for task in hanging
         )
         addresses = [str(address) for address in routing.ports]
+        advice = link_advice(view, {task.node_id for task in hanging})
         yield causes.HANGING_TASK.about(
             service,
             min(since_ns[task.id] for task in hanging),
             route=_route_text(addresses),
             tasks=listed(places),
             topic=HANGING_TASK,
+            advice=advice,
+            to_restart="" if advice else name,
             addresses=addresses,
             has_exact_start=True,
             task_id=hanging[0].id,
         )
+
+
+def _hanging_behind_good_links(view: SwarmView) -> Iterator[Problem]:
+    """A gateway with a bad link to a task can't tell whether the task hangs."""
+    pairs = bad_pairs(view)
+    for node in view.nodes():
+        if is_down(node):
+            continue
+        for problem in stored_problems(view, node.id):
+            if problem.kind == HANGING_TASK and {node.id, _node_id_of(view, problem.about)} not in pairs:
+                yield problem
+
+
+def _node_id_of(view: SwarmView, task_id: str) -> str:
+    task = view.task(task_id)
+    return task.node_id if task is not None else ""
 
 
 def _never_listening(view: SwarmView, service: Service, running: Iterable[Task]) -> dict[str, Problem]:

@@ -6,6 +6,7 @@ import { make } from "./elements.js";
 import { filterField, matches } from "./filter.js";
 import { byName, bytes, percent } from "./formats.js";
 import { graph, incidentsAbout, loadUsage, spanChoice } from "./graphs.js";
+import { linksOf } from "./links.js";
 import { load } from "./loading.js";
 import { facts, heading, link, loaded, mainLink, meter, note, section, table } from "./parts.js";
 import { taskTable } from "./service.js";
@@ -18,6 +19,8 @@ import { volumesOnNode } from "./volumes.js";
 const USAGE_SECONDS = 5;
 // each is asked for its usage
 const NODES_PER_PAGE = 50;
+// with more, only the page of a node shows its links
+const MAX_NODES_WITH_LINKS = 9;
 const FAULTS = ["kill", "start", "freeze", "thaw", "partition", "heal"];
 
 let page = 0;
@@ -58,6 +61,7 @@ export function nodesPage() {
       table(["name", "state", "role", "tasks", "cpu", "memory", "disk"].map((key) => text(key)), ids.map((id) => row(id, usage.data?.[id], full.has(id)))),
       usage.error && loaded(usage, () => null),
       pages > 1 && make("p", { class: "pages" }, turn(-1, "previous"), `${page + 1} / ${pages}`, turn(1, "next"))),
+    ids.length <= MAX_NODES_WITH_LINKS && linksOf(ids),
   ];
 }
 
@@ -104,6 +108,7 @@ export function nodePage(id) {
       make("div", {},
         section("present", text("tasks"), taskTable(presentTasks("node", id), [text("service"), service])),
         section("volumes", text("volumes"), volumesOnNode(id)),
+        linksOf([id]),
         section("past", text("history"), timeline(isAbout, { most: 30 }))),
       make("div", {},
         section("about", text("node"), facts([

@@ -12,6 +12,7 @@ from shoal.core.confinement import Confinement
 from shoal.core.history.absences import plan_absences
 from shoal.core.history.failed_requests import plan_request_incidents
 from shoal.core.history.records import ABSENCES
+from shoal.core.paths.reports import PATH_REPORTS, failing_paths
 from shoal.core.status.bypassed_gateways import Bypasses, next_bypasses, routes_served_elsewhere
 from shoal.core.status.notifications.waits import waits_of
 from shoal.core.status.reports import NODE_PROBLEMS, meaningful, plan_report, stored_problems
@@ -24,6 +25,7 @@ from shoal.core.status.requests import (
     plan_slow_routes,
     slow_counts,
     stored_streaks,
+    unknown_routes,
 )
 from shoal.lib.units import SECOND_NS
 from shoal.manager.background_work import BackgroundWork
@@ -31,8 +33,10 @@ from shoal.manager.reconciler import Reconciler
 from shoal.manager.sessions.monitoring import NodeLinks
 from shoal.model.actions import DATA_LEVEL, Action
 from shoal.model.monitoring import CheckNode, FromNode, NodeChecked, Problem, RouteCount
+from shoal.model.objects import Record
 from shoal.model.status.incidents import Absence
 from shoal.model.status.kinds import UNCHECKED
+from shoal.store.apply import Change
 from shoal.store.store import Store
 from shoal.store.view import View
 
@@ -57,6 +61,11 @@ class _Answers:
     absences: tuple[Absence, ...] = ()
 
 
+def _sets_pace(change: Change) -> bool:
+    changed = change.new or change.old
+    return not isinstance(changed, Record) or changed.topic == PATH_REPORTS.topic
+
+
 class NodeChecks:
     """A listener of `NodeLinks`."""
 
@@ -65,14 +74,17 @@ class NodeChecks:
         self._links = links
         self._answers: dict[str, _Answers] = {}
         self._counts: dict[str, list[RouteCount]] = {}
+        self._last_counts: dict[str, list[RouteCount]] = {}
         self._bypasses: Bypasses = {}
         self._streaks = stored_streaks(store.view, store.clock.now_ns())
         self._slow_streaks = stored_streaks(store.view, store.clock.now_ns(), SLOW_ROUTES)
         self._awaited: set[str] = set()
         self._all_answered = asyncio.Event()
-        # with this key, a new period applies at once
-        work = BackgroundWork(lambda view: {waits_of(view).check_ns: self._check})
-        self.loop = Reconciler("node checks", store, store.clock, ("cluster",), background=work)
+        # with this key, a new period applies at once, and a path that has just failed is checked at once
+        work = BackgroundWork(lambda view: {(waits_of(view).check_ns, bool(failing_paths(view))): self._check})
+        self.loop = Reconciler(
+            "node checks", store, store.clock, ("cluster", "record"), only=_sets_pace, background=work
+        )
 
     def on_session_opened(self, node_id: str) -> None:
         node = self._store.view.node(node_id)
@@ -99,7 +111,11 @@ class NodeChecks:
             counts = [each for of_node in counts_by_node.values() for each in of_node]
             confinement, clock = Confinement(), store.clock
             with confinement.to("routes"):
-                self._streaks = next_streaks(store.view, self._streaks, counts, clock.now_ns(), clock.speed())
+                self._last_counts |= counts_by_node
+                unknown = unknown_routes(store.view, self._last_counts, counts_by_node)
+                self._streaks = next_streaks(
+                    store.view, self._streaks, counts, clock.now_ns(), clock.speed(), unknown=unknown
+                )
                 self._slow_streaks = next_streaks(
                     store.view, self._slow_streaks, slow_counts(counts), clock.now_ns(), clock.speed(), SLOW_SHARE
                 )
@@ -113,7 +129,7 @@ class NodeChecks:
         view = self._store.view
         seconds = waits_of(view).check_ns / SECOND_NS
         problems = (each for node_id in self._answers for each in stored_problems(view, node_id))
-        if view.records(FAILING_ROUTES.topic) or any(not each.is_risk for each in problems):
+        if view.records(FAILING_ROUTES.topic) or failing_paths(view) or any(not each.is_risk for each in problems):
             seconds = min(seconds, TROUBLED_PAUSE_SECONDS)
         return max(seconds, len(self._answers) * PAUSE_PER_NODE_SECONDS)
 

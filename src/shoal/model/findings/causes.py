@@ -13,6 +13,7 @@ SEE_TASKS = Step("see", "shoal service ps --no-trunc {name}")
 _START_HOST = Step("start its host and shoald")
 _GIVE_UP = Step("to give it up,", "shoal service rollback {name}")
 _DOCTOR = Step("on that node, run", "shoal doctor")
+_SEE_LINKS = Step("see", "shoal node links")
 _ROUTE = "{route} of service {name}"
 
 # fmt: off
@@ -84,7 +85,12 @@ NO_MEMORY = Cause("no-memory", kinds.MEMORY, "node {node} {why}",
     over="{place} no longer runs out of memory")
 BROKEN_PATH = Cause("broken-path", kinds.PATH, "from node {start} to {end}: {why}{affected}",
     meaning="Packets of overlay networks don't get from one node to another, or only small ones do.",
-    over="the path between nodes {ends} no longer fails", may_pass=True)
+    steps=(_SEE_LINKS,), over="the path between nodes {ends} no longer fails", may_pass=True)
+BAD_LINK = Cause("bad-link", kinds.LINK, "the link between nodes {ends} {faults}",
+    meaning="For two minutes, a link has lost about 5% of its packets in each direction, or more in a shorter time. "
+    "Or it has dropped out three times in ten minutes.",
+    steps=(_SEE_LINKS, Step("tell the hosts' providers; restarting services won't help")),
+    severity=RISK, check="link between {ends}", may_pass=True)
 HOST_PROBLEM = Cause("host-problem", kinds.HOST, "{check} on {name}: {why}",
     meaning="A node's firewall drops containers' packets, a helper process is dead, or containers use up their process "
     "ids. Other problems, such as a pending reboot, a wrong clock or a port conflict, are risks.",
@@ -337,12 +343,13 @@ FAILING_REQUESTS = Cause("failing-requests", kinds.ROUTE,
     "(`--https-error-share`) or most of one task's have failed. It is over when requests succeed or the service is "
     "updated. The statuses 501 and 505 don't count, because they describe the request.",
     steps=(SEE_LOGS, Step("list the requests with", "shoal route logs --failed")),
-    explained_by=(CRASHES,), effect="{share} requests to {name} fail", visitors=ERRORS,
+    explained_by=(CRASHES, BROKEN_PATH), effect="{share} requests to {name} fail", visitors=ERRORS,
     over=_ROUTE_OVER, check="{route}", has_own_incident=True)
 HANGING_TASK = Cause("hanging-task", kinds.ROUTE,
     _ROUTE + ": requests to {tasks} get no answer, so the route prefers the other tasks",
     meaning="One task has left requests unanswered for 30 seconds, while others answer.",
-    steps=(SEE_LOGS, Step("replace its tasks with", "shoal service update --force {name}")),
+    steps=(SEE_LOGS, Step("replace its tasks with", "shoal service update --force {to_restart}")),
+    explained_by=(BROKEN_PATH,), effect="some requests to {name} get no answer",
     over="no task of service {name} hangs any more", check="{route}", key="{id}/{topic}", may_pass=True)
 BROKEN_ROUTE = Cause("broken-route", kinds.ROUTE, _ROUTE + ": it refuses everybody: {why}",
     meaning="Something that guards a route, such as the secret with its users, is missing or invalid.",

@@ -93,6 +93,9 @@ class Gateway:
         before, self._near_tasks.paths = self._near_tasks.paths, paths
         if paths.paths.broken_numbers != before.paths.broken_numbers:
             self._backlogs = hanging.without_suspicions(self._backlogs)
+        if before.paths.lossy_numbers - paths.paths.lossy_numbers:
+            # what the loss has caused must not be blamed on the tasks once the link is good
+            self._backlogs = {}
         if paths.paths != before.paths and self._wanted is not None:
             self._changed.set()
 

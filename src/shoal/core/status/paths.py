@@ -1,0 +1,71 @@
+"""Finds links that lose packets or keep dropping out, and says which symptoms a bad link may explain. Pure.
+
+A path that is broken for good is among the problems that nodes of all versions report (`reports.py`).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator
+
+from shoal.core.paths.reports import PATH_REPORTS, ReportedPath, failing_paths, nodes_that_still_reach, reported_paths
+from shoal.core.tasks.reachability import is_down
+from shoal.core.view import SwarmView
+from shoal.model.findings import causes
+from shoal.model.objects import Node, node_name
+from shoal.model.status.finding import Finding, listed
+from shoal.model.status.remedies import Step
+
+
+def link_findings(view: SwarmView) -> Iterator[Finding]:
+    """Both ends give the same key, so that they make one finding. That with the most loss comes last, and counts."""
+    for reported in sorted(_unreliable_paths(view), key=lambda reported: reported.path.loss_percent):
+        start, end, path = reported
+        faults = []
+        if path.is_lossy and not path.state.fails:
+            faults.append(f"has a packet loss of about {path.loss_percent}%, counting both directions")
+        if path.is_flapping or not faults:
+            faults.append("keeps dropping out for some seconds")
+        yield causes.BAD_LINK.about(
+            ",".join(_names(reported)),
+            PATH_REPORTS.updated_at_ns(view, start.id),
+            id="/".join(sorted((start.id, end.id))),
+            ends=" and ".join(_names(reported)),
+            faults=", and ".join(faults),
+        )
+
+
+def bad_pairs(view: SwarmView) -> set[frozenset[str]]:
+    """Return the ids of the ends of each path that fails or is unreliable."""
+    return {frozenset((start.id, end.id)) for start, end, _ in _bad_paths(view)}
+
+
+def link_advice(view: SwarmView, node_ids: Collection[str]) -> list[Step]:
+    """Return the advice to look at the network first, if any of these nodes has a bad link."""
+    for reported in _bad_paths(view):
+        if reported.start.id in node_ids or reported.end.id in node_ids:
+            ends = " and ".join(_names(reported))
+            return [Step(f"the link between {ends} may be the cause: see", "shoal node links")]
+    return []
+
+
+def advice_for_reached_host(view: SwarmView, node: Node) -> list[Step]:
+    """Return what to do about a node that is down although other nodes reach its host."""
+    names = sorted(node_name(other, other.id) for other in nodes_that_still_reach(view, node))
+    if not names:
+        return []
+    return [Step(f"its host still answers {listed(names)}, so mend its path to the managers: see", "shoal node links")]
+
+
+def _unreliable_paths(view: SwarmView) -> Iterator[ReportedPath]:
+    for reported in reported_paths(view):
+        is_unreliable = reported.path.is_lossy or reported.path.is_flapping
+        if is_unreliable and not is_down(reported.end):
+            yield reported
+
+
+def _bad_paths(view: SwarmView) -> list[ReportedPath]:
+    return [*failing_paths(view), *_unreliable_paths(view)]
+
+
+def _names(reported: ReportedPath) -> list[str]:
+    return sorted(node_name(node, node.id) for node in (reported.start, reported.end))
