@@ -59,6 +59,7 @@ GUIDES = {
     "[Floating address](../how-to/floating-address.md)": "address",
     "[Free disk space](../how-to/free-disk-space.md)": "disk",
     "[Small hosts](../how-to/small-hosts.md)": "memory",
+    "[Hosts that are far apart](../how-to/distant-hosts.md)": "link",
     "[Firewalls](../how-to/firewall.md)": "path exposed",
     "[Subnets](../explanation/networks.md#choosing-subnets)": "subnet",
     "[Get notified](../how-to/get-notified.md)": "heartbeat notify",

@@ -202,6 +202,14 @@ def test_path(swarm, reader):
     lasts_while_reported(swarm, reader, "broken-path", [Problem(kind="path", about="3", text="no answer")])
 
 
+def test_link(swarm, reader):
+    swarm.watch_paths()
+    swarm.hosts["h2"].paths.loss[3] = 0.2
+    reader.finds("bad-link")
+    swarm.hosts["h2"].paths.loss.clear()
+    reader.ends()
+
+
 def test_host(swarm, reader):
     lasts_while_reported(swarm, reader, "host-problem", list(host_problems(examine_reboot("there is a new kernel"))))
 

@@ -29,6 +29,7 @@ from tests.sim.cluster.engine import slot_of
 from tests.sim.cluster.light.leadership import node_of
 from tests.sim.swarm.api import Api
 from tests.sim.swarm.host import Host
+from tests.sim.swarm.paths import Paths
 from tests.sim.swarm.world import World
 from tests.waiting import last_look
 
@@ -144,6 +145,15 @@ class Swarm:
         outgoing = {(host.address, other.address) for other in self.world.hosts if other is not host}
         incoming = {(target, source) for source, target in outgoing}
         self.world.network.set_cut(self.world.network.cut | outgoing | incoming)
+
+    def watch_paths(self) -> None:
+        """Let the hosts probe each other, as real ones do. Other tests are spared that work."""
+        for host in self.world.hosts:
+            host.paths = Paths(host, self.world)
+            host.equipment.append(host.paths)
+            host.kill()
+            host.boot()
+        self.pass_seconds(10)
 
     def blip(self, host: Host, seconds: float) -> None:
         before = self.world.network.cut

@@ -9,7 +9,7 @@ from shoal.network.kernel.icmp_probe import (
     TIMESTAMP_ECHO,
     _checksum,
     _EchoExchange,
-    _icmp,
+    icmp_packet,
     skew_ms,
 )
 
@@ -23,7 +23,7 @@ def test_skew_is_told_from_the_middle_of_the_exchange_and_over_midnight():
 
 def test_a_packet_with_its_checksum_sums_to_nothing():
     for body in (b"", b"x", b"abcd"):
-        assert _checksum(_icmp(8, 0x1234, 7, body)) == 0
+        assert _checksum(icmp_packet(8, 0x1234, 7, body)) == 0
 
 
 def packet(kind, exchange, sequence, body=b""):
