@@ -19,7 +19,7 @@ ROTATIONS = (
     "on {0} docker swarm ca --rotate --detach",
     "on {0} shoal swarm update --rotate-network-keys",
 )
-KINDS = ("kill", "crash", "freeze", "part", "disk", "clock", "keys", "sick", "etcd")
+KINDS = ("kill", "crash", "freeze", "part", "link", "disk", "clock", "keys", "sick", "etcd")
 
 
 class Faults:
@@ -34,6 +34,7 @@ class Faults:
             "crash": [self.crash_tasks, self.crash_tasks],
             "freeze": [self.freeze],
             "part": [self.partition, self.partition],
+            "link": [self.blips, self.break_pair],
             "disk": [self.fill_disk, self.forbid_writes],
             "clock": [self.jump_clock, self.jump_clock],
             "keys": [self.rotate_key, self.rotate_key],
@@ -85,6 +86,16 @@ class Faults:
         flags = self._chance.sample(others, self._chance.randint(1, len(others)))
         flags += self._chance.choice([[], [], ["--one-way in"], ["--one-way out"]])
         return f"shoal lab partition {' '.join(flags)} {node}; {self._hold(12)}; shoal lab heal"
+
+    def blips(self, node: str) -> str:
+        blip = f"shoal lab link {node} all --blip {self._chance.uniform(1, 8):.1f}; {self._hold(6)}"
+        return "; ".join([blip] * self._chance.randint(1, 3))
+
+    def break_pair(self, node: str) -> str:
+        """It lasts long enough for a host to count as lost."""
+        other = self._chance.choice([other for other in self._stage.nodes if other != node])
+        fault = self._chance.choice(["--loss 100", "--loss 100 --one-way", "--loss 100 --only udp", "--mtu 1400"])
+        return f"shoal lab link {node} {other} {fault}; sleep {self._chance.uniform(5, 30):.1f}; shoal lab heal"
 
     def fill_disk(self, node: str) -> str:
         meanwhile = self._at_times(self.kill_daemon(node))

@@ -21,6 +21,9 @@ DEPLOY = "shoal stack deploy -q --wait --timeout 15m -c compose.yaml -c compose.
 LINES = FAULTS | {
     "short_pause": ("shoal lab pause {node} 8", "true"),
     "long_pause": ("shoal lab pause {node} 30", "true"),
+    "blip": ("shoal lab link {node} all --blip 5", "true"),
+    "broken_pair": ("shoal lab link {node} {other} --loss 100; sleep 30", "shoal lab heal"),
+    "bad_links": ("shoal lab link all all --delay 15ms --loss 5 --mtu 1400; sleep 40", "shoal lab heal"),
     "slow_flushes": ("shoal lab disk {node} slow --delay 300ms; sleep 15; shoal lab disk {node} healthy", "true"),
     "stalled_disk": ("shoal lab disk {node} stalled; sleep 5", "shoal lab disk {node} healthy"),
     "read_only_disk": ("shoal lab disk {node} read-only; sleep 5", "shoal lab disk {node} healthy"),

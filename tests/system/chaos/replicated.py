@@ -38,8 +38,8 @@ PLANNED = {
     "update": ("shoal service update -q --force shop_postgres", "shoal service update -q --force shop_etcd"),
     "back_up": ("shoal volume backup shop_postgres-1", "shoal volume rehearse shop_postgres-1"),
 }
-# These end by themselves. "sick" is any such fault of `faults.py`.
-SICKNESSES = ("sick", *TRIALS)
+# These end by themselves. "sick" and "link" are any such faults of `faults.py`.
+SICKNESSES = ("sick", "link", *TRIALS)
 REPLICATED_STEPS = (*FAULTS, *PLANNED, *SICKNESSES)
 REQUESTS_IN_A_ROW = 24
 MAX_ELECTIONS = 8
@@ -58,7 +58,7 @@ def prepare_shop(do: Callable[[str], str]) -> None:
 
 
 class ReplicatedDrill:
-    lines, choices = FAULTS | PLANNED, [*FAULTS, "sick"] * 3 + [*PLANNED, *TRIALS]
+    lines, choices = FAULTS | PLANNED, [*FAULTS, "sick", "link"] * 3 + [*PLANNED, *TRIALS]
     deadline_seconds = 240
 
     def __init__(self, stage: Stage) -> None:
