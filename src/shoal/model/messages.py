@@ -38,6 +38,7 @@ class OpenSession(Struct, tag="open-session"):
 
     `run_id` differs for each start of a daemon. `may_be_copy`: nothing shows that this host has been the node since it
     booted. `is_clone`: it knows that another host is the node, and only asks so that it is reported.
+    `had_session`: this run of the daemon has had a session before.
     """
 
     node_id: str
@@ -58,6 +59,7 @@ class OpenSession(Struct, tag="open-session"):
     run_id: str = ""
     may_be_copy: bool = False
     is_clone: bool = False
+    had_session: bool = False
 
 
 class SessionOpened(Struct, tag="session-opened"):
@@ -65,6 +67,7 @@ class SessionOpened(Struct, tag="session-opened"):
 
     `wants_heartbeats`: False if the manager asks for a sign of life itself when it has heard nothing for long.
     `takes_upkeep`: both sides support the messages of `model/monitoring.py`. `takes_shutdown`: the leader supports
+    `DescribeNode.shutdown`. `takes_paths`: it supports `PathReport`.
     `DescribeNode.shutdown`. `leads_since_ns`: streams outlast a lost session if the next one has the same value; 0 from
     leaders of earlier versions, which close them.
     """
@@ -74,6 +77,7 @@ class SessionOpened(Struct, tag="session-opened"):
     wants_heartbeats: bool = True
     takes_upkeep: bool = False
     takes_shutdown: bool = False
+    takes_paths: bool = False
     leads_since_ns: int = 0
 
 
