@@ -26,6 +26,7 @@ from shoal.model.messages import (
     EndSession,
     Heartbeat,
     ImagePulled,
+    Message,
     NetworkAcknowledged,
     NetworkUpdate,
     NodeChanged,
@@ -227,14 +228,7 @@ class Agent:
         async with asyncio.timeout(max(self._opening_seconds, REGISTRATION_SECONDS)):
             opened = await link.receive()
         if not isinstance(opened, SessionOpened):
-            if isinstance(opened, EndSession):
-                self._keeper.session_refused(opened)
-                if opened.removed or opened.is_clone:
-                    await cancel_and_wait(*self._open_streams)
-                if opened.leader_address:
-                    raise LeaderElsewhere(opened.reason)
-                raise LinkClosed(opened.reason)
-            raise LinkClosed("the manager opened no session")
+            raise await self._handle_refusal(opened)
         if opened.leads_since_ns != self._leads_since_ns:
             # no request of a former leader may be carried out after one of this leader
             await cancel_and_wait(*self._open_streams)
@@ -266,6 +260,15 @@ class Agent:
                 await cancel_and_wait(*self._open_streams)
         for task in done:
             task.result()
+
+    async def _handle_refusal(self, answer: Message) -> LinkClosed:
+        """Act on an answer that opens no session, and return the error for it."""
+        if not isinstance(answer, EndSession):
+            return LinkClosed("the manager opened no session")
+        self._keeper.session_refused(answer)
+        if answer.removed or answer.is_clone:
+            await cancel_and_wait(*self._open_streams)
+        return LeaderElsewhere(answer.reason) if answer.leader_address else LinkClosed(answer.reason)
 
     async def _receive(self, link: Link, applied: asyncio.Queue[NetworkAcknowledged]) -> None:
         while True:

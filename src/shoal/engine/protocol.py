@@ -6,9 +6,7 @@ import ssl
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, Sequence
 from contextlib import AbstractContextManager
 from pathlib import Path
-from typing import Any, NamedTuple, Protocol
-
-from aiohttp import BaseConnector
+from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
 from shoal.engine.events import NodeEvents
 from shoal.engine.project_files.filled_mount import FilledMount
@@ -39,6 +37,9 @@ from shoal.model.containers.streams import AttachOptions, ContainerStats, ExecCo
 from shoal.model.containers.volume import Volume, VolumeRequest, VolumeUsage
 from shoal.model.objects import SharedImage
 from shoal.model.volumes.stamps import Directory, LocalStamp
+
+if TYPE_CHECKING:
+    from aiohttp import BaseConnector
 
 
 class RegistryCredentials(Struct):
