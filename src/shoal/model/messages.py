@@ -67,9 +67,8 @@ class SessionOpened(Struct, tag="session-opened"):
 
     `wants_heartbeats`: False if the manager asks for a sign of life itself when it has heard nothing for long.
     `takes_upkeep`: both sides support the messages of `model/monitoring.py`. `takes_shutdown`: the leader supports
-    `DescribeNode.shutdown`. `takes_paths`: it supports `PathReport`.
-    `DescribeNode.shutdown`. `leads_since_ns`: streams outlast a lost session if the next one has the same value; 0 from
-    leaders of earlier versions, which close them.
+    `DescribeNode.shutdown`. `takes_paths`: it supports `PathReport`. `leads_since_ns`: streams outlast a lost session
+    if the next one has the same value; 0 from leaders of earlier versions, which close them.
     """
 
     session_id: str

@@ -47,6 +47,8 @@ class PathReport(Struct, tag="path-report"):
     """The paths of a node that fail, are lossy or flap. Sent in each session, and when that changes."""
 
     paths: tuple[MeasuredPath, ...] = ()
+    # the manager through which the node's session passes, because the node doesn't reach the leader itself
+    intermediary_id: str = ""
 
 
 class PathsRead(Struct, tag="paths-read"):

@@ -210,6 +210,16 @@ def test_link(swarm, reader):
     reader.ends()
 
 
+def test_link_to_the_leader(swarm, reader):
+    swarm.watch_paths()
+    swarm.hosts["h2"].paths.reporter.intermediary_id = lambda: "node3"
+    swarm.change_leader()
+    reader.finds("indirect-leader", "only through h3")
+    swarm.hosts["h2"].paths.reporter.intermediary_id = lambda: ""
+    swarm.change_leader()
+    reader.ends()
+
+
 def test_host(swarm, reader):
     lasts_while_reported(swarm, reader, "host-problem", list(host_problems(examine_reboot("there is a new kernel"))))
 

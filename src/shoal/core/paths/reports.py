@@ -53,7 +53,7 @@ def plan_path_reports(view: SwarmView, received: Mapping[str, PathReport]) -> li
     actions = []
     for node_id, report in {**stored, **received}.items():
         node = view.node(node_id)
-        is_kept = bool(report.paths) and node is not None and has_level(node, PATHS_LEVEL)
+        is_kept = report != PathReport() and node is not None and has_level(node, PATHS_LEVEL)
         if is_kept and report != stored.get(node_id):
             actions.append(PATH_REPORTS.put(view, node_id, report))
         elif not is_kept and node_id in stored:

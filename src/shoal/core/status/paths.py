@@ -34,6 +34,18 @@ def link_findings(view: SwarmView) -> Iterator[Finding]:
         )
 
 
+def intermediary_findings(view: SwarmView) -> Iterator[Finding]:
+    """Yield the nodes that need another manager to reach the leader, unless a bad path explains that."""
+    explained_ids = {node_id for pair in bad_pairs(view) for node_id in pair}
+    for node_id, report in PATH_REPORTS.all(view).items():
+        node = view.node(node_id)
+        if report.intermediary_id and node is not None and not is_down(node) and node_id not in explained_ids:
+            intermediary = node_name(view.node(report.intermediary_id), report.intermediary_id)
+            yield causes.INDIRECT_LEADER.about(
+                node, PATH_REPORTS.updated_at_ns(view, node_id), intermediary=intermediary
+            )
+
+
 def bad_pairs(view: SwarmView) -> set[frozenset[str]]:
     """Return the ids of the ends of each path that fails or is unreliable."""
     return {frozenset((start.id, end.id)) for start, end, _ in _bad_paths(view)}

@@ -28,7 +28,7 @@ from shoal.core.status.nodes import node_findings
 from shoal.core.status.notifications.heartbeat import heartbeat_findings
 from shoal.core.status.notifications.ledger import delivery_finding, noticed_at_ns, told_findings
 from shoal.core.status.notifications.waits import waits_of
-from shoal.core.status.paths import link_findings
+from shoal.core.status.paths import intermediary_findings, link_findings
 from shoal.core.status.reports import report_findings
 from shoal.core.status.routes import route_findings
 from shoal.core.status.services import service_findings
@@ -63,7 +63,7 @@ def survey(
     topics: dict[str, Callable[[], Iterable[Finding | None]]] = {
         "nodes": lambda: node_findings(view, waits),
         "the nodes' reports": lambda: report_findings(view, waits, now_ns),
-        "links": lambda: link_findings(view),
+        "links": lambda: (*link_findings(view), *intermediary_findings(view)),
         "clones": lambda: clone_findings(view),
         "image tags": lambda: tag_findings(view),
         "subnets": lambda: subnet_findings(networks, view.nodes()),

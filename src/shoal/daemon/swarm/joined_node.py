@@ -175,6 +175,7 @@ class JoinedNode:
         self._agent = Agent(node_id, self.describe, self, self._worker, runtime.network, streams, self._introduce)
         if runtime.monitoring is not None:
             self._agent.carry(runtime.monitoring.leader)
+            runtime.monitoring.paths.intermediary_id = lambda: self.links.session_intermediary_id
         self._worker.start(self._may_be_copy())
         self._tasks = [
             asyncio.create_task(supervise("agent", self._agent.run), name="agent"),

@@ -91,6 +91,10 @@ BAD_LINK = Cause("bad-link", kinds.LINK, "the link between nodes {ends} {faults}
     "Or it has dropped out three times in ten minutes.",
     steps=(_SEE_LINKS, Step("tell the hosts' providers; restarting services won't help")),
     severity=RISK, check="link between {ends}", may_pass=True)
+INDIRECT_LEADER = Cause("indirect-leader", kinds.LINK, "node {name} reaches the leader only through {intermediary}",
+    meaning="Another manager passes a node's connections on to the leader. The node tries again every minute.",
+    steps=(Step("allow the managers' TCP port, by default 2377, between all nodes"), _DOCTOR),
+    severity=RISK, check="link from {name} to the leader", may_pass=True)
 HOST_PROBLEM = Cause("host-problem", kinds.HOST, "{check} on {name}: {why}",
     meaning="A node's firewall drops containers' packets, a helper process is dead, or containers use up their process "
     "ids. Other problems, such as a pending reboot, a wrong clock or a port conflict, are risks.",
