@@ -1,7 +1,7 @@
 """The process that delays and drops the packets of a lab's bad links, since many kernels lack netem.
 
-It has a port on the bridge. The bridge diverts a frame to it by changing the start of the receiver's hardware address,
-and the shaper changes it back. That needs neither /dev/net/tun nor a change inside the nodes.
+It has a port on the bridge, which gets the frames of those links in place of their receivers, and sends them on later.
+That needs neither /dev/net/tun nor a change inside the nodes.
 """
 
 from __future__ import annotations
@@ -32,11 +32,6 @@ _ADDRESS_BYTES, _HEADER_BYTES, _PROTOCOL_OFFSET = 6, 14, 23
 _ETH_P_IP, _SO_RCVBUFFORCE, _SIOCETHTOOL, _ETHTOOL_STXCSUM = 0x0800, 33, 0x8946, 0x17
 
 
-def diverted_address(address: str) -> str:
-    """Return the hardware address under which the shaper gets the frames for a node's IP address."""
-    return hardware_address(address).replace("02:00:", "02:01:", 1)
-
-
 def control_path(file: StateFile) -> Path:
     """Return the shaper's socket. For each connection, the shaper reads the lab's state and then sends one byte."""
     return file.directory / "shaper.sock"
@@ -46,8 +41,8 @@ class _Shaper:
     def __init__(self) -> None:
         self.frames = _open_interface()
         self._queues: dict[tuple[Link, str], PacketQueue] = {}
-        # by the two addresses that a diverted frame begins with: the receiver's real address, and the queue
-        self._paths: dict[bytes, tuple[bytes, PacketQueue]] = {}
+        # by the two addresses that a frame begins with
+        self._paths: dict[bytes, PacketQueue] = {}
         self._held: list[tuple[float, int, bytes]] = []
         self._numbers = itertools.count()
 
@@ -57,8 +52,8 @@ class _Shaper:
             # a link to or from all nodes is one host's uplink or downlink, and has one queue
             host = sender if link.receiver == EVERYBODY else receiver
             queue = self._queues.setdefault((link, host.name), PacketQueue(link.quality, random.Random()))  # noqa: S311
-            addresses = diverted_address(state.address(receiver)) + hardware_address(state.address(sender))
-            self._paths[_packed(addresses)] = _packed(hardware_address(state.address(receiver))), queue
+            addresses = hardware_address(state.address(receiver)) + hardware_address(state.address(sender))
+            self._paths[_packed(addresses)] = queue
 
     def receive(self) -> None:
         for _ in range(FRAMES_PER_TURN):
@@ -66,13 +61,12 @@ class _Shaper:
                 frame = self.frames.recv(_MAX_FRAME_BYTES)
             except BlockingIOError:
                 return
-            path = self._paths.get(frame[: 2 * _ADDRESS_BYTES])
-            if path is None or len(frame) <= _PROTOCOL_OFFSET or len(self._held) >= MAX_HELD_FRAMES:
+            queue = self._paths.get(frame[: 2 * _ADDRESS_BYTES])
+            if queue is None or len(frame) <= _PROTOCOL_OFFSET or len(self._held) >= MAX_HELD_FRAMES:
                 continue
-            receiver, queue = path
             arrival = queue.admit(time.monotonic(), len(frame) - _HEADER_BYTES, frame[_PROTOCOL_OFFSET])
             if arrival is not None:
-                heapq.heappush(self._held, (arrival, next(self._numbers), receiver + frame[_ADDRESS_BYTES:]))
+                heapq.heappush(self._held, (arrival, next(self._numbers), frame))
 
     def deliver(self) -> float | None:
         """Send frames that are due. Return the seconds until the next one is, or None if none is held."""

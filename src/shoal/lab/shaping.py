@@ -10,14 +10,14 @@ import signal
 import socket
 import sys
 import time
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 
 from shoal.errors import ShoalError
 from shoal.lab import kernel, processes
 from shoal.lab.links import shaped_pairs
 from shoal.lab.node import python_environment
 from shoal.lab.plan import LabState, Link, Process, hardware_address
-from shoal.lab.shaper import BRIDGE_PORT, SHAPER_INTERFACE, control_path, diverted_address
+from shoal.lab.shaper import BRIDGE_PORT, SHAPER_INTERFACE, control_path
 from shoal.lab.state import StateFile
 from shoal.model.base import replace
 
@@ -27,6 +27,7 @@ ANSWER_SECONDS = 60.0
 SHAPER_NICENESS = -10
 # A bridge takes the lowest address of its ports, and has to keep the one that the nodes know.
 _PORT_ADDRESS = "fe:ff:ff:ff:ff:ff"
+_USUAL_AGEING_CENTISECONDS = 30_000
 
 
 def apply_links(file: StateFile) -> None:
@@ -36,24 +37,28 @@ def apply_links(file: StateFile) -> None:
     remove_table = [f"table {LINKS_TABLE}", f"delete table {LINKS_TABLE}"]
     if not pairs:
         if state.shaper is not None:
-            _run_nft(state, remove_table)
             stop_shaper(state)
+            _run_nft(state, remove_table)
+            learning = f"link set {kernel.BRIDGE} type bridge ageing_time {_USUAL_AGEING_CENTISECONDS}"
+            _run_script(state, ["ip", "-batch", "-"], [learning])
             file.write(replace(state, shaper=None))
         return
     _configure_shaper(file)
-    entries = [
-        f"fdb replace {diverted_address(state.address(node))} dev {BRIDGE_PORT} master static" for node in state.nodes
-    ]
-    _run_script(state, ["bridge", "-batch", "-"], entries)
-    # ARP is left alone: between data centres, a nearby router answers it
-    rules = [
-        f'add rule {LINKS_TABLE} divert iifname "{sender.name}" ether type ip '
-        f"ether daddr {hardware_address(state.address(receiver))} "
-        f"ether daddr set {diverted_address(state.address(receiver))}"
-        for sender, receiver in pairs
-    ]
-    chain = f"add chain {LINKS_TABLE} divert {{ type filter hook prerouting priority -200; }}"
+    rules = [f"add rule {LINKS_TABLE} divert {rule}" for rule in _diverting_rules(state)]
+    chain = f"add chain {LINKS_TABLE} divert {{ type filter hook forward priority -200; }}"
     _run_nft(state, [*remove_table, f"table {LINKS_TABLE}", chain, *rules])
+
+
+def _diverting_rules(state: LabState) -> Iterator[str]:
+    """Yield rules for a bridge that offers each frame to all ports. Some kernels let only root rewrite a frame."""
+    for sender, receiver in shaped_pairs(state):
+        # ARP is left alone: between data centres, a nearby router answers it
+        frames = f'iifname "{sender.name}" ether type ip ether daddr {hardware_address(state.address(receiver))}'
+        yield f'{frames} oifname "{BRIDGE_PORT}" accept'
+        yield f"{frames} drop"
+    yield f'oifname "{BRIDGE_PORT}" drop'
+    for node in state.nodes:
+        yield f'ether daddr {hardware_address(state.address(node))} oifname != "{node.name}" drop'
 
 
 def stop_shaper(state: LabState) -> None:
@@ -102,7 +107,9 @@ def _start_shaper(file: StateFile) -> Process:
         f"link set {SHAPER_INTERFACE} arp off up",
         f"link set {BRIDGE_PORT} master {kernel.BRIDGE} up",
         # the frames that come back still have their senders' addresses
-        f"link set {BRIDGE_PORT} type bridge_slave learning off flood off",
+        f"link set {BRIDGE_PORT} type bridge_slave learning off",
+        # a bridge that remembers no addresses offers each frame to all ports
+        f"link set {kernel.BRIDGE} type bridge ageing_time 0",
     ]
     _run_script(state, ["ip", "-batch", "-"], port)
     command = [*on_bridge, sys.executable, "-m", "shoal.lab.shaper", state.name]

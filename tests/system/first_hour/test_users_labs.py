@@ -102,3 +102,12 @@ def test_nginx_postgresql_routes_and_udp():
         eventually(user, sql + "'table kept'", "42042")
         user.run("shoal lab down")
         assert_nothing_is_left(user)
+
+
+@pytest.mark.long
+def test_links_can_be_changed_without_root():
+    with ordinary_user() as user:
+        user.run("shoal lab up --managers 1 --workers 0; shoal lab link all all --delay 5ms")
+        assert "w1" in user.run("shoal lab add-worker")
+        user.run("shoal lab link m1 w1 --blip 0.1; shoal lab down")
+        assert_nothing_is_left(user)
