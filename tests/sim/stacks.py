@@ -151,7 +151,7 @@ class StackWorld(DataWorld):
         view, now_ns = term.store.view, term.store.clock.now_ns()
         found = {host.node_id: frozenset(host.volumes.rows) for host in self.hosts if view.node(host.node_id)}
         folders = Folders(view, self._specs, PathSurvey(found=found), survey(view.nodes(), view, now_ns)).services
-        record = history.begun(view, "shop", folders, "", now_ns)
+        record = history.new_deployment(view, "shop", folders, "", now_ns)
         home_id = next((each.labels["shoal.home"] for each in folders.values() if each.labels), "")
         await term.store.update(lambda view: history.plan_storing(view, replace(record, home_id=home_id)))
         for spec in (replace(each, labels=each.labels | folders[each.name].labels) for each in self._specs):

@@ -2,6 +2,4 @@
 
 All managers follow the log and apply it. The leader holds a lease, and each of its writes requires in the same
 transaction that it still leads, so a deposed leader can't append. Entries are encrypted before they leave the manager.
-
-The leader holds a lease, and each of its writes requires in the same transaction that it still leads.
 """

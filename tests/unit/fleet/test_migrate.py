@@ -6,7 +6,7 @@ import pytest
 
 from shoal.core.bootstrap import check_init_request
 from shoal.core.cluster.given_ids import check_expected
-from shoal.core.migrate.docker_placement import Step, reason_not_to_return, steps_back, with_later_place
+from shoal.core.migrate.docker_placement import PlacementStep, reason_not_to_return, steps_back, with_later_place
 from shoal.core.migrate.inventory import (
     SERVICE_NAME_LABEL,
     Group,
@@ -183,15 +183,15 @@ def test_specs_get_shoals_ids_and_are_otherwise_unchanged() -> None:
 def test_tasks_start_where_their_data_is() -> None:
     db, web = member("db", volume("data"), on="b b"), member("web", on="ab")
     assert adoption_request(db, {}, True)["Slots"] == [{"Slot": 1, "NodeID": "b"}, {"Slot": 3, "NodeID": "b"}]
-    assert steps_back(db, "abc") == [Step(replicas=2, constraints=("node.id!=a", "node.id!=c"))]
-    assert (adoption_request(web, {}, True)["Slots"], steps_back(web, "abc")) == ([], [Step(replicas=2)])
+    assert steps_back(db, "abc") == [PlacementStep(replicas=2, constraints=("node.id!=a", "node.id!=c"))]
+    assert (adoption_request(web, {}, True)["Slots"], steps_back(web, "abc")) == ([], [PlacementStep(replicas=2)])
 
 
 def test_slots_with_their_own_data_return_one_by_one() -> None:
-    first = Step(replicas=1, constraints=("node.id!=a", "node.id!=b"), node_id="c")
-    second = Step(replicas=2, constraints=("node.id!=b",), node_id="a")
+    first = PlacementStep(replicas=1, constraints=("node.id!=a", "node.id!=b"), node_id="c")
+    second = PlacementStep(replicas=2, constraints=("node.id!=b",), node_id="a")
     assert steps_back(member("db", BY_SLOT, on="ca"), "abc") == [first, second]
-    third = Step(replicas=3, constraints=("node.id!=b",))
+    third = PlacementStep(replicas=3, constraints=("node.id!=b",))
     assert steps_back(member("db", BY_SLOT, on="ca", replicas=3), "abc") == [first, second, third]
 
 

@@ -16,7 +16,7 @@ from shoal.ca.acme_process import parse_retry_after_ns
 from shoal.ca.web_certificates import issue, new_key, thumbprint_of
 from shoal.core.routes import certificates
 from shoal.core.routes import certificates as rules
-from shoal.core.routes.certificates import CERTIFICATES, WEEK_NS, CertificateRecord, Step
+from shoal.core.routes.certificates import CERTIFICATES, WEEK_NS, CertificateRecord, CertificateStep
 from shoal.core.routes.findings import (
     CertificateStatus,
     certificate_finding,
@@ -56,7 +56,7 @@ def test_nothing_breaks_the_limits_of_lets_encrypt(history: list[tuple[str, bool
         if is_impatient and not record.is_ordering:
             now_ns = max(now_ns, rules.allowed_from_ns(record))
             record = rules.requested(record, "a", now_ns)
-        while (step := rules.next_step(record, is_wanted=True))[0] is Step.ASK:
+        while (step := rules.next_step(record, is_wanted=True))[0] is CertificateStep.ASK:
             now_ns = max(now_ns, step[1])
             record = rules.advised(record, now_ns + DAY_NS, now_ns)
         now_ns = max(now_ns, step[1])
@@ -74,7 +74,7 @@ def test_nothing_breaks_the_limits_of_lets_encrypt(history: list[tuple[str, bool
 
 def test_failures_back_off_but_a_new_leader_goes_on_at_once() -> None:
     record, times = CertificateRecord(), [START_NS]
-    assert rules.next_step(rules.begun(record, START_NS), is_wanted=True) == (Step.ORDER, 0)
+    assert rules.next_step(rules.begun(record, START_NS), is_wanted=True) == (CertificateStep.ORDER, 0)
     for _ in range(5):
         record = rules.failed(rules.begun(record, times[-1]), "no", times[-1])
         times.append(rules.next_step(record, is_wanted=True)[1])
@@ -85,13 +85,19 @@ def test_failures_back_off_but_a_new_leader_goes_on_at_once() -> None:
 
 def test_renewal_is_at_two_thirds_unless_the_server_wants_it_sooner() -> None:
     record = ordered(START_NS)
-    assert rules.next_step(record, is_wanted=True) == (Step.ASK, START_NS)
+    assert rules.next_step(record, is_wanted=True) == (CertificateStep.ASK, START_NS)
     late = START_NS + 60 * DAY_NS - 1
-    assert rules.next_step(rules.advised(record, None, late), is_wanted=True) == (Step.ORDER, late + 1)
-    assert rules.next_step(rules.advised(record, START_NS, START_NS), is_wanted=True) == (Step.ORDER, START_NS)
-    assert rules.next_step(record, is_wanted=False) == (Step.FORGET, START_NS + 90 * DAY_NS)
+    assert rules.next_step(rules.advised(record, None, late), is_wanted=True) == (CertificateStep.ORDER, late + 1)
+    assert rules.next_step(rules.advised(record, START_NS, START_NS), is_wanted=True) == (
+        CertificateStep.ORDER,
+        START_NS,
+    )
+    assert rules.next_step(record, is_wanted=False) == (CertificateStep.FORGET, START_NS + 90 * DAY_NS)
     moved = rules.for_directory(record, "https://other")
-    assert (moved.certificate, rules.next_step(moved, is_wanted=True)) == (record.certificate, (Step.ORDER, 0))
+    assert (moved.certificate, rules.next_step(moved, is_wanted=True)) == (
+        record.certificate,
+        (CertificateStep.ORDER, 0),
+    )
 
 
 def test_a_person_cannot_use_up_the_week() -> None:

@@ -31,7 +31,7 @@ FOLDER = replace(mount("/srv/db"), bind_options=BindOptions(create_mountpoint=Tr
 
 def deployed(*specs, swarm=None, home_id="") -> DataSwarm:
     swarm = swarm or DataSwarm()
-    record = replace(history.begun(swarm.view, "shop", ["db"], "", swarm.now_ns), home_id=home_id)
+    record = replace(history.new_deployment(swarm.view, "shop", ["db"], "", swarm.now_ns), home_id=home_id)
     swarm.apply(*history.plan_storing(swarm.view, record))
     for spec in specs:
         swarm.create(replace(spec, labels=spec.labels | STACK))

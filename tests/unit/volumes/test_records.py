@@ -266,7 +266,7 @@ def test_the_entry_that_assigns_a_task_binds_its_slot_until_it_starts_or_fails(s
         assert bindings(swarm) == [("n1", True, False)]
     else:
         swarm.apply(PatchTask(id=swarm.wanted("s-db")[0].id, status=TaskStatus(state=TaskState.REJECTED)))
-        assert Catalog(swarm.view).binding("db", 1, "data") is None
+        assert Catalog(swarm.view).newest_binding("db", 1, "data") is None
         (task,) = swarm.tasks("s-db")
         removal = Change(kind="task", id=task.id, old=task, new=None)
         assert "data" in swarm._loops["home recorder"].keys_of_change(swarm.view, removal)

@@ -7,12 +7,12 @@ import contextlib
 import socket
 from pathlib import Path
 
-from shoal.agent.backups.still_copies import StillCopies
+from shoal.agent.backups.still_copies import ConsistentCopies
 from shoal.agent.node_parts import NodeParts
 from shoal.agent.volumes.pieces import Receive
 from shoal.agent.volumes.progress import ProgressMeter
 from shoal.agent.volumes.staging import StagedCopies
-from shoal.agent.volumes.users import plain_volume, running_writers, unwritten
+from shoal.agent.volumes.users import plain_volume, running_writers, without_writers
 from shoal.core.services.data_sources import is_folder
 from shoal.engine.engine import RuncEngine
 from shoal.engine.volumes.local_volumes import DATA
@@ -40,7 +40,7 @@ class NodeArchives:
         self._end = end
         self._receive = receive
         self._meter = ProgressMeter()
-        self._copies = StillCopies(engine, parts, self._meter)
+        self._copies = ConsistentCopies(engine, parts, self._meter)
         self._sent_bytes = self._unacknowledged = 0
 
     async def handle(self, call: ArchiveCall) -> None:
@@ -103,7 +103,7 @@ class NodeArchives:
                     self._meter.begin_filling("copying", places.staging_area.free_bytes, size_bytes)
                     await self._copies.make(self._end, call, names, [place])
             elif not is_live:
-                stack.enter_context(unwritten(self._engine, names))
+                stack.enter_context(without_writers(self._engine, names))
             self._meter.begin("sending", lambda: self._sent_bytes, size_bytes)
             last = await pack_volume(source, self._send, may_change=is_live)
         await self._send(last, max_unacknowledged=0)

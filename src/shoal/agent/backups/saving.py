@@ -12,7 +12,7 @@ from pathlib import Path
 
 from shoal.agent.backups.commands import run_command
 from shoal.agent.backups.restores import NodeRestores
-from shoal.agent.backups.still_copies import StillCopies
+from shoal.agent.backups.still_copies import ConsistentCopies
 from shoal.agent.node_parts import NodeParts
 from shoal.agent.volumes.progress import ProgressMeter
 from shoal.agent.volumes.staging import StagedCopies
@@ -52,7 +52,7 @@ class NodeBackups:
         self._places = places
         self._private = private
         self._meter = ProgressMeter()
-        self._copies = StillCopies(engine, parts, self._meter)
+        self._copies = ConsistentCopies(engine, parts, self._meter)
 
     async def handle(self, end: NodeEnd, call: BackupCall) -> None:
         """Answer the request. Raises ShoalError."""

@@ -11,7 +11,7 @@ import msgspec
 
 from shoal.agent.node_parts import NodeParts
 from shoal.agent.volumes.progress import ProgressMeter
-from shoal.agent.volumes.users import plain_volume, refuse_strangers, running_writers, unwritten
+from shoal.agent.volumes.users import plain_volume, refuse_standalone_users, running_writers, without_writers
 from shoal.core.services.data_sources import is_folder
 from shoal.engine.engine import RuncEngine
 from shoal.engine.volumes.local_volumes import DATA, RECORD_FILE
@@ -32,7 +32,7 @@ MAX_STILL_SECONDS = 300.0
 THAW_SECONDS = 10.0
 
 
-class StillCopies:
+class ConsistentCopies:
     def __init__(self, engine: RuncEngine, parts: NodeParts, meter: ProgressMeter) -> None:
         self._engine = engine
         self._parts = parts
@@ -49,7 +49,7 @@ class StillCopies:
         require("rsync")
         volumes = [plain_volume(self._engine, name) for name in names]
         if call.consistency != PAUSE:
-            refuse_strangers(running_writers(self._engine, names))
+            refuse_standalone_users(running_writers(self._engine, names))
         copies = [
             (passes_for(Path(each.mountpoint)), path / DATA) for each, path in zip(volumes, directories, strict=True)
         ]
@@ -83,26 +83,26 @@ class StillCopies:
             while writers := running_writers(self._engine, names):
                 with contextlib.suppress(NotFound):
                     await self._engine.wait(writers[0].id)
-            with unwritten(self._engine, names):
+            with without_writers(self._engine, names):
                 yield
 
     @contextlib.asynccontextmanager
     async def _paused(self, names: Sequence[str]) -> AsyncIterator[None]:
         deadlines = self._engine.deadlines
 
-        async def put_off(container: Container) -> None:
+        async def postpone_thaw(container: Container) -> None:
             await deadlines.thaw_at(container.id, self._parts.clock.boot_seconds() + THAW_SECONDS)
 
         async def keep_putting_off(container: Container) -> None:
             while True:
                 await asyncio.sleep(THAW_SECONDS / 4)
-                await put_off(container)
+                await postpone_thaw(container)
 
         async with contextlib.AsyncExitStack() as stack:
             await stack.enter_async_context(self._parts.gates.holding(names))
             # one that a user has paused stays so
             for container in (each for each in running_writers(self._engine, names) if not each.state.paused):
-                await put_off(container)
+                await postpone_thaw(container)
                 stack.push_async_callback(lambda each: uninterrupted(self._resume(each)), container)
                 stack.push_async_callback(cancel_and_wait, asyncio.create_task(keep_putting_off(container)))
                 await uninterrupted(self._engine.changes.pause(container.id))

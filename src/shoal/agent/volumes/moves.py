@@ -12,7 +12,7 @@ from shoal.agent.node_parts import NodeParts
 from shoal.agent.volumes.pieces import Receive, carry
 from shoal.agent.volumes.staging import StagedCopies
 from shoal.agent.volumes.switch import VolumeSwitch
-from shoal.agent.volumes.users import plain_volume, refuse_strangers, unwritten, users
+from shoal.agent.volumes.users import plain_volume, refuse_standalone_users, users, without_writers
 from shoal.core.services.data_sources import is_folder, is_part_of, reported_volumes
 from shoal.core.tasks.data_texts import removal_advice
 from shoal.engine.engine import RuncEngine
@@ -87,7 +87,7 @@ class NodeMoves:
         return None
 
     async def _remove(self, names: tuple[str, ...]) -> None:
-        refuse_strangers(users(self._engine, names))
+        refuse_standalone_users(users(self._engine, names))
         # the node may not have heard yet that their tasks are gone
         for container in users(self._engine, names):
             with contextlib.suppress(NotFound):
@@ -114,7 +114,7 @@ class NodeMoves:
         for path in filter(is_folder, call.volumes):
             await in_own_thread(partial(self._folders.check_replaceable, path, allows_files=True))
         volumes = [plain_volume(self._engine, name) for name in call.volumes]
-        refuse_strangers(users(self._engine, call.volumes))
+        refuse_standalone_users(users(self._engine, call.volumes))
         sizes = [(await in_own_thread(usage_of, Path(each.mountpoint))).size_bytes for each in volumes]
         return calls.Measured(size_bytes=sum(sizes), labels={each.name: each.labels for each in volumes})
 
@@ -125,13 +125,13 @@ class NodeMoves:
             if not call.is_restore:
                 raise Conflict(f"{socket.gethostname()} has a volume {name} already: {removal_advice(name)}")
             plain_volume(self._engine, name)
-            refuse_strangers([each for each in users(self._engine, (name,)) if each.state.pid])
+            refuse_standalone_users([each for each in users(self._engine, (name,)) if each.state.pid])
         for path in filter(is_folder, call.volumes):
             check = partial(
                 self._folders.check_replaceable, must_be_empty=not call.is_restore, allows_files=not call.is_import
             )
             await in_own_thread(check, path)
-            refuse_strangers([each for each in users(self._engine, (path,)) if each.state.pid])
+            refuse_standalone_users([each for each in users(self._engine, (path,)) if each.state.pid])
         for revision in call.revisions:
             await self._parts.images.find(revision)
             container = revision.spec.task_template.container_spec
@@ -196,7 +196,7 @@ class NodeMoves:
             return calls.PassEnded(flaw=await passes.through(connect, call.may_have_links, is_last=False))
         # no release may be written to the folder between its files and its ledgers
         async with self._parts.gates.holding([call.volume] if call.with_ledgers else []):
-            with unwritten(self._engine, (call.volume,)):
+            with without_writers(self._engine, (call.volume,)):
                 flaw = await passes.through(connect, call.may_have_links, is_last=True)
             ledgers = self._engine.ledgers
             if call.with_ledgers and (names := await in_own_thread(ledgers.names_for, call.volume)):

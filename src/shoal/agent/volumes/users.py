@@ -42,7 +42,7 @@ def running_writers(engine: Engine, volumes: Collection[str]) -> list[Container]
     return [each for each in users(engine, volumes, writing=True) if each.state.status == RunStatus.RUNNING]
 
 
-def refuse_strangers(containers: Collection[Container]) -> None:
+def refuse_standalone_users(containers: Collection[Container]) -> None:
     """Raise Conflict if one of the containers is of no task, since nobody would stop or replace it."""
     for container in containers:
         if TASK_ID_LABEL not in container.config.labels:
@@ -51,7 +51,7 @@ def refuse_strangers(containers: Collection[Container]) -> None:
 
 
 @contextlib.contextmanager
-def unwritten(engine: Engine, volumes: Collection[str]) -> Iterator[None]:
+def without_writers(engine: Engine, volumes: Collection[str]) -> Iterator[None]:
     """Raise Conflict unless the volumes have no running writer from the beginning of the block to its end."""
 
     def starts() -> set[tuple[str, int]]:

@@ -23,7 +23,6 @@ MAX_LINES = 20
 # beginning of an update's message while it awaits promotion (docs/reference/update-strategies.md)
 AWAITING_PROMOTION = "awaiting promotion"
 DEFAULT_MONITOR_NS = 5_000_000_000
-# in the error of a task that waits for the node with its data, without a time limit
 
 
 class Slot(NamedTuple):

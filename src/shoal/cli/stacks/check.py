@@ -19,7 +19,7 @@ from shoal.model.base import replace
 from shoal.model.deployments import Remark
 
 
-class Findings(NamedTuple):
+class StackCheckResult(NamedTuple):
     """What the swarm says about a stack.
 
     `shortages`: services with tasks that would wait for a node. `folders`: each new one, and where it is created.
@@ -35,7 +35,7 @@ class Findings(NamedTuple):
     completed_runs: Mapping[str, str] = {}
     has_other_files: bool = False
 
-    def without(self, unchanged: Collection[str]) -> Findings:
+    def without(self, unchanged: Collection[str]) -> StackCheckResult:
         """Drop the obstacles of unchanged services, which must not block the deployment of the others."""
         obstacles, shortages = (
             [each for each in remarks if each.kind != "service" or each.name not in unchanged]
@@ -46,7 +46,7 @@ class Findings(NamedTuple):
 
 def check_with_swarm(
     client: Client, stack: Stack, removed: Sequence[str], *, gives_leases: bool = False
-) -> tuple[Stack, Findings]:
+) -> tuple[Stack, StackCheckResult]:
     """Return the stack as it must be deployed on this swarm, and the findings. `removed`: services that go first."""
     body = {
         "Services": list(stack.services.values()),
@@ -77,7 +77,9 @@ def check_with_swarm(
     notices = [lease["Notice"] for lease in leases]
     completed_runs = response.get("CompletedRuns", {})
     notices += [f"Running service {name} again: {reason}" for name, reason in completed_runs.items() if reason]
-    findings = Findings(obstacles, warnings, _shortages(response["Fits"]), list(folders), notices, completed_runs)
+    findings = StackCheckResult(
+        obstacles, warnings, _shortages(response["Fits"]), list(folders), notices, completed_runs
+    )
     findings = findings._replace(has_other_files=bool(response.get("HasOtherFiles")))
     return _for_earlier_version(stack) if "EarlierManager" in response else stack, findings
 
@@ -93,10 +95,10 @@ def missing_on_nodes(client: Client, stack: Stack, paths: Collection[str]) -> se
     return set(paths).intersection(response.get("MissingPaths", ()))
 
 
-def _check_with_earlier_version(client: Client, stack: Stack, removed: Sequence[str]) -> tuple[Stack, Findings]:
+def _check_with_earlier_version(client: Client, stack: Stack, removed: Sequence[str]) -> tuple[Stack, StackCheckResult]:
     fits = client.post("/shoal/services/fit", {"Services": list(stack.services.values()), "Removed": removed})
     obstacles = [Remark(name=each["Name"], text=each["Refusal"]) for each in fits if each.get("Refusal")]
-    return stack, Findings(obstacles, shortages=_shortages(fits))
+    return stack, StackCheckResult(obstacles, shortages=_shortages(fits))
 
 
 def _for_earlier_version(stack: Stack) -> Stack:

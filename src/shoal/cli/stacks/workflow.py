@@ -13,7 +13,7 @@ import click
 from shoal.cli.registry_logins import Logins, read_logins
 from shoal.cli.session import connect
 from shoal.cli.stacks.build_images import build_images
-from shoal.cli.stacks.check import Findings, check_with_swarm
+from shoal.cli.stacks.check import StackCheckResult, check_with_swarm
 from shoal.cli.stacks.deploy import apply_changes
 from shoal.cli.stacks.files import load_project, load_stack
 from shoal.cli.stacks.history.recording import Recording
@@ -66,7 +66,7 @@ class PreparedDeployment(NamedTuple):
     current: CurrentStack
     specs: Mapping[str, Mapping[str, Any]]
     changes: list[PlannedChange]
-    findings: Findings
+    findings: StackCheckResult
     logins: Logins | None
     project: Project
     # it reads the checkout and asks the swarm, which a `stack deploy` without changes has no need of
@@ -185,7 +185,7 @@ class _Draft(NamedTuple):
     project: Project
     desired: Stack
     current: CurrentStack
-    findings: Findings
+    findings: StackCheckResult
     images: ImageChoices
     builds: Sequence[ImageBuild]
     removed: list[str]

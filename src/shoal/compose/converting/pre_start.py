@@ -37,7 +37,7 @@ _DATA_LABELS = ("shoal.home", "shoal.shared-data", "shoal.backup.skip", "shoal.r
 _INHERITED_LABELS = (*_DATA_LABELS, "shoal.update.progress-deadline")
 
 
-class Step(NamedTuple):
+class PreStartStep(NamedTuple):
     """`key` is its name as a service of the file."""
 
     key: str
@@ -46,7 +46,7 @@ class Step(NamedTuple):
     fields: dict[str, Cursor]
 
 
-def add_steps(conversion: Conversion, services: dict[str, dict[str, Cursor]]) -> list[Step]:
+def add_steps(conversion: Conversion, services: dict[str, dict[str, Cursor]]) -> list[PreStartStep]:
     """Add the steps to the services, and let each service wait for its last step."""
     steps = []
     for name in [name for name, fields in services.items() if "pre_start" in fields]:
@@ -60,7 +60,7 @@ def add_steps(conversion: Conversion, services: dict[str, dict[str, Cursor]]) ->
     return steps
 
 
-def _steps(stack: str, name: str, service: Fields, taken: Collection[str]) -> Iterator[Step]:
+def _steps(stack: str, name: str, service: Fields, taken: Collection[str]) -> Iterator[PreStartStep]:
     previous = None
     for number, cursor in enumerate(service["pre_start"].elements(), 1):
         key = f"{name}{_BEFORE_NUMBER}{number}"
@@ -69,7 +69,7 @@ def _steps(stack: str, name: str, service: Fields, taken: Collection[str]) -> It
         fields = _step_fields(cursor, service, built_name(stack, name))
         if previous is not None:
             fields["depends_on"] = _awaiting(previous, service)
-        previous = Step(key, name, cursor, fields)
+        previous = PreStartStep(key, name, cursor, fields)
         yield previous
 
 
@@ -108,7 +108,7 @@ def _placed_like(deploy: Cursor) -> Cursor:
     return _at(deploy, found)
 
 
-def _awaiting(step: Step, service: Fields) -> Cursor:
+def _awaiting(step: PreStartStep, service: Fields) -> Cursor:
     others = service.get("depends_on") or _at(step.cursor, Map())
     dependencies = {name: cursor.value for name, cursor in others.fields().items()}
     dependencies[step.key] = Map({"condition": "service_completed_successfully"})
@@ -119,7 +119,7 @@ def _at(place: Cursor, value: Any) -> Cursor:
     return Cursor(value, place.path, place.position)
 
 
-def finish_step(conversion: Conversion, step: Step, specs: Mapping[str, Json]) -> None:
+def finish_step(conversion: Conversion, step: PreStartStep, specs: Mapping[str, Json]) -> None:
     """Label a converted step, and report the mounts that it can't share with its service."""
     spec, service = specs[step.key], specs[step.service]
     spec["Labels"][STEP_LABEL] = service["Name"]
@@ -138,7 +138,7 @@ def finish_step(conversion: Conversion, step: Step, specs: Mapping[str, Json]) -
             )
 
 
-def _warn_of_variables_without_value(conversion: Conversion, step: Step) -> None:
+def _warn_of_variables_without_value(conversion: Conversion, step: PreStartStep) -> None:
     environment = step.cursor.field("environment")
     if environment is None or not environment.value:
         return

@@ -39,7 +39,7 @@ def plan_rebuild(view: SwarmView, homes: Homes, task: Task, service: Service, no
     """Return how to go on with a member that can't return to its data; None if it can, or never had any."""
     home = members_of(view, service).homes.get(task.slot)
     names = [each.name for each in sources_of(view.revision_of(task).spec, service.id, task.slot)]
-    bindings = list(filter(None, (homes.catalog.binding(service.spec.name, task.slot, name) for name in names)))
+    bindings = list(filter(None, (homes.catalog.newest_binding(service.spec.name, task.slot, name) for name in names)))
     if home is None or any(_has_moved(homes.catalog, home, each) for each in bindings):
         return None
     node = view.node(home.node_id)
@@ -79,7 +79,9 @@ def _has_moved(catalog: Catalog, home: MemberHome, binding: Binding) -> bool:
 
 
 def _has_old_copy(catalog: Catalog, node: Node, service: Service, slot: int) -> bool:
-    return any((user.node_id, user.slot) == (node.id, slot) for user in catalog.used_by(service.spec.name))
+    return any(
+        (user.node_id, user.slot) == (node.id, slot) for user in catalog.firm_bindings_of_service(service.spec.name)
+    )
 
 
 def _wait_for_node(

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from shoal.core.data.volumes.sharing import stack_label
-from shoal.core.deployments.history import change_from, last_deployment, whole
+from shoal.core.deployments.history import change_from, last_deployment, with_specs
 from shoal.core.deployments.safe_updates import has_always_started_first
 from shoal.core.orchestrate.comparison import is_same_but_restarted
 from shoal.core.services.declarations import new_declaration
@@ -33,7 +33,7 @@ def _replaced_server(
     taken = target_ports(spec, declaration.exposed_ports).keys()
     if last is None or last.is_finished or not taken:
         return None
-    removed = [change for name, change in whole(view, last).changes.items() if view.service_named(name) is None]
+    removed = [change for name, change in with_specs(view, last).changes.items() if view.service_named(name) is None]
     still_running = [change_from(view, name, now_ns) for name in last.state.to_prune]
     for change in (*removed, *still_running):
         if change.before is None or change.deployed is None or change.deployed.kind != ServiceKind.SERVER:

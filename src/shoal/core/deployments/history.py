@@ -63,7 +63,7 @@ def last_deployments(view: SwarmView) -> list[DeploymentHead]:
     return [with_state(DEPLOYMENT_HEADS.decode(record)) for record in last_by_stack.values()]
 
 
-def whole(view: SwarmView, head: DeploymentHead) -> StackDeployment:
+def with_specs(view: SwarmView, head: DeploymentHead) -> StackDeployment:
     deployment = DEPLOYMENTS.get(view, head.key)
     assert deployment is not None, "the head is from this view"
     return replace(deployment, state=head.state)
@@ -93,7 +93,7 @@ def is_same(one: ServiceSpec | None, other: ServiceSpec | None) -> bool:
     return is_same_spec(one, other) if one and other else one is other
 
 
-def begun(view: SwarmView, stack: str, names: Iterable[str], author: str, now_ns: int) -> StackDeployment:
+def new_deployment(view: SwarmView, stack: str, names: Iterable[str], author: str, now_ns: int) -> StackDeployment:
     """Return the record of a deployment that is about to write these services."""
     earlier = heads_of(view, stack) if has_services(view, stack) else []
     changes = {name: change_from(view, name, now_ns) for name in names}
@@ -111,7 +111,7 @@ def change_from(view: SwarmView, name: str, now_ns: int) -> ServiceChange:
     return ServiceChange(before=with_pins(service.spec, images), deployed=deployed, had_manual_change=had_manual_change)
 
 
-def finished(view: SwarmView, deployment: StackDeployment) -> StackDeployment:
+def with_actual_changes(view: SwarmView, deployment: StackDeployment) -> StackDeployment:
     """Return the record with the services that have really changed."""
     if deployment.is_finished:
         return deployment
@@ -134,7 +134,7 @@ def plan_storing(view: SwarmView, deployment: StackDeployment) -> list[Action]:
 
 def plan_state(view: SwarmView, deployment: StackDeployment, state: DeploymentState) -> list[Action]:
     """Store a new state that the deployment's client hasn't asked for. From then on, that client may not write."""
-    actions = [DEPLOYMENTS.put(view, deployment.key, replace(finished(view, deployment), state=state))]
+    actions = [DEPLOYMENTS.put(view, deployment.key, replace(with_actual_changes(view, deployment), state=state))]
     if state.client_id and not deployment.is_finished:
         actions.append(ENDED_WRITES.put(view, state.client_id, EndedWrites(deployment_key=deployment.key)))
     return actions

@@ -6,12 +6,12 @@ from collections.abc import Iterable, Mapping, Sequence
 
 from shoal.core.deployments.history import (
     current_spec,
-    finished,
     has_services,
     heads_of,
     history_of,
     is_same,
     services_of,
+    with_actual_changes,
 )
 from shoal.core.deployments.manual_changes import failed_hotfixes, hotfixes
 from shoal.core.deployments.undoing import RUNS_ONCE
@@ -150,7 +150,7 @@ def returns_to_failure(view: SwarmView, deployment: DeploymentHead) -> bool:
 def _combined(view: SwarmView, deployments: Iterable[StackDeployment]) -> dict[str, ServiceChange]:
     changes: dict[str, ServiceChange] = {}
     for deployment in deployments:
-        for name, change in finished(view, deployment).changes.items():
+        for name, change in with_actual_changes(view, deployment).changes.items():
             first = changes.get(name) or replace(change, before=change.stable or change.before, stable=None)
             changes[name] = replace(first, after=change.after)
     return changes

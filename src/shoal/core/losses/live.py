@@ -19,11 +19,11 @@ def live_release(view: SwarmView, stack: str) -> LiveRelease:
     standing = [head for head in heads if head.state.phase not in (DeploymentPhase.UNDOING, DeploymentPhase.UNDONE)]
     if not standing:
         return LiveRelease()
-    live = history.whole(view, standing[-1])
+    live = history.with_specs(view, standing[-1])
     others = [head for head in heads if head.number > live.number and _has_kept_a_release(head)]
     if live.state.phase == DeploymentPhase.FAILED and _has_gone_back(view, live):
         others += [head for head in standing[:-1] if head.state.was_live][-1:]
-    partly_live = tuple(_release(history.whole(view, head), heads) for head in others)
+    partly_live = tuple(_release(history.with_specs(view, head), heads) for head in others)
     return replace(_release(live, heads), partly_live=partly_live)
 
 

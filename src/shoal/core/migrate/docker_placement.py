@@ -12,7 +12,7 @@ from shoal.core.migrate.inventory import Member, Place
 from shoal.model.base import Struct, replace
 
 
-class Step(Struct):
+class PlacementStep(Struct):
     """Docker runs this many replicas with these further constraints. `node_id`: where the last slot must go, if set."""
 
     replicas: int
@@ -41,17 +41,17 @@ def reason_not_to_return(member: Member) -> str:
     return ""
 
 
-def steps_back(member: Member, node_ids: Collection[str]) -> list[Step]:
+def steps_back(member: Member, node_ids: Collection[str]) -> list[PlacementStep]:
     """Return the steps by which a parked service starts again. Removing the constraints afterwards restarts no task."""
 
     def only(allowed: Iterable[str]) -> tuple[str, ...]:
         return tuple(f"node.id!={node_id}" for node_id in sorted({*node_ids} - {*allowed}))
 
     homes = list(member.tied_slots.values())
-    last = Step(replicas=member.replicas, constraints=only(homes) if homes else ())
+    last = PlacementStep(replicas=member.replicas, constraints=only(homes) if homes else ())
     if not _has_data_by_slot(member) or len(set(homes)) < 2:
         return [last]
-    singly = [Step(replicas=n, constraints=only(homes[:n]), node_id=home) for n, home in enumerate(homes, 1)]
+    singly = [PlacementStep(replicas=n, constraints=only(homes[:n]), node_id=home) for n, home in enumerate(homes, 1)]
     return singly if len(homes) == member.replicas else [*singly, last]
 
 

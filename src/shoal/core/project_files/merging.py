@@ -21,7 +21,7 @@ class Ledger(Struct):
     """What a node has put into one mount.
 
     `sent`: by path, the signature that the project had at the last write. `own`: all contents that Shoal has put there
-    lately. `identity`: of the folder; a copy of it has another. `left`: see `Step.CONFLICT`.
+    lately. `identity`: of the folder; a copy of it has another. `left`: see `FileAction.CONFLICT`.
     """
 
     content: str = ""
@@ -45,7 +45,7 @@ class Ledger(Struct):
         return self.identity == identity != ""
 
 
-class Step(Enum):
+class FileAction(Enum):
     KEEP = auto()
     WRITE = auto()
     DELETE = auto()
@@ -80,19 +80,19 @@ def settlements_after(ledger: Ledger, files: SentFiles) -> tuple[str, ...]:
     return (*ledger.settlements, files.settlement.id)[-KEPT_SETTLEMENTS:]
 
 
-def step_for(ledger: Ledger, path: str, wanted: str | None, found: str | None, winner: str) -> Step:
+def action_for(ledger: Ledger, path: str, wanted: str | None, found: str | None, winner: str) -> FileAction:
     """Decide about a path that has changed in the project. None: the project, or the node, has nothing there."""
-    content, change = content_of(found), Step.DELETE if wanted is None else Step.WRITE
+    content, change = content_of(found), FileAction.DELETE if wanted is None else FileAction.WRITE
     if content == content_of(wanted):
         # only the project's change of a mode is applied: the service may have set its own
-        return change if found != wanted and ledger.sent.get(path, wanted) != wanted else Step.KEEP
+        return change if found != wanted and ledger.sent.get(path, wanted) != wanted else FileAction.KEEP
     if winner == PROJECT:
         return change
     if content is None:
-        return Step.KEEP if winner == NODE and ledger.sent.get(path, UNSETTLED) != UNSETTLED else change
+        return FileAction.KEEP if winner == NODE and ledger.sent.get(path, UNSETTLED) != UNSETTLED else change
     if winner == NODE or (content == FOLDER and wanted is None and content not in ledger.own.get(path, ())):
-        return Step.KEEP
-    return change if content in ledger.own.get(path, ()) else Step.CONFLICT
+        return FileAction.KEEP
+    return change if content in ledger.own.get(path, ()) else FileAction.CONFLICT
 
 
 def changed_paths(sent: Mapping[str, str], wanted: Mapping[str, str]) -> set[str]:

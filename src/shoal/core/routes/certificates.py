@@ -61,7 +61,7 @@ ACCOUNTS = RecordKind("acme-account", AcmeAccount)
 AUTHORITY = RecordKind("route-authority", RootCA)
 
 
-class Step(Enum):
+class CertificateStep(Enum):
     ORDER = "order"
     ASK = "ask when to renew"
     FORGET = "forget"
@@ -87,16 +87,20 @@ def for_directory(record: CertificateRecord | None, directory: str) -> Certifica
     return CertificateRecord(certificate=record.certificate if record is not None else None, directory=directory)
 
 
-def next_step(record: CertificateRecord, *, is_wanted: bool) -> tuple[Step, int]:
+def next_step(record: CertificateRecord, *, is_wanted: bool) -> tuple[CertificateStep, int]:
     """Return what to do next, and when. The caller has no order for this record under way."""
     if not is_wanted:
         # a stack that is deployed again finds its certificate, and its failures
         ends_ns = record.certificate.not_after_ns if record.certificate is not None else 0
-        return Step.FORGET, max((ends_ns, *(each + HOUR_NS for each in record.failed_at_ns)))
+        return CertificateStep.FORGET, max((ends_ns, *(each + HOUR_NS for each in record.failed_at_ns)))
     # an order that a change of leader has interrupted is retried at once
     retry_at_ns = 0 if record.is_ordering and record.failures < MAX_FAILURES_PER_HOUR else record.retry_at_ns
     order_at_ns = max(record.renew_at_ns, retry_at_ns, allowed_from_ns(record))
-    return (Step.ASK, record.ask_at_ns) if 0 < record.ask_at_ns < record.renew_at_ns else (Step.ORDER, order_at_ns)
+    return (
+        (CertificateStep.ASK, record.ask_at_ns)
+        if 0 < record.ask_at_ns < record.renew_at_ns
+        else (CertificateStep.ORDER, order_at_ns)
+    )
 
 
 def allowed_from_ns(record: CertificateRecord) -> int:

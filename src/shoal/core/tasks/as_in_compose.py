@@ -25,7 +25,7 @@ def for_its_node(view: SwarmView, task: Task) -> Task:
     is_starting = task.container is None and task.status.state < TaskState.RUNNING
     if not is_starting or not follows_compose(view, view.revision_of(task).spec):
         return task
-    before = volume_giver(view, task)
+    before = previous_task_with_volumes(view, task)
     inherited = (
         still_anonymous(view, before, view.revision_of(task).spec)
         if before is not None and before.node_id == task.node_id
@@ -41,7 +41,7 @@ def for_its_node(view: SwarmView, task: Task) -> Task:
     )
 
 
-def volume_giver(view: SwarmView, task: Task) -> Task | None:
+def previous_task_with_volumes(view: SwarmView, task: Task) -> Task | None:
     """Return the earlier task whose anonymous volumes a task keeps if it gets the same node, as Redis needs."""
     spec = view.revision_of(task).spec
     service = view.service(task.service_id)

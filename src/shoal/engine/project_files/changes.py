@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import NamedTuple
 
-from shoal.core.project_files.merging import Ledger, Step, step_for, winner_of
+from shoal.core.project_files.merging import FileAction, Ledger, action_for, winner_of
 from shoal.core.project_files.signatures import FOLDER, content_of
 from shoal.engine.project_files.tree import Entry, Owner, Tree
 from shoal.model.containers.project_files import NODE
@@ -16,7 +16,7 @@ class Change(NamedTuple):
     """`found` and `wanted` are signatures, or None for nothing. `is_new`: Shoal has never put anything at this path."""
 
     path: str
-    step: Step
+    step: FileAction
     found: str | None
     wanted: str | None
     owner: Owner
@@ -44,14 +44,14 @@ def find_changes(
         if found is None:
             missing[path] = new_owner
         winner = winner_of(path, winners) if winners else ""
-        step = step_for(ledger, path, wanted.get(path), found, winner)
+        step = action_for(ledger, path, wanted.get(path), found, winner)
         changes.append(Change(path, step, found, wanted.get(path), new_owner, winner, path not in ledger.sent))
     return changes
 
 
 def entries_of(changes: Iterable[Change]) -> dict[str, Entry]:
     """Return what the changes write, by path."""
-    return {each.path: (each.wanted, each.owner) for each in changes if each.step == Step.WRITE and each.wanted}
+    return {each.path: (each.wanted, each.owner) for each in changes if each.step == FileAction.WRITE and each.wanted}
 
 
 def apply_changes(tree: Tree, changes: Iterable[Change], staged: Tree, origin: Path) -> list[str]:
@@ -74,8 +74,8 @@ def _is_new_folder(change: Change) -> bool:
 
 def _apply(tree: Tree, change: Change, staged: Tree, origin: Path) -> bool:
     path, found, wanted = change.path, change.found, change.wanted
-    if change.step in (Step.KEEP, Step.CONFLICT):
-        return change.step == Step.KEEP
+    if change.step in (FileAction.KEEP, FileAction.CONFLICT):
+        return change.step == FileAction.KEEP
     changes_kind = found is not None and (content_of(found) == FOLDER) != (content_of(wanted) == FOLDER)
     try:
         if wanted is None or changes_kind:

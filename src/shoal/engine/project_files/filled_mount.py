@@ -10,14 +10,14 @@ import msgspec
 
 from shoal.core.project_files.merging import (
     UNSETTLED,
+    FileAction,
     Ledger,
-    Step,
+    action_for,
     changed_paths,
     due_paths,
     on_arrival,
     owner_of,
     settlements_after,
-    step_for,
     winner_of,
     winners_for,
     with_own,
@@ -109,7 +109,7 @@ class FilledMount:
         sent = {path: text for path, text in ledger.sent.items() if bucket_of(path) in asked}
         found = {path: self._tree.signature(path) for path in sorted(changed_paths(sent, question.files))}
         steps = {
-            path: step_for(ledger, path, question.files.get(path), text, winner_of(path, question.winners))
+            path: action_for(ledger, path, question.files.get(path), text, winner_of(path, question.winners))
             for path, text in found.items()
         }
         different = [path for path, text in found.items() if content_of(text) != content_of(question.files.get(path))]
@@ -118,7 +118,7 @@ class FilledMount:
             identity=f"{status.st_dev}:{status.st_ino}:{status.st_ctime_ns}",
             buckets=tuple(map(digest_of, buckets_of(ledger.sent))) if ledger.sent and not asked else (),
             different=tuple(different[:MAX_PATHS_NAMED]),
-            conflicts=tuple(path for path, step in steps.items() if step == Step.CONFLICT)[:MAX_PATHS_NAMED],
+            conflicts=tuple(path for path, step in steps.items() if step == FileAction.CONFLICT)[:MAX_PATHS_NAMED],
         )
 
     def prepare(self, filling: Filling, origin: Path, owner: Owner) -> None:
@@ -220,7 +220,7 @@ class FilledMount:
             has_arrived=False,
             settlements=settlements_after(before, filling.files),
         )
-        return updated, {change.path for change in changes if change.step == Step.WRITE}.difference(left)
+        return updated, {change.path for change in changes if change.step == FileAction.WRITE}.difference(left)
 
     def _write(self, changes: list[Change], prepared: Prepared, origin: Path) -> list[str]:
         """Apply the changes and flush them. Return the paths at which the node keeps another version."""
@@ -236,7 +236,7 @@ class FilledMount:
                 stage(staged, entries_of(changes), copies, origin)
             except NotADirectoryError:
                 # the service has put a file or a link on the way to the mount
-                return [change.path for change in changes if change.step != Step.KEEP]
+                return [change.path for change in changes if change.step != FileAction.KEEP]
             left = apply_changes(self._tree, changes, staged, origin)
         finally:
             staged.remove_all()

@@ -11,7 +11,7 @@ from shoal.core.services.kinds import is_meant_to_end
 from shoal.core.services.scheduled_runs import has_scheduled_runs
 from shoal.errors import Conflict
 from shoal.manager.control.service_plans import current_release, previous_spec
-from shoal.manager.deployments.steps import broken_off, judged
+from shoal.manager.deployments.steps import state_after_interruption, state_with_verdict
 from shoal.model.actions import Action
 from shoal.model.base import replace
 from shoal.model.deployments import DeploymentHead, DeploymentPhase, DeploymentStart, DeploymentState, StackDeployment
@@ -28,7 +28,7 @@ def plan_beginning(view: View, stack: str, start: DeploymentStart, actor: str, n
     last = history.last_deployment(view, stack)
     if last is not None and start.after not in (None, last.number):
         raise Conflict(f"nothing was deployed, because {last.author} has changed stack {stack} meanwhile: deploy again")
-    record, actions = begun_deployment(view, stack, start.services, start.author, now_ns), list[Action]()
+    record, actions = new_record(view, stack, start.services, start.author, now_ns), list[Action]()
     state = DeploymentState(
         phase_since_ns=now_ns,
         client_id=start.client_id[:MAX_TEXT_CHARACTERS],
@@ -43,7 +43,7 @@ def plan_beginning(view: View, stack: str, start: DeploymentStart, actor: str, n
     if last is not None and record.number > 1:
         before = advance(verdict_so_far(view, last, now_ns), Event.REPLACE, now_ns)
         if before != last.state:
-            actions += history.plan_state(view, history.whole(view, last), before)
+            actions += history.plan_state(view, history.with_specs(view, last), before)
         if not before.was_live:
             # what has yet to pass is a part of this deployment, even if it isn't written again
             watched = (*start.services, *(name for name in start.unchanged if name in before.watched))
@@ -72,12 +72,12 @@ def plan_beginning(view: View, stack: str, start: DeploymentStart, actor: str, n
 
 def verdict_so_far(view: View, deployment: DeploymentHead, now_ns: int) -> DeploymentState:
     """Only the leader's loop prunes, so only it may call a deployment live that has something to prune."""
-    state = judged(view, deployment, now_ns)
+    state = state_with_verdict(view, deployment, now_ns)
     return deployment.state if state.to_prune and state.phase == DeploymentPhase.LIVE else state
 
 
-def begun_deployment(view: View, stack: str, names: tuple[str, ...], author: str, now_ns: int) -> StackDeployment:
-    record = history.begun(view, stack, names, author[:MAX_TEXT_CHARACTERS], now_ns)
+def new_record(view: View, stack: str, names: tuple[str, ...], author: str, now_ns: int) -> StackDeployment:
+    record = history.new_deployment(view, stack, names, author[:MAX_TEXT_CHARACTERS], now_ns)
     for service in filter(None, map(view.service_named, names)):
         # a run in progress looks like an update, but it is no release on trial
         if has_scheduled_runs(service.spec):
@@ -103,9 +103,9 @@ def plan_end_of_writes(
     view: View, record: StackDeployment, error: str, awaits_verdict: bool, now_ns: int
 ) -> list[Action]:
     """Store what a client has changed. `error`: why it has stopped early."""
-    record = replace(history.finished(view, record), folders=files_of_members(view, record.members))
+    record = replace(history.with_actual_changes(view, record), folders=files_of_members(view, record.members))
     if error:
-        state = broken_off(record.state, error[:MAX_TEXT_CHARACTERS], now_ns)
+        state = state_after_interruption(record.state, error[:MAX_TEXT_CHARACTERS], now_ns)
         is_news = state.undoes_failure
     else:
         # a release may have been rolled back already, and so is no change

@@ -14,7 +14,7 @@ from shoal.core.losses.by_hand import changes_by_hand
 from shoal.core.services.defaults import is_replicated, replicas_of
 from shoal.core.services.kinds import as_observed, has_clients
 from shoal.errors import InvalidArgument
-from shoal.manager.deployments.requests import begun_deployment, verdict_so_far
+from shoal.manager.deployments.requests import new_record, verdict_so_far
 from shoal.manager.deployments.restoring import Restoring, RollbackStep
 from shoal.model.base import Spec, replace
 from shoal.model.deployments import DeploymentPhase, DeploymentState, StackDeployment
@@ -49,7 +49,7 @@ def plan_rollback(
     if not target.is_of_hotfixes:
         _withdraw_later_releases(view, restoring, target, stored, runs)
     restoring.accept([*target.changes, *last.state.watched, *failed_hotfixes(view, last)])
-    record = history.finished(restoring.view, begun_deployment(view, stack, tuple(target.changes), author, now_ns))
+    record = history.with_actual_changes(restoring.view, new_record(view, stack, tuple(target.changes), author, now_ns))
     actions, state = restoring.actions, verdict_so_far(view, last, now_ns)
     if not target.is_of_hotfixes and (record.changes or not state.was_live):
         state = replace(

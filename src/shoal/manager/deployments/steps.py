@@ -42,19 +42,21 @@ def next_step(
     view: View, head: DeploymentHead, new_id: Callable[[], str], now_ns: int, *, has_client: bool
 ) -> list[Action]:
     if head.state.phase == DeploymentPhase.UNDOING:
-        return _undo(view, history.whole(view, head), new_id, now_ns)
+        return _undo(view, history.with_specs(view, head), new_id, now_ns)
     is_lost = head.state.phase == DeploymentPhase.WRITING and not has_client
-    state = broken_off(head.state, LOST_CLIENT, now_ns) if is_lost else judged(view, head, now_ns)
+    state = (
+        state_after_interruption(head.state, LOST_CLIENT, now_ns) if is_lost else state_with_verdict(view, head, now_ns)
+    )
     may_prune = state.phase == DeploymentPhase.LIVE or (
         state.phase == DeploymentPhase.FAILED and may_prune_despite_failure(view, replace(head, state=state), now_ns)
     )
     if may_prune and state.to_prune:
-        pruned, removals = plan_pruning(view, history.whole(view, head), now_ns)
+        pruned, removals = plan_pruning(view, history.with_specs(view, head), now_ns)
         return [*history.plan_state(view, pruned, replace(state, to_prune={})), *removals]
-    return [] if state == head.state else history.plan_state(view, history.whole(view, head), state)
+    return [] if state == head.state else history.plan_state(view, history.with_specs(view, head), state)
 
 
-def broken_off(state: DeploymentState, reason: str, now_ns: int) -> DeploymentState:
+def state_after_interruption(state: DeploymentState, reason: str, now_ns: int) -> DeploymentState:
     """Return the state of a deployment that wasn't written completely."""
     state = _failed(state, DeploymentFailure(reason=reason), now_ns)
     return replace(state, obstacle=reason) if state.phase == DeploymentPhase.FAILED else state
@@ -65,7 +67,7 @@ def _failed(state: DeploymentState, failure: DeploymentFailure, now_ns: int) -> 
     return advance(replace(state, failure=failure), Event.UNDO if undoes else Event.FAIL, now_ns)
 
 
-def judged(view: View, head: DeploymentHead, now_ns: int) -> DeploymentState:
+def state_with_verdict(view: View, head: DeploymentHead, now_ns: int) -> DeploymentState:
     """Return the state of a deployment with the verdict that its services allow by now."""
     state = head.state
     if state.phase not in (DeploymentPhase.WATCHING, DeploymentPhase.FAILED) or state.obstacle:
@@ -73,7 +75,7 @@ def judged(view: View, head: DeploymentHead, now_ns: int) -> DeploymentState:
     reports = reports_on(view, head, (*state.watched, *crashed_bystanders(view, head, now_ns)), now_ns)
     has_passed = have_passed(reports, excused_services(view, state))
     if state.phase == DeploymentPhase.FAILED:
-        has_recovered = has_passed and _has_its_releases(view, history.whole(view, head))
+        has_recovered = has_passed and _has_its_releases(view, history.with_specs(view, head))
         return advance(state, Event.SUCCEED, now_ns) if has_recovered else state
     if has_passed:
         return state if are_being_applied(view, head.stack, now_ns) else advance(state, Event.SUCCEED, now_ns)

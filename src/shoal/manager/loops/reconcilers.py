@@ -42,9 +42,9 @@ from shoal.core.orchestrate.update_context import NO_LOOKUPS, Lookups
 from shoal.core.placement.filters import takes_tasks
 from shoal.core.placement.nodes import survey
 from shoal.core.schedule.crowding import find_crowded_out
+from shoal.core.schedule.data_placement import DataPlacement
 from shoal.core.schedule.dependencies import health_wait, what_is_waited_for
 from shoal.core.schedule.handover import Handover, plan_handover
-from shoal.core.schedule.homing import Homing
 from shoal.core.schedule.plan import ends_of_waits_ns, hold_back, plan_placement
 from shoal.core.schedule.predecessor_capacity import fits_instead, plan_takeovers
 from shoal.core.services.data_sources import keeps_data
@@ -449,15 +449,17 @@ def scheduler(store: Store, clock: Clock) -> Reconciler:
         confinement = Confinement()
         infos = survey(view.find(Node), view, now_ns, confinement=confinement)
         free, held = hold_back(pending, view, now_ns)
-        homing = Homing(view, infos, now_ns)
-        homing.decide(free)
-        patches = [*homing.patches, *plan_placement(homing.others, infos, view, now_ns)]
-        patches = [*plan_takeovers([*homing.crowded, *homing.others], patches, view, now_ns), *held]
+        data_placement = DataPlacement(view, infos, now_ns)
+        data_placement.decide(free)
+        patches = [*data_placement.patches, *plan_placement(data_placement.others, infos, view, now_ns)]
+        patches = [*plan_takeovers([*data_placement.crowded, *data_placement.others], patches, view, now_ns), *held]
         why = [f"task {patch.id}: node {patch.node_id}" for patch in patches]
-        wake_at_ns = min(filter(None, (homing.wake_at_ns, *ends_of_waits_ns(pending, view, now_ns))), default=None)
+        wake_at_ns = min(
+            filter(None, (data_placement.wake_at_ns, *ends_of_waits_ns(pending, view, now_ns))), default=None
+        )
         # one key carries the plan, but the wait that ends may be that of any
         waking = ReconcileResult(wake_at_ns=wake_at_ns)
-        decided = replace(waking, actions=homing.with_bindings(patches), why=why, errors=confinement.errors)
+        decided = replace(waking, actions=data_placement.with_bindings(patches), why=why, errors=confinement.errors)
         return dict.fromkeys(results, waking) | {ALL if ALL in results else min(results): decided}
 
     return Reconciler(

@@ -12,7 +12,7 @@ import structlog
 
 from shoal.ca.web_certificates import create_authority, issue, read_bundle
 from shoal.core.routes import certificates
-from shoal.core.routes.certificates import AUTHORITY, CERTIFICATES, Step, key_of
+from shoal.core.routes.certificates import AUTHORITY, CERTIFICATES, CertificateStep, key_of
 from shoal.core.routes.labels import ACME, INTERNAL
 from shoal.core.routes.settings import RouteSettings, settings_of
 from shoal.core.routes.view import certificate_source
@@ -41,7 +41,7 @@ class CertificateLoop:
     def __init__(self, store: Store, clock: Clock, orders: AcmeOrders) -> None:
         self._orders = orders
         # the steps at the ACME server that are due, by host name
-        self._due: dict[str, Step] = {}
+        self._due: dict[str, CertificateStep] = {}
         self.loop = Reconciler(
             "certificates",
             store,
@@ -62,7 +62,7 @@ class CertificateLoop:
             due = {source: step for source, (step, at_ns) in steps.items() if at_ns <= now_ns}
             wake_at_ns = min((at_ns for _, at_ns in steps.values() if at_ns > now_ns), default=None)
             results[host] = ReconcileResult(wake_at_ns=wake_at_ns, wake_in_seconds=BUSY_SECONDS if due else None)
-            if due.get(ACME, Step.FORGET) is not Step.FORGET:
+            if due.get(ACME, CertificateStep.FORGET) is not CertificateStep.FORGET:
                 self._due[host] = due.pop(ACME)
             local += [(source, host, step) for source, step in due.items()]
         return results | {
@@ -74,25 +74,29 @@ class CertificateLoop:
         if not self._due or not any(node.description.has_haproxy for node in view.nodes()):
             return {}
         settings = settings_of(view.cluster())
-        orders_first = sorted(self._due.items(), key=lambda each: each[1] is Step.ASK)
+        orders_first = sorted(self._due.items(), key=lambda each: each[1] is CertificateStep.ASK)
         return {host: partial(self._run_step, host, step, settings) for host, step in orders_first}
 
-    def _local_actions(self, view: View, steps: list[tuple[str, str, Step]], now_ns: int) -> Iterator[Action]:
+    def _local_actions(
+        self, view: View, steps: list[tuple[str, str, CertificateStep]], now_ns: int
+    ) -> Iterator[Action]:
         authority, cluster = AUTHORITY.get(view, INTERNAL), view.cluster()
         # made with the first route of any kind: as a record, it keeps managers out that couldn't serve that route
         if authority is None and cluster is not None and any(view.routed_hosts()):
             authority = create_authority(cluster.id, now_ns)
             yield AUTHORITY.put(view, INTERNAL, authority)
         for source, host, step in steps:
-            if step is Step.FORGET:
+            if step is CertificateStep.FORGET:
                 yield CERTIFICATES.remove(view, key_of(source, host))
             elif authority is not None:
                 certificate = read_bundle(issue(authority, host, now_ns).encode())
                 record = certificates.issued(certificates.CertificateRecord(), certificate, now_ns)
                 yield CERTIFICATES.put(view, key_of(source, host), record)
 
-    async def _run_step(self, host: str, step: Step, settings: RouteSettings) -> None:
-        await (self._orders.order if step is Step.ORDER else self._orders.fetch_renewal_advice)(host, settings)
+    async def _run_step(self, host: str, step: CertificateStep, settings: RouteSettings) -> None:
+        await (self._orders.order if step is CertificateStep.ORDER else self._orders.fetch_renewal_advice)(
+            host, settings
+        )
 
 
 def _all_hosts(view: View) -> set[str]:
@@ -100,7 +104,7 @@ def _all_hosts(view: View) -> set[str]:
     return {*view.routed_hosts(), *stored}
 
 
-def _next_steps(view: View, host: str) -> dict[str, tuple[Step, int]]:
+def _next_steps(view: View, host: str) -> dict[str, tuple[CertificateStep, int]]:
     """Return the next step of each source of a name's certificates, and when it is due."""
     settings, steps = settings_of(view.cluster()), {}
     wanted = certificate_source(view, host, settings)[0] if view.services_of_host(host) else ""

@@ -37,7 +37,7 @@ async def remove_volumes(work: DataWork, stack: str, volumes: Collection[StackVo
         # the next stack of this name must not miss the data
         catalog = Catalog(view)
         for each in volumes:
-            catalog.release(*catalog.users_on(each.name, each.node_id))
+            catalog.release(*catalog.firm_bindings_on(each.name, each.node_id))
         return Planned(catalog.plan(), None)
 
     await work.store.update_with_retries(forget)

@@ -9,7 +9,7 @@ import pytest
 
 from shoal.client.connection import Client
 from shoal.core.placement.nodes import survey
-from shoal.core.schedule.homing import Homing
+from shoal.core.schedule.data_placement import DataPlacement
 from shoal.manager.control.dry_run import forecast, obstacles
 from shoal.model.objects import Task
 from shoal.model.requests import DeploymentRequest, StackCheckRequest
@@ -48,7 +48,7 @@ def test_ten_times_the_services_take_ten_times_the_calls(swarm):
             calls_of(obstacles._judge, view, StackCheckRequest(services=specs), {}, "", now_ns),
             calls_of(obstacles._judge_changes, view, StackCheckRequest(services=specs), {}),
             calls_of(forecast.forecast_deployment, view, DeploymentRequest(services=specs), now_ns),
-            calls_of(Homing(view, survey(view.nodes(), view, now_ns), now_ns).decide, view.all(Task)),
+            calls_of(DataPlacement(view, survey(view.nodes(), view, now_ns), now_ns).decide, view.all(Task)),
         ]
 
     growth = [many / few for few, many in zip(count(5), count(50), strict=True)]

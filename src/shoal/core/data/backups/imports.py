@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from shoal.core.containers.volume import LOCAL_DRIVER
-from shoal.core.data.backups.restores import check_replaceable, refuse_strangers
+from shoal.core.data.backups.restores import check_replaceable, refuse_other_users
 from shoal.core.data.members.restored import has_other_data
 from shoal.core.data.volumes.changes import requested_volumes
 from shoal.core.data.volumes.companions import Companions
@@ -45,7 +45,7 @@ def new_import(view: SwarmView, move_id: str, volumes: tuple[str, ...], chosen: 
         slots=group.slots,
         snapshots=dict.fromkeys(volumes, UPLOAD),
     )
-    refuse_strangers(view, move, volumes, target)
+    refuse_other_users(view, move, volumes, target)
     if obstacle := node_obstacle(target) or _group_obstacle(view, move, group, target):
         raise Conflict(f"cannot import {volumes[0]}: {obstacle}")
     return move

@@ -173,7 +173,7 @@ def _anonymous(view: SwarmView, service: Service) -> Iterator[DataItem]:
 
 def _place(homes: Homes, service_name: str, slot: int, source: str) -> str:
     """Return the node on which a slot has last had a source, even if it is gone there."""
-    binding = homes.catalog.binding(service_name, slot, source)
+    binding = homes.catalog.newest_binding(service_name, slot, source)
     return binding.node_id if binding else ""
 
 

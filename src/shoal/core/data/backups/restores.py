@@ -146,7 +146,7 @@ def new_restore(
     if any(map(is_folder, ids)) and (obstacle := level_obstacle(view, (target,), "folders")):
         raise Conflict(f"cannot restore volume {volume}: {obstacle}")
     refuse_rival(view, group.volumes, (target.id,))
-    refuse_strangers(view, draft, ids, target)
+    refuse_other_users(view, draft, ids, target)
     if draft.source_id != target.id and (
         obstacle := placement_obstacle(view, group, draft.source_id, target, draft.started_at_ns)
     ):
@@ -202,7 +202,7 @@ def _companions(view: SwarmView, group: Group, run: dict[str, str], filled: set[
     return {name: run[name] for name in group.volumes if name in run and has_started_empty}
 
 
-def refuse_strangers(view: SwarmView, draft: Move, volumes: Iterable[str], target: Node) -> None:
+def refuse_other_users(view: SwarmView, draft: Move, volumes: Iterable[str], target: Node) -> None:
     """Refuse before anything is stopped if the target's own volume of that name is in use."""
     tasks = tasks_using(view, volumes, target.id) if draft.source_id != target.id else []
     for name in (view.revision_of(task).spec.name for task in tasks if task.is_wanted):
@@ -214,7 +214,9 @@ def refuse_strangers(view: SwarmView, draft: Move, volumes: Iterable[str], targe
 
 def _lacks_current_copy(view: SwarmView, node: Node, volume: str, filled_folders: Collection[str]) -> bool:
     catalog = Catalog(view)
-    is_left = catalog.users_on(volume, node.id) and all(each.node_id != node.id for each in catalog.places(volume))
+    is_left = catalog.firm_bindings_on(volume, node.id) and all(
+        each.node_id != node.id for each in catalog.surviving_bindings(volume)
+    )
     return bool(is_left) or not has_volume(view, node, volume) or (is_folder(volume) and volume not in filled_folders)
 
 

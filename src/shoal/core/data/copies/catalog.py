@@ -57,45 +57,45 @@ class Catalog:
         """Return a slot's bindings, the one in force last."""
         return self._entry(source).slots.get((service_name, slot), [])
 
-    def binding(self, service_name: str, slot: int, source: str) -> Binding | None:
+    def newest_binding(self, service_name: str, slot: int, source: str) -> Binding | None:
         return next(reversed(self.history(service_name, slot, source)), None)
 
-    def place(self, service_name: str, slot: int, source: str) -> Binding | None:
+    def surviving_binding(self, service_name: str, slot: int, source: str) -> Binding | None:
         """Like `binding`, but if that copy is gone, return the newest that is left."""
         return next(filterfalse(self.is_gone, reversed(self.history(service_name, slot, source))), None)
 
     def node_id(self, service_name: str, slot: int, source: str) -> str:
-        place = self.place(service_name, slot, source)
+        place = self.surviving_binding(service_name, slot, source)
         return place.node_id if place is not None else ""
 
-    def places(self, source: str) -> list[Binding]:
-        return list(filter(None, (self.place(*slot, source) for slot in sorted(self._entry(source).slots))))
+    def surviving_bindings(self, source: str) -> list[Binding]:
+        return list(filter(None, (self.surviving_binding(*slot, source) for slot in sorted(self._entry(source).slots))))
 
     def is_gone(self, binding: Binding) -> bool:
         """Whether its volume or its node has been removed."""
         node = self._view.node(binding.node_id)
         return node is None or not (binding.is_provisional or may_have(node, binding.source))
 
-    def users(self, *sources: str) -> list[Binding]:
+    def firm_bindings(self, *sources: str) -> list[Binding]:
         """Return the firm bindings of all slots, oldest first."""
         bindings = (each for name in sources for history in self._entry(name).slots.values() for each in history)
         return sorted((each for each in bindings if not each.is_provisional), key=lambda each: each.rank)
 
-    def in_force(self, source: str) -> list[Binding]:
-        return list({(each.service_name, each.slot): each for each in self.users(source)}.values())
+    def bindings_in_force(self, source: str) -> list[Binding]:
+        return list({(each.service_name, each.slot): each for each in self.firm_bindings(source)}.values())
 
-    def users_on(self, source: str, node_id: str) -> list[Binding]:
-        return [each for each in self.users(source) if each.node_id == node_id]
+    def firm_bindings_on(self, source: str, node_id: str) -> list[Binding]:
+        return [each for each in self.firm_bindings(source) if each.node_id == node_id]
 
-    def users_of_node(self, node_id: str) -> list[Binding]:
-        return [user for source in self.sources() for user in self.users_on(source, node_id)]
+    def firm_bindings_of_node(self, node_id: str) -> list[Binding]:
+        return [user for source in self.sources() for user in self.firm_bindings_on(source, node_id)]
 
-    def used_by(self, service_name: str) -> list[Binding]:
+    def firm_bindings_of_service(self, service_name: str) -> list[Binding]:
         sources = set(DATA_RECORDS.keys_mentioning(self._view, service_name))
         sources.update(
             home.source for each in self._listed.values() for _, home in each if home.service_name == service_name
         )
-        return [each for each in self.users(*sorted(sources)) if each.service_name == service_name]
+        return [each for each in self.firm_bindings(*sorted(sources)) if each.service_name == service_name]
 
     # -- copies
 
@@ -183,7 +183,7 @@ class Catalog:
             for binding in converted(self._view, record, self._listed.get(source, [])):
                 entry.slots.setdefault((binding.service_name, binding.slot), []).append(binding)
             entry.slots.update({slot: settled(self._view, bindings) for slot, bindings in entry.slots.items()})
-            for node_id in sorted({each.node_id for each in self.users(source)}):
+            for node_id in sorted({each.node_id for each in self.firm_bindings(source)}):
                 if (node := self._view.node(node_id)) is None or is_down(node):
                     self._follow_rejoined_host(source, entry.copies.get(node_id, DataCopy(node_id=node_id)))
         return self._entries[source]
@@ -195,10 +195,10 @@ class Catalog:
         copies = self._entries[source].copies
         new = copies.get(node.id, DataCopy(node_id=node.id))
         former_ids = tuple(sorted({*old.former_node_ids, *new.former_node_ids, old.node_id}))
-        continued = new if self.users_on(source, node.id) else old
+        continued = new if self.firm_bindings_on(source, node.id) else old
         copies[node.id] = replace(continued, node_id=node.id, former_node_ids=former_ids)
         copies.pop(old.node_id, None)
-        for binding in self.users_on(source, old.node_id):
+        for binding in self.firm_bindings_on(source, old.node_id):
             self.release(binding)
             self.bind(replace(binding, node_id=node.id))
 
@@ -219,7 +219,9 @@ class Catalog:
     def _with_states(self, source: str) -> Iterator[DataCopy]:
         """Yield the copies, leaving out the lost ones that no slot misses."""
         known = self._entry(source).copies
-        used, needed = ({each.node_id for each in some} for some in (self.users(source), self.in_force(source)))
+        used, needed = (
+            {each.node_id for each in some} for some in (self.firm_bindings(source), self.bindings_in_force(source))
+        )
         stamped = (node_id for node_id in self._reports if self._reports_intact_stamp(source, node_id))
         for node_id in sorted({*known, *used, *stamped}):
             copy = self._as_reported(source, known.get(node_id, DataCopy(node_id=node_id)))
@@ -250,7 +252,7 @@ class Catalog:
 
     def _is_loss_announced(self, source: str, copy: DataCopy) -> bool:
         """Whether a task says that it starts without a lost copy, or that it will once somebody creates another."""
-        names = {each.service_name for each in self.users_on(source, copy.node_id)}
+        names = {each.service_name for each in self.firm_bindings_on(source, copy.node_id)}
         for service in filter(None, map(self._view.service_named, names)):
             for task in self._view.tasks_of_service(service.id):
                 wait = wait_of(task, *FOR_MISSING_DATA)

@@ -34,7 +34,9 @@ def _inherited(view: SwarmView, service: Service) -> dict[int, MemberHome]:
 def surviving_data(view: SwarmView, members: Members) -> set[str]:
     catalog = Catalog(view)
     return {
-        each.source for each in catalog.used_by(members.service_name) if catalog.copy_of(each).state != CopyState.LOST
+        each.source
+        for each in catalog.firm_bindings_of_service(members.service_name)
+        if catalog.copy_of(each).state != CopyState.LOST
     }
 
 

@@ -22,7 +22,7 @@ from shoal.model.volumes.records import CopyState
 def has_other_data(view: SwarmView, service: Service, slot: int) -> bool:
     """Whether another member has a current copy. After a recovery, the hosts that are down won't return."""
     catalog = Catalog(view)
-    for user in catalog.used_by(service.spec.name):
+    for user in catalog.firm_bindings_of_service(service.spec.name):
         is_given_up = holds_backups(view) and is_down(view.node(user.node_id))
         is_mounted = has_source(service, user.slot, user.source)
         if user.slot != slot and is_mounted and catalog.copy_of(user).state == CopyState.CURRENT and not is_given_up:

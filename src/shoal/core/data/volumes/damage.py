@@ -59,7 +59,7 @@ def _finding(view: SwarmView, service: Service, source: str, copy: DataCopy, wal
 
 def _services(view: SwarmView, catalog: Catalog, source: str, copy: DataCopy) -> list[Service]:
     """Return the services that write to a copy, or will with their next task."""
-    slots = [(view.service_named(each.service_name), each) for each in catalog.in_force(source)]
+    slots = [(view.service_named(each.service_name), each) for each in catalog.bindings_in_force(source)]
     services = [
         service for service, each in slots if each.node_id == copy.node_id and has_source(service, each.slot, source)
     ]

@@ -57,7 +57,7 @@ def _slots_by_node(
 ) -> dict[str, list[tuple[Service, int]]]:
     """Return the slots that expect a volume to be one volume. Those that scaling has removed have left data too."""
     slots: dict[str, list[tuple[Service, int]]] = {}
-    for user in homes.catalog.places(volume):
+    for user in homes.catalog.surviving_bindings(volume):
         service = view.service_named(user.service_name)
         if service is None or is_exempt(service.spec) or volume not in local_volumes(service.spec):
             continue

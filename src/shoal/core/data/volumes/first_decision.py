@@ -63,7 +63,7 @@ def beside_writers(
 ) -> Iterator[Home]:
     """Yield where other services have one of these volumes: those that keep running, or else those that run once."""
     for source in filter(is_volume_name, sources):
-        for binding in catalog.places(source):
+        for binding in catalog.surviving_bindings(source):
             other = view.service_named(binding.service_name)
             is_other = other is not None and other.spec.name != spec.name and runs_once(other.spec) == of_jobs
             if is_other and has_source(other, binding.slot, source) and may_run_on(spec, view.node(binding.node_id)):
@@ -82,7 +82,9 @@ def guessed_homes(
     yield from beside_writers(view, catalog, spec, sources)
     yield from beside_writers(view, catalog, spec, sources, of_jobs=True)
     # under another slot number, or the name of a service that is gone
-    for binding in sorted((each for name in sources for each in catalog.places(name)), key=lambda each: -each.rank):
+    for binding in sorted(
+        (each for name in sources for each in catalog.surviving_bindings(name)), key=lambda each: -each.rank
+    ):
         name, node = binding.source, view.node(binding.node_id)
         suits = is_volume_name(name) or (is_data_folder(name) and may_run_on(spec, node))
         if binding.service_name == spec.name or (suits and view.service_named(binding.service_name) is None):
@@ -126,7 +128,7 @@ def labelled_home(spec: ServiceSpec, view: SwarmView) -> Node | None:
     name, service, catalog = HOME.of(spec.labels), view.service_named(spec.name), Catalog(view)
     if not name:
         return None
-    for binding in reversed(catalog.used_by(spec.name)):
+    for binding in reversed(catalog.firm_bindings_of_service(spec.name)):
         node = view.node(binding.node_id)
         has_moved = name in binding.former_homes and service is not None and binding.rank > service.meta.created_version
         if (has_moved and may_run_on(spec, node)) or name in catalog.copy_of(binding).former_node_ids:

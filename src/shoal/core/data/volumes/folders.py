@@ -143,7 +143,7 @@ class Folders:
         is_scarce = len(suitable) == 1 and any(node_id in self._found for node_id in set(allowed) - set(suitable))
         is_away = is_tied and any(node_id not in self._found for node_id in anchors)
         # a stack that was removed gets the home again that its folders had
-        was_tied = not present and any(each.home_label for each in self._homes.catalog.users(*paths))
+        was_tied = not present and any(each.home_label for each in self._homes.catalog.firm_bindings(*paths))
         if not (was_tied or is_created or is_shared or is_scarce or is_away):
             return ""
         if anchors or (len(allowed) == 1 and allowed[0] not in self._found):
@@ -204,7 +204,10 @@ class Folders:
         unseen = {path for path in bound_paths(spec) if not self._holders(path)}
         away = (node for node in self._view.nodes() if unseen and node.id not in self._found)
         found += [
-            (node.id, path) for node in away for path in sorted(unseen) if self._homes.catalog.users_on(path, node.id)
+            (node.id, path)
+            for node in away
+            for path in sorted(unseen)
+            if self._homes.catalog.firm_bindings_on(path, node.id)
         ]
         return [(node_id, source) for node_id, source in found if not is_host_interface(source)]
 

@@ -65,7 +65,7 @@ class Homes:
         """Whether a slot would rather wait than start without its data. `sources`: those of an earlier revision."""
         sources = sources_of(service.spec, service.id, slot) if sources is None else sources
         for source in sources:
-            binding = self.catalog.binding(service.spec.name, slot, source.name)
+            binding = self.catalog.newest_binding(service.spec.name, slot, source.name)
             if binding is not None and binding.waits is not None and binding.rank >= service.meta.created_version:
                 return binding.waits
         return should_wait(self._view, self.catalog, service.spec, sources)
@@ -117,7 +117,7 @@ class Homes:
 
     def lost(self, service: Service, slot: int, sources: Iterable[str]) -> list[Binding]:
         """Return the bindings of a slot whose copies no longer exist."""
-        bindings = filter(None, (self.catalog.binding(service.spec.name, slot, each) for each in sources))
+        bindings = filter(None, (self.catalog.newest_binding(service.spec.name, slot, each) for each in sources))
         return list(filter(self.catalog.is_gone, bindings))
 
     def slots_of(self, service_id: str) -> dict[int, list[Task]]:
@@ -129,7 +129,7 @@ class Homes:
         return self._slots[service_id]
 
     def _bound(self, service: Service, slot: int, sources: Iterable[DataSource]) -> Binding | None:
-        places = filter(None, (self.catalog.place(service.spec.name, slot, each.name) for each in sources))
+        places = filter(None, (self.catalog.surviving_binding(service.spec.name, slot, each.name) for each in sources))
         # if the sources are on different nodes, a volume decides: a directory may be shared storage
         return max(
             places, key=lambda each: (not each.is_provisional, is_volume_name(each.source), each.rank), default=None

@@ -24,7 +24,7 @@ def may_hand_over(view: SwarmView, task: Task, after: Service) -> bool:
     if not task.slot:
         return True
     home_ids = _home_ids(view, task, after)
-    return node.id in home_ids if home_ids else _has_room(view, node, after)
+    return node.id in home_ids if home_ids else _has_capacity(view, node, after)
 
 
 def _home_ids(view: SwarmView, task: Task, after: Service) -> tuple[str, ...]:
@@ -37,7 +37,7 @@ def _home_ids(view: SwarmView, task: Task, after: Service) -> tuple[str, ...]:
     return (labelled.id,) if labelled is not None else ()
 
 
-def _has_room(view: SwarmView, node: Node, after: Service) -> bool:
+def _has_capacity(view: SwarmView, node: Node, after: Service) -> bool:
     # a node that is connecting is waited for, and one that is down must not block a release
     ready = replace(node, status=replace(node.status, state=NodeState.READY))
     infos = survey([ready], view, 0, lambda each: each.is_wanted and each.service_id != after.id)

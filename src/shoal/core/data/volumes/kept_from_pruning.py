@@ -16,7 +16,9 @@ def needed_volumes(view: SwarmView, node_id: str) -> frozenset[str]:
     """Return the volumes that a prune on a node must keep. Not all of them need exist there."""
     node = view.node(node_id) or Node(id=node_id)
     # these include slots beyond the number of replicas, and volumes that a rollback would mount again
-    names = {home.source for home in Catalog(view).users_of_node(node_id) if _is_mounted_by_a_revision(view, home)}
+    names = {
+        home.source for home in Catalog(view).firm_bindings_of_node(node_id) if _is_mounted_by_a_revision(view, home)
+    }
     for service in view.services():
         for heir in filter(awaits_inheritance, view.tasks_of_service(service.id)):
             names.update(heir.inherited_volumes.values())

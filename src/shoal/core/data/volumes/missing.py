@@ -79,7 +79,7 @@ class MissingData:
                 return missing.slot == task.slot
             if task.node_id:
                 return task.node_id == missing.node_id
-            binding = self._catalog.binding(spec.name, task.slot, missing.name)
+            binding = self._catalog.newest_binding(spec.name, task.slot, missing.name)
             if binding is not None and not self._catalog.is_gone(binding):
                 return False  # it has a volume of that name on another node
             return not missing.node_id or may_run_on(spec, self._view.node(missing.node_id))
@@ -102,7 +102,7 @@ class MissingData:
             there = node_name(node, node.id)
             if node.status.state == NodeState.UNKNOWN:
                 return new_wait(WaitKind.VOLUME_REPORT, name, node=there)
-            is_known = self._catalog.users_on(name, node.id) or self._is_made_by_task(name, node.id)
+            is_known = self._catalog.firm_bindings_on(name, node.id) or self._is_made_by_task(name, node.id)
             if name in (node.volumes or ()) and not is_known:
                 return new_wait(WaitKind.CHOICE_OF_COPY, name, node=here, other=there)
         return None
@@ -123,7 +123,7 @@ class MissingData:
         return {
             name: refused_damage(self._view, self._catalog, name, node_id)
             for name in sorted({*own, *mounted_data(spec, task.service_id, task.slot)})
-            if any(self._owners(name)) and self._catalog.users_on(name, node_id)
+            if any(self._owners(name)) and self._catalog.firm_bindings_on(name, node_id)
         }
 
     def damage_on(self, task: Task, node_id: str) -> Wait | None:
@@ -173,7 +173,7 @@ class MissingData:
                 yield from ((service, slot) for slot in planned_slots(service) if has_source(service, slot, name))
 
     def _of_slot(self, name: str, service: Service, slot: int) -> MissingVolume | None:
-        view, binding = self._view, self._catalog.binding(service.spec.name, slot, name)
+        view, binding = self._view, self._catalog.newest_binding(service.spec.name, slot, name)
         node_id, rank = "", binding.rank if binding else 0
         if binding is None:
             is_missing = self._was_saved(name, service, slot)
@@ -192,7 +192,7 @@ class MissingData:
         found_on = frozenset(
             each.id
             for each in having
-            if not any(map(is_other_data, self._catalog.users_on(name, each.id)))
+            if not any(map(is_other_data, self._catalog.firm_bindings_on(name, each.id)))
             and not self._is_made_by_task(name, each.id)
         )
         return MissingVolume(name=name, service=service, slot=slot, node_id=node_id, found_on=found_on)

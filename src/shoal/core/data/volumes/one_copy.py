@@ -20,7 +20,7 @@ def can_keep_one_copy(catalog: Catalog, spec: ServiceSpec) -> bool:
     """Whether a service neither asks for several copies, nor has replicas that already use them."""
 
     def is_split(name: str) -> bool:
-        own = (each for each in catalog.in_force(name) if each.service_name == spec.name)
+        own = (each for each in catalog.bindings_in_force(name) if each.service_name == spec.name)
         return len({each.node_id for each in own if not catalog.is_gone(each)}) > 1
 
     return not asks_for_copies(spec) and (has_one_slot(spec) or not any(map(is_split, local_volumes(spec))))

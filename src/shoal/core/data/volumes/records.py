@@ -120,7 +120,7 @@ def plan_volume_list(view: SwarmView, before: Node, after: Node) -> list[Action]
     given_up = [
         each
         for name in removed
-        for each in catalog.users_on(name, before.id)
+        for each in catalog.firm_bindings_on(name, before.id)
         if not view.service_named(each.service_name)
     ]
     catalog.release(*given_up)
@@ -138,7 +138,7 @@ def plan_stamps(view: SwarmView, node_id: str, report: NodeStamps | None) -> lis
 
 def _limit_unused(view: SwarmView, catalog: Catalog) -> None:
     unused: dict[str, list[Binding]] = {}
-    for user in catalog.users(*catalog.sources()):
+    for user in catalog.firm_bindings(*catalog.sources()):
         ends_with_volume = is_volume_name(user.source) and not catalog.is_gone(user)
         if not ends_with_volume and not view.service_named(user.service_name):
             unused.setdefault(user.node_id if view.node(user.node_id) else "", []).append(user)

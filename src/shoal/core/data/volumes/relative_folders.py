@@ -72,7 +72,7 @@ def _earlier_paths(view: SwarmView, catalog: Catalog, folder: RelativeFolder) ->
         paths = [each.source for each in mounts if mount_point(each.target) == mount_point(folder.target)]
         paths += [each.source for each in mounts if each.source == folder.path]
     else:
-        paths = [user.source for user in reversed(catalog.used_by(folder.service)) if ending]
+        paths = [user.source for user in reversed(catalog.firm_bindings_of_service(folder.service)) if ending]
     return (path for path in paths if path.endswith(ending))
 
 
@@ -80,7 +80,7 @@ def _is_taken(view: SwarmView, catalog: Catalog, stack: str, folder: RelativeFol
     """Whether the same service of another stack keeps its data there. The project and what is outside it are shared."""
     if folder.is_shared or folder.name.split("/")[0] in (".", "..", "~"):
         return False
-    names = {user.service_name for user in catalog.users(folder.path)}
+    names = {user.service_name for user in catalog.firm_bindings(folder.path)}
     for spec in (each.spec for each in view.services()):
         if any(each.source == folder.path and not each.read_only for each in mounts_of(spec, "bind")):
             names.add(spec.name)

@@ -22,7 +22,7 @@ def returning_data(view: SwarmView, service: Service, now_ns: int) -> list[str]:
     for name in sorted(each for each in names if not homes.writers_of(each)):
         for copy in homes.catalog.copies(name):
             is_in_use = any(task.is_wanted for task in tasks_using(view, (name,), copy.node_id))
-            if homes.catalog.users_on(name, copy.node_id) and copy.state == CopyState.CURRENT and not is_in_use:
+            if homes.catalog.firm_bindings_on(name, copy.node_id) and copy.state == CopyState.CURRENT and not is_in_use:
                 age = age_text(max(now_ns - copy.generation, 0) / SECOND_NS).lower()
                 when = f"{age} ago" if copy.generation else "at an unknown time"
                 warnings.append(

@@ -57,7 +57,7 @@ def _reason_to_keep(view: SwarmView, stack: str, volume: Volume) -> str:
             return "a service outside the stack mounts it"
         if requested_volumes(spec).get(volume.name) == Volume(name=volume.name):
             return "it is external"
-    is_shared = any(not user.service_name.startswith(f"{stack}_") for user in Catalog(view).users(volume.name))
+    is_shared = any(not user.service_name.startswith(f"{stack}_") for user in Catalog(view).firm_bindings(volume.name))
     return "a service outside the stack has written to it" if is_shared else ""
 
 

@@ -126,7 +126,7 @@ def split_warnings(view: SwarmView, service_name: str) -> list[str]:
         return []
     spec, warnings = service.spec, []
     for name in (each for each in mounted_data(spec, "", 1, written=True) if each in mounted_data(spec, "", 2)):
-        homes = [(node, home) for home in Catalog(view).users(name) if (node := view.node(home.node_id))]
+        homes = [(node, home) for home in Catalog(view).firm_bindings(name) if (node := view.node(home.node_id))]
         own = [
             node for node, home in homes if home.service_name == spec.name or not view.service_named(home.service_name)
         ]

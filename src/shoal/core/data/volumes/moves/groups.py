@@ -130,12 +130,12 @@ def group_of(view: SwarmView, volumes: Iterable[str], node_id: str) -> Group:
 
 def has_volume(view: SwarmView, node: Node, name: str) -> bool:
     """Whether a node lists a volume. Nodes don't list folders, so for those it is whether a slot has used it there."""
-    return bool(Catalog(view).users_on(name, node.id)) if is_folder(name) else name in (node.volumes or ())
+    return bool(Catalog(view).firm_bindings_on(name, node.id)) if is_folder(name) else name in (node.volumes or ())
 
 
 def holders(view: SwarmView, volume: str) -> list[Node]:
     """Return the nodes that have a volume's data. Copies that no service uses count only if there are no others."""
     catalog, having = Catalog(view), [node for node in view.nodes() if has_volume(view, node, volume)]
-    places = [each for each in catalog.places(volume) if not each.is_provisional]
+    places = [each for each in catalog.surviving_bindings(volume) if not each.is_provisional]
     node_ids = {each.node_id for each in [each for each in places if view.service_named(each.service_name)] or places}
     return [node for node in having if node.id in node_ids] or having

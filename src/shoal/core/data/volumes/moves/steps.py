@@ -127,7 +127,7 @@ def completing(view: SwarmView, move: Move, target: Node, now_ns: int) -> list[A
         catalog.accept(source, target.id)
         # after a restore, the source keeps its volumes as outdated copies: they may have newer data than the backup
         if not move.is_restore:
-            catalog.release(*catalog.users_on(source, move.source_id))
+            catalog.release(*catalog.firm_bindings_on(source, move.source_id))
     done = replace(move, phase=Phase.DONE, ended_at_ns=now_ns, is_tidy=move.is_restore)
     actions = [MOVES.put(view, move.id, done), *catalog.plan(), *_following(view, move), *plan_seed(view, move)]
     keys = [slot_key(name, slot) for name, slot in move.slots if move.is_restore]
@@ -137,7 +137,7 @@ def completing(view: SwarmView, move: Move, target: Node, now_ns: int) -> list[A
 
 def _arriving(view: SwarmView, catalog: Catalog, move: Move, name: str, slot: int, volume: str) -> Binding:
     user = overriding_binding(view, catalog, name, slot, volume, move.target_id)
-    earlier = [each for each in catalog.users_on(volume, move.source_id) if each.service_name == name]
+    earlier = [each for each in catalog.firm_bindings_on(volume, move.source_id) if each.service_name == name]
     if move.source_id == move.target_id:
         user = replace(user, former_homes=earlier[0].former_homes if earlier else ())
     restored_at_ns = (
@@ -173,11 +173,14 @@ def _slots_with_data(view: SwarmView, catalog: Catalog, move: Move) -> list[tupl
             written = {each.name for each in sources_of(service.spec, service.id, slot)}
             found |= {(name, slot, volume) for volume in written if volume in move.volumes or is_folder(volume)}
     places = (
-        each for source in catalog.sources() if is_part_of(source, move.volumes) for each in catalog.places(source)
+        each
+        for source in catalog.sources()
+        if is_part_of(source, move.volumes)
+        for each in catalog.surviving_bindings(source)
     )
     users = [each for each in places if each.node_id == move.source_id]
     if move.is_restore:
         # a service that is deployed again must not miss what a restore has brought back
-        lost = (each for each in catalog.users(*move.volumes) if catalog.copy_of(each).state == CopyState.LOST)
+        lost = (each for each in catalog.firm_bindings(*move.volumes) if catalog.copy_of(each).state == CopyState.LOST)
         users += [each for each in lost if not view.service_named(each.service_name)]
     return sorted(found | {(each.service_name, each.slot, each.source) for each in users})

@@ -53,7 +53,7 @@ from shoal.core.services.shared_storage import shared_volumes
 from shoal.core.services.stateful import failover_delay_ns
 from shoal.core.settings.service import FAILOVER, HOME, STATEFUL
 from shoal.core.tasks import data_texts
-from shoal.core.tasks.as_in_compose import volume_giver
+from shoal.core.tasks.as_in_compose import previous_task_with_volumes
 from shoal.core.tasks.reachability import is_down
 from shoal.core.tasks.silent_nodes import has_returned_recently, is_silent
 from shoal.core.tasks.waits import new_wait
@@ -70,7 +70,7 @@ REBUILD_MESSAGE = "scheduler assigned task to a node on which the other members 
 HOME_MESSAGE = "scheduler assigned task to the node that has its data"
 
 
-class Homing:
+class DataPlacement:
     """Decides for the tasks of one round. Modifies `infos`.
 
     Attributes:
@@ -208,7 +208,7 @@ class Homing:
 
     def _node_of_anonymous_volumes(self, task: Task, service: Service) -> str:
         """Return the node on which a task would inherit volumes, if that can take it soon. No task waits longer."""
-        giver = None if task.replaces else volume_giver(self._view, task)
+        giver = None if task.replaces else previous_task_with_volumes(self._view, task)
         node = self._view.node(giver.node_id) if giver is not None else None
         if node is None or node.id in avoided_nodes(task):
             return ""
