@@ -280,7 +280,7 @@ def test_a_project_in_a_folder_may_be_built_from_the_top(images, team):
 
 
 def test_a_manager_of_shoal_0_6_still_guards_what_it_knows(team, monkeypatch):
-    monkeypatch.setattr("shoal.cli.stacks.workflow.read_live_release", lambda *_: None)
+    monkeypatch.setattr("shoal.cli.deployments.preparation.read_live_release", lambda *_: None)
     ann = team.begin({"compose.yaml": compose({"command": "serve $KEY"})})
     write(ann, {".env": "KEY=1"})
     team.deploy(ann)

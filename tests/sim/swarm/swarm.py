@@ -237,7 +237,7 @@ def running_swarm() -> Iterator[Swarm]:
             patches.setattr(time, "sleep", world.pass_seconds)
             patches.setattr(time, "monotonic", world.loop.time)
             # its thread follows the real clock
-            patches.setattr("shoal.cli.stacks.history.turn.RENEW_SECONDS", None)
+            patches.setattr("shoal.cli.deployments.turn.RENEW_SECONDS", None)
             yield swarm
         assert not world.judge.broken, world.judge.broken
     finally:

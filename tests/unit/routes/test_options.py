@@ -9,8 +9,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from shoal.cli.deployments.write_order import in_write_order
 from shoal.cli.services.labels import set_labels
-from shoal.cli.stacks.write_order import in_write_order
 from shoal.compose.plan import CREATE, PlannedChange
 from shoal.core.dispatch.routes import routes_of
 from shoal.core.routes.admission import route_warnings, taken_routes

@@ -13,7 +13,7 @@ from shoal.core.data.backups.inventory import unprotected_findings
 from shoal.core.data.backups.rehearsals import needed_service
 from shoal.core.data.backups.subjects import subjects
 from shoal.core.deployments.hidden_sites import hidden_site_findings, proxy_remarks
-from shoal.core.deployments.one_off import next_release_spec, origin_in_stack
+from shoal.core.one_off import next_release_spec, origin_in_stack
 from shoal.core.orchestrate.trial import judge
 from shoal.core.routes.preview import preview_routers
 from shoal.core.routes.settings import settings_of

@@ -16,10 +16,11 @@ from shoal.core.data.volumes.relative_folders import folder_paths, plan_folder_r
 from shoal.core.deployments import history
 from shoal.core.deployments.earlier_versions import with_state
 from shoal.core.deployments.phases import OUTCOMES
+from shoal.core.deployments.transitions import plan_end_of_writes
 from shoal.core.losses.live import live_release
 from shoal.errors import Conflict, InvalidArgument, NotFound
 from shoal.lib.threads import PLANNING_THREADS
-from shoal.manager.deployments.requests import plan_beginning, plan_end_of_writes
+from shoal.manager.deployments.requests import plan_beginning
 from shoal.manager.deployments.restoring import unused_project_files
 from shoal.manager.deployments.rollback import RollbackPlan, plan_rollback
 from shoal.model.actions import DEPLOYMENTS_LEVEL, VERDICTS_LEVEL, Action

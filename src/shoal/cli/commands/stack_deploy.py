@@ -78,7 +78,7 @@ def deploy(name: str | None, **given: Any) -> None:
 def plan(name: str | None, **given: Any) -> None:
     """Show a plan."""
     connect().dialer.prepare()
-    from shoal.cli.stacks.workflow import prepare_deployment, show_plan
+    from shoal.cli.deployments.preparation import prepare_deployment, show_plan
 
     show_plan(prepare_deployment(given, stack_name(name, given)))
 
@@ -88,7 +88,7 @@ def plan(name: str | None, **given: Any) -> None:
 @flag("--skip-interpolation", text="Leave variables as they are")
 def config(skip_interpolation: bool | None, **given: Any) -> None:
     """Check and print the project; this needs no daemon."""
-    from shoal.cli.stacks.workflow import print_project
+    from shoal.cli.deployments.preparation import print_project
 
     print_project(given, skip_interpolation=bool(skip_interpolation))
 
@@ -102,7 +102,7 @@ def config(skip_interpolation: bool | None, **given: Any) -> None:
 def build(name: str | None, services: tuple[str, ...], **given: Any) -> None:
     """Build images."""
     connect().dialer.prepare()
-    from shoal.cli.stacks.before_release import build_stack
+    from shoal.cli.deployments.before_release import build_stack
 
     build_stack(given, *stack_and_rest(name, services, given))
 
@@ -122,7 +122,7 @@ def build(name: str | None, services: tuple[str, ...], **given: Any) -> None:
 def run(first: str, words: tuple[str, ...], **given: Any) -> None:
     """Run a command, and exit with its code."""
     connect().dialer.prepare()
-    from shoal.cli.stacks.before_release import run_from_files
+    from shoal.cli.deployments.before_release import run_from_files
 
     stack, words = _stack_and_command(first, words, given)
     if not words:

@@ -10,12 +10,12 @@ from functools import partial
 
 import click
 
+from shoal.cli.deployments.task_logs import last_log_lines, recipe_notes
 from shoal.cli.deployments.waiting import DEFAULT_WAIT_NS, print_left_waiting
 from shoal.cli.services.converge import POLL_SECONDS, NotConverged, ProgressScreen, ServiceWatch
 from shoal.cli.services.findings import findings_about, print_findings
 from shoal.cli.services.progress import update_state
 from shoal.cli.stacks.recipes import role_of
-from shoal.cli.stacks.task_logs import last_log_lines, recipe_notes
 from shoal.client.connection import Client
 from shoal.client.parallel import in_parallel
 from shoal.compose.converting.start_order import COMPLETED

@@ -10,9 +10,9 @@ from contextlib import suppress
 import click
 
 from shoal.cli.deployments.board import Board, Row
+from shoal.cli.deployments.outages import despite_outages
+from shoal.cli.deployments.task_logs import last_log_lines
 from shoal.cli.deployments.wording import ON_THEIR_WAY, awaits_promotion, rows_of
-from shoal.cli.stacks.history.outages import despite_outages
-from shoal.cli.stacks.task_logs import last_log_lines
 from shoal.client.connection import Client
 from shoal.errors import ShoalError
 from shoal.lib.json_types import Json

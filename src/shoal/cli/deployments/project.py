@@ -14,18 +14,18 @@ import click
 from shoal.cli.deployments import wording
 from shoal.cli.deployments.board import DONE, FAILED, Board, LastLine, Row, say
 from shoal.cli.deployments.following import follow
+from shoal.cli.deployments.preparation import LossCheck, PreparedDeployment, prepare_deployment, show_plan
 from shoal.cli.deployments.pruning import reason_to_go_first
+from shoal.cli.deployments.recording import Recording
 from shoal.cli.deployments.remarks import print_warnings, remarks_of_tasks
+from shoal.cli.deployments.turn import turn_for
 from shoal.cli.project_names import check_is_no_service, stack_name
 from shoal.cli.screen import terminal_width
 from shoal.cli.services.findings import findings_about, print_findings
 from shoal.cli.session import connect
 from shoal.cli.stacks.build_images import build_images
+from shoal.cli.stacks.checkout import Checkout, paths_of, read_checkout
 from shoal.cli.stacks.files import read_project
-from shoal.cli.stacks.history.checkout import Checkout, paths_of, read_checkout
-from shoal.cli.stacks.history.recording import Recording
-from shoal.cli.stacks.history.turn import turn_for
-from shoal.cli.stacks.workflow import LossCheck, PreparedDeployment, prepare_deployment, show_plan
 from shoal.client.connection import Client
 from shoal.compose.builds import ImageBuild
 from shoal.compose.plan import REMOVE

@@ -11,7 +11,7 @@ from itertools import product
 
 import msgspec
 
-from shoal.cli.stacks.write_order import blocks
+from shoal.cli.deployments.write_order import blocks
 from shoal.core.services.data_sources import writable_sources
 from shoal.core.services.shared_storage import have_common_files, is_shared_volume
 from shoal.core.settings.service import has_schedule

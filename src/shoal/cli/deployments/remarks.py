@@ -6,9 +6,9 @@ from collections.abc import Collection, Mapping
 
 import click
 
+from shoal.cli.deployments.task_logs import recipe_notes
 from shoal.cli.deployments.wording import warnings_of
 from shoal.cli.stacks.recipes import role_of
-from shoal.cli.stacks.task_logs import recipe_notes
 from shoal.client.connection import Client
 from shoal.compose.recipes.postgres import APPLY
 from shoal.language.stack_labels import NAMESPACE_LABEL

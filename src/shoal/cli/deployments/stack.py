@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from contextlib import ExitStack
 
+from shoal.cli.deployments.preparation import prepare_deployment, show_plan
+from shoal.cli.deployments.recording import Recording
+from shoal.cli.deployments.turn import turn_for
 from shoal.cli.deployments.waiting import wait_for_verdict
 from shoal.cli.session import connect
-from shoal.cli.stacks.history.checkout import paths_of, read_checkout
-from shoal.cli.stacks.history.recording import Recording
-from shoal.cli.stacks.history.turn import turn_for
-from shoal.cli.stacks.workflow import prepare_deployment, show_plan
+from shoal.cli.stacks.checkout import paths_of, read_checkout
 from shoal.client.connection import DaemonUnreachable, RemoteError
 from shoal.lib.json_types import Json
 

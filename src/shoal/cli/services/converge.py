@@ -17,19 +17,21 @@ from shoal.cli.services.progress import (
     final_failure,
     has_other_containers,
     indefinite_wait_reason,
+    is_job,
     measure,
     monitor_ns,
     needs_only_monitoring,
     promotion_awaited,
     update_state,
 )
-from shoal.cli.services.scheduled import awaits_next_run, has_scheduled_runs
 from shoal.client.connection import Client
+from shoal.core.settings.service import SCHEDULE, has_schedule
 from shoal.core.tasks.waits import FOR_DAMAGED_DATA, FOR_MISSING_DATA, parse_wait
 from shoal.errors import ShoalError
 from shoal.language.texts import ellipsis
-from shoal.lib.json_types import Json
+from shoal.lib.json_types import Json, ReadOnlyJson
 from shoal.lib.safe_text import printable_line
+from shoal.model.states import AWAITS_NEXT_RUN
 from shoal.model.status.waits import WaitKind
 
 POLL_SECONDS = 0.2
@@ -184,7 +186,7 @@ class ServiceWatch:
         if not is_rolling_back and has_other_containers(self._first_seen, service):
             name = service["Spec"]["Name"]
             self._warnings[f"{name} was changed again during the wait; see `shoal service history {name}`"] = None
-        if awaits_next_run(service) or (is_unchanged and has_scheduled_runs(service)):
+        if _awaits_next_run(service) or (is_unchanged and _has_scheduled_runs(service)):
             self._show(["ready for its next run"])
             return True
         if waiting := promotion_awaited(service):
@@ -277,3 +279,18 @@ def _are_all_down(tasks: list[Json], nodes: list[Json]) -> bool:
     """Whether a global service has tasks, but only on nodes that are down."""
     down = {node["ID"] for node in nodes if node["Status"]["State"] == "down"}
     return bool(tasks) and all(task.get("NodeID") in down for task in tasks)
+
+
+def _awaits_next_run(service: ReadOnlyJson) -> bool:
+    """Whether the last change of a service has left its run alone, or has created it without one."""
+    if SCHEDULE.is_set(service["Spec"].get("Labels") or {}) and "PreviousSpec" not in service:
+        return True
+    return (service.get("UpdateStatus") or {}).get("Message") == AWAITS_NEXT_RUN
+
+
+def _has_scheduled_runs(service: ReadOnlyJson) -> bool:
+    labels = service["Spec"].get("Labels") or {}
+    if not has_schedule(labels):
+        return False
+    policy = service["Spec"]["TaskTemplate"].get("RestartPolicy") or {}
+    return is_job(service) or policy.get("Condition") in ("none", "on-failure")

@@ -1,1 +1,1 @@
-"""The client's side of stacks: files are read and checked, compared with the swarm, and deployed or undone."""
+"""Reads a stack from a checkout and the swarm, and provides its images and files. `cli/deployments` deploys it."""

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from http import HTTPStatus
 from typing import NamedTuple
 
 import msgspec
 
 from shoal.cli.session import STATUS_NOT_FOUND
-from shoal.cli.stacks.empty_data import empty_data
 from shoal.client.connection import Client, RemoteError
 from shoal.compose.converting.folders import with_created_folders
 from shoal.compose.stack import Stack
@@ -72,7 +71,7 @@ def check_with_swarm(
         spec = services[lease["Name"]]
         services[lease["Name"]] = spec | {"Labels": spec["Labels"] | lease["Labels"]}
     obstacles, warnings = (msgspec.convert(response[key], list[Remark]) for key in ("Obstacles", "Warnings"))
-    obstacles += empty_data(stack, response)
+    obstacles += _empty_data_obstacles(stack, response)
     stack = replace(stack, services=services)
     notices = [lease["Notice"] for lease in leases]
     completed_runs = response.get("CompletedRuns", {})
@@ -117,3 +116,20 @@ def _shortages(fits: Sequence[Json]) -> list[Remark]:
         for fit in fits
         if fit.get("Explanation")
     ]
+
+
+def _empty_data_obstacles(stack: Stack, checked: Json) -> Iterator[Remark]:
+    """Find the volumes and folders that would be created empty by mistake. `checked`: the swarm's answer about the stack."""
+    for name in sorted(set(stack.external_volumes).intersection(checked.get("NewVolumes", ()))):
+        text = (
+            f'volume "{name}" is declared as external, but no node has it; to bring its files: '
+            f"shoal volume import {name} SOURCE; for an empty one: shoal volume create {name}"
+        )
+        yield Remark(kind="volume", name=name, text=text)
+    for service in checked["Folders"]:
+        for path in sorted(stack.incomplete_paths.keys() & service.get("New", ())):
+            text = (
+                f"the variable {stack.incomplete_paths[path]} is not set, so {path} would be a new, empty folder; "
+                "set it in the environment or in .env, or give it a default"
+            )
+            yield Remark(name=service["Name"], text=text, topic="mount", detail=path)

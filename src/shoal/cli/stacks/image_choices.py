@@ -11,8 +11,8 @@ import click
 
 from shoal.cli.registry_logins import Logins, read_logins
 from shoal.cli.session import is_unknown_request
-from shoal.cli.stacks.deploy import specs_to_send
 from shoal.cli.stacks.objects import found_by_stack
+from shoal.cli.stacks.resolved_specs import specs_to_send
 from shoal.cli.stacks.state import CurrentStack
 from shoal.client.connection import Client, RemoteError
 from shoal.compose.builds import ImageBuild, image_builds

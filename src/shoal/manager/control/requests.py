@@ -24,11 +24,11 @@ from shoal.core.data.volumes.shared.lost_writers import obstacle_to_removal
 from shoal.core.data.volumes.writers import as_deployed
 from shoal.core.deployments.folder_versions import shared_folder_warnings
 from shoal.core.deployments.manual_changes import as_changed_by_hand
-from shoal.core.deployments.one_off import next_release_spec, one_off_spec, origin_in_stack
 from shoal.core.migrate.adoption import plan_adoption
 from shoal.core.networks.aliases import plan_late_aliases
 from shoal.core.networks.encryption import admit_setting
 from shoal.core.networks.keys import order_rotation
+from shoal.core.one_off import next_release_spec, one_off_spec, origin_in_stack
 from shoal.core.scaling.specs import scaling_warnings
 from shoal.core.services.names import RANDOM_BYTES_NEEDED, make_service_name
 from shoal.core.validation.node import prepare_node

@@ -4,23 +4,20 @@ from __future__ import annotations
 
 from shoal.core.deployments import history
 from shoal.core.deployments.baseline import with_baseline
-from shoal.core.deployments.folder_versions import files_of_members
 from shoal.core.deployments.phases import Event, advance
+from shoal.core.deployments.transitions import MAX_TEXT_CHARACTERS, verdict_so_far
 from shoal.core.orchestrate.phase import is_rollback, is_unfinished
 from shoal.core.services.kinds import is_meant_to_end
 from shoal.core.services.scheduled_runs import has_scheduled_runs
 from shoal.errors import Conflict
 from shoal.manager.control.service_plans import current_release, previous_spec
-from shoal.manager.deployments.steps import state_after_interruption, state_with_verdict
 from shoal.model.actions import Action
 from shoal.model.base import replace
-from shoal.model.deployments import DeploymentHead, DeploymentPhase, DeploymentStart, DeploymentState, StackDeployment
+from shoal.model.deployments import DeploymentPhase, DeploymentStart, DeploymentState, StackDeployment
 from shoal.model.objects import Service
 from shoal.model.specs import ServiceSpec
 from shoal.store.store import Planned
 from shoal.store.view import View
-
-MAX_TEXT_CHARACTERS = 200
 
 
 def plan_beginning(view: View, stack: str, start: DeploymentStart, actor: str, now_ns: int) -> Planned[int]:
@@ -70,12 +67,6 @@ def plan_beginning(view: View, stack: str, start: DeploymentStart, actor: str, n
     return Planned([*actions, *history.plan_storing(view, record)], record.number)
 
 
-def verdict_so_far(view: View, deployment: DeploymentHead, now_ns: int) -> DeploymentState:
-    """Only the leader's loop prunes, so only it may call a deployment live that has something to prune."""
-    state = state_with_verdict(view, deployment, now_ns)
-    return deployment.state if state.to_prune and state.phase == DeploymentPhase.LIVE else state
-
-
 def new_record(view: View, stack: str, names: tuple[str, ...], author: str, now_ns: int) -> StackDeployment:
     record = history.new_deployment(view, stack, names, author[:MAX_TEXT_CHARACTERS], now_ns)
     for service in filter(None, map(view.service_named, names)):
@@ -97,20 +88,3 @@ def _has_never_worked(view: View, service: Service | None, now_ns: int) -> bool:
     if service is None or is_meant_to_end(service) or is_rollback(service):
         return False
     return not current_release(view, service, now_ns).is_stable and _proven_predecessor(view, service) is None
-
-
-def plan_end_of_writes(
-    view: View, record: StackDeployment, error: str, awaits_verdict: bool, now_ns: int
-) -> list[Action]:
-    """Store what a client has changed. `error`: why it has stopped early."""
-    record = replace(history.with_actual_changes(view, record), folders=files_of_members(view, record.members))
-    if error:
-        state = state_after_interruption(record.state, error[:MAX_TEXT_CHARACTERS], now_ns)
-        is_news = state.undoes_failure
-    else:
-        # a release may have been rolled back already, and so is no change
-        state = verdict_so_far(view, replace(record, state=advance(record.state, Event.WRITTEN, now_ns)), now_ns)
-        is_news = awaits_verdict or state.follows_failure or state.failure is not None
-    if record.changes or is_news:
-        return history.plan_storing(view, replace(record, state=state))
-    return history.plan_forgetting(view, [record])

@@ -9,12 +9,13 @@ from shoal.core.deployments.manual_changes import failed_hotfixes
 from shoal.core.deployments.phases import Event, advance
 from shoal.core.deployments.rollback_target import StackTarget, requested_target
 from shoal.core.deployments.service_reports import Condition
+from shoal.core.deployments.transitions import verdict_so_far
 from shoal.core.deployments.verdict import present_reports
 from shoal.core.losses.by_hand import changes_by_hand
 from shoal.core.services.defaults import is_replicated, replicas_of
 from shoal.core.services.kinds import as_observed, has_clients
 from shoal.errors import InvalidArgument
-from shoal.manager.deployments.requests import new_record, verdict_so_far
+from shoal.manager.deployments.requests import new_record
 from shoal.manager.deployments.restoring import Restoring, RollbackStep
 from shoal.model.base import Spec, replace
 from shoal.model.deployments import DeploymentPhase, DeploymentState, StackDeployment

@@ -11,24 +11,16 @@ from shoal.core.deployments.kept_services import lost_entrance
 from shoal.core.deployments.phases import Event, advance
 from shoal.core.deployments.pruning import plan_pruning
 from shoal.core.deployments.rollback_target import automatic_target
-from shoal.core.deployments.service_reports import Condition
+from shoal.core.deployments.transitions import state_after_interruption, state_after_undoing, state_with_verdict
 from shoal.core.deployments.undoing import RUNS_ONCE, choose_what_to_undo
 from shoal.core.deployments.verdict import (
-    crashed_bystanders,
-    excused_services,
-    find_failure,
-    have_passed,
-    is_reason_to_undo,
     may_prune_despite_failure,
-    reports_on,
 )
-from shoal.core.orchestrate.comparison import is_same_release
-from shoal.core.orchestrate.phase import stored_rollout
 from shoal.lib.units import SECOND_NS
 from shoal.manager.deployments.restoring import Restoring
 from shoal.model.actions import Action
 from shoal.model.base import replace
-from shoal.model.deployments import DeploymentFailure, DeploymentHead, DeploymentPhase, DeploymentState, StackDeployment
+from shoal.model.deployments import DeploymentFailure, DeploymentHead, DeploymentPhase, StackDeployment
 from shoal.store.view import View
 
 LOST_CLIENT = "its client was lost before it had written everything"
@@ -54,38 +46,6 @@ def next_step(
         pruned, removals = plan_pruning(view, history.with_specs(view, head), now_ns)
         return [*history.plan_state(view, pruned, replace(state, to_prune={})), *removals]
     return [] if state == head.state else history.plan_state(view, history.with_specs(view, head), state)
-
-
-def state_after_interruption(state: DeploymentState, reason: str, now_ns: int) -> DeploymentState:
-    """Return the state of a deployment that wasn't written completely."""
-    state = _failed(state, DeploymentFailure(reason=reason), now_ns)
-    return replace(state, obstacle=reason) if state.phase == DeploymentPhase.FAILED else state
-
-
-def _failed(state: DeploymentState, failure: DeploymentFailure, now_ns: int) -> DeploymentState:
-    undoes = state.undoes_failure and is_reason_to_undo(failure, state)
-    return advance(replace(state, failure=failure), Event.UNDO if undoes else Event.FAIL, now_ns)
-
-
-def state_with_verdict(view: View, head: DeploymentHead, now_ns: int) -> DeploymentState:
-    """Return the state of a deployment with the verdict that its services allow by now."""
-    state = head.state
-    if state.phase not in (DeploymentPhase.WATCHING, DeploymentPhase.FAILED) or state.obstacle:
-        return state
-    reports = reports_on(view, head, (*state.watched, *crashed_bystanders(view, head, now_ns)), now_ns)
-    has_passed = have_passed(reports, excused_services(view, state))
-    if state.phase == DeploymentPhase.FAILED:
-        has_recovered = has_passed and _has_its_releases(view, history.with_specs(view, head))
-        return advance(state, Event.SUCCEED, now_ns) if has_recovered else state
-    if has_passed:
-        return state if are_being_applied(view, head.stack, now_ns) else advance(state, Event.SUCCEED, now_ns)
-    failure = find_failure(view, head, reports, now_ns)
-    return state if failure is None else _failed(state, failure, now_ns)
-
-
-def _has_its_releases(view: View, deployment: StackDeployment) -> bool:
-    pairs = ((history.current_spec(view, name), each.after) for name, each in deployment.changes.items())
-    return all(after is None or (spec is not None and is_same_release(spec, after)) for spec, after in pairs)
 
 
 def _undo(view: View, deployment: StackDeployment, new_id: Callable[[], str], now_ns: int) -> list[Action]:
@@ -120,29 +80,5 @@ def _undo(view: View, deployment: StackDeployment, new_id: Callable[[], str], no
         obstacles = list(restoring.refusals)
         if lost := lost_entrance(view, target.changes, state.kept):
             obstacles.append(f"{lost}; `shoal rollback --to {target.number} {deployment.stack}` returns it")
-        state = _concluded(view, replace(deployment, state=state), "; ".join(obstacles), now_ns)
+        state = state_after_undoing(view, replace(deployment, state=state), "; ".join(obstacles), now_ns)
     return restoring.actions + ([] if state == deployment.state else history.plan_state(view, deployment, state))
-
-
-def _concluded(view: View, deployment: StackDeployment, obstacle: str, now_ns: int) -> DeploymentState:
-    """End the way back once the earlier releases work, or fail in their turn."""
-    state = deployment.state
-    reports = reports_on(view, deployment, state.returned, now_ns)
-    # they take the earlier release when their node is back
-    reports = [report for report in reports if report.condition not in (Condition.WAITING_FOR_NODE, Condition.BLOCKED)]
-    reports = [report for report in reports if report.name in state.returned]
-    if failure := find_failure(view, deployment, reports, now_ns):
-        obstacle = f"the earlier release fails too: {failure.text}"
-    elif not have_passed(reports):
-        return state
-    if obstacle:
-        return advance(replace(state, obstacle=obstacle), Event.FAIL, now_ns)
-    return advance(replace(state, is_unreported=_is_unreported(view, state)), Event.SUCCEED, now_ns)
-
-
-def _is_unreported(view: View, state: DeploymentState) -> bool:
-    """Whether the culprit is gone, and no other service was rolled back."""
-    if state.failure is None or not state.failure.service or view.service_named(state.failure.service) is not None:
-        return False
-    rollouts = (stored_rollout(service) for service in filter(None, map(view.service_named, state.returned)))
-    return not any(rollout is not None and rollout.cause for rollout in rollouts)

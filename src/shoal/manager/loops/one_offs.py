@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from shoal.core.confinement import may_hold
-from shoal.core.deployments.one_off import detached_end_ns
+from shoal.core.one_off import detached_end_ns
 from shoal.core.settings.service import ONE_OFF
 from shoal.lib.units import SECOND_NS
 from shoal.manager.reconciler import Reconciler, ReconcileResult, each_key

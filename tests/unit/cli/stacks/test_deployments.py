@@ -2,7 +2,7 @@
 
 import pytest
 
-from shoal.cli.stacks.deploy import apply_changes
+from shoal.cli.deployments.writing import apply_changes
 from shoal.model.actions import PatchTask
 from shoal.model.base import replace
 from shoal.model.objects import Config, Secret
@@ -91,7 +91,7 @@ def test_a_deployment_says_that_it_overwrites_a_simultaneous_one(swarm, monkeypa
 
     deploy(swarm, file(), "--wait")
     assert "service history" not in deploy(swarm, file("next", "2"), "--wait").err
-    monkeypatch.setattr("shoal.cli.stacks.workflow.apply_changes", after_a_colleague)
+    monkeypatch.setattr("shoal.cli.deployments.preparation.apply_changes", after_a_colleague)
     assert "overwrites a change to shop_web" in deploy(swarm, file("ours", "2")).err
 
 

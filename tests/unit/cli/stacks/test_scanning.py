@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from shoal.cli.stacks import git as shoal_git
-from shoal.cli.stacks.history.checkout import read_checkout
+from shoal.cli.stacks.checkout import read_checkout
 from shoal.cli.stacks.project_files import scanning
 from shoal.cli.stacks.project_files.scanning import IGNORED, NO_GIT, REPOSITORY, Form, Scan
 

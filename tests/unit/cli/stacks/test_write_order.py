@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from shoal.cli.stacks.write_order import in_write_order
+from shoal.cli.deployments.write_order import in_write_order
 from shoal.compose.plan import UPDATE, PlannedChange
 
 

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import msgspec
 
-from shoal.cli.stacks.history.checkout import origin_of, paths_of, read_checkout, resolved
+from shoal.cli.stacks.checkout import origin_of, paths_of, read_checkout, resolved
 from shoal.cli.stacks.losses.git_files import project_path
 from shoal.cli.stacks.losses.git_history import (
     checkout_id,
@@ -33,8 +33,8 @@ from shoal.cli.stacks.losses.local_variables import (
     variables_by_file,
     variables_without_value,
 )
-from shoal.cli.stacks.losses.remaining_mounts import mounts_of
 from shoal.cli.stacks.losses.unused_variables import unused_variables
+from shoal.cli.stacks.project_files.read_only import deployed_secrets
 from shoal.cli.stacks.project_files.uploads import MountContent
 from shoal.cli.stacks.state import CurrentStack
 from shoal.cli.windows import posix_path
@@ -52,7 +52,9 @@ from shoal.core.losses.loss import Loss, Response
 from shoal.core.losses.moved_mounts import files_before_move
 from shoal.core.losses.storing import is_worth_recording, within_limits
 from shoal.core.losses.variables import blank_value_losses, renamed_input_losses, variable_losses
+from shoal.language.file_archive import PROJECT_FILE_LABEL
 from shoal.lib.json_types import ReadOnlyJson
+from shoal.model.containers.project_files import sent_files
 from shoal.model.containers.release_sources import ReleaseSources, SourceFiles
 from shoal.model.deployments import LiveRelease
 
@@ -109,7 +111,7 @@ class ReleaseComparison:
         self._settings = files_of_settings(project, {*self._read_files, *self._payload_files})
         self._contexts = files_of_contexts(project, builds, self._deployed.contexts, self._settings.files.digests)
         left_services = current.by_kind["service"].keys() - stack.services.keys() - set(pruned)
-        self._kept_mounts = mounts_of(current, left_services)
+        self._kept_mounts = _deployed_mount_names(current, left_services)
         self._kept_mounts.update(name for name, content in mounts.items() if content.signatures is None)
         self._deployed_mounts = self._deployed.mounts | self._moved_mounts(mounts)
         self._mounts = {
@@ -295,3 +297,17 @@ class ReleaseComparison:
 
 def _split(text: str) -> list[str]:
     return [word.strip() for word in text.split(",") if word.strip()]
+
+
+def _deployed_mount_names(current: CurrentStack, services: Iterable[str]) -> set[str]:
+    """Return the names in the project of what these deployed services mount."""
+    names = set[str]()
+    for service in services:
+        container = current.by_kind["service"][service]["Spec"]["TaskTemplate"]["ContainerSpec"]
+        names.update(files.name for files in sent_files(container.get("Labels") or {}).values())
+        for reference in deployed_secrets(current, service):
+            secret = current.by_kind["secret"].get(reference["SecretName"])
+            labels = (secret["Spec"].get("Labels") or {}) if secret else {}
+            if PROJECT_FILE_LABEL in labels:
+                names.add(labels[PROJECT_FILE_LABEL])
+    return names

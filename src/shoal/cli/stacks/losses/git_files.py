@@ -8,7 +8,7 @@ import unicodedata
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from shoal.cli.stacks.history.checkout import ask_git
+from shoal.cli.stacks.checkout import ask_git
 from shoal.cli.stacks.project_files.git_folders import git_folders
 from shoal.cli.stacks.project_files.work_trees import work_tree_of
 from shoal.core.losses.files import OUTDATED_SUBMODULE, SPARSE, SUBMODULE

@@ -7,7 +7,7 @@ import posixpath
 import re
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 
-from shoal.cli.stacks.history.checkout import ask_git
+from shoal.cli.stacks.checkout import ask_git
 from shoal.cli.stacks.losses.local_files import on_disk
 from shoal.cli.stacks.state import CurrentStack
 from shoal.compose.builds import ImageBuild

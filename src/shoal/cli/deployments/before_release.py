@@ -8,14 +8,14 @@ from contextlib import redirect_stdout
 
 import click
 
+from shoal.cli.deployments.preparation import PreparedDeployment, prepare_deployment
+from shoal.cli.deployments.writing import apply_changes, uses_payload, with_ids
 from shoal.cli.services.one_off import one_off_request, run_one_off
 from shoal.cli.session import connect
 from shoal.cli.stacks.build_images import build_images
-from shoal.cli.stacks.deploy import apply_changes, uses_payload, with_ids
 from shoal.cli.stacks.files import load_project, read_project
 from shoal.cli.stacks.image_choices import warn_of_replaced_images
 from shoal.cli.stacks.project_files.uploads import deployed_files, shown
-from shoal.cli.stacks.workflow import PreparedDeployment, prepare_deployment
 from shoal.compose.builds import image_builds, with_bases
 from shoal.compose.converting.aliases import scoped_name
 from shoal.compose.plan import CREATE, PlannedChange

@@ -9,15 +9,17 @@ from http import HTTPStatus
 import click
 import msgspec
 
-from shoal.cli.stacks.history.checkout import Checkout, origin_of
-from shoal.cli.stacks.history.declarations import declarations
-from shoal.cli.stacks.history.outages import OUTAGE_SECONDS, despite_outages
-from shoal.cli.stacks.history.turn import Turn
+from shoal.cli.deployments.outages import OUTAGE_SECONDS, despite_outages
+from shoal.cli.deployments.turn import Turn
+from shoal.cli.stacks.checkout import Checkout, origin_of
 from shoal.client.author import author
 from shoal.client.connection import Client, RemoteError
+from shoal.compose.converting.aliases import scoped_name
 from shoal.compose.loading.project import Project
 from shoal.compose.stack import Stack
-from shoal.core.settings.service import HOME
+from shoal.core.settings.service import DEPENDS_ON, HOME
+from shoal.core.settings.values import COMPLETED
+from shoal.core.tasks.listening import MAX_PORTS_REPORTED
 from shoal.errors import ShoalError
 from shoal.language.stack_labels import DEPLOYMENT_HEADER
 from shoal.lib.json_types import Json
@@ -108,7 +110,7 @@ class Recording:
             "CommitSubject": self._checkout.subject,
             "HasUncommittedFiles": self._checkout.has_uncommitted_files,
             "ToPrune": self.to_prune,
-            **declarations(project, stack),
+            **_declarations(project, stack),
             "Inputs": sorted(project.inputs.given),
             "Origin": msgspec.to_builtins(origin_of(project, self._checkout)),
             "Sources": msgspec.to_builtins(sources),
@@ -122,3 +124,24 @@ class Recording:
             if error.http_status != HTTPStatus.NOT_FOUND:
                 warning = f"`stack rollback` won't be able to undo this deployment: {error.message}"
                 click.echo(f"warning: {warning}", err=True)
+
+
+def _declarations(project: Project, stack: Stack) -> Json:
+    """Return what a deployment tells the leader about its services, beyond their specs."""
+    dependencies = [dependency for spec in stack.services.values() for dependency in DEPENDS_ON.of(spec["Labels"])]
+    awaited = {name for name, condition in dependencies if condition == COMPLETED}
+    exposed = {}
+    for key, service in (project.values.get("services") or {}).items():
+        name = scoped_name(stack.name, key)
+        if name in stack.services and (ports := _tcp_ports(service.get("expose"))):
+            exposed[name] = ports
+    return {"MayFinish": stack.may_finish, "Awaited": sorted(awaited), "ExposedPorts": exposed}
+
+
+def _tcp_ports(entries: object) -> list[int]:
+    """Return the ports in `expose`. A range is for connections that come and go, and tells nothing about a start."""
+    if not isinstance(entries, list):
+        return []
+    texts = [str(entry).removesuffix("/tcp") for entry in entries]
+    numbers = {int(text) for text in texts if text.isascii() and text.isdecimal() and len(text) <= 5}
+    return sorted(number for number in numbers if 0 < number < 1 << 16)[:MAX_PORTS_REPORTED]

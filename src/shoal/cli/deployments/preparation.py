@@ -10,19 +10,19 @@ from typing import Any, NamedTuple, NoReturn
 
 import click
 
+from shoal.cli.deployments.plan import plan_deploy
+from shoal.cli.deployments.ports import opened_databases, opened_ports
+from shoal.cli.deployments.recording import Recording
+from shoal.cli.deployments.writing import apply_changes
 from shoal.cli.registry_logins import Logins, read_logins
 from shoal.cli.session import connect
 from shoal.cli.stacks.build_images import build_images
 from shoal.cli.stacks.check import StackCheckResult, check_with_swarm
-from shoal.cli.stacks.deploy import apply_changes
 from shoal.cli.stacks.files import load_project, load_stack
-from shoal.cli.stacks.history.recording import Recording
 from shoal.cli.stacks.image_choices import ImageChoices, choose_images
 from shoal.cli.stacks.losses.comparison import ReleaseComparison, read_live_release
 from shoal.cli.stacks.losses.outcome import ComparisonOutcome, compare_release
 from shoal.cli.stacks.losses.report import is_refused, planned_losses, print_losses, refusal_lines
-from shoal.cli.stacks.plan import plan_deploy
-from shoal.cli.stacks.ports import opened_databases, opened_ports
 from shoal.cli.stacks.project_files.deliveries import decide_deliveries
 from shoal.cli.stacks.project_files.read_only import with_project_files
 from shoal.cli.stacks.project_files.uploads import MountContent, Upload, send_files

@@ -1,0 +1,111 @@
+"""Completes the specs of a stack's services: the digests of their images, and whether their tasks must be replaced."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+
+from shoal.cli.registry_logins import Logins
+from shoal.cli.services.progress import has_unfinished_run, is_job, may_stop_restarting
+from shoal.cli.services.sending import ResolvedImage, resolve_image, with_platforms
+from shoal.cli.services.spec import familiar_image
+from shoal.cli.session import filter_query
+from shoal.cli.stacks.state import CurrentStack
+from shoal.client.connection import RemoteError
+from shoal.client.parallel import in_parallel
+from shoal.compose.stack import Stack
+from shoal.language.image_reference import has_registry
+from shoal.language.stack_labels import IMAGE_LABEL
+from shoal.lib.json_types import ReadOnlyJson
+
+
+def specs_to_send(
+    current: CurrentStack, stack: Stack, *, resolve: str, logins: Logins | None = None, quiet: bool = False
+) -> dict[str, ReadOnlyJson]:
+    """Return the specs of a stack's services with their images resolved, so that plan and deployment use the same.
+
+    Args:
+        current: state of the stack in the swarm.
+        stack: its desired state.
+        resolve: when to ask registries for digests: always, changed or never.
+        logins: registry credentials; None to send none.
+        quiet: don't warn about registries that don't answer.
+    """
+    images = {spec["TaskTemplate"]["ContainerSpec"]["Image"] for spec in stack.services.values()}
+    locks, found = {image: threading.Lock() for image in images}, dict[str, ResolvedImage]()
+
+    def look_up(image: str) -> ResolvedImage:
+        # once for each image, so that services which share a tag also share its digest
+        with locks[image]:
+            if image not in found:
+                headers = logins.headers(image) if logins is not None else {}
+                found[image] = resolve_image(current.client, familiar_image(image), headers, quiet=quiet)
+            return found[image]
+
+    calls = (partial(_spec_to_send, current, spec, resolve, look_up) for spec in stack.services.values())
+    return dict(zip(stack.services, in_parallel(*calls), strict=True))
+
+
+def _spec_to_send(
+    current: CurrentStack, desired: ReadOnlyJson, resolve: str, look_up: Callable[[str], ResolvedImage]
+) -> ReadOnlyJson:
+    present = (current.by_kind["service"].get(desired["Name"]) or {}).get("Spec")
+    template = dict(desired["TaskTemplate"])
+    requested = template["ContainerSpec"]["Image"]
+    # the form that Docker's command sends: another would replace the tasks
+    image = familiar_image(requested)
+    was = (present or {}).get("Labels", {}).get(IMAGE_LABEL)
+    # a registry in the name would be asked first, and may have an older image
+    is_only_here = requested in current.built and has_registry(requested)
+    if requested in current.built:
+        resolve, was = "never" if is_only_here else "always", None
+    platforms = None
+    if resolve == "always" or (resolve == "changed" and was != requested):
+        image, platforms = look_up(requested)
+    elif present is not None and was == requested:
+        image = present["TaskTemplate"]["ContainerSpec"]["Image"]
+    if present is not None and present["TaskTemplate"]["ContainerSpec"]["Image"] in (image, image.partition("@")[0]):
+        had = (present["TaskTemplate"].get("Placement") or {}).get("Platforms")
+        # an earlier version set none, and deploying the same file again must change nothing
+        platforms = platforms if platforms and had else had
+    # `platform` in the file comes first
+    if platforms and not (template.get("Placement") or {}).get("Platforms"):
+        template = with_platforms(template, platforms)
+    template["ContainerSpec"] = {**template["ContainerSpec"], "Image": image}
+    if is_only_here:
+        template["ContainerSpec"]["PullOptions"] = {"IsBuilt": True}
+    if present is not None:
+        # without a digest, the spec doesn't show that the image has changed
+        is_renewed = is_only_here and _runs_other_image(
+            current, desired["Name"], image, if_unknown=requested in current.renewed
+        )
+        is_forced = is_renewed or desired["Name"] in current.run_again or _needs_another_run(current, desired["Name"])
+        template["ForceUpdate"] = present["TaskTemplate"].get("ForceUpdate", 0) + is_forced
+    return {**desired, "TaskTemplate": template}
+
+
+def _runs_other_image(current: CurrentStack, name: str, image: str, *, if_unknown: bool) -> bool:
+    """Whether a service's newest task has another image than the tag. A task that runs counts first."""
+    client, service = current.client, current.by_kind["service"][name]
+    tasks = client.get("/tasks", filter_query((f"service={service['ID']}",)))
+    started = sorted(
+        (each for each in tasks if "ContainerStatus" in each["Status"]),
+        key=lambda each: (each["Status"]["State"] == "running", each["CreatedAt"]),
+    )
+    for task in reversed(started):
+        # its node may be down
+        with suppress(RemoteError):
+            return bool(
+                client.get(f"/containers/{task['ID']}/json")["Image"] != client.get(f"/images/{image}/json")["Id"]
+            )
+    return if_unknown
+
+
+def _needs_another_run(current: CurrentStack, name: str) -> bool:
+    """Whether a service that runs once didn't complete. Deploying again is how users try again, as with Compose."""
+    service = current.by_kind["service"][name]
+    if is_job(service) or not may_stop_restarting(service):
+        return False
+    return has_unfinished_run(service, current.client.get("/tasks", filter_query((f"service={service['ID']}",))))

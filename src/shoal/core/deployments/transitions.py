@@ -1,0 +1,109 @@
+"""Decides when a deployment goes on to its next phase."""
+
+from __future__ import annotations
+
+from shoal.core.deployments import history
+from shoal.core.deployments.folder_versions import are_being_applied, files_of_members
+from shoal.core.deployments.phases import Event, advance
+from shoal.core.deployments.service_reports import Condition
+from shoal.core.deployments.verdict import (
+    crashed_bystanders,
+    excused_services,
+    find_failure,
+    have_passed,
+    is_reason_to_undo,
+    reports_on,
+)
+from shoal.core.orchestrate.comparison import is_same_release
+from shoal.core.orchestrate.phase import stored_rollout
+from shoal.core.view import SwarmView
+from shoal.model.actions import Action
+from shoal.model.base import replace
+from shoal.model.deployments import (
+    DeploymentFailure,
+    DeploymentHead,
+    DeploymentPhase,
+    DeploymentState,
+    StackDeployment,
+)
+
+MAX_TEXT_CHARACTERS = 200
+
+
+def plan_end_of_writes(
+    view: SwarmView, record: StackDeployment, error: str, awaits_verdict: bool, now_ns: int
+) -> list[Action]:
+    """Store what a client has changed. `error`: why it has stopped early."""
+    record = replace(history.with_actual_changes(view, record), folders=files_of_members(view, record.members))
+    if error:
+        state = state_after_interruption(record.state, error[:MAX_TEXT_CHARACTERS], now_ns)
+        is_news = state.undoes_failure
+    else:
+        # a release may have been rolled back already, and so is no change
+        state = verdict_so_far(view, replace(record, state=advance(record.state, Event.WRITTEN, now_ns)), now_ns)
+        is_news = awaits_verdict or state.follows_failure or state.failure is not None
+    if record.changes or is_news:
+        return history.plan_storing(view, replace(record, state=state))
+    return history.plan_forgetting(view, [record])
+
+
+def verdict_so_far(view: SwarmView, deployment: DeploymentHead, now_ns: int) -> DeploymentState:
+    """Only the leader's loop prunes, so only it may call a deployment live that has something to prune."""
+    state = state_with_verdict(view, deployment, now_ns)
+    return deployment.state if state.to_prune and state.phase == DeploymentPhase.LIVE else state
+
+
+def state_after_interruption(state: DeploymentState, reason: str, now_ns: int) -> DeploymentState:
+    """Return the state of a deployment that wasn't written completely."""
+    state = _failed(state, DeploymentFailure(reason=reason), now_ns)
+    return replace(state, obstacle=reason) if state.phase == DeploymentPhase.FAILED else state
+
+
+def _failed(state: DeploymentState, failure: DeploymentFailure, now_ns: int) -> DeploymentState:
+    undoes = state.undoes_failure and is_reason_to_undo(failure, state)
+    return advance(replace(state, failure=failure), Event.UNDO if undoes else Event.FAIL, now_ns)
+
+
+def state_with_verdict(view: SwarmView, head: DeploymentHead, now_ns: int) -> DeploymentState:
+    """Return the state of a deployment with the verdict that its services allow by now."""
+    state = head.state
+    if state.phase not in (DeploymentPhase.WATCHING, DeploymentPhase.FAILED) or state.obstacle:
+        return state
+    reports = reports_on(view, head, (*state.watched, *crashed_bystanders(view, head, now_ns)), now_ns)
+    has_passed = have_passed(reports, excused_services(view, state))
+    if state.phase == DeploymentPhase.FAILED:
+        has_recovered = has_passed and _has_its_releases(view, history.with_specs(view, head))
+        return advance(state, Event.SUCCEED, now_ns) if has_recovered else state
+    if has_passed:
+        return state if are_being_applied(view, head.stack, now_ns) else advance(state, Event.SUCCEED, now_ns)
+    failure = find_failure(view, head, reports, now_ns)
+    return state if failure is None else _failed(state, failure, now_ns)
+
+
+def _has_its_releases(view: SwarmView, deployment: StackDeployment) -> bool:
+    pairs = ((history.current_spec(view, name), each.after) for name, each in deployment.changes.items())
+    return all(after is None or (spec is not None and is_same_release(spec, after)) for spec, after in pairs)
+
+
+def state_after_undoing(view: SwarmView, deployment: StackDeployment, obstacle: str, now_ns: int) -> DeploymentState:
+    """End the way back once the earlier releases work, or fail in their turn."""
+    state = deployment.state
+    reports = reports_on(view, deployment, state.returned, now_ns)
+    # they take the earlier release when their node is back
+    reports = [report for report in reports if report.condition not in (Condition.WAITING_FOR_NODE, Condition.BLOCKED)]
+    reports = [report for report in reports if report.name in state.returned]
+    if failure := find_failure(view, deployment, reports, now_ns):
+        obstacle = f"the earlier release fails too: {failure.text}"
+    elif not have_passed(reports):
+        return state
+    if obstacle:
+        return advance(replace(state, obstacle=obstacle), Event.FAIL, now_ns)
+    return advance(replace(state, is_unreported=_is_unreported(view, state)), Event.SUCCEED, now_ns)
+
+
+def _is_unreported(view: SwarmView, state: DeploymentState) -> bool:
+    """Whether the culprit is gone, and no other service was rolled back."""
+    if state.failure is None or not state.failure.service or view.service_named(state.failure.service) is not None:
+        return False
+    rollouts = (stored_rollout(service) for service in filter(None, map(view.service_named, state.returned)))
+    return not any(rollout is not None and rollout.cause for rollout in rollouts)
