@@ -50,7 +50,7 @@ def deploy_safely(name: str | None, **given: Any) -> None:
     connect().dialer.prepare()
     from shoal.cli.deployments.project import deploy_project
 
-    deploy_project({**given, "builds_by_default": given["build"] is None}, name)
+    deploy_project(given, name)
 
 
 @command("deploy", "[OPTIONS] [STACK]", "Create or update a stack")
@@ -78,9 +78,11 @@ def deploy(name: str | None, **given: Any) -> None:
 def plan(name: str | None, **given: Any) -> None:
     """Show a plan."""
     connect().dialer.prepare()
-    from shoal.cli.deployments.preparation import prepare_deployment, show_plan
+    from shoal.cli.deployments.plan_output import show_plan
+    from shoal.cli.deployments.preparation import prepare_deployment
+    from shoal.cli.stacks.options import stack_options
 
-    show_plan(prepare_deployment(given, stack_name(name, given)))
+    show_plan(prepare_deployment(stack_options(given), stack_name(name, given)))
 
 
 @command("config", "[OPTIONS]", "Show the files as one, with variables replaced")
@@ -88,9 +90,10 @@ def plan(name: str | None, **given: Any) -> None:
 @flag("--skip-interpolation", text="Leave variables as they are")
 def config(skip_interpolation: bool | None, **given: Any) -> None:
     """Check and print the project; this needs no daemon."""
-    from shoal.cli.deployments.preparation import print_project
+    from shoal.cli.stacks.config import print_project
+    from shoal.cli.stacks.options import project_selection
 
-    print_project(given, skip_interpolation=bool(skip_interpolation))
+    print_project(project_selection(given), skip_interpolation=bool(skip_interpolation))
 
 
 @command("build", "[OPTIONS] [STACK] [SERVICE...]", "Build the images of a stack, and deploy nothing")

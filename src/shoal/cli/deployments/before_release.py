@@ -15,6 +15,7 @@ from shoal.cli.session import connect
 from shoal.cli.stacks.build_images import build_images
 from shoal.cli.stacks.files import load_project, read_project
 from shoal.cli.stacks.image_choices import warn_of_replaced_images
+from shoal.cli.stacks.options import project_selection, stack_options
 from shoal.cli.stacks.project_files.uploads import deployed_files, shown
 from shoal.compose.builds import image_builds, with_bases
 from shoal.compose.converting.aliases import scoped_name
@@ -30,7 +31,7 @@ from shoal.model.containers.project_files import (
 
 
 def build_stack(given: Json, stack: str, services: Sequence[str]) -> None:
-    project = load_project(given["compose_file"], given["env_file"], given["profile"], name=stack)
+    project = load_project(*project_selection(given), name=stack)
     for warning in project.warnings:
         click.echo(f"warning: {warning}", err=True)
     builds = {each.service: each for each in image_builds(project, stack)}
@@ -52,10 +53,11 @@ def run_from_files(given: Json, stack: str, service: str, words: tuple[str, ...]
     body, name = one_off_request(words, given), scoped_name(stack, service)
     # as with `docker compose run`, naming a service activates its profile
     project = read_project(given)
-    given = {**given, "profile": (*project.profiles, *project.inactive_services.get(service, ()))}
+    profiles = (*project.profiles, *project.inactive_services.get(service, ()))
+    options = stack_options({**given, "profile": profiles, "prune": False})
     # standard output is the command's, which may be a dump
     with redirect_stdout(sys.stderr):
-        plan = prepare_deployment({**given, "resolve_image": None, "prune": False}, stack, will_deploy=True)
+        plan = prepare_deployment(options, stack, will_deploy=True)
         if name not in plan.specs:
             raise InvalidArgument(f"the files have no service {service}: check its name")
         if obstacles := plan.lines(plan.findings.obstacles):

@@ -1,10 +1,12 @@
-"""The steps of `stack deploy`, `plan` and `config`, from the files to the output."""
+"""Everything that comes before a deployment's first write. `prepare_deployment` lists the steps.
+
+A plan takes the same steps as a deployment, except that it builds no images and sends no files.
+"""
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from functools import cache
+from functools import cache, partial
 from pathlib import Path
 from typing import Any, NamedTuple, NoReturn
 
@@ -18,11 +20,12 @@ from shoal.cli.registry_logins import Logins, read_logins
 from shoal.cli.session import connect
 from shoal.cli.stacks.build_images import build_images
 from shoal.cli.stacks.check import StackCheckResult, check_with_swarm
-from shoal.cli.stacks.files import load_project, load_stack
+from shoal.cli.stacks.files import load_stack
 from shoal.cli.stacks.image_choices import ImageChoices, choose_images
 from shoal.cli.stacks.losses.comparison import ReleaseComparison, read_live_release
 from shoal.cli.stacks.losses.outcome import ComparisonOutcome, compare_release
 from shoal.cli.stacks.losses.report import is_refused, planned_losses, print_losses, refusal_lines
+from shoal.cli.stacks.options import ProjectSelection, StackOptions
 from shoal.cli.stacks.project_files.deliveries import decide_deliveries
 from shoal.cli.stacks.project_files.read_only import with_project_files
 from shoal.cli.stacks.project_files.uploads import MountContent, Upload, send_files
@@ -30,7 +33,7 @@ from shoal.cli.stacks.project_files.writable import WritableMounts
 from shoal.cli.stacks.recipes import recipe_builds, recipe_obstacles
 from shoal.cli.stacks.relative_folders import with_stack_folders
 from shoal.cli.stacks.state import CurrentStack
-from shoal.cli.stacks.validation import split_invalid
+from shoal.cli.stacks.validation import raise_file_errors, split_invalid
 from shoal.cli.windows import local_path
 from shoal.client.connection import Client
 from shoal.compose.builds import ImageBuild
@@ -38,17 +41,16 @@ from shoal.compose.converting.aliases import scoped_name
 from shoal.compose.converting.pre_start import dropped_steps, steps_of
 from shoal.compose.loading.project import Project
 from shoal.compose.loading.selection import is_switched_on
-from shoal.compose.output import project_text
-from shoal.compose.plan import CREATE, KEEP, REMOVE, UPDATE, PlannedChange
+from shoal.compose.plan import KEEP, UPDATE, PlannedChange
 from shoal.compose.problems import Problems, without_repeats
-from shoal.compose.stack import Stack, check_keys
+from shoal.compose.pull_policies import Building
+from shoal.compose.stack import Stack
 from shoal.core.losses.loss import ACCEPT_FLAG, Loss
 from shoal.errors import InvalidArgument, ShoalError
 from shoal.model.base import replace
 from shoal.model.deployments import LiveRelease, Remark
 
 RESOLVES = ("always", "changed", "never")
-_MARKS = {CREATE: "+", UPDATE: "~", KEEP: " ", REMOVE: "-"}
 
 
 class LossCheck(NamedTuple):
@@ -119,64 +121,51 @@ class PreparedDeployment(NamedTuple):
 
 
 def prepare_deployment(
-    given: dict[str, Any],
+    options: StackOptions,
     name: str,
     *,
     will_deploy: bool = False,
     check: LossCheck | None = None,
     build: Callable[[Client, Sequence[ImageBuild]], frozenset[str]] | None = None,
 ) -> PreparedDeployment:
-    """Compare the files with the swarm, after building images if that is asked for and the plan is carried out.
+    """Compare the files with the swarm. Images are built and files are sent only if the caller `will_deploy`.
 
     With `check`, also list what production would lose, and guard shared storage.
     """
-    resolve = given["resolve_image"] and _checked_resolve(given["resolve_image"])
-    draft = _draft(given, name, check, will_deploy=will_deploy)
-    desired, current, findings, writable = draft.desired, draft.current, draft.findings, draft.writable
+    _check_options(options)
+    draft = _read_draft(options, name, check, will_deploy=will_deploy)
+    desired, current = draft.desired, draft.current
+    compare = cache(partial(_compare_with_live_release, draft, options.selection, check or LossCheck()))
 
-    def compare_with(live: LiveRelease) -> ReleaseComparison:
-        return ReleaseComparison(
-            given, draft.project, desired, current, live, draft.mounts, draft.builds, draft.removed
-        )
-
-    @cache
-    def compare() -> ComparisonOutcome:
-        asked = check or LossCheck()
-        live = read_live_release(current.client, name) or asked.last
-        return compare_release(live, compare_with, is_stack_named=asked.is_stack_named)
-
-    obstacles, losses = list(writable.obstacles), list[Loss]()
-    if check is None:
-        remedy = f"`shoal deploy {ACCEPT_FLAG}` overwrites it once"
-        obstacles += [
-            Remark(kind="stack", name=name, text=f"it would lose {each.text}; {remedy}") for each in writable.conflicts
-        ]
-    else:
-        losses = [*dict.fromkeys(compare().losses), *writable.conflicts]
+    mount_obstacles = _mount_obstacles(draft, check)
+    losses = _losses_of_checkout(draft, check, compare)
     is_stopped = check is not None and is_refused(losses) and not check.are_accepted
+
     if is_stopped:
-        # Nothing is built from such a checkout. The list must still have what new images would cost.
-        current.run_again = [*current.run_again, *(scoped_name(name, each.service) for each in draft.builds)]
+        _assume_new_images(draft)
     elif will_deploy and not current.obstacles:
         current.renewed = (build or build_images)(current.client, draft.builds)
+    may_send = will_deploy and not is_stopped and not mount_obstacles
     for upload in draft.uploads:
-        send_files(current, name, desired.services, upload, is_plan=not will_deploy or is_stopped or bool(obstacles))
-    logins = read_logins() if given["with_registry_auth"] else None
-    specs = draft.images.specs(current, desired, resolve, logins, quiet=not will_deploy)
-    files = {} if will_deploy else compare().file_changes
-    changes, refusals = plan_deploy(current, desired, specs, logins, removed=draft.removed, files=files)
-    unchanged = {change.name for change in changes if change.kind == "service" and change.action == KEEP}
-    findings = findings.without(unchanged)
-    warnings = [*findings.warnings, *writable.warnings, *opened_databases(current, desired)]
-    findings = findings._replace(obstacles=[*findings.obstacles, *obstacles], warnings=warnings)
+        send_files(current, name, desired.services, upload, is_plan=not may_send)
+
+    logins = read_logins() if options.sends_registry_logins else None
+    specs = draft.images.specs(current, desired, options.resolve_image, logins, quiet=not will_deploy)
+    file_changes = {} if will_deploy else compare().file_changes
+    changes, refusals = plan_deploy(current, desired, specs, logins, removed=draft.removed, files=file_changes)
+
+    findings = _findings_about_changes(draft, changes, mount_obstacles)
     if check is not None:
-        losses += planned_losses(changes)
-        if any(change.kind == "service" and change.action == UPDATE for change in changes):
-            losses += compare().possible_losses
+        losses += _losses_of_changes(changes, compare)
     # The manager's dry run would repeat these obstacles. A real deployment gets its errors from the writes.
     if not findings.obstacles and not will_deploy:
         findings = findings._replace(obstacles=refusals)
     return PreparedDeployment(desired, current, specs, changes, findings, logins, draft.project, compare, losses, check)
+
+
+def _check_options(options: StackOptions) -> None:
+    if options.resolve_image and options.resolve_image not in RESOLVES:
+        raise InvalidArgument(f'--resolve-image "{options.resolve_image}": use {", ".join(RESOLVES)}')
 
 
 class _Draft(NamedTuple):
@@ -194,20 +183,20 @@ class _Draft(NamedTuple):
     mounts: Mapping[str, MountContent]
 
 
-def _draft(given: dict[str, Any], name: str, check: LossCheck | None, *, will_deploy: bool) -> _Draft:
+def _read_draft(options: StackOptions, name: str, check: LossCheck | None, *, will_deploy: bool) -> _Draft:
     """Read the files, and adapt them to the swarm. Raises InvalidArgument with all their errors."""
     problems = Problems()
-    files = (given["compose_file"], given["env_file"], given["profile"])
-    project, desired = load_stack(name, *files, problems, builds=bool(given["build"]))
-    if len(project.files) > len(given["compose_file"]):
+    builds_named_images = options.building in (Building.USUAL, Building.EVERYTHING)
+    project, desired = load_stack(name, *options.selection, problems, builds=builds_named_images)
+    if len(project.files) > len(options.selection.compose_files):
         click.echo(f"Reading {', '.join(project.files)}")
     desired, invalid = split_invalid(desired)
     try:
-        images = choose_images(connect(), project, desired, given, problems)
-        builds = (*images.builds, *recipe_builds(connect(), project, renews=bool(given.get("renew_recipes"))))
+        images = choose_images(connect(), project, desired, options.building, problems)
+        builds = (*images.builds, *recipe_builds(connect(), project, renews=options.renews_recipes))
         current = CurrentStack(connect(), desired, images.local_images | {each.image for each in builds})
         current.obstacles += recipe_obstacles(project, desired, current)
-        removed = _pruned(project, desired, current, given["prune"])
+        removed = _services_to_prune(project, desired, current, options.prunes)
         removed += dropped_steps(current.by_kind["service"], desired.services)
         deliveries = decide_deliveries(project, desired, current, are_losses_checked=check is not None)
         desired, uploads, copies = with_project_files(project, desired, current, deliveries)
@@ -218,24 +207,69 @@ def _draft(given: dict[str, Any], name: str, check: LossCheck | None, *, will_de
         writable = WritableMounts(project, desired, current, new_folders, settles_conflicts=is_accepted)
         desired = replace(desired, filled_paths=tuple(writable.filled))
     except ShoalError:
-        _raise_any(problems, desired, invalid)
+        raise_file_errors(problems, desired, invalid)
         raise
     findings = findings._replace(obstacles=[*invalid, *current.obstacles, *findings.obstacles])
     if invalid and not problems.messages and not will_deploy:
-        _fail_plan(map(desired.places.describe, findings.obstacles))
+        fail_plan(map(desired.places.describe, findings.obstacles))
     if invalid or problems.messages:
-        _raise_any(problems, desired, findings.obstacles)
+        raise_file_errors(problems, desired, findings.obstacles)
     uploads, mounts = [*uploads, *writable.uploads], copies | writable.contents
     return _Draft(project, desired, current, findings, images, builds, removed, writable, uploads, mounts)
 
 
-def _checked_resolve(resolve: str) -> str:
-    if resolve not in RESOLVES:
-        raise InvalidArgument(f'--resolve-image "{resolve}": use {", ".join(RESOLVES)}')
-    return resolve
+def _compare_with_live_release(draft: _Draft, selection: ProjectSelection, check: LossCheck) -> ComparisonOutcome:
+    def compare_with(release: LiveRelease) -> ReleaseComparison:
+        return ReleaseComparison(
+            selection, draft.project, draft.desired, draft.current, release, draft.mounts, draft.builds, draft.removed
+        )
+
+    live = read_live_release(draft.current.client, draft.desired.name) or check.last
+    return compare_release(live, compare_with, is_stack_named=check.is_stack_named)
 
 
-def _pruned(project: Project, stack: Stack, current: CurrentStack, wanted: bool | None) -> list[str]:
+def _mount_obstacles(draft: _Draft, check: LossCheck | None) -> list[Remark]:
+    """Return the obstacles of writable mounts. Their conflicts are among them if the command can't accept losses."""
+    obstacles = list(draft.writable.obstacles)
+    if check is None:
+        for conflict in draft.writable.conflicts:
+            text = f"it would lose {conflict.text}; `shoal deploy {ACCEPT_FLAG}` overwrites it once"
+            obstacles.append(Remark(kind="stack", name=draft.desired.name, text=text))
+    return obstacles
+
+
+def _losses_of_checkout(draft: _Draft, check: LossCheck | None, compare: Callable[[], ComparisonOutcome]) -> list[Loss]:
+    """Return the losses that are known before anything is built."""
+    if check is None:
+        return []
+    return [*dict.fromkeys(compare().losses), *draft.writable.conflicts]
+
+
+def _assume_new_images(draft: _Draft) -> None:
+    """Nothing is built from a refused checkout. The list of losses must still have what new images would cost."""
+    rebuilt = [scoped_name(draft.desired.name, build.service) for build in draft.builds]
+    draft.current.run_again = [*draft.current.run_again, *rebuilt]
+
+
+def _findings_about_changes(
+    draft: _Draft, changes: Sequence[PlannedChange], mount_obstacles: Sequence[Remark]
+) -> StackCheckResult:
+    """Return what the swarm has found about the services that change, together with what this client has found."""
+    unchanged = {change.name for change in changes if change.kind == "service" and change.action == KEEP}
+    findings = draft.findings.without(unchanged)
+    warnings = [*findings.warnings, *draft.writable.warnings, *opened_databases(draft.current, draft.desired)]
+    return findings._replace(obstacles=[*findings.obstacles, *mount_obstacles], warnings=warnings)
+
+
+def _losses_of_changes(changes: list[PlannedChange], compare: Callable[[], ComparisonOutcome]) -> list[Loss]:
+    """Return the losses that only show once the manager has said which services change."""
+    losses = list(planned_losses(changes))
+    if any(change.kind == "service" and change.action == UPDATE for change in changes):
+        losses += compare().possible_losses
+    return losses
+
+
+def _services_to_prune(project: Project, stack: Stack, current: CurrentStack, wanted: bool | None) -> list[str]:
     """Return the services to remove. As with Compose, one that only lacks its profile is no orphan."""
     prunes = is_switched_on(project.variables, "COMPOSE_REMOVE_ORPHANS") if wanted is None else wanted
     inactive = {scoped_name(stack.name, each) for each in project.inactive_services}
@@ -256,80 +290,8 @@ def _pruned(project: Project, stack: Stack, current: CurrentStack, wanted: bool 
     return [each for each in orphans if each not in inactive]
 
 
-def _raise_any(problems: Problems, stack: Stack, obstacles: Iterable[Remark]) -> None:
-    """Raise InvalidArgument with the errors in the files and these obstacles, if there are any."""
-    for obstacle in obstacles:
-        if not problems.is_unknown(stack.places.where(obstacle)):
-            problems.add(stack.places.describe(obstacle))
-    problems.raise_any()
-
-
-def _fail_plan(lines: Iterable[str]) -> NoReturn:
+def fail_plan(lines: Iterable[str]) -> NoReturn:
     for line in lines:
         click.echo(f"! {line}")
     click.echo("The stack cannot be deployed like this.")
     raise SystemExit(1)
-
-
-def show_plan(plan: PreparedDeployment) -> None:
-    """Print a plan, and exit with 1 if the deployment would be refused."""
-    for path, where in plan.findings.folders:
-        click.echo(f"+ folder {path} is created on {where}")
-    for phrase in opened_ports(plan.current, plan.desired):
-        click.echo(f"+ publishes {phrase}")
-    _print_changes(plan.changes)
-    for notice in plan.findings.notices:
-        click.echo(notice)
-    plan.warn(plan.findings.warnings)
-    # a service that is refused has no tasks to find room for
-    refused = {each.name for each in plan.findings.obstacles}
-    shortages = plan.lines(each for each in plan.findings.shortages if each.name not in refused)
-    if refusals := plan.refusals():
-        _fail_plan([*refusals, *shortages])
-    print_losses(plan.losses)
-    for line in shortages:
-        click.echo(f"! {line}")
-    if not shortages and any(change.kind == "service" and change.action in (CREATE, UPDATE) for change in plan.changes):
-        click.echo("There is room for all tasks.")
-
-
-def _outcome_text(change: PlannedChange) -> str:
-    what = {CREATE: "is created", UPDATE: "is updated", KEEP: "is kept", REMOVE: "is removed"}[change.action]
-    if change.is_run:
-        return f"{what}: the job runs" if change.action == CREATE else f"{what}: the job runs again"
-    if change.kind != "service" or change.action != UPDATE:
-        return what
-    if not change.replaces_tasks:
-        return f"{what}: its tasks are kept"
-    return f"{what}: {'some of ' if change.keeps_tasks else ''}its tasks are replaced"
-
-
-def _print_changes(changes: list[PlannedChange]) -> None:
-    for change in changes:
-        click.echo(f"{_MARKS[change.action]} {change.kind} {change.name} {_outcome_text(change)}")
-        for line in (*change.fields, *change.effects):
-            click.echo(f"      {line}")
-        for warning in change.warnings:
-            click.echo(f"! {change.name}: {warning}")
-    counted = Counter(change.action for change in changes)
-    click.echo(
-        f"{counted[CREATE]} to create, {counted[UPDATE]} to update, {counted[KEEP]} to keep, "
-        f"{counted[REMOVE]} to remove"
-    )
-
-
-def print_project(given: dict[str, Any], *, skip_interpolation: bool) -> None:
-    files, problems = (given["compose_file"], given["env_file"], given["profile"]), Problems()
-    if skip_interpolation:
-        project = load_project(*files, replaces_variables=False, problems=problems)
-        check_keys(project, problems)
-        for warning in project.warnings:
-            click.echo(f"warning: {warning}", err=True)
-    else:
-        project, stack = load_stack("", *files, problems, builds=True)
-        from shoal.cli.stacks.feature_checks import feature_refusals
-
-        stack, invalid = split_invalid(stack)
-        _raise_any(problems, stack, invalid or list(feature_refusals(stack)))
-    problems.raise_any()
-    click.echo(project_text(project, escapes_variables=not skip_interpolation), nl=False)

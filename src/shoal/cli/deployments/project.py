@@ -14,7 +14,8 @@ import click
 from shoal.cli.deployments import wording
 from shoal.cli.deployments.board import DONE, FAILED, Board, LastLine, Row, say
 from shoal.cli.deployments.following import follow
-from shoal.cli.deployments.preparation import LossCheck, PreparedDeployment, prepare_deployment, show_plan
+from shoal.cli.deployments.plan_output import show_plan
+from shoal.cli.deployments.preparation import LossCheck, PreparedDeployment, prepare_deployment
 from shoal.cli.deployments.pruning import reason_to_go_first
 from shoal.cli.deployments.recording import Recording
 from shoal.cli.deployments.remarks import print_warnings, remarks_of_tasks
@@ -26,9 +27,11 @@ from shoal.cli.session import connect
 from shoal.cli.stacks.build_images import build_images
 from shoal.cli.stacks.checkout import Checkout, paths_of, read_checkout
 from shoal.cli.stacks.files import read_project
+from shoal.cli.stacks.options import stack_options
 from shoal.client.connection import Client
 from shoal.compose.builds import ImageBuild
 from shoal.compose.plan import REMOVE
+from shoal.compose.pull_policies import Building
 from shoal.core.settings.service import is_routed
 from shoal.errors import ShoalError
 from shoal.language.texts import ellipsis
@@ -42,14 +45,15 @@ NOT_RUN_AGAIN = "completed earlier, not run again"
 
 def deploy_project(given: Json, name: str | None) -> None:
     """Exit with 1 unless the deployment is live and its stack works."""
-    given, client, began_at = {**given, "build": given["build"] is not False}, connect(), time.monotonic()
+    options = stack_options(given, default_building=Building.USUAL)
+    client, began_at = connect(), time.monotonic()
     stack, quiet = stack_name(name, given), bool(given["quiet"])
     project = read_project(given)
     if name is not None:
         check_is_no_service(name, project)
     check = LossCheck(are_accepted=bool(given["accept_losses"]), is_stack_named=name is not None)
     if given["dry_run"]:
-        show_plan(prepare_deployment(given, stack, check=check))
+        show_plan(prepare_deployment(options, stack, check=check))
         return
     names = ["build", *(project.values.get("services") or ())]
     with turn_for(client, stack, given["timeout"], takes_over=bool(given["take_over"])) as turn:
@@ -62,7 +66,7 @@ def deploy_project(given: Json, name: str | None) -> None:
         check = check._replace(last=LiveRelease(inputs=turn.inputs, origin=turn.origin))
         say(_opening_line(f"Deploying {stack} to {client.get('/info')['Name']}", checkout))
         build = partial(_build, Board(names, quiet=quiet), quiet)
-        plan = prepare_deployment(given, stack, will_deploy=True, check=check, build=build)
+        plan = prepare_deployment(options, stack, will_deploy=True, check=check, build=build)
         plan.announce()
         to_prune = _pruned_after_verdict(plan) if turn.can_prune else []
         recording = Recording(client, turn, checkout, undoes_failure=True, to_prune=to_prune)

@@ -4,19 +4,22 @@ from __future__ import annotations
 
 from contextlib import ExitStack
 
-from shoal.cli.deployments.preparation import prepare_deployment, show_plan
+from shoal.cli.deployments.plan_output import show_plan
+from shoal.cli.deployments.preparation import prepare_deployment
 from shoal.cli.deployments.recording import Recording
 from shoal.cli.deployments.turn import turn_for
 from shoal.cli.deployments.waiting import wait_for_verdict
 from shoal.cli.session import connect
 from shoal.cli.stacks.checkout import paths_of, read_checkout
+from shoal.cli.stacks.options import stack_options
 from shoal.client.connection import DaemonUnreachable, RemoteError
 from shoal.lib.json_types import Json
 
 
 def deploy_stack(given: Json, name: str) -> None:
+    options = stack_options(given)
     if given["dry_run"]:
-        show_plan(prepare_deployment(given, name))
+        show_plan(prepare_deployment(options, name))
         return
     client, waits, quiet = connect(), bool(given["wait"] or given["detach"] is False), bool(given["quiet"])
     with ExitStack() as held:
@@ -24,9 +27,9 @@ def deploy_stack(given: Json, name: str) -> None:
             turn = held.enter_context(turn_for(client, name, given["timeout"], takes_over=bool(given["take_over"])))
         except (DaemonUnreachable, RemoteError):
             # the errors of the files come first, and need no swarm
-            prepare_deployment(given, name)
+            prepare_deployment(options, name)
             raise
-        plan = prepare_deployment(given, name, will_deploy=True)
+        plan = prepare_deployment(options, name, will_deploy=True)
         plan.announce()
         checkout = read_checkout(plan.project.directory, paths_of(plan.project))
         recording = Recording(client, turn, checkout, undoes_failure=False, awaits_verdict=waits)

@@ -119,7 +119,7 @@ def _shortages(fits: Sequence[Json]) -> list[Remark]:
 
 
 def _empty_data_obstacles(stack: Stack, checked: Json) -> Iterator[Remark]:
-    """Find the volumes and folders that would be created empty by mistake. `checked`: the swarm's answer about the stack."""
+    """Find the volumes and folders that would be created empty by mistake. `checked`: the swarm's response."""
     for name in sorted(set(stack.external_volumes).intersection(checked.get("NewVolumes", ()))):
         text = (
             f'volume "{name}" is declared as external, but no node has it; to bring its files: '

@@ -75,9 +75,11 @@ def _pinned(spec: Json, digest: str) -> Json:
     return {**spec, "TaskTemplate": {**template, "ContainerSpec": container}}
 
 
-def choose_images(client: Client, project: Project, stack: Stack, given: Json, problems: Problems) -> ImageChoices:
+def choose_images(
+    client: Client, project: Project, stack: Stack, building: Building, problems: Problems
+) -> ImageChoices:
     """Print the warnings; errors go to `problems`."""
-    building, builds, policies = _building(given), tuple[ImageBuild, ...](), {}
+    builds, policies = tuple[ImageBuild, ...](), {}
     # the errors of the files come first, and need no swarm
     with problems.caught():
         policies = named_images(project)
@@ -120,14 +122,6 @@ def warn_of_replaced_images(client: Client, project: Project, builds: Iterable[I
         sources = _sources(client, build.image, None, policy="")
         if warning := choose_image(build.image, "", Building.EVERYTHING, sources).warning:
             click.echo(f"warning: service {build.service}: {warning}", err=True)
-
-
-def _building(given: Json) -> Building:
-    if given["build"] is None:
-        return Building.UNNAMED
-    if not given["build"]:
-        return Building.NOTHING
-    return Building.USUAL if given.get("builds_by_default") else Building.EVERYTHING
 
 
 def _sources(client: Client, image: str, deployed: Json | None, policy: str) -> Sources:

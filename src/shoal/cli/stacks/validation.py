@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import copy
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
 import msgspec
 
 from shoal.compose.places import FIELDS, detail_of
+from shoal.compose.problems import Problems
 from shoal.compose.stack import Stack
 from shoal.core.containers.names import MAX_SERVICE_NAME, validate_dns_name
 from shoal.core.networks.kinds import PREDEFINED_BY_NAME
@@ -158,3 +159,11 @@ def _with(spec: Json, path: tuple[str, ...], value: Any) -> Json:
     else:
         changed[path[0]] = present | value if isinstance(present, dict) else value
     return changed
+
+
+def raise_file_errors(problems: Problems, stack: Stack, obstacles: Iterable[Remark]) -> None:
+    """Raise InvalidArgument with the errors in the files and these obstacles, if there are any."""
+    for obstacle in obstacles:
+        if not problems.is_unknown(stack.places.where(obstacle)):
+            problems.add(stack.places.describe(obstacle))
+    problems.raise_any()

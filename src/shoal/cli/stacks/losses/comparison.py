@@ -34,6 +34,7 @@ from shoal.cli.stacks.losses.local_variables import (
     variables_without_value,
 )
 from shoal.cli.stacks.losses.unused_variables import unused_variables
+from shoal.cli.stacks.options import ProjectSelection
 from shoal.cli.stacks.project_files.read_only import deployed_secrets
 from shoal.cli.stacks.project_files.uploads import MountContent
 from shoal.cli.stacks.state import CurrentStack
@@ -53,7 +54,6 @@ from shoal.core.losses.moved_mounts import files_before_move
 from shoal.core.losses.storing import is_worth_recording, within_limits
 from shoal.core.losses.variables import blank_value_losses, renamed_input_losses, variable_losses
 from shoal.language.file_archive import PROJECT_FILE_LABEL
-from shoal.lib.json_types import ReadOnlyJson
 from shoal.model.containers.project_files import sent_files
 from shoal.model.containers.release_sources import ReleaseSources, SourceFiles
 from shoal.model.deployments import LiveRelease
@@ -69,7 +69,7 @@ class ReleaseComparison:
     """Reads a checkout once.
 
     Args:
-        given: the command's flags.
+        selection: the files and profiles that the command names.
         project: as loaded.
         stack: as the files describe it.
         current: what the swarm has of it.
@@ -81,7 +81,7 @@ class ReleaseComparison:
 
     def __init__(
         self,
-        given: ReadOnlyJson,
+        selection: ProjectSelection,
         project: Project,
         stack: Stack,
         current: CurrentStack,
@@ -96,14 +96,18 @@ class ReleaseComparison:
         self._origin = origin_of(project, self._checkout)
         self._history, self._checkout_id = read_history(project, live), checkout_id(project)
         variables = read_variables(
-            project, stack, current, builds, lambda names: unused_variables(given, stack.name, names & set(live.inputs))
+            project,
+            stack,
+            current,
+            builds,
+            lambda names: unused_variables(selection, stack.name, names & set(live.inputs)),
         )
         self._in_templates = template_variables(project)
         self._variables = variables._replace(retired=self._retired_variables())
 
-        named_files = given["env_file"] or _split(os.environ.get("COMPOSE_ENV_FILES", ""))
+        named_files = selection.env_files or _split(os.environ.get("COMPOSE_ENV_FILES", ""))
         self._env_files = tuple(map(self._name_of, named_files))
-        self._profiles = tuple(given["profile"] or _split(project.variables.get("COMPOSE_PROFILES", "")))
+        self._profiles = tuple(selection.profiles or _split(project.variables.get("COMPOSE_PROFILES", "")))
         self._read_files = [self._name_of(path) for path in project.files if path != "-"]
         self.live = inputs.with_renamed_files(live, self._new_names())
         self._deployed = self.live.sources or ReleaseSources()

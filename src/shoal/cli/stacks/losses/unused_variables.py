@@ -9,18 +9,16 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 
 from shoal.cli.stacks.files import load_project
+from shoal.cli.stacks.options import ProjectSelection
 from shoal.compose.problems import Problems
 from shoal.errors import ShoalError
-from shoal.lib.json_types import ReadOnlyJson
 
 
-def unused_variables(given: ReadOnlyJson, stack: str, names: Collection[str]) -> set[str]:
-    """`given`: the command's flags."""
-
+def unused_variables(selection: ProjectSelection, stack: str, names: Collection[str]) -> set[str]:
     def loaded(variables: Mapping[str, str]) -> str | None:
-        files, problems = (given["compose_file"], given["env_file"], given["profile"]), Problems()
+        problems = Problems()
         try:
-            project = load_project(*files, name=stack, problems=problems, variables=variables)
+            project = load_project(*selection, name=stack, problems=problems, variables=variables)
         except ShoalError:
             return None
         return repr((project.values, problems.messages))

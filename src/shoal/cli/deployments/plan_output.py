@@ -1,0 +1,61 @@
+"""Prints what a deployment would do, for `stack plan` and --dry-run."""
+
+from __future__ import annotations
+
+from collections import Counter
+
+import click
+
+from shoal.cli.deployments.ports import opened_ports
+from shoal.cli.deployments.preparation import PreparedDeployment, fail_plan
+from shoal.cli.stacks.losses.report import print_losses
+from shoal.compose.plan import CREATE, KEEP, REMOVE, UPDATE, PlannedChange
+
+_MARKS = {CREATE: "+", UPDATE: "~", KEEP: " ", REMOVE: "-"}
+
+
+def show_plan(plan: PreparedDeployment) -> None:
+    """Print a plan, and exit with 1 if the deployment would be refused."""
+    for path, where in plan.findings.folders:
+        click.echo(f"+ folder {path} is created on {where}")
+    for phrase in opened_ports(plan.current, plan.desired):
+        click.echo(f"+ publishes {phrase}")
+    _print_changes(plan.changes)
+    for notice in plan.findings.notices:
+        click.echo(notice)
+    plan.warn(plan.findings.warnings)
+    # a service that is refused has no tasks to find room for
+    refused = {each.name for each in plan.findings.obstacles}
+    shortages = plan.lines(each for each in plan.findings.shortages if each.name not in refused)
+    if refusals := plan.refusals():
+        fail_plan([*refusals, *shortages])
+    print_losses(plan.losses)
+    for line in shortages:
+        click.echo(f"! {line}")
+    if not shortages and any(change.kind == "service" and change.action in (CREATE, UPDATE) for change in plan.changes):
+        click.echo("There is room for all tasks.")
+
+
+def _outcome_text(change: PlannedChange) -> str:
+    what = {CREATE: "is created", UPDATE: "is updated", KEEP: "is kept", REMOVE: "is removed"}[change.action]
+    if change.is_run:
+        return f"{what}: the job runs" if change.action == CREATE else f"{what}: the job runs again"
+    if change.kind != "service" or change.action != UPDATE:
+        return what
+    if not change.replaces_tasks:
+        return f"{what}: its tasks are kept"
+    return f"{what}: {'some of ' if change.keeps_tasks else ''}its tasks are replaced"
+
+
+def _print_changes(changes: list[PlannedChange]) -> None:
+    for change in changes:
+        click.echo(f"{_MARKS[change.action]} {change.kind} {change.name} {_outcome_text(change)}")
+        for line in (*change.fields, *change.effects):
+            click.echo(f"      {line}")
+        for warning in change.warnings:
+            click.echo(f"! {change.name}: {warning}")
+    counted = Counter(change.action for change in changes)
+    click.echo(
+        f"{counted[CREATE]} to create, {counted[UPDATE]} to update, {counted[KEEP]} to keep, "
+        f"{counted[REMOVE]} to remove"
+    )

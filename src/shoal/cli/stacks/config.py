@@ -1,0 +1,29 @@
+"""`stack config`: checks the files without a swarm, and prints them as one."""
+
+from __future__ import annotations
+
+import click
+
+from shoal.cli.stacks.files import load_project, load_stack
+from shoal.cli.stacks.options import ProjectSelection
+from shoal.cli.stacks.validation import raise_file_errors, split_invalid
+from shoal.compose.output import project_text
+from shoal.compose.problems import Problems
+from shoal.compose.stack import check_keys
+
+
+def print_project(selection: ProjectSelection, *, skip_interpolation: bool) -> None:
+    problems = Problems()
+    if skip_interpolation:
+        project = load_project(*selection, replaces_variables=False, problems=problems)
+        check_keys(project, problems)
+        for warning in project.warnings:
+            click.echo(f"warning: {warning}", err=True)
+    else:
+        project, stack = load_stack("", *selection, problems, builds=True)
+        from shoal.cli.stacks.feature_checks import feature_refusals
+
+        stack, invalid = split_invalid(stack)
+        raise_file_errors(problems, stack, invalid or list(feature_refusals(stack)))
+    problems.raise_any()
+    click.echo(project_text(project, escapes_variables=not skip_interpolation), nl=False)
