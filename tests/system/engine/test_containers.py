@@ -193,7 +193,7 @@ def test_logs_tail_follow_and_rotation(ground: Ground) -> None:
 
         async def follow() -> None:
             async for line in engine.streams.logs("test", LogOptions(follow=True)):
-                numbers.append(int(line.data))  # noqa: PERF401 - watched as it grows
+                numbers.append(int(line.data))  # watched as it grows
 
         task = asyncio.create_task(follow())
         await until(lambda: len(numbers) == 50)
