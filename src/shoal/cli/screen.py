@@ -10,7 +10,7 @@ import io
 import os
 import re
 import sys
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import TextIO
 
 from shoal.cli.windows import IS_WINDOWS, TERMINAL_OUTPUT, set_console_mode
@@ -71,6 +71,13 @@ def terminal_width() -> int | None:
 def redraws(environment: Mapping[str, str] = os.environ) -> bool:
     """Return whether lines on the terminal can be overwritten."""
     return sys.stdout.isatty() and environment.get("TERM") != DUMB
+
+
+def overwriting(old_line_count: int, lines: Iterable[str]) -> str:
+    """Return the text that puts lines in place of the last ones on the terminal. It must be written as bytes."""
+    up = f"\x1b[{old_line_count}A" if old_line_count else ""
+    written = "".join(f"\x1b[2K{line}\n" for line in lines)
+    return f"{up}{written}\x1b[J"
 
 
 def takes_colour(stream: TextIO, environment: Mapping[str, str] = os.environ) -> bool:

@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 import click
 
-from shoal.cli.screen import GREEN, RED, YELLOW, paint, redraws, terminal_width
+from shoal.cli.screen import GREEN, RED, YELLOW, overwriting, paint, redraws, terminal_width
 from shoal.language.texts import ellipsis
 from shoal.lib.safe_text import printable_line
 
@@ -83,9 +83,8 @@ class Board:
 
     def _draw(self, lines: list[str]) -> None:
         if lines != self._drawn:
-            up = f"\x1b[{len(self._drawn)}A" if self._drawn else ""
-            written = "".join(f"\x1b[2K{line}\n" for line in lines)
-            click.echo(f"\r{up}{written}\x1b[J".encode(self._stream.encoding, "replace"), self._stream, nl=False)
+            text = "\r" + overwriting(len(self._drawn), lines)
+            click.echo(text.encode(self._stream.encoding, "replace"), self._stream, nl=False)
             self._drawn = lines
 
 

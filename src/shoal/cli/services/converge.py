@@ -8,7 +8,7 @@ from collections.abc import Collection
 
 import click
 
-from shoal.cli.screen import paint, redraws, state_colour, terminal_width
+from shoal.cli.screen import overwriting, paint, redraws, state_colour, terminal_width
 from shoal.cli.services.progress import (
     ServiceProgress,
     continues_rollback,
@@ -72,9 +72,9 @@ class ProgressScreen:
         if self._quiet or lines == self._shown:
             return
         if self._width is not None:
-            up = f"\x1b[{len(self._shown)}A" if self._shown else ""
-            written = "".join(f"\x1b[2K{_painted(ellipsis(printable_line(line), self._width - 1))}\n" for line in lines)
-            click.echo(f"{up}{written}\x1b[J".encode(sys.stdout.encoding, "replace"), nl=False)
+            fitted = [_painted(ellipsis(printable_line(line), self._width - 1)) for line in lines]
+            text = overwriting(len(self._shown), fitted)
+            click.echo(text.encode(sys.stdout.encoding, "replace"), nl=False)
         else:
             for line in lines:
                 if line not in self._shown:
