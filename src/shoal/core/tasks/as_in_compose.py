@@ -10,7 +10,7 @@ from shoal.core.services.kinds import is_meant_to_end
 from shoal.core.services.stack import follows_compose
 from shoal.core.services.update_order import may_overlap
 from shoal.core.settings.service import PROGRESS_DEADLINE
-from shoal.core.tasks.identity import host_name_after, lifetime_after, predecessor
+from shoal.core.tasks.identity import host_name_after, last_in_slot, lifetime_after, predecessor
 from shoal.core.view import SwarmView
 from shoal.language.host_paths import mount_point
 from shoal.model.base import replace
@@ -47,16 +47,10 @@ def previous_task_with_volumes(view: SwarmView, task: Task) -> Task | None:
     service = view.service(task.service_id)
     if service is None or not may_inherit(service, spec):
         return None
-    earlier = (
-        each
-        for each in view.tasks_of_service(task.service_id)
-        if each.id != task.id and (each.slot or each.node_id) == (task.slot or task.node_id)
-        if each.status.container is not None
-    )
-    before = max(earlier, key=lambda each: each.meta.created_version, default=None)
-    return (
-        before if before is not None and still_anonymous(view, before, spec) and follows_compose(view, spec) else None
-    )
+    before = last_in_slot(view, task, lambda other: other.status.container is not None)
+    if before is not None and still_anonymous(view, before, spec) and follows_compose(view, spec):
+        return before
+    return None
 
 
 def may_inherit(service: Service, spec: ServiceSpec) -> bool:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+from collections.abc import Callable
 
 from shoal.core.services.data_sources import written_mounts
 from shoal.core.services.declarations import declaration_of
@@ -20,13 +21,15 @@ STOPPED_SERVER_NS = 60 * SECOND_NS
 
 def predecessor(view: SwarmView, task: Task) -> Task | None:
     """Return the last other task of a slot that has got as far as its node."""
-    earlier = (
-        each
-        for each in view.tasks_of_service(task.service_id)
-        if each.id != task.id and (each.slot or each.node_id) == (task.slot or task.node_id)
-        if each.status.container is not None or each.status.lifetime
-    )
-    return max(earlier, key=lambda each: each.meta.created_version, default=None)
+    return last_in_slot(view, task, lambda other: other.status.container is not None or bool(other.status.lifetime))
+
+
+def last_in_slot(view: SwarmView, task: Task, counts: Callable[[Task], bool]) -> Task | None:
+    """Return the newest other task of a task's slot that `counts`. For a global service, the node is the slot."""
+    place = task.slot or task.node_id
+    tasks = view.tasks_of_service(task.service_id)
+    others = [other for other in tasks if other.id != task.id and (other.slot or other.node_id) == place]
+    return max(filter(counts, others), key=lambda other: other.meta.created_version, default=None)
 
 
 def host_name_after(before: Task | None, task: Task, spec: ServiceSpec) -> str:
