@@ -9,16 +9,17 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 
 from shoal.core.cluster.feature_levels import has_level
-from shoal.core.placement.nodes import NodeInfo
+from shoal.core.placement.nodes import NodeInfo, survey
 from shoal.core.placement.resources import HostRequirements
 from shoal.core.services import constraint
 from shoal.core.services.constraint import Constraint
 from shoal.core.services.drivers import has_drivers
 from shoal.core.services.earlier_versions import is_of_earlier_version
+from shoal.core.view import SwarmView
 from shoal.language.platform import architecture_of
 from shoal.language.texts import size_text
 from shoal.model.base import Struct
-from shoal.model.objects import Node
+from shoal.model.objects import Node, Task
 from shoal.model.specs import Platform
 from shoal.model.states import Availability, NodeState
 
@@ -180,3 +181,9 @@ def scarcest(request: Request, infos: Iterable[NodeInfo]) -> str:
 def first_failure(request: Request, info: NodeInfo) -> Filter | None:
     """Return the first filter that a node fails, or None if it can run the task."""
     return next((one for one in FILTERS if not one.check(request, info)), None)
+
+
+def fits_beside(request: Request, node: Node, view: SwarmView, now_ns: int, stays: Callable[[Task], bool]) -> bool:
+    """Whether a node could run a task if it had only those of its present tasks that `stays` selects."""
+    info = survey([node], view, now_ns, stays)[node.id]
+    return first_failure(request, info) is None

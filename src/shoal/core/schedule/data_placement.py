@@ -1,6 +1,11 @@
 """The first step of a scheduling round: tasks go to the node that has their data, or wait for a node to return.
 
-What this step leaves is placed by load.
+For example, `db.1` has its volume on node A. Its next task goes to A, however busy that is. If A is down, a slot that
+waits for its data stays pending. Any other starts elsewhere after the failover delay, with a notice that it lacks its
+data.
+
+Data that exists nowhere yet gets its first home here too, near the rest of its stack. What this step leaves is placed
+by load.
 """
 
 from __future__ import annotations
@@ -30,8 +35,8 @@ from shoal.core.data.volumes.shared.lost_writers import is_guarded, wait_for_los
 from shoal.core.data.volumes.sharing import is_spread
 from shoal.core.data.volumes.writers import Writers
 from shoal.core.members.quorum import has_members
-from shoal.core.placement.filters import first_failure, takes_tasks
-from shoal.core.placement.nodes import NodeInfo, survey
+from shoal.core.placement.filters import first_failure, fits_beside, takes_tasks
+from shoal.core.placement.nodes import NodeInfo
 from shoal.core.placement.place import explain, place
 from shoal.core.placement.requests import avoided_nodes, request_for
 from shoal.core.schedule.plan import ASSIGNED_MESSAGE, keep_pending, placement_patch
@@ -62,6 +67,7 @@ from shoal.language.texts import duration_text
 from shoal.model.actions import Action, PatchTask
 from shoal.model.base import replace
 from shoal.model.objects import Node, Service, Task, node_name
+from shoal.model.specs import ServiceSpec
 from shoal.model.states import Availability, NodeState, TaskState
 from shoal.model.status.waits import Wait, WaitKind
 from shoal.model.volumes.moves import MOVES
@@ -108,12 +114,9 @@ class DataPlacement:
         for task in tasks:
             service, spec = self._view.service(task.service_id), self._view.revision_of(task).spec
             sources = sources_of(mounted_spec(self._view, spec), task.service_id, task.slot)
-            if service is not None and (reason := self._writers.reason_to_wait(task, service)):
+            reason = self._obstacle_on_any_node(task, service, spec)
+            if reason is not None:
                 self._hold(task, reason)
-            elif task.node_id and (missing := self._missing.of_task(task)):
-                self._hold(task, missing_wait(self._view, missing[0]))
-            elif task.node_id and (undefined := undefined_volumes(self._view, spec, task.node_id)):
-                self._hold(task, new_wait(WaitKind.UNDEFINED_VOLUME, undefined[0]))
             elif service is None or task.node_id:
                 self.others.append(task)
             elif (
@@ -122,7 +125,7 @@ class DataPlacement:
                 or self._follows_data(task, service, sources)
                 or self._waits_for_stranded(task, service)
             ):
-                continue
+                continue  # one of these has held or placed it
             elif has_members(service):
                 self._place(task, service, self._infos, ASSIGNED_MESSAGE)
             elif (
@@ -135,17 +138,35 @@ class DataPlacement:
                 homeless.append((task, service, sources))
             else:
                 self.others.append(task)
+
+        def writers_first(entry: tuple[Task, Service, tuple[DataSource, ...]]) -> tuple[bool, bool]:
+            task, _, sources = entry
+            return not sources, bool(self._writers_for(task))
+
         # readers come last, to find their writers placed
-        for task, service, sources in sorted(
-            homeless, key=lambda each: (not each[2], bool(self._writers_for(each[0])))
-        ):
+        for task, service, sources in sorted(homeless, key=writers_first):
             self._find_first_home(task, service, sources)
+
+    def _obstacle_on_any_node(self, task: Task, service: Service | None, spec: ServiceSpec) -> Wait | None:
+        """Return a wait that no choice of a node could end. The task of a global service has no choice."""
+        if service is not None and (reason := self._writers.reason_to_wait(task, service)):
+            return reason
+        if not task.node_id:
+            return None
+        missing = self._missing.of_task(task)
+        if missing:
+            return missing_wait(self._view, missing[0])
+        undefined = undefined_volumes(self._view, spec, task.node_id)
+        if undefined:
+            return new_wait(WaitKind.UNDEFINED_VOLUME, undefined[0])
+        return None
 
     def with_bindings(self, patches: list[PatchTask]) -> list[Action]:
         """Return the round's final patches, together with what the same entry says about their data."""
         view, catalog = self._view, self._homes.catalog
         by_load = {task.id: task for task in (*self.others, *self.crowded) if all_mounts(view.revision_of(task).spec)}
-        final = [self._assigned(by_load[each.id], each) if each.id in by_load else each for each in patches]
+        # the tasks that this step has placed are bound already
+        final = [self._assigned(by_load[patch.id], patch) if patch.id in by_load else patch for patch in patches]
         for service_id in {service_id for service_id, _ in self._bound}:
             update_waits(view, catalog, service_id)
         return [*catalog.plan(sorted({source for _, source in self._bound})), *self._rebuilds, *filter(None, final)]
@@ -154,7 +175,8 @@ class DataPlacement:
         """The loop that follows changed labels may not have run yet, for these services or their volumes' writers."""
         specs = {task.service_id: self._view.revision_of(task).spec for task in tasks}
         names = {name for id_, spec in specs.items() for name in mounted_volumes(spec, id_, 1)}
-        for service_id in sorted({*specs, *(each.id for name in names for each in self._homes.writers_of(name))}):
+        writer_ids = {writer.id for name in names for writer in self._homes.writers_of(name)}
+        for service_id in sorted(specs.keys() | writer_ids):
             update_bindings(self._view, self._homes.catalog, service_id)
 
     def _wake(self, at_ns: int | None) -> None:
@@ -162,7 +184,8 @@ class DataPlacement:
 
     def _assigned(self, task: Task, patch: PatchTask, is_rebuilt: bool = False) -> PatchTask | None:
         """Bind a task's slot to the node that it gets, and tell the node what to check; or hold it for damage there."""
-        if not (node_id := patch.node_id):
+        node_id = patch.node_id
+        if not node_id:
             return patch
         if not is_rebuilt:
             if damage := self._missing.damage_on(task, node_id):
@@ -179,13 +202,19 @@ class DataPlacement:
         return patch
 
     def _find_first_home(self, task: Task, service: Service, sources: tuple[DataSource, ...]) -> None:
-        if (home := self._home_of(task, service, sources)) is not None:
+        # a task that this round has placed meanwhile may have given it one
+        home = self._home_of(task, service, sources)
+        if home is not None:
             self._go_home(task, service, sources, home)
             return
         # a writer that starts later must be able to join its reader
-        specs = [service.spec, *(each.spec for each in (*self._writers_for(task), *self._companions.group_of(service)))]
-        common = {id_: info for id_, info in self._infos.items() if all(may_run_on(each, info.node) for each in specs)}
-        if node_id := self._place_with_stack(task, service, common if common and len(specs) > 1 else self._infos):
+        partners = [*self._writers_for(task), *self._companions.group_of(service)]
+        infos = self._infos
+        if partners:
+            for user in (service, *partners):
+                infos = {node_id: info for node_id, info in infos.items() if may_run_on(user.spec, info.node)}
+        node_id = self._place_with_stack(task, service, infos or self._infos)
+        if node_id:
             self._homes.placed_readers |= dict.fromkeys(read_volumes(service.spec, service.id, task.slot), node_id)
 
     def _place_with_stack(
@@ -193,13 +222,15 @@ class DataPlacement:
     ) -> str:
         """Place a task that has no home: with the users of its volumes, or else near the other data of its stack."""
         request = request_for(task, self._view.revision_of(task), service)
-        if (node := self._companions.required_node(task, service)) is not None:
+        node = self._companions.required_node(task, service)
+        if node is not None:
             infos = {node.id: self._infos[node.id]}
             if node.status.state != NodeState.UNKNOWN and not self._will_have_capacity(task, service, node):
                 details = {"node": node_name(node, node.id), "obstacle": _obstacle(node, explain(request, infos))}
                 self._hold(task, new_wait(WaitKind.COMPANION_NODE, service.spec.name, **details), node.id)
                 return ""
-        if (node_id := self._node_of_anonymous_volumes(task, service)) in infos:
+        node_id = self._node_of_anonymous_volumes(task, service)
+        if node_id in infos:
             return self._place(task, service, {node_id: infos[node_id]}, ASSIGNED_MESSAGE, left)
         for node_id in (*self._nodes_with_disks(task), *self._companions.preferred_nodes(service)):
             if node_id in infos and node_id not in avoided_nodes(task) and not first_failure(request, infos[node_id]):
@@ -208,12 +239,16 @@ class DataPlacement:
 
     def _node_of_anonymous_volumes(self, task: Task, service: Service) -> str:
         """Return the node on which a task would inherit volumes, if that can take it soon. No task waits longer."""
-        giver = None if task.replaces else previous_task_with_volumes(self._view, task)
-        node = self._view.node(giver.node_id) if giver is not None else None
+        previous = None if task.replaces else previous_task_with_volumes(self._view, task)
+        if previous is None:
+            return ""
+        node = self._view.node(previous.node_id)
         if node is None or node.id in avoided_nodes(task):
             return ""
         is_connecting = node.status.state == NodeState.UNKNOWN
-        return node.id if is_connecting or self._will_have_capacity(task, service, node) else ""
+        if is_connecting or self._will_have_capacity(task, service, node):
+            return node.id
+        return ""
 
     def _needs_place_by_storage(self, task: Task) -> bool:
         spec = self._view.revision_of(task).spec
@@ -235,7 +270,9 @@ class DataPlacement:
         """Return the services that write what a task only reads, unless it is meant for several nodes."""
         spec = self._view.revision_of(task).spec
         names = read_volumes(spec, task.service_id, task.slot)
-        return [each for name in names if not is_spread(spec) for each in self._homes.writers_of(name)]
+        if not names or is_spread(spec):
+            return []
+        return [writer for name in names for writer in self._homes.writers_of(name)]
 
     def _waits_for_lower_slot(self, task: Task, service: Service) -> bool:
         """Hold the first task of a stateful slot while a lower one is starting; return whether it is held."""
@@ -258,12 +295,16 @@ class DataPlacement:
         if is_member and (rebuild := plan_rebuild(self._view, self._homes, task, service, self._now_ns)):
             self._rebuild(task, service, rebuild)
             return True
-        home = home if move is None else home_after(move, task, service, home)
-        if missing := self._missing.of_task(task):
-            if not (node_id := new_place(self._view, missing, home)):
-                self._hold(task, missing_wait(self._view, min(missing, key=lambda each: len(each.found_on))))
+        if move is not None:
+            home = home_after(move, task, service, home)
+        missing = self._missing.of_task(task)
+        if missing:
+            node_id = new_place(self._view, missing, home)
+            if not node_id:
+                self._hold(task, missing_wait(self._view, min(missing, key=lambda volume: len(volume.found_on))))
                 return True
             home = Home(source=missing[0].name, node_ids=(node_id,), is_own=True)
+        # a recent move or restore leaves no doubt about where the data is
         is_settled = move is not None and (not move.is_tidy or move.ended_at_ns >= task.meta.created_at_ns)
         if not is_settled and (doubt := self._missing.doubt_after_recovery(task, home)):
             self._hold(task, doubt)
@@ -295,11 +336,12 @@ class DataPlacement:
     def _go_home(
         self, task: Task, service: Service, sources: tuple[DataSource, ...], home: Home, is_moving: bool = False
     ) -> None:
+        """Place a task at its home. If that can't take it now, the task waits, or leaves unless it is bound there."""
         infos = self._home_infos(task, service, home)
         request = request_for(task, self._view.revision_of(task), service)
         is_resuming = bool(task.replaces) and STATEFUL.of(service.spec.labels) is not False
         is_bound = is_moving or is_resuming or self._homes.waits(service, task.slot, sources)
-        if not STATEFUL.is_set(service.spec.labels) and all(each.name != home.source for each in sources):
+        if not STATEFUL.is_set(service.spec.labels) and all(source.name != home.source for source in sources):
             # a task that only reads there waits if the writer does
             is_bound |= any(map(self._homes.waits, self._homes.writers_of(home.source)))
         usable = {node_id: info for node_id, info in infos.items() if first_failure(request, info) is None}
@@ -317,10 +359,11 @@ class DataPlacement:
             self.crowded.append(task)
         else:
             # of several nodes, one that may be usable soon decides
-            info = min(infos.values(), key=lambda each: (takes_tasks(each.node), is_down(each.node)))
+            info = min(infos.values(), key=lambda info: (takes_tasks(info.node), is_down(info.node)))
             self._wait_or_leave(task, service, home, info.node, explain(request, {info.node.id: info}), is_bound)
 
     def _wait_or_leave(self, task: Task, service: Service, home: Home, node: Node, lack: str, is_bound: bool) -> None:
+        """Decide for a task whose home can't run it. `lack`: the scheduler's explanation."""
         name = node_name(node, node.id)
         if node.status.state not in (NodeState.READY, NodeState.DOWN):
             # every node is in this state for a moment after a change of the leader
@@ -369,7 +412,8 @@ class DataPlacement:
         return node_id
 
     def _hold(self, task: Task, reason: Wait | str, awaited_node_id: str = "") -> None:
-        if (patch := keep_pending(task, reason, self._now_ns, awaited_node_id)) is not None:
+        patch = keep_pending(task, reason, self._now_ns, awaited_node_id)
+        if patch is not None:
             self.patches.append(patch)
 
     def _waits_for_stranded(self, task: Task, service: Service) -> bool:
@@ -411,8 +455,10 @@ class DataPlacement:
         delay_ns = failover_delay_ns(
             self._view.cluster(), has_data=has_data, can_wait=can_wait, is_silent=is_silent(node)
         )
-        if peer := stranded_peer(self._view, self._homes, task, node):
+        peer = stranded_peer(self._view, self._homes, task, node)
+        if peer:
             delay_ns = max(delay_ns, STRANDED_PEER_DELAY_NS)
+        # the delay counts from the first stand-in, so that a further one doesn't begin it again
         stranded = {other.id for other in self._slot_of(task) if other.is_wanted and other.node_id == node.id}
         earlier = [other.meta.created_at_ns for other in self._slot_of(task) if other.stands_in_for in stranded]
         due_at_ns = min([task.trying_since_ns or task.meta.created_at_ns, *earlier]) + delay_ns
@@ -434,8 +480,11 @@ class DataPlacement:
             return True
         if task.service_id not in self._is_serving:
             self._is_serving[task.service_id] = any(
-                each.is_ready and each.is_wanted and not each.withheld and not is_down(self._view.node(each.node_id))
-                for each in self._view.tasks_of_service(task.service_id)
+                other.is_ready
+                and other.is_wanted
+                and not other.withheld
+                and not is_down(self._view.node(other.node_id))
+                for other in self._view.tasks_of_service(task.service_id)
             )
         return self._is_serving[task.service_id]
 
@@ -448,7 +497,9 @@ class DataPlacement:
             return None  # an update decides whether the two may overlap
         if task.replaces:
             return None  # its node holds it back, and can then start it without a leader
-        for node_id in (node_id for node_id, info in infos.items() if not is_down(info.node)):
+        for node_id, info in infos.items():
+            if is_down(info.node):
+                continue
             for other in filter(_is_stopping, self._view.tasks_of_node(node_id)):
                 if task.desired_state == TaskState.READY and other.desired_state != TaskState.REMOVE:
                     continue
@@ -459,11 +510,14 @@ class DataPlacement:
     def _will_have_capacity(self, task: Task, service: Service, node: Node) -> bool:
         """Whether a node can run a task once the others of its slot, and all that are stopping there, are gone."""
         leaving = {other.id for other in self._slot_of(task)}
-        info = survey([node], self._view, self._now_ns, lambda each: each.id not in leaving and each.is_wanted)[node.id]
-        return first_failure(request_for(task, self._view.revision_of(task), service), info) is None
+        request = request_for(task, self._view.revision_of(task), service)
+        return fits_beside(
+            request, node, self._view, self._now_ns, lambda other: other.id not in leaving and other.is_wanted
+        )
 
 
 def _attracts_others(service: Service, sources: tuple[DataSource, ...]) -> bool:
+    """Whether the node that a service gets is one that the rest of its stack will prefer."""
     return has_one_slot(service.spec) and (bool(sources) or is_label_proxy(service.spec))
 
 

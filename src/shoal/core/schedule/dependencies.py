@@ -1,5 +1,8 @@
 """Services whose tasks wait for other services, by the label `shoal.depends-on`. Pure.
 
+For example, `web` waits for `migrate` to complete, and `migrate` for `db` to run. A deployment writes all three at
+once, and the scheduler then gives them their nodes in that order.
+
 A waiting task is PENDING and says what it waits for. Only first starts and updates wait: a running task continues if
 a dependency stops, and one that ends is replaced. Rollbacks and further tasks of a release that has run must not be
 held up by a dependency that is gone or broken.
@@ -67,9 +70,10 @@ def what_is_waited_for(service: Service, view: SwarmView) -> Wait | None:
             return wait
     # The services in between still have their old tasks, so their own conditions hold while a migration is pending.
     for other in _awaited_by_dependencies(service, view):
-        if (not is_established or _is_on_first_try(other, view)) and (
-            wait := _lack_of_completion(service, other, view)
-        ):
+        if is_established and not _is_on_first_try(other, view):
+            continue
+        wait = _lack_of_completion(service, other, view)
+        if wait is not None:
             return wait
     return None
 
@@ -80,10 +84,12 @@ def _wait_for(service: Service, other: Service, condition: str, view: SwarmView)
     if is_asleep(other):
         return None
     if condition == RUNNING:
-        is_met, text = any(_runs(task, other, view) for task in _counted(service, other, view)), "to run"
-    else:
-        is_met, text = _is_off(other) or any(map(_has_started, _counted(service, other, view))), "to start"
-    return None if is_met else new_wait(WaitKind.DEPENDENCY, other.spec.name, condition=text)
+        if any(_runs(task, other, view) for task in _counted(service, other, view)):
+            return None
+        return new_wait(WaitKind.DEPENDENCY, other.spec.name, condition="to run")
+    if _is_off(other) or any(map(_has_started, _counted(service, other, view))):
+        return None
+    return new_wait(WaitKind.DEPENDENCY, other.spec.name, condition="to start")
 
 
 def health_wait(service: Service, view: SwarmView) -> HealthWait:
@@ -108,7 +114,7 @@ def health_wait(service: Service, view: SwarmView) -> HealthWait:
                 WaitKind.DEPENDENCY, dependency.service, condition="to become healthy, for a limited time"
             )
             waits.append(HealthWait(reason=reason, until_ns=_healthy_by_ns(other, view, longest_ns)))
-    return max(waits, key=lambda each: each.until_ns)
+    return max(waits, key=lambda wait: wait.until_ns)
 
 
 def _cannot_afford_failure(service: Service) -> bool:
@@ -120,19 +126,20 @@ def _cannot_afford_failure(service: Service) -> bool:
 
 def _healthy_by_ns(service: Service, view: SwarmView, longest_ns: int) -> int:
     """Return when a service that is starting should be healthy; 0 if it is, or isn't starting."""
-    tasks = [each for each in view.tasks_of_service(service.id) if each.is_wanted]
+    tasks = [task for task in view.tasks_of_service(service.id) if task.is_wanted]
     if is_under_way(service):
-        tasks = [each for each in tasks if not _is_outdated(each, service, view)]
-    if any(_runs(each, service, view) for each in tasks):
+        tasks = [task for task in tasks if not _is_outdated(task, service, view)]
+    if not tasks or any(_runs(task, service, view) for task in tasks):
         return 0
     container = service.spec.task_template.container_spec
     # managers don't know the health check of an image
     check = (container.healthcheck if container else None) or HealthConfig()
     checks_ns = (check.interval or DEFAULT_INTERVAL_NS) * (check.retries or DEFAULT_RETRIES)
     limit_ns = check.start_period + min(max(checks_ns, MIN_HEALTH_WAIT_NS), MAX_HEALTH_WAIT_NS)
-    limit_ns += 0 if any(map(awaits_health, tasks)) else RESTART_WAIT_NS
-    starts_ns = [each.trying_since_ns or each.status.applied_at_ns for each in tasks]
-    return min(starts_ns) + min(limit_ns, longest_ns) if starts_ns else 0
+    if not any(map(awaits_health, tasks)):
+        limit_ns += RESTART_WAIT_NS
+    started_at_ns = min(task.trying_since_ns or task.status.applied_at_ns for task in tasks)
+    return started_at_ns + min(limit_ns, longest_ns)
 
 
 def _is_established(service: Service, view: SwarmView) -> bool:
@@ -140,27 +147,29 @@ def _is_established(service: Service, view: SwarmView) -> bool:
     if runs_once(service.spec) or is_under_way(service):
         return False
     tasks = view.tasks_of_service(service.id)
-    latest = max(filter(has_run, tasks), key=lambda each: each.meta.created_at_ns, default=None)
-    wanted = (each for each in tasks if each.is_wanted)
-    return latest is not None and not any(_is_outdated(each, service, view) for each in (latest, *wanted))
+    latest = max(filter(has_run, tasks), key=lambda task: task.meta.created_at_ns, default=None)
+    wanted = (task for task in tasks if task.is_wanted)
+    return latest is not None and not any(_is_outdated(task, service, view) for task in (latest, *wanted))
 
 
 def _is_on_first_try(service: Service | None, view: SwarmView) -> bool:
     """Whether a migration is being run, and hasn't failed so far."""
-    tasks = view.tasks_of_service(service.id) if service is not None and not is_rollback(service) else ()
+    if service is None or is_rollback(service):
+        return False
+    tasks = view.tasks_of_service(service.id)
     return any(
-        each.is_wanted and TaskState.ASSIGNED <= each.status.state <= TaskState.RUNNING and not each.is_restart
-        for each in tasks
+        task.is_wanted and TaskState.ASSIGNED <= task.status.state <= TaskState.RUNNING and not task.is_restart
+        for task in tasks
     )
 
 
 def _is_restored_job(service: Service, view: SwarmView) -> bool:
     """Whether a job has returned to an earlier revision. Jobs have no update status that would say so."""
     return service.job_status is not None and any(
-        each.spec_version < service.spec_version
-        and each.spec.labels == service.spec.labels
-        and is_same_release(each.spec, service.spec)
-        for each in view.revisions_of(service.id)
+        revision.spec_version < service.spec_version
+        and revision.spec.labels == service.spec.labels
+        and is_same_release(revision.spec, service.spec)
+        for revision in view.revisions_of(service.id)
     )
 
 
@@ -227,11 +236,15 @@ def _lack_of_completion(service: Service, other: Service, view: SwarmView) -> Wa
     done = {place for place, slot in slots.items() if _is_done(slot, other, view)}
     if has_slots(other.spec):
         job = other.spec.mode.replicated_job
-        is_complete = len(done) >= (max(replicas_of(other.spec), 1) if job is None else job.total_completions or 0)
+        needed_count = max(replicas_of(other.spec), 1) if job is None else job.total_completions or 0
+        is_complete = len(done) >= needed_count
     else:
+        # a global job isn't awaited on nodes that can't run it now
         nodes = (view.node(str(place)) for place in slots if place not in done)
         is_complete = bool(done) and not any(node is not None and takes_tasks(node) for node in nodes)
-    return None if is_complete else new_wait(WaitKind.DEPENDENCY, other.spec.name, condition="to complete")
+    if is_complete:
+        return None
+    return new_wait(WaitKind.DEPENDENCY, other.spec.name, condition="to complete")
 
 
 def _has_gone_back(service: Service) -> bool:

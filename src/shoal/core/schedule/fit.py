@@ -1,4 +1,8 @@
-"""Checks whether new or changed services would find nodes for all of their tasks, without assigning anything."""
+"""Checks whether new or changed services would find nodes for all of their tasks, without assigning anything.
+
+`stack plan` asks this. If three replicas reserve 2 GB each, and two nodes have 3 GB free, it says that two of three
+tasks have a node, and why.
+"""
 
 from __future__ import annotations
 
@@ -80,10 +84,10 @@ def _fit(
     home = HOME.of(spec.labels) if STATEFUL.of(spec.labels) is not False else ""
     at_home = {id_: info for id_, info in infos.items() if home and home in (id_, info.node.description.hostname)}
     found = place(request, count, at_home or infos)
-    names = ", ".join(node_name(info.node, id_) for id_, info in at_home.items())
-    explanation = (
-        f"its data is on node {names}: {found.explanation}" if names and found.explanation else found.explanation
-    )
+    explanation = found.explanation
+    if at_home and explanation:
+        names = ", ".join(node_name(info.node, node_id) for node_id, info in at_home.items())
+        explanation = f"its data is on node {names}: {explanation}"
     return Fit(name=spec.name, wanted=count, placed=len(found.node_ids), explanation=explanation)
 
 

@@ -48,7 +48,9 @@ def plan_handover(view: SwarmView, service: Service, leaving: Iterable[Node], no
     # the other half serves meanwhile
     half = sorted(tasks, key=lambda task: task.slot)[: max(1, len(tasks) // 2)]
     is_in_time = all(shutdown_stage(nodes[task.node_id]) == ShutdownStage.HANDING_OVER for task in half)
-    return Handover(evicted_ids=frozenset(task.id for task in half if is_in_time))
+    if not is_in_time:
+        return Handover()
+    return Handover(evicted_ids=frozenset(task.id for task in half))
 
 
 def awaited_services(view: SwarmView, tasks: Iterable[Task], now_ns: int) -> list[str]:

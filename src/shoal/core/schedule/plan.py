@@ -1,8 +1,12 @@
-"""One scheduling round: every pending task gets a node, or the reason why there is none."""
+"""One scheduling round: every pending task gets a node, or the reason why there is none.
+
+A round has three steps. `hold_back` keeps the tasks that wait for another service, `data_placement.py` decides for
+those with data, and `plan_placement` places the rest by load, the tasks of one revision together.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 
 from shoal.core.placement.nodes import NodeInfo
 from shoal.core.placement.place import Placement, confirm, place
@@ -47,9 +51,10 @@ def plan_placement(
         service = view.service(members[0].service_id)
         request = request_for(members[0], view.revision_of(members[0]), service)
         # a request waits for a service that wakes, so it starts where its image is
-        last_node_id = service.scaling.node_id if service is not None and service.scaling is not None else ""
-        others = infos.keys() - {last_node_id} if last_node_id in infos else ()
-        found = place(request, len(members), infos, avoided or others)
+        unwanted_ids: Collection[str] = avoided
+        if not avoided and service is not None and service.scaling is not None and service.scaling.node_id in infos:
+            unwanted_ids = infos.keys() - {service.scaling.node_id}
+        found = place(request, len(members), infos, unwanted_ids)
         for position, task in enumerate(members):
             patches.append(placement_patch(task, found, position, ASSIGNED_MESSAGE, now_ns))
     return [patch for patch in patches if patch is not None]
@@ -74,14 +79,18 @@ def hold_back(tasks: Iterable[Task], view: SwarmView, now_ns: int) -> tuple[list
 def ends_of_waits_ns(tasks: Iterable[Task], view: SwarmView, now_ns: int) -> list[int]:
     """Return the times at which `hold_back` lets some of these tasks go although nothing has changed."""
     services = filter(None, map(view.service, sorted({task.service_id for task in tasks})))
-    return [until_ns for each in services if (until_ns := health_wait(each, view).until_ns) > now_ns]
+    ends_ns = [health_wait(service, view).until_ns for service in services]
+    return [end_ns for end_ns in ends_ns if end_ns > now_ns]
 
 
 def _reason_to_wait(service: Service, view: SwarmView, now_ns: int) -> Wait | None:
     if service.awaits_start and has_named_volumes(service.spec):
         return new_wait(WaitKind.ADOPTION, service.spec.name)
-    wait = health_wait(service, view)
-    return what_is_waited_for(service, view) or (wait.reason if wait.until_ns > now_ns else None)
+    for_dependency = what_is_waited_for(service, view)
+    if for_dependency is not None:
+        return for_dependency
+    for_health = health_wait(service, view)
+    return for_health.reason if for_health.until_ns > now_ns else None
 
 
 def keep_pending(task: Task, reason: Wait | str, now_ns: int, awaited_node_id: str = "") -> PatchTask | None:
@@ -89,7 +98,10 @@ def keep_pending(task: Task, reason: Wait | str, now_ns: int, awaited_node_id: s
 
     `reason`: what it waits for, or the explanation why no node suits it.
     """
-    wait, err = (reason, wait_message(reason)) if isinstance(reason, Wait) else (None, reason)
+    if isinstance(reason, Wait):
+        wait, err = reason, wait_message(reason)
+    else:
+        wait, err = None, reason
     if task.status.err == err and task.awaited_node_id == awaited_node_id:
         return None
     status = TaskStatus(state=TaskState.PENDING, timestamp_ns=now_ns, message=task.status.message, err=err, wait=wait)

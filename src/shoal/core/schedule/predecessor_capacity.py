@@ -10,8 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from shoal.core.orchestrate.phase import is_halted, starts_beside
-from shoal.core.placement.filters import first_failure
-from shoal.core.placement.nodes import survey
+from shoal.core.placement.filters import fits_beside
 from shoal.core.placement.requests import request_for
 from shoal.core.view import SwarmView
 from shoal.model.actions import PatchTask
@@ -35,8 +34,8 @@ def fits_instead(
     if node is None or task.node_id not in ("", node.id):
         return False
 
-    info = survey([node], view, now_ns, lambda other: other.id != leaving.id)[node.id]
-    return first_failure(request_for(task, view.revision_of(task), view.service(task.service_id)), info) is None
+    request = request_for(task, view.revision_of(task), view.service(task.service_id))
+    return fits_beside(request, node, view, now_ns, lambda other: other.id != leaving.id)
 
 
 def plan_takeovers(

@@ -22,12 +22,13 @@ def stranded_peer(view: SwarmView, homes: Homes, stand_in: Task, node: Node) -> 
     """Return the name of a stateful service that stays on a node that is down, and shares a network with the task."""
     if node.status.host != HostState.UP or not stand_in.stands_in_for:
         return ""
-    networks = {each.target for each in view.revision_of(stand_in).spec.task_template.networks}
+    networks = {network.target for network in view.revision_of(stand_in).spec.task_template.networks}
     for peer in filter(is_serving, view.tasks_of_node(node.id)):
-        if (service := view.service(peer.service_id)) is None:
+        service = view.service(peer.service_id)
+        if service is None:
             continue
         spec = service.spec
-        shares_network = any(each.network_id in networks for each in peer.attachments)
+        shares_network = any(attachment.network_id in networks for attachment in peer.attachments)
         stays = homes.waits(service, peer.slot)
         if peer.service_id != stand_in.service_id and shares_network and stays and not FAILOVER.of(spec.labels):
             return spec.name
