@@ -1,4 +1,9 @@
-"""Decides when a member whose data is lost may start empty, so that the others rebuild it, and on which nodes."""
+"""Decides when a member whose data is lost may start empty, so that the others rebuild it, and on which nodes.
+
+For example, the node of `db.3` is removed. If `db.1` and `db.2` work, `db.3` starts on a node that has neither another
+member nor a volume of its name. Without a majority it waits, since empty members could outvote the one with the data.
+Only one member is rebuilt at a time.
+"""
 
 from __future__ import annotations
 
@@ -38,9 +43,9 @@ class Rebuild(Struct):
 def plan_rebuild(view: SwarmView, homes: Homes, task: Task, service: Service, now_ns: int) -> Rebuild | None:
     """Return how to go on with a member that can't return to its data; None if it can, or never had any."""
     home = members_of(view, service).homes.get(task.slot)
-    names = [each.name for each in sources_of(view.revision_of(task).spec, service.id, task.slot)]
+    names = [source.name for source in sources_of(view.revision_of(task).spec, service.id, task.slot)]
     bindings = list(filter(None, (homes.catalog.newest_binding(service.spec.name, task.slot, name) for name in names)))
-    if home is None or any(_has_moved(homes.catalog, home, each) for each in bindings):
+    if home is None or any(_has_moved(homes.catalog, home, binding) for binding in bindings):
         return None
     node = view.node(home.node_id)
     if node is not None and not is_down(node):
@@ -51,21 +56,24 @@ def plan_rebuild(view: SwarmView, homes: Homes, task: Task, service: Service, no
         is_given_up = is_inherited and not bindings and not any(has_volume(view, node, name) for name in names)
         if not home.is_rebuilding and not is_given_up and not any(map(homes.catalog.is_gone, bindings)):
             return None
-    free = [each for each in view.nodes() if each.id not in nodes_of_other_members(view, service, task.slot)]
-    # the same host has joined again with its disk or, without a majority, a person has provided the volumes
-    if provided := tuple(
-        each.id
-        for each in free
-        if names and not is_down(each) and all(name in (each.volumes or ()) for name in names)
-        if not _has_old_copy(homes.catalog, each, service, task.slot)
-        and (each.description.hostname == home.hostname or (node is None and not has_majority(view, service)))
-    ):
-        return Rebuild(lost=home, node_ids=provided)
+    taken = nodes_of_other_members(view, service, task.slot)
+    free = [other for other in view.nodes() if other.id not in taken]
+    provided = []
+    for other in free:
+        has_all_volumes = bool(names) and set(names) <= set(other.volumes or ())
+        if is_down(other) or not has_all_volumes or _has_old_copy(homes.catalog, other, service, task.slot):
+            continue
+        has_joined_again = other.description.hostname == home.hostname
+        is_provided_by_hand = node is None and not has_majority(view, service)
+        if has_joined_again or is_provided_by_hand:
+            provided.append(other.id)
+    if provided:
+        return Rebuild(lost=home, node_ids=tuple(provided))
     if node is not None and is_down(node) and (wait := _wait_for_node(view, task, service, node, now_ns)):
-        return Rebuild(lost=home, waits_for=wait[0], wake_at_ns=wait[1])
-    empty = tuple(
-        each.id for each in free if takes_tasks(each) and not any(has_volume(view, each, name) for name in names)
-    )
+        for_node, due_ns = wait
+        return Rebuild(lost=home, waits_for=for_node, wake_at_ns=due_ns)
+    usable = filter(takes_tasks, free)
+    empty = tuple(other.id for other in usable if not any(has_volume(view, other, name) for name in names))
     if reason := _obstacle(view, service, task.slot, names, bool(empty)):
         return Rebuild(lost=home, waits_for=reason)
     return Rebuild(lost=home, node_ids=empty)
@@ -87,6 +95,7 @@ def _has_old_copy(catalog: Catalog, node: Node, service: Service, slot: int) -> 
 def _wait_for_node(
     view: SwarmView, task: Task, service: Service, node: Node, now_ns: int
 ) -> tuple[Wait, int | None] | None:
+    """Return the wait for a node that is down, and its end; None once it is over. A primary's wait has no end."""
     name, after_ns = node_name(node, node.id), REPLACE_AFTER.of(service.spec.labels)
     due_ns = node.meta.updated_at_ns + after_ns
     primary = primary_of(view, service.id)
@@ -97,6 +106,7 @@ def _wait_for_node(
 
 
 def _obstacle(view: SwarmView, service: Service, slot: int, names: list[str], has_empty_node: bool) -> Wait | None:
+    """Return why a member must not start empty now, or None."""
     if has_empty_node and restores_itself(view, service, slot):
         return None
     if not has_majority(view, service) and not can_copy_from_seed(view, service, slot):
@@ -107,7 +117,9 @@ def _obstacle(view: SwarmView, service: Service, slot: int, names: list[str], ha
         node = view.node(home.node_id)
         if other != slot and other <= wanted_replicas(service) and home.is_rebuilding and node and takes_tasks(node):
             return new_wait(WaitKind.REBUILD, service.spec.name, slot=str(other))
-    return None if has_empty_node else new_wait(WaitKind.EMPTY_NODE, service.spec.name)
+    if not has_empty_node:
+        return new_wait(WaitKind.EMPTY_NODE, service.spec.name)
+    return None
 
 
 def rebuilding(view: SwarmView, task: Task, service: Service, node: Node) -> list[Action]:
@@ -118,12 +130,9 @@ def rebuilding(view: SwarmView, task: Task, service: Service, node: Node) -> lis
     home = MemberHome(
         node_id=node.id, hostname=node_name(node, node.id), rank=task.meta.created_version, is_rebuilding=True
     )
-    lost = (each for each in view.tasks_of_service(service.id) if each.slot == task.slot and each.is_wanted)
-    return [
-        MEMBERS.put(view, service.id, replace(before, homes=before.homes | {task.slot: home})),
-        *(
-            PatchTask(id=each.id, desired_state=TaskState.SHUTDOWN)
-            for each in lost
-            if each.node_id not in ("", node.id)
-        ),
-    ]
+    actions = [MEMBERS.put(view, service.id, replace(before, homes=before.homes | {task.slot: home}))]
+    for other in view.tasks_of_service(service.id):
+        is_elsewhere = other.node_id not in ("", node.id)
+        if other.slot == task.slot and other.is_wanted and is_elsewhere:
+            actions.append(PatchTask(id=other.id, desired_state=TaskState.SHUTDOWN))
+    return actions

@@ -1,4 +1,8 @@
-"""Finds the data in anonymous volumes, and the changes that leave it behind. Pure."""
+"""Finds the data in anonymous volumes, and the changes that leave it behind. Pure.
+
+An image may declare a volume that no file mentions, as PostgreSQL's does. That volume belongs to one task. Unless the
+next task inherits it, an update starts with an empty database, and the old files go with the old task.
+"""
 
 from __future__ import annotations
 
@@ -22,22 +26,26 @@ NAMING = "mount a named volume exactly there, which starts empty, and copy the f
 
 def anonymous_targets(task: Task, spec: ServiceSpec) -> list[str]:
     """Return where a task has an anonymous volume, unless that is known to be empty or declared dispensable."""
-    used = (each for each in task.anonymous_volumes if each not in task.status.unused_volumes)
-    return [each for each in used if not is_listed_in(BACKUP_SKIP, spec, Mount(target=each))]
+    used = (target for target in task.anonymous_volumes if target not in task.status.unused_volumes)
+    return [target for target in used if not is_listed_in(BACKUP_SKIP, spec, Mount(target=target))]
 
 
 def abandoned_data(view: SwarmView, after: Service) -> list[str]:
     """Return a warning for each path at which an update or a rollback hides the files of an anonymous volume."""
-    holders = {
-        target: task for task, target in _of_replaced_tasks(view, after) if not _is_kept(view, task, target, after)
-    }
-    return [
-        f"service {after.spec.name} starts without its files at {target}, which are in an anonymous volume and are "
-        f"deleted with the old task. To keep them, mount a named volume there, deploy, and then run `shoal cp "
-        f"{shlex.quote(f'{task.id}:{target}/.')} - | shoal volume import VOLUME`. If you don't need them, list "
-        f"{target} in the label {BACKUP_SKIP.label}"
-        for target, task in holders.items()
-    ]
+    holders = {}
+    for task, target in _of_replaced_tasks(view, after):
+        if not _is_kept(view, task, target, after):
+            holders[target] = task
+    warnings = []
+    for target, task in holders.items():
+        old_files = shlex.quote(f"{task.id}:{target}/.")
+        warnings.append(
+            f"service {after.spec.name} starts without its files at {target}, which are in an anonymous volume and are "
+            f"deleted with the old task. To keep them, mount a named volume there, deploy, and then run `shoal cp "
+            f"{old_files} - | shoal volume import VOLUME`. If you don't need them, list "
+            f"{target} in the label {BACKUP_SKIP.label}"
+        )
+    return warnings
 
 
 def emptied_targets(view: SwarmView, after: Service) -> tuple[str, ...]:
@@ -51,12 +59,14 @@ def emptied_targets(view: SwarmView, after: Service) -> tuple[str, ...]:
 
 
 def _of_replaced_tasks(view: SwarmView, after: Service) -> Iterator[tuple[Task, str]]:
+    """Yield the tasks that a change replaces, with each path at which they have anonymous data."""
     if is_meant_to_end(after):
         return
     for task in view.tasks_of_service(after.id):
         has_volumes = task.is_wanted and task.status.anonymous_volumes
         if has_volumes and is_dirty(task, after, view.revision_of, view.node(task.node_id)):
-            yield from ((task, target) for target in anonymous_targets(task, after.spec))
+            for target in anonymous_targets(task, after.spec):
+                yield task, target
 
 
 def _is_kept(view: SwarmView, task: Task, target: str, after: Service) -> bool:

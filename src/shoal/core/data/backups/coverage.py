@@ -1,4 +1,9 @@
-"""Notices that the backups of data end while it still exists, whichever client, rollback or removal has caused that."""
+"""Notices that the backups of data end while it still exists, whichever client, rollback or removal has caused that.
+
+For example, somebody adds backups with `service update`, and the next deployment drops those labels. No backup fails,
+since none is due. So each volume has a record of the `best` protection that it has had, and gets a finding while the
+`current` one is less.
+"""
 
 from __future__ import annotations
 
@@ -63,27 +68,33 @@ def _coverage_warnings(view: SwarmView, before: Service | None, after: Service) 
     if before is not None:
         earlier = _coverage_by(subjects_of(view, before))
     else:
-        names = (each.name for each in sources_of(after.spec, after.id, 1))
-        earlier = {
-            name: found for name in names if (found := COVERAGES.get(view, name)) and _may_exist(view, name, found)
-        }
-    own = _coverage_by(subjects_of(view, after)) if earlier else {}
+        # a new service may take up the data of a removed one
+        earlier = {}
+        for source in sources_of(after.spec, after.id, 1):
+            recorded = COVERAGES.get(view, source.name)
+            if recorded is not None and _may_exist(view, source.name, recorded):
+                earlier[source.name] = recorded
+    if not earlier:
+        return []
+    own = _coverage_by(subjects_of(view, after))
     # other services can only add protection, so they are only asked if this one gives less
     if all(name in own and own[name].current >= coverage.best for name, coverage in earlier.items()):
         return []
-    others = (each for each in subjects(view) if each.name != after.spec.name)
-    left = {name: each.current for name, each in _coverage_by([*others, *subjects_of(view, after)]).items()}
-    return [
-        f"service {after.spec.name}: {name} {_loss_text(current)}; {_remedy(name)}"
-        for name, coverage in earlier.items()
-        if (current := left.get(name, Protection.NONE)) < coverage.best
-    ]
+    others = (subject for subject in subjects(view) if subject.name != after.spec.name)
+    left = {name: coverage.current for name, coverage in _coverage_by([*others, *subjects_of(view, after)]).items()}
+    warnings = []
+    for name, coverage in earlier.items():
+        current = left.get(name, Protection.NONE)
+        if current < coverage.best:
+            warnings.append(f"service {after.spec.name}: {name} {_loss_text(current)}; {_remedy(name)}")
+    return warnings
 
 
 def _coverage_by(backed_up: Iterable[Subject]) -> dict[str, Coverage]:
+    """Return the protection that these backups give, by the name of the data."""
     found = {}
     # of services that share a volume, the best counts
-    for subject in sorted(backed_up, key=lambda each: (each.settings.schedule is not None, each.name)):
+    for subject in sorted(backed_up, key=lambda subject: (subject.settings.schedule is not None, subject.name)):
         level = Protection.BY_HAND if subject.settings.schedule is None else Protection.SCHEDULED
         for name in subject.volumes or subject.names:
             is_volume = bool(subject.volumes) and is_volume_name(name)
@@ -104,7 +115,9 @@ def _subject(name: str) -> str:
 
 
 def _loss_text(current: Protection) -> str:
-    return "is no longer backed up" + (" on a schedule" if current == Protection.BY_HAND else "")
+    if current == Protection.BY_HAND:
+        return "is no longer backed up on a schedule"
+    return "is no longer backed up"
 
 
 def _remedy(name: str) -> str:

@@ -14,4 +14,6 @@ exec /bin/sh -c "$1"
 
 def dump_arguments(command: str) -> tuple[str, ...]:
     """Return the arguments that run a command so that a pipeline fails if any of its programs does."""
-    return ("/bin/sh", "-c", _WITH_PIPEFAIL, "sh", command) if "|" in command else ("/bin/sh", "-c", command)
+    if "|" in command:
+        return ("/bin/sh", "-c", _WITH_PIPEFAIL, "sh", command)
+    return ("/bin/sh", "-c", command)

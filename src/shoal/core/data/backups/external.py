@@ -1,4 +1,8 @@
-"""Data that its service saves by itself. The command in `shoal.backup.external` says up to which time."""
+"""Data that its service saves by itself. The command in `shoal.backup.external` says up to which time.
+
+For example, PostgreSQL sends its log to a bucket, and Shoal makes no backup of it. Its node runs the command twice a
+minute. If that fails, or the time that it prints is over five minutes old, the service gets a finding.
+"""
 
 from __future__ import annotations
 
@@ -39,6 +43,7 @@ def after_report(status: TaskStatus, output: str, error: str, remarks: str = "")
     if not error:
         lines = (printable_line(line) for line in remarks.splitlines() if line.startswith((_RISK, _BUILT)))
         status = replace(status, saving_remarks=tuple(lines))
+    # seconds since 1970, but no more than fit into 64 bits as nanoseconds
     if re.fullmatch(r"[0-9]{1,9}|[1-8][0-9]{9}", text):
         return replace(
             status, saved_until_ns=int(text) * SECOND_NS, saving_error=error, overrules_saved_times=bool(error)
@@ -52,39 +57,50 @@ def saved_times(view: SwarmView) -> Iterator[tuple[Service, int]]:
     """Yield the services that save their own data, each with the time up to which it has; 0 if that is unknown."""
     for service in view.services():
         if command_of(service.spec.labels):
-            overruling = [each for each in _running(view, service) if each.status.overrules_saved_times]
+            # a time that comes with an error counts, even if other tasks have reported a later one
+            overruling = [task for task in _running(view, service) if task.status.overrules_saved_times]
             tasks = overruling or view.tasks_of_service(service.id)
-            yield service, max((each.status.saved_until_ns for each in tasks), default=0)
+            yield service, max((task.status.saved_until_ns for task in tasks), default=0)
 
 
 def _running(view: SwarmView, service: Service) -> list[Task]:
-    tasks = (each for each in view.tasks_of_service(service.id) if not is_down(view.node(each.node_id)))
-    return [each for each in tasks if each.is_wanted and each.running_since_ns]
+    tasks = (task for task in view.tasks_of_service(service.id) if not is_down(view.node(task.node_id)))
+    return [task for task in tasks if task.is_wanted and task.running_since_ns]
 
 
 def external_findings(view: SwarmView, now_ns: int) -> Iterator[Finding]:
-    for service, until_ns in () if is_rehearsal(view) else saved_times(view):
+    if is_rehearsal(view):
+        return
+    for service, until_ns in saved_times(view):
         running = _running(view, service)
         if not running:
             continue
         yield from _risks(service, running, now_ns)
-        since_ns = max(until_ns, min(each.running_since_ns for each in running))
-        error = next((each.status.saving_error for each in running if each.status.saving_error), "")
+        # a service that has just started gets time for its first report
+        since_ns = max(until_ns, min(task.running_since_ns for task in running))
+        error = next((task.status.saving_error for task in running if task.status.saving_error), "")
         if error or now_ns - since_ns > MAX_AGE_NS:
             age = age_text(max(0, now_ns - until_ns) / SECOND_NS).lower()
             state = f"its data is only safe up to {age} ago" if until_ns else "none of its data is known to be safe"
-            yield causes.UNSAVED_DATA.about(service, since_ns, why=f"{state}: {error}" if error else state)
+            if error:
+                state += f": {error}"
+            yield causes.UNSAVED_DATA.about(service, since_ns, why=state)
 
 
 def _risks(service: Service, running: list[Task], now_ns: int) -> Iterator[Finding]:
-    reports = [each.status.saving_remarks for each in running if each.status.saving_remarks is not None]
-    for text in sorted({line.removeprefix(_RISK) for each in reports for line in each if line.startswith(_RISK)}):
+    reports = [task.status.saving_remarks for task in running if task.status.saving_remarks is not None]
+    risks = set()
+    for report in reports:
+        risks |= {line.removeprefix(_RISK) for line in report if line.startswith(_RISK)}
+    for text in sorted(risks):
         # accepting one risk must not cover the next
         yield causes.SAVING_AT_RISK.about(
             service, service.meta.created_at_ns, why=text, digest=zlib.crc32(text.encode())
         )
-    is_recipe = service.spec.labels.get(RECIPE_LABEL) == RECIPE_MEMBER
-    if is_recipe and (text := max((_image_risk(each, now_ns) for each in reports), default="")):
+    if service.spec.labels.get(RECIPE_LABEL) != RECIPE_MEMBER:
+        return
+    text = max((_image_risk(report, now_ns) for report in reports), default="")
+    if text:
         yield causes.OLD_RECIPE.about(service, service.meta.created_at_ns, why=text)
 
 

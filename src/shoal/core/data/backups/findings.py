@@ -1,4 +1,8 @@
-"""Backups that have failed or are overdue: the findings about them, and their ages."""
+"""Backups that have failed or are overdue: the findings about them, and their ages.
+
+A backup that hangs, or never starts, leaves no error. So one that was due at 03:00 also counts as failed if it hasn't
+succeeded by 05:00.
+"""
 
 from __future__ import annotations
 
@@ -9,7 +13,7 @@ from shoal.core.data.backups.external import external_findings
 from shoal.core.data.backups.rehearsals import rehearsal_node, rehearsal_obstacle
 from shoal.core.data.backups.subjects import Subject, subjects
 from shoal.core.data.volumes.homes import Homes
-from shoal.core.services.cron import due_runs
+from shoal.core.services.cron import CronSettings, due_runs
 from shoal.core.view import SwarmView
 from shoal.language.texts import age_text
 from shoal.lib.units import SECOND_NS
@@ -30,7 +34,8 @@ def backup_findings(view: SwarmView, now_ns: int) -> Iterator[Finding]:
         yield from _hold_findings(view)
         return
     for subject, state in backup_states(view):
-        if (finding := _finding(subject, state, now_ns)) is not None:
+        finding = _finding(subject, state, now_ns)
+        if finding is not None:
             yield finding
 
 
@@ -68,7 +73,7 @@ def rehearsal_findings(view: SwarmView) -> Iterator[Finding]:
 
 def backup_states(view: SwarmView) -> Iterator[tuple[Subject, BackupState]]:
     """Yield all that is backed up, once the leader has noticed it."""
-    for subject in sorted(subjects(view), key=lambda each: (each.name, each.slot)):
+    for subject in sorted(subjects(view), key=lambda subject: (subject.name, subject.slot)):
         if (state := BACKUPS.get(view, subject.key)) is not None:
             yield subject, state
 
@@ -90,9 +95,7 @@ def _finding(subject: Subject, state: BackupState, now_ns: int) -> Finding | Non
     age, severity, advice = _last_success(state, now_ns), FAILURE, "remove the cause, then"
     if state.error:
         cause, since_ns = f"the last backup failed: {state.error}; {age}", state.failed_at_ns
-    elif (
-        schedule is not None and due_runs(schedule, since_ns, max(since_ns, now_ns - OVERDUE_NS)).latest_ns is not None
-    ):
+    elif schedule is not None and _is_overdue(schedule, since_ns, now_ns):
         cause = f"a backup has been due for more than {OVERDUE_NS // SECOND_NS // 3600} hours; {age}"
         advice = "see what it waits for"
     elif state.warning:
@@ -113,6 +116,12 @@ def _finding(subject: Subject, state: BackupState, now_ns: int) -> Finding | Non
         is_risk=severity == RISK,
         services=(subject.name,) if subject.slot else (),
     )
+
+
+def _is_overdue(schedule: CronSettings, since_ns: int, now_ns: int) -> bool:
+    """Whether a backup has become due since the last success, and long enough ago to have ended."""
+    until_ns = max(since_ns, now_ns - OVERDUE_NS)
+    return due_runs(schedule, since_ns, until_ns).latest_ns is not None
 
 
 def _check(subject: Subject) -> str:

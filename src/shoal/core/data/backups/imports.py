@@ -1,4 +1,8 @@
-"""Turns a request for an import into a `Move` that takes its data from a client, or refuses it."""
+"""Turns a request for an import into a `Move` that takes its data from a client, or refuses it.
+
+The files must arrive where the services will look for them. `shoal volume import shop_data` therefore goes to the node
+on which `shop_db` has that volume. An import of `data` is refused as a likely mistake, unless it names a node.
+"""
 
 from __future__ import annotations
 
@@ -34,19 +38,21 @@ def new_import(view: SwarmView, move_id: str, volumes: tuple[str, ...], chosen: 
             _check_is_meant(view, name)
     source = present_node(view, volumes, chosen)
     target = chosen or source or _first_node(view, volumes)
-    group = group_of(view, volumes, source.id if source else "")
+    source_id = source.id if source else ""
+    group = group_of(view, volumes, source_id)
     refuse_rival(view, group.volumes, (target.id,))
     move = Move(
         id=move_id,
         volumes=volumes,
-        source_id=source.id if source else "",
+        source_id=source_id,
         target_id=target.id,
         started_at_ns=now_ns,
         slots=group.slots,
         snapshots=dict.fromkeys(volumes, UPLOAD),
     )
     refuse_other_users(view, move, volumes, target)
-    if obstacle := node_obstacle(target) or _group_obstacle(view, move, group, target):
+    obstacle = node_obstacle(target) or _group_obstacle(view, move, group, target)
+    if obstacle:
         raise Conflict(f"cannot import {volumes[0]}: {obstacle}")
     return move
 
@@ -62,8 +68,11 @@ def services_with(view: SwarmView, name: str) -> list[Service]:
 
 def present_node(view: SwarmView, volumes: tuple[str, ...], chosen: Node | None) -> Node | None:
     """Return the node that has this data, or on which services expect it. Raises InvalidArgument."""
-    nodes = list({node.id: node for name in volumes for node in _places(view, name)}.values())
-    if chosen in nodes and all(chosen in (_places(view, name) or nodes) for name in volumes):
+    places = [_places(view, name) for name in volumes]
+    by_id = {node.id: node for of_volume in places for node in of_volume}
+    nodes = list(by_id.values())
+    # a volume that is nowhere yet suits any choice
+    if chosen in nodes and all(chosen in of_volume for of_volume in places if of_volume):
         return chosen
     if len(nodes) > 1:
         remedy = "import them one by one" if len(volumes) > 1 else "choose one of them with --node"
@@ -75,14 +84,13 @@ def _places(view: SwarmView, name: str) -> list[Node]:
     # a copy that somebody has filled on another node isn't the one that the services use
     expecting = [node for node in view.nodes() if group_of(view, (name,), node.id).users]
     having = holders(view, name)
+    if expecting:
+        return [node for node in having if node in expecting] or expecting
+    if having:
+        return having
     # nodes don't list folders, and one that no service has used has no record
     imported_on = {move.target_id for move in _imports(view) if is_folder(name) and name in move.volumes}
-    return (
-        [node for node in having if node in expecting]
-        or expecting
-        or having
-        or [node for node in view.nodes() if node.id in imported_on]
-    )
+    return [node for node in view.nodes() if node.id in imported_on]
 
 
 def _imports(view: SwarmView) -> list[Move]:
@@ -92,7 +100,11 @@ def _imports(view: SwarmView) -> list[Move]:
 def _first_node(view: SwarmView, volumes: tuple[str, ...]) -> Node:
     """Choose a node for new data. What is imported before its deployment stays together."""
     specs = [service.spec for name in volumes for service in services_with(view, name)]
-    stacks = {stack_label(spec) for spec in specs} or {name.partition("_")[0] for name in volumes}
+    if specs:
+        stacks = {stack_label(spec) for spec in specs}
+    else:
+        # the volumes of a stack are named STACK_VOLUME
+        stacks = {name.partition("_")[0] for name in volumes}
     companions = Companions(view, Homes(view))
     of_stack = {node_id for stack in stacks for node_id in companions.data_nodes(stack)}
     of_imports = {move.target_id for move in _imports(view) if not move.slots}
@@ -105,7 +117,8 @@ def _first_node(view: SwarmView, volumes: tuple[str, ...]) -> Node:
 
 
 def _check_is_on_disk(view: SwarmView, name: str) -> None:
-    for spec in (each.spec for each in view.services()):
+    for service in view.services():
+        spec = service.spec
         volume = requested_volumes(spec).get(name)
         if volume is not None and (volume.options or volume.driver != LOCAL_DRIVER):
             raise Conflict(f"service {spec.name} mounts volume {name} from other storage: copy the files there")
@@ -115,8 +128,8 @@ def _check_is_meant(view: SwarmView, name: str) -> None:
     """Refuse data that no service would find, if one has it under a similar name."""
     if services_with(view, name):
         return
-    known = {each for service in view.services() for each in mounted_data(service.spec, service.id, 1)}
-    similar = {each for each in known if each.endswith(f"_{name}") or overlap([each], [name])}
+    known = {mounted for service in view.services() for mounted in mounted_data(service.spec, service.id, 1)}
+    similar = {mounted for mounted in known if mounted.endswith(f"_{name}") or overlap([mounted], [name])}
     for folders in STACK_FOLDERS.all(view).values():
         similar |= {path for in_file, path in folders.paths.items() if name.endswith(f"/{in_file}")}
     if similar and name not in similar:
@@ -132,6 +145,7 @@ def _group_obstacle(view: SwarmView, move: Move, group: Group, target: Node) -> 
             return "it would set one member apart from the others: load a dump through the primary instead"
     if move.source_id == target.id:
         return ""
-    if move.source_id and (left := sorted(set(group.volumes) - set(move.volumes))):
+    left = sorted(set(group.volumes) - set(move.volumes))
+    if move.source_id and left:
         return f"{left[0]} belongs with it, and is on another node: import that too, or leave out --node"
     return placement_obstacle(view, group, move.source_id, target, move.started_at_ns)

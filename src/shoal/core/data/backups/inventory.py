@@ -1,4 +1,9 @@
-"""Accounts for everything that services write to: where it is, and whether a backup has it."""
+"""Accounts for everything that services write to: where it is, and whether a backup has it.
+
+That a service "has backups" says too little. If its backup is a dump of its database, its volume of uploads isn't
+saved. So each mount is an item of its own. It begins with a *gap*, the reason why it has no backup, and loses that only
+on evidence of one.
+"""
 
 from __future__ import annotations
 
@@ -30,6 +35,7 @@ from shoal.model.base import Struct, replace
 from shoal.model.containers.spec import Mount
 from shoal.model.findings import causes
 from shoal.model.objects import Service, node_name
+from shoal.model.specs import ServiceSpec
 from shoal.model.status.finding import Finding
 from shoal.model.status.remedies import Step
 
@@ -72,7 +78,9 @@ class DataItem(Struct):
 
 def inventory(view: SwarmView) -> list[DataItem]:
     """Return the data of all services, whether they run or not."""
-    homes, backed_up = Homes(view), {each.key: each for each in subjects(view)}
+    homes = Homes(view)
+    backed_up = {subject.key: subject for subject in subjects(view)}
+    # by node: what is saved there, and by whose backup
     savers: dict[str, list[tuple[str, Subject]]] = {}
     for subject in backed_up.values():
         for name in subject.saved_volumes:
@@ -82,10 +90,14 @@ def inventory(view: SwarmView) -> list[DataItem]:
         for item in (*_mounted(view, homes, service), *_anonymous(view, service)):
             own = backed_up.get(slot_key(service.spec.name, item.slot))
             has_dump = own is not None and bool(own.settings.command) and item.gap == NO_BACKUP
-            judged = replace(item, gap=ONLY_DUMP) if has_dump else item
-            if (until_ns := external.get(service.id)) is not None:
-                judged = replace(item, gap="" if until_ns else NOT_YET, saved_at_ns=until_ns)
-            found[service.id, item.name, item.node_id] = _with_backups(view, judged, savers.get(item.node_id, []))
+            if service.id in external:
+                until_ns = external[service.id]
+                accounted = replace(item, gap="" if until_ns else NOT_YET, saved_at_ns=until_ns)
+            elif has_dump:
+                accounted = replace(item, gap=ONLY_DUMP)
+            else:
+                accounted = item
+            found[service.id, item.name, item.node_id] = _with_backups(view, accounted, savers.get(item.node_id, []))
     return list(found.values())
 
 
@@ -94,21 +106,21 @@ def unprotected_findings(view: SwarmView) -> Iterator[Finding]:
     by_service: dict[str, list[DataItem]] = {}
     # data that several services write to is reported for the first of them
     writers: dict[tuple[str, str], list[str]] = {}
-    for item in sorted(inventory(view), key=lambda each: (each.gap == NOT_REPLICATED, each.service.spec.name)):
+    for item in sorted(inventory(view), key=lambda item: (item.gap == NOT_REPLICATED, item.service.spec.name)):
         if item.gap in _REMEDIES and (item.node_id or item.kind == REMOTE):
             if (item.name, item.node_id) not in writers:
                 by_service.setdefault(item.service.id, []).append(item)
             writers.setdefault((item.name, item.node_id), []).append(item.service.spec.name)
     for items in by_service.values():
-        parts = ", ".join(sorted({f"{_item_text(each)} ({each.gap})" for each in items}))
+        parts = ", ".join(sorted({f"{_item_text(item)} ({item.gap})" for item in items}))
         yield causes.UNPROTECTED.about(
             items[0].service,
             items[0].service.meta.created_at_ns,
             data=parts,
-            advice=dict.fromkeys(_REMEDIES[each.gap] for each in items),
+            advice=dict.fromkeys(_REMEDIES[item.gap] for item in items),
             # accepting it must not cover data that the service gets later
             occurrence=zlib.crc32(parts.encode()),
-            services=dict.fromkeys(each for item in items for each in writers[item.name, item.node_id]),
+            services=dict.fromkeys(writer for item in items for writer in writers[item.name, item.node_id]),
         )
 
 
@@ -124,6 +136,7 @@ def _item_text(item: DataItem) -> str:
 
 
 def _mounted(view: SwarmView, homes: Homes, service: Service) -> Iterator[DataItem]:
+    """Yield the named volumes and folders of a service, each with the gap that it has if no backup saves it."""
     spec = mounted_spec(view, service.spec)
     if not any(writable_sources(spec, service.id, 1)):
         return
@@ -132,16 +145,15 @@ def _mounted(view: SwarmView, homes: Homes, service: Service) -> Iterator[DataIt
         ran_on = [task.node_id for task in slots.get(slot, ()) if task.node_id]
         for source, mount in writable_sources(spec, service.id, slot):
             is_remote = not is_of_node(mount) or (has_shared_folders(spec.labels) and not source.is_plain)
-            kind = REMOTE if is_remote else FOLDER if is_folder(source.name) else VOLUME
-            gap = (
-                NOT_PORTABLE
-                if is_remote or not source.is_portable
-                else NO_BACKUP
-                if is_replicated(spec)
-                else NOT_REPLICATED
-            )
-            places = [_place(homes, spec.name, slot, source.name)] if has_slots(spec) else ran_on
-            for node_id in dict.fromkeys(places if places and not is_remote else [""]):
+            if is_remote:
+                kind, places = REMOTE, []
+            else:
+                kind = FOLDER if is_folder(source.name) else VOLUME
+                places = [_place(homes, spec.name, slot, source.name)] if has_slots(spec) else ran_on
+            gap = _gap_of_mount(spec, mount, is_portable=source.is_portable and not is_remote)
+            # data that is on no node is listed once
+            node_ids = dict.fromkeys(places or [""])
+            for node_id in node_ids:
                 name = source.name.replace("{{.Node.ID}}", node_id)
                 name = name.replace("{{.Node.Hostname}}", node_name(view.node(node_id), node_id))
                 yield DataItem(
@@ -151,21 +163,30 @@ def _mounted(view: SwarmView, homes: Homes, service: Service) -> Iterator[DataIt
                     name=name if node_id else source.name,
                     target=mount.target,
                     node_id=node_id,
-                    gap=OPTED_OUT if is_listed_in(BACKUP_SKIP, spec, mount) else gap,
+                    gap=gap,
                 )
+
+
+def _gap_of_mount(spec: ServiceSpec, mount: Mount, *, is_portable: bool) -> str:
+    if is_listed_in(BACKUP_SKIP, spec, mount):
+        return OPTED_OUT
+    if not is_portable:
+        return NOT_PORTABLE
+    if not is_replicated(spec):
+        return NOT_REPLICATED
+    return NO_BACKUP
 
 
 def _anonymous(view: SwarmView, service: Service) -> Iterator[DataItem]:
     for task in view.tasks_of_service(service.id):
-        for target, name in task.status.anonymous_volumes.items() if may_be_running(task) else ():
+        if not may_be_running(task):
+            continue
+        for target, name in task.status.anonymous_volumes.items():
             if target in task.status.unused_volumes:
                 continue
             # a job isn't expected to keep anything
-            gap = (
-                OPTED_OUT
-                if is_listed_in(BACKUP_SKIP, service.spec, Mount(target=target)) or is_job(service.spec)
-                else UNNAMED
-            )
+            is_dispensable = is_listed_in(BACKUP_SKIP, service.spec, Mount(target=target)) or is_job(service.spec)
+            gap = OPTED_OUT if is_dispensable else UNNAMED
             yield DataItem(
                 service=service, slot=task.slot, kind=ANONYMOUS, name=name, target=target, node_id=task.node_id, gap=gap
             )
@@ -179,9 +200,12 @@ def _place(homes: Homes, service_name: str, slot: int, source: str) -> str:
 
 def _with_backups(view: SwarmView, item: DataItem, savers: list[tuple[str, Subject]]) -> DataItem:
     """Add what the backups on an item's node say about it, whichever services they belong to."""
-    for name, subject in (each for each in savers if is_part_of(item.name, (each[0],))):
+    for name, subject in savers:
+        if not is_part_of(item.name, (name,)):
+            continue
         state = BACKUPS.get(view, subject.key) or BackupState(since_ns=0, last_due_ns=0)
-        if times_ns := [each.at_ns for each in state.snapshots if each.volume == name or each.kind == DUMP]:
+        times_ns = [snapshot.at_ns for snapshot in state.snapshots if snapshot.volume == name or snapshot.kind == DUMP]
+        if times_ns:
             proven_at_ns = max(item.proven_at_ns, state.proven_at_ns)
             item = replace(item, gap="", saved_at_ns=max(item.saved_at_ns, *times_ns), proven_at_ns=proven_at_ns)
         elif item.gap:

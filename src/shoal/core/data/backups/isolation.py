@@ -1,4 +1,8 @@
-"""Derives from a task's container one that can run beside it without touching anything real."""
+"""Derives from a task's container one that can run beside it without touching anything real.
+
+A rehearsal starts a database on restored files while the real one runs. That copy must not write to the real volume,
+join a cluster or send mail, so it gets scratch volumes and no network.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +16,6 @@ from shoal.model.containers.container import ContainerConfig
 from shoal.model.containers.spec import Mount, VolumeOptions
 
 TRIAL_LABEL = "shoal.trial-restore"
-# if memory runs out, the kernel kills this container and not the real database
 
 
 def sources_to_replace(config: ContainerConfig, files: Collection[str], volumes: Collection[str]) -> list[str]:
@@ -25,15 +28,13 @@ def sources_to_replace(config: ContainerConfig, files: Collection[str], volumes:
         files: the sources of bind mounts that are no directories.
         volumes: those that the node has. Mounting another would create it.
     """
-    mounts = (each for each in config.mounts if each.type in ("", "bind", "volume") and each.source)
-    return sorted(
-        {
-            each.source
-            for each in mounts
-            if each.source not in files and not _reaches_host(each)
-            if not each.read_only or (each.type == "volume" and each.source not in volumes)
-        }
-    )
+    sources = set()
+    for mount in config.mounts:
+        is_directory = mount.type in ("", "bind", "volume") and mount.source and mount.source not in files
+        would_be_created = mount.type == "volume" and mount.source not in volumes
+        if is_directory and not _reaches_host(mount) and (not mount.read_only or would_be_created):
+            sources.add(mount.source)
+    return sorted(sources)
 
 
 def isolated(
@@ -45,15 +46,16 @@ def isolated(
         name=name,
         # with the labels of a task, it would be taken for one
         labels={TRIAL_LABEL: ""},
-        mounts=tuple(_isolated_mount(each, scratch_names) for each in config.mounts if not _reaches_host(each)),
+        mounts=tuple(_isolated_mount(mount, scratch_names) for mount in config.mounts if not _reaches_host(mount)),
         network_namespace=None,
         # so that its host name and the names of its service resolve
         addresses=("127.0.0.1",),
-        hosts=(*config.hosts, *(f"127.0.0.1 {each}" for each in own_names)),
+        hosts=(*config.hosts, *(f"127.0.0.1 {own_name}" for own_name in own_names)),
         privileged=False,
         devices=(),
         named_devices=(),
         host_namespaces=(),
+        # if memory runs out, the kernel kills this container and not the real database
         oom_score_adj=BACKGROUND_SCORE,
         log_driver="json-file",
         log_options={},

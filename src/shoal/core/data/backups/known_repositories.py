@@ -1,4 +1,8 @@
-"""Notices that a repository is gone or was replaced, as when its storage is no longer mounted."""
+"""Notices that a repository is gone or was replaced, as when its storage is no longer mounted.
+
+If `/mnt/backups` isn't mounted, a backup could create a new repository on the host's own disk, and succeed. So the
+swarm remembers the id of the repository at each address, and only a person may allow another.
+"""
 
 from __future__ import annotations
 
@@ -35,7 +39,10 @@ def replaced_id(view: SwarmView, repository: Repository, node_id: str, found_id:
     ids = _known_ids(view, repository)
     if found_id in ids.values():
         return ""
-    return ids.get(node_id, "") if repository.address.startswith("/") else next(iter(ids.values()), "")
+    if repository.address.startswith("/"):
+        # the same path may lead to a different repository on each node
+        return ids.get(node_id, "")
+    return next(iter(ids.values()), "")
 
 
 def remembering(view: SwarmView, repository: Repository, node_id: str, found_id: str) -> list[Action]:
@@ -43,10 +50,16 @@ def remembering(view: SwarmView, repository: Repository, node_id: str, found_id:
 
     `found_id` is empty if the node's version doesn't report it.
     """
-    key, lost_id = address_key(repository), found_id and replaced_id(view, repository, node_id, found_id)
-    ids = _known_ids(view, repository) | ({node_id: found_id} if found_id else {})
-    known = KnownRepository(ids={node: each for node, each in ids.items() if each != lost_id})
-    actions = [] if known == REPOSITORIES.get(view, key) else [REPOSITORIES.put(view, key, known)]
+    key, ids, lost_id = address_key(repository), dict(_known_ids(view, repository)), ""
+    if found_id:
+        lost_id = replaced_id(view, repository, node_id, found_id)
+        ids[node_id] = found_id
+    known = KnownRepository(
+        ids={node: repository_id for node, repository_id in ids.items() if repository_id != lost_id}
+    )
+    actions = []
+    if known != REPOSITORIES.get(view, key):
+        actions.append(REPOSITORIES.put(view, key, known))
     for slot, state in BACKUPS.all(view).items():
         if lost_id and state.repository_id == lost_id:
             actions.append(BACKUPS.put(view, slot, replace(state, error=LOST_TEXT, snapshots=(), proven_at_ns=0)))
@@ -61,7 +74,9 @@ def with_address_warning(state: BackupState, secret: Secret | None) -> BackupSta
         return state
     if state.repository_address not in ("", address):
         return replace(state, warning=MOVED_TEXT)
-    return replace(state, warning="") if state.warning == MOVED_TEXT else state
+    if state.warning == MOVED_TEXT:
+        return replace(state, warning="")
+    return state
 
 
 def _known_ids(view: SwarmView, repository: Repository) -> dict[str, str]:

@@ -16,15 +16,17 @@ from shoal.model.volumes.moves import Move
 
 def loader_of(view: SwarmView, volume: str, slots: Collection[tuple[str, int]] = ()) -> Subject | None:
     """Return a slot whose command loads dumps into a volume, preferably one of `slots`."""
-    found = (each for each in subjects(view) if each.settings.load_command and volume in each.volumes)
-    return max(found, key=lambda each: (each.name, each.slot) in slots, default=None)
+    found = (subject for subject in subjects(view) if subject.settings.load_command and volume in subject.volumes)
+    return max(found, key=lambda subject: (subject.name, subject.slot) in slots, default=None)
 
 
 def saved_and_restored_names(view: SwarmView, name: str) -> tuple[str, str]:
     """Return the name of the snapshots, and what they replace. The dump of a folder has the name of its service."""
-    for each in subjects(view):
-        if each.settings.command and each.names == (each.name,) and each.volumes and name in (each.name, *each.volumes):
-            return each.name, name if is_folder(name) else each.volumes[0]
+    for subject in subjects(view):
+        is_dump_of_folder = subject.settings.command and subject.names == (subject.name,) and subject.volumes
+        if is_dump_of_folder and name in (subject.name, *subject.volumes):
+            folder = name if is_folder(name) else subject.volumes[0]
+            return subject.name, folder
     return name, name
 
 

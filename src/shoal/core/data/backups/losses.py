@@ -15,7 +15,9 @@ from shoal.model.base import replace
 
 def with_loss(homes: Homes, subject: Subject, state: BackupState) -> BackupState:
     """Return the state with the last time that a task of the slot started without its data."""
-    for task in homes.slots_of(subject.service.id).get(subject.slot, ()) if subject.service is not None else ():
+    if subject.service is None:
+        return state
+    for task in homes.slots_of(subject.service.id).get(subject.slot, ()):
         if task.data_notice and task.meta.created_at_ns > state.lost_at_ns:
             state = replace(state, lost_at_ns=task.meta.created_at_ns, loss=task.data_notice)
     return state

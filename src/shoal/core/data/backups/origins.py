@@ -26,14 +26,14 @@ def saving_id(view: SwarmView) -> str:
 
 def in_order_of_saving(view: SwarmView, snapshots: Sequence[Snapshot]) -> list[Snapshot]:
     """Put this swarm's last backups last. A snapshot has the time of its node, whose clock may have been ahead."""
-    last_ids = {each.id for state in BACKUPS.all(view).values() for each in state.snapshots}
-    return sorted(snapshots, key=lambda each: each.id in last_ids and each.swarm_id == saving_id(view))
+    last_ids = {snapshot.id for state in BACKUPS.all(view).values() for snapshot in state.snapshots}
+    return sorted(snapshots, key=lambda snapshot: snapshot.id in last_ids and snapshot.swarm_id == saving_id(view))
 
 
 def of_complete_runs(snapshots: Sequence[Snapshot]) -> list[Snapshot]:
     """Leave out backups that were cut short between two volumes: a restore would mix the data of two moments."""
-    sizes = Counter(each.run for each in snapshots)
-    return [each for each in snapshots if sizes[each.run] >= each.run_size]
+    sizes = Counter(snapshot.run for snapshot in snapshots)
+    return [snapshot for snapshot in snapshots if sizes[snapshot.run] >= snapshot.run_size]
 
 
 def of_one_swarm(snapshots: Sequence[Snapshot], own_swarm_id: str | None) -> Sequence[Snapshot]:
@@ -44,14 +44,19 @@ def of_one_swarm(snapshots: Sequence[Snapshot], own_swarm_id: str | None) -> Seq
     Raises:
         InvalidArgument: the user has to choose between other swarms.
     """
-    if own := [each for each in snapshots if each.swarm_id == own_swarm_id]:
+    own = [snapshot for snapshot in snapshots if snapshot.swarm_id == own_swarm_id]
+    if own:
         return own
-    snapshots = [each for each in snapshots if _cluster_of(each.swarm_id) == _cluster_of(own_swarm_id)] or snapshots
-    newest = {each.swarm_id: each for each in snapshots}
-    have_overlapped = len(list(groupby(each.swarm_id for each in snapshots))) > len(newest)
+    related = [snapshot for snapshot in snapshots if _cluster_of(snapshot.swarm_id) == _cluster_of(own_swarm_id)]
+    snapshots = related or snapshots
+    newest = {snapshot.swarm_id: snapshot for snapshot in snapshots}
+    # A, A, B, B are two stretches of two swarms. A, B, A are three, so A went on after B had begun.
+    stretch_count = len(list(groupby(snapshots, key=lambda snapshot: snapshot.swarm_id)))
+    have_overlapped = stretch_count > len(newest)
     if have_overlapped or len(set(map(_cluster_of, newest))) > 1:
         choices = ", ".join(
-            f"{each.id[:8]} (swarm {each.swarm_id}, {format_time(each.at_ns)[:19]} UTC)" for each in newest.values()
+            f"{snapshot.id[:8]} (swarm {snapshot.swarm_id}, {format_time(snapshot.at_ns)[:19]} UTC)"
+            for snapshot in newest.values()
         )
         raise InvalidArgument(f"several swarms have saved this: choose a --snapshot; the newest of each are {choices}")
     return snapshots

@@ -1,4 +1,8 @@
-"""Where the backup of a slot is made, whether it can begin, and which tasks it stops."""
+"""Where the backup of a slot is made, whether it can begin, and which tasks it stops.
+
+A backup waits for what ends by itself, such as a move of its volume. It fails at once if its node is down, or if the
+data is damaged or outdated: that would become the newest snapshot, which a restore takes.
+"""
 
 from __future__ import annotations
 
@@ -51,8 +55,9 @@ def readiness(view: SwarmView, subject: Subject, service: Service, state: Backup
     if rival(view, volumes, ()) is not None:
         return Readiness(waits_for=f"volume {volumes[0]} is being moved or restored")
     refuse_after_loss(homes, subject, state)
-    if blocked := [each for each in tasks if wait_of(each, *FOR_MISSING_DATA, *FOR_DAMAGED_DATA)]:
-        raise Conflict(f"its task {blocked[0].status.err}")
+    for task in tasks:
+        if wait_of(task, *FOR_MISSING_DATA, *FOR_DAMAGED_DATA):
+            raise Conflict(f"its task {task.status.err}")
     running = [task for task in tasks if task.is_wanted and task.status.state == TaskState.RUNNING]
     if settings.command:
         node_id = running[-1].node_id if running else ""
@@ -62,6 +67,7 @@ def readiness(view: SwarmView, subject: Subject, service: Service, state: Backup
     if node is None:
         return Readiness(waits_for="its task isn't running")
     if obstacle := node_obstacle(node):
+        # only a node that is connecting is worth waiting for
         if is_down(node) or node.status.state == NodeState.READY:
             raise Conflict(obstacle)
         return Readiness(waits_for=obstacle)
@@ -70,13 +76,22 @@ def readiness(view: SwarmView, subject: Subject, service: Service, state: Backup
         return Readiness(waits_for=f"member {subject.name}.{subject.slot} is not ready, so its data may be outdated")
     if settings.command:
         return Readiness(node_id=node_id, task_id=running[-1].id)
-    starting = [task for task in tasks_using(view, volumes, node_id) if task.status.state < TaskState.RUNNING]
-    reason = "its task is starting" if starting else reason_to_wait(view, volumes, node_id)
-    if settings.consistency == STOP and reason:
+    reason = _reason_to_leave_running(view, subject, node_id)
+    if reason:
         return Readiness(waits_for=reason)
-    if settings.consistency == PAUSE and (kept := reason_to_keep_any(view, _writers(view, volumes, node_id))):
-        return Readiness(waits_for=kept)
     return Readiness(node_id=node_id, stop_ns=longest_stop_ns(view, volumes, node_id))
+
+
+def _reason_to_leave_running(view: SwarmView, subject: Subject, node_id: str) -> str:
+    """Return why a backup of files can't stop or pause their writers now; empty if it can, or needn't."""
+    volumes = subject.volumes
+    if subject.settings.consistency == PAUSE:
+        return reason_to_keep_any(view, _writers(view, volumes, node_id))
+    if subject.settings.consistency != STOP:
+        return ""
+    if any(task.status.state < TaskState.RUNNING for task in tasks_using(view, volumes, node_id)):
+        return "its task is starting"
+    return reason_to_wait(view, volumes, node_id)
 
 
 def longest_stop_ns(view: SwarmView, volumes: tuple[str, ...], node_id: str) -> int:
@@ -97,7 +112,8 @@ def unsuitable_folders(subject: Subject, state: BackupState, found: FoldersFound
     Raises:
         Conflict: nothing is left, or the last backup had one of them.
     """
-    folders, free_bytes, reasons = {each.path: each for each in found.folders}, found.free_bytes, {}
+    folders = {folder.path: folder for folder in found.folders}
+    free_bytes, reasons = found.free_bytes, {}
     for path in filter(is_folder, subject.names):
         folder = folders.get(path) or FoundFolder(path=path, obstacle="it doesn't exist")
         if folder.obstacle or is_part_of(repository, (path,)):
@@ -107,7 +123,7 @@ def unsuitable_folders(subject: Subject, state: BackupState, found: FoldersFound
         else:
             free_bytes -= folder.size_bytes or 0
     for path, reason in reasons.items():
-        if len(reasons) == len(subject.names) or any(each.volume == path for each in state.snapshots):
+        if len(reasons) == len(subject.names) or any(snapshot.volume == path for snapshot in state.snapshots):
             raise Conflict(f"{path} can't be saved: {reason}; if it needs no backup, add it to the label {BACKUP_SKIP}")
     return reasons
 
@@ -116,10 +132,11 @@ def omissions_text(view: SwarmView, subject: Subject, unsuitable: Mapping[str, s
     """Return what a backup of files lacks, as a warning."""
     reasons, service = dict(unsuitable), subject.service
     if service is not None and not subject.settings.command:
-        for task in (
-            each for each in view.tasks_of_service(service.id) if each.slot == subject.slot and each.is_wanted
-        ):
-            if (node := view.node(task.node_id)) is not None and not has_level(node, DATA_LEVEL):
+        for task in view.tasks_of_service(service.id):
+            if task.slot != subject.slot or not task.is_wanted:
+                continue
+            node = view.node(task.node_id)
+            if node is not None and not has_level(node, DATA_LEVEL):
                 reasons["any VOLUME of its image"] = "its node's version empties it with each stop, so upgrade that"
             reasons |= dict.fromkeys(anonymous_targets(task, service.spec), f"it is an anonymous volume, so {NAMING}")
     return "; ".join(f"{path} is not saved: {reason}" for path, reason in reasons.items())
@@ -134,7 +151,8 @@ def stopping_writers(
     view: SwarmView, volumes: tuple[str, ...], node_id: str, new_id: NewId, now_ns: int
 ) -> list[Action]:
     is_moving = rival(view, volumes, ()) is not None
-    if reason := "its volume is being moved" if is_moving else reason_to_wait(view, volumes, node_id):
+    reason = "its volume is being moved" if is_moving else reason_to_wait(view, volumes, node_id)
+    if reason:
         raise Conflict(f"the service was not stopped for it, since {reason}")
     return replacing(view, _writers(view, volumes, node_id), new_id, now_ns)
 

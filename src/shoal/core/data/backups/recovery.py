@@ -1,4 +1,8 @@
-"""What changes in a swarm's state when it is restored, before any loop sees it."""
+"""What changes in a swarm's state when it is restored, before any loop sees it.
+
+A state that is restored on new hosts has the schedules of the old swarm, but not its volumes. It must not go on making
+backups as if nothing had happened. So the recovery is recorded, and the backups that were under way are dropped.
+"""
 
 from __future__ import annotations
 
@@ -30,19 +34,18 @@ def plan_recovery(view: SecretsView, recovery: Recovery, repository_file: bytes)
         given = parse_repository(repository_file, "Repository")
         actions.append(REPOSITORIES.put(view, address_key(given), KnownRepository()))
         # the file has just worked, whereas the address, keys or password in the state may have changed since
-        actions += [
-            Replace(object=with_new_data(secret, repository_file, (each.version for each in secret.earlier)))
-            for secret in _secrets_of_own_repository(view)
-            if secret.spec.data != repository_file
-        ]
+        for secret in _secrets_of_own_repository(view):
+            if secret.spec.data != repository_file:
+                kept_versions = [earlier.version for earlier in secret.earlier]
+                actions.append(Replace(object=with_new_data(secret, repository_file, kept_versions)))
     return actions
 
 
 def _secrets_of_own_repository(view: SecretsView) -> Iterator[Secret]:
     """Yield the secrets that describe the repository to which the swarm has saved its state."""
     addresses = {}
-    for name in {each.settings.repository for each in subjects(view)}:
+    for name in {subject.settings.repository for subject in subjects(view)}:
         with contextlib.suppress(InvalidArgument):
             addresses[name] = address_key(find_repository(view, name))
-    own = {addresses.get(each.settings.repository) for each in subjects(view) if each.service is None}
+    own = {addresses.get(subject.settings.repository) for subject in subjects(view) if subject.service is None}
     yield from filter(None, (view.by_name(Secret, name) for name in sorted(addresses) if addresses[name] in own))

@@ -1,4 +1,8 @@
-"""Rehearsals of restores: when they are due, where they run, and which snapshots they take."""
+"""Rehearsals of restores: when they are due, where they run, and which snapshots they take.
+
+Only a restore proves that a backup is any good. By default, one is rehearsed after the first scheduled backup, and then
+once a week. If it fails, it is repeated after each scheduled backup.
+"""
 
 from __future__ import annotations
 
@@ -50,7 +54,9 @@ def with_due_rehearsal(
         )
         is_due = settings.rehearses_weekly and has_new_backup and lacks_proof
         is_due = is_due and not rehearsal_obstacle(subject, rehearsal_node(view, homes, subject))
-    return replace(state, rehearsal=replace(rehearsal, is_wanted=True, last_due_ns=now_ns)) if is_due else state
+    if not is_due:
+        return state
+    return replace(state, rehearsal=replace(rehearsal, is_wanted=True, last_due_ns=now_ns))
 
 
 def rehearsal_node(view: SwarmView, homes: Homes, subject: Subject, chosen_id: str = "") -> Node | None:
@@ -74,24 +80,25 @@ def rehearsal_obstacle(subject: Subject, node: Node | None) -> str:
 
 def version_obstacle(node: Node) -> str:
     """Return why a node can't start an image on restored data; empty if it can."""
-    name = node_name(node, node.id)
-    return (
-        ""
-        if has_level(node, DATA_LEVEL)
-        else f"node {name} runs a version that can't load dumps or rehearse: upgrade it"
-    )
+    if has_level(node, DATA_LEVEL):
+        return ""
+    return f"node {node_name(node, node.id)} runs a version that can't load dumps or rehearse: upgrade it"
 
 
 def newest_run(snapshots: Sequence[Snapshot], subject: Subject, swarm_id: str) -> tuple[Snapshot, ...]:
     """Return the snapshots of a slot's newest backup. Raises NotFound, InvalidArgument."""
-    wanted = {(each.kind, each.volume, each.slot) for each in subject.snapshots("")}
-    found = [each for each in of_complete_runs(snapshots) if (each.kind, each.volume, each.slot) in wanted]
-    own = of_one_swarm([each for each in found if each.service_name == subject.name] or found, swarm_id)
-    run = tuple(each for each in own if each.run == own[-1].run)
-    # a backup says itself which folders it has had to leave out
-    if missing := sorted(
-        {name for name in subject.names if not (run and is_folder(name))} - {each.volume for each in run}
-    ):
+    wanted = {(snapshot.kind, snapshot.volume, snapshot.slot) for snapshot in subject.snapshots("")}
+    complete = of_complete_runs(snapshots)
+    found = [snapshot for snapshot in complete if (snapshot.kind, snapshot.volume, snapshot.slot) in wanted]
+    # if there are none of this service, it may have saved them under an earlier name
+    of_service = [snapshot for snapshot in found if snapshot.service_name == subject.name]
+    own = of_one_swarm(of_service or found, swarm_id)
+    run = tuple(snapshot for snapshot in own if snapshot.run == own[-1].run)
+    missing = sorted(set(subject.names) - {snapshot.volume for snapshot in run})
+    if run:
+        # a backup says itself which folders it has had to leave out
+        missing = [name for name in missing if not is_folder(name)]
+    if missing:
         raise NotFound(f"the repository has no current snapshot of {missing[0]}: shoal volume backup {missing[0]}")
     return run
 
@@ -121,8 +128,10 @@ def needed_service(view: SwarmView, subject: Subject) -> str:
     services = [subject.service]
     if BACKUP_CHECK.is_set(subject.service.spec.labels) or not follows_compose(view, subject.service.spec):
         return ""
-    # also through a migration
+    # the list grows, so that a database is also found behind a migration
     for service in services:
-        others = filter(None, (view.service_named(each.service) for each in DEPENDS_ON.of(service.spec.labels)))
+        others = filter(
+            None, (view.service_named(dependency.service) for dependency in DEPENDS_ON.of(service.spec.labels))
+        )
         services.extend([other for other in others if other not in services])
     return next((other.spec.name for other in services[1:] if not is_meant_to_end(other)), "")

@@ -62,10 +62,11 @@ def parse_repository(content: bytes, origin: str) -> Repository:
             f"{origin}: {ADDRESS} must be s3:https://HOST/BUCKET, sftp:USER@HOST:/PATH, sftp://USER@HOST:PORT//PATH "
             "or the absolute path of a directory"
         )
-    if missing := [name for name in needed if not values.get(name)]:
+    missing = [name for name in needed if not values.get(name)]
+    if missing:
         raise InvalidArgument(f"{origin} lacks {' and '.join(missing)}: add a line NAME=VALUE for each")
     variables = {name: value for name, value in values.items() if name in _OF_RESTIC}
-    password = next(each for each in lines if each.name == PASSWORD)
+    password = next(line for line in lines if line.name == PASSWORD)
     ambiguity = (
         f"{origin}, line {password.line_number}: the password is ambiguous, since {password.ambiguity}: "
         f"put it in single quotes, as in {PASSWORD}='a long phrase'"

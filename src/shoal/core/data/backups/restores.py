@@ -1,4 +1,9 @@
-"""Turns a request for a restore into a `Move` that takes its data from snapshots, or refuses it."""
+"""Turns a request for a restore into a `Move` that takes its data from snapshots, or refuses it.
+
+A user names one volume, but its slot needs all of its volumes on one node. If the node of `db.1` is lost, a restore of
+`data` on another node therefore brings `logs` too, from the same *run* of the backup if possible. On a node that has an
+intact `logs`, that volume stays as it is.
+"""
 
 from __future__ import annotations
 
@@ -28,7 +33,7 @@ from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
 from shoal.errors import Conflict, InvalidArgument, NotFound
 from shoal.language.host_paths import is_data_folder
-from shoal.model.backups import BACKUPS, DUMP, FILES, STATE, Snapshot, slot_key
+from shoal.model.backups import BACKUPS, DUMP, FILES, STATE, BackupState, Snapshot, slot_key
 from shoal.model.base import replace
 from shoal.model.objects import Node, node_name
 from shoal.model.volumes.calls import FoundFolder
@@ -52,8 +57,9 @@ def restore_nodes(view: SwarmView, volume: str, chosen: Node | None) -> tuple[No
     """
     check_replaceable(view, volume)
     # a volume that is missing belongs beside the others of its slots
-    gone, chosen_id = MissingData(view, Homes(view)).named(volume), chosen.id if chosen is not None else None
-    missed_on = {each.node_id for each in gone if not each.found_on or each.node_id == chosen_id}
+    gone = MissingData(view, Homes(view)).named(volume)
+    chosen_id = chosen.id if chosen is not None else None
+    missed_on = {missed.node_id for missed in gone if not missed.found_on or missed.node_id == chosen_id}
     missing = [node for node in view.nodes() if node.id in missed_on]
     having = missing or holders(view, volume)
     if chosen in having:
@@ -78,8 +84,8 @@ def choose_snapshot(
     snapshots: Sequence[Snapshot], volume: str, wanted_id: str, takes_dump: bool, swarm_id: str
 ) -> Snapshot:
     """Return a volume's snapshot by the start of its id, or the newest. Raises NotFound, InvalidArgument."""
-    found = [each for each in snapshots if each.volume == volume and each.kind != STATE]
-    found = [each for each in found if each.id.startswith(wanted_id)]
+    found = [snapshot for snapshot in snapshots if snapshot.volume == volume and snapshot.kind != STATE]
+    found = [snapshot for snapshot in found if snapshot.id.startswith(wanted_id)]
     listing = f"shoal volume backups {volume}"
     if not found:
         raise NotFound(
@@ -88,9 +94,10 @@ def choose_snapshot(
     if len(found) > 1 and wanted_id:
         raise InvalidArgument(f"--snapshot: several ids begin with {wanted_id}: see {listing}")
     found = list(of_one_swarm(found, swarm_id))
-    complete_ids = {each.id for each in of_complete_runs(snapshots)}
-    newest = ([each for each in found if each.id in complete_ids] or found)[-1]
-    if any(each.service_name == newest.service_name and each.slot != newest.slot for each in found):
+    complete_ids = {snapshot.id for snapshot in of_complete_runs(snapshots)}
+    complete = [snapshot for snapshot in found if snapshot.id in complete_ids]
+    newest = (complete or found)[-1]
+    if any(snapshot.service_name == newest.service_name and snapshot.slot != newest.slot for snapshot in found):
         raise InvalidArgument(f"several replicas have a volume {volume}: choose a --snapshot from {listing}")
     if newest.kind == DUMP and not takes_dump:
         raise InvalidArgument(
@@ -113,24 +120,24 @@ def new_restore(
 
     `folders`: those of `folders_to_survey` that the target has.
     """
-    present, filled = {each.path for each in folders}, {each.path for each in folders if each.has_data}
     (volume,) = draft.volumes
     group = group_of(view, draft.volumes, draft.source_id)
     loader = loader_of(view, volume, group.slots) if chosen.kind == DUMP else None
     if chosen.kind == DUMP and group.users and loader is None:
         raise Conflict(f"--to: service {group.slots[0][0]} uses volume {volume}: choose a new name for the dump")
+    # the snapshot for each volume that is replaced
     ids = {volume: chosen.id}
     if loader is not None:
         _check_can_load(view, loader, volume, target)
-        loaded = set(loader.volumes) - {each.path for each in folders if each.obstacle}
-        ids, draft = (
-            dict.fromkeys(sorted(loaded) or [volume], chosen.id),
-            replace(draft, dump_id=chosen.id, loader_key=loader.key),
-        )
-    snapshots = [each for each in snapshots if each.swarm_id == chosen.swarm_id and each.kind == FILES]
-    run = {each.volume: each.id for each in snapshots if each.run == chosen.run}
-    best = {each.volume: each.id for each in snapshots} | run
-    for name in (each for each in group.volumes if each not in ids and _lacks_current_copy(view, target, each, filled)):
+        loaded = set(loader.volumes) - {folder.path for folder in folders if folder.obstacle}
+        ids = dict.fromkeys(sorted(loaded) or [volume], chosen.id)
+        draft = replace(draft, dump_id=chosen.id, loader_key=loader.key)
+    run, best = _snapshot_ids(snapshots, chosen)
+    present = {folder.path for folder in folders}
+    filled = {folder.path for folder in folders if folder.has_data}
+    for name in group.volumes:
+        if name in ids or not _lacks_current_copy(view, target, name, filled):
+            continue
         if name in best:
             ids[name] = best[name]
         elif not is_folder(name):
@@ -140,27 +147,47 @@ def new_restore(
                 f"{name} belongs with {volume} but has no snapshot: copy it to that node first, or create it"
             )
     # as when a whole disk has gone back in time
-    ids = {name: run[name] for name in group.volumes if name in run and damage_obstacle(view, (name,), target.id)} | ids
+    damaged = {name: run[name] for name in group.volumes if name in run and damage_obstacle(view, (name,), target.id)}
+    ids = damaged | ids
     if volume == chosen.volume:
-        ids = _companions(view, group, run, filled) | ids
-    if any(map(is_folder, ids)) and (obstacle := level_obstacle(view, (target,), "folders")):
+        ids = _also_lost(view, group, run, filled) | ids
+    _check_target(view, draft, group, ids, target)
+    return replace(draft, volumes=tuple(sorted(ids)), snapshots=ids, slots=group.slots)
+
+
+def _snapshot_ids(snapshots: Sequence[Snapshot], chosen: Snapshot) -> tuple[dict[str, str], dict[str, str]]:
+    """Return by volume the snapshots of the chosen run, and the same with the newest for the volumes that it lacks."""
+    of_run, newest = {}, {}
+    for snapshot in snapshots:
+        if snapshot.swarm_id == chosen.swarm_id and snapshot.kind == FILES:
+            newest[snapshot.volume] = snapshot.id
+            if snapshot.run == chosen.run:
+                of_run[snapshot.volume] = snapshot.id
+    return of_run, newest | of_run
+
+
+def _check_target(view: SwarmView, draft: Move, group: Group, restored: Collection[str], target: Node) -> None:
+    """Raise Conflict unless a node can take the restored volumes now, and run their slots."""
+    (volume,) = draft.volumes
+    if any(map(is_folder, restored)) and (obstacle := level_obstacle(view, (target,), "folders")):
         raise Conflict(f"cannot restore volume {volume}: {obstacle}")
     refuse_rival(view, group.volumes, (target.id,))
-    refuse_other_users(view, draft, ids, target)
-    if draft.source_id != target.id and (
-        obstacle := placement_obstacle(view, group, draft.source_id, target, draft.started_at_ns)
-    ):
+    refuse_other_users(view, draft, restored, target)
+    if draft.source_id == target.id:
+        return
+    obstacle = placement_obstacle(view, group, draft.source_id, target, draft.started_at_ns)
+    if obstacle:
         raise Conflict(f"cannot restore volume {volume}: {obstacle}")
-    return replace(draft, volumes=tuple(sorted(ids)), snapshots=ids, slots=group.slots)
 
 
 def partial_restore_warnings(move: Move, chosen: Snapshot, snapshots: Iterable[Snapshot]) -> list[str]:
     """Name what was saved together with the chosen snapshot, and stays as it is. The service may need both to match."""
     return [
-        f"warning: {each.volume} was saved together with {chosen.volume}, but keeps its present data; "
-        f"to restore it too: shoal volume restore --snapshot {each.id[:8]} {shlex.quote(each.volume)}"
-        for each in snapshots
-        if (each.run, each.slot, each.kind) == (chosen.run, chosen.slot, FILES) and each.volume not in move.volumes
+        f"warning: {snapshot.volume} was saved together with {chosen.volume}, but keeps its present data; "
+        f"to restore it too: shoal volume restore --snapshot {snapshot.id[:8]} {shlex.quote(snapshot.volume)}"
+        for snapshot in snapshots
+        if (snapshot.run, snapshot.slot, snapshot.kind) == (chosen.run, chosen.slot, FILES)
+        and snapshot.volume not in move.volumes
     ]
 
 
@@ -177,7 +204,7 @@ def _check_can_load(view: SwarmView, loader: Subject, volume: str, target: Node)
 
 def folders_to_survey(view: SwarmView, volume: str, source_id: str, run: Iterable[Snapshot]) -> tuple[str, ...]:
     """Return the folders that a restore may have to bring along. Only their node can tell whether they exist."""
-    names = {*group_of(view, (volume,), source_id).volumes, *(each.volume for each in run)}
+    names = {*group_of(view, (volume,), source_id).volumes, *(snapshot.volume for snapshot in run)}
     return tuple(sorted(filter(is_folder, names)))
 
 
@@ -185,27 +212,38 @@ def known_spelling(view: SwarmView, name: str) -> str:
     """Return a folder's path as its service writes it, such as with or without a slash at the end."""
     if not is_folder(name):
         return name
-    paths = (path for service in view.services() for path in bound_paths(service.spec))
-    return next((path for path in paths if normpath(path) == normpath(name)), normpath(name))
+    for service in view.services():
+        for path in bound_paths(service.spec):
+            if normpath(path) == normpath(name):
+                return path
+    return normpath(name)
 
 
-def _companions(view: SwarmView, group: Group, run: dict[str, str], filled: set[str]) -> dict[str, str]:
+def _also_lost(view: SwarmView, group: Group, run: dict[str, str], filled: set[str]) -> dict[str, str]:
     """Return the other snapshots of a backup whose data is lost too, although no slot waits for it."""
     if not group.users:
         # its service is yet to be deployed, and would create the others empty
         return {name: run[name] for name in sorted(run.keys() - filled) if is_folder(name) or not holders(view, name)}
-    states = filter(None, (BACKUPS.get(view, slot_key(*slot)) for slot in group.slots))
-    has_started_empty = any(
-        each.lost_at_ns > max(each.succeeded_at_ns, each.restored_at_ns) and each.loss.startswith(STARTED_WITHOUT)
-        for each in states
-    )
-    return {name: run[name] for name in group.volumes if name in run and has_started_empty}
+    for service_name, slot in group.slots:
+        state = BACKUPS.get(view, slot_key(service_name, slot))
+        if state is not None and _has_started_empty(state):
+            return {name: run[name] for name in group.volumes if name in run}
+    return {}
+
+
+def _has_started_empty(state: BackupState) -> bool:
+    """Whether a slot has gone on without its data, and neither a backup nor a restore has settled that."""
+    is_unsettled = state.lost_at_ns > max(state.succeeded_at_ns, state.restored_at_ns)
+    return is_unsettled and state.loss.startswith(STARTED_WITHOUT)
 
 
 def refuse_other_users(view: SwarmView, draft: Move, volumes: Iterable[str], target: Node) -> None:
     """Refuse before anything is stopped if the target's own volume of that name is in use."""
-    tasks = tasks_using(view, volumes, target.id) if draft.source_id != target.id else []
-    for name in (view.revision_of(task).spec.name for task in tasks if task.is_wanted):
+    if draft.source_id == target.id:
+        return
+    users = [task for task in tasks_using(view, volumes, target.id) if task.is_wanted]
+    if users:
+        name = view.revision_of(users[0]).spec.name
         raise Conflict(
             f"cannot restore volume {draft.volumes[0]}: service {name} uses another one of that name on node "
             f"{node_name(target, target.id)}: stop that service, or choose another node"
@@ -213,11 +251,13 @@ def refuse_other_users(view: SwarmView, draft: Move, volumes: Iterable[str], tar
 
 
 def _lacks_current_copy(view: SwarmView, node: Node, volume: str, filled_folders: Collection[str]) -> bool:
+    if not has_volume(view, node, volume) or (is_folder(volume) and volume not in filled_folders):
+        return True
+    # the copy is outdated if all slots that have used it have gone on elsewhere
     catalog = Catalog(view)
-    is_left = catalog.firm_bindings_on(volume, node.id) and all(
-        each.node_id != node.id for each in catalog.surviving_bindings(volume)
-    )
-    return bool(is_left) or not has_volume(view, node, volume) or (is_folder(volume) and volume not in filled_folders)
+    was_used = bool(catalog.firm_bindings_on(volume, node.id))
+    is_still_used = any(binding.node_id == node.id for binding in catalog.surviving_bindings(volume))
+    return was_used and not is_still_used
 
 
 def _check_without_snapshot(view: SwarmView, name: str, restored: str, target: Node) -> None:

@@ -1,4 +1,8 @@
-"""Which snapshots are removed after a backup, and whether a change of a service would remove more of them."""
+"""Which snapshots are removed after a backup, and whether a change of a service would remove more of them.
+
+`7d,4w` keeps one snapshot for each of seven days and four weeks. Changing it to `28d` loses nothing, since those days
+cover the weeks. Changing it to `7d` lets the next backup remove snapshots for good, which deserves a warning.
+"""
 
 from __future__ import annotations
 
@@ -28,6 +32,7 @@ _PARTS = {"d": {"h": 24}, "w": {"d": 7}, "m": {"d": 31}, "y": {"d": 366, "m": 12
 
 
 def _counts(keep: Sequence[str]) -> dict[str, int]:
+    """Return how many snapshots are kept for each unit. The empty unit stands for a number alone."""
     pairs = (option.split("=") for option in keep)
     return {_UNITS[name]: int(count) for name, count in pairs if name in _UNITS}
 
@@ -78,7 +83,9 @@ def former_names(view: SwarmView, subject: Subject) -> tuple[str, ...]:
     if subject.service is None:
         return ()
     own, recorded = _retention(subject), RETENTIONS.all(view)
-    names = set(recorded[subject.name].former_names if subject.name in recorded else ())
+    names: set[str] = set()
+    if subject.name in recorded:
+        names.update(recorded[subject.name].former_names)
     for name, earlier in recorded.items():
         if view.service_named(name) is None and _continues(own, earlier):
             names |= {name, *earlier.former_names}
@@ -106,7 +113,7 @@ def earlier_retention(view: SwarmView, name: str, stored: Service | None) -> Ret
 def plan_retentions(plan: Plan, view: SwarmView, backed_up: Sequence[Subject]) -> None:
     """Record the retention of each service that has snapshots. Like these, the record outlives the service."""
     saved = {key for key, state in BACKUPS.all(view).items() if state.succeeded_at_ns}
-    present = {each.name: each for each in backed_up if each.service and each.key in saved}
+    present = {subject.name: subject for subject in backed_up if subject.service and subject.key in saved}
     for name, subject in present.items():
         retention = replace(_retention(subject), former_names=former_names(view, subject))
         if RETENTIONS.get(view, name) != retention:
@@ -117,7 +124,10 @@ def retention_warnings(view: SwarmView, before: Service | None, after: Service) 
     """Return a warning if an update, or a service that is created anew, shortens the retention."""
     name = after.spec.name
     earlier = earlier_retention(view, name, before)
-    if earlier is None or (wanted := retention_of(view, after)) is None:
+    if earlier is None:
+        return []
+    wanted = retention_of(view, after)
+    if wanted is None:
         return []
     return shortening_warnings(f"service {name}", wanted.keep, earlier.keep)
 

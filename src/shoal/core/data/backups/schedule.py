@@ -1,4 +1,8 @@
-"""When backups are due, and what is recorded about them. A due time that was missed is made up for once."""
+"""When backups are due, and what is recorded about them. A due time that was missed is made up for once.
+
+Nothing here makes a backup. At 03:00, the plan sets `is_wanted` in the slot's record, so any leader can take the work
+up. It ends as `succeeded` or `failed`. A scheduled backup gets three attempts, 15 minutes apart.
+"""
 
 from __future__ import annotations
 
@@ -32,7 +36,7 @@ def plan_backups(
 ) -> Plan:
     """Mark the backups and rehearsals that are due, and remove the records of slots that are no longer backed up."""
     plan, states, homes = Plan(), BACKUPS.all(view), Homes(view)
-    secrets_by_name = {each.spec.name: each for each in secrets}
+    secrets_by_name = {secret.spec.name: secret for secret in secrets}
     backed_up = list(subjects(view, confinement))
     for subject in backed_up:
         before = states.pop(subject.key, None)
@@ -48,8 +52,9 @@ def plan_backups(
             if state != before:
                 plan.add(BACKUPS.put(view, subject.key, state), f"{subject.key}: backup scheduled")
     # a record without a subject may be that of a service that was left out
-    for key in () if confinement.errors else states:
-        plan.add(BACKUPS.remove(view, key), f"{key}: no longer backed up")
+    if not confinement.errors:
+        for key in states:
+            plan.add(BACKUPS.remove(view, key), f"{key}: no longer backed up")
     left_out = {service.spec.name for service in map(view.service, confinement.errors) if service is not None}
     plan_coverage(plan, view, backed_up, left_out, now_ns)
     plan_retentions(plan, view, backed_up)
@@ -62,6 +67,7 @@ def first_state(now_ns: int) -> BackupState:
 
 
 def _due(plan: Plan, subject: Subject, state: BackupState, now_ns: int) -> BackupState:
+    """Return the state with a backup wanted if its time, or that of another attempt, has come."""
     if subject.settings.schedule is None or state.is_wanted:
         return state
     state = replace(state, last_due_ns=counted_from_ns(subject.settings.schedule, state.last_due_ns, now_ns))
@@ -80,7 +86,7 @@ def _due(plan: Plan, subject: Subject, state: BackupState, now_ns: int) -> Backu
 def _due_after_changes(view: SwarmView, state: BackupState, secrets: Iterable[Secret]) -> BackupState:
     """Keep the saved state from falling behind the volumes, which may need a new password or a new release."""
     current = with_digests(view, state, secrets)
-    has_newer_data = any(each.succeeded_at_ns > state.succeeded_at_ns for each in BACKUPS.all(view).values())
+    has_newer_data = any(other.succeeded_at_ns > state.succeeded_at_ns for other in BACKUPS.all(view).values())
     is_outdated = current.secrets_digest != state.secrets_digest or (current != state and has_newer_data)
     if state.is_wanted or (is_outdated and state.succeeded_at_ns):
         return replace(current, is_wanted=True)
@@ -95,22 +101,26 @@ def with_digests(view: SwarmView, state: BackupState, secrets: Iterable[Secret])
 
     return replace(
         state,
-        secrets_digest=digest((each.id, each.data_version) for each in secrets),
-        services_digest=digest((each.id, each.spec_version) for each in view.services()),
+        secrets_digest=digest((secret.id, secret.data_version) for secret in secrets),
+        services_digest=digest((service.id, service.spec_version) for service in view.services()),
     )
 
 
 def requested(state: BackupState, accepts_new_repository: bool) -> BackupState:
     """Return the state after a user has asked for a backup. One under way may lack what that user has just written."""
     state = replace(state, accepts_new_repository=accepts_new_repository)
-    return replace(state, is_queued=True) if state.is_wanted else replace(state, is_wanted=True, is_by_hand=True)
+    if state.is_wanted:
+        return replace(state, is_queued=True)
+    return replace(state, is_wanted=True, is_by_hand=True)
 
 
 def cancelled(state: BackupState, now_ns: int) -> BackupState:
     """End the backups and the rehearsal that are under way or waiting. None is repeated."""
     while state.is_wanted:
         state = replace(failed(state, "it was cancelled", now_ns), failures=0)
-    return rehearsed(state, "", "", now_ns) if state.rehearsal.is_wanted else state
+    if state.rehearsal.is_wanted:
+        state = rehearsed(state, outcome="", error="", now_ns=now_ns)
+    return state
 
 
 def in_repository(state: BackupState, address: str, repository_id: str) -> BackupState:
@@ -135,6 +145,7 @@ def failed(state: BackupState, error: str, now_ns: int) -> BackupState:
 
 
 def _ended(state: BackupState) -> BackupState:
+    """End the present backup. One that a user has queued meanwhile takes its place."""
     return replace(
         state,
         is_wanted=state.is_queued,

@@ -43,7 +43,7 @@ class BackupSettings(Struct):
 
 def backup_settings(labels: Mapping[str, str]) -> BackupSettings | None:
     """Return the settings in labels, None if there are none. Raises InvalidArgument."""
-    given = next((each for each in BACKUP_SETTINGS if not each.is_default(labels)), None)
+    given = next((setting for setting in BACKUP_SETTINGS if not setting.is_default(labels)), None)
     if given is None:
         return None
     if not BACKUP_REPOSITORY.of(labels):
@@ -67,4 +67,6 @@ def backup_settings(labels: Mapping[str, str]) -> BackupSettings | None:
 
 
 def _schedule(setting: Setting[str], labels: Mapping[str, str]) -> CronSettings | None:
-    return None if setting.is_default(labels) else parse_schedule(setting.of(labels), labels, setting.subject)
+    if setting.is_default(labels):
+        return None
+    return parse_schedule(setting.of(labels), labels, setting.subject)

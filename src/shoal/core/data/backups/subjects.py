@@ -1,4 +1,9 @@
-"""What is backed up: each slot of a service with the labels, and the swarm's state."""
+"""What is backed up: each slot of a service with the labels, and the swarm's state.
+
+Each of these is a *subject*, with a record of its own. With `--backup-all`, so is every replicated service with data.
+If `app` and `worker` then share `uploads`, only `app` saves it: services with their own labels come first, and then the
+order is by name.
+"""
 
 from __future__ import annotations
 
@@ -76,7 +81,7 @@ class Subject(Struct):
         if self.service is None:
             return ()
         spec, service_id = self.service.spec, self.service.id
-        own = [each.name for each in sources_of(spec, service_id, self.slot) if each.is_portable]
+        own = [source.name for source in sources_of(spec, service_id, self.slot) if source.is_portable]
         written = mounted_data(spec, service_id, self.slot, written=True)
         names = [name for name in own if name in written or not is_folder(name)]
         if self.settings.command:
@@ -86,17 +91,18 @@ class Subject(Struct):
             for name, mount in written_mounts(spec, service_id, self.slot).items()
             if is_listed_in(BACKUP_SKIP, spec, mount)
         }
-        return tuple(
-            name
-            for name in outermost(each for each in names if normpath(each) not in skipped)
-            if name not in self.omitted
-        )
+        kept = outermost(name for name in names if normpath(name) not in skipped)
+        return tuple(name for name in kept if name not in self.omitted)
 
     @property
     def names(self) -> tuple[str, ...]:
         """The names of its snapshots. A dump has that of the first volume, or of the service if there is none."""
-        of_dump = tuple(name for name in self.volumes[:1] if not is_folder(name))
-        return (of_dump if self.settings.command else self.volumes) or (self.name,)
+        volumes = self.volumes
+        if not self.settings.command:
+            return volumes or (self.name,)
+        if volumes and not is_folder(volumes[0]):
+            return (volumes[0],)
+        return (self.name,)
 
     @property
     def saved_volumes(self) -> tuple[str, ...]:
@@ -110,11 +116,18 @@ class Subject(Struct):
     @property
     def backup_command(self) -> str:
         """What a user types to back it up."""
-        return f"shoal volume backup {shlex.quote(self.names[0]) if self.service is not None else '--swarm'}"
+        if self.service is None:
+            return "shoal volume backup --swarm"
+        return f"shoal volume backup {shlex.quote(self.names[0])}"
 
     def snapshots(self, run: str) -> tuple[Snapshot, ...]:
         """Return the snapshots that one backup makes."""
-        kind = STATE if self.service is None else DUMP if self.settings.command else FILES
+        if self.service is None:
+            kind = STATE
+        elif self.settings.command:
+            kind = DUMP
+        else:
+            kind = FILES
         return tuple(
             Snapshot(kind=kind, volume=name, service_name=self.name, slot=self.slot, run=run) for name in self.names
         )
@@ -127,7 +140,9 @@ def subjects(view: SwarmView, confinement: Confinement = UNCONFINED) -> Iterator
         yield Subject(settings=settings)
     # the nodes on which earlier subjects save each volume; for a slot that hasn't run, any node will do
     saved: dict[str, set[str]] = {}
-    for service in sorted(view.services(), key=lambda each: (not may_hold(has_own_backup, each.spec), each.spec.name)):
+    for service in sorted(
+        view.services(), key=lambda service: (not may_hold(has_own_backup, service.spec), service.spec.name)
+    ):
         with confinement.to(service.id):
             yield from _unsaved_subjects(view, homes, service, saved)
 
@@ -137,38 +152,47 @@ def _unsaved_subjects(view: SwarmView, homes: Homes, service: Service, saved: di
     for subject in subjects_of(view, service):
         places = {name: homes.catalog.node_id(subject.name, subject.slot, name) for name in subject.volumes}
         is_default = not has_own_backup(service.spec)
+        # a slot that has never run has nothing to save, and nobody has asked for its backup in particular
         if is_default and not any(places.values()) and BACKUPS.get(view, subject.key) is None:
             continue
-        omitted = tuple(
-            name
-            for name, node_id in places.items()
-            if node_id in saved.get(name, ())
-            and (
-                is_default
-                or (subject.slot > 1 and (is_folder(name) or keeps_one_copy(view, homes.catalog, service.spec)))
-            )
-        )
+        omitted = []
+        for name, node_id in places.items():
+            if node_id not in saved.get(name, ()):
+                continue
+            if is_default or _shares_with_first_slot(view, homes, service, subject.slot, name):
+                omitted.append(name)
         for name in subject.saved_volumes:
             saved.setdefault(name, {""}).add(places[name])
         if subject.settings.command or len(omitted) < len(places):
-            yield replace(subject, omitted=omitted)
+            yield replace(subject, omitted=tuple(omitted))
+
+
+def _shares_with_first_slot(view: SwarmView, homes: Homes, service: Service, slot: int, source: str) -> bool:
+    return slot > 1 and (is_folder(source) or keeps_one_copy(view, homes.catalog, service.spec))
 
 
 def subjects_of(view: SwarmView, service: Service) -> Iterator[Subject]:
     """Yield the slots of a service that are backed up. It need not be stored yet."""
     spec = service.spec
     may_have_data = has_own_backup(spec) or (bool(_swarm_defaults(view)) and keeps_data(spec))
-    if may_have_data and is_replicated(spec) and (settings := _stored(_with_defaults(view, spec.labels))) is not None:
-        found = (Subject(settings=settings, service=service, slot=slot) for slot in planned_slots(service))
-        yield from (each for each in found if each.volumes or settings.command)
+    if not may_have_data or not is_replicated(spec):
+        return
+    settings = _stored(_with_defaults(view, spec.labels))
+    if settings is None:
+        return
+    for slot in planned_slots(service):
+        subject = Subject(settings=settings, service=service, slot=slot)
+        if subject.volumes or settings.command:
+            yield subject
 
 
 def _swarm_defaults(view: SwarmView) -> dict[str, str]:
+    """Return the labels that `--backup-all` gives to every service; none without it."""
     cluster = view.cluster()
     labels = cluster.spec.labels if cluster is not None else {}
     if not BACKUP_ALL.of(labels):
         return {}
-    given = {each.label: each.text(labels) for each in BACKUP_SETTINGS if each.is_set(labels)}
+    given = {setting.label: setting.text(labels) for setting in BACKUP_SETTINGS if setting.is_set(labels)}
     return {BACKUP_SCHEDULE.label: DEFAULT_SCHEDULE} | given
 
 
@@ -229,7 +253,7 @@ def check_service_backups(view: SecretsView, spec: ServiceSpec) -> None:
         return
     if not is_replicated(spec):
         raise BACKUP_REPOSITORY.refusal("only replicated services are backed up, no jobs or global services")
-    if not settings.command and not any(each.is_portable for each in sources_of(spec, "", 1)):
+    if not settings.command and not any(source.is_portable for source in sources_of(spec, "", 1)):
         raise BACKUP_REPOSITORY.refusal(
             f"the service writes to no named local volume without options "
             f"and to no folder, and other mounts aren't backed up: give it one, or set {BACKUP_COMMAND}"
@@ -249,15 +273,15 @@ def password_warnings(view: SecretsView, spec: ServiceSpec) -> list[str]:
 
 def check_swarm_backups(view: SecretsView, spec: ClusterSpec, before: ClusterSpec) -> None:
     """Refuse new labels with which the swarm's state couldn't be backed up. Raises InvalidArgument."""
-    if all(each.text(spec.labels) == each.text(before.labels) for each in (*BACKUP_SETTINGS, BACKUP_ALL)):
+    if all(setting.text(spec.labels) == setting.text(before.labels) for setting in (*BACKUP_SETTINGS, BACKUP_ALL)):
         return
     if BACKUP_ALL.parse(spec.labels) and not SWARM_REPOSITORY.is_set(spec.labels):
         raise InvalidArgument(
             f"{BACKUP_ALL.subject} needs --backup-repository SECRET: set that, or use --backup-all=false"
         )
-    for each in BACKUP_SETTINGS:
-        if each.is_set(spec.labels) and each not in (BACKUP_REPOSITORY, BACKUP_SCHEDULE, BACKUP_KEEP):
-            raise InvalidArgument(f"swarm label {each} is for services only: remove it")
+    for setting in BACKUP_SETTINGS:
+        if setting.is_set(spec.labels) and setting not in (BACKUP_REPOSITORY, BACKUP_SCHEDULE, BACKUP_KEEP):
+            raise InvalidArgument(f"swarm label {setting} is for services only: remove it")
     try:
         settings = backup_settings(spec.labels)
     except InvalidArgument as error:

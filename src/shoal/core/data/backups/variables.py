@@ -1,4 +1,8 @@
-"""Reads lines of `NAME=VALUE` as people and their editors write them. Messages never quote a value."""
+"""Reads lines of `NAME=VALUE` as people and their editors write them. Messages never quote a value.
+
+In `PASSWORD=abc #1`, the password may be `abc` or `abc #1`. A wrong guess would only show at a restore, so such a line
+is marked as ambiguous.
+"""
 
 from __future__ import annotations
 
@@ -35,7 +39,8 @@ def read_variables(content: bytes, origin: str) -> Iterator[Variable]:
     except UnicodeDecodeError as error:
         number = content[: error.start].count(b"\n") + 1
         raise InvalidArgument(f"{origin}, line {number} is not text in UTF-8: save the file in that encoding") from None
-    for number, line in enumerate(re.split(r"\r?\n" if "\n" in text else r"\r", text), 1):
+    line_end = r"\r?\n" if "\n" in text else r"\r"
+    for number, line in enumerate(re.split(line_end, text), 1):
         if line.strip() and not line.lstrip().startswith("#"):
             name, _, literal = line.partition("=")
             yield Variable(number, re.sub(r"^export\s+", "", name.strip()), literal, *_value_of(literal))

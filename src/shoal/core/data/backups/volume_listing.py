@@ -1,4 +1,9 @@
-"""The volumes of all nodes and the other data of all services, with what the store knows about each."""
+"""The volumes of all nodes and the other data of all services, with what the store knows about each.
+
+These are the rows of `shoal volume ls --swarm`. The nodes say what they have and how large it is, and the store says
+who uses it and when it was saved. A node that is down is listed by its last report. A volume that a service needs and
+no node has gets a row too.
+"""
 
 from __future__ import annotations
 
@@ -39,8 +44,8 @@ class ListedVolume(Struct):
 def list_volumes(view: SwarmView, surveys: Mapping[str, Sequence[FoundVolume]]) -> list[ListedVolume]:
     """Return all volumes by name and node. `surveys`: the answers of the nodes that have given one."""
     homes = Homes(view)
-    found = [each for node in view.nodes() for each in _of_node(view, homes, node, surveys.get(node.id))]
-    return sorted(found, key=lambda each: (each.name, each.is_outdated, each.node_name, each.kept_until_ns))
+    found = [volume for node in view.nodes() for volume in _of_node(view, homes, node, surveys.get(node.id))]
+    return sorted(found, key=lambda volume: (volume.name, volume.is_outdated, volume.node_name, volume.kept_until_ns))
 
 
 def list_data(
@@ -48,13 +53,16 @@ def list_data(
 ) -> list[ListedVolume]:
     """Return the volumes together with all else that services write to, and how each is protected."""
     volumes = list_volumes(view, surveys)
-    rows = {(each.name, each.node_id): each for each in volumes if not each.kept_until_ns}
-    rows = {
-        key: replace(each, gap="" if each.is_outdated or each.backed_up_at_ns else NO_BACKUP)
-        for key, each in rows.items()
-    }
+    rows, old_copies = {}, []
+    for volume in volumes:
+        if volume.kept_until_ns:
+            # it has been set aside, and may have the name and the node of a current volume
+            old_copies.append(volume)
+        else:
+            lacks_backup = not volume.is_outdated and not volume.backed_up_at_ns
+            rows[volume.name, volume.node_id] = replace(volume, gap=NO_BACKUP if lacks_backup else "")
     for item in inventory(view):
-        if item.node_id or item.kind != VOLUME or not any(each.name == item.name for each in volumes):
+        if item.node_id or item.kind != VOLUME or not any(volume.name == item.name for volume in volumes):
             row = rows.get((item.name, item.node_id)) or _unlisted(view, item, folders.get(item.node_id))
             rows[item.name, item.node_id] = replace(
                 row,
@@ -65,17 +73,24 @@ def list_data(
                 proven_at_ns=item.proven_at_ns,
                 gap=item.gap,
             )
-    found = (*rows.values(), *(each for each in volumes if each.kept_until_ns))
-    return sorted(found, key=lambda each: (each.kind != VOLUME, each.name, each.is_outdated, each.node_name))
+    found = (*rows.values(), *old_copies)
+    return sorted(found, key=lambda volume: (volume.kind != VOLUME, volume.name, volume.is_outdated, volume.node_name))
 
 
 def _unlisted(view: SwarmView, item: DataItem, folders: Sequence[FoundFolder] | None) -> ListedVolume:
+    """Return the row for data that no node lists as a volume. `folders` is None if its node hasn't answered."""
     node = view.node(item.node_id)
-    folder = next((each for each in folders or () if each.path == item.name), None)
+    folder = next((found for found in folders or () if found.path == item.name), None)
     if node is not None:
-        note = _note(view, Catalog(view), node, item.name, folders is not None) or ("" if folder else "missing")
+        note = _note(view, Catalog(view), node, item.name, folders is not None)
+        if not note and folder is None:
+            note = "missing"
+    elif item.kind == REMOTE:
+        note = ""
+    elif item.node_id or item.saved_at_ns:
+        note = "missing"
     else:
-        note = "" if item.kind == REMOTE else "missing" if item.node_id or item.saved_at_ns else "on no node yet"
+        note = "on no node yet"
     return ListedVolume(
         name=item.name,
         node_id=item.node_id,
@@ -86,20 +101,23 @@ def _unlisted(view: SwarmView, item: DataItem, folders: Sequence[FoundFolder] | 
 
 
 def _of_node(view: SwarmView, homes: Homes, node: Node, survey: Sequence[FoundVolume] | None) -> Iterator[ListedVolume]:
-    sizes: dict[str, int | None] = dict.fromkeys(node.volumes or ()) if survey is None else {}
+    """Yield the volumes of a node. `survey` is None if it hasn't answered."""
+    sizes: dict[str, int | None] = {}
+    if survey is None:
+        sizes = dict.fromkeys(node.volumes or ())
     name = node_name(node, node.id)
-    for each in survey or ():
-        if each.kept_until_ns:
+    for found in survey or ():
+        if found.kept_until_ns:
             yield ListedVolume(
-                name=each.name,
+                name=found.name,
                 node_id=node.id,
                 node_name=name,
-                size_bytes=each.size_bytes,
+                size_bytes=found.size_bytes,
                 is_outdated=True,
-                kept_until_ns=each.kept_until_ns,
+                kept_until_ns=found.kept_until_ns,
             )
         else:
-            sizes[each.name] = each.size_bytes
+            sizes[found.name] = found.size_bytes
     users = list(users_on(view, homes, node.id)) if sizes else []
     tasks = list(filter(may_be_running, view.tasks_of_node(node.id)))
     for volume, size_bytes in sizes.items():
@@ -107,18 +125,25 @@ def _of_node(view: SwarmView, homes: Homes, node: Node, survey: Sequence[FoundVo
         running = {view.revision_of(task).spec.name for task in tasks if volume in data_of_task(view, task)}
         copy = homes.catalog.copy_on(volume, node.id)
         is_left = copy.state == CopyState.OUTDATED and not copy.is_damaged and not running
-        states = (BACKUPS.get(view, slot_key(*slot)) for slot in slots if not is_left)
-        times_ns = (each.at_ns for state in states if state for each in state.snapshots if each.volume == volume)
         yield ListedVolume(
             name=volume,
             node_id=node.id,
             node_name=name,
             size_bytes=size_bytes,
             services=tuple(sorted(running.union(service for service, _ in slots))),
-            backed_up_at_ns=max(times_ns, default=0),
+            backed_up_at_ns=0 if is_left else _last_backup_ns(view, slots, volume),
             is_outdated=is_left,
             note=_note(view, homes.catalog, node, volume, survey is not None),
         )
+
+
+def _last_backup_ns(view: SwarmView, slots: Sequence[tuple[str, int]], volume: str) -> int:
+    times_ns = []
+    for service_name, slot in slots:
+        state = BACKUPS.get(view, slot_key(service_name, slot))
+        if state is not None:
+            times_ns += [snapshot.at_ns for snapshot in state.snapshots if snapshot.volume == volume]
+    return max(times_ns, default=0)
 
 
 def _note(view: SwarmView, catalog: Catalog, node: Node, volume: str, has_answered: bool) -> str:
@@ -126,6 +151,9 @@ def _note(view: SwarmView, catalog: Catalog, node: Node, volume: str, has_answer
         if volume in move.volumes and node.id == move.source_id and not move.has_ended:
             target = node_name(view.node(move.target_id), move.target_id)
             return f"being {move.participle} on {target}" if move.is_restore else f"moving to {target}"
-    if (copy := catalog.copy_on(volume, node.id)).is_damaged:
+    copy = catalog.copy_on(volume, node.id)
+    if copy.is_damaged:
         return f"damaged ({copy.damage})"
-    return "" if has_answered else "node is down" if is_down(node) else "node did not answer"
+    if has_answered:
+        return ""
+    return "node is down" if is_down(node) else "node did not answer"

@@ -1,4 +1,8 @@
-"""What users have said about the worth of a volume or folder."""
+"""What users have said about the worth of a volume or folder.
+
+An empty directory is a disaster for a database, and normal for a cache. A node can't tell the two apart, so labels and
+`shoal volume accept` decide. For example, a volume is precious once its service has a backup of its own.
+"""
 
 from __future__ import annotations
 
@@ -8,6 +12,7 @@ from enum import IntEnum, auto
 from shoal.core.services.data_sources import has_own_backup, is_listed_in, planned_slots, writable_sources
 from shoal.core.settings.service import BACKUP_SKIP, ONE_OFF, QUORUM, REPLACEABLE, STATEFUL
 from shoal.core.view import SwarmView
+from shoal.model.containers.spec import Mount
 from shoal.model.objects import Service
 from shoal.model.volumes.records import REPLACEABLE_DATA
 
@@ -24,19 +29,32 @@ class Care(IntEnum):
 
 def care_for(view: SwarmView, source: str, services: Iterable[Service]) -> Care:
     """If the services that write there disagree, the most careful one counts."""
-    if (accepted := REPLACEABLE_DATA.get(view, source)) is not None and not accepted.only_rebuilds:
+    acceptance = REPLACEABLE_DATA.get(view, source)
+    if acceptance is not None and not acceptance.only_rebuilds:
         return Care.REPLACEABLE
-    stated = (_stated(each, source) for each in services if not ONE_OFF.is_set(each.spec.labels))
+    stated = (_stated_care(service, source) for service in services if not ONE_OFF.is_set(service.spec.labels))
     care = max(filter(None, stated), default=Care.ORDINARY)
-    return Care.REBUILT if accepted is not None and care == Care.ORDINARY else care
+    if acceptance is not None and care == Care.ORDINARY:
+        return Care.REBUILT
+    return care
 
 
-def _stated(service: Service, source: str) -> Care | None:
-    spec = service.spec
-    written = (each for slot in planned_slots(service) for each in writable_sources(spec, service.id, slot))
-    if (mount := next((mount for each, mount in written if each.name == source), None)) is None:
+def _stated_care(service: Service, source: str) -> Care | None:
+    """Return what a service's labels say about a source; None if it doesn't write there."""
+    spec, mount = service.spec, _writable_mount(service, source)
+    if mount is None:
         return None
     if is_listed_in(REPLACEABLE, spec, mount):
         return Care.REPLACEABLE
     is_saved = has_own_backup(spec) and not is_listed_in(BACKUP_SKIP, spec, mount)
-    return Care.PRECIOUS if STATEFUL.of(spec.labels) or QUORUM.of(spec.labels) or is_saved else Care.ORDINARY
+    if STATEFUL.of(spec.labels) or QUORUM.of(spec.labels) or is_saved:
+        return Care.PRECIOUS
+    return Care.ORDINARY
+
+
+def _writable_mount(service: Service, name: str) -> Mount | None:
+    for slot in planned_slots(service):
+        for source, mount in writable_sources(service.spec, service.id, slot):
+            if source.name == name:
+                return mount
+    return None

@@ -1,5 +1,9 @@
 """Reads and changes the records of data. Whoever wants to know where data is, and in what state, asks here.
 
+For example, the slot `db.1` has used the volume `data` on node A, and was then restored on node B. Its `history` has
+two firm bindings. The one to B is in force, so B's copy is current and A's is outdated. If somebody removes the volume
+on B, that copy is lost: `newest_binding` still names B, but `surviving_binding` names A.
+
 A record is read together with what the nodes have reported since it was written. So no decision depends on whether
 the leader has stored that yet.
 """
@@ -43,7 +47,7 @@ class Catalog:
         self._view = view
         self._entries: dict[str, _Entry] = {}
         self._cares: dict[str, Care] = {}
-        self._judged: dict[str, dict[str, DataCopy]] = {}
+        self._copies_with_states: dict[str, dict[str, DataCopy]] = {}
 
     def sources(self) -> list[str]:
         """Return the names of all volumes and the paths of all folders that may have copies."""
@@ -58,18 +62,23 @@ class Catalog:
         return self._entry(source).slots.get((service_name, slot), [])
 
     def newest_binding(self, service_name: str, slot: int, source: str) -> Binding | None:
+        """Return the binding that is in force for a slot, even if its copy is gone."""
         return next(reversed(self.history(service_name, slot, source)), None)
 
     def surviving_binding(self, service_name: str, slot: int, source: str) -> Binding | None:
-        """Like `binding`, but if that copy is gone, return the newest that is left."""
+        """Like `newest_binding`, but if that copy is gone, return the newest that is left."""
         return next(filterfalse(self.is_gone, reversed(self.history(service_name, slot, source))), None)
 
     def node_id(self, service_name: str, slot: int, source: str) -> str:
-        place = self.surviving_binding(service_name, slot, source)
-        return place.node_id if place is not None else ""
+        """Return the node of a slot's surviving binding, or nothing."""
+        binding = self.surviving_binding(service_name, slot, source)
+        return binding.node_id if binding is not None else ""
 
     def surviving_bindings(self, source: str) -> list[Binding]:
-        return list(filter(None, (self.surviving_binding(*slot, source) for slot in sorted(self._entry(source).slots))))
+        """Return the surviving binding of each slot that has one."""
+        slots = sorted(self._entry(source).slots)
+        bindings = (self.surviving_binding(service_name, slot, source) for service_name, slot in slots)
+        return list(filter(None, bindings))
 
     def is_gone(self, binding: Binding) -> bool:
         """Whether its volume or its node has been removed."""
@@ -78,24 +87,30 @@ class Catalog:
 
     def firm_bindings(self, *sources: str) -> list[Binding]:
         """Return the firm bindings of all slots, oldest first."""
-        bindings = (each for name in sources for history in self._entry(name).slots.values() for each in history)
-        return sorted((each for each in bindings if not each.is_provisional), key=lambda each: each.rank)
+        firm = []
+        for source in sources:
+            for history in self._entry(source).slots.values():
+                firm += [binding for binding in history if not binding.is_provisional]
+        return sorted(firm, key=lambda binding: binding.rank)
 
     def bindings_in_force(self, source: str) -> list[Binding]:
-        return list({(each.service_name, each.slot): each for each in self.firm_bindings(source)}.values())
+        """Return the newest firm binding of each slot."""
+        newest_by_slot = {}
+        for binding in self.firm_bindings(source):
+            newest_by_slot[binding.service_name, binding.slot] = binding
+        return list(newest_by_slot.values())
 
     def firm_bindings_on(self, source: str, node_id: str) -> list[Binding]:
-        return [each for each in self.firm_bindings(source) if each.node_id == node_id]
+        return [binding for binding in self.firm_bindings(source) if binding.node_id == node_id]
 
     def firm_bindings_of_node(self, node_id: str) -> list[Binding]:
-        return [user for source in self.sources() for user in self.firm_bindings_on(source, node_id)]
+        return [binding for source in self.sources() for binding in self.firm_bindings_on(source, node_id)]
 
     def firm_bindings_of_service(self, service_name: str) -> list[Binding]:
         sources = set(DATA_RECORDS.keys_mentioning(self._view, service_name))
-        sources.update(
-            home.source for each in self._listed.values() for _, home in each if home.service_name == service_name
-        )
-        return [each for each in self.firm_bindings(*sorted(sources)) if each.service_name == service_name]
+        for listed in self._listed.values():
+            sources.update(home.source for _, home in listed if home.service_name == service_name)
+        return [binding for binding in self.firm_bindings(*sorted(sources)) if binding.service_name == service_name]
 
     # -- copies
 
@@ -111,15 +126,20 @@ class Catalog:
 
     def holder(self, source: str, node_id: str) -> str:
         """Return the node that has a node's copy now: another one if the host left the swarm and joined again."""
-        copies = self._entry(source).copies.values()
-        return next((copy.node_id for copy in copies if node_id in copy.former_node_ids), node_id)
+        for copy in self._entry(source).copies.values():
+            if node_id in copy.former_node_ids:
+                return copy.node_id
+        return node_id
 
     def care(self, source: str) -> Care:
         if source not in self._cares:
-            named = map(self._view.service_named, {name for name, _ in self._entry(source).slots})
-            # global services have no bindings
-            ids = {each for node_id in self._reports for each in self.stamp(source, node_id).service_ids}
-            self._cares[source] = care_for(self._view, source, filter(None, (*named, *map(self._view.service, ids))))
+            bound_names = {name for name, _ in self._entry(source).slots}
+            # global services have no bindings, so only the stamps name them
+            stamped_ids: set[str] = set()
+            for node_id in self._reports:
+                stamped_ids.update(self.stamp(source, node_id).service_ids)
+            writers = (*map(self._view.service_named, bound_names), *map(self._view.service, stamped_ids))
+            self._cares[source] = care_for(self._view, source, filter(None, writers))
         return self._cares[source]
 
     def stamp(self, source: str, node_id: str) -> Stamp:
@@ -130,7 +150,7 @@ class Catalog:
 
     def set_history(self, service_name: str, slot: int, source: str, bindings: list[Binding]) -> None:
         self._entry(source).slots[service_name, slot] = bindings
-        self._judged.pop(source, None)
+        self._copies_with_states.pop(source, None)
 
     def bind(self, binding: Binding) -> None:
         key = (binding.service_name, binding.slot, binding.source)
@@ -139,17 +159,19 @@ class Catalog:
     def release(self, *bindings: Binding) -> None:
         for binding in bindings:
             key = (binding.service_name, binding.slot, binding.source)
-            self.set_history(*key, [each for each in self.history(*key) if each != binding])
+            self.set_history(*key, [other for other in self.history(*key) if other != binding])
 
     def accept(self, source: str, node_id: str) -> None:
         """Record that whatever a node has now is what its tasks should get."""
         self._entry(source).copies[node_id] = accepted(self.copy_on(source, node_id), self.stamp(source, node_id))
-        del self._judged[source]
+        del self._copies_with_states[source]
 
     def plan(self, sources: Iterable[str] | None = None, changed_nodes: Iterable[Node] = ()) -> list[Action]:
         """Return the writes that store these records, or all that were read. An entry can write a node only once."""
         view, can_store = self._view, can_store_records(self._view)
-        records = {source: self._record(source) for source in (self._entries if sources is None else sources)}
+        if sources is None:
+            sources = self._entries
+        records = {source: self._record(source) for source in sources}
         # without records, only the list of its former node leads to a host that has joined again
         nodes = {node.id: node for node in view.nodes() if can_store or not is_down(node)}
         nodes |= {node.id: node for node in changed_nodes}
@@ -159,17 +181,22 @@ class Catalog:
             if node is not view.node(node.id)
         ]
         for source, record in records.items():
-            if can_store and record != self._stored(source):
-                is_empty = record == _NO_RECORD
-                actions.append(
-                    DATA_RECORDS.remove(view, source) if is_empty else DATA_RECORDS.put(view, source, record)
-                )
+            if not can_store or record == self._stored(source):
+                continue
+            if record == _NO_RECORD:
+                actions.append(DATA_RECORDS.remove(view, source))
+            else:
+                actions.append(DATA_RECORDS.put(view, source, record))
         return actions
 
     def _record(self, source: str) -> DataRecord:
-        bindings = (each for _, history in sorted(self._entry(source).slots.items()) for each in history)
-        kept = tuple(each for each in bindings if each.is_provisional or each.node_id in self._copies(source))
-        return with_users(DataRecord(copies=self.copies(source), bindings=kept))
+        """Return a record as it should be stored. A firm binding goes when its copy is no longer listed."""
+        kept = []
+        for _, history in sorted(self._entry(source).slots.items()):
+            for binding in history:
+                if binding.is_provisional or binding.node_id in self._copies(source):
+                    kept.append(binding)
+        return with_users(DataRecord(copies=self.copies(source), bindings=tuple(kept)))
 
     # -- bringing a record up to date
 
@@ -183,15 +210,20 @@ class Catalog:
             for binding in converted(self._view, record, self._listed.get(source, [])):
                 entry.slots.setdefault((binding.service_name, binding.slot), []).append(binding)
             entry.slots.update({slot: settled(self._view, bindings) for slot, bindings in entry.slots.items()})
-            for node_id in sorted({each.node_id for each in self.firm_bindings(source)}):
-                if (node := self._view.node(node_id)) is None or is_down(node):
+            for node_id in sorted({binding.node_id for binding in self.firm_bindings(source)}):
+                node = self._view.node(node_id)
+                if node is None or is_down(node):
                     self._follow_rejoined_host(source, entry.copies.get(node_id, DataCopy(node_id=node_id)))
         return self._entries[source]
 
     def _follow_rejoined_host(self, source: str, old: DataCopy) -> None:
-        nodes = (node for node in self._view.nodes() if not is_down(node) and may_have(node, source))
-        if (node := next((each for each in nodes if self._is_same_host(source, old, each)), None)) is None:
-            return
+        """If the host of a copy has joined again as a new node, give that node the copy and its bindings."""
+        for node in self._view.nodes():
+            if not is_down(node) and may_have(node, source) and self._is_same_host(source, old, node):
+                self._transfer_copy(source, old, node)
+                return
+
+    def _transfer_copy(self, source: str, old: DataCopy, node: Node) -> None:
         copies = self._entries[source].copies
         new = copies.get(node.id, DataCopy(node_id=node.id))
         former_ids = tuple(sorted({*old.former_node_ids, *new.former_node_ids, old.node_id}))
@@ -212,22 +244,23 @@ class Catalog:
         return _name_and_address(former) == _name_and_address(node) and source in (node.volumes or ())
 
     def _copies(self, source: str) -> dict[str, DataCopy]:
-        if source not in self._judged:
-            self._judged[source] = {copy.node_id: copy for copy in self._with_states(source)}
-        return self._judged[source]
+        if source not in self._copies_with_states:
+            self._copies_with_states[source] = {copy.node_id: copy for copy in self._with_states(source)}
+        return self._copies_with_states[source]
 
     def _with_states(self, source: str) -> Iterator[DataCopy]:
         """Yield the copies, leaving out the lost ones that no slot misses."""
         known = self._entry(source).copies
-        used, needed = (
-            {each.node_id for each in some} for some in (self.firm_bindings(source), self.bindings_in_force(source))
-        )
+        used = {binding.node_id for binding in self.firm_bindings(source)}
+        needed = {binding.node_id for binding in self.bindings_in_force(source)}
+        left_behind = used - needed
         stamped = (node_id for node_id in self._reports if self._reports_intact_stamp(source, node_id))
         for node_id in sorted({*known, *used, *stamped}):
             copy = self._as_reported(source, known.get(node_id, DataCopy(node_id=node_id)))
-            if copy.state != CopyState.LOST and node_id in used - needed:
+            exists = copy.state != CopyState.LOST
+            if exists and node_id in left_behind:
                 yield replace(copy, state=CopyState.OUTDATED)
-            elif node_id in needed or (copy.state != CopyState.LOST and self.stamp(source, node_id).generation):
+            elif node_id in needed or (exists and self.stamp(source, node_id).generation):
                 yield copy
 
     def _reports_intact_stamp(self, source: str, node_id: str) -> bool:
@@ -235,7 +268,9 @@ class Catalog:
         return bool(stamp.generation) and not stamp.damage and not is_down(self._view.node(node_id))
 
     def _as_reported(self, source: str, copy: DataCopy) -> DataCopy:
-        if (node := self._view.node(copy.node_id)) is None:
+        """Return a copy in the state that follows from its node's last report, whichever slots use it."""
+        node = self._view.node(copy.node_id)
+        if node is None:
             return replace(copy, state=CopyState.LOST)
         stamp = self.stamp(source, node.id)
         copy = with_stamp(self._view, source, copy, self._reports.get(node.id))
@@ -252,7 +287,7 @@ class Catalog:
 
     def _is_loss_announced(self, source: str, copy: DataCopy) -> bool:
         """Whether a task says that it starts without a lost copy, or that it will once somebody creates another."""
-        names = {each.service_name for each in self.firm_bindings_on(source, copy.node_id)}
+        names = {binding.service_name for binding in self.firm_bindings_on(source, copy.node_id)}
         for service in filter(None, map(self._view.service_named, names)):
             for task in self._view.tasks_of_service(service.id):
                 wait = wait_of(task, *FOR_MISSING_DATA)

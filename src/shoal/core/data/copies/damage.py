@@ -1,4 +1,8 @@
-"""Whether a damaged copy may be used, and what users are told about it."""
+"""Whether a damaged copy may be used, and what users are told about it.
+
+For example, a volume becomes empty while its task runs. The next task may start on it, unless the data is precious. But
+it is neither backed up nor moved until a person accepts it.
+"""
 
 from __future__ import annotations
 
@@ -20,27 +24,28 @@ def refused_damage(view: SwarmView, catalog: Catalog, source: str, node_id: str)
     """Return the damage on which a task that waits for its data must not start."""
     counted = counted_damage(view, catalog.copy_on(source, node_id))
     if counted and catalog.care(source) == Care.REBUILT:
-        return tuple(each for each in counted if each not in REPLACEMENTS)
-    return (
-        (*counted, EMPTIED_IN_USE) if Damage.EMPTIED in counted and catalog.care(source) == Care.PRECIOUS else counted
-    )
+        return tuple(damage for damage in counted if damage not in REPLACEMENTS)
+    if Damage.EMPTIED in counted and catalog.care(source) == Care.PRECIOUS:
+        return (*counted, EMPTIED_IN_USE)
+    return counted
 
 
 def unchecked(view: SwarmView, sources: Iterable[str], node_id: str) -> tuple[str, ...]:
     """Return what counts as the data although its node may see damage."""
     catalog = Catalog(view)
-    return tuple(
-        each
-        for each in sources
-        if catalog.care(each) == Care.REPLACEABLE
-        or (catalog.care(each) == Care.REBUILT and catalog.stamp(each, node_id).is_rebuilt)
-        or (catalog.stamp(each, node_id).is_emptied_in_use and catalog.copy_on(each, node_id).is_accepted)
-    )
+    return tuple(source for source in sources if _is_damage_accepted(catalog, source, node_id))
+
+
+def _is_damage_accepted(catalog: Catalog, source: str, node_id: str) -> bool:
+    care, stamp = catalog.care(source), catalog.stamp(source, node_id)
+    if care == Care.REPLACEABLE or (care == Care.REBUILT and stamp.is_rebuilt):
+        return True
+    return stamp.is_emptied_in_use and catalog.copy_on(source, node_id).is_accepted
 
 
 def wait_for_copy(view: SwarmView, source: str, copy: DataCopy) -> Wait:
     writers = filter(None, map(view.service, copy.service_ids))
-    is_self_saved = any(BACKUP_EXTERNAL.of(each.spec.labels) for each in writers)
+    is_self_saved = any(BACKUP_EXTERNAL.of(service.spec.labels) for service in writers)
     return damage_wait(source, copy.hostname, damage_word(copy), is_self_saved=is_self_saved)
 
 
@@ -48,7 +53,8 @@ def damage_obstacle(view: SwarmView, sources: Iterable[str], node_id: str) -> st
     """Return why a node's data must not be backed up or moved: the result would pass for the current data."""
     catalog = Catalog(view)
     for source in sources:
-        if (copy := catalog.copy_on(source, node_id)).is_damaged:
+        copy = catalog.copy_on(source, node_id)
+        if copy.is_damaged:
             wait = wait_for_copy(view, source, copy)
             return f"{source_text(source)} on node {copy.hostname} {wait.details['damage']}; {wait_remedy(wait)}"
     return ""

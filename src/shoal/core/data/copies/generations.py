@@ -1,4 +1,9 @@
-"""Compares the generation that the record has for a copy with the stamp that its node reports."""
+"""Compares the generation that the record has for a copy with the stamp that its node reports.
+
+A host that was put back to a snapshot can't notice that, because its stamps went back too. Say the record has
+generation 30. If the node reports 20, 30 and 40, the record goes on to 40. If it reports 10, 20 and 40, it never had
+30, so its copy is older than the data.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +22,9 @@ def counted_damage(view: SwarmView, copy: DataCopy) -> tuple[Damage, ...]:
     """Return the kinds of damage after which a copy doesn't count as the data."""
     if copy.is_accepted or not copy.generation:
         return ()
-    return (*_ACCIDENTS, *_RESETS) if copy.is_damaged or _would_be_missed(view, copy) else _ACCIDENTS
+    if copy.is_damaged or _would_be_missed(view, copy):
+        return (*_ACCIDENTS, *_RESETS)
+    return _ACCIDENTS
 
 
 def accepted(copy: DataCopy, stamp: Stamp) -> DataCopy:
@@ -40,11 +47,14 @@ def with_stamp(view: SwarmView, source: str, copy: DataCopy, report: NodeStamps 
         return replace(accepted(copy, Stamp()), is_accepted=copy.is_accepted)
     stamp, counted = report.stamps.get(source, Stamp()), counted_damage(view, copy)
     if not counted:
+        # any new, undamaged generation will do
         if stamp.damage or stamp.generation in (0, copy.generation):
             return copy
     elif damage := _damage(copy, stamp):
         counts = _would_be_missed(view, copy) if damage == Damage.MISSING else damage in counted
-        return replace(copy, damage=damage, is_emptied_in_use=False) if counts else accepted(copy, stamp)
+        if not counts:
+            return accepted(copy, stamp)
+        return replace(copy, damage=damage, is_emptied_in_use=False)
     # Tasks may go on with a copy that they have emptied, so its generations are still followed.
     intact_generation = copy.intact_generation or copy.generation
     was_used_empty = stamp.emptied_generation > intact_generation
@@ -62,6 +72,7 @@ def with_stamp(view: SwarmView, source: str, copy: DataCopy, report: NodeStamps 
 
 
 def _damage(copy: DataCopy, stamp: Stamp) -> Damage:
+    """Return the damage that a node sees, that a task has ignored, or that only the record's generation reveals."""
     if stamp.damage and not stamp.is_emptied_in_use:
         return stamp.damage
     if stamp.ignored_generation > copy.generation:
@@ -71,13 +82,14 @@ def _damage(copy: DataCopy, stamp: Stamp) -> Damage:
     if copy.damage == Damage.MISSING:
         # nodes drop the stamp of what stays missing
         return Damage.REPLACED if stamp.generation else Damage.MISSING
-    is_far_ahead = len(stamp.generations) == GENERATIONS_KEPT and stamp.generations[0] > copy.generation
     if copy.damage in (Damage.OLDER, Damage.REPLACED):
         return copy.damage
+    # the record's generation may just have dropped out of the node's short list
+    is_far_ahead = len(stamp.generations) == GENERATIONS_KEPT and stamp.generations[0] > copy.generation
     return Damage.NONE if is_far_ahead else Damage.OLDER
 
 
 def _would_be_missed(view: SwarmView, copy: DataCopy) -> bool:
     """Whether a service can't do without it. A member that could restore itself must still not outvote the others."""
-    labels = (each.spec.labels for each in map(view.service, copy.service_ids) if each is not None)
-    return any(QUORUM.of(each) or not BACKUP_EXTERNAL.of(each) for each in labels)
+    writers = filter(None, map(view.service, copy.service_ids))
+    return any(QUORUM.of(writer.spec.labels) or not BACKUP_EXTERNAL.of(writer.spec.labels) for writer in writers)

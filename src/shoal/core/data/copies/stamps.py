@@ -1,4 +1,9 @@
-"""A node's decisions about its stamps: whether a directory is damaged, and when it gets a new generation."""
+"""A node's decisions about its stamps: whether a directory is damaged, and when it gets a new generation.
+
+A path doesn't tell whether the same files are behind it. So the node marks the directory with an extended attribute,
+and notes in the stamp what it saw. After `mv data data.old; mkdir data`, the mark is gone: the directory was replaced.
+After `rm -r data/*`, the mark is there but the files aren't: it was emptied.
+"""
 
 from __future__ import annotations
 
@@ -55,10 +60,12 @@ def checked(local: LocalStamp, found: Directory, daemon_id: str, is_in_use: bool
         damage = Damage.UNMOUNTED
     elif written_inode and found.inode:
         damage = Damage.DETACHED
-    # Nobody has seen a task end in a power cut. And what Shoal 0.5 allowed to be empty must not begin to wait.
-    was_in_use = (
-        local.stamp.is_emptied_in_use if local.stamp.damage else is_in_use or local.is_in_use or local.may_be_empty
-    )
+    if local.stamp.damage:
+        was_in_use = local.stamp.is_emptied_in_use
+    else:
+        # After a power cut no end was recorded, so the task still counts as running.
+        # A directory that Shoal 0.5 allowed to be empty counts as in use too, so that its task doesn't begin to wait.
+        was_in_use = is_in_use or local.is_in_use or local.may_be_empty
     stamp = replace(local.stamp, damage=damage, is_emptied_in_use=was_in_use and damage == Damage.EMPTIED)
     if damage:
         stamp = replace(stamp, is_rebuilt=damage in REPLACEMENTS and found.has_files)
@@ -117,6 +124,11 @@ def next_generation(
         stamp = replace(stamp, ignored_damage=stamp.damage, ignored_generation=generation)
     if service_id and service_id not in stamp.service_ids:
         stamp = replace(stamp, service_ids=(*stamp.service_ids, service_id)[-MAX_SERVICES_KEPT:])
+    if leaves_mark(occasion):
+        settled_write = Write()
+    else:
+        # the newer of the two may not have reached the disk yet
+        settled_write = min(local.directory.last_write, found.last_write, key=lambda write: write.at_ns)
     return replace(
         local,
         stamp=replace(
@@ -127,7 +139,5 @@ def next_generation(
         ),
         directory=found,
         written_inode=0,
-        settled_write=Write()
-        if leaves_mark(occasion)
-        else min(local.directory.last_write, found.last_write, key=lambda each: each.at_ns),
+        settled_write=settled_write,
     )

@@ -1,4 +1,8 @@
-"""The nodes of a service's members, which the next service of its name inherits with the data."""
+"""The nodes of a service's members, which the next service of its name inherits with the data.
+
+For example, a stack with three members of etcd is removed and deployed again. The new service has another id, but each
+slot must return to its node. So the old record stays while some of the data does.
+"""
 
 from __future__ import annotations
 
@@ -17,15 +21,17 @@ from shoal.model.volumes.records import CopyState
 
 def members_of(view: SwarmView, service: Service) -> Members:
     members = stored_members(view, service)
-    return members if members.homes else replace(members, homes=_inherited(view, service))
+    if members.homes:
+        return members
+    return replace(members, homes=_inherited(view, service))
 
 
 def _inherited(view: SwarmView, service: Service) -> dict[int, MemberHome]:
     """Return the homes of the removed service whose data this one takes up."""
-    newest_first = sorted(view.records(MEMBERS.topic), key=lambda each: -each.meta.version)
+    newest_first = sorted(view.records(MEMBERS.topic), key=lambda record: -record.meta.version)
     for members in map(MEMBERS.decode, newest_first):
         if members.service_name == service.spec.name:
-            sources = {each.name for slot in members.homes for each in sources_of(service.spec, service.id, slot)}
+            sources = {source.name for slot in members.homes for source in sources_of(service.spec, service.id, slot)}
             if sources & surviving_data(view, members):
                 return members.homes
     return {}
@@ -34,9 +40,9 @@ def _inherited(view: SwarmView, service: Service) -> dict[int, MemberHome]:
 def surviving_data(view: SwarmView, members: Members) -> set[str]:
     catalog = Catalog(view)
     return {
-        each.source
-        for each in catalog.firm_bindings_of_service(members.service_name)
-        if catalog.copy_of(each).state != CopyState.LOST
+        binding.source
+        for binding in catalog.firm_bindings_of_service(members.service_name)
+        if catalog.copy_of(binding).state != CopyState.LOST
     }
 
 
@@ -51,15 +57,16 @@ def nodes_of_other_members(view: SwarmView, service: Service, slot: int) -> set[
     """Return the nodes that a slot must keep off: those with another member's task or data, or about to get it."""
     if not has_members(service):
         return set()
-    others = set(range(1, wanted_replicas(service) + 1)) - {slot}
-    tasks = (task for task in view.tasks_of_service(service.id) if task.slot != slot and task.is_wanted)
-    homes = members_of(view, service).homes
-    moves = (move for move in MOVES.all(view).values() if not move.is_tidy and not move.error)
-    return {
-        *(task.node_id for task in tasks),
-        *(homes[other].node_id for other in others & homes.keys()),
-        *(move.target_id for move in moves if any((service.spec.name, other) in move.slots for other in others)),
-    }
+    other_slots = set(range(1, wanted_replicas(service) + 1)) - {slot}
+    node_ids = {task.node_id for task in view.tasks_of_service(service.id) if task.slot != slot and task.is_wanted}
+    for other, home in members_of(view, service).homes.items():
+        if other in other_slots:
+            node_ids.add(home.node_id)
+    for move in MOVES.all(view).values():
+        moves_other = any((service.spec.name, other) in move.slots for other in other_slots)
+        if moves_other and not move.is_tidy and not move.error:
+            node_ids.add(move.target_id)
+    return node_ids
 
 
 def plan_homes(view: SwarmView, service: Service) -> list[Action]:
@@ -74,4 +81,6 @@ def plan_homes(view: SwarmView, service: Service) -> list[Action]:
                 homes[task.slot] = MemberHome(node_id=node.id, hostname=node_name(node, node.id), rank=rank)
     unseeded = tuple(slot for slot in before.unseeded if slot not in ready_members(view, service))
     after = replace(before, homes=homes, service_name=service.spec.name, unseeded=unseeded)
-    return [MEMBERS.put(view, service.id, after)] if homes and after != MEMBERS.get(view, service.id) else []
+    if not homes or after == MEMBERS.get(view, service.id):
+        return []
+    return [MEMBERS.put(view, service.id, after)]

@@ -1,4 +1,9 @@
-"""When no member has its data any more, one is restored from a backup, and the others start empty beside it."""
+"""When no member has its data any more, one is restored from a backup, and the others start empty beside it.
+
+Normally a member starts empty only while a majority works, or empty members could outvote the data. After a total loss
+that would be for ever. If `db.2` is restored then, it is the *seed*. `db.1` and `db.3` are *unseeded*, and may start
+empty as soon as the seed has started.
+"""
 
 from __future__ import annotations
 
@@ -38,13 +43,15 @@ def restores_itself(view: SwarmView, service: Service, slot: int) -> bool:
 
 
 def seeded_by(members: Members, service: Service, slot: int) -> Members:
-    return replace(members, seed_slot=slot, unseeded=tuple(each for each in planned_slots(service) if each != slot))
+    return replace(members, seed_slot=slot, unseeded=tuple(other for other in planned_slots(service) if other != slot))
 
 
 def plan_seed(view: SwarmView, move: Move) -> list[Action]:
     """Return what the entry that completes a restore writes about the members that it concerns."""
+    if not move.is_restore:
+        return []
     actions = []
-    for name, slot in dict(move.slots).items() if move.is_restore else ():
+    for name, slot in dict(move.slots).items():
         service = view.service_named(name)
         if service is not None and has_members(service) and not has_other_data(view, service, slot):
             actions.append(MEMBERS.put(view, service.id, seeded_by(members_of(view, service), service, slot)))
@@ -54,7 +61,9 @@ def plan_seed(view: SwarmView, move: Move) -> list[Action]:
 def can_copy_from_seed(view: SwarmView, service: Service, slot: int) -> bool:
     """Whether the restored member has started. It may need a second member before it can become ready."""
     members = members_of(view, service)
-    for task in view.tasks_of_service(service.id) if slot in members.unseeded else ():
+    if slot not in members.unseeded:
+        return False
+    for task in view.tasks_of_service(service.id):
         state, container = task.status.state, task.status.container
         is_starting = state == TaskState.STARTING and container is not None and bool(container.pid)
         is_seed = task.slot == members.seed_slot and task.is_wanted and not is_down(view.node(task.node_id))

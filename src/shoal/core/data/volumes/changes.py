@@ -1,4 +1,8 @@
-"""Finds changes to a service's volumes that have no effect, because a volume keeps what it was created with. Pure."""
+"""Finds changes to a service's volumes that have no effect, because a volume keeps what it was created with. Pure.
+
+For example, a file changes the address of an NFS volume. A node that has the volume would silently keep using the old
+server, so the change is refused. If the service has already run with such a difference, it isn't.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +17,7 @@ from shoal.core.tasks.data_texts import source_text
 from shoal.core.view import SwarmView
 from shoal.language.host_paths import mount_point
 from shoal.language.stack_labels import NAMESPACE_LABEL
-from shoal.model.containers.spec import Driver, Mount
+from shoal.model.containers.spec import Driver, Mount, VolumeOptions
 from shoal.model.containers.volume import Volume
 from shoal.model.objects import node_name
 from shoal.model.specs import ServiceSpec
@@ -42,9 +46,13 @@ def new_volumes(
 ) -> tuple[str, ...]:
     """Return the volumes that no node has and no service mounts so far. `found`: as for `volume_conflicts`."""
     names = {name for spec in specs for name in requested_volumes(spec) if "{{" not in name}
-    names -= {volume.name for volumes in found.values() for volume in volumes}
-    listed = (node.volumes or () for node in view.nodes())
-    return tuple(sorted(names.difference(*listed, *(requested_volumes(each.spec) for each in view.services()))))
+    for volumes in found.values():
+        names -= {volume.name for volume in volumes}
+    for node in view.nodes():
+        names.difference_update(node.volumes or ())
+    for service in view.services():
+        names.difference_update(requested_volumes(service.spec))
+    return tuple(sorted(names))
 
 
 def volume_conflicts(
@@ -55,7 +63,7 @@ def volume_conflicts(
     for service in view.services():
         for name, volume in _defined(service.spec).items():
             definitions.setdefault(name, {})[service.id] = volume
-    return list(dict.fromkeys(each for spec in specs for each in _conflicts(view, spec, definitions, found)))
+    return list(dict.fromkeys(conflict for spec in specs for conflict in _conflicts(view, spec, definitions, found)))
 
 
 def _conflicts(
@@ -64,13 +72,14 @@ def _conflicts(
     definitions: Mapping[str, Mapping[str, Volume]],
     found: Mapping[str, Sequence[Volume]],
 ) -> Iterator[VolumeConflict]:
+    """`definitions`: what the deployed services ask for, by the volume's name and the service's id."""
     for name, wanted in _defined(spec).items():
         stored = definitions.get(name, {})
-        earlier = [_settings(each) for each in stored.values()]
+        earlier = [_settings(definition) for definition in stored.values()]
         for node_id, volume in _existing(view, wanted, stored, found):
             present = _settings(volume)
             for field, value in _settings(wanted).items():
-                is_change = bool(earlier) and all(each[field] != value for each in earlier)
+                is_change = bool(earlier) and all(settings[field] != value for settings in earlier)
                 # a file that has never set a field accepts a volume that was prepared by hand
                 if value == present[field] or (value in ({}, LOCAL_DRIVER) and not is_change):
                     continue
@@ -79,7 +88,8 @@ def _conflicts(
                     f"volume {volume.name} with {_shown(present[field])}; ask for what it has, or give the volume a "
                     "new `name:`, and copy its data there first unless both lead to the same storage"
                 )
-                yield VolumeConflict(name, field, text, is_change or (not earlier and field != LABELS))
+                is_refused = is_change or (not earlier and field != LABELS)
+                yield VolumeConflict(name, field, text, is_refused)
 
 
 def _defined(spec: ServiceSpec) -> dict[str, Volume]:
@@ -97,10 +107,16 @@ def _existing(
             # it is down or runs an earlier version, so go by what its tasks were to create
             users = {task.service_id for task in view.tasks_of_node(node.id)}
             has_it = wanted.name in (node.volumes or ())
-            yield from [(node.id, each) for id_, each in stored.items() if has_it or id_ in users][:1]
+            for service_id, definition in stored.items():
+                if has_it or service_id in users:
+                    yield node.id, definition
+                    break
         for volume in found.get(node.id, ()):
             # a pattern may also match the volumes of others
-            is_ours = any((each.labels, each.options) == (volume.labels, volume.options) for each in stored.values())
+            is_ours = any(
+                (definition.labels, definition.options) == (volume.labels, volume.options)
+                for definition in stored.values()
+            )
             if volume.name == wanted.name or (is_ours and fnmatchcase(volume.name, pattern)):
                 yield node.id, volume
 
@@ -111,7 +127,9 @@ def _settings(volume: Volume) -> _Settings:
 
 
 def _shown(value: Mapping[str, str] | str) -> str:
-    return value if isinstance(value, str) else options_text(value) or "none"
+    if isinstance(value, str):
+        return value
+    return options_text(value) or "none"
 
 
 def replaced_volumes(before: ServiceSpec, after: ServiceSpec) -> list[str]:
@@ -145,16 +163,17 @@ def requested_volumes(spec: ServiceSpec) -> dict[str, Volume]:
     """Return each named volume as a node would create it; its first mount decides."""
     found: dict[str, Volume] = {}
     for mount in _named_mounts(spec):
-        options = mount.volume_options
-        driver = (options.driver_config if options else None) or Driver()
-        labels = options.labels if options else {}
-        volume = Volume(name=mount.source, driver=driver.name or LOCAL_DRIVER, options=driver.options, labels=labels)
+        options = mount.volume_options or VolumeOptions()
+        driver = options.driver_config or Driver()
+        volume = Volume(
+            name=mount.source, driver=driver.name or LOCAL_DRIVER, options=driver.options, labels=options.labels
+        )
         found.setdefault(mount.source, volume)
     return found
 
 
 def _named_mounts(spec: ServiceSpec) -> list[Mount]:
-    return [each for each in all_mounts(spec) if each.type == "volume" and each.source]
+    return [mount for mount in all_mounts(spec) if mount.type == "volume" and mount.source]
 
 
 def _text(volume: Volume) -> str:

@@ -1,4 +1,11 @@
-"""Finds the node that a service must or should have because of the other services of its stack."""
+"""Finds the node that a service must or should have because of the other services of its stack.
+
+A Compose file is written for one host. If `app` writes a volume that `nginx` reads, they form a *group*, and must have
+the same node. So must services that share a tmpfs volume, and a proxy with the sites that it finds by their labels.
+
+A database and a queue with separate volumes only *prefer* the same node: on two, the loss of either would stop the
+stack.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +22,7 @@ from shoal.core.services.data_sources import has_named_volumes, has_one_slot, ru
 from shoal.core.services.label_proxies import is_label_proxy, is_site, proxies_and_sites
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
-from shoal.model.deployments import DEPLOYMENTS, StackDeployment
+from shoal.model.deployments import DEPLOYMENT_HEADS, DeploymentHead
 from shoal.model.objects import Node, Service, Task
 from shoal.model.specs import ServiceSpec
 from shoal.model.states import Availability
@@ -38,18 +45,22 @@ class Companions:
         if not stack or not (has_named_volumes(service.spec) or is_site(service.spec) or is_label_proxy(service.spec)):
             return []
         if stack not in self._groups:
-            self._groups[stack] = {each.id: group for group in self._find_groups(stack) for each in group}
+            self._groups[stack] = {member.id: group for group in self._find_groups(stack) for member in group}
         return self._groups[stack].get(service.id, [])
 
     def note_placed(self, service: Service, node_id: str) -> None:
         self._placed[service.id] = node_id
-        if node_id and service.id in (places := self._single_copies.get(stack_label(service.spec), {})):
+        places = self._single_copies.get(stack_label(service.spec), {})
+        if node_id and service.id in places:
             places[service.id] = node_id
 
     def required_node(self, task: Task, service: Service) -> Node | None:
         """Return the node that a task's group already has, if its constraints allow that."""
-        nodes = map(self._view.node, self._places(task, self.group_of(service)))
-        return next((node for node in nodes if may_run_on(self._view.revision_of(task).spec, node)), None)
+        for node_id in self._places(task, self.group_of(service)):
+            node = self._view.node(node_id)
+            if may_run_on(self._view.revision_of(task).spec, node):
+                return node
+        return None
 
     def preferred_nodes(self, service: Service) -> list[str]:
         """Return the nodes on which a service's data would add no way for its stack to fail, the best first."""
@@ -61,19 +72,19 @@ class Companions:
         if node_ids := self.data_nodes(stack):
             return node_ids
         # the service for which the deployment has chosen a home may be created after this one
-        deployments = (each for each in self._deployments if each.stack == stack and each.home_id)
-        return [each.home_id for each in sorted(deployments, key=lambda each: -each.number)]
+        newest_first = sorted(self._deployments.get(stack, []), key=lambda deployment: -deployment.number)
+        return [deployment.home_id for deployment in newest_first]
 
     def proxy_nodes(self) -> list[str]:
         """Return the nodes on which a proxy would find a new site."""
-        proxies = (each for each in self._view.services() if is_label_proxy(each.spec))
-        return [task.node_id for each in proxies for task in self._view.tasks_of_service(each.id) if task.is_wanted]
+        proxies = (proxy for proxy in self._view.services() if is_label_proxy(proxy.spec))
+        return [task.node_id for proxy in proxies for task in self._view.tasks_of_service(proxy.id) if task.is_wanted]
 
     def data_nodes(self, stack: str) -> list[str]:
         """Return the nodes that have unreplicated data of a stack, the one with the most services first."""
         if stack not in self._single_copies:
             services = filter(self._has_single_copy, self._services_of(stack))
-            places = {each.id: self._placed.get(each.id) or self._homes.node_of(each) for each in services}
+            places = {service.id: self._placed.get(service.id) or self._homes.node_of(service) for service in services}
             self._single_copies[stack] = places
         counts = Counter(self._single_copies[stack].values())
         return [node_id for node_id, _ in counts.most_common() if node_id]
@@ -102,8 +113,10 @@ class Companions:
         # a proxy ties its sites together, whatever stacks they are in
         linked = {stack_label(spec) for pair in self._proxied for spec in pair}
         stacks = sorted(linked) if stack in linked else [stack]
-        services = {each.spec.name: each for name in stacks for each in self._services_of(name)}
-        specs = [each.spec for each in services.values() if keeps_one_copy(view, self._homes.catalog, each.spec)]
+        services = {service.spec.name: service for name in stacks for service in self._services_of(name)}
+        specs = [
+            service.spec for service in services.values() if keeps_one_copy(view, self._homes.catalog, service.spec)
+        ]
         written = {name for spec in specs for name, is_written in disk_volumes(view, spec).items() if is_written}
         in_memory = Counter(name for spec in specs for name in memory_volumes(spec))
 
@@ -111,17 +124,23 @@ class Companions:
         pairs = [(proxy.name, site.name) for proxy, site in self._proxied if {proxy.name, site.name} <= names]
 
         def ties(spec: ServiceSpec) -> set[str]:
+            """Return names for all that a service shares. Services with a name in common are in one group."""
             shared_in_memory = {name for name in memory_volumes(spec) if in_memory[name] > 1}
             proxies = {f"proxy {proxy}" for proxy, site in pairs if spec.name in (proxy, site)}
             return proxies | shared_in_memory | written.intersection(disk_volumes(view, spec))
 
         for group in sharing_groups(list(filter(ties, specs)), lambda _path: False, ties):
             # if they are apart, the proxy's node counts
-            yield [services[spec.name] for spec in sorted(group, key=lambda each: not is_label_proxy(each))]
+            yield [services[spec.name] for spec in sorted(group, key=lambda member: not is_label_proxy(member))]
 
     @cached_property
-    def _deployments(self) -> list[StackDeployment]:
-        return list(DEPLOYMENTS.all(self._view).values())
+    def _deployments(self) -> dict[str, list[DeploymentHead]]:
+        """By stack, the deployments that have chosen a home."""
+        by_stack: dict[str, list[DeploymentHead]] = {}
+        for deployment in DEPLOYMENT_HEADS.all(self._view).values():
+            if deployment.home_id:
+                by_stack.setdefault(deployment.stack, []).append(deployment)
+        return by_stack
 
     @cached_property
     def _stacks(self) -> dict[str, list[Service]]:
@@ -132,7 +151,7 @@ class Companions:
 
     @cached_property
     def _proxied(self) -> list[tuple[ServiceSpec, ServiceSpec]]:
-        return proxies_and_sites([each.spec for each in self._view.services()])
+        return proxies_and_sites([service.spec for service in self._view.services()])
 
     def _services_of(self, stack: str) -> list[Service]:
         return self._stacks.get(stack, [])

@@ -1,4 +1,8 @@
-"""Copies that aren't as their last task has left them: their findings, and how a person accepts one."""
+"""Copies that aren't as their last task has left them: their findings, and how a person accepts one.
+
+For example, somebody replaces a database's folder with an older copy. Shoal can't know whether that was meant, so the
+next task waits. `shoal volume accept` makes the present files the data, and replaces the waiting task.
+"""
 
 from __future__ import annotations
 
@@ -37,9 +41,8 @@ def damage_findings(view: SwarmView, catalog: Catalog, wall_ns: int) -> Iterator
     for source in catalog.sources():
         for copy in catalog.copies(source):
             if copy.is_damaged and not is_part_of(source, switching):
-                yield from (
-                    _finding(view, each, source, copy, wall_ns) for each in _services(view, catalog, source, copy)
-                )
+                for service in _services(view, catalog, source, copy):
+                    yield _finding(view, service, source, copy, wall_ns)
 
 
 def _finding(view: SwarmView, service: Service, source: str, copy: DataCopy, wall_ns: int) -> Finding:
@@ -59,12 +62,14 @@ def _finding(view: SwarmView, service: Service, source: str, copy: DataCopy, wal
 
 def _services(view: SwarmView, catalog: Catalog, source: str, copy: DataCopy) -> list[Service]:
     """Return the services that write to a copy, or will with their next task."""
-    slots = [(view.service_named(each.service_name), each) for each in catalog.bindings_in_force(source)]
-    services = [
-        service for service, each in slots if each.node_id == copy.node_id and has_source(service, each.slot, source)
-    ]
+    services = []
+    for binding in catalog.bindings_in_force(source):
+        bound = view.service_named(binding.service_name)
+        if binding.node_id == copy.node_id and has_source(bound, binding.slot, source):
+            services.append(bound)
     services += [view.service(task.service_id) for task in _writers(view, source, copy.node_id)]
-    return list({each.id: each for each in filter(None, services)}.values())
+    by_id = {service.id: service for service in services if service is not None}
+    return list(by_id.values())
 
 
 def _writers(view: SwarmView, source: str, node_id: str) -> list[Task]:
@@ -79,16 +84,17 @@ def _is_alive(task: Task) -> bool:
 def plan_acceptance(view: SwarmView, source: str, node: Node | None, new_id: NewId, now_ns: int) -> list[Action]:
     """Make a copy the current one as it is. Raises NotFound, Conflict, or InvalidArgument if the user must choose."""
     catalog = Catalog(view)
-    copies = [each for each in catalog.copies(source) if node is None or each.node_id == node.id]
-    damaged = [each for each in copies if each.is_damaged or _is_awaited(view, source, each.node_id)]
+    copies = [copy for copy in catalog.copies(source) if node is None or copy.node_id == node.id]
+    damaged = [copy for copy in copies if copy.is_damaged or _is_awaited(view, source, copy.node_id)]
     if not damaged:
+        # without damage, --node chooses among several intact copies
         if node is not None and (actions := plan_choice(view, Homes(view), source, node, new_id, now_ns)):
             return actions
         raise NotFound(
             f"no copy of {source_text(source)} waits to be accepted: see shoal status, or choose another with --node"
         )
     if len(damaged) > 1:
-        names = ", ".join(sorted(each.hostname for each in damaged))
+        names = ", ".join(sorted(copy.hostname for copy in damaged))
         raise InvalidArgument(f"{source_text(source)} is damaged on {names}: choose one of them with --node")
     return _accepting(view, catalog, source, damaged, new_id, now_ns)
 
@@ -97,19 +103,21 @@ def plan_rebuilds(view: SwarmView, source: str) -> list[Action]:
     """Whoever accepts a folder that was rebuilt under its running task accepts the next build too, and is told so."""
     catalog = Catalog(view)
     is_rebuilt = is_folder(source) and any(
-        each.damage == Damage.DETACHED and catalog.stamp(source, each.node_id).is_rebuilt
-        for each in catalog.copies(source)
+        copy.damage == Damage.DETACHED and catalog.stamp(source, copy.node_id).is_rebuilt
+        for copy in catalog.copies(source)
     )
     may_store = manager_below_level(view.cluster(), view.nodes(), REPLACEABLE_LEVEL) is None
-    is_wanted = is_rebuilt and may_store and catalog.care(source) == Care.ORDINARY
-    return [REPLACEABLE_DATA.put(view, source, Replaceable(only_rebuilds=True))] if is_wanted else []
+    if is_rebuilt and may_store and catalog.care(source) == Care.ORDINARY:
+        return [REPLACEABLE_DATA.put(view, source, Replaceable(only_rebuilds=True))]
+    return []
 
 
 def plan_replaceable(view: SwarmView, source: str, is_replaceable: bool, new_id: NewId, now_ns: int) -> list[Action]:
     """Accept all copies for good, or take that back. Raises NotFound, InvalidArgument."""
     check_swarm_has_level("--always", view.cluster(), view.nodes(), REPLACEABLE_LEVEL)
     catalog = Catalog(view)
-    if not (copies := catalog.copies(source)):
+    copies = catalog.copies(source)
+    if not copies:
         raise NotFound(f"no task has written to {source_text(source)}: see shoal volume ls --swarm")
     if not is_replaceable:
         return [REPLACEABLE_DATA.remove(view, source)]
@@ -123,16 +131,20 @@ def _accepting(
     view: SwarmView, catalog: Catalog, source: str, copies: Iterable[DataCopy], new_id: NewId, now_ns: int
 ) -> list[Action]:
     tasks: list[Task] = []
-    for node_id in (each.node_id for each in copies):
-        catalog.accept(source, node_id)
+    for copy in copies:
+        catalog.accept(source, copy.node_id)
         # Tasks that were told to refuse the damage need successors, and only a start ends most damage on the node.
-        told = (task for task in view.tasks_of_node(node_id) if source in task.refused_damage)
-        tasks += [task for task in told if task.status.state < TaskState.RUNNING]
-        if (stamp := catalog.stamp(source, node_id)).damage and not stamp.is_emptied_in_use:
-            tasks += _writers(view, source, node_id)
-    return [*catalog.plan(), *replacing(view, (each for each in tasks if not must_finish(view, each)), new_id, now_ns)]
+        for task in view.tasks_of_node(copy.node_id):
+            if source in task.refused_damage and task.status.state < TaskState.RUNNING:
+                tasks.append(task)
+        stamp = catalog.stamp(source, copy.node_id)
+        if stamp.damage and not stamp.is_emptied_in_use:
+            tasks += _writers(view, source, copy.node_id)
+    stoppable = [task for task in tasks if not must_finish(view, task)]
+    return [*catalog.plan(), *replacing(view, stoppable, new_id, now_ns)]
 
 
 def _is_awaited(view: SwarmView, source: str, node_id: str) -> bool:
+    """Whether a task waits on a node because of damage to this source."""
     waits = (wait_of(task, *FOR_DAMAGED_DATA) for task in view.tasks_of_node(node_id))
     return any(wait is not None and wait.subject == source for wait in waits)

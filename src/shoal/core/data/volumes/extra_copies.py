@@ -1,4 +1,8 @@
-"""Finds copies of a volume that nobody has asked for, and makes one of them the copy of all its users."""
+"""Finds copies of a volume that nobody has asked for, and makes one of them the copy of all its users.
+
+A node creates any volume that it lacks. If `app.1` runs on A and `app.2` on B, each has its own `uploads`, and half of
+the files seem to be missing. That volume is *split*. `shoal volume accept --node A uploads` sends both slots to A.
+"""
 
 from __future__ import annotations
 
@@ -35,11 +39,14 @@ from shoal.model.volumes.records import CopyState
 
 def extra_copy_findings(view: SwarmView, homes: Homes) -> Iterator[Finding]:
     moving = {name for move in MOVES.all(view).values() if not move.is_tidy for name in move.volumes}
-    for volume in (each for each in homes.catalog.sources() if is_volume_name(each) and each not in moving):
+    for volume in homes.catalog.sources():
+        if not is_volume_name(volume) or volume in moving:
+            continue
         slots = _slots_by_node(view, homes, volume)
-        services = list({service.id: service for each in slots.values() for service, _ in each}.values())
+        by_id = {service.id: service for of_node in slots.values() for service, _ in of_node}
+        services = list(by_id.values())
         # constraints that keep services apart ask for a copy each
-        can_meet = any(all(may_run_on(each.spec, node) for each in services) for node in view.nodes())
+        can_meet = any(all(may_run_on(service.spec, node) for service in services) for node in view.nodes())
         if len(slots) > 1 and can_meet:
             yield _split(view, volume, slots, services)
         elif slots:
@@ -77,18 +84,21 @@ def _split(
     may_be_meant = len(services) == 1 and STATEFUL.of(services[0].spec.labels)
     return causes.SPLIT_VOLUME.about(
         volume,
-        max(each.meta.created_at_ns for each in services),
+        max(service.meta.created_at_ns for service in services),
         places=" and ".join(sorted(places)),
-        node=min((node_reference(view, each) for each in map(view.node, slots) if each is not None), default=""),
+        node=min((node_reference(view, node) for node in map(view.node, slots) if node is not None), default=""),
         is_risk=bool(may_be_meant),
         occurrence=zlib.crc32(" ".join(sorted(slots)).encode()),
-        services=sorted(each.spec.name for each in services),
+        services=sorted(service.spec.name for service in services),
     )
 
 
 def _unused(view: SwarmView, homes: Homes, volume: str, home_id: str, service: Service) -> Iterator[Finding]:
     """Yield a risk for each copy that no task has made, such as one that `docker run` has filled on a manager."""
-    for node in (each for each in view.nodes() if volume in (each.volumes or ())):
+    for node in view.nodes():
+        if volume not in (node.volumes or ()):
+            continue
+        # a copy that the record doesn't have counts as lost
         if homes.catalog.copy_on(volume, node.id).state == CopyState.LOST and not tasks_using(view, (volume,), node.id):
             name, home = node_name(node, node.id), node_name(view.node(home_id), home_id)
             yield causes.UNUSED_COPY.about(
@@ -104,15 +114,17 @@ def _unused(view: SwarmView, homes: Homes, volume: str, home_id: str, service: S
 
 
 def _split_in_memory(view: SwarmView, companions: Companions) -> Iterator[Finding]:
+    """Yield a finding for each tmpfs volume whose users run on different nodes, and so share nothing."""
     users: dict[str, list[Service]] = {}
     for service in filter(companions.group_of, view.services()):
         for volume in memory_volumes(service.spec):
             users.setdefault(volume, []).append(service)
     for volume, services in users.items():
-        tasks = [task for each in services for task in view.tasks_of_service(each.id) if task.is_wanted]
+        tasks = [task for service in services for task in view.tasks_of_service(service.id) if task.is_wanted]
         running = [task for task in tasks if task.status.state == TaskState.RUNNING]
-        if len(services) > 1 and len({task.node_id for task in running if not is_down(view.node(task.node_id))}) > 1:
-            names = sorted(each.spec.name for each in services)
+        node_ids = {task.node_id for task in running if not is_down(view.node(task.node_id))}
+        if len(services) > 1 and len(node_ids) > 1:
+            names = sorted(service.spec.name for service in services)
             since_ns = max(task.running_since_ns for task in running)
             place = node_name(view.node(running[0].node_id), running[0].node_id)
             yield causes.SPLIT_TMPFS.about(volume, since_ns, users=" and ".join(names), node=place, services=names)
@@ -120,7 +132,8 @@ def _split_in_memory(view: SwarmView, companions: Companions) -> Iterator[Findin
 
 def plan_choice(view: SwarmView, homes: Homes, volume: str, node: Node, new_id: NewId, now_ns: int) -> list[Action]:
     """Give all slots the copy on one node; return nothing if they have it. The others stay. Raises Conflict."""
-    elsewhere = {key: each for key, each in _slots_by_node(view, homes, volume, needs_copies).items() if key != node.id}
+    elsewhere = _slots_by_node(view, homes, volume, needs_copies)
+    elsewhere.pop(node.id, None)
     if not elsewhere or volume not in (node.volumes or ()):
         return []
     users, tasks, name = [], [], node_name(node, node.id)
@@ -132,7 +145,8 @@ def plan_choice(view: SwarmView, homes: Homes, volume: str, node: Node, new_id: 
         for service, slot in slots:
             if not may_run_on(service.spec, node):
                 raise Conflict(f"the constraints of service {service.spec.name} exclude node {name}: change them first")
-            for source in (each.name for each in sources_of(service.spec, service.id, slot)):
+            for mounted in sources_of(service.spec, service.id, slot):
+                source = mounted.name
                 if source != volume and homes.catalog.copy_on(source, node.id).state != CopyState.CURRENT:
                     raise Conflict(
                         f"service {service.spec.name} also uses {source_text(source)}, of which node {name} has no "

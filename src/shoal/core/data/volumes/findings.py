@@ -1,4 +1,8 @@
-"""The findings about data: services at risk, tasks that wait, and data that was left behind."""
+"""The findings about data: services at risk, tasks that wait, and data that was left behind.
+
+For example, the node of a database is down. If the slot waits for it, the finding offers a restore on another node. If
+the slot has started elsewhere with an empty volume, the finding says where its earlier data is.
+"""
 
 from __future__ import annotations
 
@@ -7,6 +11,7 @@ from collections.abc import Iterator
 from itertools import islice
 
 from shoal.core.cluster.node_references import node_reference
+from shoal.core.data.copies.catalog import Catalog
 from shoal.core.data.volumes.damage import damage_findings
 from shoal.core.data.volumes.extra_copies import extra_copy_findings, needs_copies
 from shoal.core.data.volumes.homes import Homes
@@ -47,7 +52,7 @@ def data_findings(view: SwarmView, wall_ns: int = 0) -> tuple[Finding, ...]:
     """Return the findings about the data of all services. `wall_ns` gives the backups their ages."""
     homes = Homes(view)
     found = list(damage_findings(view, homes.catalog, wall_ns))
-    damaged = {each.subject for each in found}
+    damaged = {finding.subject for finding in found}
     missing = MissingData(view, homes)
     for service in view.services():
         if not all_mounts(service.spec):
@@ -63,9 +68,12 @@ def data_findings(view: SwarmView, wall_ns: int = 0) -> tuple[Finding, ...]:
         for slot, tasks in sorted(homes.slots_of(service.id).items()):
             found += _waiting(view, service, slot, tasks, wall_ns)
             # a member was rebuilt from the others, so its earlier copy is only outdated
-            lost += _left_behind(view, homes, service, slot, tasks) if not has_members(service) else []
-        # earlier versions know one such finding for each service, and would announce the end of any other key
-        found += (*(replace(each, subject_id=service.id) for each in lost[:1]), *lost[1:])
+            if not has_members(service):
+                lost += _left_behind(view, homes, service, slot, tasks)
+        if lost:
+            # earlier versions know one such finding for each service, and would announce the end of any other key
+            lost[0] = replace(lost[0], subject_id=service.id)
+        found += lost
     return (*found, *extra_copy_findings(view, homes))
 
 
@@ -78,8 +86,10 @@ def _blocked(
     if not has_damage_finding:
         kinds += FOR_DAMAGED_DATA
     waits = [wait for task in tasks if (wait := wait_of(task, *kinds))]
-    gone = (each for volume in sorted(mounted_volumes(service.spec, service.id, 1)) for each in missing.named(volume))
-    waits += [missing_wait(view, each) for each in gone if each.service.id == service.id and not each.found_on]
+    for volume in sorted(mounted_volumes(service.spec, service.id, 1)):
+        for gone in missing.named(volume):
+            if gone.service.id == service.id and not gone.found_on:
+                waits.append(missing_wait(view, gone))
     since_ns = max((task.meta.created_at_ns for task in tasks), default=0)
     for wait in waits:
         advice = with_backup(wait_steps(wait), last_snapshot(view, service, 1, wait.subject), wall_ns)
@@ -87,6 +97,7 @@ def _blocked(
 
 
 def _reading_elsewhere(view: SwarmView, homes: Homes, service: Service) -> Iterator[Finding]:
+    """Yield a finding for each task that reads a volume on a node where nobody writes it."""
     spec = service.spec
     if is_spread(spec):
         return
@@ -95,7 +106,8 @@ def _reading_elsewhere(view: SwarmView, homes: Homes, service: Service) -> Itera
         for task in view.tasks_of_service(service.id):
             is_reading = task.is_wanted and task.node_id and volume in read_volumes(spec, service.id, task.slot)
             if is_reading and written_on and task.node_id not in written_on:
-                here, there = (node_name(view.node(each), each) for each in (task.node_id, written_on[0]))
+                here = node_name(view.node(task.node_id), task.node_id)
+                there = node_name(view.node(written_on[0]), written_on[0])
                 yield causes.DISTANT_READER.about(
                     service, service.meta.created_at_ns, volume=volume, here=here, home=there
                 )
@@ -108,10 +120,12 @@ def _overlapping(service: Service) -> Iterator[Finding]:
 
 
 def _unbound(homes: Homes, service: Service) -> Iterator[Finding]:
+    """Yield a risk if a service would start without its data, and no label says that this is meant."""
     spec = service.spec
     sources = sources_of(spec, service.id, 1)
     if not STATEFUL.is_set(spec.labels) and not homes.waits(service):
-        data, similar = source_text(sources[0].name), "such services" if owns_volume(spec, sources) else ""
+        data = source_text(sources[0].name)
+        similar = "such services" if owns_volume(spec, sources) else ""
         yield causes.UNBOUND_DATA.about(service, service.meta.created_at_ns, data=data, similar=similar)
 
 
@@ -119,11 +133,10 @@ def _waiting(view: SwarmView, service: Service, slot: int, tasks: list[Task], wa
     for task in tasks:
         wait, home_id = wait_of(task), task.awaited_node_id
         if wait is not None and home_id and needs_person(wait):
-            snapshot, steps = (
-                last_snapshot(view, service, slot),
-                [Step("make that node usable again"), *wait_steps(wait)],
-            )
-            steps += restore_elsewhere(view, service, slot, snapshot, home_id) if snapshot is not None else ()
+            snapshot = last_snapshot(view, service, slot)
+            steps = [Step("make that node usable again"), *wait_steps(wait)]
+            if snapshot is not None:
+                steps += restore_elsewhere(view, service, slot, snapshot, home_id)
             advice = with_backup(steps, snapshot, wall_ns)
             yield causes.AWAITED_DATA.about(
                 service, task.meta.created_at_ns, slot=slot, why=wait_text(wait), advice=advice, down_node_id=home_id
@@ -138,12 +151,12 @@ def _left_behind(view: SwarmView, homes: Homes, service: Service, slot: int, tas
     # the text and the remedy, by what was left
     losses: dict[str, tuple[str, list[Step]]] = {}
     for source in sources_of(service.spec, service.id, slot):
-        copies = homes.catalog.history(name, slot, source.name) if is_volume_name(source.name) else []
-        # what a restore has replaced was left on purpose, and is listed as outdated
-        copies = copies[max((index for index, copy in enumerate(copies) if copy.is_restored), default=0) :]
-        holders = [copy.node_id for copy in copies if not copy.is_provisional and not homes.catalog.is_gone(copy)]
+        if not is_volume_name(source.name):
+            continue
+        holders = _holders_since_restore(homes.catalog, name, slot, source.name)
         for node_id in holders[:-1]:
-            there, here = (node_name(view.node(each), each) for each in (node_id, holders[-1]))
+            there = node_name(view.node(node_id), node_id)
+            here = node_name(view.node(holders[-1]), holders[-1])
             text = (
                 f"it went on with another {source_text(source.name)} on node {here}: "
                 f"its earlier data is on node {there}"
@@ -163,6 +176,18 @@ def _left_behind(view: SwarmView, homes: Homes, service: Service, slot: int, tas
         causes.ABANDONED_DATA.about(service, since_ns, slot=slot, left=left, what=text, advice=remedy, is_risk=is_risk)
         for left, (text, remedy) in losses.items()
     ]
+
+
+def _holders_since_restore(catalog: Catalog, service_name: str, slot: int, volume: str) -> list[str]:
+    """Return the nodes that still have a copy which a slot has used, the newest last."""
+    holders: list[str] = []
+    for binding in catalog.history(service_name, slot, volume):
+        if binding.is_restored:
+            # what a restore has replaced was left on purpose, and is listed as outdated
+            holders = []
+        if not binding.is_provisional and not catalog.is_gone(binding):
+            holders.append(binding.node_id)
+    return holders
 
 
 def _way_back(view: SwarmView, service: Service, volume: str, node_id: str) -> str:

@@ -1,5 +1,8 @@
 """Decides from labels and guesses where a slot's data is, and whether the slot waits for it.
 
+A new slot may have data already. If `db` is renamed to `postgres`, the new service must go where `db` has left the
+volume. Any other node would give it an empty one.
+
 The answers are stored in its binding. They are asked for again only when a person has changed what they depend on.
 """
 
@@ -19,7 +22,7 @@ from shoal.core.settings.service import HOME, STATEFUL
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
 from shoal.language.host_paths import is_data_folder
-from shoal.model.base import Struct
+from shoal.model.base import Struct, replace
 from shoal.model.objects import Node, Service, Task
 from shoal.model.specs import ServiceSpec
 from shoal.model.volumes.records import Binding
@@ -46,16 +49,16 @@ def should_wait(view: SwarmView, catalog: Catalog, spec: ServiceSpec, sources: S
     """Replicas that share one copy wait for it as a single task would."""
     if is_stateful(spec, sources, view.cluster()):
         return True
-    has_volume = any(each.is_plain for each in sources)
+    has_volume = any(source.is_plain for source in sources)
     return has_volume and is_stateful_by_default(view.cluster()) and keeps_one_copy(view, catalog, spec)
 
 
 def whole_sources(view: SwarmView, catalog: Catalog, spec: ServiceSpec, sources: Sequence[DataSource]) -> list[str]:
     """Return the sources of which a slot expects the only copy, rather than one for each node."""
     if has_one_slot(spec):
-        return [each.name for each in sources]
+        return [source.name for source in sources]
     is_shared = keeps_one_copy(view, catalog, spec)
-    return [each.name for each in sources if each.is_per_slot or (is_shared and each.is_volume)]
+    return [source.name for source in sources if source.is_per_slot or (is_shared and source.is_volume)]
 
 
 def beside_writers(
@@ -82,9 +85,8 @@ def guessed_homes(
     yield from beside_writers(view, catalog, spec, sources)
     yield from beside_writers(view, catalog, spec, sources, of_jobs=True)
     # under another slot number, or the name of a service that is gone
-    for binding in sorted(
-        (each for name in sources for each in catalog.surviving_bindings(name)), key=lambda each: -each.rank
-    ):
+    bindings = [binding for name in sources for binding in catalog.surviving_bindings(name)]
+    for binding in sorted(bindings, key=lambda binding: -binding.rank):
         name, node = binding.source, view.node(binding.node_id)
         suits = is_volume_name(name) or (is_data_folder(name) and may_run_on(spec, node))
         if binding.service_name == spec.name or (suits and view.service_named(binding.service_name) is None):
@@ -92,13 +94,14 @@ def guessed_homes(
     # by its name, except where tasks only made it and failed
     for name in sources:
         nodes = (node for node in view.nodes() if name in (node.volumes or ()))
-        if node_ids := tuple(
-            each.id for each in nodes if may_run_on(spec, each) and each.id not in avoided_nodes(task)
-        ):
+        node_ids = tuple(node.id for node in nodes if may_run_on(spec, node) and node.id not in avoided_nodes(task))
+        if node_ids:
             yield Home(source=name, node_ids=node_ids, is_own=False)
+    # where a reader is about to create it
     for name in sources:
-        allowed = (each for each in awaited_on(name) if may_run_on(spec, view.node(each)))
-        yield from (Home(source=name, node_ids=(each,), is_own=False) for each in allowed)
+        for node_id in awaited_on(name):
+            if may_run_on(spec, view.node(node_id)):
+                yield Home(source=name, node_ids=(node_id,), is_own=False)
 
 
 def asks_for_new_home(service: Service, binding: Binding | None) -> bool:
@@ -109,15 +112,16 @@ def asks_for_new_home(service: Service, binding: Binding | None) -> bool:
 
 
 def home_by_label(view: SwarmView, service: Service, spec: ServiceSpec, source: str, found: Home | None) -> Home:
+    """Return the home that `shoal.home` names. `found`: where the data has been so far."""
     node = labelled_home(service.spec, view)
     node_id = node.id if node is not None else HOME.of(service.spec.labels)
+    home = Home(source=source, node_ids=(node_id,), is_own=True)
+    if found is None or node_id in found.node_ids:
+        return home
     # a folder that the node doesn't create must have been copied there, or the task won't start
-    is_left = (
-        found
-        and node_id not in found.node_ids
-        and (is_volume_name(found.source) or found.source in created_paths(spec))
-    )
-    return Home(source=source, node_ids=(node_id,), is_own=True, left=found if is_left else None)
+    if is_volume_name(found.source) or found.source in created_paths(spec):
+        return replace(home, left=found)
+    return home
 
 
 def labelled_home(spec: ServiceSpec, view: SwarmView) -> Node | None:

@@ -1,5 +1,8 @@
 """Decides, before a deployment, which folders of bind mounts are created, and on which node their services stay.
 
+For example, `app` and `worker` both mount `/srv/uploads`. If only node B has that folder, both stay on B. If no node
+has it, one is chosen for both. A global service has no home, so each of its nodes creates a folder of its own.
+
 A folder is only created if no node has it. The services that use it then get the label `shoal.home`, which keeps them
 on that node, so that no other node ever creates an empty one.
 """
@@ -90,13 +93,19 @@ class Folders:
         self.services: dict[str, ServiceFolders] = {}
         self.obstacles: list[Remark] = []
         self.warnings: list[Remark] = []
-        self._data_node_ids = Companions(view, self._homes).data_nodes(stack_label(specs[0])) if specs else []
-        self._proxy_node_ids = Companions(view, self._homes).proxy_nodes() if any(map(is_site, specs)) else []
+        companions = Companions(view, self._homes)
+        self._data_node_ids = companions.data_nodes(stack_label(specs[0])) if specs else []
+        self._proxy_node_ids = companions.proxy_nodes() if any(map(is_site, specs)) else []
+        self._plan_services(specs)
+
+    def _plan_services(self, specs: Sequence[ServiceSpec]) -> None:
         made = {path for spec in specs for path in self._created_so_far(spec)}
         together = [spec for spec in specs if not is_spread(spec)]
-        for group in sharing_groups(
-            together, lambda path: path in made or not self._is_everywhere(path), self._tying_volumes
-        ):
+
+        def is_local(path: str) -> bool:
+            return path in made or not self._is_everywhere(path)
+
+        for group in sharing_groups(together, is_local, self._tying_volumes):
             self._plan_group(group)
         for spec in specs:
             if spec.name not in self.services:
@@ -117,6 +126,7 @@ class Folders:
         return [name for name, is_written in disk_volumes(self._view, spec).items() if is_written or not can_follow]
 
     def _plan_group(self, group: Sequence[ServiceSpec]) -> None:
+        """Give services that share data one home. If constraints or existing data keep them apart, plan each alone."""
         allowed = self._allowed(group)
         anchors = self._anchors(group, allowed)
         if len(group) > 1 and (not allowed or len(anchors) > 1):
@@ -135,25 +145,44 @@ class Folders:
         paths = [path for spec in group for path in bound_paths(spec) if not is_host_interface(path)]
         existing = {path for path in paths if self._holders(path)}
         suitable = [node_id for node_id in allowed if node_id in self._found and existing <= self._found[node_id]]
-        present = [service for spec in group if (service := self._view.service_named(spec.name)) is not None]
-        is_tied = any(HOME.is_set(service.spec.labels) for service in present)
-        is_shared = needs_chosen_home(group) and len(allowed) > 1 and (is_tied or not present)
-        made = {path for spec in group for path in self._created_so_far(spec)}
-        is_created = any(path in made or path not in existing for path in paths)
-        is_scarce = len(suitable) == 1 and any(node_id in self._found for node_id in set(allowed) - set(suitable))
-        is_away = is_tied and any(node_id not in self._found for node_id in anchors)
-        # a stack that was removed gets the home again that its folders had
-        was_tied = not present and any(each.home_label for each in self._homes.catalog.firm_bindings(*paths))
-        if not (was_tied or is_created or is_shared or is_scarce or is_away):
+        if not self._needs_home(group, paths, allowed, suitable, anchors):
             return ""
-        if anchors or (len(allowed) == 1 and allowed[0] not in self._found):
-            return (anchors or allowed)[0]
-        return min(suitable, key=lambda each: self._rank(group, each), default="")
+        if anchors:
+            return anchors[0]
+        if len(allowed) == 1 and allowed[0] not in self._found:
+            return allowed[0]
+        return min(suitable, key=lambda node_id: self._rank(group, node_id), default="")
+
+    def _needs_home(
+        self,
+        group: Sequence[ServiceSpec],
+        paths: list[str],
+        allowed: list[str],
+        suitable: list[str],
+        anchors: list[str],
+    ) -> bool:
+        """`suitable`: those of the `allowed` nodes that have every one of the `paths` which exists anywhere."""
+        is_deployed = any(self._view.service_named(spec.name) for spec in group)
+        is_tied = any(HOME.is_set(self._so_far(spec).labels) for spec in group)
+        # a stack that was removed gets the home again that its folders had
+        if not is_deployed and any(binding.home_label for binding in self._homes.catalog.firm_bindings(*paths)):
+            return True
+        # any other node would create an empty folder too
+        made = {path for spec in group for path in self._created_so_far(spec)}
+        if any(path in made or not self._holders(path) for path in paths):
+            return True
+        if needs_chosen_home(group) and len(allowed) > 1 and (is_tied or not is_deployed):
+            return True
+        answering = self._found.keys() & allowed
+        if len(suitable) == 1 and len(answering) > 1:
+            return True
+        # a home isn't given up because its node doesn't answer
+        return is_tied and any(node_id not in self._found for node_id in anchors)
 
     def _rank(self, group: Sequence[ServiceSpec], node_id: str) -> tuple[bool | int | str, ...]:
         """Return a sort key for nodes that may become a home; the smallest is the best."""
         info = self._infos[node_id]
-        is_new = all(each != node_id for spec in group for each, _ in self._data_of(spec))
+        is_new = all(data_node_id != node_id for spec in group for data_node_id, _ in self._data_of(spec))
         failures = sum(first_failure(request_of(spec, None, "", 0), info) is not None for spec in group)
         absent = sum(path not in self._found[node_id] for spec in group for path in bound_paths(spec))
         return (
@@ -173,42 +202,46 @@ class Folders:
         present = self._view.service_named(spec.name)
         tasks = self._view.tasks_of_service(present.id) if present is not None else ()
         return any(
-            each.is_wanted and each.node_id == node_id and still_anonymous(self._view, each, spec) for each in tasks
+            task.is_wanted and task.node_id == node_id and still_anonymous(self._view, task, spec) for task in tasks
         )
 
     def _anchors(self, group: Sequence[ServiceSpec], allowed: list[str]) -> list[str]:
         """Return the nodes that have data of these services, or may have. One that runs once follows the others."""
-        for members in ([spec for spec in group if not runs_once(spec)], group):
-            found = [
-                node_id
-                for spec in members
-                for node_id in [
-                    each for each, source in self._data_of(spec) if each in allowed and self._may_have(each, source)
-                ][:1]
-            ]
-            if found:
-                return list(dict.fromkeys(found))
-        return []
+        servers = [spec for spec in group if not runs_once(spec)]
+        return self._likeliest_nodes(servers, allowed) or self._likeliest_nodes(group, allowed)
+
+    def _likeliest_nodes(self, specs: Sequence[ServiceSpec], allowed: list[str]) -> list[str]:
+        """Return at most one node for each service: the allowed one that most certainly has its data."""
+        found = []
+        for spec in specs:
+            for node_id, source in self._data_of(spec):
+                if node_id in allowed and self._may_have(node_id, source):
+                    found.append(node_id)
+                    break
+        return list(dict.fromkeys(found))
 
     def _data_of(self, spec: ServiceSpec) -> list[tuple[str, str]]:
         """Return the nodes on which a service has kept data, each with a source, the most certain first."""
         present = self._view.service_named(spec.name)
         service = Service(id=present.id if present is not None else spec.name, spec=spec)
+        # the slots of a job are counted from 0
         task = Task(id="", service_id=service.id, spec_version=0, slot=int(spec.mode.replicated_job is None))
-        homes = (self._homes.of_data(task, service, spec, (each,)) for each in sources_of(spec, service.id, task.slot))
-        found = [(home.node_ids[0], home.source) for home in homes if home is not None]
+        found = []
+        for mounted in sources_of(spec, service.id, task.slot):
+            home = self._homes.of_data(task, service, spec, (mounted,))
+            if home is not None:
+                found.append((home.node_ids[0], home.source))
         found.sort(key=lambda pair: not is_volume_name(pair[1]))
         if present is not None and (node := labelled_home(present.spec, self._view)) is not None:
             found += [(node.id, source) for source in (*bound_paths(present.spec), *local_volumes(present.spec))]
         # a folder that no node reports may be on one that is away, for a service of another stack
         unseen = {path for path in bound_paths(spec) if not self._holders(path)}
-        away = (node for node in self._view.nodes() if unseen and node.id not in self._found)
-        found += [
-            (node.id, path)
-            for node in away
-            for path in sorted(unseen)
-            if self._homes.catalog.firm_bindings_on(path, node.id)
-        ]
+        for silent_node in self._view.nodes():
+            if silent_node.id in self._found:
+                continue
+            for path in sorted(unseen):
+                if self._homes.catalog.firm_bindings_on(path, silent_node.id):
+                    found.append((silent_node.id, path))
         return [(node_id, source) for node_id, source in found if not is_host_interface(source)]
 
     def _may_have(self, node_id: str, source: str) -> bool:
@@ -222,20 +255,25 @@ class Folders:
             self.services[spec.name] = ServiceFolders(name=spec.name, created=tuple(harmless))
             self._check_paths(spec, [path for path in paths if path not in harmless], allowed, "")
             return
-        here, earlier = self._found.get(home_id), labelled_home(self._so_far(spec), self._view)
+        at_home = self._found.get(home_id)
+        earlier = labelled_home(self._so_far(spec), self._view)
+        kept: set[str] = set()
         # a service that moves with its folders must not create them at its earlier home
-        kept = self._created_so_far(spec) if earlier is None or earlier.id == home_id else []
-        new = self._new(spec, paths, here is None)
-        created = [path for path in paths if path in new or (path in kept and (here is None or path in here))]
+        if earlier is None or earlier.id == home_id:
+            kept.update(self._created_so_far(spec))
+        if at_home is not None:
+            kept &= at_home
+        new = self._new(spec, paths, is_node_away=at_home is None)
+        created = [path for path in paths if path in new or path in kept]
         self.services[spec.name] = ServiceFolders(
             name=spec.name,
             labels={} if HOME.is_set(spec.labels) else {HOME.label: home_id},
             created=tuple(created),
-            new=tuple(new) if here is not None else (),
+            new=tuple(new) if at_home is not None else (),
             node=self._names([home_id]),
         )
         self._check_paths(spec, [path for path in paths if path not in created], [home_id], home_id)
-        if here is not None:
+        if at_home is not None:
             self._check_other_copies(spec, new)
 
     def _plan_spread(self, spec: ServiceSpec) -> None:
@@ -255,7 +293,7 @@ class Folders:
         self._check_paths(spec, needed, allowed, "")
         self._check_other_copies(spec, new)
         for path in needed:
-            absent = [each for each in allowed if each in self._found and path not in self._found[each]]
+            absent = [node_id for node_id in allowed if node_id in self._found and path not in self._found[node_id]]
             if is_spread(spec) and 0 < len(absent) < len(allowed):
                 self._warn(spec, f"{path} doesn't exist on {self._names(absent)}, so no task can run there", path)
 
@@ -278,12 +316,12 @@ class Folders:
             )
 
     def _lack(self, path: str, home_id: str) -> str:
-        if holders := self._holders(path):
-            where = (
-                f"node {self._names([home_id])}, which has the service's data"
-                if home_id
-                else "a node where the service may run"
-            )
+        """Return why a service can't have a path, and what to do."""
+        holders = self._holders(path)
+        if holders:
+            where = "a node where the service may run"
+            if home_id:
+                where = f"node {self._names([home_id])}, which has the service's data"
             return f"{path} exists on {self._names(holders)}, but not on {where}: copy it there"
         if self._earlier_manager is not None and path in self._wished:
             manager = node_name(self._earlier_manager, self._earlier_manager.id)
@@ -300,32 +338,29 @@ class Folders:
 
     def _may_be_written_first(self, spec: ServiceSpec, path: str) -> bool:
         """Whether a service that this one waits for writes to a folder above the path."""
-        awaited = {each.service for each in DEPENDS_ON.of(spec.labels)}
+        awaited = {dependency.service for dependency in DEPENDS_ON.of(spec.labels)}
         mounts = (mount for other in self._specs if other.name in awaited for mount in mounts_of(other, "bind"))
         return any(not mount.read_only and mount.source != path and is_within(path, mount.source) for mount in mounts)
 
     def _check_other_copies(self, spec: ServiceSpec, new: Iterable[str]) -> None:
+        """Report the `new` folders that would be created empty although their data may exist, or has existed."""
         silent = [node_id for node_id in self._allowed([spec]) if node_id not in self._found]
         for path in new:
-            away = {node_id for node_id, source in self._data_of(spec) if source == path and node_id in self._infos}
-            if away := away.difference(self._found, silent):
-                self.obstacles.append(
-                    _remark(
-                        spec,
-                        f"{path} is on {self._names(away)}, "
-                        "which doesn't answer and where the service may not run: copy it to another node, "
-                        "or remove that one from the swarm",
-                        path,
-                    )
+            used_on = {node_id for node_id, source in self._data_of(spec) if source == path and node_id in self._infos}
+            out_of_reach = used_on.difference(self._found, silent)
+            if out_of_reach:
+                text = (
+                    f"{path} is on {self._names(out_of_reach)}, "
+                    "which doesn't answer and where the service may not run: copy it to another node, "
+                    "or remove that one from the swarm"
                 )
+                self.obstacles.append(_remark(spec, text, path))
             elif silent:
                 self._warn(
                     spec, f"{path} is created empty; {self._names(silent)} can't be asked for an existing one", path
                 )
             elif path in self._mounted_so_far(spec) and "{{" not in path and self._has_run(spec):
-                is_awaited = BACKUPS.get(self._view, slot_key(spec.name, 1)) is not None or any(
-                    source == path and node_id in self._infos for node_id, source in self._data_of(spec)
-                )
+                is_awaited = BACKUPS.get(self._view, slot_key(spec.name, 1)) is not None or bool(used_on)
                 outcome = "new tasks wait until you restore or create it" if is_awaited else "is created empty"
                 self._warn(spec, f"{path} no longer exists on any node, and {outcome}", path)
 
@@ -333,10 +368,15 @@ class Folders:
         """Say that replicas which share a volume don't make a service survive a host."""
         if has_one_slot(spec) or len(self._allowed([spec])) <= 1:
             return
-        volumes = (each for other in self._specs for each in disk_volumes(self._view, other).items())
-        written = {name for name, is_written in volumes if is_written}
-        in_memory = {name for other in self._specs if other is not spec for name in memory_volumes(other)}
-        for name in sorted(written.intersection(local_volumes(spec)) | (in_memory & memory_volumes(spec)))[:1]:
+        shared: set[str] = set()
+        on_disk, in_memory = local_volumes(spec), memory_volumes(spec)
+        for other in self._specs:
+            written = {name for name, is_written in disk_volumes(self._view, other).items() if is_written}
+            shared |= written.intersection(on_disk)
+            if other is not spec:
+                shared |= memory_volumes(other) & in_memory
+        if shared:
+            name = min(shared)
             self._warn(
                 spec,
                 f"all its replicas run on the one node that has volume {name}, and stop if that node fails; "
@@ -351,7 +391,9 @@ class Folders:
         others = {name for other in self._specs if other is not spec for name in local_volumes(other)}
         # replicas that only read follow the writer
         own = {name for name, is_written in local_volumes(spec).items() if is_written or is_spread(spec)}
-        for name in sorted(others & own) if len(self._allowed([spec])) > 1 else ():
+        if len(self._allowed([spec])) <= 1:
+            return
+        for name in sorted(others & own):
             self._warn(
                 spec,
                 f"each node has its own volume {name}, so tasks on different nodes don't share its data; "
@@ -364,9 +406,13 @@ class Folders:
 
     def _allowed(self, group: Sequence[ServiceSpec]) -> list[str]:
         """Return the nodes on which all of these services may run, whatever their state."""
-        homes = {node.id for spec in group if (node := labelled_home(spec, self._view)) is not None}
-        nodes = (node for node in self._view.nodes() if homes <= {node.id})
-        return [node.id for node in nodes if all(may_run_on(spec, node) for spec in group)]
+        nodes = list(self._view.nodes())
+        for spec in group:
+            home = labelled_home(spec, self._view)
+            if home is not None:
+                nodes = [node for node in nodes if node.id == home.id]
+            nodes = [node for node in nodes if may_run_on(spec, node)]
+        return [node.id for node in nodes]
 
     def _holders(self, path: str) -> list[str]:
         return [node_id for node_id, paths in self._found.items() if path in paths]
@@ -390,8 +436,11 @@ class Folders:
         return [mount.source for mount in mounts_of(self._so_far(spec), "bind")]
 
     def _new(self, spec: ServiceSpec, paths: Iterable[str], is_node_away: bool) -> list[str]:
-        """A folder that the service has used so far is presumably on the node that is away."""
-        creatable = self._creatable.difference(self._mounted_so_far(spec) if is_node_away else ())
+        """Return the paths that are to be created, because no node has them."""
+        creatable = self._creatable
+        if is_node_away:
+            # a folder that the service has used so far is presumably on that node
+            creatable = creatable.difference(self._mounted_so_far(spec))
         return [path for path in paths if path in creatable and not self._holders(path)]
 
     def _created_so_far(self, spec: ServiceSpec) -> list[str]:

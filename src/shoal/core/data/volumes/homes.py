@@ -1,4 +1,9 @@
-"""Looks up the node that has a slot's data, and whether the slot waits for it."""
+"""Looks up the node that has a slot's data, and whether the slot waits for it.
+
+That node is the slot's *home*. Once `db.1` has run on node A, its binding says so, and each later task goes to A. Only
+a slot without a binding needs the guesses of `first_decision.py`. The label `shoal.home` overrules the binding if a
+person has set it since.
+"""
 
 from __future__ import annotations
 
@@ -63,7 +68,8 @@ class Homes:
 
     def waits(self, service: Service, slot: int = 1, sources: tuple[DataSource, ...] | None = None) -> bool:
         """Whether a slot would rather wait than start without its data. `sources`: those of an earlier revision."""
-        sources = sources_of(service.spec, service.id, slot) if sources is None else sources
+        if sources is None:
+            sources = sources_of(service.spec, service.id, slot)
         for source in sources:
             binding = self.catalog.newest_binding(service.spec.name, slot, source.name)
             if binding is not None and binding.waits is not None and binding.rank >= service.meta.created_version:
@@ -92,14 +98,18 @@ class Homes:
             return None
         for volume in read_volumes(spec, service_id, slot):
             places = self.written_on(volume) or [self.placed_readers.get(volume, "")]
-            if node_ids := tuple(each for each in places if may_run_on(spec, self._view.node(each))):
+            node_ids = tuple(node_id for node_id in places if may_run_on(spec, self._view.node(node_id)))
+            if node_ids:
                 return Home(source=volume, node_ids=node_ids, is_own=False)
         return None
 
     def written_on(self, volume: str) -> list[str]:
         """Return the nodes on which services have their current copies of a volume."""
-        slots = ((user.spec.name, slot) for user in self.writers_of(volume) for slot in planned_slots(user))
-        return list(dict.fromkeys(filter(None, (self.catalog.node_id(*slot, volume) for slot in slots))))
+        node_ids = []
+        for writer in self.writers_of(volume):
+            for slot in planned_slots(writer):
+                node_ids.append(self.catalog.node_id(writer.spec.name, slot, volume))
+        return list(dict.fromkeys(filter(None, node_ids)))
 
     def node_of(self, service: Service) -> str:
         """Return the node with the data of a service's first slot, or nothing."""
@@ -111,13 +121,15 @@ class Homes:
 
     def _awaited_on(self, volume: str) -> list[str]:
         """Return the nodes of readers that were placed before any writer, and are about to create a volume."""
-        tasks = (task for reader in self._readers.get(volume, ()) for task in self._view.tasks_of_service(reader))
-        starting = (each.node_id for each in tasks if each.is_wanted and each.status.state < TaskState.READY)
-        return [self.placed_readers.get(volume, ""), *starting]
+        node_ids = [self.placed_readers.get(volume, "")]
+        for reader_id in self._readers.get(volume, ()):
+            tasks = self._view.tasks_of_service(reader_id)
+            node_ids += [task.node_id for task in tasks if task.is_wanted and task.status.state < TaskState.READY]
+        return node_ids
 
     def lost(self, service: Service, slot: int, sources: Iterable[str]) -> list[Binding]:
         """Return the bindings of a slot whose copies no longer exist."""
-        bindings = filter(None, (self.catalog.newest_binding(service.spec.name, slot, each) for each in sources))
+        bindings = filter(None, (self.catalog.newest_binding(service.spec.name, slot, source) for source in sources))
         return list(filter(self.catalog.is_gone, bindings))
 
     def slots_of(self, service_id: str) -> dict[int, list[Task]]:
@@ -129,10 +141,15 @@ class Homes:
         return self._slots[service_id]
 
     def _bound(self, service: Service, slot: int, sources: Iterable[DataSource]) -> Binding | None:
-        places = filter(None, (self.catalog.surviving_binding(service.spec.name, slot, each.name) for each in sources))
+        """Return the binding that decides a slot's node."""
+        places = filter(
+            None, (self.catalog.surviving_binding(service.spec.name, slot, source.name) for source in sources)
+        )
         # if the sources are on different nodes, a volume decides: a directory may be shared storage
         return max(
-            places, key=lambda each: (not each.is_provisional, is_volume_name(each.source), each.rank), default=None
+            places,
+            key=lambda binding: (not binding.is_provisional, is_volume_name(binding.source), binding.rank),
+            default=None,
         )
 
     @cached_property
@@ -140,9 +157,9 @@ class Homes:
         """The services that write to each volume."""
         users: dict[str, list[Service]] = {}
         for service in self._view.services():
-            is_per_slot = any(each.is_per_slot for each in sources_of(service.spec, service.id, 1))
+            is_per_slot = any(source.is_per_slot for source in sources_of(service.spec, service.id, 1))
             slots = planned_slots(service) if is_per_slot else (1,)
-            for name in {each.name for slot in slots for each in sources_of(service.spec, service.id, slot)}:
+            for name in {source.name for slot in slots for source in sources_of(service.spec, service.id, slot)}:
                 users.setdefault(name, []).append(service)
         return users
 
@@ -150,7 +167,9 @@ class Homes:
     def _readers(self) -> dict[str, list[str]]:
         """The ids of the services that only read each volume."""
         readers: dict[str, list[str]] = {}
-        for service in (each for each in self._view.services() if has_slots(each.spec)):
+        for service in self._view.services():
+            if not has_slots(service.spec):
+                continue
             for name in read_volumes(service.spec, service.id, 1):
                 readers.setdefault(name, []).append(service.id)
         return readers

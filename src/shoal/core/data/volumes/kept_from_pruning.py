@@ -1,4 +1,7 @@
-"""Which volumes of a node the swarm will use, although no container may refer to them now."""
+"""Which volumes of a node the swarm will use, although no container may refer to them now.
+
+A database that is scaled to 0 has no container, so to its node the volume looks unused. Only the managers know better.
+"""
 
 from __future__ import annotations
 
@@ -37,7 +40,7 @@ def needed_volumes(view: SwarmView, node_id: str) -> frozenset[str]:
 def _is_mounted_by_a_revision(view: SwarmView, home: Binding) -> bool:
     service = view.service_named(home.service_name)
     revisions = view.revisions_of(service.id) if service is not None else ()
-    return any(home.source in mounted_volumes(each.spec, each.service_id, home.slot) for each in revisions)
+    return any(home.source in mounted_volumes(revision.spec, revision.service_id, home.slot) for revision in revisions)
 
 
 def awaits_inheritance(task: Task) -> bool:

@@ -1,5 +1,9 @@
 """Finds the volumes that a service has had and that are gone, as after a lost disk or a recovery on a new host.
 
+The *owners* of a volume are the slots that write to it and would rather wait than start without it. For example,
+`pgdata` is removed from the node of `db.1`. Then both `db.1` and a job that mounts `pgdata` wait, until the volume is
+restored or created.
+
 No task that mounts one may start, whichever service it belongs to: it would create an empty volume, which the owner
 would take for its data.
 """
@@ -66,7 +70,7 @@ class MissingData:
         """Return an item for each slot that misses a volume."""
         if name not in self._by_name:
             found = (self._of_slot(name, service, slot) for service, slot in self._owners(name))
-            self._by_name[name] = [each for each in found if each is not None]
+            self._by_name[name] = [missing for missing in found if missing is not None]
         return self._by_name[name]
 
     def of_task(self, task: Task) -> list[MissingVolume]:
@@ -85,7 +89,7 @@ class MissingData:
             return not missing.node_id or may_run_on(spec, self._view.node(missing.node_id))
 
         names = sorted(mounted_volumes(spec, task.service_id, task.slot))
-        return [each for name in names for each in self.named(name) if concerns(each)]
+        return [missing for name in names for missing in self.named(name) if concerns(missing)]
 
     def doubt_after_recovery(self, task: Task, home: Home | None) -> Wait | None:
         """Return why a restored state may be wrong about a task's home: its data may have gone on elsewhere since."""
@@ -93,12 +97,16 @@ class MissingData:
         if recovery is None or recovery.is_confirmed or home is None or task.replaces or is_folder(home.source):
             return None
         name, here = home.source, node_name(view.node(home.node_ids[0]), home.node_ids[0])
-        if not any(
+        # if each replica has its own volume of this name, a copy elsewhere means nothing
+        is_unique = any(
             has_one_slot(owner.spec) or name not in mounted_volumes(owner.spec, owner.id, slot + 1)
             for owner, slot in self._owners(name)
-        ):
+        )
+        if not is_unique:
             return None
-        for node in (each for each in view.nodes() if each.id not in home.node_ids and not is_down(each)):
+        for node in view.nodes():
+            if node.id in home.node_ids or is_down(node):
+                continue
             there = node_name(node, node.id)
             if node.status.state == NodeState.UNKNOWN:
                 return new_wait(WaitKind.VOLUME_REPORT, name, node=there)
@@ -112,14 +120,18 @@ class MissingData:
         spec, node = self._view.revision_of(task).spec, self._view.node(node_id) or Node(id=node_id)
         volumes = (name for name in mounted_volumes(spec, task.service_id, task.slot) if name in (node.volumes or ()))
         names = sorted({*volumes, *filter(is_data_folder, created_paths(spec))})
-        for name in (each for each in names if (each, node_id) not in self._is_expected):
-            self._is_expected[name, node_id] = any(self._has_used(name, *each, node_id) for each in self._owners(name))
-        return tuple(name for name in names if self._is_expected[name, node_id])
+        return tuple(name for name in names if self._has_owner_used(name, node_id))
+
+    def _has_owner_used(self, name: str, node_id: str) -> bool:
+        if (name, node_id) not in self._is_expected:
+            owners = self._owners(name)
+            self._is_expected[name, node_id] = any(self._has_used(name, owner, slot, node_id) for owner, slot in owners)
+        return self._is_expected[name, node_id]
 
     def refused_on(self, task: Task, node_id: str) -> dict[str, tuple[str, ...]]:
         """Return the damage for which a node must look before it starts a task."""
         spec = self._view.revision_of(task).spec
-        own = (each.name for each in sources_of(spec, task.service_id, task.slot))
+        own = (source.name for source in sources_of(spec, task.service_id, task.slot))
         return {
             name: refused_damage(self._view, self._catalog, name, node_id)
             for name in sorted({*own, *mounted_data(spec, task.service_id, task.slot)})
@@ -129,7 +141,8 @@ class MissingData:
     def damage_on(self, task: Task, node_id: str) -> Wait | None:
         """Return why a task must not start on the data that a node is known to have."""
         for name, refused in self.refused_on(task, node_id).items():
-            if (copy := self._catalog.copy_on(name, node_id)).is_damaged and damage_word(copy) in refused:
+            copy = self._catalog.copy_on(name, node_id)
+            if copy.is_damaged and damage_word(copy) in refused:
                 return wait_for_copy(self._view, name, copy)
         return None
 
@@ -137,29 +150,43 @@ class MissingData:
         """Return what is said about a task that starts on data which nobody vouches for; it suspends backups."""
         view, service, spec = self._view, self._view.service(task.service_id), self._view.revision_of(task).spec
         sources = sources_of(spec, task.service_id, task.slot)
-        names = [each.name for each in sources if self._catalog.care(each.name) != Care.REPLACEABLE]
+        names = [source.name for source in sources if self._catalog.care(source.name) != Care.REPLACEABLE]
         if service is None or not names or BACKUP_EXTERNAL.of(service.spec.labels):
             return ""
         place = node_name(view.node(node_id), node_id)
-        for own in (each for each in self.of_task(task) if each.service.id == service.id):
+        own = next((missing for missing in self.of_task(task) if missing.service.id == service.id), None)
+        if own is not None:
             old = f"node {node_name(view.node(own.node_id), own.node_id)}" if own.node_id else "its earlier node"
             return f"goes on with the volume {own.name} that node {place} has: it no longer exists on {old}"
         for lost in self._homes.lost(service, task.slot, names):
             node = view.node(lost.node_id)
-            return (loss_notice if node else data_notice)(lost.source, node, lost.node_id)
-        restores = (move for move in MOVES.all(view).values() if move.is_restore and move.phase == Phase.DONE)
-        restored = (slot for move in restores if move.ended_at_ns >= task.meta.created_at_ns for slot in move.slots)
-        if not wait_of(task, *FOR_MISSING_DATA) or (spec.name, task.slot) in restored:
+            if node is None:
+                return data_notice(lost.source, node, lost.node_id)
+            return loss_notice(lost.source, node, lost.node_id)
+        if not wait_of(task, *FOR_MISSING_DATA) or self._was_restored_for(task, spec.name):
             return ""
         return f"started on node {place} with a volume that was missing and has not been restored, so it may be empty"
 
+    def _was_restored_for(self, task: Task, service_name: str) -> bool:
+        """Whether a restore of a task's slot has succeeded since the task was created."""
+        for move in MOVES.all(self._view).values():
+            is_done_since = move.phase == Phase.DONE and move.ended_at_ns >= task.meta.created_at_ns
+            if move.is_restore and is_done_since and (service_name, task.slot) in move.slots:
+                return True
+        return False
+
     def _has_used(self, name: str, service: Service, slot: int, node_id: str) -> bool:
-        """Whether this very service has. Removing a stack and its data, and deploying it again, is how people reset."""
+        """Whether this very service has used a source on a node, rather than an earlier service of its name.
+
+        Removing a stack and its data, and deploying it again, is how people start over.
+        """
         if BACKUP_EXTERNAL.of(service.spec.labels):
             return False  # it fills an empty volume by itself
-        return (has_one_slot(service.spec) and self._was_saved(name, service, slot)) or any(
-            each.node_id == node_id and not each.is_provisional and each.rank > service.meta.created_version
-            for each in self._catalog.history(service.spec.name, slot, name)
+        if has_one_slot(service.spec) and self._was_saved(name, service, slot):
+            return True
+        return any(
+            binding.node_id == node_id and not binding.is_provisional and binding.rank > service.meta.created_version
+            for binding in self._catalog.history(service.spec.name, slot, name)
         )
 
     def _owners(self, name: str) -> Iterator[tuple[Service, int]]:
@@ -173,6 +200,7 @@ class MissingData:
                 yield from ((service, slot) for slot in planned_slots(service) if has_source(service, slot, name))
 
     def _of_slot(self, name: str, service: Service, slot: int) -> MissingVolume | None:
+        """Return a volume as missing if a slot's binding or backup shows that it had data, which is gone."""
         view, binding = self._view, self._catalog.newest_binding(service.spec.name, slot, name)
         node_id, rank = "", binding.rank if binding else 0
         if binding is None:
@@ -186,16 +214,17 @@ class MissingData:
             return None
 
         def is_other_data(other: Binding) -> bool:
+            """Whether a binding shows a copy to be an older one, or one that this service has used separately."""
             return other.rank < rank or other.service_name == service.spec.name
 
-        having = (each for each in view.nodes() if name in (each.volumes or ()) and may_run_on(service.spec, each))
-        found_on = frozenset(
-            each.id
-            for each in having
-            if not any(map(is_other_data, self._catalog.firm_bindings_on(name, each.id)))
-            and not self._is_made_by_task(name, each.id)
-        )
-        return MissingVolume(name=name, service=service, slot=slot, node_id=node_id, found_on=found_on)
+        found_on = set()
+        for node in view.nodes():
+            if name not in (node.volumes or ()) or not may_run_on(service.spec, node):
+                continue
+            has_other_data = any(map(is_other_data, self._catalog.firm_bindings_on(name, node.id)))
+            if not has_other_data and not self._is_made_by_task(name, node.id):
+                found_on.add(node.id)
+        return MissingVolume(name=name, service=service, slot=slot, node_id=node_id, found_on=frozenset(found_on))
 
     def _is_made_by_task(self, name: str, node_id: str) -> bool:
         """Whether a node has a volume only because a global service, or a reader that is tied to it, mounts one."""
@@ -208,13 +237,13 @@ class MissingData:
         state = BACKUPS.get(self._view, slot_key(service.spec.name, slot))
         if state is None or state.succeeded_at_ns < service.meta.created_at_ns:
             return False
-        return any(each.volume == name for each in state.snapshots)
+        return any(snapshot.volume == name for snapshot in state.snapshots)
 
 
 def new_place(view: SwarmView, missing: Sequence[MissingVolume], home: Home | None) -> str:
     """Return the only node that has all of a task's missing volumes and the rest of its data, or nothing."""
-    nodes = frozenset.intersection(*(each.found_on for each in missing))
-    if home is not None and home.is_own and all(home.source != each.name for each in missing):
+    nodes = frozenset.intersection(*(volume.found_on for volume in missing))
+    if home is not None and home.is_own and all(home.source != volume.name for volume in missing):
         nodes &= set(home.node_ids)
     # what a failed restore has left is about to be discarded
     nodes -= {
@@ -225,12 +254,12 @@ def new_place(view: SwarmView, missing: Sequence[MissingVolume], home: Home | No
 
 def missing_wait(view: SwarmView, missing: MissingVolume) -> Wait:
     name, node = missing.name, node_name(view.node(missing.node_id), missing.node_id)
-    details = {
-        "place": f"node {node}" if node else "all nodes",
-        "options": "" if node else "--node NODE ",
-        "command": f"docker volume create {name}, on {node or 'one node'}",
-    }
-    others = sorted(node_name(each, each.id) for each in view.nodes() if name in (each.volumes or ()))
+    if node:
+        details = {"place": f"node {node}", "options": ""}
+    else:
+        details = {"place": "all nodes", "options": "--node NODE "}
+    details["command"] = f"docker volume create {name}, on {node or 'one node'}"
+    others = sorted(node_name(holder, holder.id) for holder in view.nodes() if name in (holder.volumes or ()))
     if not others:
         return new_wait(WaitKind.MISSING_DATA, name, **details)
     # a restore doesn't choose among the nodes that have a copy

@@ -18,7 +18,9 @@ def drivers_of_shared(view: SwarmView, spec: ServiceSpec) -> dict[str, str]:
     """Return the merely named volumes of a spec that are on shared storage, each with its driver."""
     found: dict[str, str] = {}
     names = merely_named_volumes(spec)
-    for node in view.nodes() if names else ():
+    if not names:
+        return {}
+    for node in view.nodes():
         reported = node.description.shared_volumes or {}
         found |= {name: reported[name] for name in names if name in reported}
     return {name: driver for name, driver in found.items() if not _has_used_local_copy(view, spec, name)}

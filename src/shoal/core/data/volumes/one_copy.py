@@ -1,4 +1,8 @@
-"""With `shoal stack deploy`, a volume is one volume, as in Compose: all its users and their replicas share a copy."""
+"""With `shoal stack deploy`, a volume is one volume, as in Compose: all its users and their replicas share a copy.
+
+Three replicas that mount `uploads` therefore run on one node. With `docker stack deploy`, they would spread, and each
+node would get a volume of its own.
+"""
 
 from __future__ import annotations
 
@@ -20,10 +24,12 @@ def can_keep_one_copy(catalog: Catalog, spec: ServiceSpec) -> bool:
     """Whether a service neither asks for several copies, nor has replicas that already use them."""
 
     def is_split(name: str) -> bool:
-        own = (each for each in catalog.bindings_in_force(name) if each.service_name == spec.name)
-        return len({each.node_id for each in own if not catalog.is_gone(each)}) > 1
+        own = (binding for binding in catalog.bindings_in_force(name) if binding.service_name == spec.name)
+        return len({binding.node_id for binding in own if not catalog.is_gone(binding)}) > 1
 
-    return not asks_for_copies(spec) and (has_one_slot(spec) or not any(map(is_split, local_volumes(spec))))
+    if asks_for_copies(spec):
+        return False
+    return has_one_slot(spec) or not any(map(is_split, local_volumes(spec)))
 
 
 def disk_volumes(view: SwarmView, spec: ServiceSpec) -> dict[str, bool]:

@@ -1,4 +1,8 @@
-"""Stateful replicas start in ascending order, and are updated and removed in descending order."""
+"""Stateful replicas start in ascending order, and are updated and removed in descending order.
+
+The first member of a cluster often sets it up for the others. So `db.2` gets a node once `db.1` runs, or once the
+container of `db.1` has had 15 seconds to become healthy.
+"""
 
 from __future__ import annotations
 
@@ -37,14 +41,16 @@ def awaited_slot(view: SwarmView, task: Task, slots: Mapping[int, list[Task]], n
     """
     if len(_kept(slots[task.slot])) > 1:
         return 0, None
-    for number in sorted(each for each in slots if each < task.slot):
+    lower_slots = sorted(slot for slot in slots if slot < task.slot)
+    for number in lower_slots:
         tasks = _kept(slots[number])
         if len(tasks) != 1 or not _is_starting(view, tasks[0]):
             continue
         container = tasks[0].status.container
         if container is None or not container.pid:
             return number, None
-        if (due_ns := tasks[0].status.applied_at_ns + HEALTH_TIMEOUT_NS) > now_ns:
+        due_ns = tasks[0].status.applied_at_ns + HEALTH_TIMEOUT_NS
+        if due_ns > now_ns:
             return number, due_ns
     return 0, None
 

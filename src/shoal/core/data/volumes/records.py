@@ -1,4 +1,8 @@
-"""Binds slots to nodes, and stores what has become of their data."""
+"""Binds slots to nodes, and stores what has become of their data.
+
+When `db.1` is assigned to node A, the same log entry binds it there, so that no change of the leader can lose that
+fact. A later move to B adds a binding of a higher rank, which then is in force.
+"""
 
 from __future__ import annotations
 
@@ -28,13 +32,15 @@ def bind_task(view: SwarmView, catalog: Catalog, task: Task, source: str, node_i
     """Bind a slot to the node that its task gets, provisionally; return False if it is bound there for good."""
     spec, service = view.revision_of(task).spec, view.service(task.service_id)
     history = catalog.history(spec.name, task.slot, source)
-    newest = max(history, key=lambda each: each.rank, default=None)
+    newest = max(history, key=lambda binding: binding.rank, default=None)
     rank, is_restored = task.meta.created_version, False
     if newest is not None:
         is_there = newest.node_id == node_id
-        if is_there and not newest.is_provisional and (service is None or newest.rank >= service.meta.created_version):
+        is_of_this_service = service is None or newest.rank >= service.meta.created_version
+        if is_there and is_of_this_service and not newest.is_provisional:
             return False
-        rank, is_restored = max(rank, newest.rank + 1), is_there and newest.is_restored
+        rank = max(rank, newest.rank + 1)
+        is_restored = is_there and newest.is_restored
     binding = Binding(source=source, service_name=spec.name, slot=task.slot, node_id=node_id, rank=rank)
     binding = replace(binding, task_id=task.id, home_label=HOME.of(spec.labels), is_restored=is_restored)
     catalog.set_history(spec.name, task.slot, source, [binding, *history])
@@ -43,12 +49,14 @@ def bind_task(view: SwarmView, catalog: Catalog, task: Task, source: str, node_i
 
 def overriding_binding(view: SwarmView, catalog: Catalog, name: str, slot: int, source: str, node_id: str) -> Binding:
     """Return a binding for a move, a restore or a choice. It outranks all that names the slot's other nodes."""
-    ranks, labels = [0, *(each.rank for each in catalog.history(name, slot, source))], set()
-    if (service := view.service_named(name)) is not None:
+    ranks = [0, *(binding.rank for binding in catalog.history(name, slot, source))]
+    labels: set[str] = set()
+    service = view.service_named(name)
+    if service is not None:
         member, tasks = members_of(view, service).homes.get(slot), view.tasks_of_service(service.id)
         ranks += [service.meta.created_version, member.rank if member else 0]
         ranks += [task.meta.created_version for task in tasks if task.node_id]
-        labels = {HOME.of(each.spec.labels) for each in view.revisions_of(service.id)} - {""}
+        labels = {HOME.of(revision.spec.labels) for revision in view.revisions_of(service.id)} - {""}
     return Binding(
         source=source,
         service_name=name,
@@ -61,13 +69,13 @@ def overriding_binding(view: SwarmView, catalog: Catalog, name: str, slot: int, 
 
 def update_bindings(view: SwarmView, catalog: Catalog, service_id: str) -> set[str]:
     """Follow changed labels, and bind the tasks that an earlier manager has placed. Return what the tasks have used."""
-    if not any(keeps_data(each.spec) for each in view.revisions_of(service_id)):
+    if not any(keeps_data(revision.spec) for revision in view.revisions_of(service_id)):
         return set()
     used = last_users(view, service_id)
     for task, source in used:
         spec, node_id = view.revision_of(task).spec, catalog.holder(source, task.node_id)
         key = (spec.name, task.slot, source)
-        if all(each.rank < task.meta.created_version for each in catalog.history(*key)):
+        if all(binding.rank < task.meta.created_version for binding in catalog.history(*key)):
             bind_task(view, catalog, task, source, node_id)
         history = settled(view, catalog.history(*key))
         if view.service(service_id) is not None and history[-1].node_id == node_id:
@@ -78,15 +86,17 @@ def update_bindings(view: SwarmView, catalog: Catalog, service_id: str) -> set[s
 
 
 def update_waits(view: SwarmView, catalog: Catalog, service_id: str) -> None:
-    if (service := view.service(service_id)) is None:
+    """Decide again whether a service's slots wait, also for the sources that only an earlier revision mounts."""
+    service = view.service(service_id)
+    if service is None:
         return
     slots = sorted({*planned_slots(service), *(task.slot for task in view.tasks_of_service(service_id))})
-    for revision in sorted(view.revisions_of(service_id), key=lambda each: each.spec_version):
+    for revision in sorted(view.revisions_of(service_id), key=lambda revision: revision.spec_version):
         waits = should_wait(view, catalog, service.spec, sources_of(revision.spec, service_id, 1))
         for slot in slots:
             for source in sources_of(revision.spec, service_id, slot):
                 key = (service.spec.name, slot, source.name)
-                catalog.set_history(*key, [replace(each, waits=waits) for each in catalog.history(*key)])
+                catalog.set_history(*key, [replace(binding, waits=waits) for binding in catalog.history(*key)])
 
 
 def plan_records(view: SwarmView, service_ids: Iterable[str], *, of_all_data: bool) -> list[Action]:
@@ -97,10 +107,16 @@ def plan_records(view: SwarmView, service_ids: Iterable[str], *, of_all_data: bo
     if not of_all_data:
         return catalog.plan()
     _limit_unused(view, catalog)
-    reporters = map(NODE_STAMPS.key_of, view.records(NODE_STAMPS.topic))
-    # a later volume of that name is other data
-    ended = (REPLACEABLE_DATA.remove(view, each) for each in REPLACEABLE_DATA.all(view) if not catalog.copies(each))
-    return [*catalog.plan(), *ended, *(NODE_STAMPS.remove(view, each) for each in reporters if view.node(each) is None)]
+    actions = catalog.plan()
+    for source in REPLACEABLE_DATA.all(view):
+        if not catalog.copies(source):
+            # a later volume of that name is other data
+            actions.append(REPLACEABLE_DATA.remove(view, source))
+    for record in view.records(NODE_STAMPS.topic):
+        node_id = NODE_STAMPS.key_of(record)
+        if view.node(node_id) is None:
+            actions.append(NODE_STAMPS.remove(view, node_id))
+    return actions
 
 
 def given_records(view: SwarmView, service: Service, slots: Mapping[int, str]) -> list[Action]:
@@ -116,15 +132,14 @@ def given_records(view: SwarmView, service: Service, slots: Mapping[int, str]) -
 def plan_volume_list(view: SwarmView, before: Node, after: Node) -> list[Action]:
     """Return the writes that store a node's volumes. One that is removed after its service is given up, not lost."""
     catalog = Catalog(view)
-    removed = [each for each in catalog.sources() if may_have(before, each) and not may_have(after, each)]
-    given_up = [
-        each
-        for name in removed
-        for each in catalog.firm_bindings_on(name, before.id)
-        if not view.service_named(each.service_name)
-    ]
+    given_up = []
+    for source in catalog.sources():
+        is_removed = may_have(before, source) and not may_have(after, source)
+        if is_removed:
+            bindings = catalog.firm_bindings_on(source, before.id)
+            given_up += [binding for binding in bindings if not view.service_named(binding.service_name)]
     catalog.release(*given_up)
-    return catalog.plan((each.source for each in given_up), [after])
+    return catalog.plan((binding.source for binding in given_up), [after])
 
 
 def plan_stamps(view: SwarmView, node_id: str, report: NodeStamps | None) -> list[Action]:
@@ -133,10 +148,13 @@ def plan_stamps(view: SwarmView, node_id: str, report: NodeStamps | None) -> lis
     if report is None:
         return [NODE_STAMPS.remove(view, node_id)] if before is not None else []
     is_news = report != before if before is not None else bool(report.stamps)
-    return [NODE_STAMPS.put(view, node_id, report)] if is_news and can_store_records(view) else []
+    if is_news and can_store_records(view):
+        return [NODE_STAMPS.put(view, node_id, report)]
+    return []
 
 
 def _limit_unused(view: SwarmView, catalog: Catalog) -> None:
+    """Release the oldest bindings of removed services, beyond `MAX_UNUSED_RECORDS`."""
     unused: dict[str, list[Binding]] = {}
     for user in catalog.firm_bindings(*catalog.sources()):
         ends_with_volume = is_volume_name(user.source) and not catalog.is_gone(user)

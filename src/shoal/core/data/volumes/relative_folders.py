@@ -1,4 +1,9 @@
-"""Gives the relative folders of a stack their paths, so that these don't depend on who deploys it, or from where."""
+"""Gives the relative folders of a stack their paths, so that these don't depend on who deploys it, or from where.
+
+If Ann's deployment has made `./data` the folder `/home/ann/shop/data`, Bob's must not give the database an empty
+`/home/bob/shop/data`. So the first path is stored under the folder's *name* in the project, and later deployments use
+it.
+"""
 
 from __future__ import annotations
 
@@ -32,26 +37,41 @@ class FolderPath(Spec):
 
 def folder_paths(view: SwarmView, stack: str, folders: Sequence[RelativeFolder]) -> dict[str, FolderPath]:
     """Return the path of each folder by its name."""
-    catalog, stored = Catalog(view), STACK_FOLDERS.get(view, stack)
-    recorded = stored.paths if stored is not None else {}
-    known = dict(recorded)
+    catalog = Catalog(view)
+    stored = STACK_FOLDERS.get(view, stack) or StackFolders()
+    known = dict(stored.paths)
     paths = {}
-    # outer folders first
-    for name in dict.fromkeys(each.name for each in sorted(folders, key=lambda each: len(each.path))):
-        mounts = [each for each in folders if each.name == name]
-        earlier = [path for each in mounts for path in _earlier_paths(view, catalog, each)]
-        path, own = _within(known, name), mounts[0].path
-        path = path or next((each for each in earlier if each not in known.values()), "")
-        if not path and own not in earlier and any(_is_taken(view, catalog, stack, each) for each in mounts):
-            paths[name] = FolderPath(path=f"{own}-{stack}", is_separated=True)
-        else:
-            paths[name] = FolderPath(
-                path=path or own, is_filled=stored is not None and any(is_within(path, each) for each in stored.filled)
-            )
-        inner = tuple(each for each in recorded if each != name and _within({name: own}, each))
-        paths[name] = replace(paths[name], is_stored=bool(_within(recorded, name)), inner_folders=inner)
-        known[name] = paths[name].path
+    outer_first = sorted(folders, key=lambda folder: len(folder.path))
+    for name in dict.fromkeys(folder.name for folder in outer_first):
+        mounts = [folder for folder in folders if folder.name == name]
+        chosen = _choose_path(view, catalog, stack, mounts, known, stored.filled)
+        inner = tuple(other for other in stored.paths if other != name and _within({name: mounts[0].path}, other))
+        paths[name] = replace(chosen, is_stored=bool(_within(stored.paths, name)), inner_folders=inner)
+        known[name] = chosen.path
     return paths
+
+
+def _choose_path(
+    view: SwarmView,
+    catalog: Catalog,
+    stack: str,
+    mounts: list[RelativeFolder],
+    known: Mapping[str, str],
+    filled: Sequence[str],
+) -> FolderPath:
+    """For the mounts of one folder, take its `known` path, or else one that they had, or else this checkout's."""
+    name, in_checkout = mounts[0].name, mounts[0].path
+    earlier: list[str] = []
+    for mount in mounts:
+        earlier += _earlier_paths(view, catalog, mount)
+    path = _within(known, name)
+    if not path:
+        path = next((used for used in earlier if used not in known.values()), "")
+    is_new = not path and in_checkout not in earlier
+    if is_new and any(_is_taken(view, catalog, stack, mount) for mount in mounts):
+        return FolderPath(path=f"{in_checkout}-{stack}", is_separated=True)
+    is_filled = any(is_within(path, outer) for outer in filled)
+    return FolderPath(path=path or in_checkout, is_filled=is_filled)
 
 
 def _within(known: Mapping[str, str], name: str) -> str:
@@ -67,10 +87,11 @@ def _within(known: Mapping[str, str], name: str) -> str:
 def _earlier_paths(view: SwarmView, catalog: Catalog, folder: RelativeFolder) -> Iterator[str]:
     """Yield the paths that a deployment without a record may have given a folder, the latest first."""
     ending = "".join(f"/{part}" for part in folder.name.split("/") if part not in (".", "..", "~"))
-    if (service := view.service_named(folder.service)) is not None:
+    service = view.service_named(folder.service)
+    if service is not None:
         mounts = list(mounts_of(service.spec, "bind"))
-        paths = [each.source for each in mounts if mount_point(each.target) == mount_point(folder.target)]
-        paths += [each.source for each in mounts if each.source == folder.path]
+        paths = [mount.source for mount in mounts if mount_point(mount.target) == mount_point(folder.target)]
+        paths += [mount.source for mount in mounts if mount.source == folder.path]
     else:
         paths = [user.source for user in reversed(catalog.firm_bindings_of_service(folder.service)) if ending]
     return (path for path in paths if path.endswith(ending))
@@ -81,8 +102,9 @@ def _is_taken(view: SwarmView, catalog: Catalog, stack: str, folder: RelativeFol
     if folder.is_shared or folder.name.split("/")[0] in (".", "..", "~"):
         return False
     names = {user.service_name for user in catalog.firm_bindings(folder.path)}
-    for spec in (each.spec for each in view.services()):
-        if any(each.source == folder.path and not each.read_only for each in mounts_of(spec, "bind")):
+    for service in view.services():
+        spec = service.spec
+        if any(mount.source == folder.path and not mount.read_only for mount in mounts_of(spec, "bind")):
             names.add(spec.name)
     return any(name != folder.service and name.endswith(folder.service.removeprefix(stack)) for name in names)
 
@@ -98,10 +120,12 @@ def plan_folder_record(
 
     Only those count to which the stack writes. A token could otherwise make the next deployment mount any path.
     """
-    specs = [*one_offs, *(each.spec for each in view.services() if stack_label(each.spec) == stack)]
+    specs = [*one_offs, *(service.spec for service in view.services() if stack_label(service.spec) == stack)]
     written = {mount.source for spec in specs for mount in mounts_of(spec, "bind") if not mount.read_only}
     before = STACK_FOLDERS.get(view, stack) or StackFolders()
     new = [(name, path) for name, path in paths.items() if name not in before.paths and path in written]
     kept = dict([*before.paths.items(), *new][:MAX_FOLDERS_KEPT])
     after = StackFolders(paths=kept, filled=tuple(sorted({*before.filled, *filled}.intersection(kept.values()))))
-    return [STACK_FOLDERS.put(view, stack, after)] if after != before else []
+    if after == before:
+        return []
+    return [STACK_FOLDERS.put(view, stack, after)]

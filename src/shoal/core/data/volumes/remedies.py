@@ -1,4 +1,8 @@
-"""Fits the remedy for lost data to the backups that exist. Pure."""
+"""Fits the remedy for lost data to the backups that exist. Pure.
+
+A task that misses its volume could get a backup or an empty volume. If last night's backup exists, the advice names it
+with its age, and leaves out the empty volume.
+"""
 
 from __future__ import annotations
 
@@ -20,14 +24,13 @@ from shoal.model.status.remedies import Loss, Step
 def last_snapshot(view: SwarmView, service: Service, slot: int, source: str = "") -> Snapshot | None:
     """Return that of one volume or folder, or of any of a slot's. Of the slots that share one, only one backs it up."""
     names = [source] if source else mounted_data(service.spec, service.id, slot)
-    found = (
-        snapshot
-        for state in BACKUPS.all(view).values()
-        for snapshot in state.snapshots
-        if snapshot.volume in names
-        or (not source and (snapshot.service_name, snapshot.slot) == (service.spec.name, slot))
-    )
-    return max(found, key=lambda each: each.at_ns, default=None)
+    found = []
+    for state in BACKUPS.all(view).values():
+        for snapshot in state.snapshots:
+            is_of_slot = (snapshot.service_name, snapshot.slot) == (service.spec.name, slot)
+            if snapshot.volume in names or (is_of_slot and not source):
+                found.append(snapshot)
+    return max(found, key=lambda snapshot: snapshot.at_ns, default=None)
 
 
 def with_backup(steps: Iterable[Step], snapshot: Snapshot | None, wall_ns: int) -> Iterator[Step]:
@@ -44,17 +47,21 @@ def with_backup(steps: Iterable[Step], snapshot: Snapshot | None, wall_ns: int) 
 def restore_elsewhere(view: SwarmView, service: Service, slot: int, snapshot: Snapshot, home_id: str) -> Iterator[Step]:
     """Name the least busy node that can take the slot."""
     home = view.node(home_id) or Node(id=home_id)
-    targets = [each for each in drain_targets(view, service, slot, home) if not is_down(each)]
-    target = min(
-        targets, key=lambda each: (sum(task.is_wanted for task in view.tasks_of_node(each.id)), each.id), default=None
-    )
-    if target is None:
+    targets = [target for target in drain_targets(view, service, slot, home) if not is_down(target)]
+
+    def load(target: Node) -> tuple[int, str]:
+        return sum(task.is_wanted for task in view.tasks_of_node(target.id)), target.id
+
+    if targets:
+        node = node_reference(view, min(targets, key=load))
+    else:
+        node = "NODE"
         yield Step("no other node can take it: add one, change its constraints, or remove an old copy")
-    node = node_reference(view, target) if target is not None else "NODE"
     yield Step("", shlex.join(["shoal", "volume", "restore", "--node", node, snapshot.volume]), Loss.SINCE_BACKUP)
 
 
 def _backup_text(snapshot: Snapshot, wall_ns: int) -> str:
-    age_ns, (day, _, time) = max(0, wall_ns - snapshot.at_ns), format_time(snapshot.at_ns).partition("T")
+    age_ns = max(0, wall_ns - snapshot.at_ns)
+    day, _, time = format_time(snapshot.at_ns).partition("T")
     when = day if age_ns >= DAY_NS else f"{time[:5]} UTC"
     return f"the backup of {when}, {age_text(age_ns / SECOND_NS).lower()} old"

@@ -1,4 +1,8 @@
-"""Names the data that a rollback or an update puts back into use, since it lacks what was written meanwhile."""
+"""Names the data that a rollback or an update puts back into use, since it lacks what was written meanwhile.
+
+For example, a database went from the volume `pg15` to `pg16` a week ago. A rollback mounts `pg15` again, and starts
+well, but without that week's orders.
+"""
 
 from __future__ import annotations
 
@@ -16,10 +20,12 @@ from shoal.model.volumes.records import CopyState
 def returning_data(view: SwarmView, service: Service, now_ns: int) -> list[str]:
     """Return a warning for each volume or folder that no service writes to now. `service`: as it is going to be."""
     homes, warnings = Homes(view), []
-    names = {
-        name for slot in planned_slots(service) for name in mounted_data(service.spec, service.id, slot, written=True)
-    }
-    for name in sorted(each for each in names if not homes.writers_of(each)):
+    names: set[str] = set()
+    for slot in planned_slots(service):
+        names.update(mounted_data(service.spec, service.id, slot, written=True))
+    for name in sorted(names):
+        if homes.writers_of(name):
+            continue
         for copy in homes.catalog.copies(name):
             is_in_use = any(task.is_wanted for task in tasks_using(view, (name,), copy.node_id))
             if homes.catalog.firm_bindings_on(name, copy.node_id) and copy.state == CopyState.CURRENT and not is_in_use:

@@ -1,4 +1,8 @@
-"""Which services of a stack must run on the same node, because they use the same folders or volumes."""
+"""Which services of a stack must run on the same node, because they use the same folders or volumes.
+
+Sharing is transitive. If `app` shares a volume with `worker`, and `worker` mounts a folder inside one that `backup`
+mounts, all three are one group. Everything here is read from the specs alone.
+"""
 
 from __future__ import annotations
 
@@ -29,12 +33,13 @@ def bound_paths(spec: ServiceSpec) -> list[str]:
 def created_paths(spec: ServiceSpec) -> list[str]:
     """Return the sources of the bind mounts that a node creates if they are missing."""
     mounts = mounts_of(spec, "bind")
-    return [each.source for each in mounts if each.bind_options is not None and each.bind_options.create_mountpoint]
+    return [mount.source for mount in mounts if mount.bind_options is not None and mount.bind_options.create_mountpoint]
 
 
 def local_volumes(spec: ServiceSpec) -> dict[str, bool]:
     """Return the volumes that are on a node's own disk and the same for all slots, with whether they are written."""
     mounts = (mount for mount in mounts_of(spec, "volume") if is_of_node(mount) and "{{" not in mount.source)
+    # a writable mount is sorted last, and so overrules a read-only one of the same volume
     return {mount.source: not mount.read_only for mount in sorted(mounts, key=lambda mount: not mount.read_only)}
 
 
@@ -42,7 +47,8 @@ def is_spread(spec: ServiceSpec) -> bool:
     """Whether a service's tasks are meant for several nodes, each with folders of its own."""
     if not has_slots(spec) or any("{{" in mount.source for mount in mounts_of(spec, "bind")):
         return True
-    max_per_node, ports = placement_of(spec).max_replicas, spec.endpoint_spec.ports if spec.endpoint_spec else ()
+    max_per_node = placement_of(spec).max_replicas
+    ports = spec.endpoint_spec.ports if spec.endpoint_spec else ()
     if any(port.publish_mode == "host" and port.published_port for port in ports):
         max_per_node = 1
     return 0 < max_per_node < replicas_of(spec)
@@ -70,13 +76,14 @@ def sharing_groups(
     """Group services by the data that they share. `is_local`: whether a path is not the same on all nodes."""
     paths = {path for spec in specs for path in bound_paths(spec)} - {"/"}
     local = {posixpath.normpath(path) for path in paths if is_local(path)}
-    # each has the position of its last member
+    # what a group shares and who is in it, by the position of its last member
     groups: dict[int, tuple[set[str], list[ServiceSpec]]] = {}
     group_of_name: dict[str, int] = {}
     for position, spec in enumerate(specs):
         shared = {*volumes_of(spec), *_seen_paths(spec, local)}
         members = []
-        for joined in sorted({group_of_name[name] for name in shared if name in group_of_name}):
+        touched_groups = {group_of_name[name] for name in shared if name in group_of_name}
+        for joined in sorted(touched_groups):
             names, earlier = groups.pop(joined)
             shared |= names
             members += earlier
@@ -86,6 +93,7 @@ def sharing_groups(
 
 
 def _seen_paths(spec: ServiceSpec, local_paths: set[str]) -> Iterator[str]:
+    """Yield the local paths that a service mounts, themselves or as a part of a folder above them."""
     for mount in filter(is_of_node, mounts_of(spec, "bind")):
         if mount.source != "/":
             yield from (path for path in local_paths if is_within(path, mount.source))
@@ -100,8 +108,10 @@ def needs_chosen_home(group: Sequence[ServiceSpec]) -> bool:
     written = {name for name, is_written in uses if is_written}
     has_reader = any((name, False) in uses for name in written)
     users = [spec for spec in group if not written.isdisjoint(local_volumes(spec))]
-    if has_reader or any(map(asks_for_copies, users)):
-        return has_reader
+    if has_reader:
+        return True
+    if any(map(asks_for_copies, users)):
+        return False
     constraints = {frozenset(placement_of(spec).constraints) for spec in users}
     have_common_volume = any(all(name in local_volumes(spec) for spec in users) for name in written)
     return len(users) > 1 and (len(constraints) > 1 or not have_common_volume)

@@ -1,4 +1,8 @@
-"""Which volumes go with a stack, for `shoal stack rm --volumes`."""
+"""Which volumes go with a stack, for `shoal stack rm --volumes`.
+
+A removal can't be undone, so only a volume that the stack has created and used alone goes. An external volume or a
+folder stays, with the reason. A volume that has backups makes the whole command fail.
+"""
 
 from __future__ import annotations
 
@@ -31,16 +35,20 @@ class StackVolume(Spec):
 
 def stack_volumes(view: SwarmView, stack: str, found: Mapping[str, Sequence[Volume]]) -> Iterator[StackVolume]:
     """`found`: all volumes of the nodes that have answered. Raises Conflict if some can't be removed now."""
-    own = [each for each in view.services() if stack_label(each.spec) == stack]
-    mounted = {name for each in own for name in mounted_data(each.spec, each.id, 1, written=True)}
+    own = [service for service in view.services() if stack_label(service.spec) == stack]
+    mounted = {name for service in own for name in mounted_data(service.spec, service.id, 1, written=True)}
     for node in view.nodes():
         place = node_name(node, node.id)
-        unseen = () if node.id in found else node.volumes or ()
-        if name := next((each for each in unseen if each in mounted or each.startswith(f"{stack}_")), ""):
-            raise Conflict(f"node {place} has volume {name}, but doesn't answer: start it, or leave out --volumes")
+        if node.id not in found:
+            for name in node.volumes or ():
+                if name in mounted or name.startswith(f"{stack}_"):
+                    raise Conflict(
+                        f"node {place} has volume {name}, but doesn't answer: start it, or leave out --volumes"
+                    )
         for volume in found.get(node.id, ()):
             if volume.labels.get(NAMESPACE_LABEL) == stack or volume.name in mounted:
-                if not (reason := _reason_to_keep(view, stack, volume)):
+                reason = _reason_to_keep(view, stack, volume)
+                if not reason:
                     _check_is_expendable(view, volume.name, place)
                 yield StackVolume(name=volume.name, node_id=node.id, node=place, kept_because=reason)
     for path in sorted(filter(is_folder, mounted)):
@@ -50,9 +58,10 @@ def stack_volumes(view: SwarmView, stack: str, found: Mapping[str, Sequence[Volu
 def _reason_to_keep(view: SwarmView, stack: str, volume: Volume) -> str:
     if volume.labels.get(NAMESPACE_LABEL) != stack:
         return "the stack has not created it"
-    for spec in (each.spec for each in view.services()):
-        patterns = (each.replace("{{.Service.Name}}", spec.name) for each in requested_volumes(spec))
-        is_mounted = any(fnmatchcase(volume.name, re.sub(r"\{\{.*?\}\}", "*", each)) for each in patterns)
+    for service in view.services():
+        spec = service.spec
+        patterns = (pattern.replace("{{.Service.Name}}", spec.name) for pattern in requested_volumes(spec))
+        is_mounted = any(fnmatchcase(volume.name, re.sub(r"\{\{.*?\}\}", "*", pattern)) for pattern in patterns)
         if is_mounted and stack_label(spec) != stack:
             return "a service outside the stack mounts it"
         if requested_volumes(spec).get(volume.name) == Volume(name=volume.name):

@@ -1,5 +1,9 @@
 """Keeps one writer on a volume or folder when its service gets another name.
 
+For example, `db` becomes `postgres` in the file, with the same volume. Two servers on those files would ruin them, so
+the two are *rivals*, and `postgres` can't start until `db` is gone. If the file has both, they are *partners*, and both
+run.
+
 To the API, a rename is a new service, and the old one stays unless it is pruned. So a service that takes up the data of
 a similar one counts as its successor, and the two never run at once. Services that one deployment has written are in
 one stack file, and share their data on purpose.
@@ -71,23 +75,26 @@ def as_deployed(view: SwarmView, service: Service, deployment_id: str) -> Servic
             and deployment_id in ("", other.deployment_id)
         )
 
-    known = [each for each in service.predecessor_ids if view.service(each) is not None]
+    known = [service_id for service_id in service.predecessor_ids if view.service(service_id) is not None]
     found = list(_new_predecessors(view, service))
     service = replace(service, deployment_id=deployment_id, predecessor_ids=tuple(sorted({*known, *found})))
-    partners = (
-        other.id
-        for other in view.services()
-        if other.id in service.partner_ids
-        or (_is_succession(service, other) and is_together(other) and (deployment_id or other.id in found))
-    )
+    partners = []
+    for other in view.services():
+        if other.id in service.partner_ids:
+            partners.append(other.id)
+        elif _is_succession(service, other) and is_together(other):
+            # a write outside a known deployment doesn't turn an earlier rival into a partner
+            is_earlier_rival = not deployment_id and other.id not in found
+            if not is_earlier_rival:
+                partners.append(other.id)
     return replace(service, partner_ids=tuple(sorted(partners)))
 
 
 def second_writers(view: SwarmView, specs: Sequence[ServiceSpec], removed: Collection[str]) -> Iterator[Remark]:
     """Yield an obstacle for each service of a stack that would wait for one which the deployment leaves running."""
     deployed = {*removed, *(spec.name for spec in specs)}
-    left_running = (each for each in view.services() if each.spec.name not in deployed)
-    written_by_others = {source for each in left_running for source in _written(each)}
+    left_running = (service for service in view.services() if service.spec.name not in deployed)
+    written_by_others = {source for service in left_running for source in _written(service)}
     for spec in specs:
         service = replace(view.service_named(spec.name) or Service(id=spec.name), spec=spec)
         if written_by_others.isdisjoint(_written(service)):
@@ -95,11 +102,9 @@ def second_writers(view: SwarmView, specs: Sequence[ServiceSpec], removed: Colle
         for rival in _rivals(view, as_deployed(view, service, "planned")):
             other = rival.service.spec
             if other.name not in deployed and any(map(_is_alive, view.tasks_of_service(rival.service.id))):
-                removal = (
-                    "deploy with --prune"
-                    if stack_label(other) == stack_label(spec)
-                    else f"docker service rm {other.name}"
-                )
+                removal = f"docker service rm {other.name}"
+                if stack_label(other) == stack_label(spec):
+                    removal = "deploy with --prune"
                 yield Remark(
                     name=spec.name,
                     text=f"service {other.name}, which is not in this file, writes to {source_text(rival.source)} too, "
@@ -125,18 +130,28 @@ def split_warnings(view: SwarmView, service_name: str) -> list[str]:
     if service is None or not all_mounts(service.spec) or SHARED_DATA.of(service.spec.labels):
         return []
     spec, warnings = service.spec, []
-    for name in (each for each in mounted_data(spec, "", 1, written=True) if each in mounted_data(spec, "", 2)):
-        homes = [(node, home) for home in Catalog(view).firm_bindings(name) if (node := view.node(home.node_id))]
+    if has_slots(spec):
+        has_several_tasks = not has_one_slot(spec)
+    else:
+        has_several_tasks = sum(may_run_on(spec, node) for node in view.nodes()) > 1
+    if not has_several_tasks:
+        return []
+    catalog = Catalog(view)
+    for name in mounted_data(spec, "", 1, written=True):
+        is_per_slot = name not in mounted_data(spec, "", 2)
+        if is_per_slot or is_folder(name):
+            continue
+        bindings = [binding for binding in catalog.firm_bindings(name) if view.node(binding.node_id)]
+        # a service that is gone may be this one under an earlier name
         own = [
-            node for node, home in homes if home.service_name == spec.name or not view.service_named(home.service_name)
+            binding.node_id
+            for binding in bindings
+            if binding.service_name == spec.name or not view.service_named(binding.service_name)
         ]
-        is_split = (
-            not has_one_slot(spec) if has_slots(spec) else sum(may_run_on(spec, each) for each in view.nodes()) > 1
-        )
-        if own and is_split and not is_folder(name) and all(home.slot == 1 for _, home in homes):
-            elsewhere = "" if keeps_one_copy(view, Catalog(view), spec) else ", or get an empty one on another node"
+        if own and all(binding.slot == 1 for binding in bindings):
+            elsewhere = "" if keeps_one_copy(view, catalog, spec) else ", or get an empty one on another node"
             warnings.append(
-                f"volume {name} on node {node_name(own[0], own[0].id)} has had one writer; further tasks of "
+                f"volume {name} on node {node_name(view.node(own[0]), own[0])} has had one writer; further tasks of "
                 f"{spec.name} write to it too{elsewhere}: for a database, keep one replica"
             )
     return warnings
@@ -174,7 +189,7 @@ class Writers:
         return [other for _source, is_local, other in self._former_writers_of(task) if not is_local]
 
     def _former_writers_of(self, task: Task) -> Iterator[tuple[str, bool, Task]]:
-        """Yield each with the source, and whether that is local."""
+        """Yield the former writers that hold a task up, each with the source and whether that is local."""
         if task.is_restart:
             return
         spec = mounted_spec(self._view, self._view.revision_of(task).spec)
@@ -185,14 +200,13 @@ class Writers:
 
     def _blocks(self, other: Task, task: Task, is_local: bool) -> bool:
         # an update stops a task only once its successor has a node, so two services that swap volumes mustn't wait
-        is_update = any(
-            each.is_wanted and may_be_running(each) for each in self._view.tasks_of_service(task.service_id)
-        )
+        is_update = any(own.is_wanted and may_be_running(own) for own in self._view.tasks_of_service(task.service_id))
         if other.service_id == task.service_id or (other.is_wanted and is_update):
             return False
         return not is_local or self._may_meet(task, other)
 
     def _may_meet(self, task: Task, other: Task) -> bool:
+        """Whether a pending task could end up on the node of another task."""
         if task.node_id or not other.node_id:
             return other.node_id in ("", task.node_id)
         return may_run_on(self._view.revision_of(task).spec, self._view.node(other.node_id))
@@ -200,14 +214,15 @@ class Writers:
     @cached_property
     def _in_successions(self) -> set[str]:
         """The ids of the few services that can have a rival."""
-        successors = (each for each in self._view.services() if each.predecessor_ids)
-        return {id_ for each in successors for id_ in (each.id, *each.predecessor_ids)}
+        successors = (service for service in self._view.services() if service.predecessor_ids)
+        return {id_ for service in successors for id_ in (service.id, *service.predecessor_ids)}
 
     @cached_property
     def _former_writers(self) -> dict[str, list[Task]]:
         """By source, the tasks that may still write to it although their service is gone or no longer mounts it."""
         view, found = self._view, dict[str, list[Task]]()
-        for task in (each for node in view.nodes() for each in view.tasks_of_node(node.id)):
+        placed = (task for node in view.nodes() for task in view.tasks_of_node(node.id))
+        for task in placed:
             service = view.service(task.service_id)
             is_outdated = service is None or service.spec_version != task.spec_version
             if is_outdated and task.container is None and may_be_running(task):
@@ -253,7 +268,9 @@ def _rivals(view: SwarmView, service: Service) -> Iterator[Rival]:
     """Yield the services that must not run beside this one."""
     if not _written(service):
         return
-    for other in (each for each in view.services() if _is_succession(service, each)):
+    for other in view.services():
+        if not _is_succession(service, other):
+            continue
         is_allowed = SHARED_DATA.of(service.spec.labels) or SHARED_DATA.of(other.spec.labels)
         if is_allowed or other.id in service.partner_ids or service.id in other.partner_ids:
             continue
@@ -269,6 +286,7 @@ def _is_succession(one: Service, other: Service) -> bool:
 
 
 def _goes_first(one: Service, other: Service) -> bool:
+    """The predecessor goes first. If each has taken up data of the other, their ids decide."""
     return one.id in other.predecessor_ids and (other.id not in one.predecessor_ids or one.id < other.id)
 
 
@@ -302,7 +320,9 @@ def _name_of(source: str, mount: Mount) -> str:
 def _program(spec: ServiceSpec) -> tuple[str, tuple[str, ...]]:
     """Return the image without registry and version, and the command."""
     container = spec.task_template.container_spec or ContainerSpec()
-    return container.image.partition("@")[0].rpartition("/")[2].partition(":")[0], (*container.command, *container.args)
+    without_digest = container.image.partition("@")[0]
+    name_and_tag = without_digest.rpartition("/")[2]
+    return name_and_tag.partition(":")[0], (*container.command, *container.args)
 
 
 def _short_name(spec: ServiceSpec) -> str:

@@ -1,4 +1,8 @@
-"""Begins the moves that empty drained nodes, one at a time for each, and removes the records of old moves."""
+"""Begins the moves that empty drained nodes, one at a time for each, and removes the records of old moves.
+
+A database can't just be stopped and started elsewhere. When its node is drained, it keeps running while its volume is
+copied to another node. If that fails, it stays, and the next attempt prefers a node that hasn't been tried.
+"""
 
 from __future__ import annotations
 
@@ -43,6 +47,7 @@ def plan_drains(view: SwarmView, new_id: NewId, now_ns: int, confinement: Confin
 
 
 def _plan_end(plan: Plan, view: SwarmView, move: Move, now_ns: int) -> None:
+    """Cancel a move that is no longer needed and has stopped nothing yet, or forget one that is over."""
     is_needless = move.is_for_drain and not _is_drained(view.node(move.source_id))
     if is_needless and move.phase in (Phase.CHECKING, Phase.COPYING):
         (cancelled,) = failing(view, move, "its node is no longer drained", now_ns)
@@ -54,7 +59,8 @@ def _plan_end(plan: Plan, view: SwarmView, move: Move, now_ns: int) -> None:
 
 
 def _plan_node(plan: Plan, view: SwarmView, node: Node, new_id: NewId, now_ns: int, confinement: Confinement) -> None:
-    for task in sorted(view.tasks_of_node(node.id), key=lambda each: (each.service_id, -each.slot)):
+    """Begin a move for the first slot of a drained node that is due for one."""
+    for task in sorted(view.tasks_of_node(node.id), key=lambda task: (task.service_id, -task.slot)):
         service = view.service(task.service_id)
         # from READY on, its node lists its volumes
         is_settled = task.is_wanted and TaskState.READY <= task.status.state <= TaskState.RUNNING
@@ -62,9 +68,12 @@ def _plan_node(plan: Plan, view: SwarmView, node: Node, new_id: NewId, now_ns: i
             if service is None or not is_settled or not leaves_by_move(view, service, task.slot, node):
                 continue
             earlier = [move for move in failed_drains(view, node) if (service.spec.name, task.slot) in move.slots]
-            if (due_ns := max((move.ended_at_ns + RETRY_NS for move in earlier), default=0)) > now_ns:
+            due_ns = max((move.ended_at_ns + RETRY_NS for move in earlier), default=0)
+            if due_ns > now_ns:
                 plan.wake(due_ns)
-            elif (move := _attempt(view, service, task.slot, node, earlier, new_id(), now_ns)) is not None:
+                continue
+            move = _attempt(view, service, task.slot, node, earlier, new_id(), now_ns)
+            if move is not None:
                 for action in beginning(view, replace(move, is_for_drain=True)):
                     plan.add(action, f"move {move.id}: node {node.id} is drained")
                 return
@@ -78,7 +87,7 @@ def _attempt(
     homes = Homes(view)
     companions = Companions(view, homes)
     # a proxy and its sites move one after the other, and may be in different stacks
-    gone_to = {homes.node_of(each) for each in companions.group_of(service)} - {"", node.id}
+    gone_to = {homes.node_of(companion) for companion in companions.group_of(service)} - {"", node.id}
     preferred = gone_to or companions.preferred_nodes(service)
 
     def rank(target: Node) -> tuple[bool, bool, bool, int, str]:

@@ -1,4 +1,8 @@
-"""Finds the volumes and slots that have to move together, and the nodes that have a volume."""
+"""Finds the volumes and slots that have to move together, and the nodes that have a volume.
+
+A task needs all its volumes on one node. If `app` mounts `uploads` and `cache`, and `worker` mounts `cache` and
+`queue`, then a move of `uploads` takes all three volumes and both services along.
+"""
 
 from __future__ import annotations
 
@@ -88,39 +92,42 @@ def anonymous_beside(view: SwarmView, volumes: Iterable[str], node_id: str) -> t
 
 def users_on(view: SwarmView, homes: Homes, node_id: str) -> Iterator[User]:
     """Yield the slots that run on a node or have their data there; for no node, those whose data is nowhere."""
-    for service in sorted(view.services(), key=lambda each: each.spec.name):
+    for service in sorted(view.services(), key=lambda service: service.spec.name):
         spec = service.spec
         if not has_slots(spec):
             continue
         slots = homes.slots_of(service.id)
         for slot in sorted({*slots, *planned_slots(service)}):
             there = [task for task in slots.get(slot, ()) if task.node_id == node_id and may_be_running(task)]
+            # during an update, a running task may mount other data than the service does
             specs = [spec, *(view.revision_of(task).spec for task in there)]
-            seen = frozenset(name for each in specs for name in mounted_data(each, service.id, slot))
-            written = {
-                name
-                for each in specs
-                for name in mounted_data(each, service.id, slot, written=True)
-                if not has_shared_folders(each.labels)
-            }
+            seen: set[str] = set()
+            written: set[str] = set()
+            for version in specs:
+                seen.update(mounted_data(version, service.id, slot))
+                if not has_shared_folders(version.labels):
+                    written.update(mounted_data(version, service.id, slot, written=True))
             volumes = frozenset(name for name in seen if name in written or not is_folder(name))
             if seen and (there or node_id in _places(view, homes, service, slot, volumes)):
-                yield User(service=service, slot=slot, volumes=volumes, seen=seen)
+                yield User(service=service, slot=slot, volumes=volumes, seen=frozenset(seen))
 
 
 def _places(view: SwarmView, homes: Homes, service: Service, slot: int, volumes: frozenset[str]) -> Iterator[str]:
     """Yield the nodes to which a slot is tied, even by a volume that is gone; an empty id for data that is nowhere."""
     for volume in volumes:
         yield homes.catalog.node_id(service.spec.name, slot, volume)
-    yield from (each.node_id if view.node(each.node_id) else "" for each in homes.lost(service, slot, volumes))
+    for binding in homes.lost(service, slot, volumes):
+        yield binding.node_id if view.node(binding.node_id) else ""
     if HOME.is_set(service.spec.labels):
-        yield node.id if (node := labelled_home(service.spec, view)) is not None else ""
+        node = labelled_home(service.spec, view)
+        yield node.id if node is not None else ""
 
 
 def group_of(view: SwarmView, volumes: Iterable[str], node_id: str) -> Group:
     """Return these volumes with all that is tied to them on a node."""
     names, others = set(volumes), list(users_on(view, Homes(view), node_id))
     users: list[User] = []
+    # a slot that joins brings its other volumes, which may bring further slots
     while joining := [user for user in others if overlap(user.seen, names)]:
         users += joining
         others = [user for user in others if user not in joining]
@@ -130,12 +137,16 @@ def group_of(view: SwarmView, volumes: Iterable[str], node_id: str) -> Group:
 
 def has_volume(view: SwarmView, node: Node, name: str) -> bool:
     """Whether a node lists a volume. Nodes don't list folders, so for those it is whether a slot has used it there."""
-    return bool(Catalog(view).firm_bindings_on(name, node.id)) if is_folder(name) else name in (node.volumes or ())
+    if is_folder(name):
+        return bool(Catalog(view).firm_bindings_on(name, node.id))
+    return name in (node.volumes or ())
 
 
 def holders(view: SwarmView, volume: str) -> list[Node]:
     """Return the nodes that have a volume's data. Copies that no service uses count only if there are no others."""
     catalog, having = Catalog(view), [node for node in view.nodes() if has_volume(view, node, volume)]
-    places = [each for each in catalog.surviving_bindings(volume) if not each.is_provisional]
-    node_ids = {each.node_id for each in [each for each in places if view.service_named(each.service_name)] or places}
+    firm = [binding for binding in catalog.surviving_bindings(volume) if not binding.is_provisional]
+    of_present_services = [binding for binding in firm if view.service_named(binding.service_name)]
+    counted = of_present_services or firm
+    node_ids = {binding.node_id for binding in counted}
     return [node for node in having if node.id in node_ids] or having

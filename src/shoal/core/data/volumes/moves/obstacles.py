@@ -1,4 +1,8 @@
-"""Why volumes can't go to a node, or not yet. Each function returns a reason with its remedy, or nothing."""
+"""Why volumes can't go to a node, or not yet. Each function returns a reason with its remedy, or nothing.
+
+An *obstacle* refuses or ends a move, as when the target has a volume of that name. A *reason to wait* only delays the
+stop of its tasks, as when a job is still running.
+"""
 
 from __future__ import annotations
 
@@ -41,8 +45,10 @@ def node_obstacle(node: Node) -> str:
 def level_obstacle(view: SwarmView, nodes: Iterable[Node], what: str) -> str:
     """Return which of these nodes, or of the managers that may lead next, handles nothing but named volumes."""
     managers = (node for node in view.nodes() if node.manager_status is not None and not is_down(node))
-    old = next((node for node in (*nodes, *managers) if not has_level(node, DATA_LEVEL)), None)
-    return f"node {node_name(old, old.id)} runs a version that can't handle {what}: upgrade it" if old else ""
+    for node in (*nodes, *managers):
+        if not has_level(node, DATA_LEVEL):
+            return f"node {node_name(node, node.id)} runs a version that can't handle {what}: upgrade it"
+    return ""
 
 
 def slot_obstacle(service: Service, slot: int) -> str:
@@ -61,11 +67,11 @@ def slot_obstacle(service: Service, slot: int) -> str:
 def placement_obstacle(view: SwarmView, group: Group, source_id: str, target: Node, now_ns: int) -> str:
     """Return why the slots of a group couldn't run on another node."""
     for task in tasks_using(view, group.volumes, source_id):
-        if not has_slots(spec := view.revision_of(task).spec):
+        spec = view.revision_of(task).spec
+        if not has_slots(spec):
             return f"the global service {spec.name} uses the volume on its node: remove that service or its mount"
-    if any(HOME.is_set(user.service.spec.labels) for user in group.users) and (
-        obstacle := level_obstacle(view, (), f"the move of a service with {HOME}")
-    ):
+    has_labelled_home = any(HOME.is_set(user.service.spec.labels) for user in group.users)
+    if has_labelled_home and (obstacle := level_obstacle(view, (), f"the move of a service with {HOME}")):
         return obstacle
     info = survey([target], view, now_ns)[target.id]
     for user in group.users:
@@ -79,11 +85,13 @@ def placement_obstacle(view: SwarmView, group: Group, source_id: str, target: No
                 f"node {node_name(target, target.id)} has another member of service {service.spec.name}: choose another"
             )
         tasks = [task for task in view.tasks_of_service(service.id) if task.slot == user.slot and task.is_wanted]
-        is_encrypted = any(each.encrypted for task in tasks for each in task.attachments)
+        is_encrypted = any(attachment.encrypted for task in tasks for attachment in task.attachments)
         request = request_of(service.spec, service, service.id, service.spec_version, is_encrypted=is_encrypted)
-        if (failure := first_failure(request, info)) is not None:
+        failure = first_failure(request, info)
+        if failure is not None:
             lack = failure.explain(1).removesuffix(" on 1 node").removeprefix("1 node ")
             return f"node {node_name(target, target.id)} can't run service {service.spec.name} ({lack}): choose another"
+        # the next slot must fit beside this one
         info.add(service.id, request.needs)
     return ""
 
@@ -127,9 +135,9 @@ def unfinished_work(view: SwarmView, volumes: tuple[str, ...], node_id: str) -> 
         if must_finish(view, task) and not is_down(view.node(node_id)):
             spec = view.revision_of(task).spec
             is_declared = is_job(spec) or has_scheduled_runs(spec) or ONE_OFF.is_set(spec.labels)
-            return f"job {spec.name} is running" + (
-                "" if is_declared else "; if it is no job, give it a restart policy"
-            )
+            if is_declared:
+                return f"job {spec.name} is running"
+            return f"job {spec.name} is running; if it is no job, give it a restart policy"
     return ""
 
 
@@ -142,8 +150,8 @@ def reason_to_wait(view: SwarmView, volumes: tuple[str, ...], node_id: str) -> s
         if service is None or not task.is_wanted:
             continue
         name, tasks = service.spec.name, view.tasks_of_service(service.id)
-        wanted = sum(other.slot == task.slot and other.is_wanted for other in tasks) if has_slots(service.spec) else 1
-        if is_under_way(service) or wanted > 1:
+        wanted_in_slot = sum(other.slot == task.slot and other.is_wanted for other in tasks)
+        if is_under_way(service) or (has_slots(service.spec) and wanted_in_slot > 1):
             return f"service {name} is being updated"
         for other in tasks:
             # members of a cluster are away one at a time

@@ -1,4 +1,8 @@
-"""What those who wait for a move or a drain are told."""
+"""What those who wait for a move or a drain are told.
+
+A move is done once the data has arrived, but its user waits for the service to run again. If the database then crashes
+on its new node, the command must say so, rather than succeed or wait for ever.
+"""
 
 from __future__ import annotations
 
@@ -32,26 +36,26 @@ def awaited_start(view: SwarmView, move: Move) -> str:
 
 def restart_error(view: SwarmView, move: Move) -> str:
     """Return why a slot doesn't run after a move, if that is no matter of waiting."""
-    for name, tasks in _unstarted(view, move) if move.has_ended else ():
+    if not move.has_ended:
+        return ""
+    for name, tasks in _unstarted(view, move):
         for task in tasks:
             # the scheduler may not have seen yet what this move has brought
             wait = wait_of(task, *FOR_MISSING_DATA, *FOR_DAMAGED_DATA)
             lacks_more = wait is not None and wait.subject not in move.volumes
-            if (
-                lacks_more
-                or (has_ended_by_itself(task) and not _may_be_early(view, move, task))
-                or (task.is_wanted and is_down(view.node(task.awaited_node_id or task.node_id)))
-            ):
+            has_failed = has_ended_by_itself(task) and not _may_be_early(view, move, task)
+            has_lost_node = task.is_wanted and is_down(view.node(task.awaited_node_id or task.node_id))
+            if lacks_more or has_failed or has_lost_node:
                 return f"{name} doesn't run: {task.status.err or 'its node is down'}"
     return ""
 
 
 def _may_be_early(view: SwarmView, move: Move, task: Task) -> bool:
     """Whether a task may only have failed because its database, which a move has stopped too, wasn't back yet."""
-    needed = {each.service for each in DEPENDS_ON.of(view.revision_of(task).spec.labels)}
+    needed = {dependency.service for dependency in DEPENDS_ON.of(view.revision_of(task).spec.labels)}
     # a drain begins its next move while the tasks of the last one are starting
-    of_drain = (each for each in MOVES.all(view).values() if each.is_for_drain and each.source_id == move.source_id)
-    stopped = {name for each in (move, *of_drain) for name, _ in each.slots}
+    of_drain = (other for other in MOVES.all(view).values() if other.is_for_drain and other.source_id == move.source_id)
+    stopped = {name for other in (move, *of_drain) for name, _ in other.slots}
     return task.failures_before < MAX_EARLY_FAILURES and not needed.isdisjoint(stopped)
 
 
@@ -59,10 +63,14 @@ def _unstarted(view: SwarmView, move: Move) -> Iterator[tuple[str, list[Task]]]:
     """Yield the slots that should run and haven't since the move stopped them, with their tasks since."""
     for name, slot in move.slots:
         service = view.service_named(name)
-        tasks = sorted((each for each in view.tasks_of_service(service.id if service else "")), key=age_key)
-        tasks = [task for task in tasks if task.slot == slot and task.job_iteration is None]
-        since = [task for task in tasks if task.is_wanted or task.meta.created_at_ns >= move.started_at_ns]
-        if any(task.is_wanted for task in since) and not any(task.is_wanted and has_run(task) for task in since):
+        service_id = service.id if service is not None else ""
+        since = []
+        for task in sorted(view.tasks_of_service(service_id), key=age_key):
+            is_recent = task.is_wanted or task.meta.created_at_ns >= move.started_at_ns
+            if task.slot == slot and task.job_iteration is None and is_recent:
+                since.append(task)
+        wanted = [task for task in since if task.is_wanted]
+        if wanted and not any(map(has_run, wanted)):
             yield f"{name}.{slot}", since
 
 
@@ -74,20 +82,26 @@ def tasks_left(view: SwarmView, node: Node) -> list[str]:
 
 def tasks_waiting(view: SwarmView, node: Node) -> list[str]:
     """Return the names of the slots that don't run until a node is active again."""
-    tasks = (task for service in view.services() for task in view.tasks_of_service(service.id))
-    waiting = (task for task in tasks if task.awaited_node_id == node.id and task.desired_state < TaskState.SHUTDOWN)
-    return sorted({f"{view.revision_of(task).spec.name}.{task.slot}" for task in waiting})
+    names = set()
+    for service in view.services():
+        for task in view.tasks_of_service(service.id):
+            if task.awaited_node_id == node.id and task.desired_state < TaskState.SHUTDOWN:
+                names.add(f"{view.revision_of(task).spec.name}.{task.slot}")
+    return sorted(names)
 
 
 def data_left(view: SwarmView, node: Node) -> list[str]:
     """Return the data for which tasks wait on a drained node, although a person could move it to another."""
     names: set[str] = set()
     meant_to_stay: set[str] = set()
-    for service in (each for each in view.services() if not has_members(each)):
+    for service in view.services():
         for task in view.tasks_of_service(service.id):
             is_stopped = task.is_wanted and task.awaited_node_id == node.id
-            targets = (each for each in view.nodes() if takes_tasks(each) and may_run_on(service.spec, each))
-            if is_stopped:
-                can_move = may_move(view, service, task.slot) and any(targets)
-                (names if can_move else meant_to_stay).update(carried_data(service, task.slot))
+            if not is_stopped or has_members(service):
+                continue
+            has_target = any(takes_tasks(other) and may_run_on(service.spec, other) for other in view.nodes())
+            if has_target and may_move(view, service, task.slot):
+                names.update(carried_data(service, task.slot))
+            else:
+                meant_to_stay.update(carried_data(service, task.slot))
     return sorted(names - meant_to_stay)

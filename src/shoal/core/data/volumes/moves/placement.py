@@ -1,4 +1,8 @@
-"""Where tasks may run while their volumes move, and which tasks stay on a drained node until then."""
+"""Where tasks may run while their volumes move, and which tasks stay on a drained node until then.
+
+While a volume moves from A to B, both nodes have it, but only one copy is complete. A task that needs a node during the
+first copy goes to A. During the last pass it gets none. Afterwards it goes to B, or to A if the move has failed.
+"""
 
 from __future__ import annotations
 
@@ -38,15 +42,14 @@ from shoal.model.volumes.moves import MOVES, Move
 
 def move_of(moves: Iterable[Move], task: Task, service: Service, home: Home | None) -> Move | None:
     """Return the newest move that concerns a task without a node. Other nodes may have volumes of the same names."""
-    found = [
-        move
-        for move in moves
-        if overlap(mounted_data(service.spec, service.id, task.slot), move.volumes)
-        or (home is not None and home.source in move.volumes)
-        if (service.spec.name, task.slot) in move.slots
-        or home is None
-        or {move.source_id, move.target_id}.intersection(home.node_ids)
-    ]
+    found = []
+    for move in moves:
+        is_mounted = overlap(mounted_data(service.spec, service.id, task.slot), move.volumes)
+        has_its_volume = is_mounted or (home is not None and home.source in move.volumes)
+        has_its_slot = (service.spec.name, task.slot) in move.slots
+        may_have_its_node = home is None or move.source_id in home.node_ids or move.target_id in home.node_ids
+        if has_its_volume and (has_its_slot or may_have_its_node):
+            found.append(move)
     return max(found, key=lambda move: (not move.has_ended, move.started_at_ns), default=None)
 
 
@@ -55,7 +58,8 @@ def reason_to_hold(view: SwarmView, move: Move, service: Service) -> Wait | str 
     has_left = move.home_id != move.source_id and move.ended_at_ns >= service.meta.created_at_ns
     if has_left and ONE_OFF.is_set(service.spec.labels):
         return f"volume {move.volumes[0]} has left the node that it was sent to: run the command again"
-    if not move.holds_tasks and (move.has_ended or move.source_id):
+    is_restoring_lost_data = not move.has_ended and not move.source_id
+    if not move.holds_tasks and not is_restoring_lost_data:
         return None
     kind = WaitKind.RESTORE if move.is_restore else WaitKind.MOVE
     return new_wait(kind, move.volumes[0], node=node_name(view.node(move.target_id), move.target_id))
@@ -71,7 +75,9 @@ def home_after(move: Move, task: Task, service: Service, home: Home | None) -> H
     else:
         # a slot that only reads the volumes has no home of its own
         is_decided = is_member and bool(task.replaces) and (home is None or not home.is_own)
-    return Home(source=move.volumes[0], node_ids=(move.home_id,), is_own=True) if is_decided and move.home_id else home
+    if is_decided and move.home_id:
+        return Home(source=move.volumes[0], node_ids=(move.home_id,), is_own=True)
+    return home
 
 
 def arriving_services(view: SwarmView, node_id: str) -> Iterator[Service]:
@@ -82,9 +88,11 @@ def arriving_services(view: SwarmView, node_id: str) -> Iterator[Service]:
 
 def drain_targets(view: SwarmView, service: Service, slot: int, node: Node) -> Iterator[Node]:
     """Yield the nodes to which a drain could move a slot, once they are up and have room."""
-    volumes = [each.name for each in sources_of(service.spec, service.id, slot) if each.is_volume]
+    volumes = [source.name for source in sources_of(service.spec, service.id, slot) if source.is_volume]
     taken = nodes_of_other_members(view, service, slot)
-    for other in (each for each in view.nodes() if each.id not in taken):
+    for other in view.nodes():
+        if other.id in taken:
+            continue
         is_open = other.spec.availability == Availability.ACTIVE and has_level(other) and other.id != node.id
         if is_open and may_run_on(service.spec, other) and not any(has_volume(view, other, name) for name in volumes):
             yield other
@@ -109,8 +117,8 @@ def leaves_by_move(view: SwarmView, service: Service, slot: int, node: Node) -> 
         return False
     if not mounted_data(spec, service.id, slot, written=True):
         # it takes a volume along even if the writer has no task, as after a job that has collected static files
-        users = [each for name in mounted_volumes(spec, service.id, slot) for each in homes.writers_of(name)]
-        if not users or not all(_moves_unasked(view, each, 1) for each in users):
+        users = [writer for name in mounted_volumes(spec, service.id, slot) for writer in homes.writers_of(name)]
+        if not users or not all(_moves_unasked(view, writer, 1) for writer in users):
             return _reads_what_moves(view, service, slot, node)
     if manager_below_level(view.cluster(), view.nodes()) is not None:
         return False
@@ -145,23 +153,25 @@ def may_move(view: SwarmView, service: Service, slot: int) -> bool:
 def _reads_what_moves(view: SwarmView, service: Service, slot: int, node: Node) -> bool:
     """Whether a slot reads data whose writer leaves by a move. It couldn't run elsewhere before that ends."""
     read = mounted_data(service.spec, service.id, slot)
-    tasks = (
-        (view.service(task.service_id), task.slot) for task in view.tasks_of_node(node.id) if read and task.is_wanted
-    )
-    return any(
-        other is not None
-        and keeps_data(other.spec)
-        and overlap(read, mounted_data(other.spec, other.id, its_slot, written=True))
-        and leaves_by_move(view, other, its_slot, node)
-        for other, its_slot in tasks
-    ) and not is_spread(service.spec)
+    if not read or is_spread(service.spec):
+        return False
+    for task in view.tasks_of_node(node.id):
+        writer = view.service(task.service_id)
+        if not task.is_wanted or writer is None or not keeps_data(writer.spec):
+            continue
+        written = mounted_data(writer.spec, writer.id, task.slot, written=True)
+        if overlap(read, written) and leaves_by_move(view, writer, task.slot, node):
+            return True
+    return False
 
 
 def _accompanies_what_moves(view: SwarmView, service: Service, node: Node) -> bool:
     """Whether a service without data must stay beside one whose data has yet to move, as a site beside its proxy."""
     here = {task.service_id for task in view.tasks_of_node(node.id) if task.is_wanted}
-    others = (each for each in Companions(view, Homes(view)).group_of(service) if each.id in here)
-    return any(sources_of(each.spec, each.id, 1) and leaves_by_move(view, each, 1, node) for each in others)
+    others = (companion for companion in Companions(view, Homes(view)).group_of(service) if companion.id in here)
+    return any(
+        sources_of(companion.spec, companion.id, 1) and leaves_by_move(view, companion, 1, node) for companion in others
+    )
 
 
 def lingering_nodes(view: SwarmView, service: Service, drained: Iterable[Node]) -> dict[str, Node]:

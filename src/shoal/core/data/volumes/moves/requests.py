@@ -33,7 +33,9 @@ def source_of(view: SwarmView, volume: str, chosen: Node | None = None) -> Node:
         raise NotFound(
             f"--from: node {node_name(chosen, chosen.id)} has no volume {volume}: see shoal volume ls --swarm"
         )
-    found = [chosen] if chosen is not None else holders(view, volume)
+    if chosen is not None:
+        return chosen
+    found = holders(view, volume)
     if not found:
         raise NotFound(f"no node has the data of a volume {volume}: see shoal volume ls --swarm")
     if len(found) > 1:
@@ -51,15 +53,18 @@ def new_move(view: SwarmView, move_id: str, volume: str, source: Node, target: N
     volumes = tuple(name for name in group.volumes if has_volume(view, source, name))
     anonymous = anonymous_beside(view, volumes, source.id)
     refuse_rival(view, group.volumes, (source.id, target.id))
-    if obstacle := (
-        node_obstacle(source)
-        or node_obstacle(target)
-        or (level_obstacle(view, (target,), "anonymous volumes") if anonymous else "")
-        or (level_obstacle(view, (source, target), "folders") if any(map(is_folder, volumes)) else "")
+    obstacle = node_obstacle(source) or node_obstacle(target)
+    if not obstacle and anonymous:
+        obstacle = level_obstacle(view, (target,), "anonymous volumes")
+    if not obstacle and any(map(is_folder, volumes)):
+        obstacle = level_obstacle(view, (source, target), "folders")
+    obstacle = (
+        obstacle
         or damage_obstacle(view, volumes, source.id)
         or name_obstacle(group.volumes, target)
         or placement_obstacle(view, group, source.id, target, now_ns)
-    ):
+    )
+    if obstacle:
         raise Conflict(f"cannot move volume {volume}: {obstacle}")
     return Move(
         id=move_id,
@@ -74,14 +79,17 @@ def new_move(view: SwarmView, move_id: str, volume: str, source: Node, target: N
 
 def beginning(view: SwarmView, move: Move) -> list[Action]:
     """Return the actions that store a new move, in place of earlier ones of its volumes."""
-    earlier = (
-        each for each in MOVES.all(view).values() if each.is_tidy and set(each.named_volumes) <= set(move.volumes)
-    )
-    return [*(MOVES.remove(view, each.id) for each in earlier), MOVES.put(view, move.id, move)]
+    removals = []
+    for earlier in MOVES.all(view).values():
+        if earlier.is_tidy and set(earlier.named_volumes) <= set(move.volumes):
+            removals.append(MOVES.remove(view, earlier.id))
+    return [*removals, MOVES.put(view, move.id, move)]
 
 
 def refuse_rival(view: SwarmView, volumes: tuple[str, ...], node_ids: tuple[str, ...]) -> None:
-    if (move := rival(view, volumes, node_ids)) is None:
+    """Raise Conflict if another move of these volumes is in the way."""
+    move = rival(view, volumes, node_ids)
+    if move is None:
         return
     name = move.volumes[0]
     if move.has_ended:

@@ -43,7 +43,8 @@ def replacing(view: SwarmView, tasks: Iterable[Task], new_id: NewId, now_ns: int
     stopped = {task.id: task for task in sorted(tasks, key=age_key) if task.is_wanted}
     actions: list[Action] = [PatchTask(id=task_id, desired_state=TaskState.SHUTDOWN) for task_id in stopped]
     actions += interrupting(view, stopped.values())
-    for task in {(task.service_id, task.slot): task for task in stopped.values()}.values():
+    newest_by_slot = {(task.service_id, task.slot): task for task in stopped.values()}
+    for task in newest_by_slot.values():
         service, tasks = view.service(task.service_id), view.tasks_of_service(task.service_id)
         has_other = any(other.slot == task.slot and other.is_wanted and other.id not in stopped for other in tasks)
         # a job is only stopped if its node is down, and then has yet to complete
@@ -73,7 +74,10 @@ def stopping(view: SwarmView, move: Move, new_id: NewId, now_ns: int) -> list[Ac
     tasks = tasks_using(view, move.volumes, move.source_id)
     slots = {*move.slots, *((view.revision_of(task).spec.name, task.slot) for task in tasks)}
     held = replace(move, phase=Phase.STOPPING, slots=tuple(sorted(slots)))
-    return [*([MOVES.put(view, move.id, held)] if held != move else []), *replacing(view, tasks, new_id, now_ns)]
+    actions = []
+    if held != move:
+        actions.append(MOVES.put(view, move.id, held))
+    return actions + replacing(view, tasks, new_id, now_ns)
 
 
 def tasks_to_await(view: SwarmView, move: Move) -> list[Task]:
@@ -90,7 +94,8 @@ def may_have_swapped(move: Move) -> bool:
 
 def lost_node(view: SwarmView, move: Move) -> str:
     """Return why a move can't go on because of one of its nodes, empty if it can."""
-    for node_id in (move.target_id,) if move.is_restore else (move.source_id, move.target_id):
+    needed_ids = (move.target_id,) if move.is_restore else (move.source_id, move.target_id)
+    for node_id in needed_ids:
         node = view.node(node_id)
         if node is None:
             return f"node {node_id} was removed from the swarm"
@@ -118,46 +123,63 @@ def completing(view: SwarmView, move: Move, target: Node, now_ns: int) -> list[A
     """End a move whose target has the volumes, and make that node the home of their slots. Raises Conflict."""
     catalog = Catalog(view)
     for name in move.volumes:
-        if (copy := catalog.copy_on(name, move.source_id)).is_damaged and not move.is_restore:
+        copy = catalog.copy_on(name, move.source_id)
+        if copy.is_damaged and not move.is_restore:
             raise Conflict(f"{name} was damaged on node {copy.hostname} meanwhile: see shoal status")
-    users = [_arriving(view, catalog, move, *each) for each in _slots_with_data(view, catalog, move)]
-    for user in users:
-        catalog.bind(user)
-    for source in (each for each in catalog.sources() if is_part_of(each, move.volumes)):
+    slots = _slots_with_data(view, catalog, move)
+    bindings = [_binding_on_target(view, catalog, move, name, slot, volume) for name, slot, volume in slots]
+    for binding in bindings:
+        catalog.bind(binding)
+    for source in _moved_sources(catalog, move):
         catalog.accept(source, target.id)
         # after a restore, the source keeps its volumes as outdated copies: they may have newer data than the backup
         if not move.is_restore:
             catalog.release(*catalog.firm_bindings_on(source, move.source_id))
     done = replace(move, phase=Phase.DONE, ended_at_ns=now_ns, is_tidy=move.is_restore)
-    actions = [MOVES.put(view, move.id, done), *catalog.plan(), *_following(view, move), *plan_seed(view, move)]
-    keys = [slot_key(name, slot) for name, slot in move.slots if move.is_restore]
-    states = ((key, BACKUPS.get(view, key)) for key in keys)
-    return actions + [BACKUPS.put(view, key, replace(state, restored_at_ns=now_ns)) for key, state in states if state]
+    actions = [MOVES.put(view, move.id, done), *catalog.plan(), *_stop_companions(view, move), *plan_seed(view, move)]
+    if move.is_restore:
+        for name, slot in move.slots:
+            key = slot_key(name, slot)
+            state = BACKUPS.get(view, key)
+            if state is not None:
+                actions.append(BACKUPS.put(view, key, replace(state, restored_at_ns=now_ns)))
+    return actions
 
 
-def _arriving(view: SwarmView, catalog: Catalog, move: Move, name: str, slot: int, volume: str) -> Binding:
-    user = overriding_binding(view, catalog, name, slot, volume, move.target_id)
-    earlier = [each for each in catalog.firm_bindings_on(volume, move.source_id) if each.service_name == name]
+def _moved_sources(catalog: Catalog, move: Move) -> list[str]:
+    """A folder takes the folders inside it along."""
+    return [source for source in catalog.sources() if is_part_of(source, move.volumes)]
+
+
+def _binding_on_target(view: SwarmView, catalog: Catalog, move: Move, name: str, slot: int, volume: str) -> Binding:
+    binding = overriding_binding(view, catalog, name, slot, volume, move.target_id)
+    earlier = [old for old in catalog.firm_bindings_on(volume, move.source_id) if old.service_name == name]
     if move.source_id == move.target_id:
-        user = replace(user, former_homes=earlier[0].former_homes if earlier else ())
-    restored_at_ns = (
-        move.started_at_ns if move.is_restore else max((each.restored_at_ns for each in earlier), default=0)
-    )
-    user = replace(user, restored_at_ns=restored_at_ns)
-    return replace(user, is_restored=move.is_restore or any(each.is_restored and each.slot == slot for each in earlier))
+        # a restore in place doesn't change what `shoal.home` means
+        binding = replace(binding, former_homes=earlier[0].former_homes if earlier else ())
+    if move.is_restore:
+        return replace(binding, is_restored=True, restored_at_ns=move.started_at_ns)
+    # a move carries along what is known about an earlier restore
+    is_restored = any(old.is_restored and old.slot == slot for old in earlier)
+    restored_at_ns = max((old.restored_at_ns for old in earlier), default=0)
+    return replace(binding, is_restored=is_restored, restored_at_ns=restored_at_ns)
 
 
-def _following(view: SwarmView, move: Move) -> list[Action]:
+def _stop_companions(view: SwarmView, move: Move) -> list[Action]:
     """Stop the tasks that share only a tmpfs volume or a proxy with the moved slots. Their successors follow."""
+    if move.source_id in ("", move.target_id):
+        return []
     companions = Companions(view, Homes(view))
     moved = filter(None, (view.service_named(name) for name, _ in move.slots))
-    services = (each for service in moved for each in companions.group_of(service))
-    ids = {each.id for each in services if _has_other_tie(each.spec) and not keeps_data(each.spec)}
-    tasks = view.tasks_of_node(move.source_id) if move.source_id not in ("", move.target_id) else ()
+    follower_ids = set()
+    for service in moved:
+        for companion in companions.group_of(service):
+            if _has_other_tie(companion.spec) and not keeps_data(companion.spec):
+                follower_ids.add(companion.id)
     return [
-        PatchTask(id=each.id, desired_state=TaskState.SHUTDOWN)
-        for each in tasks
-        if each.service_id in ids and not must_finish(view, each)
+        PatchTask(id=task.id, desired_state=TaskState.SHUTDOWN)
+        for task in view.tasks_of_node(move.source_id)
+        if task.service_id in follower_ids and not must_finish(view, task)
     ]
 
 
@@ -169,18 +191,17 @@ def _slots_with_data(view: SwarmView, catalog: Catalog, move: Move) -> list[tupl
     """Return service, slot and volume for all whose data has moved, including services that were removed."""
     found = set()
     for name, slot in move.slots:
-        if (service := view.service_named(name)) is not None:
-            written = {each.name for each in sources_of(service.spec, service.id, slot)}
+        service = view.service_named(name)
+        if service is not None:
+            written = {source.name for source in sources_of(service.spec, service.id, slot)}
             found |= {(name, slot, volume) for volume in written if volume in move.volumes or is_folder(volume)}
-    places = (
-        each
-        for source in catalog.sources()
-        if is_part_of(source, move.volumes)
-        for each in catalog.surviving_bindings(source)
-    )
-    users = [each for each in places if each.node_id == move.source_id]
+    for source in _moved_sources(catalog, move):
+        for binding in catalog.surviving_bindings(source):
+            if binding.node_id == move.source_id:
+                found.add((binding.service_name, binding.slot, binding.source))
     if move.is_restore:
         # a service that is deployed again must not miss what a restore has brought back
-        lost = (each for each in catalog.firm_bindings(*move.volumes) if catalog.copy_of(each).state == CopyState.LOST)
-        users += [each for each in lost if not view.service_named(each.service_name)]
-    return sorted(found | {(each.service_name, each.slot, each.source) for each in users})
+        for binding in catalog.firm_bindings(*move.volumes):
+            if catalog.copy_of(binding).state == CopyState.LOST and not view.service_named(binding.service_name):
+                found.add((binding.service_name, binding.slot, binding.source))
+    return sorted(found)

@@ -25,4 +25,6 @@ def tasks_on_same_disks(view: SwarmView, task: Task) -> list[Task]:
 
 def disks_of(spec: ServiceSpec) -> set[str]:
     mounts = all_mounts(spec)
-    return {mount.source for mount in mounts if is_of_plugin(mount)} if mounts and has_one_slot(spec) else set()
+    if not mounts or not has_one_slot(spec):
+        return set()
+    return {mount.source for mount in mounts if is_of_plugin(mount)}

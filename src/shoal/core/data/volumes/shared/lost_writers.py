@@ -52,9 +52,9 @@ def wait_for_lost_writer(view: SwarmView, task: Task, service: Service, other: T
         if has_same_slot and FAILOVER.of(own_spec.labels):
             return None  # it is prepared meanwhile, and starts when it gets the slot's lease
         return WriterWait(reason=new_wait(WaitKind.LEASE_END, name, node=host), node_id=node.id)
-    for each in (service, view.service(other.service_id)):
-        if each is not None and STATEFUL.of(each.spec.labels) is True:
-            reason = new_wait(WaitKind.UNREACHABLE_WRITER, each.spec.name, node=host)
+    for writer in (service, view.service(other.service_id)):
+        if writer is not None and STATEFUL.of(writer.spec.labels) is True:
+            reason = new_wait(WaitKind.UNREACHABLE_WRITER, writer.spec.name, node=host)
             return WriterWait(reason=reason, node_id=node.id)
     if not shared_volumes(lost_spec, other.slot) and not FAILOVER.of(own_spec.labels):
         return None

@@ -1,4 +1,8 @@
-"""Tells people about services that would get a second writer on shared storage if their node were cut off."""
+"""Tells people about services that would get a second writer on shared storage if their node were cut off.
+
+A database on NFS keeps writing when its node loses only the managers. They call that node down, and start a second
+server on the same files. A lease prevents that, and so does waiting for the node; a service with neither is at risk.
+"""
 
 from __future__ import annotations
 
@@ -46,7 +50,9 @@ def second_writer_findings(view: SwarmView, homes: Homes, service: Service) -> I
 
 def ended_lease(view: SwarmView, service: Service, changed: Service) -> list[str]:
     """Return a warning if a change takes away the lease that kept a second writer from a volume."""
-    volume = _volume_at_risk(view, changed.spec) if FAILOVER.of(service.spec.labels) else ""
+    if not FAILOVER.of(service.spec.labels):
+        return []
+    volume = _volume_at_risk(view, changed.spec)
     if not volume:
         return []
     warning = (
@@ -74,13 +80,17 @@ def further_writers(view: SwarmView, service: Service, changed: Service) -> list
 def writers_of_other_stacks(view: SwarmView, specs: Sequence[ServiceSpec]) -> Iterator[Remark]:
     """Yield an obstacle for each server that would begin to write to the files of another stack's leased server."""
     with_lease = [other.spec for other in view.services() if FAILOVER.of(other.spec.labels)]
-    for spec in specs if with_lease else ():
+    if not with_lease:
+        return
+    for spec in specs:
         if SHARED_DATA.of(spec.labels):
             continue
         gained = _gained_mounts(view, spec)
         for other in with_lease:
             theirs = _exclusive_mounts(view, other)
-            common = [mount.source for mount in gained if any(have_common_files(mount, each) for each in theirs)]
+            common = [
+                mount.source for mount in gained if any(have_common_files(mount, their_mount) for their_mount in theirs)
+            ]
             if common and stack_label(other) != stack_label(spec):
                 text = (
                     f"volume {common[0]} has the files to which service {other.name} writes, and two writers can ruin "
@@ -91,6 +101,7 @@ def writers_of_other_stacks(view: SwarmView, specs: Sequence[ServiceSpec]) -> It
 
 
 def _gained_mounts(view: SwarmView, spec: ServiceSpec) -> list[Mount]:
+    """Return the shared storage that a spec alone writes to, and that its deployed service doesn't."""
     stored = view.service_named(spec.name)
     before = {storage_of(mount) for mount in _exclusive_mounts(view, stored.spec)} if stored is not None else set()
     return [mount for mount in _exclusive_mounts(view, spec) if storage_of(mount) not in before]
@@ -102,6 +113,7 @@ def _exclusive_mounts(view: SwarmView, spec: ServiceSpec) -> list[Mount]:
 
 
 def _volume_at_risk(view: SwarmView, spec: ServiceSpec) -> str:
+    """Return a shared volume that is meant for one writer and isn't protected from a second, or nothing."""
     volumes = exclusive_shared_volumes(mounted_spec(view, spec))
     if not volumes or FAILOVER.of(spec.labels) or STATEFUL.is_set(spec.labels):
         return ""
