@@ -1,4 +1,9 @@
-"""The one-off task of `shoal service run`. It is a service of its own, so releases and load balancers ignore it."""
+"""The one-off task of `shoal service run`. It is a service of its own, so releases and load balancers ignore it.
+
+For example, `shoal service run web rake db:seed` creates `web-run-1a2b3c`. That has the image, variables, secrets and
+networks of `web`, but no ports, aliases, health check or restarts. It gets the volumes that `web` writes to only on
+request, and then runs on their node.
+"""
 
 from __future__ import annotations
 
@@ -61,9 +66,9 @@ def origin_in_stack(view: SwarmView, stack: str, spec: ServiceSpec, one_off_id: 
 
     Before the first deployment there is none, and the task stands in for it. Raises NotFound.
     """
-    services = [each for each in view.services() if stack_label(each.spec) == stack]
+    services = [service for service in view.services() if stack_label(service.spec) == stack]
     if services:
-        return min(services, key=lambda each: (each.spec.name != spec.name, each.spec.name))
+        return min(services, key=lambda service: (service.spec.name != spec.name, service.spec.name))
     if stack_label(spec) != stack:
         raise NotFound(f"nothing found in stack: {stack}")
     return Service(id=one_off_id, spec=spec)
@@ -73,24 +78,34 @@ def next_release_spec(
     view: SwarmView, origin: Service, spec: ServiceSpec, request: RunRequest, suffix: str
 ) -> tuple[ServiceSpec, list[str]]:
     """Like `one_off_spec`, for a `spec` that is not deployed yet. Also raises InvalidArgument."""
-    container, has_release = spec.task_template.container_spec or ContainerSpec(), view.service(origin.id) is not None
+    container = spec.task_template.container_spec or ContainerSpec()
+    has_release = view.service(origin.id) is not None
     is_deployed = has_release and origin.spec.name == spec.name
     if not request.args and request.entrypoint is None:
         if is_deployed and (not runs_once(spec) or kind_of(origin) == ServiceKind.SERVER):
             raise InvalidArgument(f"name the command to run: without one, {spec.name} would run twice on the same data")
         request = replace(request, args=container.args)
-    having = (node.id for name in mounted_data(spec, origin.id, 1) for node in holders(view, name))
-    home = labelled_home(spec, view)
-    of_stack = Companions(view, Homes(view)).data_nodes(stack_label(origin.spec))
+    node_id = _node_for_next_release(view, origin, spec, is_deployed=is_deployed)
+    one_off, warnings = _one_off(view, replace(origin, spec=spec), request, suffix, node_id)
+    if not has_release:
+        one_off = _before_first_release(one_off, spec)
+    return one_off, warnings
+
+
+def _node_for_next_release(view: SwarmView, origin: Service, spec: ServiceSpec, *, is_deployed: bool) -> str:
+    """Return the node on which the release will find its data, going by the best evidence; empty if there is none."""
+    node_ids = []
     has_data = bool(sources_of(origin.spec, origin.id, 1)) or is_sole_writer_elsewhere(origin.spec)
-    node_ids = (
-        _node_with_data(view, origin) if is_deployed and has_data else "",
-        *having,
-        home.id if home else "",
-        *(each for each in of_stack if may_run_on(spec, view.node(each))),
-    )
-    one_off, warnings = _one_off(view, replace(origin, spec=spec), request, suffix, next(filter(None, node_ids), ""))
-    return one_off if has_release else _before_first_release(one_off, spec), warnings
+    if is_deployed and has_data:
+        node_ids.append(_node_with_data(view, origin))
+    for name in mounted_data(spec, origin.id, 1):
+        node_ids += [node.id for node in holders(view, name)]
+    home = labelled_home(spec, view)
+    if home is not None:
+        node_ids.append(home.id)
+    of_stack = Companions(view, Homes(view)).data_nodes(stack_label(origin.spec))
+    node_ids += [node_id for node_id in of_stack if may_run_on(spec, view.node(node_id))]
+    return next(filter(None, node_ids), "")
 
 
 def _before_first_release(one_off: ServiceSpec, spec: ServiceSpec) -> ServiceSpec:
@@ -108,11 +123,11 @@ def _one_off(
     spec = service.spec
     template, slot = spec.task_template, planned_slots(service)[0]
     container = template.container_spec or ContainerSpec()
-    omitted = [each for each in container.mounts if may_hold_data(each) and not request.with_volumes]
+    omitted = [mount for mount in container.mounts if may_hold_data(mount) and not request.with_volumes]
     mounts = tuple(
-        replace(each, source=expanded_source(each.source, spec, service.id, slot))
-        for each in container.mounts
-        if each not in omitted
+        replace(mount, source=expanded_source(mount.source, spec, service.id, slot))
+        for mount in container.mounts
+        if mount not in omitted
     )
     placement = template.placement or Placement()
     template = replace(
@@ -122,18 +137,19 @@ def _one_off(
         placement=replace(
             placement, constraints=(*placement.constraints, *_constraints(view, service, mounts, data_node_id))
         ),
-        networks=tuple(NetworkAttachmentConfig(target=each.target) for each in template.networks),
+        networks=tuple(NetworkAttachmentConfig(target=network.target) for network in template.networks),
         # beside a service that has reserved most of its node, it could never start
         resources=template.resources and replace(template.resources, reservations=_only_devices(spec)),
     )
-    labels = {each.label: each.text(spec.labels) for each in _HOST_ACCESS if each.is_set(spec.labels)}
+    labels = {setting.label: setting.text(spec.labels) for setting in _HOST_ACCESS if setting.is_set(spec.labels)}
     labels |= {settings.ONE_OFF.label: "detached" if request.detach else "attached", settings.SHARED_DATA.label: "true"}
     labels[settings.BACKUP_SKIP.label] = "all"
     name = f"{spec.name[:50]}-run-{suffix[:6]}"
     warnings = [
-        f"{each.target} is not mounted, because {spec.name} writes to it; --with-volumes mounts it" for each in omitted
+        f"{mount.target} is not mounted, because {spec.name} writes to it; --with-volumes mounts it"
+        for mount in omitted
     ]
-    warnings += filter(None, [damage_obstacle(view, [each.source for each in mounts], data_node_id)])
+    warnings += filter(None, [damage_obstacle(view, [mount.source for mount in mounts], data_node_id)])
     return ServiceSpec(
         name=name, labels=labels, task_template=template, endpoint_spec=EndpointSpec(mode="dnsrr")
     ), warnings
@@ -150,20 +166,25 @@ def _container(service: Service, container: ContainerSpec, request: RunRequest) 
 
     own = (re.sub(r"\{\{[^{}]*\.Service\b[^{}]*\}\}", as_in_service, line) for line in container.env)
     # a writable mount is shared with the running release, so only that release may write its files
-    keys = (LABEL_PREFIX + target for target, each in sent_files(container.labels).items() if each.is_mounted)
-    files = {key: container.labels[key] for key in keys}
+    keys = (LABEL_PREFIX + target for target, sent in sent_files(container.labels).items() if sent.is_mounted)
+    labels = {key: container.labels[key] for key in keys}
+    labels[ONE_OFF_SERVICE_LABEL] = service.id
+    if not request.detach:
+        labels[ATTACHED_LABEL] = "true"
+    # the request's variables replace those of the service
+    lines_by_name = {line.partition("=")[0]: line for line in (*own, *request.env)}
     return replace(
         container,
         command=container.command if request.entrypoint is None else (request.entrypoint,),
         args=request.args,
-        env=tuple({line.partition("=")[0]: line for line in (*own, *request.env)}.values()),
+        env=tuple(lines_by_name.values()),
         user=request.user or container.user,
         dir=request.dir or container.dir,
         tty=request.tty,
         open_stdin=request.open_stdin,
         # other tasks resolve the host name, and proxies find containers by their labels
         hostname="",
-        labels={**files, ONE_OFF_SERVICE_LABEL: service.id, **({} if request.detach else {ATTACHED_LABEL: "true"})},
+        labels=labels,
         healthcheck=HealthConfig(test=("NONE",)),
     )
 
@@ -190,8 +211,8 @@ def _node_with_data(view: SwarmView, service: Service) -> str:
     sources = sources_of(service.spec, service.id, slot)
     if sources and (home := Homes(view).of_task(task, service, sources)):
         return home.node_ids[0]
-    running = (each for each in view.tasks_of_service(service.id) if each.status.state == TaskState.RUNNING)
-    return next((each.node_id for each in running if each.is_wanted), "")
+    running = (other for other in view.tasks_of_service(service.id) if other.status.state == TaskState.RUNNING)
+    return next((other.node_id for other in running if other.is_wanted), "")
 
 
 def detached_end_ns(view: SwarmView, service: Service) -> int | None:

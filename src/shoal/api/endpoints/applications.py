@@ -9,7 +9,7 @@ from shoal.api.responses import json_response
 from shoal.api.routing import Route
 from shoal.api.views.deployments import head_view, stack_addresses
 from shoal.core.data.backups.inventory import OPTED_OUT, DataItem, inventory
-from shoal.core.deployments.history import heads_of
+from shoal.core.deployments.history import heads_by_stack
 from shoal.core.services.run_history import RUNNING, next_run_time, runs_of, runs_text
 from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.lib.json_types import Json
@@ -34,11 +34,12 @@ def _application_views(view: View, stacks: list[str]) -> list[Json]:
         (each.service.spec.labels.get(NAMESPACE_LABEL), each.name, each.node_id): each
         for each in sorted(inventory(view), key=lambda each: (each.gap != OPTED_OUT, each.saved_at_ns))
     }
+    heads = heads_by_stack(view)
     return [
         {
             "Name": stack,
             "Addresses": list(stack_addresses(view, stack)),
-            "Deployments": [head_view(each) for each in reversed(heads_of(view, stack))],
+            "Deployments": [head_view(head) for head in reversed(heads.get(stack, []))],
             "Data": [_data_view(view, item) for (owner, _, _), item in data.items() if owner == stack],
         }
         for stack in stacks

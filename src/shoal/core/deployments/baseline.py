@@ -41,7 +41,10 @@ def with_baseline(
         elif name in never_worked:
             broken.append(name)
         elif reporter.is_meant_to_run():
-            (broken if reporter.is_broken() else worked).append(name)
+            if reporter.is_broken():
+                broken.append(name)
+            else:
+                worked.append(name)
     if cut_short is not None:
         state = replace(state, cut_short_at_ns=cut_short.state.cut_short_at_ns or cut_short.at_ns)
     return replace(state, worked_before=tuple(worked), broken_before=tuple(broken))

@@ -59,8 +59,12 @@ class Crashes:
         """Return a new task that has crashed when its rollout no longer watched it, unless the user tolerates that."""
         status = self._service.update_status
         finished_at_ns = status.completed_at_ns if status is not None else 0
-        new = [task for task in self.recent if task.meta.created_at_ns >= written_at_ns]
-        late = [task for task in new if self._had_passed(task) or 0 < finished_at_ns < task.status.applied_at_ns]
+        late = []
+        for task in self.recent:
+            is_new = task.meta.created_at_ns >= written_at_ns
+            has_outlived_rollout = 0 < finished_at_ns < task.status.applied_at_ns
+            if is_new and (self._had_passed(task) or has_outlived_rollout):
+                late.append(task)
         slot_count = len({task.slot or task.node_id for task in late})
         tolerated_count = self._config.max_failure_ratio * wanted_count
         if self._config.failure_action == "continue" or slot_count <= tolerated_count:

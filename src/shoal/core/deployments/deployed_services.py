@@ -1,4 +1,8 @@
-"""Decides what is stored beside the spec that a deployment or a person sends. Pure."""
+"""Decides what is stored beside the spec that a deployment or a person sends. Pure.
+
+A spec doesn't say whether a service is a server, but its past does. If `web` has served for a week, a release that
+exits with 0 has failed. If `web` is renamed to `app`, which takes its route, `app` inherits that past.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +24,8 @@ from shoal.model.stacks.deployed_services import Declaration, DeployedService, S
 def of_new_service(view: SwarmView, spec: ServiceSpec, now_ns: int) -> DeployedService:
     declaration = new_declaration(view, spec) or Declaration()
     facts = DeployedService(declaration=declaration, may_start_first=True)
-    if (replaced := _replaced_server(view, spec, declaration, now_ns)) is not None:
+    replaced = _replaced_server(view, spec, declaration, now_ns)
+    if replaced is not None:
         facts = replace(facts, served_ns=replaced.served_ns, has_listened=replaced.has_listened, is_successor=True)
     return with_kind(facts, spec)
 

@@ -1,9 +1,12 @@
-"""Reports a deployment that has left its stack half changed. A release that fails has a finding of its own."""
+"""Reports a deployment that has left its stack half changed. A release that fails has a finding of its own.
+
+For example, the client of `stack deploy` is lost after two of five services. All tasks run, so nothing else would tell
+that the stack is a mix of two releases.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
-from functools import partial
 
 from shoal.core.deployments.history import has_services, last_deployments
 from shoal.core.view import SwarmView
@@ -37,18 +40,22 @@ def deployment_findings(view: SwarmView) -> Iterator[Finding]:
 
 def with_accepted_runs(view: SwarmView, findings: list[Finding]) -> list[Finding]:
     """After a person's rollback, the failed run of a migration is only a risk, until it runs again."""
-    if not any(each.kind in _OF_RUNS for each in findings):
+    if not any(finding.kind in _OF_RUNS for finding in findings):
         return findings
-    accepted = {
-        service.spec.name
-        for deployment in last_deployments(view)
-        for service in filter(None, map(view.service_named, deployment.state.accepted_runs))
-        if all(task.meta.created_at_ns <= deployment.state.phase_since_ns for task in view.tasks_of_service(service.id))
-    }
-    return [
-        replace(each, severity=RISK) if each.kind in _OF_RUNS and each.subject in accepted else each
-        for each in findings
-    ]
+    accepted = set()
+    for deployment in last_deployments(view):
+        for service in filter(None, map(view.service_named, deployment.state.accepted_runs)):
+            tasks = view.tasks_of_service(service.id)
+            has_run_again = any(task.meta.created_at_ns > deployment.state.phase_since_ns for task in tasks)
+            if not has_run_again:
+                accepted.add(service.spec.name)
+    result = []
+    for finding in findings:
+        if finding.kind in _OF_RUNS and finding.subject in accepted:
+            result.append(replace(finding, severity=RISK))
+        else:
+            result.append(finding)
+    return result
 
 
 def with_their_deployments(view: SwarmView, findings: list[Finding]) -> list[Finding]:
@@ -59,15 +66,16 @@ def with_their_deployments(view: SwarmView, findings: list[Finding]) -> list[Fin
     for deployment in last_deployments(view):
         if deployment.state.failure is not None:
             concerned = (deployment.state.failure.service, *deployment.state.returned)
-            origins |= dict.fromkeys(
-                filter(partial(_is_untouched, view, deployment), concerned), _origin_text(deployment)
-            )
-    return [
-        replace(finding, text=f"{finding.text} ({origins[finding.subject]})")
-        if finding.subject in origins and _is_of_release(finding)
-        else finding
-        for finding in findings
-    ]
+            for name in concerned:
+                if _is_untouched(view, deployment, name):
+                    origins[name] = _origin_text(deployment)
+    result = []
+    for finding in findings:
+        if finding.subject in origins and _is_of_release(finding):
+            result.append(replace(finding, text=f"{finding.text} ({origins[finding.subject]})"))
+        else:
+            result.append(finding)
+    return result
 
 
 def _is_of_release(finding: Finding) -> bool:
@@ -75,6 +83,7 @@ def _is_of_release(finding: Finding) -> bool:
 
 
 def _is_untouched(view: SwarmView, deployment: DeploymentHead, name: str) -> bool:
+    """Whether a service still exists, and nobody has changed it by hand since the deployment."""
     service = view.service_named(name)
     return service is not None and (service.manual_change is None or service.manual_change.at_ns < deployment.at_ns)
 

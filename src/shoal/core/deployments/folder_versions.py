@@ -93,14 +93,21 @@ def current_folders(view: SwarmView, stack: str) -> dict[str, FilledFolder]:
 def _current_release(view: SwarmView, stack: str) -> DeploymentHead | None:
     """Return the last deployment, or the one to which that goes back."""
     heads = heads_of(view, stack)
-    if not heads or heads[-1].state.phase not in (DeploymentPhase.UNDOING, DeploymentPhase.UNDONE):
-        return heads[-1] if heads else None
-    return next((head for head in heads if head.number == heads[-1].state.returns_to), None)
+    if not heads:
+        return None
+    last = heads[-1]
+    if last.state.phase not in (DeploymentPhase.UNDOING, DeploymentPhase.UNDONE):
+        return last
+    return next((head for head in heads if head.number == last.state.returns_to), None)
 
 
 def _next_state(
     view: SwarmView, stack: str, release: DeploymentHead | None, stored: FilledFolder | None, users: list[_User]
 ) -> FilledFolder:
+    """Give a folder the files of the user whose files have changed last, preferably a member of the release.
+
+    Until these are due, the folder also has an `earlier` version, which is the one that nodes keep.
+    """
     # later than every version so far, and the same whoever asks about this state of the swarm
     changed_at_ns = max(user.service.meta.updated_at_ns for user in users)
     if stored is not None:
@@ -144,6 +151,7 @@ def _without_users(
 
 
 def _as_known(view: SwarmView, stored: FilledFolder | None, user: _User, changed_at_ns: int) -> FolderUser:
+    """Return a folder's note of which files a service names, and since when."""
     service = user.service
     if stored is None:
         # As after an upgrade. Earlier versions have written the files of the newest revision that has started a task.
@@ -166,7 +174,9 @@ def _is_due(view: SwarmView, stack: str, folder: FilledFolder, author: Service) 
 def _tasks_with(view: SwarmView, folder: FilledFolder, content: str) -> Iterator[Task]:
     for service_id, user in folder.users.items():
         if user.content == content:
-            yield from (task for task in view.tasks_of_service(service_id) if task.spec_version >= user.spec_version)
+            for task in view.tasks_of_service(service_id):
+                if task.spec_version >= user.spec_version:
+                    yield task
 
 
 def with_folder_versions(view: SwarmView, task: Task) -> Task:
@@ -181,7 +191,11 @@ def with_folder_versions(view: SwarmView, task: Task) -> Task:
     for source in own_files.keys() & folders.keys():
         folder = folders[source]
         brings_new_files = own_files[source].content == folder.version.files.content
-        versions[source] = folder.version if brings_new_files or folder.earlier is None else folder.earlier
+        if brings_new_files or folder.earlier is None:
+            versions[source] = folder.version
+        else:
+            # the restart of an old task must not bring the new files ahead of their migration
+            versions[source] = folder.earlier
     return replace(task, folder_versions=versions)
 
 
@@ -196,11 +210,16 @@ def nodes_to_update(view: SwarmView, source: str, folders: Mapping[str, FilledFo
 
 def has_other_files(view: SwarmView, specs: Iterable[ServiceSpec]) -> bool:
     """Whether one of these stored services has other files than it names, as after another service's rollback."""
-    services = [service for spec in specs if (service := view.service_named(spec.name)) is not None]
+    services = filter(None, (view.service_named(spec.name) for spec in specs))
     users = [service for service in services if filled_sources(service.spec) and not service.is_withdrawn]
-    folders = current_folders(view, stack_label(users[0].spec)) if users else {}
-    named = [pair for service in users for pair in filled_sources(service.spec).items()]
-    return any(source in folders and folders[source].version.files.content != files.content for source, files in named)
+    if not users:
+        return False
+    folders = current_folders(view, stack_label(users[0].spec))
+    for service in users:
+        for source, files in filled_sources(service.spec).items():
+            if source in folders and folders[source].version.files.content != files.content:
+                return True
+    return False
 
 
 def shared_folder_warnings(view: SwarmView, before: ServiceSpec, after: ServiceSpec) -> list[str]:

@@ -1,4 +1,8 @@
-"""Reports the sites that a proxy can't find by the labels of their containers."""
+"""Reports the sites that a proxy can't find by the labels of their containers.
+
+A proxy such as Traefik reads those labels through `docker.sock`, which shows only its own node. If the proxy runs on A
+and a site on B, both look healthy, but visitors don't reach the site.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +25,8 @@ _USE_ROUTES = f"set {HTTPS}: HOST or {HTTPS_TRAEFIK}: true in deploy.labels"
 def proxy_remarks(view: SwarmView, specs: Sequence[ServiceSpec]) -> Iterator[Remark]:
     """Yield a warning for each service that a deployment turns into such a site, or gives the socket."""
     yield from _socket_remarks(view, specs)
-    proxies = [each for each in (*specs, *(service.spec for service in view.services())) if is_label_proxy(each)]
+    stored_specs = [service.spec for service in view.services()]
+    proxies = list(filter(is_label_proxy, (*specs, *stored_specs)))
     for spec in filter(is_site, specs):
         stored = view.service_named(spec.name)
         if is_label_proxy(spec) or (stored is not None and is_site(stored.spec)):
@@ -50,18 +55,19 @@ def _socket_remarks(view: SwarmView, specs: Sequence[ServiceSpec]) -> Iterator[R
 
 
 def hidden_site_findings(view: SwarmView) -> Iterator[Finding]:
-    ids = {each.spec.name: each.id for each in view.services()}
+    ids = {service.spec.name: service.id for service in view.services()}
 
     def nodes_of(name: str) -> set[str]:
-        tasks = (each for each in view.tasks_of_service(ids[name]) if each.status.state == TaskState.RUNNING)
-        return {node_name(view.node(each.node_id), each.node_id) for each in tasks if each.is_wanted}
+        tasks = (task for task in view.tasks_of_service(ids[name]) if task.status.state == TaskState.RUNNING)
+        return {node_name(view.node(task.node_id), task.node_id) for task in tasks if task.is_wanted}
 
     proxies_by_site: dict[str, list[str]] = {}
-    for proxy, spec in proxies_and_sites([each.spec for each in view.services()]):
+    for proxy, spec in proxies_and_sites([service.spec for service in view.services()]):
         proxies_by_site.setdefault(spec.name, []).append(proxy.name)
     for site, proxies in proxies_by_site.items():
         # of several proxies, only one may be meant
-        if (own := nodes_of(site)) and all(nodes_of(each) - own for each in proxies):
+        own = nodes_of(site)
+        if own and all(nodes_of(proxy) - own for proxy in proxies):
             yield causes.HIDDEN_SITE.about(
                 site,
                 id=ids[site],

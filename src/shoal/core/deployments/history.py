@@ -1,4 +1,10 @@
-"""Reads and writes the stored deployments of a stack."""
+"""Reads and writes the stored deployments of a stack.
+
+The third deployment of `shop` is the record `shop/3`. It is stored before the client writes any service, with the specs
+as they were. When the writes end, it gets the new specs too, and `is_finished`. Its verdict comes later.
+
+The specs are large, so most readers decode only the rest of the record, its *head*.
+"""
 
 from __future__ import annotations
 
@@ -52,6 +58,14 @@ def heads_of(view: SwarmView, stack: str) -> list[DeploymentHead]:
     return [with_state(DEPLOYMENT_HEADS.decode(record)) for record in _records_of(view, stack)]
 
 
+def heads_by_stack(view: SwarmView) -> dict[str, list[DeploymentHead]]:
+    """Like `heads_of`, for all stacks in one pass."""
+    heads: dict[str, list[DeploymentHead]] = {}
+    for record in sorted(view.records(DEPLOYMENTS.topic), key=_number_of):
+        heads.setdefault(stack_of_record(record), []).append(with_state(DEPLOYMENT_HEADS.decode(record)))
+    return heads
+
+
 def last_deployment(view: SwarmView, stack: str) -> DeploymentHead | None:
     records = _records_of(view, stack)
     return with_state(DEPLOYMENT_HEADS.decode(records[-1])) if records else None
@@ -70,7 +84,7 @@ def with_specs(view: SwarmView, head: DeploymentHead) -> StackDeployment:
 
 
 def services_of(view: SwarmView, stack: str) -> Iterator[Service]:
-    return (each for each in view.services() if each.spec.labels.get(NAMESPACE_LABEL) == stack)
+    return (service for service in view.services() if service.spec.labels.get(NAMESPACE_LABEL) == stack)
 
 
 def has_services(view: SwarmView, stack: str) -> bool:
@@ -90,14 +104,20 @@ def current_spec(view: SwarmView, name: str) -> ServiceSpec | None:
 
 
 def is_same(one: ServiceSpec | None, other: ServiceSpec | None) -> bool:
-    return is_same_spec(one, other) if one and other else one is other
+    """None stands for a service that doesn't exist."""
+    if one is None or other is None:
+        return one is other
+    return is_same_spec(one, other)
 
 
 def new_deployment(view: SwarmView, stack: str, names: Iterable[str], author: str, now_ns: int) -> StackDeployment:
     """Return the record of a deployment that is about to write these services."""
-    earlier = heads_of(view, stack) if has_services(view, stack) else []
+    earlier = heads_of(view, stack)
+    # a stack that was removed begins again
+    number = 1
+    if earlier and has_services(view, stack):
+        number = earlier[-1].number + 1
     changes = {name: change_from(view, name, now_ns) for name in names}
-    number = earlier[-1].number + 1 if earlier else 1
     return StackDeployment(stack=stack, number=number, at_ns=now_ns, author=author, changes=changes)
 
 
@@ -115,8 +135,11 @@ def with_actual_changes(view: SwarmView, deployment: StackDeployment) -> StackDe
     """Return the record with the services that have really changed."""
     if deployment.is_finished:
         return deployment
-    changes = {name: replace(each, after=current_spec(view, name)) for name, each in deployment.changes.items()}
-    changes = {name: each for name, each in changes.items() if not is_same(each.before, each.after)}
+    changes = {}
+    for name, change in deployment.changes.items():
+        after = current_spec(view, name)
+        if not is_same(change.before, after):
+            changes[name] = replace(change, after=after)
     return replace(deployment, changes=changes, is_finished=True)
 
 
@@ -124,11 +147,14 @@ def plan_storing(view: SwarmView, deployment: StackDeployment) -> list[Action]:
     """Store the newest record. Drop the oldest, and those of an earlier stack of the same name."""
     heads, number = heads_of(view, deployment.stack), deployment.number
     if deployment.is_finished:
-        last_live = max((each.number for each in heads if each.state.was_live), default=number)
-        newest_dropped = max(min(number - KEPT_DEPLOYMENTS, last_live - 1), number - MAX_KEPT_DEPLOYMENTS)
-        dropped = [each for each in heads if each.number <= newest_dropped]
+        last_live = max((head.number for head in heads if head.state.was_live), default=number)
+        oldest_kept = number - KEPT_DEPLOYMENTS + 1
+        # A rollback needs the last live deployment, so keep it too, up to a limit.
+        oldest_kept = min(oldest_kept, last_live)
+        oldest_kept = max(oldest_kept, number - MAX_KEPT_DEPLOYMENTS + 1)
+        dropped = [head for head in heads if head.number < oldest_kept]
     else:
-        dropped = [each for each in heads if each.number > number]
+        dropped = [head for head in heads if head.number > number]
     return [DEPLOYMENTS.put(view, deployment.key, deployment), *plan_forgetting(view, dropped)]
 
 
@@ -141,6 +167,9 @@ def plan_state(view: SwarmView, deployment: StackDeployment, state: DeploymentSt
 
 
 def plan_forgetting(view: SwarmView, deployments: Iterable[DeploymentHead]) -> list[Action]:
-    keys = [each.key for each in deployments]
-    client_ids = (id_ for id_, each in ENDED_WRITES.all(view).items() if each.deployment_key in keys)
-    return [*(DEPLOYMENTS.remove(view, key) for key in keys), *(ENDED_WRITES.remove(view, id_) for id_ in client_ids)]
+    keys = [deployment.key for deployment in deployments]
+    actions = [DEPLOYMENTS.remove(view, key) for key in keys]
+    for client_id, ended in ENDED_WRITES.all(view).items():
+        if ended.deployment_key in keys:
+            actions.append(ENDED_WRITES.remove(view, client_id))
+    return actions

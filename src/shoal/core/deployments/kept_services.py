@@ -35,6 +35,7 @@ def held_by_kept(
 
 
 def _holds(view: SwarmView, kept: ServiceSpec, name: str, change: ServiceChange, created: Collection[str]) -> bool:
+    """Whether a kept service needs a new one, or has taken up the data of a removed one."""
     if change.before is None:
         return any(dependency.service == name for dependency in DEPENDS_ON.of(kept.labels))
     if view.service_named(name) is not None or kept.name not in created:
@@ -48,7 +49,9 @@ def lost_entrance(view: SwarmView, changes: Mapping[str, ServiceChange], kept: C
     given_to = {entrance for change in changes.values() if change.after for entrance in target_ports(change.after)}
     for name in kept:
         before = changes[name].before if name in changes else None
-        lost = sorted(given_to.intersection(target_ports(before) if before else ()) - present)
+        if before is None:
+            continue
+        lost = sorted(given_to.intersection(target_ports(before)) - present)
         if lost:
             return f"no service has the {lost[0]} any more, since {name} keeps the new release"
     return ""

@@ -25,8 +25,10 @@ def completed_runs(view: SwarmView, specs: Sequence[ServiceSpec]) -> dict[str, s
     by_name, catalog, found = {spec.name: spec for spec in specs}, Catalog(view), {}
     for spec in specs:
         service = view.service_named(spec.name)
-        completion = _completion(view, service) if service is not None else None
-        if service is None or completion is None:
+        if service is None:
+            continue
+        completion = _completion(view, service)
+        if completion is None:
             continue
         if kind_of(with_present_kind(view, service, completion.status.applied_at_ns)) == ServiceKind.SERVER:
             # the orchestrator is about to restart any other

@@ -44,7 +44,10 @@ OUTCOMES = {
 
 
 def advance(state: DeploymentState, event: Event, now_ns: int) -> DeploymentState:
-    if (phase := TRANSITIONS[state.phase].get(event)) is None:
+    phase = TRANSITIONS[state.phase].get(event)
+    if phase is None:
         return state
     moved = replace(state, phase=phase, phase_since_ns=now_ns)
-    return replace(moved, was_live=True, failure=None) if phase == Phase.LIVE else moved
+    if phase == Phase.LIVE:
+        return replace(moved, was_live=True, failure=None)
+    return moved

@@ -1,4 +1,10 @@
-"""Finds the deployment to which a stack returns, and the changes that lie between."""
+"""Finds the deployment to which a stack returns, and the changes that lie between.
+
+Say deployment 4 was live, 5 has failed and 6 is live. `shoal rollback` skips 5 and returns to 4. Each service that 5 or
+6 has changed gets the spec that it had before the first of those changes.
+
+If 6 fails instead, its automatic undo only returns to what ran before it, even if that is the failed 5.
+"""
 
 from __future__ import annotations
 
@@ -41,32 +47,47 @@ class StackTarget(Struct):
 
 def requested_target(view: SwarmView, stack: str, to: int | None) -> StackTarget:
     """Return the target of a user's rollback: `to`, or the last live deployment. Raises InvalidArgument."""
-    history = history_of(view, stack) if has_services(view, stack) else []
-    if not history:
+    history = history_of(view, stack)
+    if not history or not has_services(view, stack):
         raise InvalidArgument(f"stack {stack} has no history: only `shoal deploy` and `shoal stack deploy` record one")
-    number = _last_live(history) if to is None else to
-    if to is None and (of_hotfixes := _target_of_hotfixes(view, history, number)) is not None:
-        return of_hotfixes
+    if to is None:
+        number = _last_live(history)
+        of_hotfixes = _target_of_hotfixes(view, history, number)
+        if of_hotfixes is not None:
+            return of_hotfixes
+    else:
+        number = to
+    # the oldest record has the specs from before it, so its predecessor can be reached too
     if not history[0].number - 1 <= number < history[-1].number:
         raise InvalidArgument(f"--to {to}: choose an earlier deployment from `shoal stack history {stack}`")
-    later = (each if to is not None else _without_kept(each) for each in history if each.number > number)
-    changes = _combined(view, later)
-    present = {each.spec.name for each in services_of(view, stack)}
-    if not any(each.before for each in changes.values()) and changes.keys() >= present:
+    later = [deployment for deployment in history if deployment.number > number]
+    if to is None:
+        changes = _combined(view, map(_without_kept, later))
+    else:
+        changes = _combined(view, later)
+    if _would_remove_everything(view, stack, changes):
+        if to is None and len(history) > 1:
+            raise InvalidArgument(
+                f"no earlier deployment was live: name one from `shoal stack history {stack}` with --to"
+            )
         raise InvalidArgument(
-            f"no earlier deployment was live: name one from `shoal stack history {stack}` with --to"
-            if to is None and len(history) > 1
-            else f"that would undo the first deployment; to remove the stack, use `shoal stack rm {stack}`"
+            f"that would undo the first deployment; to remove the stack, use `shoal stack rm {stack}`"
         )
-    left_at_ns = min(each.at_ns for each in history if each.number > number)
-    target = next((each for each in history if each.number == number and not each.state.was_live), None)
-    if target is None:
-        left_out = _left_out(view, [each for each in history if each.number > number], changes)
+    left_at_ns = min(deployment.at_ns for deployment in later)
+    target = next((deployment for deployment in history if deployment.number == number), None)
+    if target is None or target.state.was_live:
+        left_out = _left_out(view, later, changes)
         return StackTarget(number=number, left_at_ns=left_at_ns, changes=changes, left_out=left_out)
     # its releases may have been rolled back before the next deployment began
     for name, change in target.changes.items():
         changes[name] = replace(change, before=change.after, after=changes.get(name, change).after, stable=None)
     return StackTarget(number=number, left_at_ns=left_at_ns, changes=changes, unproven=tuple(target.changes))
+
+
+def _would_remove_everything(view: SwarmView, stack: str, changes: Mapping[str, ServiceChange]) -> bool:
+    present = {service.spec.name for service in services_of(view, stack)}
+    are_all_new = all(change.before is None for change in changes.values())
+    return are_all_new and changes.keys() >= present
 
 
 def _target_of_hotfixes(view: SwarmView, history: Sequence[StackDeployment], number: int) -> StackTarget | None:
@@ -100,17 +121,27 @@ def _left_out(
 
 
 def _last_live(history: Sequence[StackDeployment]) -> int:
-    present = max((each.number for each in history if _is_release(each) or not each.state.was_live), default=0)
-    earlier = [each for each in history if each.number < present]
-    live = [each for each in earlier if each.state.was_live]
-    unjudged = [each for each in earlier if each.state.phase == DeploymentPhase.REPLACED and not each.state.failure]
-    return max((each.number for each in live or unjudged), default=history[0].number - 1)
+    """Return the number of the deployment to which a rollback without `--to` returns."""
+    earlier = list(history)
+    # go back past the newest deployment that is worth undoing
+    while earlier:
+        undone = earlier.pop()
+        if _is_release(undone) or not undone.state.was_live:
+            break
+    for deployment in reversed(earlier):
+        if deployment.state.was_live:
+            return deployment.number
+    # the next best is one that was replaced before it could get a verdict
+    for deployment in reversed(earlier):
+        if deployment.state.phase == DeploymentPhase.REPLACED and not deployment.state.failure:
+            return deployment.number
+    return history[0].number - 1
 
 
 def _is_release(deployment: StackDeployment) -> bool:
     """A deployment that has only run a job again, or has followed its data to another node, leaves nothing to undo."""
     changes = deployment.changes.values()
-    return any(not is_same(_without_home(each.before), _without_home(each.after)) for each in changes)
+    return any(not is_same(_without_home(change.before), _without_home(change.after)) for change in changes)
 
 
 def _without_home(spec: ServiceSpec | None) -> ServiceSpec | None:
@@ -122,7 +153,9 @@ def _without_home(spec: ServiceSpec | None) -> ServiceSpec | None:
 def _without_kept(deployment: StackDeployment) -> StackDeployment:
     """What Shoal has refused to undo, such as the upgrade of a database, needs `--to`."""
     kept = deployment.state.kept
-    return replace(deployment, changes={name: each for name, each in deployment.changes.items() if name not in kept})
+    return replace(
+        deployment, changes={name: change for name, change in deployment.changes.items() if name not in kept}
+    )
 
 
 def automatic_target(view: SwarmView, deployment: StackDeployment) -> StackTarget:
@@ -130,24 +163,28 @@ def automatic_target(view: SwarmView, deployment: StackDeployment) -> StackTarge
 
     That needn't have been live: one broken service must not take the others back by weeks.
     """
-    earlier = [each for each in history_of(view, deployment.stack) if each.number < deployment.number]
+    earlier = [other for other in history_of(view, deployment.stack) if other.number < deployment.number]
     undone = [deployment]
     # nothing ran before the first one
     while len(earlier) > 1 and earlier[-1].state.phase == DeploymentPhase.REPLACED:
         undone.insert(0, _without_kept(earlier.pop()))
-    standing = [each for each in earlier if each.state.phase in (DeploymentPhase.LIVE, DeploymentPhase.FAILED)]
-    number = max((each.number for each in standing or earlier[:1]), default=0)
+    standing = [other for other in earlier if other.state.phase in (DeploymentPhase.LIVE, DeploymentPhase.FAILED)]
+    number = max((other.number for other in standing or earlier[:1]), default=0)
     return StackTarget(number=number, changes=_combined(view, undone), left_at_ns=undone[0].at_ns)
 
 
 def returns_to_failure(view: SwarmView, deployment: DeploymentHead) -> bool:
     """Whether an undo has ended at a deployment that had failed without an undo, and that follows a live one."""
-    earlier = [each for each in heads_of(view, deployment.stack) if each.number <= deployment.state.returns_to]
-    has_live_one = any(each.state.was_live for each in earlier)
+    earlier = [head for head in heads_of(view, deployment.stack) if head.number <= deployment.state.returns_to]
+    has_live_one = any(head.state.was_live for head in earlier)
     return has_live_one and earlier[-1].state.phase == DeploymentPhase.FAILED
 
 
 def _combined(view: SwarmView, deployments: Iterable[StackDeployment]) -> dict[str, ServiceChange]:
+    """Merge successive changes, oldest first: A to B and B to C become A to C.
+
+    If A was still on trial, the `stable` release before it takes its place.
+    """
     changes: dict[str, ServiceChange] = {}
     for deployment in deployments:
         for name, change in with_actual_changes(view, deployment).changes.items():

@@ -1,4 +1,9 @@
-"""Says how one service of a deployment stands. A rollout has the last word; without one, the tasks are judged here."""
+"""Says how one service of a deployment stands. A rollout has the last word; without one, the tasks are judged here.
+
+For example, an updated service is `BUSY` until its rollout ends, and has `FAILED` if that is rolled back. A new service
+has no rollout. It is `QUEUED` until its tasks have nodes, then `STARTING`, and has `PASSED` once they have worked for
+the monitoring period. Three crashes in one slot make it `CRASHING`. `verdict.py` combines these reports.
+"""
 
 from __future__ import annotations
 
@@ -92,11 +97,16 @@ class ServiceReporter:
         self._written_at_ns = written_at_ns or since_ns
         ended = [task for task in self._tasks if task.status.state.is_terminal and not self._is_outdated(task)]
         self._crashes = Crashes(service, ended, since_ns, now_ns)
+        # the tasks that stand for their slots, of whichever release
         self._present = list(present_tasks(service, self._tasks, {node.id: node for node in view.nodes()}))
+        # those of them that belong to the release which is judged
         self._current = [task for task in self._present if not task.withheld and not self._is_outdated(task)]
 
     def report(self, *, expects_rollback: bool, may_crash: bool = True) -> ServiceReport:
-        """Return the report on a service that the deployment has written."""
+        """Return the report on a service that the deployment has written.
+
+        `expects_rollback`: the service is meant to go back. Unless it `may_crash`, one late crash is a failure.
+        """
         service, status, phase = self._service, self._service.update_status, phase_of(self._service)
         if has_scheduled_runs(service.spec) or service.ran_elsewhere:
             return self._as(Condition.PASSED, runs_text(self._view, service, self._now_ns))
@@ -105,7 +115,8 @@ class ServiceReporter:
         is_own = status is not None and status.started_at_ns >= self._since_ns
         if status is not None and phase == Phase.AWAITING_PROMOTION:
             is_timed = PROMOTE_AFTER.of(service.spec.labels)
-            return self._as(Condition.BUSY if is_timed else Condition.AWAITING_PROMOTION, status.message)
+            condition = Condition.BUSY if is_timed else Condition.AWAITING_PROMOTION
+            return self._as(condition, status.message)
         if status is not None and (phase in HALTED or (self._was_rolled_back() and not expects_rollback)):
             return self._failed_update(f"rolled back {status.cause}" if status.cause else status.message)
         must_not_crash = not may_crash or (self._is_successor() and not expects_rollback)
@@ -139,6 +150,7 @@ class ServiceReporter:
         return bool(self._crashes.recent or self._given_up())
 
     def is_meant_to_run(self) -> bool:
+        """Whether it is a server that should have tasks now."""
         if self._must_complete or is_meant_to_end(self._service) or not self._wanted_count():
             return False
         return not self._present or not all(has_succeeded(task, self._service) for task in self._present)
@@ -152,6 +164,7 @@ class ServiceReporter:
         return bool(self._present) and all(map(self._is_out_of_order, self._present))
 
     def _is_out_of_order(self, task: Task) -> bool:
+        """Whether a task has failed for good, or has long been unready or without a node."""
         if not task.is_wanted:
             return has_failed(task, self._service)
         is_planned = wait_of(task) is not None and wait_of(task, *_LASTING_WAITS) is None
@@ -169,8 +182,9 @@ class ServiceReporter:
         if waiting := self._wait_for_lost_node():
             return waiting
         crashes = self._crashes.ended
-        is_looping = crashes and any(task.failures_before for task in self._present)
-        return self._end_text(crashes[-1]) if is_looping else self._progress_text()
+        if crashes and any(task.failures_before for task in self._present):
+            return self._end_text(crashes[-1])
+        return self._progress_text()
 
     def _was_rolled_back(self) -> bool:
         """Whether a rollback has begun since the deployment did. The update that has failed may be older."""
@@ -178,11 +192,13 @@ class ServiceReporter:
         if not is_rollback(service) or service.update_status is None:
             return False
         first_version = service.rollout.first_version if service.rollout is not None else 0
-        revisions = [each for each in self._view.revisions_of(service.id) if each.spec_version == first_version]
-        began_at_ns = revisions[0].meta.created_at_ns if revisions else service.update_status.started_at_ns
-        return began_at_ns >= self._since_ns
+        for revision in self._view.revisions_of(service.id):
+            if revision.spec_version == first_version:
+                return revision.meta.created_at_ns >= self._since_ns
+        return service.update_status.started_at_ns >= self._since_ns
 
     def _is_successor(self) -> bool:
+        """Whether it is new, but takes the route or port of a pruned server."""
         return self._service.deployed is not None and self._service.deployed.is_successor
 
     def _given_up(self) -> list[Task]:
@@ -198,16 +214,21 @@ class ServiceReporter:
         return self._as(Condition.FAILED, reason.partition(named.id)[2].lstrip(": "), named)
 
     def _by_tasks(self, *, is_monitored: bool) -> ServiceReport:
-        # a host that is down fails no deployment, as long as the service works elsewhere
+        """`is_monitored`: a rollout has already watched the tasks for the monitoring period."""
         away = self._away()
         passed = [task for task in self._current if self._has_passed(task, is_monitored)]
         crashes = self._crashes.recent
-        if len(passed) >= self._wanted_count() - (len(away) if passed else 0):
+        needed_count = self._wanted_count()
+        if passed:
+            # a host that is down fails no deployment, as long as the service works elsewhere
+            needed_count -= len(away)
+        if len(passed) >= needed_count:
             if away and not self._has_quorum():
                 return self._as(Condition.WAITING_FOR_NODE, f"{self._count_text()}, which is too few to serve", away[0])
             has_ended = passed and all(task.status.state == TaskState.COMPLETE for task in passed)
             return self._as(Condition.PASSED, "completed" if has_ended else self._count_text())
-        if given_up := [task for task in self._current if has_failed(task, self._service) and not task.is_wanted]:
+        given_up = [task for task in self._current if has_failed(task, self._service) and not task.is_wanted]
+        if given_up:
             return self._as(Condition.FAILED, self._end_text(given_up[-1]), given_up[-1])
         if self._crashes.are_too_many(after_trials=False):
             return self._as(Condition.CRASHING, self._end_text(crashes[-1]), crashes[-1])
@@ -215,10 +236,12 @@ class ServiceReporter:
         return self._as(self._condition_of(behind), self._progress_text(), next(iter(behind), None))
 
     def _condition_of(self, behind: list[Task]) -> Condition:
+        # a migration may take as long as it needs
         if self._must_complete and any(task.status.state == TaskState.RUNNING for task in behind):
             return Condition.BUSY
-        is_placed = any(task.status.state >= TaskState.ASSIGNED for task in behind)
-        return Condition.STARTING if is_placed else Condition.QUEUED
+        if any(task.status.state >= TaskState.ASSIGNED for task in behind):
+            return Condition.STARTING
+        return Condition.QUEUED
 
     def _wanted_count(self) -> int:
         spec = self._service.spec
@@ -236,12 +259,10 @@ class ServiceReporter:
         spec = self._service.spec
         if spec.mode.global_ is not None:
             allowed = [node for node in self._view.nodes() if suits(spec, node)]
+            if not allowed or not all(map(is_node_gone, allowed)):
+                return ""
             names = listed(sorted(node_name(node, node.id) for node in allowed))
-            return (
-                f"waits for node {names}, since it may run on no other"
-                if allowed and all(map(is_node_gone, allowed))
-                else ""
-            )
+            return f"waits for node {names}, since it may run on no other"
         revisions = self._view.revisions_of(self._service.id)
         is_just_written = any(self._now_ns - revision.meta.created_at_ns < RECONSIDER_NS for revision in revisions)
         if is_just_written or not self._present or self._away() != self._present:
@@ -265,9 +286,11 @@ class ServiceReporter:
         return not has_members(service) or (has_majority(view, service) and not lacks_primary)
 
     def _works(self, task: Task) -> bool:
+        """Whether a task serves at this moment, or has done its work. `_has_passed` also asks for how long."""
         serves = task.is_ready and not self._must_complete and not unopened_ports(task, self._routed(task).spec)
         deployed = self._service.deployed
         if deployed is not None and deployed.is_successor and deployed.has_listened:
+            # the server that it replaces had a port open, so merely running isn't enough
             serves = serves and task.status.listening_ports != ()
         return serves or has_succeeded(task, self._service)
 
@@ -283,8 +306,10 @@ class ServiceReporter:
 
     def _progress_text(self) -> str:
         behind = [task for task in self._current if not self._works(task)]
-        if obstacle := next(filter(None, map(self._obstacle, behind)), ""):
-            return obstacle
+        for task in behind:
+            obstacle = self._obstacle(task)
+            if obstacle:
+                return obstacle
         if self._must_complete and any(task.is_ready for task in behind):
             return "running"
         if len(behind) < len(self._current):
@@ -301,12 +326,13 @@ class ServiceReporter:
         return f"the old task is stopping; its connections get {seconds} s ({DRAIN.label})"
 
     def _obstacle(self, task: Task) -> str:
+        """Return why a task doesn't work yet, the most specific reason first; empty if it is just starting."""
         status = task.status
         closed = unopened_ports(task, self._routed(task).spec)
         if closed and status.listening_ports and status.state <= TaskState.RUNNING:
             return f"{waiting_message(closed, status.listening_ports)}: check {HTTPS_PORT}"
-        if (task.is_restart or has_failed(task, self._service)) and (crashes := self._crashes.ended):
-            return self._end_text(crashes[-1])
+        if (task.is_restart or has_failed(task, self._service)) and self._crashes.ended:
+            return self._end_text(self._crashes.ended[-1])
         is_not_listening = status.message.startswith(WAITING_MESSAGE) or (task.is_ready and not self._must_complete)
         if status.err or status.unready_because or not is_not_listening:
             return status.err or status.unready_because
@@ -331,18 +357,23 @@ class ServiceReporter:
             return f"it was changed again during the deployment; see `shoal service history {name}`"
         if STOPPED_LABEL in service.spec.labels and not self._wanted_count():
             return f"it is stopped, as it was before; `shoal start {name}` starts it"
+        if condition != Condition.PASSED:
+            return ""
         has_completed = any(task.status.state == TaskState.COMPLETE for task in self._current)
-        if condition == Condition.PASSED and has_completed and has_clients(service.spec) and not self._must_complete:
+        if has_completed and has_clients(service.spec) and not self._must_complete:
             return 'it has exited with 0, so nothing answers at its ports; if it is a server, set restart to "always"'
-        if condition == Condition.PASSED and (away := self._away()):
+        away = self._away()
+        if away:
             count = f"{self._wanted_count() - len(away)}/{self._wanted_count()}"
             return f"it serves with only {count} {'members' if has_members(service) else 'tasks'}; {away[0].status.err}"
-        if condition == Condition.PASSED and (faults := self._crashes.recent):
+        faults = self._crashes.recent
+        if faults:
             times = "once" if len(faults) == 1 else f"{len(faults)} times"
             return f"it works now, but has crashed {times}: {self._end_text(faults[-1])}"
         return ""
 
     def _blocking_run(self) -> str:
+        """Return a warning if a scheduled run from before the deployment keeps the new release from running."""
         runs, written_at_ns = runs_of(self._view, self._service), self._since_ns
         if self._service.kept_run is None or not runs or runs[0].outcome != RUNNING or runs[0].began_ns > written_at_ns:
             return ""
@@ -352,16 +383,25 @@ class ServiceReporter:
         )
 
     def _as(self, condition: Condition, text: str, task: Task | None = None) -> ServiceReport:
-        new = [other for other in self._tasks if other.meta.created_at_ns >= self._written_at_ns]
-        needed = {dependency.service for dependency in DEPENDS_ON.of(self._service.spec.labels)}
-        waits = filter(None, (wait_of(waiting, *FOR_DEPENDENCY) for waiting in self._current))
+        moved_at_ns = 0
+        for other in self._tasks:
+            if other.meta.created_at_ns >= self._written_at_ns and not other.is_restart:
+                moved_at_ns = max(moved_at_ns, other.status.applied_at_ns)
         return ServiceReport(
             name=self._service.spec.name,
             condition=condition,
             text=text,
             task_id=task.id if task else "",
-            moved_at_ns=max((other.status.applied_at_ns for other in new if not other.is_restart), default=0),
-            # a task still shows its wait for a moment after the dependency was dropped
-            dependency=next((wait.subject for wait in waits if wait.subject in needed), ""),
+            moved_at_ns=moved_at_ns,
+            dependency=self._awaited_dependency(),
             warning=self._warning(condition),
         )
+
+    def _awaited_dependency(self) -> str:
+        needed = {dependency.service for dependency in DEPENDS_ON.of(self._service.spec.labels)}
+        for task in self._current:
+            wait = wait_of(task, *FOR_DEPENDENCY)
+            # a task still shows its wait for a moment after the dependency was dropped
+            if wait is not None and wait.subject in needed:
+                return wait.subject
+        return ""

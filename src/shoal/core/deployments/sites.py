@@ -44,7 +44,7 @@ def sites_of(view: SwarmView, stack: str, history: Sequence[StackDeployment]) ->
             # as at the gateways, the older of two services keeps a route while it answers
             if address not in routes or not routes[address].deployments:
                 routes[address] = Site(address=address, service=name, deployments=numbers)
-        ports += [Site(address=each, service=name, deployments=numbers) for each in _ports(view, service, tasks)]
+        ports += [Site(address=address, service=name, deployments=numbers) for address in _ports(view, service, tasks)]
     return [*sorted(routes.values(), key=_service_name), *sorted(ports, key=_service_name)]
 
 
@@ -54,12 +54,16 @@ def _service_name(site: Site) -> str:
 
 def _answering_tasks(view: SwarmView, service: Service) -> list[Task]:
     revision_of = routed_revisions(view, service)
-    serving = [task for task in view.tasks_of_service(service.id) if is_serving(task)]
-    reachable = [task for task in serving if not is_down(view.node(task.node_id))]
-    return [task for task in reachable if not unopened_ports(task, revision_of(task).spec)]
+    answering = []
+    for task in view.tasks_of_service(service.id):
+        is_reachable = is_serving(task) and not is_down(view.node(task.node_id))
+        if is_reachable and not unopened_ports(task, revision_of(task).spec):
+            answering.append(task)
+    return answering
 
 
 def _deployment_of(spec: ServiceSpec, history: Sequence[StackDeployment]) -> int:
+    """Return the number of the last deployment that has changed a service to this release, or 0."""
     for deployment in reversed(history):
         change = deployment.changes.get(spec.name)
         if change is None or change.after is None or not is_same_but_restarted(spec, change.after):

@@ -1,4 +1,9 @@
-"""Decides when a deployment goes on to its next phase."""
+"""Decides when a deployment goes on to its next phase.
+
+`phases.py` has the table, and this module finds the event. For example, a deployment is watched once its client has
+written everything. If a service then fails, one of `shoal deploy` is undone. One of `stack deploy` has failed, but may
+still become live if that service recovers.
+"""
 
 from __future__ import annotations
 
@@ -50,18 +55,25 @@ def plan_end_of_writes(
 def verdict_so_far(view: SwarmView, deployment: DeploymentHead, now_ns: int) -> DeploymentState:
     """Only the leader's loop prunes, so only it may call a deployment live that has something to prune."""
     state = state_with_verdict(view, deployment, now_ns)
-    return deployment.state if state.to_prune and state.phase == DeploymentPhase.LIVE else state
+    if state.to_prune and state.phase == DeploymentPhase.LIVE:
+        return deployment.state
+    return state
 
 
 def state_after_interruption(state: DeploymentState, reason: str, now_ns: int) -> DeploymentState:
     """Return the state of a deployment that wasn't written completely."""
     state = _failed(state, DeploymentFailure(reason=reason), now_ns)
-    return replace(state, obstacle=reason) if state.phase == DeploymentPhase.FAILED else state
+    if state.phase == DeploymentPhase.FAILED:
+        # it is incomplete, so it must not become live however well its services work
+        return replace(state, obstacle=reason)
+    return state
 
 
 def _failed(state: DeploymentState, failure: DeploymentFailure, now_ns: int) -> DeploymentState:
-    undoes = state.undoes_failure and is_reason_to_undo(failure, state)
-    return advance(replace(state, failure=failure), Event.UNDO if undoes else Event.FAIL, now_ns)
+    failed = replace(state, failure=failure)
+    if state.undoes_failure and is_reason_to_undo(failure, state):
+        return advance(failed, Event.UNDO, now_ns)
+    return advance(failed, Event.FAIL, now_ns)
 
 
 def state_with_verdict(view: SwarmView, head: DeploymentHead, now_ns: int) -> DeploymentState:
@@ -72,21 +84,29 @@ def state_with_verdict(view: SwarmView, head: DeploymentHead, now_ns: int) -> De
     reports = reports_on(view, head, (*state.watched, *crashed_bystanders(view, head, now_ns)), now_ns)
     has_passed = have_passed(reports, excused_services(view, state))
     if state.phase == DeploymentPhase.FAILED:
-        has_recovered = has_passed and _has_its_releases(view, history.with_specs(view, head))
-        return advance(state, Event.SUCCEED, now_ns) if has_recovered else state
-    if has_passed:
-        return state if are_being_applied(view, head.stack, now_ns) else advance(state, Event.SUCCEED, now_ns)
-    failure = find_failure(view, head, reports, now_ns)
-    return state if failure is None else _failed(state, failure, now_ns)
+        is_live = has_passed and _has_its_releases(view, history.with_specs(view, head))
+    else:
+        is_live = has_passed and not are_being_applied(view, head.stack, now_ns)
+    if is_live:
+        return advance(state, Event.SUCCEED, now_ns)
+    if state.phase == DeploymentPhase.WATCHING and not has_passed:
+        failure = find_failure(view, head, reports, now_ns)
+        if failure is not None:
+            return _failed(state, failure, now_ns)
+    return state
 
 
 def _has_its_releases(view: SwarmView, deployment: StackDeployment) -> bool:
-    pairs = ((history.current_spec(view, name), each.after) for name, each in deployment.changes.items())
-    return all(after is None or (spec is not None and is_same_release(spec, after)) for spec, after in pairs)
+    """Whether the services still have what a deployment wrote. If they work after a rollback, it hasn't recovered."""
+    for name, change in deployment.changes.items():
+        spec = history.current_spec(view, name)
+        if change.after is not None and (spec is None or not is_same_release(spec, change.after)):
+            return False
+    return True
 
 
 def state_after_undoing(view: SwarmView, deployment: StackDeployment, obstacle: str, now_ns: int) -> DeploymentState:
-    """End the way back once the earlier releases work, or fail in their turn."""
+    """End an undo once the earlier releases work, or have failed too. `obstacle`: why it is incomplete anyway."""
     state = deployment.state
     reports = reports_on(view, deployment, state.returned, now_ns)
     # they take the earlier release when their node is back

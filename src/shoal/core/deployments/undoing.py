@@ -1,4 +1,9 @@
-"""Decides which services of a failed deployment go back without a person's word."""
+"""Decides which services of a failed deployment go back without a person's word.
+
+Going back can do harm. Say a deployment has upgraded PostgreSQL and run a migration, and then the site crashes. The
+site goes back. PostgreSQL keeps the new release, since the old one may not read its files any more. The migration stays
+too, since giving it its old spec would run it again.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +26,7 @@ from shoal.core.services.scheduled_runs import has_scheduled_runs
 from shoal.core.settings.service import STATEFUL
 from shoal.core.view import SwarmView
 from shoal.model.base import Struct
-from shoal.model.deployments import DeploymentHead, ServiceChange
+from shoal.model.deployments import DeploymentHead, DeploymentState, ServiceChange
 from shoal.model.objects import Service
 from shoal.model.stacks.deployed_services import DeployedService, ServiceKind
 
@@ -47,7 +52,7 @@ def choose_what_to_undo(
     state, found = deployment.state, Undoing(returning={}, kept={}, undecided=[])
     created = [name for name, change in changes.items() if change.before is None]
     changes = {name: change for name, change in changes.items() if name not in (*state.returned, *state.kept)}
-    conditions = {each.name: each.condition for each in reports_on(view, deployment, changes, now_ns)}
+    conditions = {report.name: report.condition for report in reports_on(view, deployment, changes, now_ns)}
     culprit = deployment.state.failure.service if deployment.state.failure else ""
     for name, change in changes.items():
         service = view.service_named(name)
@@ -70,6 +75,14 @@ def choose_what_to_undo(
     earlier_specs = [service.spec for service in filter(None, map(view.service_named, on_earlier_release))]
     earlier_folders = {source for spec in earlier_specs for source in filled_sources(spec)}
     found = _with_shared_folders(view, found, changes, earlier_folders)
+    _keep_what_is_held(view, found, state, created, culprit)
+    return found
+
+
+def _keep_what_is_held(
+    view: SwarmView, found: Undoing, state: DeploymentState, created: list[str], culprit: str
+) -> None:
+    """Modify `found`, so that a service shares the fate of a staying one that holds it (`kept_services.py`)."""
     # what has failed is of no use to anybody
     removable = {name: change for name, change in found.returning.items() if name != culprit}
     staying = [name for name, reason in (state.kept | found.kept).items() if reason != RUNS_ONCE]
@@ -79,10 +92,10 @@ def choose_what_to_undo(
             found.undecided.append(name)
         else:
             found.kept[name] = f"isn't undone, because {holder} keeps the new release"
-    return found
 
 
 def _may_return(view: SwarmView, service: Service, change: ServiceChange, *, has_failed: bool) -> bool:
+    """Whether its data lets a service go back. A release that fails during its own update always may."""
     if has_failed and not _has_upgraded_data(view, service):
         return True
     return not _may_have_changed_data(view, service, change)
@@ -97,6 +110,7 @@ def _with_shared_folders(
     """
     returning, kept, undecided = dict(undoing.returning), dict(undoing.kept), list(undoing.undecided)
     staying = [*undecided, *(name for name, reason in kept.items() if reason == KEEPS_DATA)]
+    # a service that joins those which go back may have further folders
     while True:
         earlier_specs = [change.before for change in returning.values() if change.before is not None]
         going_back = earlier_folders | {source for spec in earlier_specs for source in filled_sources(spec)}
@@ -115,7 +129,9 @@ def _with_shared_folders(
 
 
 def _changed_folders(change: ServiceChange) -> set[str]:
-    before, after = (filled_sources(spec) if spec else {} for spec in (change.before, change.after))
+    if change.before is None or change.after is None:
+        return set()
+    before, after = filled_sources(change.before), filled_sources(change.after)
     return {source for source in before.keys() & after.keys() if before[source].content != after[source].content}
 
 
@@ -154,6 +170,7 @@ def _was_changed_by_a_person(service: Service | None, change: ServiceChange, dep
 
 
 def _may_have_changed_data(view: SwarmView, service: Service, change: ServiceChange) -> bool:
+    """Whether a task of the new release has started on a service's data."""
     before, spec = change.before, service.spec
     if not has_data(view, service) or (before and is_same_release(before, spec) and before.mode == spec.mode):
         return False

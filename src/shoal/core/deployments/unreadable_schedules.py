@@ -25,7 +25,7 @@ from shoal.model.findings import causes
 from shoal.model.objects import Service
 from shoal.model.status.finding import Finding
 
-_LABELS = frozenset(each.label for each in (SCHEDULE, CRON_ENABLE, AUTO_UPDATE, BACKUP_SCHEDULE, BACKUP_REHEARSE))
+_LABELS = frozenset(setting.label for setting in (SCHEDULE, CRON_ENABLE, AUTO_UPDATE, BACKUP_SCHEDULE, BACKUP_REHEARSE))
 
 
 def schedule_findings(service: Service) -> Iterator[Finding]:

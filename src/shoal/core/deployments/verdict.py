@@ -1,4 +1,9 @@
-"""Decides from the reports on its services whether a deployment has passed or failed."""
+"""Decides from the reports on its services whether a deployment has passed or failed.
+
+It passes when all its services have. A service that has `FAILED` ends it at once, unless that was broken before.
+Anything less certain waits while another service is on its way: a site that keeps crashing may only lack the database
+that is still starting.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +26,9 @@ def reports_on(view: SwarmView, deployment: DeploymentHead, names: Iterable[str]
     for service in filter(None, map(view.service_named, names)):
         name = service.spec.name
         is_written = name in state.watched or name in state.returned
-        written_at_ns = (state.cut_short_at_ns or deployment.at_ns) if is_written else 0
+        written_at_ns = 0
+        if is_written:
+            written_at_ns = state.cut_short_at_ns or deployment.at_ns
         reporter = ServiceReporter(
             view, service, deployment.at_ns, now_ns, is_awaited=name in awaited, written_at_ns=written_at_ns
         )
@@ -33,8 +40,10 @@ def reports_on(view: SwarmView, deployment: DeploymentHead, names: Iterable[str]
         else:
             report = reporter.report_unwritten()
         reports[name] = report
-    for name in {report.dependency for report in reports.values()} - reports.keys():
-        if (dependency := view.service_named(name)) is not None:
+    unreported = {report.dependency for report in reports.values()} - reports.keys()
+    for name in unreported:
+        dependency = view.service_named(name)
+        if dependency is not None:
             # its crashes count even if they began earlier
             report = ServiceReporter(view, dependency, 0, now_ns, is_awaited=name in awaited).report_unwritten()
             if report.condition in STUCK:
@@ -43,6 +52,7 @@ def reports_on(view: SwarmView, deployment: DeploymentHead, names: Iterable[str]
 
 
 def _with_blocked(reports: dict[str, ServiceReport]) -> list[ServiceReport]:
+    """Mark the services that wait for a stuck one, directly or through others."""
     while True:
         stuck = {name for name, report in reports.items() if report.condition in STUCK}
         blocked = [name for name, report in reports.items() if report.dependency in stuck and name not in stuck]
@@ -80,14 +90,17 @@ def outages(view: SwarmView, stack: str, now_ns: int) -> dict[str, str]:
     awaited, found = awaited_services(view, stack), {}
     for service in services_of(view, stack):
         name = service.spec.name
-        if text := ServiceReporter(view, service, 0, now_ns, is_awaited=name in awaited).outage():
+        text = ServiceReporter(view, service, 0, now_ns, is_awaited=name in awaited).outage()
+        if text:
             found[name] = text
     return found
 
 
 def awaited_services(view: SwarmView, stack: str) -> set[str]:
     """Return the services that must complete before others start, such as migrations."""
-    dependencies = (each for service in services_of(view, stack) for each in DEPENDS_ON.of(service.spec.labels))
+    dependencies = (
+        dependency for service in services_of(view, stack) for dependency in DEPENDS_ON.of(service.spec.labels)
+    )
     return {name for name, condition in dependencies if condition == COMPLETED}
 
 
@@ -104,12 +117,8 @@ def have_passed(reports: Iterable[ServiceReport], excused: Collection[str] = ())
 def may_prune_despite_failure(view: SwarmView, deployment: DeploymentHead, now_ns: int) -> bool:
     """Whether only services that were broken before, and have no clients, keep a deployment from being live."""
     state = deployment.state
-    if (
-        not state.to_prune
-        or state.obstacle
-        or state.failure is None
-        or state.failure.service not in state.broken_before
-    ):
+    was_broken_before = state.failure is not None and state.failure.service in state.broken_before
+    if not state.to_prune or state.obstacle or not was_broken_before:
         return False
     excused = excused_services(view, state)
     reports = reports_on(view, deployment, state.watched, now_ns)
@@ -125,6 +134,7 @@ def find_failure(
 ) -> DeploymentFailure | None:
     """Return why a deployment fails now, if it does. What can't undo it is judged last."""
     state = deployment.state
+    # the deadlines count from the last progress of any service, since one may be waiting for another
     quiet_ns = now_ns - max([state.phase_since_ns, *(report.moved_at_ns for report in reports)])
 
     def among(*conditions: Condition) -> list[ServiceReport]:
@@ -135,7 +145,8 @@ def find_failure(
         return service is not None and quiet_ns >= PROGRESS_DEADLINE.of(service.spec.labels)
 
     culprits = [report for report in among(Condition.FAILED) if report.name not in state.broken_before]
-    if not culprits and not among(Condition.BUSY) and all(map(is_overdue, among(Condition.STARTING))):
+    is_any_on_its_way = bool(among(Condition.BUSY)) or not all(map(is_overdue, among(Condition.STARTING)))
+    if not culprits and not is_any_on_its_way:
         culprits = among(Condition.FAILED, Condition.CRASHING, Condition.STARTING)
         culprits += filter(is_overdue, among(Condition.QUEUED))
         if not among(Condition.QUEUED, Condition.AWAITING_PROMOTION):
