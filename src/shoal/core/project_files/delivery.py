@@ -1,4 +1,9 @@
-"""Decides how the source of a relative mount reaches its services."""
+"""Decides how the source of a relative mount reaches its services.
+
+With Compose, `./x` is on the host that runs the containers. Here it is in a checkout on somebody's laptop.
+`./nginx.conf:ro` is therefore sent as a copy, whereas `./data` becomes a folder on a node. Where the stack is deployed
+already, its present way usually stays, so that no data is hidden.
+"""
 
 from __future__ import annotations
 
@@ -60,7 +65,9 @@ _ASK = Delivery(Way.ASK_NODES, "a node's own path would go first")
 def delivery_of(source: Source) -> Delivery:
     if source.is_near_written_path and source.is_relative:
         return _on_node(source, "a service writes to a path in or around it")
-    return _of_writable(source) if source.is_writable else _of_read_only(source)
+    if source.is_writable:
+        return _of_writable(source)
+    return _of_read_only(source)
 
 
 def _of_writable(source: Source) -> Delivery:
@@ -97,7 +104,9 @@ def _of_read_only(source: Source) -> Delivery:
         return Delivery(Way.NODE_PATH, "it is missing here")
     if source.is_on_a_node is None:
         return _ASK
-    return Delivery(Way.NODE_PATH, "a node has it") if source.is_on_a_node else Delivery(Way.COPY, "no node has it")
+    if source.is_on_a_node:
+        return Delivery(Way.NODE_PATH, "a node has it")
+    return Delivery(Way.COPY, "no node has it")
 
 
 def _on_node(source: Source, reason: str) -> Delivery:

@@ -1,4 +1,7 @@
-"""Finds the services whose mounts have a git repository, as Shoal 0.6 and earlier have sent it."""
+"""Finds the services whose mounts have a git repository, as Shoal 0.6 and earlier have sent it.
+
+A web server that mounts `./site` may then serve `.git/config`, and with it a token, to anybody.
+"""
 
 from __future__ import annotations
 
@@ -28,15 +31,16 @@ _EMPTY_CONTENTS = [digest_of({"": signature(mode, EMPTY_DIGEST)}) for mode in (E
 
 def repository_findings(view: SecretsView, service: Service) -> Iterator[Finding]:
     """Tasks of an earlier release count too, since an update may have stopped halfway."""
-    tasks = view.tasks_of_service(service.id)
-    earlier = (
-        each for each in tasks if each.spec_version != service.spec_version and not each.status.state.is_terminal
-    )
-    specs = [service.spec, *{each.spec_version: view.revision_of(each).spec for each in earlier}.values()]
-    containers = filter(None, (each.task_template.container_spec for each in specs))
-    if paths := sorted({path for each in containers for path in _repositories(view, each)}):
+    specs = {service.spec_version: service.spec}
+    for task in view.tasks_of_service(service.id):
+        if task.spec_version not in specs and not task.status.state.is_terminal:
+            specs[task.spec_version] = view.revision_of(task).spec
+    paths: set[str] = set()
+    for spec in specs.values():
+        paths.update(_repositories(view, spec.task_template.container_spec or ContainerSpec()))
+    if paths:
         stack = service.spec.labels.get(NAMESPACE_LABEL, "")
-        yield causes.SENT_REPOSITORY.about(service, paths=listed(paths), stack=stack)
+        yield causes.SENT_REPOSITORY.about(service, paths=listed(sorted(paths)), stack=stack)
 
 
 def _repositories(view: SecretsView, container: ContainerSpec) -> Iterator[str]:
@@ -44,7 +48,9 @@ def _repositories(view: SecretsView, container: ContainerSpec) -> Iterator[str]:
     for reference in container.secrets:
         if reference.file is not None and reference.file.uid == ARCHIVE_UID:
             secret = view.by_name(Secret, reference.secret_name)
-            for path in _remembered_paths(secret) if secret is not None else ():
+            if secret is None:
+                continue
+            for path in _remembered_paths(secret):
                 yield posixpath.normpath(posixpath.join(reference.file.name, path))
     yield from (target for target, files in sent_files(container.labels).items() if _is_repository(files))
 
@@ -71,10 +77,10 @@ def _paths_in(secret: Secret) -> tuple[str, ...]:
         # no task can start with it
         return ()
     name = secret.spec.labels.get(PROJECT_FILE_LABEL, "")
-    if leads_into_repository(name.split("/")) and any(each.content for each in entries):
+    if leads_into_repository(name.split("/")) and any(entry.content for entry in entries):
         return ("",)
-    named = tuple(each.path for each in entries if is_git_name(posixpath.basename(each.path)))
-    return named or tuple(each.path for each in entries if _is_config(each))
+    named = tuple(entry.path for entry in entries if is_git_name(posixpath.basename(entry.path)))
+    return named or tuple(entry.path for entry in entries if _is_config(entry))
 
 
 def _is_config(entry: Entry) -> bool:

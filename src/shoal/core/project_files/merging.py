@@ -1,4 +1,9 @@
-"""Decides what happens to one file of a mount. Shoal replaces or deletes only content that it has put there itself."""
+"""Decides what happens to one file of a mount. Shoal replaces or deletes only content that it has put there itself.
+
+Both the project and a service may change a writable folder. Say the project has a new `config.php`. If the node still
+has the one that Shoal sent, it is replaced. If the service has edited it, that is a conflict, unless the user has named
+a *winner* for the path.
+"""
 
 from __future__ import annotations
 
@@ -42,7 +47,8 @@ class Ledger(Struct):
     settlements: tuple[str, ...] = ()
 
     def describes(self, identity: str) -> bool:
-        return self.identity == identity != ""
+        """Whether this is the ledger of the very folder that has this identity."""
+        return identity != "" and identity == self.identity
 
 
 class FileAction(Enum):
@@ -62,8 +68,11 @@ def owner_of(path: str, owners: Mapping[str, tuple[int, int]]) -> tuple[int, int
 
 def winner_of(path: str, winners: Mapping[str, str]) -> str:
     """Return the choice for the innermost of the paths that a user has named; empty if there is none."""
-    named = (each for each in winners if not each or f"{path}/".startswith(f"{each}/"))
-    return winners.get(max(named, key=len, default="/"), "")
+    # the empty path is the whole mount
+    around = [named for named in winners if not named or f"{path}/".startswith(f"{named}/")]
+    if not around:
+        return ""
+    return winners[max(around, key=len)]
 
 
 def winners_for(ledger: Ledger, files: SentFiles) -> dict[str, str]:
@@ -82,17 +91,29 @@ def settlements_after(ledger: Ledger, files: SentFiles) -> tuple[str, ...]:
 
 def action_for(ledger: Ledger, path: str, wanted: str | None, found: str | None, winner: str) -> FileAction:
     """Decide about a path that has changed in the project. None: the project, or the node, has nothing there."""
-    content, change = content_of(found), FileAction.DELETE if wanted is None else FileAction.WRITE
+    content = content_of(found)
+    change = FileAction.DELETE if wanted is None else FileAction.WRITE
     if content == content_of(wanted):
         # only the project's change of a mode is applied: the service may have set its own
-        return change if found != wanted and ledger.sent.get(path, wanted) != wanted else FileAction.KEEP
+        has_project_changed = ledger.sent.get(path, wanted) != wanted
+        if found != wanted and has_project_changed:
+            return change
+        return FileAction.KEEP
     if winner == PROJECT:
         return change
     if content is None:
-        return FileAction.KEEP if winner == NODE and ledger.sent.get(path, UNSETTLED) != UNSETTLED else change
-    if winner == NODE or (content == FOLDER and wanted is None and content not in ledger.own.get(path, ())):
+        was_deleted_on_node = ledger.sent.get(path, UNSETTLED) != UNSETTLED
+        if winner == NODE and was_deleted_on_node:
+            return FileAction.KEEP
+        return change
+    if winner == NODE:
         return FileAction.KEEP
-    return change if content in ledger.own.get(path, ()) else FileAction.CONFLICT
+    if content in ledger.own.get(path, ()):
+        return change
+    if content == FOLDER and wanted is None:
+        # the service's own folder is in nobody's way
+        return FileAction.KEEP
+    return FileAction.CONFLICT
 
 
 def changed_paths(sent: Mapping[str, str], wanted: Mapping[str, str]) -> set[str]:
@@ -103,8 +124,10 @@ def due_paths(ledger: Ledger, identity: str, wanted: Mapping[str, str], winners:
     """Return the paths that need a decision, in a folder that now has this identity."""
     if not ledger.describes(identity):
         return {*ledger.sent, *wanted}
-    forced = {path for path in wanted if winner_of(path, winners) == PROJECT} if winners else set()
-    return changed_paths(ledger.sent, wanted) | forced
+    due = changed_paths(ledger.sent, wanted)
+    if winners:
+        due |= {path for path in wanted if winner_of(path, winners) == PROJECT}
+    return due
 
 
 def on_arrival(carried: Ledger, identity: str) -> Ledger:
@@ -118,6 +141,6 @@ def with_own(own: Mapping[str, list[str]], files: Mapping[str, str]) -> dict[str
     found = dict(own)
     for path, text in files.items():
         content = text.partition(":")[0]
-        earlier = [each for each in own[path] if each != content] if path in own else []
+        earlier = [other for other in own.get(path, ()) if other != content]
         found[path] = [*earlier, content][-KEPT_VERSIONS:]
     return found

@@ -1,4 +1,8 @@
-"""Tells the owners and modes that somebody has set on purpose from those that a checkout has by its user and umask."""
+"""Tells the owners and modes that somebody has set on purpose from those that a checkout has by its user and umask.
+
+Ann runs `chown 472 grafana` so that a container can write there, and deploys. Git keeps no owners, so in Bob's clone
+that folder is Bob's. His deployment must neither send his user id, nor take 472 away.
+"""
 
 from __future__ import annotations
 
@@ -65,10 +69,14 @@ def rights_on_purpose(
 
 def lacking_rights(own: Rights, deployed: Rights, files: Mapping[str, str]) -> Rights:
     """Return the deployed rights of paths for which the checkout has none, as after `git clone`."""
-    present = (path for path in deployed.owners if path in files)
-    owners = {path: deployed.owners[path] for path in present if owner_of(path, own.owners) is None}
-    folders = (path for path in deployed.modes if content_of(files.get(path)) == FOLDER)
-    return Rights(owners, {path: deployed.modes[path] for path in folders if path not in own.modes})
+    lacking = Rights({}, {})
+    for path, owner in deployed.owners.items():
+        if path in files and owner_of(path, own.owners) is None:
+            lacking.owners[path] = owner
+    for path, mode in deployed.modes.items():
+        if content_of(files.get(path)) == FOLDER and path not in own.modes:
+            lacking.modes[path] = mode
+    return lacking
 
 
 def vanished_paths(deployed: Rights, files: Mapping[str, str]) -> list[str]:

@@ -1,4 +1,7 @@
-"""A signature stands for a file, a folder or a link: its kind and content, and then its mode."""
+"""A signature stands for a file, a folder or a link: its kind and content, and then its mode.
+
+For example, `d:755` is a folder, and `f` with 32 digits of a hash and `:644` is a file.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +24,9 @@ def signature(mode: int, digest: str = "") -> str:
         return f"{LINK}{digest[:32]}:777"
     # whether the group may write depends on a user's umask, but `chmod 777` is meant
     permissions = mode & (0o777 if mode & stat.S_IWOTH else 0o755)
-    return f"{FOLDER if stat.S_ISDIR(mode) else f'f{digest[:32]}'}:{permissions:o}"
+    if stat.S_ISDIR(mode):
+        return f"{FOLDER}:{permissions:o}"
+    return f"f{digest[:32]}:{permissions:o}"
 
 
 def content_of(text: str | None) -> str | None:
