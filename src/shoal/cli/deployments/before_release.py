@@ -1,4 +1,8 @@
-"""`stack build` and `stack run`: they use the next release, and leave the services as they are."""
+"""`stack build` and `stack run`: they use the next release, and leave the services as they are.
+
+For example, `stack run web rake db:migrate` runs a migration with the new image and variables while the old release
+still serves.
+"""
 
 from __future__ import annotations
 
@@ -34,18 +38,19 @@ def build_stack(given: Json, stack: str, services: Sequence[str]) -> None:
     project = load_project(*project_selection(given), name=stack)
     for warning in project.warnings:
         click.echo(f"warning: {warning}", err=True)
-    builds = {each.service: each for each in image_builds(project, stack)}
-    if unknown := [each for each in services if each not in builds]:
-        raise InvalidArgument(
-            f"the files have no active service {unknown[0]} with a build section: check its name and --profile"
-        )
+    builds = {build.service: build for build in image_builds(project, stack)}
+    for service in services:
+        if service not in builds:
+            raise InvalidArgument(
+                f"the files have no active service {service} with a build section: check its name and --profile"
+            )
     if not builds:
         click.echo("No service has a build section.")
     options = [option for option, key in (("--no-cache", "no_cache"), ("--pull", "pull")) if given[key]]
     chosen = with_bases(list(builds.values()), services or builds)
     warn_of_replaced_images(connect(), project, chosen)
-    build_images(connect(), (replace(each, arguments=(*options, *each.arguments)) for each in chosen))
-    if any(has_registry(each.image) for each in builds.values()):
+    build_images(connect(), (replace(build, arguments=(*options, *build.arguments)) for build in chosen))
+    if any(has_registry(build.image) for build in builds.values()):
         click.echo("Give `stack run` and `stack deploy` the flag --build, or they take the images in the registry.")
 
 
@@ -78,16 +83,16 @@ def run_from_files(given: Json, stack: str, service: str, words: tuple[str, ...]
 
 def _provide_objects(plan: PreparedDeployment, spec: ReadOnlyJson) -> None:
     """Create the networks, secrets and configs that are new. Changing one would restart the services that use it."""
-    needed = [each for each in plan.changes if _is_needed(each, spec)]
-    apply_changes(plan.current, plan.desired, {}, [each for each in needed if each.action == CREATE])
+    needed = [change for change in plan.changes if _is_needed(change, spec)]
+    apply_changes(plan.current, plan.desired, {}, [change for change in needed if change.action == CREATE])
     for files in sent_files(spec["TaskTemplate"]["ContainerSpec"].get("Labels") or {}).values():
         is_shared = not files.is_mounted and plan.current.by_kind["service"]
         if is_shared and files not in deployed_files(plan.current, files.name):
             click.echo(f"warning: the command gets {shown(files.name)} as it is before the release", err=True)
-    for each in needed:
-        if each.has_new_data:
+    for change in needed:
+        if change.has_new_data:
             click.echo(
-                f"warning: the command gets the data that {each.kind} {each.name} has before the release, which is "
+                f"warning: the command gets the data that {change.kind} {change.name} has before the release, which is "
                 "what the swarm stores now and not what your file has",
                 err=True,
             )
@@ -95,5 +100,5 @@ def _provide_objects(plan: PreparedDeployment, spec: ReadOnlyJson) -> None:
 
 def _is_needed(change: PlannedChange, spec: ReadOnlyJson) -> bool:
     if change.kind == "network":
-        return any(each["Target"] == change.name for each in spec["TaskTemplate"]["Networks"])
+        return any(network["Target"] == change.name for network in spec["TaskTemplate"]["Networks"])
     return change.kind != "service" and uses_payload(spec, change.kind, change.name)

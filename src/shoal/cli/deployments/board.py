@@ -43,18 +43,22 @@ class Board:
         return self._width is not None
 
     def show(self, rows: list[Row]) -> None:
-        said = {row[:2] for row in self._seen}
+        """Show the present rows. A log has no marks, so it gets no line for a row of which only the mark changes."""
+        said = {(row.name, row.text) for row in self._seen}
         new = [row for row in rows if row not in self._seen]
         self._seen |= dict.fromkeys(new, self._seconds())
         if self._quiet:
             return
         if self._width is None:
-            for row in (each for each in new if each[:2] not in said):
-                click.echo(f"  {row.name:{self._name_width}}  {printable_line(row.text)}", self._stream)
+            for row in new:
+                if (row.name, row.text) not in said:
+                    click.echo(f"  {row.name:{self._name_width}}  {printable_line(row.text)}", self._stream)
             return
         # what has scrolled away can't be overwritten
         height = max(shutil.get_terminal_size().lines - 2, 1)
-        rows = rows if len(rows) <= height else sorted(rows, key=lambda row: row.mark == DONE)[:height]
+        if len(rows) > height:
+            unfinished_first = sorted(rows, key=lambda row: row.mark == DONE)
+            rows = unfinished_first[:height]
         self._draw([self._line(row, ellipsis(printable_line(row.text), self._text_width)) for row in rows])
 
     def close(self, rows: list[Row]) -> None:
@@ -65,7 +69,9 @@ class Board:
         lines = []
         for row in rows:
             first, *rest = _wrapped(printable_line(row.text), self._text_width)
-            lines += [self._line(row, first), *(" " * (self._name_width + 4) + each for each in rest)]
+            lines.append(self._line(row, first))
+            indent = " " * (self._name_width + 4)
+            lines += [indent + text for text in rest]
         self._draw(lines)
         self._drawn = []
 
@@ -77,8 +83,11 @@ class Board:
         return round(time.monotonic() - self._began_at)
 
     def _line(self, row: Row, text: str) -> str:
-        seconds = f"{self._seconds() if row.mark == WORKING else self._seen[row]} s"
-        mark, text = paint(row.mark, _COLOURS[row.mark], self._stream), text.ljust(min(TEXT_COLUMNS, self._text_width))
+        # a row's clock stops once it has an outcome
+        elapsed = self._seconds() if row.mark == WORKING else self._seen[row]
+        seconds = f"{elapsed} s"
+        mark = paint(row.mark, _COLOURS[row.mark], self._stream)
+        text = text.ljust(min(TEXT_COLUMNS, self._text_width))
         return f"{mark} {row.name:{self._name_width}}  {text}{seconds:>{SECONDS_COLUMNS}}"
 
     def _draw(self, lines: list[str]) -> None:
@@ -105,7 +114,10 @@ class LastLine(io.StringIO):
 def say(text: str) -> None:
     """Print a sentence; on a terminal, wrap it at words."""
     width = terminal_width()
-    click.echo("\n".join(_wrapped(printable_line(text), width - 1) if width else [printable_line(text)]))
+    text = printable_line(text)
+    if width:
+        text = "\n".join(_wrapped(text, width - 1))
+    click.echo(text)
 
 
 def _wrapped(text: str, width: int) -> list[str]:

@@ -1,4 +1,8 @@
-"""Judges a deployment or a rollback in the client, for managers of Shoal 0.5 and earlier, which store no verdict."""
+"""Judges a deployment or a rollback in the client, for managers of Shoal 0.5 and earlier, which store no verdict.
+
+Each service is watched as after `service update`. Once all have converged, the wait goes on until the servers behind
+their routes listen. A service that has failed, or is late, gets its last log lines and a line in the error.
+"""
 
 from __future__ import annotations
 
@@ -60,7 +64,8 @@ class StackWait:
         self._warnings: list[str] = []
         self._notes: list[str] = []
         self._watches = {
-            name: ServiceWatch(client, each, name in rolled_back, self._failures) for name, each in service_ids.items()
+            name: ServiceWatch(client, service_id, name in rolled_back, self._failures)
+            for name, service_id in service_ids.items()
         }
         self._pending = dict(self._watches)
         self._updated: dict[str, None] = {}
@@ -81,8 +86,9 @@ class StackWait:
                 time.sleep(POLL_SECONDS)
             findings = self._findings_once_routes_answer(screen, min(deadline, time.monotonic() + listen_seconds))
             if not self._failures:
-                closed = (each for each in _with_previews(findings) if each.get("ClosedPort"))
-                self._failures.update({each["Subject"]: each["Text"] for each in closed})
+                for finding in _with_previews(findings):
+                    if finding.get("ClosedPort"):
+                        self._failures[finding["Subject"]] = finding["Text"]
         except KeyboardInterrupt:
             print_left_waiting(self._stack)
             self._pending.clear()
@@ -95,9 +101,15 @@ class StackWait:
             click.echo(f"warning: {warning}", err=True)
         self._warn_of_mixture()
         print_findings(findings, quiet=quiet)
+        self._raise_failures(timeout_ns)
+
+    def _raise_failures(self, timeout_ns: int) -> None:
+        """A service that is still pending has failed by being late."""
         for name in (*self._failures, *self._pending):
             error = self._print_last_log(name)
-            late = f"the stack has not converged within {duration_text(timeout_ns)}{f' ({error})' if error else ''}"
+            late = f"the stack has not converged within {duration_text(timeout_ns)}"
+            if error:
+                late += f" ({error})"
             self._failures.setdefault(name, f"{late}; the deployment continues in the background")
         if self._failures:
             raise ShoalError("\n".join(f"{name}: {text}" for name, text in self._failures.items()))
@@ -105,26 +117,26 @@ class StackWait:
     def _findings_once_routes_answer(self, screen: ProgressScreen, deadline: float) -> dict[str, list[Json]]:
         while True:
             findings = findings_about(self._client, self._ids)
-            starting = {
-                each["Subject"]: _deaf_text(each)
-                for each in _with_previews(findings)
-                if each["Kind"] == ROUTE and each.get("Expected")
-            }
+            starting = {}
+            for finding in _with_previews(findings):
+                if finding["Kind"] == ROUTE and finding.get("Expected"):
+                    starting[finding["Subject"]] = _not_listening_text(finding)
             screen.show([f"{name}: {starting.get(name) or self._summary(name)}" for name in self._ids])
             if not starting or self._failures or time.monotonic() > deadline:
                 return findings
             time.sleep(FINDINGS_POLL_SECONDS)
 
     def _poll(self) -> None:
+        """Look at the swarm once, and end the wait for the services that have converged or failed."""
         get, of_stack = self._client.poll, {"label": [f"{NAMESPACE_LABEL}={self._stack}"]}
         services, tasks, nodes = in_parallel(
             partial(get, "/services", {"filters": of_stack}),
             partial(get, "/tasks", {"filters": {**of_stack, "_up-to-date": ["true"]}}),
             partial(get, "/nodes"),
         )
-        by_id, now = {each["ID"]: each for each in services}, time.monotonic()
+        by_id, now = {service["ID"]: service for service in services}, time.monotonic()
         awaited = {
-            name for each in services for name, what in DEPENDS_ON.of(each["Spec"]["Labels"]) if what == COMPLETED
+            name for service in services for name, what in DEPENDS_ON.of(service["Spec"]["Labels"]) if what == COMPLETED
         }
         self._watch_again(tasks)
         for name, watch in list(self._pending.items()):
@@ -142,7 +154,7 @@ class StackWait:
             try:
                 if watch.is_over(service, own, nodes, now):
                     del self._pending[name]
-                    self._verified_tasks |= {each["ID"]: name for each in own if each["Status"]["State"] == "running"}
+                    self._verified_tasks |= {task["ID"]: name for task in own if task["Status"]["State"] == "running"}
                     if own and role_of(service["Spec"]) == APPLY and name not in self._unchanged_at:
                         self._notes += recipe_notes(self._client, name, own)
             except NotConverged as error:
@@ -164,16 +176,13 @@ class StackWait:
     def _serves_without_some(self, service: Json, tasks: list[Json], nodes: list[Json]) -> bool:
         """Warn of an unchanged quorum that works although a member's host is away; return whether it is one."""
         name = service["Spec"]["Name"]
-        if not QUORUM.of(service["Spec"]["Labels"]) or update_state(service) not in (
-            "",
-            "completed",
-            "rollback_completed",
-        ):
+        is_at_rest = update_state(service) in ("", "completed", "rollback_completed")
+        if not QUORUM.of(service["Spec"]["Labels"]) or not is_at_rest:
             return False
-        connected = {each["ID"] for each in nodes if each["Status"]["State"] == "ready"}
-        if all(each.get("NodeID") in connected for each in tasks if each["DesiredState"] in ("ready", "running")):
+        connected = {node["ID"] for node in nodes if node["Status"]["State"] == "ready"}
+        if all(task.get("NodeID") in connected for task in tasks if task["DesiredState"] in ("ready", "running")):
             return False
-        members = next((each for each in self._client.get("/shoal/members") if each["Service"] == name), None)
+        members = next((quorum for quorum in self._client.get("/shoal/members") if quorum["Service"] == name), None)
         if members is None or not members.get("Serves") or members["Ready"] >= members["Replicas"]:
             return False
         count = f"{members['Ready']}/{members['Replicas']}"
@@ -186,13 +195,16 @@ class StackWait:
 
     def _tasks_of_release(self, service_id: str) -> list[Json]:
         """Return the tasks since the last update began, even if it was rolled back; without one, the current ones."""
-        began = ((self._client.find(f"/services/{service_id}") or {}).get("UpdateStatus") or {}).get("StartedAt")
-        filters = {"service": [service_id], **({} if began else {"_up-to-date": ["true"]})}
-        tasks = self._client.find("/tasks", {"filters": filters}) or []
-        at = datetime.fromisoformat
-        return [each for each in tasks if not began or at(each["CreatedAt"]) >= at(began)]
+        service = self._client.find(f"/services/{service_id}") or {}
+        began = (service.get("UpdateStatus") or {}).get("StartedAt")
+        if not began:
+            return self._client.find("/tasks", {"filters": {"service": [service_id], "_up-to-date": ["true"]}}) or []
+        tasks = self._client.find("/tasks", {"filters": {"service": [service_id]}}) or []
+        began_at = datetime.fromisoformat(began)
+        return [task for task in tasks if datetime.fromisoformat(task["CreatedAt"]) >= began_at]
 
     def _warn_of_mixture(self) -> None:
+        """Warn if some updates have succeeded and others have failed, so that the stack has two releases."""
         updated = [name for name in self._updated if name not in self._failures]
         if updated and any(name in self._updated for name in self._failures):
             remedy = f"`shoal stack rollback {self._stack}` undoes the whole deployment"
@@ -202,9 +214,9 @@ class StackWait:
         """Print the end of the log of the task that failed last, or is still starting; return the last error."""
         tasks = self._tasks_of_release(self._ids[name])
         tasks.sort(key=lambda task: datetime.fromisoformat(task["CreatedAt"]), reverse=True)
-        suspects = [each for each in tasks if each["Status"].get("Err")] + [
-            each for each in tasks if each["Status"]["State"] == "starting"
-        ]
+        failed = [task for task in tasks if task["Status"].get("Err")]
+        starting = [task for task in tasks if task["Status"]["State"] == "starting"]
+        suspects = failed or starting
         if not suspects:
             return ""
         for line in last_log_lines(self._client, suspects[0]):
@@ -220,9 +232,11 @@ def wait_for_rollback(client: Client, stack: str, plan: Json, timeout_ns: int | 
         StackWait(client, stack, written, {}, rolled_back=rolled_back).run(timeout_ns, quiet=quiet)
 
 
-def _deaf_text(finding: Json) -> str:
+def _not_listening_text(finding: Json) -> str:
     _, found, ports = finding["Text"].partition(LISTENS_ELSEWHERE)
-    return f"not listening yet{found}{ports}{': check shoal.https.port' if found else ''}"
+    if found:
+        return f"not listening yet{found}{ports}: check shoal.https.port"
+    return "not listening yet"
 
 
 def _with_previews(findings: Mapping[str, list[Json]]) -> list[Json]:
@@ -231,5 +245,6 @@ def _with_previews(findings: Mapping[str, list[Json]]) -> list[Json]:
 
 
 def _stable_seconds(service: Json, tasks: list[Json], until: str) -> float:
-    changed_at = max(datetime.fromisoformat(each["UpdatedAt"]) for each in tasks or [service])
+    """Return for how long a service's tasks had been unchanged at that time."""
+    changed_at = max(datetime.fromisoformat(item["UpdatedAt"]) for item in tasks or [service])
     return max((datetime.fromisoformat(until) - changed_at).total_seconds(), 0.0)

@@ -1,4 +1,8 @@
-"""Shows a deployment until the leader has reached its verdict. Nothing here decides anything."""
+"""Shows a deployment until the leader has reached its verdict. Nothing here decides anything.
+
+The command may stay a little longer than that. If `web` has failed, the verdict is there while `web` is still rolling
+back, and a script that goes on at once would meet a stack that is changing.
+"""
 
 from __future__ import annotations
 
@@ -37,18 +41,25 @@ def follow(
 
     `awaited`: the services that must come to rest too, whether or not the deployment has written them.
     """
-    deadline = time.monotonic() + (timeout_ns / 1e9 if timeout_ns else math.inf)
-    path, query = f"/shoal/stacks/{stack}/deployments/{number}", {"all": True} if awaited else None
-    log: list[str] | None = None if prints_log else []
+    deadline = math.inf
+    if timeout_ns:
+        deadline = time.monotonic() + timeout_ns / 1e9
+    path = f"/shoal/stacks/{stack}/deployments/{number}"
+    query = {"all": True} if awaited else None
+    log: list[str] | None = None
     while True:
         deployment: Json = despite_outages(lambda: client.poll(path, query))
-        rows = list({row.name: row for row in (*rows_of(stack, deployment, awaited), *further_rows)}.values())
-        if log is None and deployment["Failure"]:
+        by_name = {row.name: row for row in (*rows_of(stack, deployment, awaited), *further_rows)}
+        rows = list(by_name.values())
+        if prints_log and log is None and deployment["Failure"]:
+            # read at once, since the undo may remove the service with its logs
             log = log_of(client, stack, deployment["Failure"]["Service"], deployment["Failure"]["TaskID"])
         has_verdict = deployment["Outcome"] != "running" or awaits_promotion(deployment)
         if has_verdict and not _is_moving(deployment, awaited):
             may_return = deployment["Down"] and deployment["Outcome"] != "failed" and "AllServices" not in deployment
-            deadline = min(deadline, time.monotonic() + (RETURN_SECONDS if may_return or _recovers(deployment) else 0))
+            if not may_return and not _recovers(deployment):
+                break
+            deadline = min(deadline, time.monotonic() + RETURN_SECONDS)
         if time.monotonic() >= deadline:
             break
         board.show(rows)
@@ -81,6 +92,7 @@ def _is_on_its_way(report: Json) -> bool:
 
 
 def log_of(client: Client, stack: str, service: str, task_id: str) -> list[str]:
+    """Return the last lines of a task's log, each with its service's name; none if they can't be had."""
     with suppress(ShoalError):
         if task_id:
             lines = last_log_lines(client, client.get(f"/tasks/{task_id}"))

@@ -32,7 +32,9 @@ def history_lines(columns: Sequence[Column], rows: Sequence[Json], width: int) -
         if sum(widths) + _NARROWEST_GAP * len(widths) > width:
             shown = [column for column in shown if column.field != field]
             below.append(field)
-    table = [[column.head for column in shown], *zip(*(cells[column.field] for column in shown), strict=True)]
+    heads = [column.head for column in shown]
+    cells_by_column = [cells[column.field] for column in shown]
+    table = [heads, *zip(*cells_by_column, strict=True)]
     head, *lines = table_text(table, width).splitlines()
     laid_out = [head]
     for index, line in enumerate(lines):

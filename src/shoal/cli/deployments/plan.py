@@ -1,4 +1,9 @@
-"""Compares a stack with the swarm. The manager predicts which tasks a deployment would replace."""
+"""Compares a stack with the swarm. The manager predicts which tasks a deployment would replace.
+
+Comparing specs here wouldn't do. For example, new data in a secret restarts its services, although their specs in the
+files are the same, and only the manager can compare that data. So the client compares specs only if it gets no
+forecast.
+"""
 
 from __future__ import annotations
 
@@ -52,17 +57,19 @@ def plan_deploy(
     for name in stack.networks:
         action = KEEP if name in current.by_kind["network"] else CREATE
         changes.append(PlannedChange(kind="network", name=name, action=action))
-    payloads = {(each["Kind"], each["Name"]): each for each in forecast.get("Payloads", ())}
+    payloads = {(payload["Kind"], payload["Name"]): payload for payload in forecast.get("Payloads", ())}
     for kind, desired in (("secret", stack.secrets), ("config", stack.configs)):
         for name, body in desired.items():
             item = current.by_kind[kind].get(name)
             changes.append(payload_change(kind, body, item["Spec"] if item else None, payloads.get((kind, name))))
-    services = {each["Name"]: each for each in forecast.get("Services", ())}
+    services = {predicted["Name"]: predicted for predicted in forecast.get("Services", ())}
     by_hand = msgspec.convert(forecast.get("ChangedByHand", {}), dict[str, ChangesByHand])
     for name in names:
         change = replace(_service_change(current, stack, name, services.get(name)), by_hand=by_hand.get(name))
         changes.append(with_file_names(change, stack, files))
-    changes += [forecast_change(each, is_outside=True) for name, each in services.items() if name not in specs]
+    changes += [
+        forecast_change(predicted, is_outside=True) for name, predicted in services.items() if name not in specs
+    ]
     return changes, msgspec.convert(forecast.get("Refusals", []), list[Remark])
 
 
@@ -70,18 +77,18 @@ def _request_preview(
     current: CurrentStack, stack: Stack, specs: list[ReadOnlyJson], removed: list[str], logins: Logins | None
 ) -> ReadOnlyJson:
     """Return the manager's forecast; an empty one if its version makes none, or the request is too large."""
+    auths = {}
+    if logins:
+        for spec in specs:
+            for auth in logins.headers(spec["Labels"][IMAGE_LABEL]).values():
+                auths[spec["Name"]] = auth
     body = {
         "Services": specs,
         "Secrets": list(stack.secrets.values()),
         "Configs": list(stack.configs.values()),
         "Networks": list(stack.networks),
         "Removed": removed,
-        "RegistryAuths": {
-            spec["Name"]: auth
-            for spec in specs
-            if logins
-            for auth in logins.headers(spec["Labels"][IMAGE_LABEL]).values()
-        },
+        "RegistryAuths": auths,
     }
     try:
         forecast: ReadOnlyJson = current.client.post("/shoal/stacks/plan", body)
@@ -100,9 +107,8 @@ def _service_change(current: CurrentStack, stack: Stack, name: str, forecast: Re
             {**forecast, **named}, is_built=desired["Labels"][IMAGE_LABEL] in current.built, passwords=stack.passwords
         )
     item = current.by_kind["service"].get(name)
-    return service_change(
-        name, desired, None if item is None else _in_file_terms(item["Spec"], current.networks), stack.passwords
-    )
+    deployed = None if item is None else _in_file_terms(item["Spec"], current.networks)
+    return service_change(name, desired, deployed, stack.passwords)
 
 
 def _in_order(current: CurrentStack, stack: Stack) -> list[str]:
@@ -114,7 +120,9 @@ def _in_order(current: CurrentStack, stack: Stack) -> list[str]:
     awaited: set[str] = set()
     for name, spec in reversed(stack.services.items()):
         before = _published((current.by_kind["service"].get(name) or {}).get("Spec", {}))
-        if before - _published(spec) or (name in awaited and _published(spec) <= before):
+        frees_port = bool(before - _published(spec))
+        takes_port = bool(_published(spec) - before)
+        if frees_port or (name in awaited and not takes_port):
             first.add(name)
         if name in first or name in awaited:
             awaited.update(dict(DEPENDS_ON.of(spec["Labels"])))

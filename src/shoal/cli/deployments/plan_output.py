@@ -25,8 +25,8 @@ def show_plan(plan: PreparedDeployment) -> None:
         click.echo(notice)
     plan.warn(plan.findings.warnings)
     # a service that is refused has no tasks to find room for
-    refused = {each.name for each in plan.findings.obstacles}
-    shortages = plan.lines(each for each in plan.findings.shortages if each.name not in refused)
+    refused = {obstacle.name for obstacle in plan.findings.obstacles}
+    shortages = plan.lines(shortage for shortage in plan.findings.shortages if shortage.name not in refused)
     if refusals := plan.refusals():
         fail_plan([*refusals, *shortages])
     print_losses(plan.losses)
@@ -44,7 +44,9 @@ def _outcome_text(change: PlannedChange) -> str:
         return what
     if not change.replaces_tasks:
         return f"{what}: its tasks are kept"
-    return f"{what}: {'some of ' if change.keeps_tasks else ''}its tasks are replaced"
+    if change.keeps_tasks:
+        return f"{what}: some of its tasks are replaced"
+    return f"{what}: its tasks are replaced"
 
 
 def _print_changes(changes: list[PlannedChange]) -> None:

@@ -1,4 +1,8 @@
-"""Says which ports a deployment opens to everybody."""
+"""Says which ports a deployment opens to everybody.
+
+`ports: ["5432:5432"]` is a convenience on a laptop. In a swarm, it puts the database on the internet. Only the
+deployment that opens a port says so, so that the line is read.
+"""
 
 from __future__ import annotations
 
@@ -17,8 +21,8 @@ from shoal.model.status.finding import listed
 def opened_ports(current: CurrentStack, stack: Stack) -> Iterator[str]:
     """Yield a phrase for each service with ports that become public."""
     for spec, ports in _newly_public(current, stack):
-        where = "its nodes" if all(each.publish_mode == "host" for each in ports) else "every node"
-        yield f"{listed([port_text(each) for each in ports])} of {spec.name} to everybody, on {where}"
+        where = "its nodes" if all(port.publish_mode == "host" for port in ports) else "every node"
+        yield f"{listed([port_text(port) for port in ports])} of {spec.name} to everybody, on {where}"
 
 
 def opened_databases(current: CurrentStack, stack: Stack) -> Iterator[Remark]:
@@ -33,9 +37,8 @@ def _newly_public(current: CurrentStack, stack: Stack) -> Iterator[tuple[Service
     for name, desired in stack.services.items():
         if desired["EndpointSpec"].get("Ports"):
             deployed = current.by_kind["service"].get(name, {}).get("Spec", {})
-            before, spec = (
-                set(public_ports(msgspec.convert(deployed, ServiceSpec))),
-                msgspec.convert(desired, ServiceSpec),
-            )
-            if ports := [each for each in public_ports(spec) if each not in before]:
+            before = set(public_ports(msgspec.convert(deployed, ServiceSpec)))
+            spec = msgspec.convert(desired, ServiceSpec)
+            ports = [port for port in public_ports(spec) if port not in before]
+            if ports:
                 yield spec, ports

@@ -79,8 +79,10 @@ class PreparedDeployment(NamedTuple):
     def refusals(self) -> list[str]:
         """Return the lines that say why nothing may be deployed."""
         is_accepted = self.check is not None and self.check.are_accepted
-        lost = refusal_lines(self.losses) if is_refused(self.losses) and not is_accepted else []
-        return [*self.lines(self.findings.obstacles), *lost]
+        lines = self.lines(self.findings.obstacles)
+        if is_refused(self.losses) and not is_accepted:
+            lines += refusal_lines(self.losses)
+        return lines
 
     def announce(self) -> None:
         """Print the warnings. Raises InvalidArgument if there are obstacles, or losses that aren't accepted."""
@@ -91,14 +93,15 @@ class PreparedDeployment(NamedTuple):
         # nodes may be added or labelled later, so these tasks just wait
         self.warn(self.findings.shortages)
         for path, where in self.findings.folders:
-            click.echo(f"Creating {'file' if Path(local_path(path)).is_file() else 'folder'} {path} on {where}")
+            kind = "file" if Path(local_path(path)).is_file() else "folder"
+            click.echo(f"Creating {kind} {path} on {where}")
         for notice in self.findings.notices:
             click.echo(notice)
 
     def write(self, recording: Recording) -> dict[str, str]:
         """Carry out the changes, and return the ids of the stack's services by their names."""
-        services = (each.name for each in self.changes if each.kind == "service")
-        written = [each for each in services if each not in self.current.unchanged_at]
+        services = (change.name for change in self.changes if change.kind == "service")
+        written = [name for name in services if name not in self.current.unchanged_at]
         is_news = self.findings.has_other_files
         if self.check is not None:
             # otherwise, the next deployment would be told of the same losses, or of a hotfix that the files have now
@@ -194,19 +197,23 @@ def _read_draft(options: StackOptions, name: str, check: LossCheck | None, *, wi
     try:
         images = choose_images(connect(), project, desired, options.building, problems)
         builds = (*images.builds, *recipe_builds(connect(), project, renews=options.renews_recipes))
-        current = CurrentStack(connect(), desired, images.local_images | {each.image for each in builds})
+        current = CurrentStack(connect(), desired, images.local_images | {build.image for build in builds})
         current.obstacles += recipe_obstacles(project, desired, current)
         removed = _services_to_prune(project, desired, current, options.prunes)
         removed += dropped_steps(current.by_kind["service"], desired.services)
+        # relative mounts become copies, or get the paths that the stack has on its nodes
         deliveries = decide_deliveries(project, desired, current, are_losses_checked=check is not None)
         desired, uploads, copies = with_project_files(project, desired, current, deliveries)
         desired = with_stack_folders(current.client, project, desired, deliveries)
         desired, findings = check_with_swarm(current.client, desired, removed, gives_leases=check is not None)
         current.run_again = [name for name, reason in findings.completed_runs.items() if reason]
-        new_folders, is_accepted = [path for path, _ in findings.folders], check is not None and check.are_accepted
+        # only now is it known which folders are new, and so may be filled without asking
+        new_folders = [path for path, _ in findings.folders]
+        is_accepted = check is not None and check.are_accepted
         writable = WritableMounts(project, desired, current, new_folders, settles_conflicts=is_accepted)
         desired = replace(desired, filled_paths=tuple(writable.filled))
     except ShoalError:
+        # an error in the files may be the cause, so it comes first
         raise_file_errors(problems, desired, invalid)
         raise
     findings = findings._replace(obstacles=[*invalid, *current.obstacles, *findings.obstacles])
@@ -272,12 +279,13 @@ def _losses_of_changes(changes: list[PlannedChange], compare: Callable[[], Compa
 def _services_to_prune(project: Project, stack: Stack, current: CurrentStack, wanted: bool | None) -> list[str]:
     """Return the services to remove. As with Compose, one that only lacks its profile is no orphan."""
     prunes = is_switched_on(project.variables, "COMPOSE_REMOVE_ORPHANS") if wanted is None else wanted
-    inactive = {scoped_name(stack.name, each) for each in project.inactive_services}
+    inactive = {scoped_name(stack.name, name) for name in project.inactive_services}
     steps = steps_of(current.by_kind["service"], {*stack.services, *inactive})
-    orphans = [each for each in current.by_kind["service"] if each not in stack.services and each not in steps]
+    orphans = [name for name in current.by_kind["service"] if name not in stack.services and name not in steps]
+    removable = [name for name in orphans if name not in inactive]
     if not prunes:
-        if left := [each for each in orphans if each not in inactive]:
-            warning = f"not in the files, but left as they are: {', '.join(left)}; --prune removes such services"
+        if removable:
+            warning = f"not in the files, but left as they are: {', '.join(removable)}; --prune removes such services"
             click.echo(f"warning: {warning}", err=True)
         return []
     if orphans and not stack.services:
@@ -287,7 +295,7 @@ def _services_to_prune(project: Project, stack: Stack, current: CurrentStack, wa
         )
     for name in sorted(inactive.intersection(orphans)):
         click.echo(f"Keeping service {name}, whose profile is inactive; `shoal service rm {name}` removes it")
-    return [each for each in orphans if each not in inactive]
+    return removable
 
 
 def fail_plan(lines: Iterable[str]) -> NoReturn:

@@ -1,4 +1,8 @@
-"""The steps of `shoal deploy`."""
+"""The steps of `shoal deploy`.
+
+Unlike `stack deploy`, it builds by default, refuses a checkout from which production would lose something, and waits
+for the verdict. If a service fails, the leader undoes the deployment, even if this command has ended by then.
+"""
 
 from __future__ import annotations
 
@@ -99,7 +103,7 @@ def _build(board: Board, quiet: bool, client: Client, builds: Sequence[ImageBuil
     """Show the whole output only if a build fails."""
     if not builds:
         return frozenset()
-    services = ", ".join(each.service for each in builds)
+    services = ", ".join(build.service for build in builds)
     board.show([Row("build", f"building {services}")])
     output = LastLine(board, "build") if board.is_live and not quiet else io.StringIO()
     try:
@@ -117,7 +121,10 @@ def _pruned_after_verdict(plan: PreparedDeployment) -> list[str]:
     """Return the services that can stay until the verdict, and warn of a site that can't."""
     written = {name: spec for name, spec in plan.specs.items() if name not in plan.current.unchanged_at}
     late = []
-    for name in (change.name for change in plan.changes if change.action == REMOVE):
+    for change in plan.changes:
+        if change.action != REMOVE:
+            continue
+        name = change.name
         spec = plan.current.by_kind["service"][name]["Spec"]
         reason = reason_to_go_first(spec, written, plan.current.by_kind["service"].keys())
         has_clients = is_routed(spec.get("Labels") or {}) or (spec.get("EndpointSpec") or {}).get("Ports")
@@ -130,19 +137,24 @@ def _pruned_after_verdict(plan: PreparedDeployment) -> list[str]:
 
 
 def _write_and_follow(plan: PreparedDeployment, recording: Recording, last_number: int, given: Json) -> Json:
+    """Return the leader's last view of this deployment or, if nothing was recorded, of the one before it."""
     stack = plan.desired.name
+    # the leader makes these after its verdict
     removals = [change for change in plan.changes if change.action == REMOVE and change.name in recording.to_prune]
     plan = plan._replace(changes=[change for change in plan.changes if change not in removals])
     # the board says the same in fewer lines
     with redirect_stdout(io.StringIO()):
         plan.write(recording)
-    for name in (each.name for each in plan.changes if each.action == REMOVE):
-        click.echo(f"Removing service {name}")
+    for change in plan.changes:
+        if change.action == REMOVE:
+            click.echo(f"Removing service {change.name}")
     plan.announce_ports()
     names = ["build", *(name.removeprefix(f"{stack}_") for name in plan.specs)]
     board = Board(names, quiet=bool(given["quiet"]) or not recording.number)
-    not_run = [name for name in plan.findings.completed_runs if name in plan.current.unchanged_at]
-    further_rows = [Row(name.removeprefix(f"{stack}_"), NOT_RUN_AGAIN, DONE) for name in not_run]
+    further_rows = []
+    for name in plan.findings.completed_runs:
+        if name in plan.current.unchanged_at:
+            further_rows.append(Row(name.removeprefix(f"{stack}_"), NOT_RUN_AGAIN, DONE))
     number = recording.number or last_number
     deployment = follow(plan.current.client, stack, number, board, given["timeout"], further_rows)
     for name in recording.to_prune:
@@ -151,6 +163,7 @@ def _write_and_follow(plan: PreparedDeployment, recording: Recording, last_numbe
         elif deployment["Outcome"] in ("running", "failed"):
             click.echo(f"Service {name} is removed once this deployment is live")
     if recording.number and deployment["Outcome"] == "live":
+        # the leader reports only on services that exist
         reported = {report["Name"] for report in deployment["Progress"]}
         removed = sorted(plan.specs.keys() - plan.current.unchanged_at.keys() - reported)
         deployment["Down"] |= dict.fromkeys(removed, "somebody has removed it meanwhile")
@@ -166,8 +179,11 @@ def _print_remarks(plan: PreparedDeployment, deployment: Json) -> None:
     client, written = plan.current.client, plan.specs.keys() - plan.current.unchanged_at.keys()
     for note in remarks_of_tasks(client, plan.desired.name, {name: plan.specs[name] for name in written}, deployment):
         say(note)
-    found, new = findings_about(client, plan.specs), written - plan.current.by_kind["service"].keys()
+    found = findings_about(client, plan.specs)
+    new = written - plan.current.by_kind["service"].keys()
     told = {*deployment["Down"], (deployment["Failure"] or {}).get("Service")}
-    alerts = [each for each in found["Alerts"] if each["Kind"] != RELEASE and each["Subject"] not in told]
-    risks = [each for each in found["Risks"] if new.intersection(each["Services"]) and not deployment["Failure"]]
+    alerts = [alert for alert in found["Alerts"] if alert["Kind"] != RELEASE and alert["Subject"] not in told]
+    risks = []
+    if not deployment["Failure"]:
+        risks = [risk for risk in found["Risks"] if new.intersection(risk["Services"])]
     print_findings({"Alerts": alerts, "Risks": risks}, quiet=False)

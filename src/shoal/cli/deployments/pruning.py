@@ -33,7 +33,9 @@ def reason_to_go_first(pruned: ReadOnlyJson, written: Mapping[str, ReadOnlyJson]
             return f"{name} takes its name in a network"
     resources = pruned["TaskTemplate"].get("Resources") or {}
     has_reservations = any((resources.get("Reservations") or {}).values())
-    return "the others may need what it has reserved" if written and has_reservations else ""
+    if written and has_reservations:
+        return "the others may need what it has reserved"
+    return ""
 
 
 def _write_to_same_data(one: ReadOnlyJson, other: ReadOnlyJson) -> bool:

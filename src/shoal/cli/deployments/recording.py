@@ -1,4 +1,9 @@
-"""Enters a deployment in the history of its stack."""
+"""Enters a deployment in the history of its stack.
+
+A deployment consists of many ordinary writes. One request before them lets the leader store the specs as they were, and
+one after them says that all is written. If a laptop is closed in between, the leader thus knows that the stack is half
+changed, and what it had before.
+"""
 
 from __future__ import annotations
 
@@ -61,11 +66,8 @@ class Recording:
         is_news: bool = False,
     ) -> Iterator[None]:
         """Record what the block does to these services. `is_news`: it is recorded even if it writes none."""
-        path, outcome = f"/shoal/stacks/{stack.name}/deployments", self._turn.last_outcome
-        # after a failure, it is news that the files and the swarm agree
-        needs_verdict = outcome != "live" if self._undoes_failure else outcome in ("failed", "undone")
-        needs_verdict = needs_verdict or (self._awaits_verdict and not outcome) or bool(self.to_prune)
-        if services or needs_verdict or is_news:
+        path = f"/shoal/stacks/{stack.name}/deployments"
+        if services or self._needs_verdict() or is_news:
             self._begin(path, project, stack, services, sources())
         self._client.write_headers[DEPLOYMENT_HEADER] = self._turn.client_id
         error = "it was interrupted before everything was written"
@@ -86,6 +88,16 @@ class Recording:
             if self.number:
                 self._finish(f"{path}/{self.number}/finish", end)
 
+    def _needs_verdict(self) -> bool:
+        """Whether the leader must judge this deployment even if it writes no service."""
+        last_outcome = self._turn.last_outcome
+        if self.to_prune or (self._awaits_verdict and not last_outcome):
+            return True
+        # after a failure, it is news that the files and the swarm agree
+        if self._undoes_failure:
+            return last_outcome != "live"
+        return last_outcome in ("failed", "undone")
+
     def _finish(self, path: str, end: Json) -> None:
         """Without this, the leader takes the deployment for an incomplete one. So it has to outlast an election."""
         try:
@@ -97,6 +109,7 @@ class Recording:
     def _begin(
         self, path: str, project: Project, stack: Stack, services: Sequence[str], sources: ReleaseSources | None
     ) -> None:
+        """Get a number. `stack deploy` goes on without one, unless somebody else has changed the stack meanwhile."""
         homes = (HOME.of(spec["Labels"]) for spec in stack.services.values() if HOME.is_set(spec["Labels"]))
         start = {
             "Author": author(),
@@ -142,6 +155,10 @@ def _tcp_ports(entries: object) -> list[int]:
     """Return the ports in `expose`. A range is for connections that come and go, and tells nothing about a start."""
     if not isinstance(entries, list):
         return []
-    texts = [str(entry).removesuffix("/tcp") for entry in entries]
-    numbers = {int(text) for text in texts if text.isascii() and text.isdecimal() and len(text) <= 5}
-    return sorted(number for number in numbers if 0 < number < 1 << 16)[:MAX_PORTS_REPORTED]
+    ports = set()
+    for entry in entries:
+        text = str(entry).removesuffix("/tcp")
+        is_number = text.isascii() and text.isdecimal() and len(text) <= 5
+        if is_number and 0 < int(text) < 1 << 16:
+            ports.add(int(text))
+    return sorted(ports)[:MAX_PORTS_REPORTED]

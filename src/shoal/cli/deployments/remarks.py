@@ -29,8 +29,11 @@ def remarks_of_tasks(client: Client, stack: str, written: Mapping[str, ReadOnlyJ
     names = {service["ID"]: service["Spec"]["Name"] for service in client.get("/services", of_stack)}
     tasks, notes = client.get("/tasks", of_stack), []
     for service_id, name in names.items():
-        own = [task for task in tasks if task["ServiceID"] == service_id and name in written]
-        for error in {task["Status"].get("Err") for task in own if task["Status"]["State"] == "running"} - {None, ""}:
+        if name not in written:
+            continue
+        own = [task for task in tasks if task["ServiceID"] == service_id]
+        errors = {task["Status"].get("Err") for task in own if task["Status"]["State"] == "running"}
+        for error in errors - {None, ""}:
             click.echo(f"warning: {name}: {printable_line(error)}", err=True)
         if own and role_of(written[name]) == APPLY and not deployment["Failure"]:
             notes += recipe_notes(client, name, own)

@@ -1,4 +1,8 @@
-"""The steps of `shoal rollback`."""
+"""The steps of `shoal rollback`.
+
+It needs no files: one request has the leader choose the target and write the earlier specs. The answer has a step for
+each service. A step with a `Remedy` is one that was left out, such as the downgrade of a database.
+"""
 
 from __future__ import annotations
 
@@ -59,7 +63,8 @@ def _changes_services(plan: Json) -> bool:
 
 def _wait(client: Client, stack: str, plan: Json, given: Json, began_at: float) -> bool:
     """Print the verdict, and return whether the stack works."""
-    quiet, number = bool(given["quiet"]), plan["Number"] if "Number" in plan else _newest_with_verdict(client, stack)
+    quiet = bool(given["quiet"])
+    number = plan["Number"] if "Number" in plan else _newest_with_verdict(client, stack)
     if not number:
         from shoal.cli.deployments.earlier_managers import wait_for_rollback
 

@@ -1,4 +1,8 @@
-"""The steps of `shoal stack deploy`."""
+"""The steps of `shoal stack deploy`.
+
+As with Docker, it ends once everything is written, unless it is asked to wait. A write that is refused is undone with
+those before it, but a service that fails afterwards takes no other service back.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +25,8 @@ def deploy_stack(given: Json, name: str) -> None:
     if given["dry_run"]:
         show_plan(prepare_deployment(options, name))
         return
-    client, waits, quiet = connect(), bool(given["wait"] or given["detach"] is False), bool(given["quiet"])
+    client, quiet = connect(), bool(given["quiet"])
+    waits = bool(given["wait"]) or given["detach"] is False
     with ExitStack() as held:
         try:
             turn = held.enter_context(turn_for(client, name, given["timeout"], takes_over=bool(given["take_over"])))
@@ -38,6 +43,7 @@ def deploy_stack(given: Json, name: str) -> None:
         if not waits or not plan.specs:
             return
         unchanged = plan.current.unchanged_at
+        # if nothing was written, the verdict of the last deployment stands for this one
         is_recorded = bool(recording.number) or unchanged.keys() >= plan.specs.keys()
         number = recording.number or turn.last_number
         if turn.can_undo and number and is_recorded:

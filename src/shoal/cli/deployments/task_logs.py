@@ -20,7 +20,10 @@ def last_log_lines(client: Client, task: Json) -> list[str]:
     query = {"stdout": True, "stderr": True, "tail": LOG_LINES}
     with suppress(ShoalError), client.stream("GET", f"/containers/{task['ID']}/logs", query) as response:
         has_terminal = task["Spec"]["ContainerSpec"].get("TTY")
-        output = response.read() if has_terminal else b"".join(data for _, data in read_frames(response))
+        if has_terminal:
+            output = response.read()
+        else:
+            output = b"".join(data for _, data in read_frames(response))
         return [printable_line(line) for line in output.decode(errors="replace").splitlines()]
     return []
 

@@ -1,4 +1,8 @@
-"""Waits until nobody else deploys a stack, and keeps the others waiting."""
+"""Waits until nobody else deploys a stack, and keeps the others waiting.
+
+If Ann and a CI job deployed at once, the stack could end up with her `web` and its `worker`. So the leader gives one
+client at a time the *turn*. A thread keeps renewing it, and it lapses when its client is lost.
+"""
 
 from __future__ import annotations
 
@@ -66,6 +70,7 @@ def turn_for(client: Client, stack: str, timeout_ns: int | None, *, takes_over: 
 
 
 def _wait(client: Client, path: str, body: Json, stack: str, seconds: float) -> Json | None:
+    """Return the leader's answer once the turn is ours; None if its version has no turns."""
     deadline, announced = time.monotonic() + seconds, None
     while True:
         try:

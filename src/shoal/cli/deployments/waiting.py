@@ -1,4 +1,8 @@
-"""`stack deploy --wait`: shows the leader's verdict, and fails with a line for each service that doesn't work."""
+"""`stack deploy --wait`: shows the leader's verdict, and fails with a line for each service that doesn't work.
+
+The leader judges what a deployment has written, but this command promises that all services of the files work. So it
+also fails if the deployment is live while an unchanged worker is down.
+"""
 
 from __future__ import annotations
 
@@ -71,22 +75,29 @@ def print_left_waiting(stack: str) -> None:
 
 def _final_reports(deployment: Json, names: Collection[str]) -> dict[str, Json]:
     """Once a deployment is live, only the present counts. A manager of Shoal 0.6 names just what is down."""
-    down = [{"Name": name, "Condition": "failed", "Text": why} for name, why in deployment["Down"].items()]
-    unknown = [{"Name": name, "Condition": "passed", "Text": ""} for name in names]
-    present = deployment.get("AllServices", [*unknown, *down])
-    judged = [] if deployment["Outcome"] == "live" else deployment["Progress"]
-    return {report["Name"]: report for report in (*present, *judged) if report["Name"] in names}
+    if "AllServices" in deployment:
+        reports = list(deployment["AllServices"])
+    else:
+        reports = [{"Name": name, "Condition": "passed", "Text": ""} for name in names]
+        reports += [{"Name": name, "Condition": "failed", "Text": why} for name, why in deployment["Down"].items()]
+    if deployment["Outcome"] != "live":
+        reports += deployment["Progress"]
+    # the last report on a service counts
+    return {report["Name"]: report for report in reports if report["Name"] in names}
 
 
 def _failures(deployment: Json, reports: Mapping[str, Json], names: Collection[str], timeout_ns: int) -> dict[str, str]:
+    """Return a reason for each service that doesn't work, or one for the deployment if no service explains it."""
     failures = {name: "it was removed meanwhile" for name in names if name not in reports}
     culprit = deployment["Failure"] or {}
     for name, report in reports.items():
         if name == culprit.get("Service"):
             failures[name] = _update_failure(report) or culprit["Reason"]
+        elif report["Condition"] in wording.ON_THEIR_WAY and culprit:
+            failures[name] = report["Text"]
         elif report["Condition"] in wording.ON_THEIR_WAY:
             late = f"the stack has not converged within {duration_text(timeout_ns)} ({report['Text']})"
-            failures[name] = report["Text"] if culprit else f"{late}; the deployment continues in the background"
+            failures[name] = f"{late}; the deployment continues in the background"
         elif report["Condition"] not in _WORKING:
             failures[name] = _update_failure(report) or report["Text"]
     if deployment["Outcome"] in ("running", "failed") and not failures and not wording.awaits_promotion(deployment):
@@ -104,7 +115,9 @@ def _update_failure(report: Json) -> str:
         return f"service update paused: {update['Message']}"
     if update.get("State") == "rollback_paused":
         return f"service update rolled back {update['Cause']}; service rollback paused: {update['Message']}"
-    return f"service update rolled back {update['Cause']}" if update.get("Cause") else ""
+    if update.get("Cause"):
+        return f"service update rolled back {update['Cause']}"
+    return ""
 
 
 def _print_further_logs(client: Client, stack: str, deployment: Json, reports: Collection[Json]) -> None:

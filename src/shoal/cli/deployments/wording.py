@@ -1,4 +1,8 @@
-"""Words the leader's view of a deployment: a row for each service, and the verdict. Pure."""
+"""Words the leader's view of a deployment: a row for each service, and the verdict. Pure.
+
+The verdict is the line that everybody reads, so it also says what visitors get now. For example: "Deployment 5 failed
+after 19 s. Deployment 4 still serves https://shop.example.com".
+"""
 
 from __future__ import annotations
 
@@ -25,7 +29,7 @@ def rows_of(stack: str, deployment: Json, awaited: Collection[str] = ()) -> Iter
 
 
 def _rows_of_written(stack: str, deployment: Json) -> Iterator[Row]:
-    reports = {each["Name"]: each for each in deployment["Progress"]}
+    reports = {report["Name"]: report for report in deployment["Progress"]}
     failure = deployment["Failure"] or {}
     for name in dict.fromkeys((*reports, *deployment["Returned"], *deployment["Kept"])):
         short, report = name.removeprefix(f"{stack}_"), reports.get(name)
@@ -37,8 +41,10 @@ def _rows_of_written(stack: str, deployment: Json) -> Iterator[Row]:
         elif report is None:
             yield Row(short, "removed again", DONE)
         elif name in deployment["Returned"] and report["Condition"] != "waiting-for-node":
-            verb, mark = ("returned", DONE) if has_passed else ("returning", WORKING)
-            yield Row(short, f"{verb} to {_earlier(deployment)}", mark)
+            if has_passed:
+                yield Row(short, f"returned to {_earlier(deployment)}", DONE)
+            else:
+                yield Row(short, f"returning to {_earlier(deployment)}", WORKING)
         elif report["Condition"] != "failed" or failure:
             yield Row(short, report["Text"], _MARKS.get(report["Condition"], WORKING))
 
@@ -48,7 +54,8 @@ def _earlier(deployment: Json) -> str:
 
 
 def awaits_promotion(deployment: Json) -> bool:
-    conditions = {each["Condition"] for each in deployment["Progress"]}
+    """Whether all that is left to happen is a person's promotion."""
+    conditions = {report["Condition"] for report in deployment["Progress"]}
     return deployment["Phase"] == "watching" and conditions - {"passed", "waiting-for-node"} == {"awaiting-promotion"}
 
 
@@ -58,29 +65,34 @@ def is_success(deployment: Json) -> bool:
 
 def warnings_of(stack: str, deployment: Json, members: Collection[str] = ()) -> list[str]:
     """Return what the verdict leaves out. `members`: the services of the files, if the command has read any."""
-    warnings = [f"{each['Name']}: {each['Warning']}" for each in deployment["Progress"] if each.get("Warning")]
+    warnings = [f"{report['Name']}: {report['Warning']}" for report in deployment["Progress"] if report.get("Warning")]
     if members and deployment["Outcome"] == "live":
-        strangers = [site for site in deployment.get("Sites", ()) if site["Service"] not in members]
-        for site in strangers:
+        for site in deployment.get("Sites", ()):
+            if site["Service"] in members:
+                continue
             name = site["Service"].removeprefix(f"{stack}_")
             warnings.append(f"{site['Address']} is served by {name}, which isn't in the files; --prune removes it")
     return warnings
 
 
 def verdict(stack: str, deployment: Json, seconds: int, *, is_new: bool) -> str:
+    """Return the last line of a command. Unless the deployment `is_new`, that command has changed nothing."""
     subject, down = f"Deployment {deployment['Number']}", down_text(stack, deployment)
     if deployment["Outcome"] == "live":
         opening = subject if is_new else f"Nothing has changed. {subject}"
         if down:
             return f"{opening} is in place, but {down}"
-        return f"{opening} is live{f' after {seconds} s' * is_new}{_addresses_text(deployment)}"
+        duration = f" after {seconds} s" if is_new else ""
+        return f"{opening} is live{duration}{_addresses_text(deployment)}"
     if awaits_promotion(deployment):
-        return f"{subject} awaits its promotion after {seconds} s{f', but {down}' if down else '.'}"
+        ending = f", but {down}" if down else "."
+        return f"{subject} awaits its promotion after {seconds} s{ending}"
     if deployment["Outcome"] == "running":
         return f"{subject} has no verdict after {seconds} s. {goes_on(stack)}"
     if not deployment["Failure"]:
         what = "replaced by the next one" if deployment["Phase"] == "replaced" else "rolled back by somebody"
         return f"{subject} was {what} before it had passed: see `shoal stack history {stack}`"
+    # the reason of a service is in its row already
     cause = "" if deployment["Failure"]["Service"] else f": {deployment['Reason']}"
     outcome = f"{subject} failed after {seconds} s{cause}. {_aftermath(stack, deployment, down)}"
     if deployment.get("ReturnsToFailure") and deployment["Phase"] == "undone":
@@ -126,6 +138,7 @@ def _addresses_text(deployment: Json) -> str:
 
 
 def _aftermath(stack: str, deployment: Json, down: str) -> str:
+    """Say in what state a failed deployment has left its stack."""
     if deployment["Obstacle"]:
         return f"The stack is half changed: {deployment['Obstacle']}"
     if deployment["Phase"] == "replaced":
@@ -139,7 +152,8 @@ def _aftermath(stack: str, deployment: Json, down: str) -> str:
     undone = f"It was undone, except for {kept}. " if kept else ""
     if down:
         return f"{undone}The stack has returned to {_earlier(deployment)}, but {down}"
-    return f"{undone}{_visitors_text(deployment) or f'{_earlier(deployment).capitalize()} still runs.'}"
+    what_runs = _visitors_text(deployment) or f"{_earlier(deployment).capitalize()} still runs."
+    return undone + what_runs
 
 
 def _visitors_text(deployment: Json) -> str:
@@ -158,9 +172,10 @@ def _visitors_text(deployment: Json) -> str:
             sentences.append(f"Several releases serve {where}")
         elif numbers[0] == 0:
             sentences.append(f"An earlier release still serves {where}")
+        elif numbers[0] < deployment["Number"]:
+            sentences.append(f"Deployment {numbers[0]} still serves {where}")
         else:
-            is_earlier = numbers[0] < deployment["Number"]
-            sentences.append(f"Deployment {numbers[0]} {'still serves' if is_earlier else 'serves'} {where}")
+            sentences.append(f"Deployment {numbers[0]} serves {where}")
     return "; ".join(sentences)
 
 

@@ -1,4 +1,8 @@
-"""Orders the writes of a deployment, so that a port or a route is free before another service takes it."""
+"""Orders the writes of a deployment, so that a port or a route is free before another service takes it.
+
+The swarm checks each write by itself. If port 8080 goes from `web` to `api`, and `api` is written first, it is refused
+although the files are right. A service's ports and routes are called its *claims* here.
+"""
 
 from __future__ import annotations
 
@@ -22,6 +26,21 @@ def in_write_order(
     Nothing else moves. Services that swap keep their order, and the swarm refuses the first.
     """
 
+    wanted, borrowed, defined, given_up = {}, {}, {}, {}
+    for name, spec in desired.items():
+        wanted[name] = _claims(spec)
+        # a route may borrow a middleware that the labels of another service define
+        defined[name] = set(group_of(spec.get("Labels") or {}, "middlewares"))
+        routing = _routing(spec)
+        if routing is not None and routing.borrowed:
+            borrowed[name] = routing.borrowed
+    for name, spec in present.items():
+        dropped = _claims(spec) - wanted.get(name, set())
+        if dropped:
+            given_up[name] = dropped
+    if not given_up and not borrowed:
+        return list(changes)
+
     def waits(change: PlannedChange, other: PlannedChange) -> bool:
         if change is other or {change.kind, other.kind} != {"service"} or change.action == REMOVE:
             return False
@@ -29,15 +48,13 @@ def in_write_order(
             return True
         return change.name in wanted and other.name in given_up and _clash(wanted[change.name], given_up[other.name])
 
-    wanted = {name: _claims(spec) for name, spec in desired.items()}
-    given_up = {name: claims for name, spec in present.items() if (claims := _claims(spec) - wanted.get(name, set()))}
-    borrowed = {name: found.borrowed for name, spec in desired.items() if (found := _routing(spec)) and found.borrowed}
-    defined = {name: set(group_of(spec.get("Labels") or {}, "middlewares")) for name, spec in desired.items()}
     left, ordered = list(changes), []
-    while left and (given_up or borrowed):
-        ordered.append(next((each for each in left if not any(waits(each, other) for other in left)), left[0]))
-        left.remove(ordered[-1])
-    return ordered + left
+    while left:
+        ready = (change for change in left if not any(waits(change, other) for other in left))
+        first = next(ready, left[0])
+        ordered.append(first)
+        left.remove(first)
+    return ordered
 
 
 def blocks(present: ReadOnlyJson, wanted: ReadOnlyJson) -> bool:
@@ -55,15 +72,20 @@ def _claims(spec: ReadOnlyJson) -> set[str]:
     """Return the published ports, and the routes as URLs."""
     ports = (spec.get("EndpointSpec") or {}).get("Ports") or ()
     routing = _routing(spec)
-    return {
-        *(f"{each['PublishedPort']}/{each.get('Protocol') or 'tcp'}" for each in ports if each.get("PublishedPort")),
-        *(f"https://{each}" for each in (routing.ports if routing is not None else ())),
-    }
+    claims = set()
+    for port in ports:
+        if port.get("PublishedPort"):
+            claims.add(f"{port['PublishedPort']}/{port.get('Protocol') or 'tcp'}")
+    if routing is not None:
+        claims |= {f"https://{address}" for address in routing.ports}
+    return claims
 
 
 def _clash(one: set[str], other: set[str]) -> bool:
+    """Whether two services can't have these claims at once. Any route needs ports 80 and 443 for the gateways."""
+
     def needs_web_ports(claims: set[str]) -> bool:
-        return any(each.startswith("https://") for each in claims)
+        return any(claim.startswith("https://") for claim in claims)
 
     return bool(
         one & other or (needs_web_ports(one) and other & _WEB_PORTS) or (needs_web_ports(other) and one & _WEB_PORTS)

@@ -1,4 +1,8 @@
-"""Deploys a stack: creates, updates and removes objects in order."""
+"""Deploys a stack: creates, updates and removes objects in order.
+
+The API has no transaction for that. So each write notes how to take it back, and if the third service is refused, the
+first two return to their revisions.
+"""
 
 from __future__ import annotations
 
@@ -79,11 +83,13 @@ def apply_changes(
             elif change.kind == "service" and not change.is_outside:
                 touched[change.name] = _write_service(current, specs[change.name], logins, undo)
     except ShoalError as error:
-        outcome = "the stack is as it was before" if undo.run() else "the stack is incomplete"
+        is_undone = undo.run()
+        outcome = "the stack is as it was before" if is_undone else "the stack is incomplete"
         reason = error.text if isinstance(error, RemoteError) else error.message
         raise ShoalError(f"{reason}\n{outcome}") from error
     # the manager sees one service at a time, and so can't tell that a route has gone from one to another
-    before, after = ({name: spec.get("Labels") or {} for name, spec in each.items()} for each in (present, specs))
+    before = {name: spec.get("Labels") or {} for name, spec in present.items()}
+    after = {name: spec.get("Labels") or {} for name, spec in specs.items()}
     print_warnings({"Warnings": list(guards_left_behind(before, after))})
     return touched
 
@@ -115,7 +121,9 @@ def _write_payload(current: CurrentStack, change: PlannedChange, stack: Stack, u
         # these services get the new data with their own update, so that their old code never starts with it
         present = current.by_kind["service"]
         users = tuple(
-            each for each in stack.services if each in present and uses_payload(present[each]["Spec"], kind, name)
+            service
+            for service in stack.services
+            if service in present and uses_payload(present[service]["Spec"], kind, name)
         )
         current.client.change(f"/{kind}s/{item['ID']}", lambda _: body, {"deployedWith": users}, always=True)
         undo.add(f"Restoring {kind} {name}", lambda: _restore_payload(current.client, change, item))
@@ -123,7 +131,9 @@ def _write_payload(current: CurrentStack, change: PlannedChange, stack: Stack, u
 
 def uses_payload(spec: ReadOnlyJson, kind: str, name: str) -> bool:
     word = kind.capitalize()
-    return any(each[f"{word}Name"] == name for each in spec["TaskTemplate"]["ContainerSpec"].get(f"{word}s", ()))
+    return any(
+        reference[f"{word}Name"] == name for reference in spec["TaskTemplate"]["ContainerSpec"].get(f"{word}s", ())
+    )
 
 
 def _restore_payload(client: Client, change: PlannedChange, item: ReadOnlyJson) -> None:
@@ -136,6 +146,7 @@ def _restore_payload(client: Client, change: PlannedChange, item: ReadOnlyJson) 
 
 
 def _write_service(current: CurrentStack, desired: ReadOnlyJson, logins: Logins | None, undo: _Undo) -> str:
+    """Create or update a service, unless it is unchanged, and return its id."""
     client, name = current.client, desired["Name"]
     if name in current.unchanged_at:
         click.echo(f"Keeping service {name}")
@@ -160,7 +171,7 @@ def _write_service(current: CurrentStack, desired: ReadOnlyJson, logins: Logins 
 
 def _current_revision(client: Client, service_id: str) -> int:
     return next(
-        int(each["Revision"]) for each in client.get(f"/shoal/services/{service_id}/history") if each["Current"]
+        int(entry["Revision"]) for entry in client.get(f"/shoal/services/{service_id}/history") if entry["Current"]
     )
 
 
@@ -171,11 +182,13 @@ def _restore_service(client: Client, service_id: str, revision: int) -> None:
 
 
 def with_ids(current: CurrentStack, spec: ReadOnlyJson) -> dict[str, Any]:
+    """Add the ids of a spec's secrets and configs, which are only known once those exist."""
     container = dict(spec["TaskTemplate"]["ContainerSpec"])
     for kind, field in (("secret", "Secrets"), ("config", "Configs")):
         if field in container:
             word = kind.capitalize()
             container[field] = [
-                {f"{word}ID": current.id_of_payload(kind, each[f"{word}Name"]), **each} for each in container[field]
+                {f"{word}ID": current.id_of_payload(kind, reference[f"{word}Name"]), **reference}
+                for reference in container[field]
             ]
     return {**spec, "TaskTemplate": {**spec["TaskTemplate"], "ContainerSpec": container}}

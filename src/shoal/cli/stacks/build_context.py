@@ -1,4 +1,8 @@
-"""Reads a build's context as the parts of a tar archive. This decides which files leave the user's machine."""
+"""Reads a build's context as the parts of a tar archive. This decides which files leave the user's machine.
+
+`.dockerignore` counts as it does for Docker. With `docs` and `!docs/api`, the folder `docs` is ignored, but is still
+searched, and sent with nothing but `api` in it.
+"""
 
 from __future__ import annotations
 
@@ -30,11 +34,15 @@ _PLAIN_END_SUM = sum(_PLAIN_END) + sum(b" " * 8)
 
 def read_rules(context: Path, dockerfile: Path | None) -> IgnoreRules:
     """A Dockerfile's own list goes before that of the context. Raises OSError, InvalidArgument."""
-    own = [Path(f"{dockerfile}{IGNORE_FILE}")] if dockerfile is not None else []
-    for file in (*own, context / IGNORE_FILE):
+    candidates = [context / IGNORE_FILE]
+    if dockerfile is not None:
+        candidates.insert(0, Path(f"{dockerfile}{IGNORE_FILE}"))
+    for file in candidates:
         if os.path.lexists(file):
             text = file.read_bytes().decode("utf-8", "surrogateescape")
-            patterns = read_patterns(text.replace("\\", "/") if windows.IS_WINDOWS else text)
+            if windows.IS_WINDOWS:
+                text = text.replace("\\", "/")
+            patterns = read_patterns(text)
             check_patterns(str(file), patterns)
             return IgnoreRules(patterns)
     return IgnoreRules(())
@@ -45,7 +53,7 @@ def included(context: Path, rules: IgnoreRules) -> Iterator[tuple[str, os.DirEnt
 
     def below(directory: str | Path, prefix: str, parent: Verdict) -> Iterator[tuple[str, os.DirEntry[str]]]:
         try:
-            entries = sorted(os.scandir(directory), key=lambda each: each.name)
+            entries = sorted(os.scandir(directory), key=lambda entry: entry.name)
         except PermissionError:
             # such as the folder of a database, which is excluded for that very reason
             if parent.is_ignored:
@@ -61,7 +69,9 @@ def included(context: Path, rules: IgnoreRules) -> Iterator[tuple[str, os.DirEnt
                     yield from below(entry.path, f"{path}/", verdict)
             elif is_directory and rules.may_include_below(path):
                 content = below(entry.path, f"{path}/", verdict)
-                if (first := next(content, None)) is not None:
+                # an ignored folder is only sent if something in it is
+                first = next(content, None)
+                if first is not None:
                     yield from ((path, entry), first)
                     yield from content
 
@@ -81,9 +91,12 @@ def archive_parts(context: Path, dockerfile: bytes, rules: IgnoreRules) -> Itera
     try:
         for path, entry in included(context, rules):
             status = entry.stat(follow_symlinks=False)
-            if (kind := _TYPES.get(stat.S_IFMT(status.st_mode))) is None:
+            kind = _TYPES.get(stat.S_IFMT(status.st_mode))
+            if kind is None:
                 continue
-            padding, size = padding_after(size), status.st_size if kind == tarfile.REGTYPE else 0
+            # the padding of one file travels with the header of the next
+            padding = padding_after(size)
+            size = status.st_size if kind == tarfile.REGTYPE else 0
             mode = _WINDOWS_MODE if windows.IS_WINDOWS else stat.S_IMODE(status.st_mode)
             # a Path would drop a trailing slash
             link = windows.posix_path(os.readlink(entry)) if kind == tarfile.SYMTYPE else ""  # noqa: PTH115
@@ -101,7 +114,8 @@ def content_parts(path: str, size: int) -> Iterator[Part]:
     descriptor = os.open(path, _READING)
     try:
         while size:
-            if not (piece := os.read(descriptor, min(size, PIECE_BYTES))):
+            piece = os.read(descriptor, min(size, PIECE_BYTES))
+            if not piece:
                 raise ShoalError(f"{path} changed while it was read: run the command again")
             size -= len(piece)
             yield NEW, piece

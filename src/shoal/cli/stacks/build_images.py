@@ -35,9 +35,9 @@ def build_images(client: Client, builds: Iterable[ImageBuild]) -> frozenset[str]
     """
     changed: set[str] = set()
     for group in equal_builds(builds):
-        for each in group:
-            click.echo(f"Building {each.image} for service {each.service}")
-        before = {each.image: _image_id(client, each.image) for each in group}
+        for build in group:
+            click.echo(f"Building {build.image} for service {build.service}")
+        before = {build.image: _image_id(client, build.image) for build in group}
         _build(client, as_one_build(group))
         changed.update(image for image in before if _image_id(client, image) != before[image])
     return frozenset(changed)
@@ -48,13 +48,14 @@ def _build(client: Client, build: ImageBuild) -> None:
     from shoal.cli.stacks.direct_build import build_directly, flags_for_buildx
 
     special = flags_for_buildx(build)
+    # a build without that cache only takes longer
+    needed = [flag for flag in special if flag != "--cache-from"]
     is_asked_for = os.environ.get("DOCKER_BUILDKIT") == "1" or "BUILDX_BUILDER" in os.environ
     # `docker` reaches a private repository with the user's own keys
     fetches_context = is_remote(build.context) and shutil.which("docker") is not None
     if fetches_context or ((special or is_asked_for) and _can_use_buildx()):
         _build_with_docker(client, build)
-    # a build without that cache only takes longer
-    elif needed := [flag for flag in special if flag != "--cache-from"]:
+    elif needed:
         raise NotFound(
             f"service {build.service}: a build with {', '.join(needed)} needs buildx, so nothing was deployed: install "
             "docker with docker-buildx, and don't set DOCKER_BUILDKIT=0; a token needs --role admin and "
@@ -65,12 +66,16 @@ def _build(client: Client, build: ImageBuild) -> None:
 
 
 def _docker_variables() -> dict[str, str]:
-    # BuildKit's own protocol could give an image any name
-    return {"DOCKER_BUILDKIT": "0", **os.environ} if TOKEN_VARIABLE in os.environ else dict(os.environ)
+    variables = dict(os.environ)
+    if TOKEN_VARIABLE in variables:
+        # BuildKit's own protocol could give an image any name
+        variables.setdefault("DOCKER_BUILDKIT", "0")
+    return variables
 
 
 def _can_use_buildx() -> bool:
-    if _docker_variables().get("DOCKER_BUILDKIT") == "0" or (docker := shutil.which("docker")) is None:
+    docker = shutil.which("docker")
+    if docker is None or _docker_variables().get("DOCKER_BUILDKIT") == "0":
         return False
     return subprocess.run([docker, "buildx", "version"], input=b"", capture_output=True, check=False).returncode == 0
 

@@ -1,4 +1,8 @@
-"""Asks the swarm what keeps a stack from running, and adapts the stack to the nodes that have its folders."""
+"""Asks the swarm what keeps a stack from running, and adapts the stack to the nodes that have its folders.
+
+For example, `db` mounts a folder that no node has. The manager chooses a node, and answers with the label that keeps
+`db` there. This module puts that label into the spec, and lets the mount create its folder.
+"""
 
 from __future__ import annotations
 
@@ -36,11 +40,13 @@ class StackCheckResult(NamedTuple):
 
     def without(self, unchanged: Collection[str]) -> StackCheckResult:
         """Drop the obstacles of unchanged services, which must not block the deployment of the others."""
-        obstacles, shortages = (
-            [each for each in remarks if each.kind != "service" or each.name not in unchanged]
-            for remarks in (self.obstacles, self.shortages)
+
+        def counts(remark: Remark) -> bool:
+            return remark.kind != "service" or remark.name not in unchanged
+
+        return self._replace(
+            obstacles=list(filter(counts, self.obstacles)), shortages=list(filter(counts, self.shortages))
         )
-        return self._replace(obstacles=obstacles, shortages=shortages)
 
 
 def check_with_swarm(
@@ -61,26 +67,33 @@ def check_with_swarm(
         return _check_with_earlier_version(client, _for_earlier_version(stack), removed)
     services = dict(stack.services)
     folders: dict[tuple[str, str], None] = {}
-    for each in response["Folders"]:
-        spec = services[each["Name"]] = with_created_folders(services[each["Name"]], each.get("Created", ()))
-        spec["Labels"] |= each.get("Labels", {})
-        where = f"node {each['Node']}" if "Node" in each else f"each node of service {each['Name']}"
-        folders |= {(path, where): None for path in each.get("New", ())}
-    leases = response.get("DefaultLeases", ()) if gives_leases else ()
-    for lease in leases:
-        spec = services[lease["Name"]]
-        services[lease["Name"]] = spec | {"Labels": spec["Labels"] | lease["Labels"]}
-    obstacles, warnings = (msgspec.convert(response[key], list[Remark]) for key in ("Obstacles", "Warnings"))
+    for planned in response["Folders"]:
+        spec = services[planned["Name"]] = with_created_folders(services[planned["Name"]], planned.get("Created", ()))
+        spec["Labels"] |= planned.get("Labels", {})
+        where = f"node {planned['Node']}" if "Node" in planned else f"each node of service {planned['Name']}"
+        folders |= {(path, where): None for path in planned.get("New", ())}
+    notices = []
+    if gives_leases:
+        for lease in response.get("DefaultLeases", ()):
+            spec = services[lease["Name"]]
+            services[lease["Name"]] = spec | {"Labels": spec["Labels"] | lease["Labels"]}
+            notices.append(lease["Notice"])
+    obstacles = msgspec.convert(response["Obstacles"], list[Remark])
     obstacles += _empty_data_obstacles(stack, response)
     stack = replace(stack, services=services)
-    notices = [lease["Notice"] for lease in leases]
+    if "EarlierManager" in response:
+        stack = _for_earlier_version(stack)
     completed_runs = response.get("CompletedRuns", {})
     notices += [f"Running service {name} again: {reason}" for name, reason in completed_runs.items() if reason]
-    findings = StackCheckResult(
-        obstacles, warnings, _shortages(response["Fits"]), list(folders), notices, completed_runs
+    return stack, StackCheckResult(
+        obstacles=obstacles,
+        warnings=msgspec.convert(response["Warnings"], list[Remark]),
+        shortages=_shortages(response["Fits"]),
+        folders=list(folders),
+        notices=notices,
+        completed_runs=completed_runs,
+        has_other_files=bool(response.get("HasOtherFiles")),
     )
-    findings = findings._replace(has_other_files=bool(response.get("HasOtherFiles")))
-    return _for_earlier_version(stack) if "EarlierManager" in response else stack, findings
 
 
 def missing_on_nodes(client: Client, stack: Stack, paths: Collection[str]) -> set[str]:
@@ -88,15 +101,17 @@ def missing_on_nodes(client: Client, stack: Stack, paths: Collection[str]) -> se
     try:
         response = client.post("/shoal/stacks/check", {"Services": list(stack.services.values())})
     except RemoteError as error:
-        if error.http_status not in (HTTPStatus.FORBIDDEN, HTTPStatus.NOT_FOUND):
-            raise
-        return set(paths) if error.http_status == HTTPStatus.FORBIDDEN else set()
+        if error.http_status == HTTPStatus.FORBIDDEN:
+            return set(paths)
+        if error.http_status == HTTPStatus.NOT_FOUND:
+            return set()
+        raise
     return set(paths).intersection(response.get("MissingPaths", ()))
 
 
 def _check_with_earlier_version(client: Client, stack: Stack, removed: Sequence[str]) -> tuple[Stack, StackCheckResult]:
     fits = client.post("/shoal/services/fit", {"Services": list(stack.services.values()), "Removed": removed})
-    obstacles = [Remark(name=each["Name"], text=each["Refusal"]) for each in fits if each.get("Refusal")]
+    obstacles = [Remark(name=fit["Name"], text=fit["Refusal"]) for fit in fits if fit.get("Refusal")]
     return stack, StackCheckResult(obstacles, shortages=_shortages(fits))
 
 

@@ -1,4 +1,8 @@
-"""Asks git which commit a project's folder has."""
+"""Asks git which commit a project's folder has.
+
+In a repository with several projects, an edit in `blog/` doesn't give `shop/` uncommitted files. An edit in `shared/`
+does if the shop's Compose file names `../shared`.
+"""
 
 from __future__ import annotations
 
@@ -61,12 +65,16 @@ def pathspecs(folder: Path, named_paths: Iterable[str]) -> list[str]:
     tree = work_tree_of(folder)
     if tree is None:
         return ["."]
-    named = set(map(resolved, named_paths))
-    outside = [path for path in named if path.is_relative_to(tree.top) and not path.is_relative_to(folder)]
-    # git refuses a path inside a submodule, but takes the submodule itself
-    tops = {path: inner.top for path in outside if (inner := work_tree_of(path)) and inner.top != tree.top}
-    paths = sorted({tops.get(path, path).relative_to(tree.top) for path in outside})
-    return [".", *(f":(top,literal){path.as_posix() if path.parts else ''}" for path in paths)]
+    outside = set()
+    for path in set(map(resolved, named_paths)):
+        if not path.is_relative_to(tree.top) or path.is_relative_to(folder):
+            continue
+        inner = work_tree_of(path)
+        if inner is not None and inner.top != tree.top:
+            # git refuses a path inside a submodule, but takes the submodule itself
+            path = inner.top
+        outside.add(path.relative_to(tree.top))
+    return [".", *(f":(top,literal){'/'.join(path.parts)}" for path in sorted(outside))]
 
 
 def _repository(folder: Path) -> str:

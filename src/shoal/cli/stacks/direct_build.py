@@ -1,4 +1,8 @@
-"""Builds an image without the `docker` command, and sends only the files that the node lacks."""
+"""Builds an image without the `docker` command, and sends only the files that the node lacks.
+
+The node keeps the last context of each service, and tells the digests of its pieces. After a change of one file in a
+large project, little more than that file travels.
+"""
 
 from __future__ import annotations
 
@@ -35,9 +39,9 @@ def flags_for_buildx(build: ImageBuild) -> list[str]:
     """Return the flags of a build that `POST /build` has no parameter for."""
     flags = build.flags()
     found = [flag for flag in flags if flag not in (*_TEXTS, *_SWITCHES, *_OTHERS)]
-    if any("," in each for each in flags.get("--platform", ())):
+    if any("," in platform for platform in flags.get("--platform", ())):
         found.append("--platform with several values")
-    if any(each.endswith(":host-gateway") for each in flags.get("--add-host", ())):
+    if any(host.endswith(":host-gateway") for host in flags.get("--add-host", ())):
         found.append("--add-host with host-gateway")
     if build.dockerfile and is_remote(build.context):
         found.append("dockerfile_inline with a remote context")
@@ -57,7 +61,8 @@ def build_directly(client: Client, build: ImageBuild) -> bool:
         raise InvalidArgument(f"service {build.service}: build: {context} is no folder: correct the context")
     try:
         file = None if build.dockerfile else _dockerfile(context, named)
-        dockerfile, rules = file.read_bytes() if file else build.dockerfile.encode(), read_rules(context, file)
+        dockerfile = file.read_bytes() if file else build.dockerfile.encode()
+        rules = read_rules(context, file)
     except OSError as error:
         raise InvalidArgument(
             f"service {build.service}: build: cannot read {error.filename}: {error.strerror}"
@@ -74,7 +79,8 @@ def send_difference(
 ) -> bool:
     """Post an archive without what the node has kept of the last one. Return False if its version can't do that."""
     for attempts_left in reversed(range(ATTEMPTS)):
-        if (digests := _known_digests(client, kept) if attempts_left else b"") is None:
+        digests = _known_digests(client, kept) if attempts_left else b""
+        if digests is None:
             return False
         try:
             post(encode_delta(parts(), digests))
@@ -88,7 +94,9 @@ def send_difference(
 def _dockerfile(context: Path, named: str) -> Path:
     file = Path(local_path(named)) if named else context / "Dockerfile"
     in_lower_case = file.with_name("dockerfile")
-    return in_lower_case if file.name == "Dockerfile" and not file.exists() and in_lower_case.exists() else file
+    if file.name == "Dockerfile" and not file.exists() and in_lower_case.exists():
+        return in_lower_case
+    return file
 
 
 def _build_arguments(build: ImageBuild) -> dict[str, str]:
@@ -96,8 +104,10 @@ def _build_arguments(build: ImageBuild) -> dict[str, str]:
     arguments = {}
     for text in ("SOURCE_DATE_EPOCH", *build.flags().get("--build-arg", ())):
         name, has_value, value = text.partition("=")
-        if has_value or name in os.environ:
-            arguments[name] = value if has_value else os.environ[name]
+        if has_value:
+            arguments[name] = value
+        elif name in os.environ:
+            arguments[name] = os.environ[name]
     return arguments
 
 
@@ -106,7 +116,7 @@ def _query(build: ImageBuild) -> Query:
     return {
         "t": tuple(flags["--tag"]),
         "platform": os.environ.get("DOCKER_DEFAULT_PLATFORM"),
-        "labels": dict(each.split("=", 1) for each in flags.get("--label", ())),
+        "labels": dict(label.split("=", 1) for label in flags.get("--label", ())),
         "extrahosts": tuple(flags.get("--add-host", ())),
         "shmsize": parse_bytes(flags["--shm-size"][0]) if "--shm-size" in flags else None,
         **{name: flags[flag][0] for flag, name in _TEXTS.items() if flag in flags},
@@ -129,6 +139,9 @@ def _post(client: Client, build: ImageBuild, query: Query, body: Body, headers: 
     with client.stream("POST", "/build", query, body, {**headers, DEPLOYMENT_HEADER: "build"}) as response:
         for line in map(json.loads, response.body):
             click.echo(line.get("stream", ""), nl=False)
-            failure = "" if "aux" in line else line.get("error", failure)
+            if "aux" in line:
+                failure = ""  # this line has the id of the image
+            elif "error" in line:
+                failure = line["error"]
     if failure:
         raise ShoalError(f"building {build.image} failed, so nothing was deployed: {failure}")

@@ -79,10 +79,12 @@ def load_project(
         InvalidArgument: an error in a file.
         NotFound: a file doesn't exist.
     """
-    paths = [posix_path(part) for each in files for part in each.split(",") if part]
+    paths = [posix_path(part) for value in files for part in value.split(",") if part]
     # a file may be a pipe, and a command may load the project for its name before it deploys it
     context = click.get_current_context(silent=True)
-    read = (context.meta if context else {}).setdefault("read_file", cache(read_file))
+    read = cache(read_file)
+    if context is not None:
+        read = context.meta.setdefault("read_file", read)
     directory = posix_path(str(Path.cwd()))
     chosen = select_files(Selection(paths, env_files), os.environ, Disk(read, _is_file, os.pathsep, directory))
     loader = Loader(
@@ -94,7 +96,7 @@ def load_project(
         replaces_variables=replaces_variables,
         problems=problems,
     )
-    project = loader.load([posix_path(each) for each in chosen.files], env_files=chosen.env_files)
+    project = loader.load([posix_path(path) for path in chosen.files], env_files=chosen.env_files)
     return replace(project, warnings=(*chosen.warnings, *project.warnings), are_files_named=chosen.are_files_named)
 
 

@@ -1,4 +1,8 @@
-"""Asks the swarm where the images of a stack are, and carries out what `compose/pull_policies.py` decides of them."""
+"""Asks the swarm where the images of a stack are, and carries out what `compose/pull_policies.py` decides of them.
+
+A service with both `image` and `build` may mean "build it under this name", or "pull it, and here is its source". The
+answer depends on its `pull_policy`, on --build, and on whether the swarm or a registry has that image.
+"""
 
 from __future__ import annotations
 
@@ -55,9 +59,11 @@ class ImageChoices(NamedTuple):
         for name, spec in stack.services.items():
             image = spec["Labels"][IMAGE_LABEL]
             choice = self.by_service.get(name) or self.by_image.get(image, Choice())
-            when, digest = resolve or choice.resolve or "always", choice.digest
+            when = resolve or choice.resolve or "always"
+            digest = choice.digest
             user = user_of_image(present, name, image)
             if choice.resolve == "changed" and when != "always" and user not in ("", name):
+                # it takes the image that another service of the stack runs under this name
                 digest = present[user]["TaskTemplate"]["ContainerSpec"]["Image"].partition("@")[2]
             groups.setdefault(when, {})[name] = _pinned(spec, digest)
         found: dict[str, ReadOnlyJson] = {}
@@ -99,7 +105,8 @@ def choose_images(
             image = stack.services[name]["Labels"][IMAGE_LABEL]
             sources = Sources() if policy == BUILD else _sources(client, image, deployed_user(name, image), policy)
             choices[service] = image, choose_image(image, policy, own_building, sources)
-    if chosen := [service for service, (_, choice) in choices.items() if choice.builds]:
+    chosen = [service for service, (_, choice) in choices.items() if choice.builds]
+    if chosen:
         with problems.caught():
             builds = image_builds(project, stack.name, only_unnamed=True, also=chosen)
     built, by_service, by_image = {build.image for build in builds}, {}, {}
@@ -118,13 +125,17 @@ def choose_images(
 
 def warn_of_replaced_images(client: Client, project: Project, builds: Iterable[ImageBuild]) -> None:
     policies = named_images(project)
-    for build in (build for build in builds if policies.get(build.service, BUILD) != BUILD):
+    for build in builds:
+        if policies.get(build.service, BUILD) == BUILD:
+            continue
         sources = _sources(client, build.image, None, policy="")
         if warning := choose_image(build.image, "", Building.EVERYTHING, sources).warning:
             click.echo(f"warning: service {build.service}: {warning}", err=True)
 
 
 def _sources(client: Client, image: str, deployed: Json | None, policy: str) -> Sources:
+    """Ask where an image can be had. The registry is only asked if the decision turns out to need that."""
+
     def ask(reference: str, *, asks_registry: bool = False) -> Json:
         headers = read_logins().headers(image) if asks_registry else {}
         return dict(client.get(f"/shoal/distribution/{reference}/sources", {"registry": asks_registry}, headers))
@@ -132,8 +143,9 @@ def _sources(client: Client, image: str, deployed: Json | None, policy: str) -> 
     try:
         found = ask(image)
     except RemoteError as error:
-        is_earlier_version = is_unknown_request(error)
-        return _sources_in_earlier_version(client, image, deployed) if policy and is_earlier_version else Sources()
+        if policy and is_unknown_request(error):
+            return _sources_in_earlier_version(client, image, deployed)
+        return Sources()
     runs_published = False
     if deployed is not None:
         running = ask(deployed["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"])

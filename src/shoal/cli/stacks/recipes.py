@@ -1,4 +1,8 @@
-"""What a deployment does for recipes: it builds their images once, and refuses files that would hide their data."""
+"""What a deployment does for recipes: it builds their images once, and refuses files that would hide their data.
+
+For example, `compose.yaml` has a plain `db`, and a second file turns it into the recipe for PostgreSQL. A deployment
+that forgets the second file would put an empty database in its place.
+"""
 
 from __future__ import annotations
 
@@ -25,10 +29,13 @@ def role_of(spec: ReadOnlyJson) -> str:
 def recipe_builds(client: Client, project: Project, *, renews: bool) -> Iterator[ImageBuild]:
     """A new image restarts the database, so neither `--build` nor a later `shoal` makes one."""
     for name, service in (project.values.get("services") or {}).items():
-        build = service.get(BUILD_KEY) if isinstance(service, dict) and "image" in service else None
+        if not isinstance(service, dict) or "image" not in service:
+            continue
+        build = service.get(BUILD_KEY)
         if isinstance(build, dict) and (renews or not _is_in_swarm(client, service["image"])):
             arguments = ["--tag", service["image"], "--build-arg", f"PACKAGES={build.get('packages', '')}"]
-            arguments += ["--pull", "--no-cache"] if renews else []
+            if renews:
+                arguments += ["--pull", "--no-cache"]
             yield ImageBuild(service=name, image=service["image"], arguments=(*arguments, postgres.__path__[0]))
 
 
@@ -44,14 +51,17 @@ def recipe_obstacles(project: Project, stack: Stack, current: CurrentStack) -> I
     for name, spec in stack.services.items():
         present = current.by_kind["service"].get(name, {}).get("Spec", {})
         if role_of(present) == RECIPE_MEMBER:
-            text = _step_back(current.client, present, spec)
+            text = _obstacle_to_change(current.client, present, spec)
+        elif role_of(spec) == RECIPE_MEMBER:
+            text = _left_out_data(project, stack, current, name)
         else:
-            text = _left_out_data(project, stack, current, name) if role_of(spec) == RECIPE_MEMBER else ""
+            continue
         if text:
             yield Remark(kind="service", name=name, text=text)
 
 
-def _step_back(client: Client, present: ReadOnlyJson, desired: ReadOnlyJson) -> str:
+def _obstacle_to_change(client: Client, present: ReadOnlyJson, desired: ReadOnlyJson) -> str:
+    """Return why a running recipe must not become a plain service, or go from three members to one; or nothing."""
     if role_of(desired) != RECIPE_MEMBER:
         return (
             "it runs a recipe, and these files would put other data in its place; add the file with its provider or, "
@@ -60,15 +70,16 @@ def _step_back(client: Client, present: ReadOnlyJson, desired: ReadOnlyJson) -> 
     if QUORUM.of(present["Labels"]) and not QUORUM.of(desired["Labels"]):
         tasks = client.get("/tasks", {"filters": {"service": [desired["Name"]]}})
         # after a deployment that its check has refused, the further members have never started
-        has_others = any(each["Slot"] > 1 and each.get("NodeID") for each in tasks)
+        has_others = any(task["Slot"] > 1 and task.get("NodeID") for task in tasks)
         # after a failed way to three, they have never become ready; the check knows whether it is really so
-        ready = {each["Slot"] for each in tasks if each["Status"]["State"] == each["DesiredState"] == "running"}
+        ready = {task["Slot"] for task in tasks if task["Status"]["State"] == task["DesiredState"] == "running"}
         if has_others and ready != {1}:
             return "it has three members, and the first may lack the latest rows; write members: 3"
     return ""
 
 
 def _left_out_data(project: Project, stack: Stack, current: CurrentStack, name: str) -> str:
+    """Return why a new recipe must not start empty: the plain service that it replaces may have data."""
     source = stack.services.get(f"{name}-{CHECK}", {}).get("Labels", {}).get(LEFT_OUT_LABEL)
     if source is None:
         return ""
@@ -78,7 +89,7 @@ def _left_out_data(project: Project, stack: Stack, current: CurrentStack, name: 
     if not source:
         return ""
     volume = declared_name(stack.name, "volume", source, (project.values.get("volumes") or {}).get(source))
-    existing = {each["Name"] for each in current.client.get("/shoal/volumes")}
+    existing = {listed_volume["Name"] for listed_volume in current.client.get("/shoal/volumes")}
     # nodes don't list their folders
     may_have_data = volume in existing or source.startswith("/")
     if may_have_data and f"{name}-1" not in existing:

@@ -1,4 +1,8 @@
-"""Replaces the paths that relative folders have in this checkout by those that the swarm has for the stack."""
+"""Replaces the paths that relative folders have in this checkout by those that the swarm has for the stack.
+
+On Bob's laptop, `./data` is `/home/bob/shop/data`. If Ann has deployed the stack first, its data is at
+`/home/ann/shop/data` on a node, so Bob's mounts get that path. The swarm knows the folder by its *name*, `data`.
+"""
 
 from __future__ import annotations
 
@@ -36,8 +40,10 @@ def find_folders(client: Client, stack: Stack, names: Mapping[str, str]) -> Json
         for mount in bind_mounts(spec)
         if mount["Source"] in names
     ]
+    if not folders:
+        return {}
     try:
-        return dict(client.post(f"/shoal/stacks/{stack.name}/folders", {"Folders": folders})) if folders else {}
+        return dict(client.post(f"/shoal/stacks/{stack.name}/folders", {"Folders": folders}))
     except RemoteError as error:
         if error.http_status != STATUS_NOT_FOUND:
             raise
@@ -45,12 +51,17 @@ def find_folders(client: Client, stack: Stack, names: Mapping[str, str]) -> Json
 
 
 def with_stack_folders(client: Client, project: Project, stack: Stack, deliveries: Mapping[str, Delivery]) -> Stack:
+    """Return the stack with the swarm's paths for its folders, and for the mounts inside them."""
     outer = [source for source, delivery in deliveries.items() if delivery.way is Way.STACK_FOLDER]
     stack = replace(stack, folders=tuple(sorted({*stack.folders, *_to_fill(project, outer)})))
     services, known = copy.deepcopy(stack.services), names_of_paths(project)
-    mounts = [each for spec in services.values() for each in bind_mounts(spec) if each["Source"] in known]
-    mounts = [each for each in mounts if any(is_within(each["Source"], path) for path in outer)]
-    names = {each["Source"]: known[each["Source"]] for each in mounts}
+    mounts, names = [], {}
+    for spec in services.values():
+        for mount in bind_mounts(spec):
+            source = mount["Source"]
+            if source in known and any(is_within(source, path) for path in outer):
+                mounts.append(mount)
+                names[source] = known[source]
     found = find_folders(client, stack, names)
     if not found:
         return stack
@@ -63,15 +74,16 @@ def with_stack_folders(client: Client, project: Project, stack: Stack, deliverie
                 err=True,
             )
         elif paths[own] != own:
-            click.echo(f"Folder {name if name.startswith('~') else f'./{name}'} stays at {paths[own]}")
+            as_written = name if name.startswith("~") else f"./{name}"
+            click.echo(f"Folder {as_written} stays at {paths[own]}")
     for mount in mounts:
         mount["Source"] = paths[mount["Source"]]
     return replace(
         stack,
         services=services,
-        folders=tuple(paths.get(each, each) for each in stack.folders),
+        folders=tuple(paths.get(path, path) for path in stack.folders),
         incomplete_paths={paths.get(own, own): name for own, name in stack.incomplete_paths.items()},
-        filled_paths=tuple(each["Path"] for each in found.values() if each.get("IsFilled")),
+        filled_paths=tuple(folder["Path"] for folder in found.values() if folder.get("IsFilled")),
         relative_folders={name: paths[own] for own, name in names.items()},
     )
 
@@ -85,6 +97,7 @@ def _to_fill(project: Project, sources: Iterable[str]) -> Iterator[str]:
 
 
 def names_of_paths(project: Project) -> dict[str, str]:
+    """Return, for each path that depends on this checkout or its user, a name that doesn't."""
     names = {path: posixpath.relpath(path, project.directory) for path in project.relative_paths}
     taken = set(names.values())
     for path, name in project.personal_paths.items():

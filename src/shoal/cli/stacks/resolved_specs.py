@@ -1,4 +1,8 @@
-"""Completes the specs of a stack's services: the digests of their images, and whether their tasks must be replaced."""
+"""Completes the specs of a stack's services: the digests of their images, and whether their tasks must be replaced.
+
+`nginx:1` becomes `nginx:1@sha256:…`, so that all nodes run the same image, and a new one changes the spec. If tasks
+must be replaced although the spec is the same, as after a failed migration, `ForceUpdate` is raised.
+"""
 
 from __future__ import annotations
 
@@ -59,8 +63,10 @@ def _spec_to_send(
     was = (present or {}).get("Labels", {}).get(IMAGE_LABEL)
     # a registry in the name would be asked first, and may have an older image
     is_only_here = requested in current.built and has_registry(requested)
-    if requested in current.built:
-        resolve, was = "never" if is_only_here else "always", None
+    if is_only_here:
+        resolve, was = "never", None
+    elif requested in current.built:
+        resolve = "always"
     platforms = None
     if resolve == "always" or (resolve == "changed" and was != requested):
         image, platforms = look_up(requested)
@@ -69,7 +75,8 @@ def _spec_to_send(
     if present is not None and present["TaskTemplate"]["ContainerSpec"]["Image"] in (image, image.partition("@")[0]):
         had = (present["TaskTemplate"].get("Placement") or {}).get("Platforms")
         # an earlier version set none, and deploying the same file again must change nothing
-        platforms = platforms if platforms and had else had
+        if not platforms or not had:
+            platforms = had
     # `platform` in the file comes first
     if platforms and not (template.get("Placement") or {}).get("Platforms"):
         template = with_platforms(template, platforms)
@@ -91,8 +98,8 @@ def _runs_other_image(current: CurrentStack, name: str, image: str, *, if_unknow
     client, service = current.client, current.by_kind["service"][name]
     tasks = client.get("/tasks", filter_query((f"service={service['ID']}",)))
     started = sorted(
-        (each for each in tasks if "ContainerStatus" in each["Status"]),
-        key=lambda each: (each["Status"]["State"] == "running", each["CreatedAt"]),
+        (task for task in tasks if "ContainerStatus" in task["Status"]),
+        key=lambda task: (task["Status"]["State"] == "running", task["CreatedAt"]),
     )
     for task in reversed(started):
         # its node may be down

@@ -78,7 +78,7 @@ class CurrentStack:
     def _check_template_drivers(self, kind: str, desired: ReadOnlyJson) -> None:
         for name in sorted(desired.keys() & self.by_kind[kind].keys()):
             specs = self.by_kind[kind][name]["Spec"], desired[name]
-            present, wanted = ((each.get("Templating") or {}).get("Name", "") for each in specs)
+            present, wanted = ((spec.get("Templating") or {}).get("Name", "") for spec in specs)
             if refusal := template_driver_refusal(kind, present, wanted):
                 self._note_obstacle(kind, name, refusal)
 
@@ -109,11 +109,15 @@ class CurrentStack:
     def nodes_of(self, services: Collection[str]) -> set[str]:
         """Return the names of the nodes on which these services run, or last ran."""
         ids = [item["ID"] for name, item in self.by_kind["service"].items() if name in services]
-        tasks = self.client.get("/tasks", {"filters": {"service": ids}}) if ids else []
-        placed = sorted((each for each in tasks if each.get("NodeID")), key=lambda each: each["CreatedAt"])
-        last = {(each["ServiceID"], each.get("Slot") or each["NodeID"]): each["NodeID"] for each in placed}
-        nodes = self.client.get("/nodes") if last else []
-        return {each["Description"].get("Hostname", "") for each in nodes if each["ID"] in last.values()}
+        if not ids:
+            return set()
+        tasks = self.client.get("/tasks", {"filters": {"service": ids}})
+        placed = sorted((task for task in tasks if task.get("NodeID")), key=lambda task: task["CreatedAt"])
+        last = {(task["ServiceID"], task.get("Slot") or task["NodeID"]): task["NodeID"] for task in placed}
+        if not last:
+            return set()
+        nodes = self.client.get("/nodes")
+        return {node["Description"].get("Hostname", "") for node in nodes if node["ID"] in last.values()}
 
     def compare_mounts(self, questions: list[Json]) -> list[Json]:
         """Return what the nodes say about the sources of these mounts."""
@@ -131,6 +135,7 @@ class CurrentStack:
         return list(found["Mounts"])
 
     def _of_files(self, key: str) -> list[str]:
+        """Return a part of any answer about mounts, and ask only if there has been none."""
         if self._about_files is None:
             self.compare_mounts([])
         return list((self._about_files or {})[key])

@@ -1,4 +1,8 @@
-"""Applies the managers' rules to a stack without a daemon, and finds the settings that break them."""
+"""Applies the managers' rules to a stack without a daemon, and finds the settings that break them.
+
+A manager refuses a spec at its first error, and knows no lines. So a refused spec is built up again from an empty one.
+If adding its second port makes it invalid, that port is reported with its line and left out, and the search goes on.
+"""
 
 from __future__ import annotations
 
@@ -48,9 +52,10 @@ _NAME_REMEDY = (
 def split_invalid(stack: Stack) -> tuple[Stack, list[Remark]]:
     """Return a stack without what any swarm would refuse, so that the rest can be checked; and the refusals."""
     remarks: list[Remark] = []
-    services = {
-        name: _valid_part(spec, remarks) for name, spec in stack.services.items() if _has_valid_name(name, remarks)
-    }
+    services = {}
+    for name, spec in stack.services.items():
+        if _has_valid_name(name, remarks):
+            services[name] = _valid_part(spec, remarks)
     networks = _valid("network", stack.networks, lambda body: prepare_network(decode_body(body, NetworkSpec)), remarks)
     _valid("secret", stack.secrets, lambda body: validate_secret(decode_body(body, SecretSpec)), remarks)
     _valid("config", stack.configs, lambda body: validate_config(decode_body(body, ConfigSpec)), remarks)
@@ -60,6 +65,7 @@ def split_invalid(stack: Stack) -> tuple[Stack, list[Remark]]:
 def _valid(
     kind: str, bodies: dict[str, Json], check: Callable[[bytes], object], remarks: list[Remark]
 ) -> dict[str, Json]:
+    """Return the objects that pass a check, and add to `remarks` why the others don't."""
     valid = {}
     for name, body in bodies.items():
         try:
@@ -89,8 +95,8 @@ def _refusal(body: Json) -> str:
         # ids are known only once the secrets and configs exist
         container = replace(
             container,
-            secrets=tuple(replace(each, secret_id=each.secret_name) for each in container.secrets),
-            configs=tuple(replace(each, config_id=each.config_name) for each in container.configs),
+            secrets=tuple(replace(secret, secret_id=secret.secret_name) for secret in container.secrets),
+            configs=tuple(replace(config, config_id=config.config_name) for config in container.configs),
         )
         prepared = prepare_service(replace(spec, task_template=replace(spec.task_template, container_spec=container)))
         check_placeholders(prepared)
@@ -104,7 +110,9 @@ def _without_swarm(spec: ServiceSpec) -> ServiceSpec:
     """Return a spec for an empty swarm: without secrets and configs, and without a log driver that may be a plugin."""
     template, driver = spec.task_template, spec.task_template.log_driver
     assert template.container_spec is not None
-    on_host = [replace(each, target=PREDEFINED_BY_NAME[HOST].id) for each in template.networks if each.target == HOST]
+    on_host = [
+        replace(network, target=PREDEFINED_BY_NAME[HOST].id) for network in template.networks if network.target == HOST
+    ]
     template = replace(
         template,
         container_spec=replace(template.container_spec, secrets=(), configs=()),
@@ -128,12 +136,16 @@ def _valid_part(spec: Json, remarks: list[Remark]) -> Json:
             part = whole
             continue
         for detail, piece in _pieces(topic, value):
-            if not (text := _refusal(larger := _with(part, path, piece))):
+            larger = _with(part, path, piece)
+            text = _refusal(larger)
+            if not text:
                 part = larger
                 continue
-            remedy = f"; {_REMEDIES[topic]}" if topic in _REMEDIES and ": use " not in text else ""
-            remarks.append(Remark(name=spec["Name"], text=text + remedy, topic=topic, detail=detail))
+            if topic in _REMEDIES and ": use " not in text:
+                text += f"; {_REMEDIES[topic]}"
+            remarks.append(Remark(name=spec["Name"], text=text, topic=topic, detail=detail))
     if len(remarks) == count:
+        # no single setting is to blame
         remarks.append(Remark(name=spec["Name"], text=_refusal(spec)))
     return part
 
@@ -141,9 +153,11 @@ def _valid_part(spec: Json, remarks: list[Remark]) -> Json:
 def _pieces(topic: str, value: Any) -> Iterator[tuple[str, Any]]:
     """Split a setting into its entries, such as single ports, so that an error can name the line."""
     if isinstance(value, list):
-        yield from ((detail_of(topic, element), [element]) for element in value)
+        for element in value:
+            yield detail_of(topic, element), [element]
     elif topic == "label":
-        yield from ((key, {key: value[key]}) for key in sorted(value))
+        for key in sorted(value):
+            yield key, {key: value[key]}
     elif value:
         yield "", value
 
@@ -156,8 +170,10 @@ def _with(spec: Json, path: tuple[str, ...], value: Any) -> Json:
         changed[path[0]] = _with(present or {}, path[1:], value)
     elif isinstance(present, list):
         changed[path[0]] = present + value
+    elif isinstance(present, dict):
+        changed[path[0]] = present | value
     else:
-        changed[path[0]] = present | value if isinstance(present, dict) else value
+        changed[path[0]] = value
     return changed
 
 

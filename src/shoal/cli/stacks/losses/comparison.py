@@ -1,4 +1,9 @@
-"""The one step that compares a checkout with the live release, for plans and deployments alike."""
+"""The one step that compares a checkout with the live release, for plans and deployments alike.
+
+Ann has deployed with a `.env` and a key that git ignores. Bob's fresh clone has neither, and would take both from
+production without an error. So each deployment stores where its files and variables came from (`sources`), and the next
+one looks for what it lacks of them (`losses`). The rules are in `core/losses`.
+"""
 
 from __future__ import annotations
 
@@ -109,11 +114,13 @@ class ReleaseComparison:
         self._env_files = tuple(map(self._name_of, named_files))
         self._profiles = tuple(selection.profiles or _split(project.variables.get("COMPOSE_PROFILES", "")))
         self._read_files = [self._name_of(path) for path in project.files if path != "-"]
+        # from here on, the live release's files have the names that they have in this checkout
         self.live = inputs.with_renamed_files(live, self._new_names())
         self._deployed = self.live.sources or ReleaseSources()
         self._payload_files = set(map(self._name_of, payload_sources(project, "file")))
         self._settings = files_of_settings(project, {*self._read_files, *self._payload_files})
         self._contexts = files_of_contexts(project, builds, self._deployed.contexts, self._settings.files.digests)
+        # a service that is neither in the files nor pruned keeps what it mounts
         left_services = current.by_kind["service"].keys() - stack.services.keys() - set(pruned)
         self._kept_mounts = _deployed_mount_names(current, left_services)
         self._kept_mounts.update(name for name, content in mounts.items() if content.signatures is None)
@@ -133,11 +140,13 @@ class ReleaseComparison:
         return set(self._deployed.template_variables) - self._in_templates
 
     def _moved_mounts(self, mounts: Mapping[str, MountContent]) -> dict[str, SourceFiles]:
+        """Return the deployed files of the mounts that have only got another name, by their new names."""
         deployed, found = self._deployed.mounts, {}
         retired = {name: deployed[name] for name in deployed.keys() - mounts.keys() - self._kept_mounts}
         for name in mounts.keys() - deployed.keys():
             paths = [project_path(name, path) for path in mounts[name].signatures or ()]
-            if (before := files_before_move(name, paths, retired)) is not None:
+            before = files_before_move(name, paths, retired)
+            if before is not None:
                 found[name] = before
         return found
 
@@ -151,6 +160,7 @@ class ReleaseComparison:
         return sorted({*unrecorded, *(name for name in left_to_nodes if not on_disk(self._project, name).exists())})
 
     def _name_of(self, path: str) -> str:
+        """Return the name in the project of a path from the command line."""
         absolute = posixpath.join(posix_path(str(Path.cwd())), posix_path(os.path.expanduser(path)))  # noqa: PTH111
         name = posixpath.relpath(absolute, self._project.directory)
         folder, project_folder = resolved(posixpath.dirname(absolute)), resolved(self._project.directory)
@@ -160,25 +170,31 @@ class ReleaseComparison:
         return name
 
     def _new_names(self) -> dict[str, str]:
-        """Return them for the live release's files that a commit has renamed, and that this command doesn't read."""
+        """Return the new names of live files that a commit has renamed, unless this command reads them."""
         named = {*self.live.origin.files, *self._deployed.env_files}.intersection(self._deployed.committed_files)
         gone = named - self._on_disk(named)
-        renamed = renamed_since(self._project, self.live.commit) if gone else {}
+        if not gone:
+            return {}
+        renamed = renamed_since(self._project, self.live.commit)
         return {old: new for old, new in renamed.items() if old in gone and new not in self._read_files}
 
     def losses(self, *, is_stack_named: bool) -> list[Loss]:
-        """Return those that need no plan of the manager."""
+        """Return the losses that need no plan of the manager."""
         live = self.live
         is_from_elsewhere = inputs.is_other_project(live, self._origin) and not is_stack_named
         if is_from_elsewhere and not has_project_moved(self._project, live):
             return [inputs.project_loss(self._stack.name, live)]
         found = [*inputs.compose_file_losses(live, self._origin, self._on_disk(live.origin.files))]
-        if (env_files := self._left_out_env_files()) and not self._takes_all_from_environment():
+        env_files = self._left_out_env_files()
+        if env_files and not self._takes_all_from_environment():
             found.append(inputs.env_file_loss(live, env_files))
         found += inputs.order_losses(live, self._origin, self._env_files)
-        inactive = {scoped_name(self._stack.name, name): each for name, each in self._project.inactive_services.items()}
-        running = {name: profiles for name, profiles in inactive.items() if name in self._current.by_kind["service"]}
-        found += inputs.profile_losses(live, running)
+        inactive_but_deployed = {}
+        for key, profiles in self._project.inactive_services.items():
+            name = scoped_name(self._stack.name, key)
+            if name in self._current.by_kind["service"]:
+                inactive_but_deployed[name] = profiles
+        found += inputs.profile_losses(live, inactive_but_deployed)
         found += variable_losses(live, self._variables, reads_committed_files=not self._lacks_committed_settings())
         found += renamed_input_losses(live, self._variables)
         if self._checkout_id != self._deployed.checkout_id:
@@ -211,6 +227,7 @@ class ReleaseComparison:
         return lacks_none and all(name in os.environ for name in variables)
 
     def _file_losses(self) -> Iterator[Loss]:
+        """Compare each mount, each build context and the settings: `before` is what is live, `here` this checkout."""
         deployed, live = self._deployed, self.live
         known = self._deployed_mounts
         mounts = [(name, known[name], here) for name, here in self._mounts.items() if name in known]
@@ -238,7 +255,8 @@ class ReleaseComparison:
         # tasks get the file of a secret or a config just as they get a mounted one
         settings_edits = files.undone_edits(deployed.settings, self._settings, comparison, is_mount=True)
         edits |= {path: response for path, response in settings_edits.items() if path in self._payload_files}
-        yield from (files.missing_mount_loss(name, live) for name in self._missing_mounts())
+        for name in self._missing_mounts():
+            yield files.missing_mount_loss(name, live)
         yield from files.edit_losses(edits, live)
 
     def possible_losses(self) -> list[Loss]:
@@ -250,10 +268,12 @@ class ReleaseComparison:
         return list(files.possible_unfetched_losses(unfetched))
 
     def file_changes(self) -> dict[str, FileChanges]:
-        """Return them by mount, for those whose deployed files are known."""
-        deployed = self._deployed.mounts
-        known = {name: here for name, here in self._mounts.items() if name in deployed}
-        return {name: file_changes(deployed[name].digests, here.files.digests) for name, here in known.items()}
+        """Return the changed files of each mount whose deployed files are known."""
+        changes = {}
+        for name, here in self._mounts.items():
+            if name in self._deployed.mounts:
+                changes[name] = file_changes(self._deployed.mounts[name].digests, here.files.digests)
+        return changes
 
     def sources(self) -> ReleaseSources:
         """Return what is stored with this deployment, for the comparison of the next one."""

@@ -1,4 +1,9 @@
-"""Asks git where the files at a path come from: the commit, an uncommitted change, or this machine alone."""
+"""Asks git where the files at a path come from: the commit, an uncommitted change, or this machine alone.
+
+That decides what a missing file means later. If it was committed, a commit has removed it on purpose. If only Ann's
+laptop had it, Bob's clone lacks it by accident. A file is *unfetched* if the commit has it but the disk doesn't, as in
+a submodule that nobody has checked out.
+"""
 
 from __future__ import annotations
 
@@ -43,28 +48,35 @@ def read_git_files(root: Path, name: str, project_folder: Path) -> GitFiles | No
     tree = work_tree_of(root)
     if tree is None or not _read(tree.top, root, name, found):
         return None
-    outer = None if project_folder.is_relative_to(tree.top) else work_tree_of(tree.top.parent)
+    if project_folder.is_relative_to(tree.top):
+        return found
+    outer = work_tree_of(tree.top.parent)
     if outer is not None:
         # the path may be a submodule itself, or be in one
         entries = _lines(
             outer.top, "ls-tree", "-z", "HEAD", "--", f":(literal){tree.top.relative_to(outer.top).as_posix()}"
         )
-        for line in (line for line in entries or () if line.startswith(_SUBMODULE_MODE)):
-            _note_commit(tree.top, f"{name}/" if root.is_dir() else name, line.split()[2], found)
+        entry_name = f"{name}/" if root.is_dir() else name
+        for line in entries or ():
+            if line.startswith(_SUBMODULE_MODE):
+                _note_commit(tree.top, entry_name, line.split()[2], found)
     return found
 
 
 def _read(top: Path, root: Path, name: str, found: GitFiles) -> bool:
+    """Add to `found` what the checkout `top` says about `root`. Return False if git can't list its commit."""
     inner = root.relative_to(top).as_posix()
     only = ("--", f":(literal){inner}") if root != top else ()
 
     def in_project(path: str) -> str:
         return project_path(name, path if root == top else path[len(inner) + 1 :])
 
-    if (tree := _lines(top, "ls-tree", "-r", "-z", "HEAD", *only)) is None:
+    tree = _lines(top, "ls-tree", "-r", "-z", "HEAD", *only)
+    if tree is None:
         return False
     committed = {}
-    for details, path in (line.split("\t", 1) for line in tree):
+    for line in tree:
+        details, path = line.split("\t", 1)
         mode, _, git_id = details.split()
         if mode == _SUBMODULE_MODE:
             _read_submodule(top / path, in_project(path), git_id, found)
@@ -78,6 +90,7 @@ def _read(top: Path, root: Path, name: str, found: GitFiles) -> bool:
     # with a damaged index, only their content tells
     changed = set(committed) if status is None else {line[3:] for line in status}
     for line in _lines(top, "ls-files", "-z", "-v", "--cached", "--others", "--exclude-standard", *only) or ():
+        # H is an ordinary file of the index, and S one that git is told to skip
         tag, path = line[0], line[2:]
         if tag == "S" and not os.path.lexists(top / path):
             found.unfetched[in_project(path)] = SPARSE
@@ -101,6 +114,7 @@ def _read_submodule(folder: Path, name: str, wanted_commit: str, found: GitFiles
 
 
 def _note_commit(folder: Path, name: str, wanted_commit: str, found: GitFiles) -> None:
+    """Note which commit a submodule has, and whether it is behind or ahead of the one that is wanted."""
     found.submodules[name] = (ask_git(folder, "rev-parse", "HEAD") or "").strip()
     # `git pull` leaves a submodule where it was
     if ask_git(folder, "merge-base", "--is-ancestor", wanted_commit, "HEAD") is None:
@@ -116,7 +130,9 @@ def _note_commit(folder: Path, name: str, wanted_commit: str, found: GitFiles) -
 def _is_in_submodule(top: Path, inner: str) -> bool:
     """Only a submodule that isn't checked out leaves its paths to the repository around it."""
     folders = [f":(literal){folder}" for folder in map(Path.as_posix, Path(inner).parents) if folder != "."]
-    entries = _lines(top, "ls-tree", "-z", "HEAD", "--", *folders) if folders else []
+    if not folders:
+        return False
+    entries = _lines(top, "ls-tree", "-z", "HEAD", "--", *folders)
     submodules = (line.split("\t", 1)[1] for line in entries or () if line.startswith(_SUBMODULE_MODE))
     return any(inner.startswith(f"{path}/") for path in submodules) and not (top / inner).exists()
 

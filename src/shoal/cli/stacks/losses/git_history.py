@@ -1,4 +1,8 @@
-"""Asks git how the commit of a checkout is related to the live one. It fetches nothing."""
+"""Asks git how the commit of a checkout is related to the live one. It fetches nothing.
+
+If Ann has deployed a fix and Bob deploys without pulling, the fix is gone. But a live commit that is no ancestor of
+Bob's needn't be lost: it may have been rebased, squashed or amended.
+"""
 
 from __future__ import annotations
 
@@ -29,8 +33,10 @@ def read_history(project: Project, live: LiveRelease) -> History:
     headers = [text.partition("\n\n")[0].split("\n") for text in raw.split("\0") if text]
     if not headers:
         return History()
-    commits = [short_id(lines[0]) for lines in headers]
-    parents = [short_id(line.split()[1]) for lines in headers for line in lines if line.startswith("parent ")]
+    commits, parents = [], []
+    for lines in headers:
+        commits.append(short_id(lines[0]))
+        parents += [short_id(line.split()[1]) for line in lines if line.startswith("parent ")]
     committed_at = _COMMITTED_AT.search("\n".join(headers[0]))
     is_shallow = ask_git(folder, "rev-parse", "--is-shallow-repository") == "true\n"
     only = pathspecs(folder, paths_of(project))
@@ -44,12 +50,19 @@ def read_history(project: Project, live: LiveRelease) -> History:
     )
     if live.commit == history.commit:
         return history
-    # in a monorepo, this checkout needn't have the commits of other projects
-    for commit in filter(_is_commit_id, (live.commit, live.sources.project_commit if live.sources else "")):
-        if (lacking := _lacking_commits(folder, commit, only)) is not None:
-            amended = _as_amended(folder, commit) if lacking else commit
-            is_amended_here = amended != commit and _lacking_commits(folder, amended, only) == []
-            return history._replace(lacking=[] if is_amended_here else lacking)
+    live_commits = [live.commit]
+    if live.sources is not None:
+        # in a monorepo, this checkout needn't have the commits of other projects
+        live_commits.append(live.sources.project_commit)
+    for commit in filter(_is_commit_id, live_commits):
+        lacking = _lacking_commits(folder, commit, only)
+        if lacking is None:
+            continue
+        if lacking:
+            amended = _as_amended(folder, commit)
+            if amended != commit and _lacking_commits(folder, amended, only) == []:
+                lacking = []
+        return history._replace(lacking=lacking)
     return history
 
 
@@ -69,6 +82,7 @@ def _is_commit_id(text: str) -> bool:
 
 
 def _lacking_commits(folder: Path, live_commit: str, only: Sequence[str]) -> list[str] | None:
+    """Return a line for each live commit whose changes to the paths `only` aren't here; None if git can't tell."""
     if ask_git(folder, "merge-base", "--is-ancestor", live_commit, "HEAD") is not None:
         return []
     live_tree = ask_git(folder, "rev-parse", "--verify", "--quiet", f"{live_commit}^{{tree}}")
@@ -85,7 +99,9 @@ def _lacking_commits(folder: Path, live_commit: str, only: Sequence[str]) -> lis
         return []
     only_theirs = ("--cherry-pick", "--right-only", "--no-merges", f"HEAD...{live_commit}")
     lines = ask_git(folder, "rev-list", *only_theirs, '--format=%h "%s" (%an)', "--", *only)
-    return None if lines is None else [line for line in lines.split("\n") if line and not line.startswith("commit ")]
+    if lines is None:
+        return None
+    return [line for line in lines.split("\n") if line and not line.startswith("commit ")]
 
 
 def _written_files(raw: str | None) -> set[tuple[str, str, str]]:

@@ -1,7 +1,12 @@
-"""Describes the files that a checkout gives a release: through mounts, builds, and the Compose files themselves."""
+"""Describes the files that a checkout gives a release: through mounts, builds, and the Compose files themselves.
+
+Each list says what a colleague's clone might lack. For `./site`, that may be an ignored `site/dist/`, an uncommitted
+edit of `site/index.html`, or a video of which the disk has only a pointer of Git LFS.
+"""
 
 from __future__ import annotations
 
+import os
 import posixpath
 from collections.abc import Collection, Iterable, Mapping
 from contextlib import suppress
@@ -41,23 +46,31 @@ def on_disk(project: Project, name: str) -> Path:
 
 def files_of_mount(project: Project, name: str, content: MountContent, deployed: SourceFiles) -> LocalFiles:
     root = on_disk(project, name)
-    signatures = {path: text for path, text in (content.signatures or {}).items() if content_of(text) != FOLDER}
-    digests = {project_path(name, path): text[1 : 1 + DIGEST_CHARACTERS] for path, text in signatures.items()}
-    pointers = [project_path(name, path) for path in signatures if _is_pointer(root / path)]
+    signatures = content.signatures or {}
+    digests, pointers = {}, []
+    for path, text in signatures.items():
+        if content_of(text) == FOLDER:
+            continue
+        # the first letter of a signature is its kind
+        digests[project_path(name, path)] = text[1 : 1 + DIGEST_CHARACTERS]
+        if _is_pointer(root / path):
+            pointers.append(project_path(name, path))
     git = read_git_files(root, name, resolved(project.directory))
-    if git is None:
-        # a copy without its repository doesn't make these files any less local
-        present = with_folders(digests)
-        ignored = [path for path in deployed.ignored if path in present]
-        untracked = [path for path in deployed.untracked if path in present]
-    else:
-        ignored, untracked = _outside_git(name, digests, git)
-    files = _source_files(digests, git, pointers, ignored, untracked)
-    if git is None:
-        unchanged = {path for path in deployed.edits if path in digests and digests[path] == deployed.digests.get(path)}
-        files = replace(files, edits={path: deployed.edits[path] for path in unchanged})
     given_up = _given_up(name, content, deployed)
-    return LocalFiles(files, None if git is None else git.ids, given_up, is_missing=not root.exists())
+    if git is not None:
+        ignored, untracked = _outside_git(name, digests, git)
+        files = _source_files(digests, git, pointers, ignored, untracked)
+        return LocalFiles(files, git.ids, given_up, is_missing=not root.exists())
+    # a copy without its repository doesn't make these files any less local
+    present = with_folders(digests)
+    ignored = [path for path in deployed.ignored if path in present]
+    untracked = [path for path in deployed.untracked if path in present]
+    edits = {}
+    for path, edit in deployed.edits.items():
+        if path in digests and digests[path] == deployed.digests.get(path):
+            edits[path] = edit
+    files = replace(_source_files(digests, None, pointers, ignored, untracked), edits=edits)
+    return LocalFiles(files, None, given_up, is_missing=not root.exists())
 
 
 def _source_files(
@@ -86,6 +99,7 @@ def _outside_git(name: str, paths: Collection[str], git: GitFiles) -> tuple[list
     links = {*git.links, *(f"{link}/" for link in git.links)}
     local = [path for path in paths if path.lower() not in committed and not entry_for(path, links)]
     from_git = set(paths).difference(local)
+    # the folders that every clone has
     shared = with_folders(path for path in from_git if posixpath.basename(path) not in _PLACEHOLDERS)
     shared |= {*folders_around(name), *with_folders(git.unfetched)}
     is_ignored: dict[str, bool] = {}
@@ -93,9 +107,9 @@ def _outside_git(name: str, paths: Collection[str], git: GitFiles) -> tuple[list
         if not is_leftover(path):
             entry = next((folder for folder in folders_around(path) if folder not in shared), path)
             is_ignored[entry] = is_ignored.get(entry, False) or not entry_for(path, git.unignored)
-    return [entry for entry in is_ignored if is_ignored[entry]], [
-        entry for entry in is_ignored if not is_ignored[entry]
-    ]
+    ignored = [entry for entry in is_ignored if is_ignored[entry]]
+    untracked = [entry for entry in is_ignored if not is_ignored[entry]]
+    return ignored, untracked
 
 
 def _given_up(name: str, content: MountContent, deployed: SourceFiles) -> set[str]:
@@ -115,7 +129,9 @@ def _given_up(name: str, content: MountContent, deployed: SourceFiles) -> set[st
 
 def _inner_path(name: str, path: str) -> str:
     """Return where a path of the project is in the folder `name`."""
-    return (path if name == "." else path[len(name) + 1 :]).rstrip("/")
+    if name != ".":
+        path = path[len(name) + 1 :]
+    return path.rstrip("/")
 
 
 def _is_within(path: str, outer: str) -> bool:
@@ -131,13 +147,18 @@ def files_of_contexts(
     found = {}
     for build in builds:
         flags = build.flags()
-        further = [value.partition("=")[2] for value in flags.get("--build-context", ())]
-        for context in (build.context, *(path for path in further if path.startswith("/"))):
+        contexts = [build.context]
+        for value in flags.get("--build-context", ()):
+            path = value.partition("=")[2]
+            if path.startswith("/"):
+                contexts.append(path)
+        for context in contexts:
             name, root = posixpath.relpath(context, project.directory), Path(local_path(context))
             if is_remote(context) or name not in names_in_project(project):
                 continue
-            named = flags.get("--file", []) if context == build.context else []
-            dockerfile = Path(local_path(named[0])) if named else root / "Dockerfile"
+            dockerfile = root / "Dockerfile"
+            if context == build.context and flags.get("--file"):
+                dockerfile = Path(local_path(flags["--file"][0]))
             # the build itself reports what can't be read
             with suppress(OSError, ShoalError):
                 own_rules = read_rules(root, dockerfile)
@@ -161,11 +182,13 @@ class _ContextRules(NamedTuple):
     settings: Collection[str]
 
     def is_sent(self, path: str) -> bool:
+        """Whether any build's `.dockerignore` would let a path pass, whether or not it exists here."""
         inner = _inner_path(self.name, path)
         for rules in self.ignore_rules:
             verdict = Verdict()
             for step in (*folders_around(inner), inner):
-                verdict = rules.judge(step.rstrip("/"), verdict) if step else verdict
+                if step:
+                    verdict = rules.judge(step.rstrip("/"), verdict)
             if not verdict.is_ignored or rules.may_include_below(inner):
                 return True
         return False
@@ -183,12 +206,15 @@ def names_in_project(project: Project) -> set[str]:
 def _files_of_context(project: Project, rules: _ContextRules, deployed: SourceFiles) -> LocalFiles:
     name, root = rules.name, on_disk(project, rules.name)
     git = read_git_files(root, name, resolved(project.directory))
-    entries = {path: entry for one in rules.ignore_rules if root.is_dir() for path, entry in included(root, one)}
-    files = {
-        project_path(name, path): entry.path
-        for path, entry in entries.items()
-        if not entry.is_dir(follow_symlinks=False) and not any(map(is_git_name, path.split("/")))
-    }
+    entries: dict[str, os.DirEntry[str]] = {}
+    if root.is_dir():
+        for ignore_rules in rules.ignore_rules:
+            entries.update(included(root, ignore_rules))
+    files = {}
+    for path, entry in entries.items():
+        is_of_git = any(map(is_git_name, path.split("/")))
+        if not is_of_git and not entry.is_dir(follow_symlinks=False):
+            files[project_path(name, path)] = entry.path
     ignored: list[str] = []
     untracked: list[str] = []
     if git is not None:

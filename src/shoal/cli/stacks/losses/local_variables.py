@@ -1,4 +1,9 @@
-"""Finds out where the variables of a project come from in this checkout. It keeps their names, and no values."""
+"""Finds out where the variables of a project come from in this checkout. It keeps their names, and no values.
+
+With `${SMTP_HOST:-localhost}`, a checkout that lacks the variable loads without an error, and production stops sending
+mail. So it matters which variables are unset, empty or at their defaults here, and whether git has the files that set
+the others.
+"""
 
 from __future__ import annotations
 
@@ -56,9 +61,15 @@ def read_variables(
         inputs.note(name, project.variables.get(name))
     without_value = {name for name in (*inputs.missing, *inputs.defaulted, *inputs.empty) if "/" not in name}
     unused = unused_among(without_value - passed_through)
-    empty, defaults = inputs.empty - unused, {name: inputs.defaulted[name] for name in inputs.defaulted.keys() - unused}
-    pairs = [(_lines(present[name]["Spec"]), _lines(spec)) for name, spec in stack.services.items() if name in present]
-    environments = [(_values(deployed), _values(desired)) for deployed, desired in pairs]
+    empty = inputs.empty - unused
+    defaults = {name: inputs.defaulted[name] for name in inputs.defaulted.keys() - unused}
+    # for each service that exists: its environment as it is deployed, and as the files have it
+    pairs, environments = [], []
+    for name, spec in stack.services.items():
+        if name in present:
+            deployed, desired = _lines(present[name]["Spec"]), _lines(spec)
+            pairs.append((deployed, desired))
+            environments.append((_values(deployed), _values(desired)))
     return LocalVariables(
         unset=set(inputs.missing) - unused,
         defaulted={name for name, values in defaults.items() if values != _live_values(name, environments)},
@@ -81,8 +92,11 @@ def _live_values(name: str, environments: Iterable[tuple[Mapping[str, str], Mapp
 def variables_by_file(stack: Stack, here: LocalVariables, committed: Collection[str]) -> dict[str, tuple[str, ...]]:
     """Return the variables that services get from each `env_file` which isn't in git."""
     used = {name for spec in stack.services.values() for name, value in _values(_lines(spec)).items() if value}
-    files = {path: names for path, names in here.names_by_file.items() if path.removeprefix("./") not in committed}
-    return {path: tuple(sorted(used.intersection(names))) for path, names in files.items()}
+    by_file = {}
+    for path, names in here.names_by_file.items():
+        if path.removeprefix("./") not in committed:
+            by_file[path] = tuple(sorted(used.intersection(names)))
+    return by_file
 
 
 def variables_without_value(project: Project, stack: Stack) -> tuple[str, ...]:
@@ -100,13 +114,19 @@ def variables_without_value(project: Project, stack: Stack) -> tuple[str, ...]:
 def template_variables(project: Project) -> set[str] | None:
     """Return the names in the committed templates beside the services' env files; None if there is no template."""
     texts = []
-    for folder in {on_disk(project, path).parent.resolve() for path in project.inputs.env_file_texts}:
+    folders = {on_disk(project, path).parent.resolve() for path in project.inputs.env_file_texts}
+    for folder in folders:
         committed = (ask_git(folder, "ls-tree", "-z", "--name-only", "HEAD") or "").split("\0")
-        templates = [name for name in committed if "env" in name and name.endswith(_TEMPLATE_ENDINGS)]
-        texts += [ask_git(folder, "cat-file", "blob", f"HEAD:./{name}") or "" for name in templates]
-    # a line that has become a comment is still a setting
-    lines = (line.lstrip("# ") for text in texts for line in text.split("\n"))
-    return {name for line in lines for name in _NAME.findall(line)} if texts else None
+        for name in committed:
+            if "env" in name and name.endswith(_TEMPLATE_ENDINGS):
+                texts.append(ask_git(folder, "cat-file", "blob", f"HEAD:./{name}") or "")
+    if not texts:
+        return None
+    names = set()
+    for line in "\n".join(texts).split("\n"):
+        # a line that has become a comment is still a setting
+        names.update(_NAME.findall(line.lstrip("# ")))
+    return names
 
 
 def committed_variables(project: Project, files: Collection[str], committed: Collection[str]) -> tuple[str, ...]:
@@ -115,11 +135,16 @@ def committed_variables(project: Project, files: Collection[str], committed: Col
     for name in files:
         if posixpath.splitext(name)[1] in (".yaml", ".yml") or name in project.chosen_files:
             continue
-        if (file := on_disk(project, name)).is_file():
-            (in_git if name in committed else elsewhere).update(_NAME.findall(file.read_text(errors="replace")))
-        else:
+        file = on_disk(project, name)
+        if not file.is_file():
             # a pipe can't be read again, and may have set any of them
             elsewhere |= project.inputs.given
+            continue
+        variables = _NAME.findall(file.read_text(errors="replace"))
+        if name in committed:
+            in_git.update(variables)
+        else:
+            elsewhere.update(variables)
     return tuple(sorted((project.inputs.given & in_git) - elsewhere))
 
 

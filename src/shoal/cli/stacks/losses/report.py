@@ -39,7 +39,8 @@ def refusal_lines(losses: Iterable[Loss]) -> list[str]:
     """Return all losses, since the flag accepts them all."""
     ordered = sorted(losses, key=lambda loss: loss.response)
     lines = [_entry("production would lose", loss) for loss in ordered]
-    return [*lines, f"to accept {'these losses' if len(lines) > 1 else 'this loss'} once, add {ACCEPT_FLAG}"]
+    what = "these losses" if len(lines) > 1 else "this loss"
+    return [*lines, f"to accept {what} once, add {ACCEPT_FLAG}"]
 
 
 def print_losses(losses: Iterable[Loss]) -> None:
@@ -47,10 +48,11 @@ def print_losses(losses: Iterable[Loss]) -> None:
     for loss in sorted(losses, key=lambda loss: loss.response):
         if loss.response is Response.MENTION:
             click.echo(_entry("Removing", loss))
+        elif loss.response is Response.WARN:
+            click.echo(_entry("warning: production loses", loss), err=True)
         else:
             # it is too late for the remedy of what has been accepted
-            shown = loss if loss.response is Response.WARN else loss._replace(remedy="")
-            click.echo(_entry("warning: production loses", shown), err=True)
+            click.echo(_entry("warning: production loses", loss._replace(remedy="")), err=True)
 
 
 def _entry(opening: str, loss: Loss) -> str:

@@ -23,7 +23,10 @@ def unused_variables(selection: ProjectSelection, stack: str, names: Collection[
             return None
         return repr((project.values, problems.messages))
 
-    if not names or (as_it_is := loaded({})) is None:
+    if not names:
+        return set()
+    as_it_is = loaded({})
+    if as_it_is is None:
         return set()
     markers = {name: f"value-of-{name}-here" for name in names}
     # a checkout without its `.env` may lack a hundred, most of which show at once

@@ -1,4 +1,8 @@
-"""Collects what the files, the checkout and the swarm say about each relative mount, and has its way decided."""
+"""Collects what the files, the checkout and the swarm say about each relative mount, and has its way decided.
+
+`core/project_files/delivery.py` decides, in two rounds. `./app:ro` alone would be a copy. But if another mount writes
+to `./app/uploads`, a copy would lack what is written, so `./app` must be on the node too.
+"""
 
 from __future__ import annotations
 
@@ -32,17 +36,20 @@ def decide_deliveries(
     mounted = {mount["Source"] for spec in stack.services.values() for mount in bind_mounts(spec)}
     names = {path: name for path, name in names_of_paths(project).items() if path in mounted}
     stored = find_folders(current.client, stack, names) or {}
-    sources = {path: _source(project, stack, current, path, name, stored.get(name, {})) for path, name in names.items()}
-    sources = {path: source._replace(are_losses_checked=are_losses_checked) for path, source in sources.items()}
+    sources = {}
+    for path, name in names.items():
+        source = _source(project, stack, current, path, name, stored.get(name, {}))
+        sources[path] = source._replace(are_losses_checked=are_losses_checked)
     # what is written decides about the paths in and around it
-    writable = _decide(stack, current, {path: each for path, each in sources.items() if each.is_writable})
+    writable = _decide(stack, current, {path: source for path, source in sources.items() if source.is_writable})
     copies = {path for path, delivery in writable.items() if delivery.way is Way.COPY}
     written = _written_paths(stack.services.values()) - copies - {"/"}
-    others = {
-        path: source._replace(is_near_written_path=_overlaps(path, written))
-        for path, source in sources.items()
-        if path not in written and (path not in copies or _overlaps(path, written))
-    }
+    others = {}
+    for path, source in sources.items():
+        is_near_written_path = _overlaps(path, written)
+        is_decided = path in written or (path in copies and not is_near_written_path)
+        if not is_decided:
+            others[path] = source._replace(is_near_written_path=is_near_written_path)
     deliveries = writable | _decide(stack, current, others)
     _check_chosen_copies(project, stack, deliveries)
     for path, delivery in sorted(deliveries.items()):
@@ -51,16 +58,25 @@ def decide_deliveries(
 
 
 def _decide(stack: Stack, current: CurrentStack, sources: Mapping[str, Source]) -> dict[str, Delivery]:
+    """Decide about these sources, with one request for all whose way depends on what the nodes have."""
     deliveries = {path: delivery_of(source) for path, source in sources.items()}
     asked = {path for path, delivery in deliveries.items() if delivery.way is Way.ASK_NODES}
-    missing = missing_on_nodes(current.client, stack, asked) if asked else set()
-    return deliveries | {path: delivery_of(sources[path]._replace(is_on_a_node=path not in missing)) for path in asked}
+    if asked:
+        missing = missing_on_nodes(current.client, stack, asked)
+        for path in asked:
+            deliveries[path] = delivery_of(sources[path]._replace(is_on_a_node=path not in missing))
+    return deliveries
 
 
 def _source(project: Project, stack: Stack, current: CurrentStack, path: str, name: str, stored: Json) -> Source:
-    uses = [(service, each) for service, spec in stack.services.items() for each in bind_mounts(spec)]
-    uses = [(service, mount) for service, mount in uses if mount["Source"] == path]
-    mounts, here = [mount for _, mount in uses], Path(local_path(path))
+    """Gather the facts about one path. `stored`: what the swarm has recorded under its name."""
+    uses, mounts = [], []
+    for service, spec in stack.services.items():
+        for mount in bind_mounts(spec):
+            if mount["Source"] == path:
+                uses.append((service, mount))
+                mounts.append(mount)
+    here = Path(local_path(path))
     is_relative = path in project.relative_paths
     is_writable = any(not mount.get("ReadOnly") for mount in mounts)
     is_unmarked = is_writable and path not in stack.written_paths and path not in stack.file_choices
@@ -86,39 +102,43 @@ def _source(project: Project, stack: Stack, current: CurrentStack, path: str, na
 def _is_stack_folder(current: CurrentStack, name: str, stored: Json) -> bool:
     """The deployed services tell it for a stack without a record, and if the manager is too old to say."""
     specs = [item["Spec"] for item in current.by_kind["service"].values()]
-    is_filled = any(not each.is_mounted for each in deployed_files(current, name))
+    is_filled = any(not sent.is_mounted for sent in deployed_files(current, name))
     return bool(stored.get("IsStored")) or is_filled or stored.get("Path") in _written_paths(specs)
 
 
 def _is_deployed_as_copy(current: CurrentStack, name: str) -> bool:
-    # secrets of earlier deployments are kept for rollbacks
-    used = {each["SecretName"] for service in current.by_kind["service"] for each in deployed_secrets(current, service)}
-    labels = (item["Spec"].get("Labels") or {} for secret, item in current.by_kind["secret"].items() if secret in used)
-    is_secret = any(each.get(PROJECT_FILE_LABEL) == name for each in labels)
-    return is_secret or any(each.is_mounted for each in deployed_files(current, name))
+    # secrets of earlier deployments are kept for rollbacks, so only those count that a service uses
+    for service in current.by_kind["service"]:
+        for reference in deployed_secrets(current, service):
+            secret = current.by_kind["secret"].get(reference["SecretName"])
+            if secret is not None and (secret["Spec"].get("Labels") or {}).get(PROJECT_FILE_LABEL) == name:
+                return True
+    return any(sent.is_mounted for sent in deployed_files(current, name))
 
 
 def _is_deployed_from_node(
     current: CurrentStack, path: str, uses: list[tuple[str, Json]], *, is_writable: bool
 ) -> bool:
-    services = current.by_kind["service"]
-    deployed = [(service, mount) for service, item in services.items() for mount in bind_mounts(item["Spec"])]
-    if any(mount["Source"] == path and mount.get("ReadOnly") for _, mount in deployed):
-        return True
     # by target, since the source is another one in a colleague's checkout
-    targets = {(service, mount["Target"]) for service, mount in deployed}
-    return is_writable and any((service, mount["Target"]) in targets for service, mount in uses)
+    targets = {(service, mount["Target"]) for service, mount in uses}
+    for service, item in current.by_kind["service"].items():
+        for mount in bind_mounts(item["Spec"]):
+            if mount["Source"] == path and mount.get("ReadOnly"):
+                return True
+            if is_writable and (service, mount["Target"]) in targets:
+                return True
+    return False
 
 
 def _had_files(current: CurrentStack, name: str, uses: list[tuple[str, Json]]) -> bool:
-    secrets = (
-        secret["SecretName"]
-        for service, mount in uses
-        for secret in deployed_secrets(current, service)
-        if secret["File"]["Name"] == mount["Target"]
-    )
+    """Whether the deployed services have got more than an empty folder for these mounts."""
+    # the name of a secret ends with the digest of its content
     empty_ending = pack(EMPTY_FOLDER)[1][:16]
-    return any(not each.endswith(empty_ending) for each in secrets) or bool(deployed_files(current, name))
+    for service, mount in uses:
+        for secret in deployed_secrets(current, service):
+            if secret["File"]["Name"] == mount["Target"] and not secret["SecretName"].endswith(empty_ending):
+                return True
+    return bool(deployed_files(current, name))
 
 
 def _written_paths(specs: Iterable[Json]) -> set[str]:
@@ -130,9 +150,10 @@ def _overlaps(path: str, others: Iterable[str]) -> bool:
 
 
 def _check_chosen_copies(project: Project, stack: Stack, deliveries: Mapping[str, Delivery]) -> None:
+    """Raise InvalidArgument if the file asks for a copy of something that can't be one."""
     for path, choice in stack.file_choices.items():
         delivery = deliveries.get(path)
-        is_in_use = any(is_within(path, each) for each in deliveries)
+        is_in_use = any(is_within(path, mounted) for mounted in deliveries)
         if choice == COPY and is_in_use and (delivery is None or delivery.way is not Way.COPY):
             reason = "it is only a part of a mount" if delivery is None else delivery.reason
             name = shown(posixpath.relpath(path, project.directory))

@@ -16,9 +16,9 @@ _PROGRAM_BEGINNINGS = (b"#!", b"\x7fELF")
 
 def with_deployed_modes(entries: list[Entry], root: Path, is_deployed: Callable[[list[Entry]], bool]) -> list[Entry]:
     """Files from Windows weren't executable. That only needs a correction if there is a program among them."""
-    if not windows.IS_WINDOWS or any((each.content or b"").startswith(_PROGRAM_BEGINNINGS) for each in entries):
+    if not windows.IS_WINDOWS or any((entry.content or b"").startswith(_PROGRAM_BEGINNINGS) for entry in entries):
         return entries
-    earlier = [each._replace(mode=(root / each.path).stat().st_mode & 0o755) for each in entries]
+    earlier = [entry._replace(mode=(root / entry.path).stat().st_mode & 0o755) for entry in entries]
     return earlier if is_deployed(earlier) else entries
 
 
@@ -40,7 +40,7 @@ def _is_bare(folder: Path) -> bool:
 
 def is_deployed_as_image(scan: Scan, deployed: list[SentFiles]) -> bool:
     """A `.git` counted towards the size, so a mount that now fits into a secret may be an image."""
-    contents = {each.content for each in deployed if each.is_mounted}
+    contents = {sent.content for sent in deployed if sent.is_mounted}
 
     def is_deployed(one: Scan) -> bool:
         return one.read() and not one.left_out and f"r{digest_of(one.files)}" in contents

@@ -1,4 +1,8 @@
-"""Turns the scan of a writable mount into what is sent: its files and folders, with their owners and modes."""
+"""Turns the scan of a writable mount into what is sent: its files and folders, with their owners and modes.
+
+Two clones of one commit differ in their user and umask, and that must restart nothing. So if Bob's files have mode 600
+where the deployed ones have 644, and nothing else differs, they count as the deployed ones.
+"""
 
 from __future__ import annotations
 
@@ -42,22 +46,28 @@ class Content(NamedTuple):
 
 def checkout_umask(project: Project) -> int:
     statuses = _plain_statuses(project)
-    return umask_of(statuses[0].st_mode, statuses[1].st_mode) if len(statuses) > 1 else USUAL_UMASK
+    if len(statuses) < 2:
+        return USUAL_UMASK
+    of_folder, of_file = statuses
+    return umask_of(of_folder.st_mode, of_file.st_mode)
 
 
 def _plain_statuses(project: Project) -> list[os.stat_result]:
     """Return those of the project's folder and of its first Compose file. Windows has neither owners nor modes."""
+    if windows.IS_WINDOWS:
+        return []
     folder = Path(windows.local_path(project.directory))
     paths = [folder, *(folder / windows.local_path(name) for name in project.chosen_files[:1])]
-    return [] if windows.IS_WINDOWS else [path.stat() for path in paths if path.exists()]
+    return [path.stat() for path in paths if path.exists()]
 
 
 def content_to_send(project: Project, scan: Scan, question: MountQuestion, deployed: Sequence[SentFiles]) -> Content:
     umask, name, winners = checkout_umask(project), question.name, question.winners
     # Docker creates missing folders as root
-    plain_users = {0, *(each.st_uid for each in _plain_statuses(project))}
+    plain_users = {0, *(plain.st_uid for plain in _plain_statuses(project))}
     own = rights_on_purpose(scan.files, scan.owners, plain_users, umask)
-    for earlier in (each for each in deployed if each.owners is None):
+    sent_by_earlier_version = [sent for sent in deployed if sent.owners is None]
+    for earlier in sent_by_earlier_version:
         for signatures in (scan.files, with_usual_modes(scan.files, umask)):
             if _digest(signatures, winners, {}) == earlier.content:
                 return Content(earlier, signatures, _postponed_owners(name, own, earlier))
@@ -65,7 +75,7 @@ def content_to_send(project: Project, scan: Scan, question: MountQuestion, deplo
     lacking = lacking_rights(own, before, scan.files)
     rights = rights_to_send(own, lacking, winners)
     signatures = with_folder_modes(with_usual_modes(scan.files, umask), rights.modes, umask)
-    if all(each.content != _digest(signatures, winners, rights.owners) for each in deployed):
+    if all(sent.content != _digest(signatures, winners, rights.owners) for sent in deployed):
         # a key may have to stay private, so files lose their own modes only to restart nothing
         signatures = with_folder_modes(scan.files, rights.modes, umask)
     status = scan.root.stat()
@@ -81,12 +91,14 @@ def content_to_send(project: Project, scan: Scan, question: MountQuestion, deplo
         modes=rights.modes,
     )
     warnings = _warnings(name, own, lacking, rights)
-    if vanished := [shown(name, path) for path in vanished_paths(before, scan.files)]:
+    vanished = [shown(name, path) for path in vanished_paths(before, scan.files)]
+    if vanished:
         warnings.append(f"this checkout lacks {listed(vanished, PATHS_NAMED)}, whose owner or mode is now forgotten")
     return Content(files, signatures, warnings)
 
 
 def _digest(signatures: Mapping[str, str], winners: Mapping[str, str], owners: Mapping[str, Owner]) -> str:
+    """Return the id of a mount's content. A new winner or owner changes it too, so that nodes apply that."""
     # no path of a file begins with a slash
     choices = {f"/{path}": winner for path, winner in winners.items()}
     ids = {f"//{path}": f"{user}:{group}" for path, (user, group) in owners.items()}
@@ -101,6 +113,7 @@ def _postponed_owners(name: str, own: Rights, earlier: SentFiles) -> list[str]:
 
 
 def _warnings(name: str, own: Rights, lacking: Rights, sent: Rights) -> list[str]:
+    """Say what becomes of the deployed owners and modes that this checkout is `lacking`."""
     kept: dict[str, str] = {}
     lost: list[str] = []
     for path, (user, group) in lacking.owners.items():

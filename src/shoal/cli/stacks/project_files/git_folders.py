@@ -35,11 +35,15 @@ def git_folders(checkout: Path) -> GitFolders | None:
     """
     pointer = _first_line(checkout / GIT)
     found = repository_at(checkout / (pointer.removeprefix("gitdir: ") or GIT))
-    return found if found and all((found.common / name).is_dir() for name in ("objects", "refs")) else None
+    if found is not None and (found.common / "objects").is_dir() and (found.common / "refs").is_dir():
+        return found
+    return None
 
 
 def _first_line(file: Path) -> str:
     try:
-        return os.fsdecode(file.read_bytes()).partition("\n")[0].strip() if file.is_file() else ""
+        if not file.is_file():
+            return ""
+        return os.fsdecode(file.read_bytes()).partition("\n")[0].strip()
     except OSError:
         return ""

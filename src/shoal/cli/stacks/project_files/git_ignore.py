@@ -1,4 +1,8 @@
-"""Asks git which files of a folder belong to the project: those that its index has, or that no rule matches."""
+"""Asks git which files of a folder belong to the project: those that its index has, or that no rule matches.
+
+What git ignores in a writable folder, such as `storage/logs`, is the data of development, and must not reach
+production. The rules come from several places, so git itself applies them, if need be in a temporary repository.
+"""
 
 from __future__ import annotations
 
@@ -24,8 +28,8 @@ class Unignored:
     def __init__(self, top: Path, paths: Iterable[str], checkouts: Iterable[str] = (), *, ignores_case: bool) -> None:
         self._top_length = len(top.as_posix().rstrip("/")) + 1
         self._ignores_case = ignores_case
-        self._listed = {self._spelling(each.rstrip("/")) for each in paths}
-        self._checkouts = {self._spelling(each.rstrip("/")) for each in checkouts}
+        self._listed = {self._spelling(path.rstrip("/")) for path in paths}
+        self._checkouts = {self._spelling(path.rstrip("/")) for path in checkouts}
         self._folders: set[str] = set()
         for path in self._listed:
             folder = posixpath.dirname(path)
@@ -83,11 +87,14 @@ def _listing(folder: Path, top: Path, *options: str) -> Unignored:
         output = _output(top, *options, "ls-files", "-z", *kinds, "--", *only)
         return os.fsdecode(output).split("\0")[:-1]
 
-    index = [line.split("\t", 1) for line in lines("--stage")]
+    tracked, submodules = [], []
+    for line in lines("--stage"):
+        details, path = line.split("\t", 1)
+        tracked.append(path)
+        if details.startswith(_SUBMODULE_MODE):
+            submodules.append(path)
     untracked = lines("--others", "--exclude-standard")
-    submodules = [path for details, path in index if details.startswith(_SUBMODULE_MODE)]
     nested = [path for path in untracked if path.endswith("/")]
-    tracked = [path for _, path in index]
     return Unignored(top, [*tracked, *untracked], [*submodules, *nested], ignores_case=ignores_case)
 
 
@@ -98,7 +105,8 @@ def _make_stand_in(stand_in: Path, repository: GitFolders | None) -> None:
         return
     theirs = ("config", "--includes", "--file", str(repository.common / "config"))
     object_format = _setting(stand_in, *theirs, "extensions.objectformat")
-    _output(stand_in, "init", "--bare", *([f"--object-format={object_format}"] if object_format else []))
+    format_options = [f"--object-format={object_format}"] if object_format else []
+    _output(stand_in, "init", "--bare", *format_options)
     _output(stand_in, "config", "core.ignorecase", _setting(stand_in, *theirs, *_IGNORES_CASE) or "false")
     if excludes_file := _setting(stand_in, *theirs, "core.excludesFile"):
         _output(stand_in, "config", "core.excludesFile", excludes_file)
@@ -107,7 +115,8 @@ def _make_stand_in(stand_in: Path, repository: GitFolders | None) -> None:
     for file in repository.own.iterdir():
         if file.name == "index" or file.name.startswith("sharedindex."):
             shutil.copyfile(file, stand_in / file.name)
-    if (rules := repository.common / "info/exclude").is_file():
+    rules = repository.common / "info/exclude"
+    if rules.is_file():
         (stand_in / "info").mkdir(exist_ok=True)
         shutil.copyfile(rules, stand_in / "info/exclude")
 

@@ -1,4 +1,7 @@
-"""Lets a plan name the files of the project that change, instead of the secrets and labels that carry them."""
+"""Lets a plan name the files of the project that change, instead of the secrets and labels that carry them.
+
+A line about the secret `shop_files-3f2a…` becomes "./nginx: new content", followed by "changed ./nginx/site.conf".
+"""
 
 from __future__ import annotations
 
@@ -19,20 +22,29 @@ MAX_FILES_LISTED = 20
 
 def with_file_names(change: PlannedChange, stack: Stack, changes: Mapping[str, FileChanges]) -> PlannedChange:
     labels = stack.services[change.name]["TaskTemplate"]["ContainerSpec"].get("Labels") or {}
+    # the names of the mounts, by the text that stands for each in a line
     names = {f"{LABEL_PREFIX}{target}: ": files.name for target, files in sent_files(labels).items()}
-    names |= {name: path for name, body in stack.secrets.items() if (path := body["Labels"].get(PROJECT_FILE_LABEL))}
+    for secret, body in stack.secrets.items():
+        if body["Labels"].get(PROJECT_FILE_LABEL):
+            names[secret] = body["Labels"][PROJECT_FILE_LABEL]
 
     lines: list[str] = []
     for line in change.fields:
         # one line may have the secrets of several mounts
         mounts = [name for mark, name in names.items() if mark in line]
-        lines += [text for name in mounts for text in _mount_lines(name, changes.get(name))] or [line]
+        if not mounts:
+            lines.append(line)
+        for name in mounts:
+            lines += _mount_lines(name, changes.get(name))
     return replace(change, fields=tuple(dict.fromkeys(lines)))
 
 
 def _mount_lines(name: str, changes: FileChanges | None) -> Iterator[str]:
     yield f"{shown(name)}: new content"
-    for word, paths in changes._asdict().items() if changes is not None else ():
-        yield from (printable_line(f"  {word} {shown(path)}") for path in paths[:MAX_FILES_LISTED])
+    if changes is None:
+        return
+    for word, paths in changes._asdict().items():
+        for path in paths[:MAX_FILES_LISTED]:
+            yield printable_line(f"  {word} {shown(path)}")
         if len(paths) > MAX_FILES_LISTED:
             yield f"  {word} {len(paths) - MAX_FILES_LISTED:,} more in {shown(name)}"

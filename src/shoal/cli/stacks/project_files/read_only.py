@@ -60,21 +60,28 @@ def with_project_files(
     contents = {}
     stack = replace(stack, services=copy.deepcopy(stack.services), secrets=dict(stack.secrets))
     sources = sorted(source for source, delivery in deliveries.items() if delivery.way is Way.COPY)
-    unmarked, uploads = [source for source in sources if deliveries[source] == SEEMS_READ], []
+    uploads = []
     obstacle = _old_nodes(current) if sources else ""
     for source in sources:
         try:
             if obstacle:
                 raise ValueError(obstacle)
             is_emptied = deliveries[source] == EMPTIED
-            if (entries := _as_secret(project, stack, current, source, is_emptied=is_emptied)) is None:
-                uploads.append(_as_image(project, stack, current, source))
-            signatures = uploads[-1].scan.files if entries is None else _signatures(entries)
+            entries = _as_secret(project, stack, current, source, is_emptied=is_emptied)
+            if entries is not None:
+                signatures = _signatures(entries)
+            else:
+                upload = _as_image(project, stack, current, source)
+                uploads.append(upload)
+                signatures = upload.scan.files
             contents[_name(project, source)] = MountContent(signatures, is_emptied=is_emptied)
         except (OSError, ValueError, RuntimeError) as error:
             click.echo(f"warning: {source} is not sent, so the nodes need their own: {error}", err=True)
-    new = {each["Labels"].get(PROJECT_FILE_LABEL) for each in stack.secrets.values() if "Data" in each}
-    if names := [shown(_name(project, each)) for each in unmarked if _name(project, each) in new]:
+    # a mount without :ro is a copy only by a guess, which is mentioned whenever its files are sent
+    guessed = [_name(project, source) for source in sources if deliveries[source] == SEEMS_READ]
+    new = {secret["Labels"].get(PROJECT_FILE_LABEL) for secret in stack.secrets.values() if "Data" in secret}
+    names = [shown(name) for name in guessed if name in new]
+    if names:
         click.echo(f"Sending {listed(names)} read-only; if a service writes to it, mount it with :rw")
     return stack, uploads, contents
 
@@ -104,8 +111,10 @@ def _check_left_out(scan: Scan, name: str) -> None:
 def _warn_of_repositories(scan: Scan, name: str, *, is_kept: bool) -> None:
     outcome = "will be taken from the service when the mount next changes" if is_kept else "is not sent"
     for path, why in scan.left_out.items():
-        way = f"; if the service needs it, add `{KEY}: {{{shown(name, path)}: {SEND}}}` to the file"
-        click.echo(f"warning: {shown(name, path)} {outcome}: {why}{way * (path in scan.repositories)}", err=True)
+        warning = f"warning: {shown(name, path)} {outcome}: {why}"
+        if path in scan.repositories:
+            warning += f"; if the service needs it, add `{KEY}: {{{shown(name, path)}: {SEND}}}` to the file"
+        click.echo(warning, err=True)
 
 
 def _secret_name(stack: Stack, digest: str) -> str:
@@ -114,8 +123,10 @@ def _secret_name(stack: Stack, digest: str) -> str:
 
 def _without_umask(entries: list[Entry], umask: int, is_deployed: Callable[[list[Entry]], bool]) -> list[Entry]:
     """A colleague's umask must restart nothing."""
-    usual = [each._replace(mode=usual_mode(each.mode, umask)) for each in entries]
-    return usual if usual != entries and not is_deployed(entries) and is_deployed(usual) else entries
+    usual = [entry._replace(mode=usual_mode(entry.mode, umask)) for entry in entries]
+    if usual != entries and not is_deployed(entries) and is_deployed(usual):
+        return usual
+    return entries
 
 
 def _as_secret(
@@ -150,26 +161,38 @@ def _as_secret(
         stack.secrets[secret]["Data"] = base64.b64encode(data).decode()
         if not path.exists() and not is_emptied:
             click.echo(f"warning: {shown(name)} doesn't exist, so the folder is empty, as with Compose", err=True)
-        if any(is_encrypted((each.content or b"").decode(errors="replace")) for each in entries):
+        if any(is_encrypted((entry.content or b"").decode(errors="replace")) for entry in entries):
             remedy = "decrypt it first, unless the service does that"
             click.echo(f"warning: {shown(name)} is still encrypted by SOPS; {remedy}", err=True)
-    private = ((path / each.path).stat().st_uid for each in entries if not each.mode & 0o004)
-    owner = str(next(private, 0))
+    # a file that not everybody may read needs its owner
+    private = ((path / entry.path).stat().st_uid for entry in entries if not entry.mode & 0o004)
+    _mount_secret(stack, current, source, secret, owner=str(next(private, 0)))
+    return entries
+
+
+def _mount_secret(stack: Stack, current: CurrentStack, source: str, secret: str, owner: str) -> None:
+    """Replace the mounts of a source by a secret. Its UID marks it as an archive, so its GID has the files' owner."""
     for service, target in _remove_mounts(stack, source):
         # a colleague's user must restart nothing
-        owners = (each["File"]["GID"] for each in deployed_secrets(current, service) if each["SecretName"] == secret)
+        owners = (
+            reference["File"]["GID"]
+            for reference in deployed_secrets(current, service)
+            if reference["SecretName"] == secret
+        )
         file = {"Name": target, "UID": ARCHIVE_UID, "GID": next(owners, owner), "Mode": 0o444}
         container = stack.services[service]["TaskTemplate"]["ContainerSpec"]
         container.setdefault("Secrets", []).append({"SecretName": secret, "File": file})
-    return entries
 
 
 def deployed_secrets(current: CurrentStack, service: str) -> list[Json]:
     item = current.by_kind["service"].get(service)
-    return list(item["Spec"]["TaskTemplate"]["ContainerSpec"].get("Secrets") or ()) if item else []
+    if not item:
+        return []
+    return list(item["Spec"]["TaskTemplate"]["ContainerSpec"].get("Secrets") or ())
 
 
 def _as_image(project: Project, stack: Stack, current: CurrentStack, source: str) -> Upload:
+    """Take the mounts of a source out of the stack, and return what must be sent for them. Raises ValueError."""
     if outdated := current.nodes_without_files():
         raise ValueError(f"it is too large for the version on {listed(outdated)}")
     scan, name = _scan(project, stack, source, Form.IMAGE), _name(project, source)
@@ -179,18 +202,20 @@ def _as_image(project: Project, stack: Stack, current: CurrentStack, source: str
     taken = with_deployed_repositories(scan, lambda whole: is_deployed_as_image(whole, deployed_files(current, name)))
     _warn_of_repositories(scan, name, is_kept=taken is not scan)
     usual = with_usual_modes(taken.files, checkout_umask(project))
-    if any(each.content == f"r{digest_of(usual)}" for each in deployed_files(current, name)):
+    if any(sent.content == f"r{digest_of(usual)}" for sent in deployed_files(current, name)):
+        # a colleague's umask must restart nothing
         taken.files = usual
     files = SentFiles(name=name, content=f"r{digest_of(taken.files)}", is_mounted=True)
     return Upload(taken, files, _remove_mounts(stack, source))
 
 
 def seems_only_read(project: Project, stack: Stack, source: str, mounts: list[Json]) -> bool:
+    """Guess from names and content whether a mount without `:ro` has only scripts or settings."""
     is_folder = Path(local_path(source)).is_dir()
     # one service may generate the configuration of another
-    if len({(each.get("ReadOnly"), each["Target"] if is_folder else "") for each in mounts}) > 1:
+    if len({(mount.get("ReadOnly"), mount["Target"] if is_folder else "") for mount in mounts}) > 1:
         return False
-    if not all(may_be_only_read(source, each["Target"], is_folder=is_folder) for each in mounts):
+    if not all(may_be_only_read(source, mount["Target"], is_folder=is_folder) for mount in mounts):
         return False
     try:
         scan = _scan(project, stack, source, Form.ARCHIVE)
@@ -203,14 +228,18 @@ def seems_only_read(project: Project, stack: Stack, source: str, mounts: list[Js
 
 def _old_nodes(current: CurrentStack) -> str:
     names = current.client.find("/shoal/stacks/outdated-nodes")
-    return "" if names == [] else f"sending needs the current version on {', '.join(names or ['all nodes'])}"
+    if names == []:
+        return ""
+    # None: even the manager is too old to say
+    return f"sending needs the current version on {', '.join(names or ['all nodes'])}"
 
 
 def _remove_mounts(stack: Stack, source: str) -> list[tuple[str, str]]:
     """Return the services that had a mount of this source, each with its target."""
     users = []
     for name, spec in stack.services.items():
-        for mount in [each for each in bind_mounts(spec) if each["Source"] == source]:
+        of_source = [mount for mount in bind_mounts(spec) if mount["Source"] == source]
+        for mount in of_source:
             spec["TaskTemplate"]["ContainerSpec"]["Mounts"].remove(mount)
             users.append((name, mount["Target"]))
     return users

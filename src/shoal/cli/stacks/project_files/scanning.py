@@ -1,5 +1,8 @@
 """Lists what a mount has in this checkout. This alone decides which files leave the user's machine through a mount.
 
+For example, `./app` has code, a `.git`, an ignored `cache` and `dev.sqlite`. A read-only mount gets all but the `.git`.
+A writable one gets only the code, since the rest would mix with production's data.
+
 It first walks the folders and counts, and opens files only if the mount is within its limits.
 """
 
@@ -96,18 +99,18 @@ class Scan:
 
     @property
     def has_files(self) -> bool:
-        return any(content_of(each) != FOLDER for each in self.files.values())
+        return any(content_of(text) != FOLDER for text in self.files.values())
 
     def entries(self) -> list[Entry] | None:
         """Return the content of an archive; None if it would be too large. Raises OSError, ValueError."""
         found, size_bytes = [], 0
-        for each in self._walk():
-            found.append(each)
-            size_bytes += each.size_bytes
+        for item in self._walk():
+            found.append(item)
+            size_bytes += item.size_bytes
             if len(found) > MAX_ENTRIES or size_bytes > MAX_UNPACKED_BYTES:
                 return None
         # whether others may write depends on a user's umask, and means nothing in a read-only mount
-        return [Entry(each.path, each.mode & 0o755, _content(each)) for each in found]
+        return [Entry(item.path, item.mode & 0o755, _content(item)) for item in found]
 
     def read(self) -> bool:
         """Fill `files`, or return False if they would exceed the limits. Raises InvalidArgument."""
@@ -116,20 +119,20 @@ class Scan:
             if len(found) > MAX_FILES:
                 return False
             found = list(self._without_databases(found))
-            if sum(each.size_bytes for each in found) > MAX_BYTES:
+            if sum(item.size_bytes for item in found) > MAX_BYTES:
                 return False
-            self.files = {each.path: _signature(each) for each in found}
-            self.owners = {each.path: each.owner for each in found if each.file}
+            self.files = {item.path: _signature(item) for item in found}
+            self.owners = {item.path: item.owner for item in found if item.file}
         return True
 
     def read_first(self, max_files: int, max_bytes: int) -> None:
         """Fill `files` up to these limits. Raises InvalidArgument."""
         with _naming_unreadable_files():
-            for each in self._without_databases(list(islice(self._walk(), max_files))):
-                max_bytes -= each.size_bytes
+            for item in self._without_databases(list(islice(self._walk(), max_files))):
+                max_bytes -= item.size_bytes
                 if max_bytes < 0:
                     return
-                self.files[each.path] = _signature(each)
+                self.files[item.path] = _signature(item)
 
     def _walk(self) -> Iterator[_Found]:
         """Yield each folder before its content, without reading any of its files."""
@@ -139,7 +142,8 @@ class Scan:
         is_asked_for = can_be_asked_for and "" in self._forced
         if not is_asked_for and (is_named_git or self._is_in_repository(self.root)):
             self.left_out[""] = REPOSITORY
-            self.repositories.update([""] if can_be_asked_for else [])
+            if can_be_asked_for:
+                self.repositories.add("")
             yield _Found("", "", EMPTY_FOLDER_MODE if self.root.is_dir() else EMPTY_FILE_MODE)
             return
         if self._form is Form.ARCHIVE:
@@ -147,6 +151,7 @@ class Scan:
         yield from self._below(str(self.root), "", None)
 
     def _below(self, file: str, path: str, wanted: Unignored | None) -> Iterator[_Found]:
+        """Yield a file, or a folder with its content. `wanted`: what git lists there; None if no rules count."""
         status = os.lstat(file)
         if stat.S_ISLNK(status.st_mode):
             if self._is_in_repository(Path(os.path.realpath(file))):
@@ -162,6 +167,7 @@ class Scan:
         elif reason := self._reason_to_leave(file, path, mode, wanted):
             self.left_out[path] = reason
             if not path:
+                # the mount itself must exist, so it is sent empty
                 yield _Found(path, "", mode)
         elif stat.S_ISDIR(mode):
             yield _Found(path, file, mode, owner=owner)
@@ -175,9 +181,9 @@ class Scan:
 
     def _inside(self, folder: Path, path: str, wanted: Unignored | None) -> Iterator[_Found]:
         with os.scandir(folder) as listing:
-            children = sorted(listing, key=lambda each: each.name)
+            children = sorted(listing, key=lambda child: child.name)
         if self._form is Form.WRITABLE:
-            has_git = any(is_git_name(each.name) for each in children)
+            has_git = any(is_git_name(child.name) for child in children)
             wanted = self._wanted_in(folder, wanted, is_root=not path, has_git=has_git)
         for child in children:
             is_placeholder = child.name in _PLACEHOLDERS and self._form is not Form.ARCHIVE
@@ -185,8 +191,10 @@ class Scan:
                 yield from self._below(child.path, f"{path}/{child.name}".lstrip("/"), wanted)
 
     def _mode(self, status: os.stat_result) -> int:
-        # Windows has no bit for programs, so Docker makes every file one
-        mode = stat.S_IFMT(status.st_mode) | 0o755 if windows.IS_WINDOWS else status.st_mode
+        mode = status.st_mode
+        if windows.IS_WINDOWS:
+            # Windows has no bit for programs, so Docker makes every file one
+            mode = stat.S_IFMT(mode) | 0o755
         if self._form is Form.IMAGE:
             # tasks of any user share it
             mode |= 0o555 if mode & stat.S_IXUSR else 0o444
@@ -194,14 +202,19 @@ class Scan:
 
     def _shared_parts(self, file: Path) -> tuple[str, ...]:
         """A hook may have put the whole project into a repository's folder, so these parts say nothing."""
-        shared = (each for each in (file, *file.parents) if self._project.is_relative_to(each))
+        shared = (folder for folder in (file, *file.parents) if self._project.is_relative_to(folder))
         return next(shared, Path()).parts
 
     def _is_in_repository(self, real_file: Path) -> bool:
-        outer = [each for each in real_file.parents if not self._project.is_relative_to(each)]
-        inner_paths = (real_file.relative_to(each) for each in (real_file, *outer) if repository_at(each))
+        """Whether a file is a private part of a repository, going by the name or the content of a folder around it."""
         own_parts = real_file.parts[len(self._shared_parts(real_file)) :]
-        return leads_into_repository(own_parts) or any(is_private_in_repository(each.parts) for each in inner_paths)
+        if leads_into_repository(own_parts):
+            return True
+        outer = [folder for folder in real_file.parents if not self._project.is_relative_to(folder)]
+        for folder in (real_file, *outer):
+            if repository_at(folder) and is_private_in_repository(real_file.relative_to(folder).parts):
+                return True
+        return False
 
     def _check_boundary(self, file: Path) -> None:
         if not file.resolve().is_relative_to(self._boundary):
@@ -219,6 +232,7 @@ class Scan:
                 return unignored(folder, WorkTree(folder))
             return outer
         except FileNotFoundError:
+            # without git, nothing in a folder with rules is known to be safe to send
             self._why_ignored = NO_GIT
             return Unignored(folder, (), ignores_case=False)
 
@@ -228,7 +242,9 @@ class Scan:
         is_link, is_folder = stat.S_ISLNK(mode), stat.S_ISDIR(mode)
         if not is_link and not os.access(file, os.R_OK):
             return UNREADABLE
-        names = [each.name for each in Path(file).iterdir()] if is_folder and self._form is Form.WRITABLE else []
+        names = []
+        if is_folder and self._form is Form.WRITABLE:
+            names = [child.name for child in Path(file).iterdir()]
         # git lists no empty folder
         is_empty_folder = is_folder and not names
         if wanted is not None and not wanted.has(file) and not is_empty_folder and not self._is_forced(path):
@@ -241,17 +257,17 @@ class Scan:
     def _is_forced(self, path: str) -> bool:
         """Whether a path is one that the user has named, is inside one, or leads to one."""
         return any(
-            not each or f"{path}/".startswith(f"{each}/") or each.startswith(f"{path}/") for each in self._forced
+            not named or f"{path}/".startswith(f"{named}/") or named.startswith(f"{path}/") for named in self._forced
         )
 
     def _without_databases(self, found: list[_Found]) -> Iterator[_Found]:
-        for each in found:
-            if self._form is not Form.WRITABLE or each.path in self._forced or not _is_database(each):
-                yield each
+        for item in found:
+            if self._form is not Form.WRITABLE or item.path in self._forced or not _is_database(item):
+                yield item
                 continue
-            self.left_out[each.path] = DATABASE
-            if not each.path:
-                yield _Found("", "", each.mode)
+            self.left_out[item.path] = DATABASE
+            if not item.path:
+                yield _Found("", "", item.mode)
 
 
 @contextmanager

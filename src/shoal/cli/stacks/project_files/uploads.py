@@ -1,4 +1,8 @@
-"""Sends the files of a mount to the swarm as an image, with the transport of build contexts."""
+"""Sends the files of a mount to the swarm as an image, with the transport of build contexts.
+
+The swarm already knows how to bring an image to the nodes that need it. A label of the container names that image and
+the digest of the files, so new files make a new release, and a rollback finds the old ones.
+"""
 
 from __future__ import annotations
 
@@ -52,31 +56,44 @@ class MountContent(NamedTuple):
 
 def deployed_files(current: CurrentStack, name: str) -> list[SentFiles]:
     """Return what the stack's services have of the mount with this name in the project."""
-    containers = (each["Spec"]["TaskTemplate"]["ContainerSpec"] for each in current.by_kind["service"].values())
-    return [
-        files for each in containers for files in sent_files(each.get("Labels") or {}).values() if files.name == name
-    ]
+    found = []
+    for service in current.by_kind["service"].values():
+        labels = service["Spec"]["TaskTemplate"]["ContainerSpec"].get("Labels") or {}
+        found += [files for files in sent_files(labels).values() if files.name == name]
+    return found
 
 
 def send_files(current: CurrentStack, stack: str, services: dict[str, Json], upload: Upload, *, is_plan: bool) -> None:
     """Send what the swarm lacks, and name it in the labels of the services."""
     client, files = current.client, upload.files
-    same = (each for each in deployed_files(current, files.name) if each.content == files.content)
-    # the same content from a colleague's checkout restarts nothing
-    known = next((each for each in same if each.image in current.shared_images or not upload.scan.files), None)
+    known = _already_sent(current, upload)
     if known is None and not is_plan:
-        count = sum(content_of(each) != FOLDER for each in upload.scan.files.values())
-        click.echo(f"Sending {shown(files.name)}{f' ({count:,} files)' if count > 1 else ''}")
+        count = sum(content_of(text) != FOLDER for text in upload.scan.files.values())
+        amount = f" ({count:,} files)" if count > 1 else ""
+        click.echo(f"Sending {shown(files.name)}{amount}")
         files = replace(files, image=_upload(client, stack, upload))
     for name, target in upload.users:
         labels = services[name]["TaskTemplate"]["ContainerSpec"].setdefault("Labels", {})
         labels[LABEL_PREFIX + target] = msgspec.json.encode(known or files).decode()
 
 
+def _already_sent(current: CurrentStack, upload: Upload) -> SentFiles | None:
+    """Return deployed files with the same content, so that a colleague's checkout restarts nothing."""
+    for deployed in deployed_files(current, upload.files.name):
+        if deployed.content != upload.files.content:
+            continue
+        # if no node has their image any more, they are sent again, provided that this checkout has them
+        if deployed.image in current.shared_images or not upload.scan.files:
+            return deployed
+    return None
+
+
 def shown(name: str, path: str = "") -> str:
     """Return a path as a Compose file has it."""
-    parts = [each for each in (name, path) if each not in ("", ".")]
-    return "/".join(parts if name.partition("/")[0] == ".." else [".", *parts])
+    parts = [part for part in (name, path) if part not in ("", ".")]
+    if name.partition("/")[0] != "..":
+        parts.insert(0, ".")
+    return "/".join(parts)
 
 
 def _upload(client: Client, stack: str, upload: Upload) -> str:
@@ -104,7 +121,8 @@ def _archive_parts(scan: Scan) -> Iterator[Part]:
             elif file.is_symlink():
                 yield HEADER, entry_header(name, tarfile.SYMTYPE, mode, 0, now, link_text(file))
             else:
-                size, digest = 0 if path in scan.left_out else file.stat().st_size, hashlib.sha256()
+                size = 0 if path in scan.left_out else file.stat().st_size
+                digest = hashlib.sha256()
                 yield HEADER, entry_header(name, tarfile.REGTYPE, mode, size, now)
                 for part in content_parts(str(file), size):
                     digest.update(part[1])

@@ -1,4 +1,8 @@
-"""Finds the checkout that a folder belongs to."""
+"""Finds the checkout that a folder belongs to.
+
+Usually that is the nearest folder with a `.git`. But a hook that deploys after a push names its checkout in variables,
+and an unpacked archive has no repository at all, although its `.gitignore` still counts.
+"""
 
 from __future__ import annotations
 
@@ -21,36 +25,40 @@ class WorkTree(NamedTuple):
     @property
     def options(self) -> tuple[str, ...]:
         """Git then ignores `core.bare` and `core.worktree`, and doesn't check who owns the repository."""
-        return () if self.repository is None else (f"--git-dir={self.repository.own}", f"--work-tree={self.top}")
+        if self.repository is None:
+            return ()
+        return (f"--git-dir={self.repository.own}", f"--work-tree={self.top}")
 
 
 def work_tree_of(folder: Path) -> WorkTree | None:
     """Return the innermost checkout around a resolved folder that has a repository."""
     of_hook = _work_tree_of_variables()
-    for each in _possible_tops(folder):
-        if repository := git_folders(each):
-            return WorkTree(each, repository)
-        if of_hook is not None and of_hook.top == each:
+    for candidate in _possible_tops(folder):
+        if repository := git_folders(candidate):
+            return WorkTree(candidate, repository)
+        if of_hook is not None and of_hook.top == candidate:
             return of_hook
     return None
 
 
 def copy_around(folder: Path, project: Path) -> WorkTree | None:
     """Return the outermost folder whose rules count without a repository; None if there are no rules."""
-    tops = [each for each in _possible_tops(folder) if os.path.lexists(each / GIT)]
-    between = [each for each in folder.parents if each.is_relative_to(project)]
-    if any((each / IGNORE_RULES).exists() for each in (folder, *between, project)):
+    tops = [candidate for candidate in _possible_tops(folder) if os.path.lexists(candidate / GIT)]
+    between = [candidate for candidate in folder.parents if candidate.is_relative_to(project)]
+    if any((candidate / IGNORE_RULES).exists() for candidate in (folder, *between, project)):
         tops.append(project if folder.is_relative_to(project) else folder)
-    return WorkTree(min(tops, key=lambda each: len(each.parts))) if tops else None
+    if not tops:
+        return None
+    return WorkTree(min(tops, key=lambda top: len(top.parts)))
 
 
 def _possible_tops(folder: Path) -> list[Path]:
     tops = []
-    for each in (folder, *folder.parents):
-        if is_git_name(each.name):
+    for candidate in (folder, *folder.parents):
+        if is_git_name(candidate.name):
             # a repository's folder is no part of its checkout
             break
-        tops.append(each)
+        tops.append(candidate)
     return tops
 
 

@@ -1,4 +1,9 @@
-"""Decides which writable mounts get the project's files, and compares those with what the nodes have."""
+"""Decides which writable mounts get the project's files, and compares those with what the nodes have.
+
+If a deployment creates `./site` on a node, that folder is *filled*: it gets the checkout's files now, and their changes
+with each later deployment. A folder that was there before may have production's data, so Shoal only says that it
+differs, until `x-shoal-files` allows writing to it.
+"""
 
 from __future__ import annotations
 
@@ -62,9 +67,12 @@ class WritableMounts:
             for name, source in stack.relative_folders.items()
             if self._own_path(name) in project.relative_paths and is_data_folder(source)
         ]
-        answers = self._ask(questions) if questions else []
+        if not questions:
+            return
+        answers = self._ask(questions)
         for question in questions:
-            self._plan(question, [each for each in answers if each.source == question.source], question.source in new)
+            about_it = [answer for answer in answers if answer.source == question.source]
+            self._plan(question, about_it, is_new=question.source in new)
 
     def _own_path(self, name: str) -> str:
         return posixpath.normpath(posixpath.join(self._project.directory, name))
@@ -73,19 +81,21 @@ class WritableMounts:
         return msgspec.convert(self._current.compare_mounts(msgspec.to_builtins(questions)), list[MountAnswer])
 
     def _plan(self, question: MountQuestion, answers: list[MountAnswer], is_new: bool) -> None:
+        """Plan one mount. `answers`: from the nodes that have its path. The empty path in `choices` is all of it."""
         own = self._own_path(question.name)
         root, choices = Path(local_path(own)), _choices_within(self._stack.file_choices, own)
-        deployed = [each for each in deployed_files(self._current, question.name) if not each.is_mounted]
-        if root.exists() and not deployed and any(each.identity == _identity(root) for each in answers):
+        deployed = [sent for sent in deployed_files(self._current, question.name) if not sent.is_mounted]
+        if root.exists() and not deployed and any(answer.identity == _identity(root) for answer in answers):
             # the node mounts this very checkout
             return
         is_created = is_new and question.source not in self._current.bound_paths()
         is_allowed = question.source in self._stack.filled_paths or choices.get("") in (SEND, PROJECT)
         is_filled = is_created or is_allowed or bool(deployed)
-        self.filled += [question.source] if is_filled else []
+        if is_filled:
+            self.filled.append(question.source)
         forced = [path for path, choice in choices.items() if choice != NODE]
         scan = Scan(root, Path(local_path(self._project.directory)), Form.WRITABLE, forced)
-        question = replace(question, winners={path: each for path, each in choices.items() if each != SEND})
+        question = replace(question, winners={path: choice for path, choice in choices.items() if choice != SEND})
         if not root.exists():
             self._keep_deployed(question, scan, deployed)
         elif is_filled:
@@ -104,12 +114,14 @@ class WritableMounts:
             self.warnings.append(self._remark(question, text))
 
     def _fill(self, question: MountQuestion, scan: Scan, answers: list[MountAnswer], deployed: list[SentFiles]) -> None:
+        """Plan the upload for a filled mount, and note what is left out of it or conflicts with a node's files."""
         name = question.name
         if not scan.read():
             text = f"{shown(name)} can't be sent: {TOO_LARGE}; let git ignore its data, and use `shoal volume import`"
             self.obstacles.append(self._remark(question, text))
             return
-        if left_out := {path: why for path, why in scan.left_out.items() if winner_of(path, question.winners) != NODE}:
+        left_out = {path: why for path, why in scan.left_out.items() if winner_of(path, question.winners) != NODE}
+        if left_out:
             self.warnings.append(self._remark(question, _left_out_text(name, left_out, scan.repositories)))
         if deployed:
             self._protect_repositories(question, scan, scan.repositories & left_out.keys())
@@ -120,12 +132,21 @@ class WritableMounts:
         self.warnings += [self._remark(question, text) for text in content.warnings]
         if outdated := self._current.nodes_without_files():
             text = f"{shown(name)} can't get the project's files before you upgrade {listed(outdated)}"
-            (self.obstacles if deployed or scan.root.is_file() else self.warnings).append(self._remark(question, text))
+            # a new folder can start empty, but deployed files would become outdated, and a single file be missing
+            if deployed or scan.root.is_file():
+                self.obstacles.append(self._remark(question, text))
+            else:
+                self.warnings.append(self._remark(question, text))
             return
         # Other nodes may have a copy that a move has left behind. One without a ledger has yet to start a task.
         homes = self._current.nodes_of([service for service, _ in self._users(question)])
-        is_news = all(each.content != files.content for each in deployed)
-        asked = [each for each in answers if (not homes or each.node in homes) and (each.buckets or is_news)]
+        is_news = all(sent.content != files.content for sent in deployed)
+        asked = []
+        for answer in answers:
+            is_in_use = not homes or answer.node in homes
+            has_ledger = bool(answer.buckets)
+            if is_in_use and (has_ledger or is_news):
+                asked.append(answer)
         conflicts = self._conflicts(question, scan, asked)
         if conflicts and self._settles_conflicts:
             # The content stays the same, so that the next deployment restarts nothing when it drops these choices.
@@ -140,13 +161,15 @@ class WritableMounts:
         """Note and return the paths that both sides have changed. A node names only a few at a time."""
         nodes: dict[str, str] = {}
         while len(nodes) < MAX_SETTLED_CONFLICTS:
+            # pretend that the known ones are settled, to be told the next
             rest = replace(question, winners=question.winners | dict.fromkeys(nodes, PROJECT))
             answers = self._differences(rest, scan.files, asked)
             found = {path: answer.node for answer in answers for path in answer.conflicts if path not in nodes}
             if not found:
                 break
             nodes |= found
-        if not (paths := sorted(nodes)):
+        paths = sorted(nodes)
+        if not paths:
             return []
         (service, target), *_ = self._users(question)
         names = [shown(question.name, path) for path in paths]
@@ -169,8 +192,9 @@ class WritableMounts:
         if question.source not in self._current.bound_paths() or choice in (SEND, PROJECT):
             return True
         # In use already, perhaps by a database. Shoal 0.6 has sent nothing for it, and an upgrade must restart nothing.
-        missing = {path for each in self._differences(question, scan.files, None) for path in each.different}
-        if choice != NODE and (paths := [shown(question.name, path) for path in sorted(missing | with_rights)]):
+        missing = {path for answer in self._differences(question, scan.files, None) for path in answer.different}
+        paths = [shown(question.name, path) for path in sorted(missing | with_rights)]
+        if choice != NODE and paths:
             name = shown(question.name)
             text = (
                 f"the node's {name} is in use, and may lack the folders, owners or modes of "
@@ -182,12 +206,14 @@ class WritableMounts:
 
     def _protect_repositories(self, question: MountQuestion, scan: Scan, paths: set[str]) -> None:
         """The node would delete the files that it once got, and so break a repository to which people have pushed."""
-        buckets = buckets_of(scan.files) if paths else []
+        if not paths:
+            return
+        buckets = buckets_of(scan.files)
         for path in sorted(paths):
             head = posixpath.join(path, "HEAD")
             number = bucket_of(head)
             answers = self._ask([replace(question, buckets=(number,), files=buckets[number])])
-            if any(head in each.different for each in answers):
+            if any(head in answer.different for answer in answers):
                 name = shown(question.name, path)
                 text = (
                     f"{name} is a git repository, which is no longer sent unasked, and its node would delete it; add "
@@ -201,8 +227,10 @@ class WritableMounts:
         name = shown(question.name)
         files = {path: text for path, text in scan.files.items() if path not in scan.left_out and scan.has_files}
         answers = self._differences(question, files, None)
-        if different := sorted({shown(question.name, path) for each in answers for path in each.different}):
-            what = f"{listed(different, PATHS_NAMED)} differ{'s' * (len(different) == 1)} from {question.source}"
+        different = sorted({shown(question.name, path) for answer in answers for path in answer.different})
+        if different:
+            verb = "differs" if len(different) == 1 else "differ"
+            what = f"{listed(different, PATHS_NAMED)} {verb} from {question.source}"
         elif IGNORED in scan.left_out.values() and not files:
             what = f"git ignores the files of {name}, and they may differ from {question.source}"
         else:
@@ -216,16 +244,24 @@ class WritableMounts:
     def _differences(
         self, question: MountQuestion, files: Mapping[str, str], known: list[MountAnswer] | None
     ) -> Iterator[MountAnswer]:
-        """Yield the answers about the files that these nodes may not have got yet; with None, of all about all."""
+        """Yield what nodes say about the files that they may not have got yet.
+
+        `known`: the first answers of the nodes that count, whose digests show which buckets of files they have already.
+        With None, all nodes are asked about all files.
+        """
         buckets = buckets_of(files)
         due = [number for number, bucket in enumerate(buckets) if _is_due(number, bucket, known)]
-        step = max(FILES_PER_REQUEST * len(buckets) // max(len(files), 1), 1)
-        for numbers in (due[start : start + step] for start in range(0, len(due), step)):
+        buckets_per_request = max(FILES_PER_REQUEST * len(buckets) // max(len(files), 1), 1)
+        for start in range(0, len(due), buckets_per_request):
+            numbers = due[start : start + buckets_per_request]
             some = {path: text for number in numbers for path, text in buckets[number].items()}
             answers = self._ask([replace(question, buckets=tuple(numbers), files=some)])
-            yield from (each for each in answers if known is None or any(each.node == one.node for one in known))
+            for answer in answers:
+                if known is None or any(answer.node == first.node for first in known):
+                    yield answer
 
     def _users(self, question: MountQuestion) -> list[tuple[str, str]]:
+        """Return the services that have a mount, each with its target."""
         mounts = ((name, mount) for name, spec in self._stack.services.items() for mount in bind_mounts(spec))
         return [(name, mount["Target"]) for name, mount in mounts if mount["Source"] == question.source]
 
@@ -234,9 +270,16 @@ class WritableMounts:
 
 
 def _is_due(number: int, bucket: Mapping[str, str], known: list[MountAnswer] | None) -> bool:
+    """Whether a bucket of files must be compared with some node's."""
     if known is None:
         return bool(bucket)
-    return any(each.buckets[number] != digest_of(bucket) if each.buckets else bucket for each in known)
+    for answer in known:
+        if answer.buckets:
+            if answer.buckets[number] != digest_of(bucket):
+                return True
+        elif bucket:
+            return True  # without a ledger, the node may lack any file
+    return False
 
 
 def _identity(root: Path) -> str:
@@ -251,12 +294,17 @@ def _choices_within(choices: Mapping[str, str], folder: str) -> dict[str, str]:
 
 
 def _left_out_text(name: str, left_out: Mapping[str, str], repositories: set[str]) -> str:
-    by_reason = {why: [shown(name, path) for path in left_out if left_out[path] == why] for why in left_out.values()}
+    by_reason: dict[str, list[str]] = {}
+    for path, why in left_out.items():
+        by_reason.setdefault(why, []).append(shown(name, path))
     parts = [f"{listed(paths, PATHS_NAMED)} ({why})" for why, paths in by_reason.items()]
     ways = []
-    if ignored := by_reason.get(IGNORED) or by_reason.get(NO_GIT):
-        ways.append(f"`{KEY}: {{{ignored[0] if len(ignored) == 1 else shown(name)}: {SEND}}}` in the file sends it")
-    if named := sorted(repositories & left_out.keys()):
+    ignored = by_reason.get(IGNORED) or by_reason.get(NO_GIT)
+    if ignored:
+        to_name = ignored[0] if len(ignored) == 1 else shown(name)
+        ways.append(f"`{KEY}: {{{to_name}: {SEND}}}` in the file sends it")
+    named = sorted(repositories & left_out.keys())
+    if named:
         ways.append(f"`{KEY}: {{{shown(name, named[0])}: {SEND}}}` sends a repository")
     if DATABASE in by_reason:
         ways.append("`shoal volume import` brings a database")
