@@ -1,4 +1,8 @@
-"""Lets the ledgers of a folder, and of the mounts inside it, travel beside its data in moves and backups."""
+"""Lets the ledgers of a folder, and of the mounts inside it, travel beside its data in moves and backups.
+
+Without its ledger, a folder that has moved would seem to have only files of its service. The next change of one of them
+in the project would then be a conflict.
+"""
 
 from __future__ import annotations
 
@@ -69,7 +73,9 @@ def _ledgers_within(directory: Path, folder: str) -> Iterator[tuple[Path, str]]:
     for file in sorted(directory.glob(_LEDGER_NAMES)):
         if file.name == ledger_name(folder):
             yield file, folder
-        elif (source := _source_of(file)).is_relative_to(folder) and ".." not in source.parts:
+            continue
+        source = _source_of(file)
+        if source.is_relative_to(folder) and ".." not in source.parts:
             yield file, str(source)
 
 

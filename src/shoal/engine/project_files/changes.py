@@ -1,4 +1,8 @@
-"""Finds what must be written to a mount or deleted from it, and then does that."""
+"""Finds what must be written to a mount or deleted from it, and then does that.
+
+Tasks may be writing there in between. So each change notes what was `found`, and a file that has become something else
+by then is left as it is.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +20,7 @@ class Change(NamedTuple):
     """`found` and `wanted` are signatures, or None for nothing. `is_new`: Shoal has never put anything at this path."""
 
     path: str
-    step: FileAction
+    action: FileAction
     found: str | None
     wanted: str | None
     owner: Owner
@@ -38,20 +42,27 @@ def find_changes(
         if parent in missing:
             found, new_owner = None, missing[parent]
         else:
-            found = tree.signature(path)
-            like = (tree.status(path) or tree.status(parent)) if ledger.is_claimed else None
-            new_owner = (like.st_uid, like.st_gid) if like else owner
+            found, new_owner = tree.signature(path), owner
+            if ledger.is_claimed:
+                # the service may have given its files to another user, who must be able to write the new ones too
+                status = tree.status(path) or tree.status(parent)
+                if status is not None:
+                    new_owner = (status.st_uid, status.st_gid)
         if found is None:
             missing[path] = new_owner
         winner = winner_of(path, winners) if winners else ""
-        step = action_for(ledger, path, wanted.get(path), found, winner)
-        changes.append(Change(path, step, found, wanted.get(path), new_owner, winner, path not in ledger.sent))
+        action = action_for(ledger, path, wanted.get(path), found, winner)
+        changes.append(Change(path, action, found, wanted.get(path), new_owner, winner, path not in ledger.sent))
     return changes
 
 
 def entries_of(changes: Iterable[Change]) -> dict[str, Entry]:
     """Return what the changes write, by path."""
-    return {each.path: (each.wanted, each.owner) for each in changes if each.step == FileAction.WRITE and each.wanted}
+    return {
+        change.path: (change.wanted, change.owner)
+        for change in changes
+        if change.action == FileAction.WRITE and change.wanted
+    }
 
 
 def apply_changes(tree: Tree, changes: Iterable[Change], staged: Tree, origin: Path) -> list[str]:
@@ -73,9 +84,10 @@ def _is_new_folder(change: Change) -> bool:
 
 
 def _apply(tree: Tree, change: Change, staged: Tree, origin: Path) -> bool:
+    """Make one change. Return False if the node keeps another version than it should have."""
     path, found, wanted = change.path, change.found, change.wanted
-    if change.step in (FileAction.KEEP, FileAction.CONFLICT):
-        return change.step == FileAction.KEEP
+    if change.action in (FileAction.KEEP, FileAction.CONFLICT):
+        return change.action == FileAction.KEEP
     changes_kind = found is not None and (content_of(found) == FOLDER) != (content_of(wanted) == FOLDER)
     try:
         if wanted is None or changes_kind:

@@ -1,4 +1,11 @@
-"""One file or folder on this node that has the files of a project, with the ledger of what Shoal has put there."""
+"""One file or folder on this node that has the files of a project, with the ledger of what Shoal has put there.
+
+A folder such as `./site` has both the project's code and the uploads of its visitors. A release must replace the code
+and leave the rest, and only the ledger tells which is which.
+
+Before a deployment, `answer` reports conflicts. `prepare` copies the new files while the old task still runs, and
+`fill` puts them in place.
+"""
 
 from __future__ import annotations
 
@@ -82,7 +89,9 @@ class FilledMount:
         """Return what changes when a restore, an import or a person replaces the folder; empty if it has nothing."""
         status = self._tree.status()
         is_empty = self._is_folder() and self._tree.names_in("") in ([], [self._nearby_name])
-        return "" if status is None or is_empty else str(status.st_ino)
+        if status is None or is_empty:
+            return ""
+        return str(status.st_ino)
 
     def _is_folder(self) -> bool:
         status = self._tree.status()
@@ -98,6 +107,7 @@ class FilledMount:
         return self._is_current(self.ledger(), filling)
 
     def _is_current(self, ledger: Ledger, filling: Filling) -> bool:
+        """Whether this very folder has these files, or those of a later release, which an old task must not undo."""
         is_applied = ledger.content == filling.files.content or ledger.created_at_ns > filling.created_at_ns
         return is_applied and ledger.describes(self._identity())
 
@@ -107,18 +117,19 @@ class FilledMount:
             return None
         ledger, status, asked = self.ledger(), self._source.stat(), set(question.buckets)
         sent = {path: text for path, text in ledger.sent.items() if bucket_of(path) in asked}
-        found = {path: self._tree.signature(path) for path in sorted(changed_paths(sent, question.files))}
-        steps = {
-            path: action_for(ledger, path, question.files.get(path), text, winner_of(path, question.winners))
-            for path, text in found.items()
-        }
-        different = [path for path, text in found.items() if content_of(text) != content_of(question.files.get(path))]
+        different, conflicts = [], []
+        for path in sorted(changed_paths(sent, question.files)):
+            found, wanted = self._tree.signature(path), question.files.get(path)
+            if content_of(found) != content_of(wanted):
+                different.append(path)
+            if action_for(ledger, path, wanted, found, winner_of(path, question.winners)) == FileAction.CONFLICT:
+                conflicts.append(path)
         return MountAnswer(
             source=question.source,
             identity=f"{status.st_dev}:{status.st_ino}:{status.st_ctime_ns}",
             buckets=tuple(map(digest_of, buckets_of(ledger.sent))) if ledger.sent and not asked else (),
             different=tuple(different[:MAX_PATHS_NAMED]),
-            conflicts=tuple(path for path, step in steps.items() if step == FileAction.CONFLICT)[:MAX_PATHS_NAMED],
+            conflicts=tuple(conflicts[:MAX_PATHS_NAMED]),
         )
 
     def prepare(self, filling: Filling, origin: Path, owner: Owner) -> None:
@@ -174,8 +185,10 @@ class FilledMount:
         return replace(ledger, owners=owners)
 
     def _take_prepared(self, before: Ledger, filling: Filling, origin: Path, owner: Owner) -> Prepared:
+        """Return what was prepared for these files. If nothing was, list them, and for a first fill copy them all."""
         content = filling.files.content
-        if (prepared := self._staging.take(content)) is not None:
+        prepared = self._staging.take(content)
+        if prepared is not None:
             return prepared
         if not before.sent and self._staging.can_serve(self._source):
             return self._staging.copy_everything(content, origin, owner)
@@ -191,6 +204,7 @@ class FilledMount:
         is_claimed = (before.is_claimed or not before.sent) and bool(identity)
         own = with_own(before.own, {path: wanted[path] for path in due & wanted.keys()})
         ledger = replace(before, own=own, is_claimed=is_claimed)
+        # a folder that is missing or empty gets everything, whatever it once had
         basis = ledger if identity else Ledger()
         return ledger, find_changes(self._tree, basis, due, wanted, winners, owner)
 
@@ -208,27 +222,28 @@ class FilledMount:
             self._staging.discard()
         # A conflict stays one for the next deployment. Without a ledger, only the node has changed the file.
         sent = wanted | {path: before.sent.get(path, UNSETTLED) for path in left if before.sent}
-        gone = ledger.own.keys() - sent.keys()
         updated = replace(
             ledger,
             content=filling.files.content,
             identity=self._identity(),
             created_at_ns=filling.created_at_ns,
             sent=sent,
-            own={path: each for path, each in ledger.own.items() if path not in gone} if gone else ledger.own,
+            own={path: contents for path, contents in ledger.own.items() if path in sent},
             left=tuple(left[:MAX_PATHS_NAMED]),
             has_arrived=False,
             settlements=settlements_after(before, filling.files),
         )
-        return updated, {change.path for change in changes if change.step == FileAction.WRITE}.difference(left)
+        return updated, {change.path for change in changes if change.action == FileAction.WRITE}.difference(left)
 
     def _write(self, changes: list[Change], prepared: Prepared, origin: Path) -> list[str]:
         """Apply the changes and flush them. Return the paths at which the node keeps another version."""
         inside, beside = self._tree.inside(self._nearby_name), self._tree.beside(self._nearby_name)
         if self._staging.can_serve(self._source):
             staged, copies = self._staging.tree, prepared.copies
+        elif self._is_folder():
+            staged, copies = inside, {}
         else:
-            staged, copies = inside if self._is_folder() else beside, {}
+            staged, copies = beside, {}
         for remains in (inside, beside):
             remains.remove_all()
         try:
@@ -236,7 +251,7 @@ class FilledMount:
                 stage(staged, entries_of(changes), copies, origin)
             except NotADirectoryError:
                 # the service has put a file or a link on the way to the mount
-                return [change.path for change in changes if change.step != FileAction.KEEP]
+                return [change.path for change in changes if change.action != FileAction.KEEP]
             left = apply_changes(self._tree, changes, staged, origin)
         finally:
             staged.remove_all()

@@ -29,7 +29,8 @@ def files_at(origin: Path) -> Listing:
     while waiting:
         path, location = waiting.pop()
         mode = os.lstat(location).st_mode
-        if (found := _signature_of(path, location, mode)) is not None:
+        found = _signature_of(path, location, mode)
+        if found is not None:
             files[path] = found
         is_exact = is_exact and found is not None and mode_of(found) == stat.S_IMODE(mode)
         if stat.S_ISDIR(mode):

@@ -1,4 +1,8 @@
-"""Lets one thread at a time write to a folder, to those inside it and to those around it."""
+"""Lets one thread at a time write to a folder, to those inside it and to those around it.
+
+A lock for the whole node would let one large fill hold up every start. `/srv/shop` waits for `/srv/shop/conf`, but not
+for `/srv/blog`.
+"""
 
 from __future__ import annotations
 

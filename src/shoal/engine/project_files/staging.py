@@ -82,7 +82,7 @@ class Staging:
 
     def can_serve(self, source: Path) -> bool:
         """Whether a rename can bring files from here to `source`, with the rights that they would have got there."""
-        folder = next(each for each in (source, *source.parents) if each.is_dir())
+        folder = next(path for path in (source, *source.parents) if path.is_dir())
         with suppress(OSError):
             if _DEFAULT_ACL in os.listxattr(folder):
                 return False
@@ -99,7 +99,8 @@ def stage(tree: Tree, entries: Mapping[str, Entry], copies: Mapping[str, Entry],
     for path in entries.keys() & copies.keys():
         if entries[path] != copies[path]:
             tree.give(path, entries[path][1])
-    if lacking := {path: entry for path, entry in entries.items() if path not in copies}:
+    lacking = {path: entry for path, entry in entries.items() if path not in copies}
+    if lacking:
         tree.create(lacking, origin)
         tree.flush()
 

@@ -1,4 +1,8 @@
-"""Reads and writes below a mount's source without following links, which a service may put anywhere at any time."""
+"""Reads and writes below a mount's source without following links, which a service may put anywhere at any time.
+
+The daemon is root. If a service replaced `conf` by a link to `/etc`, writing `conf/passwd` by its path would change the
+host. So each folder on the way is opened by itself, and a link there is an error.
+"""
 
 from __future__ import annotations
 
@@ -35,6 +39,7 @@ class Tree:
 
     @contextmanager
     def _parent(self, path: str, *, creates: bool = False) -> Iterator[tuple[int, str]]:
+        """Open the folder that has a path, and yield its descriptor with the last name. The empty path is the tree."""
         *folders, name = parts = (*self._parts, *(path.split("/") if path else ()))
         if not {"", ".", ".."}.isdisjoint(parts) or "\0" in path:
             raise NotADirectoryError(errno.ENOTDIR, "it is outside the folder", path)
@@ -58,7 +63,9 @@ class Tree:
         return None
 
     def signature(self, path: str) -> str | None:
-        if (status := self.status(path)) is None:
+        """Return the signature of what is at a path; None if nothing is."""
+        status = self.status(path)
+        if status is None:
             return None
         with self._parent(path) as (parent, name):
             if stat.S_ISLNK(status.st_mode):
@@ -67,12 +74,13 @@ class Tree:
             if not stat.S_ISREG(status.st_mode):
                 return signature(status.st_mode) if stat.S_ISDIR(status.st_mode) else _OTHER
             with os.fdopen(os.open(name, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK, dir_fd=parent), "rb") as file:
-                is_regular = stat.S_ISREG(os.fstat(file.fileno()).st_mode)
-                return (
-                    signature(status.st_mode, hashlib.file_digest(file, "sha256").hexdigest()) if is_regular else _OTHER
-                )
+                # it may have been replaced since the first look
+                if not stat.S_ISREG(os.fstat(file.fileno()).st_mode):
+                    return _OTHER
+                return signature(status.st_mode, hashlib.file_digest(file, "sha256").hexdigest())
 
     def names_in(self, path: str) -> list[str]:
+        # the parent of any name in a folder is that folder
         with self._parent(f"{path}/any".lstrip("/")) as (folder, _):
             return sorted(os.listdir(folder))  # noqa: PTH208
 
@@ -152,6 +160,7 @@ class Tree:
                     os.unlink(TEMPORARY, dir_fd=parent)
 
     def _replace(self, path: str, found: str | None, copy: tuple[int, str], place: tuple[int, str]) -> bool:
+        """Rename a copy to its place, if that still has what was `found`. Both are a folder's descriptor and a name."""
         # other users of the folder may be running
         if self.signature(path) != found:
             return False

@@ -1,4 +1,7 @@
-"""Plans what clients ask of a stack's history: to begin a deployment, and to end its writes."""
+"""Plans the beginning of a deployment, which its client asks for before its first write.
+
+If deployment 5 has no verdict yet when 6 begins, 6 replaces it, and also answers for the services that 5 has written.
+"""
 
 from __future__ import annotations
 
@@ -33,7 +36,9 @@ def plan_beginning(view: View, stack: str, start: DeploymentStart, actor: str, n
         undoes_failure=start.undoes_failure and history.has_services(view, stack),
         watched=start.services,
         to_prune={
-            each.spec.name: each.id for each in history.services_of(view, stack) if each.spec.name in start.to_prune
+            service.spec.name: service.id
+            for service in history.services_of(view, stack)
+            if service.spec.name in start.to_prune
         },
     )
     never_worked, cut_short = list[str](), None
@@ -68,6 +73,7 @@ def plan_beginning(view: View, stack: str, start: DeploymentStart, actor: str, n
 
 
 def new_record(view: View, stack: str, names: tuple[str, ...], author: str, now_ns: int) -> StackDeployment:
+    """Return a record that also has the last stable spec of each service whose present release is still on trial."""
     record = history.new_deployment(view, stack, names, author[:MAX_TEXT_CHARACTERS], now_ns)
     for service in filter(None, map(view.service_named, names)):
         # a run in progress looks like an update, but it is no release on trial

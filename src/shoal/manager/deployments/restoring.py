@@ -154,7 +154,8 @@ class Restoring:
             if is_rollback(service) and (rollout := stored_rollout(service)):
                 reason = failure.reason if service.spec.name == failure.service else failure.text
                 cause = f"with deployment {number}: {reason}"
-                self._add([storing(service, replace(rollout, cause=cause))] if not rollout.cause else [])
+                if not rollout.cause:
+                    self._add([storing(service, replace(rollout, cause=cause))])
                 return
 
     def accept(self, names: Iterable[str]) -> None:
@@ -190,6 +191,7 @@ def _actions(view: View, step: RollbackStep, service: Service | None) -> list[Ac
 def _undo(
     view: View, name: str, change: ServiceChange, new_id: Callable[[], str], now_ns: int
 ) -> tuple[RollbackStep, Service | None]:
+    """Return what happens to a service on the way back, and the service to be written, if any."""
     service, spec = view.service_named(name), change.before
     kept = RollbackStep(name=name, outcome="kept")
     if spec is None:
@@ -234,20 +236,24 @@ def _undo(
 
 def _without_released_ports(service: Service, spec: ServiceSpec) -> Endpoint:
     """The allocator would release them a moment later, but another service may take them in the same entry."""
-    before, after = (
-        {port.published_port for port in (each.endpoint_spec.ports if each.endpoint_spec else ())}
-        for each in (service.spec, spec)
-    )
-    kept = tuple(port for port in service.endpoint.ports if port.published_port not in before - after)
+    released = _published_ports(service.spec) - _published_ports(spec)
+    kept = tuple(port for port in service.endpoint.ports if port.published_port not in released)
     return replace(service.endpoint, ports=kept)
+
+
+def _published_ports(spec: ServiceSpec) -> set[int]:
+    if spec.endpoint_spec is None:
+        return set()
+    return {port.published_port for port in spec.endpoint_spec.ports}
 
 
 def unused_project_files(view: View, stack: str) -> list[Action]:
     """Return the removals of a stack's project files that no revision and no recorded deployment has."""
-    sent = [each for each in view.find(Secret) if PROJECT_FILE_LABEL in each.spec.labels]
-    unused = {each.id for each in sent if each.spec.labels.get(NAMESPACE_LABEL) == stack}
+    sent = [secret for secret in view.find(Secret) if PROJECT_FILE_LABEL in secret.spec.labels]
+    unused = {secret.id for secret in sent if secret.spec.labels.get(NAMESPACE_LABEL) == stack}
     if unused:
-        previous = (each.previous_spec for each in view.services())
-        for spec in (*(each.spec for each in view.find(Revision)), *previous, *history.recorded_specs(view)):
+        previous = (service.previous_spec for service in view.services())
+        of_revisions = (revision.spec for revision in view.find(Revision))
+        for spec in (*of_revisions, *previous, *history.recorded_specs(view)):
             unused -= versions_of(view, spec).keys()
-    return [Remove(kind="secret", id=each) for each in sorted(unused)]
+    return [Remove(kind="secret", id=secret_id) for secret_id in sorted(unused)]

@@ -59,7 +59,7 @@ def plan_rollback(
         actions += history.plan_state(view, last, replace(state, is_unreported=False))
     number = record.number if record.changes else last.number
     if record.changes:
-        restored = next((each for each in stored if each.number == target.number), record)
+        restored = next((deployment for deployment in stored if deployment.number == target.number), record)
         actions += history.plan_storing(view, _as_rollback(view, record, restored, target, runs, now_ns))
     steps = tuple(
         _with_remarks(view, stored, [*_with_old_changes(restoring.steps, target), *_left_out_steps(stack, target)])
@@ -76,7 +76,9 @@ def plan_rollback(
 
 def _single_runs(view: View, stack: str, now_ns: int) -> tuple[str, ...]:
     services = history.services_of(view, stack)
-    return tuple(each.spec.name for each in services if as_observed(view, each, now_ns).kind == ServiceKind.ONE_SHOT)
+    return tuple(
+        service.spec.name for service in services if as_observed(view, service, now_ns).kind == ServiceKind.ONE_SHOT
+    )
 
 
 def _withdraw_later_releases(
@@ -85,11 +87,11 @@ def _withdraw_later_releases(
     *earlier, last = stored
     restoring.withdraw_payloads(last.state.watched)
     # a migration of an undone deployment isn't among the changes, and stays withdrawn
-    passed = [each for each in earlier if each.number <= target.number and each.state.was_live]
+    passed = [deployment for deployment in earlier if deployment.number <= target.number and deployment.state.was_live]
     withdrawn = [
-        each.spec.name
-        for each in history.services_of(view, last.stack)
-        if each.is_withdrawn and not _was_written_by(passed, each.spec)
+        service.spec.name
+        for service in history.services_of(view, last.stack)
+        if service.is_withdrawn and not _was_written_by(passed, service.spec)
     ]
     unreturned = [*withdrawn, *(step.name for step in restoring.steps if step.is_refused)]
     single_runs = [name for name in unreturned if name in runs or name in withdrawn]
@@ -145,7 +147,9 @@ def _with_remarks(view: View, stored: Sequence[StackDeployment], steps: Sequence
             by_name[name] = replace(step, warnings=(*step.warnings, warning))
     removed = [view.service_named(step.name) for step in steps if step.outcome == "removed"]
     if any(service is not None and has_clients(service.spec) for service in removed):
-        earlier = {name: change.before for each in stored for name, change in each.changes.items() if change.before}
+        earlier = {
+            name: change.before for deployment in stored for name, change in deployment.changes.items() if change.before
+        }
         for step in steps:
             if step.outcome == "created" and step.name in earlier and has_clients(earlier[step.name]):
                 warning = "its routes and ports don't answer until it works"
@@ -177,5 +181,5 @@ def _left_out_steps(stack: str, target: StackTarget) -> list[RollbackStep]:
 
 def _was_written_by(deployments: Sequence[StackDeployment], spec: ServiceSpec) -> bool:
     """Whether the last of these deployments to change a service has given it this spec."""
-    written = [each.changes[spec.name].after for each in deployments if spec.name in each.changes]
+    written = [deployment.changes[spec.name].after for deployment in deployments if spec.name in deployment.changes]
     return bool(written) and history.is_same(written[-1], spec)

@@ -35,22 +35,26 @@ def next_step(
 ) -> list[Action]:
     if head.state.phase == DeploymentPhase.UNDOING:
         return _undo(view, history.with_specs(view, head), new_id, now_ns)
-    is_lost = head.state.phase == DeploymentPhase.WRITING and not has_client
-    state = (
-        state_after_interruption(head.state, LOST_CLIENT, now_ns) if is_lost else state_with_verdict(view, head, now_ns)
-    )
+    if head.state.phase == DeploymentPhase.WRITING and not has_client:
+        state = state_after_interruption(head.state, LOST_CLIENT, now_ns)
+    else:
+        state = state_with_verdict(view, head, now_ns)
     may_prune = state.phase == DeploymentPhase.LIVE or (
         state.phase == DeploymentPhase.FAILED and may_prune_despite_failure(view, replace(head, state=state), now_ns)
     )
     if may_prune and state.to_prune:
         pruned, removals = plan_pruning(view, history.with_specs(view, head), now_ns)
         return [*history.plan_state(view, pruned, replace(state, to_prune={})), *removals]
-    return [] if state == head.state else history.plan_state(view, history.with_specs(view, head), state)
+    if state == head.state:
+        return []
+    return history.plan_state(view, history.with_specs(view, head), state)
 
 
 def _undo(view: View, deployment: StackDeployment, new_id: Callable[[], str], now_ns: int) -> list[Action]:
+    """Plan one round of an undo. Rounds follow until all services have returned, and have a verdict."""
     state, target = deployment.state, automatic_target(view, deployment)
-    if not history.has_services(view, deployment.stack) and any(each.after for each in target.changes.values()):
+    if not history.has_services(view, deployment.stack) and any(change.after for change in target.changes.values()):
+        # somebody has removed the stack, which must not come back
         return history.plan_state(view, deployment, advance(state, Event.FAIL, now_ns))
     failure = state.failure or DeploymentFailure(reason="")
     of_culprit = target.changes.get(failure.service)
@@ -68,10 +72,12 @@ def _undo(view: View, deployment: StackDeployment, new_id: Callable[[], str], no
         state, returns_to=target.number, returned=(*state.returned, *returned), kept=state.kept | undoing.kept | refused
     )
     unreturned = target.changes.keys() - state.returned
-    has_been_live = any(each.state.was_live for each in history.heads_of(view, deployment.stack))
+    has_been_live = any(head.state.was_live for head in history.heads_of(view, deployment.stack))
     single_runs = [name for name, reason in state.kept.items() if reason == RUNS_ONCE and has_been_live]
     # the migration of an earlier undo stays withdrawn if this deployment hasn't written it
-    single_runs += [each.spec.name for each in history.services_of(view, deployment.stack) if each.is_withdrawn]
+    single_runs += [
+        service.spec.name for service in history.services_of(view, deployment.stack) if service.is_withdrawn
+    ]
     restoring.withdraw(deployment.stack, unreturned, single_runs)
     if not deployment.state.returned and failure.service not in state.kept:
         restoring.blame(failure, returned, deployment.number)
@@ -81,4 +87,6 @@ def _undo(view: View, deployment: StackDeployment, new_id: Callable[[], str], no
         if lost := lost_entrance(view, target.changes, state.kept):
             obstacles.append(f"{lost}; `shoal rollback --to {target.number} {deployment.stack}` returns it")
         state = state_after_undoing(view, replace(deployment, state=state), "; ".join(obstacles), now_ns)
-    return restoring.actions + ([] if state == deployment.state else history.plan_state(view, deployment, state))
+    if state == deployment.state:
+        return restoring.actions
+    return restoring.actions + history.plan_state(view, deployment, state)
