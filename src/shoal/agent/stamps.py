@@ -10,7 +10,7 @@ from typing import NamedTuple
 import structlog
 
 from shoal.core.data.copies.earlier_stamps import as_loaded, as_saved
-from shoal.core.data.copies.stamps import Occasion, begins_generation, checked, leaves_mark, next_generation
+from shoal.core.data.copies.stamps import Occasion, begins_generation, leaves_mark, next_generation, with_present_damage
 from shoal.core.services.data_sources import MAX_VOLUMES_REPORTED, is_part_of
 from shoal.engine.protocol import Engine
 from shoal.errors import Conflict, NotFound
@@ -143,7 +143,7 @@ class DataStamps:
         local = before or LocalStamp(source=source)
         found = await self._disk.inspect(source, self._mounts_of(source, writers), local.settled_write.path)
         if before is not None:
-            local = checked(before, found, self._disk.daemon_id, bool(writers))
+            local = with_present_damage(before, found, self._disk.daemon_id, bool(writers))
         local = replace(local, is_in_use=occasion == Occasion.START or len(writers) > (occasion == Occasion.END))
         if begins_generation(local, found, occasion):
             local = next_generation(local, found, occasion, service_id, now_ns)

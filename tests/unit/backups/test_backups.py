@@ -308,5 +308,5 @@ def test_a_slot_that_has_lost_its_data_is_not_backed_up_until_that_is_settled(re
     assert readiness(swarm.view, swarm.subject, swarm.service("s-db"), replace(swarm.state, is_by_hand=True)).node_id
     ids = {"source_id": "n2", "target_id": "n2", "slots": (("db", 1),), "snapshots": {"data": "1"}}
     restore = Move(id="r", volumes=("data",), started_at_ns=swarm.now_ns, **ids)
-    swarm.apply(*steps.completing(swarm.view, restore, swarm.node("n2"), swarm.now_ns))
+    swarm.apply(*steps.plan_completion(swarm.view, restore, swarm.node("n2"), swarm.now_ns))
     assert swarm.ready().node_id == "n2"

@@ -11,7 +11,7 @@ from shoal.cli.volumes.compression import compressed
 from shoal.cli.volumes.sources import open_source
 from shoal.core.data.backups.imports import new_import
 from shoal.core.data.volumes.moves.outcome import MAX_EARLY_FAILURES, restart_error
-from shoal.core.data.volumes.moves.requests import beginning
+from shoal.core.data.volumes.moves.requests import plan_new_move
 from shoal.core.data.volumes.stack_removal import stack_volumes
 from shoal.engine.images.layers.compression import compression_of
 from shoal.engine.volumes.transfer.archives import unpack_volume
@@ -29,7 +29,7 @@ OF_SHOP = {NAMESPACE_LABEL: "shop"}
 
 def begin(swarm, *volumes, node=""):
     move = new_import(swarm.view, swarm.new_id(), volumes, swarm.view.node(node), swarm.now_ns)
-    swarm.apply(*beginning(swarm.view, move))
+    swarm.apply(*plan_new_move(swarm.view, move))
     return move
 
 

@@ -110,14 +110,14 @@ def test_a_repository_is_created_once_and_its_loss_voids_its_backups(address: st
     assert known.may_create(swarm.view, repository, swarm.state)
     swarm.end()
     assert not known.may_create(swarm.view, repository, swarm.state), "an earlier release has saved there"
-    swarm.apply(*known.remembering(swarm.view, repository, "n1", "old"))
+    swarm.apply(*known.plan_found_repository(swarm.view, repository, "n1", "old"))
     swarm.apply(BACKUPS.put(swarm.view, "db/1", schedule.in_repository(swarm.state, address, "old")))
-    assert not known.remembering(swarm.view, repository, "n1", "old")
+    assert not known.plan_found_repository(swarm.view, repository, "n1", "old")
     assert not known.may_create(swarm.view, repository, schedule.first_state(0))
     assert known.may_create(swarm.view, repository, schedule.requested(swarm.state, True))
     assert known.replaced_id(swarm.view, repository, "n1", "new") == "old"
     assert bool(known.replaced_id(swarm.view, repository, "n2", "new")) == address.startswith("s3:")
-    swarm.apply(*known.remembering(swarm.view, repository, "n1", "new"))
+    swarm.apply(*known.plan_found_repository(swarm.view, repository, "n1", "new"))
     assert (swarm.state.error, swarm.state.snapshots) == (known.LOST_TEXT, ())
     assert not known.replaced_id(swarm.view, repository, "n1", "new")
 

@@ -77,7 +77,7 @@ def test_in_place_only_the_named_volume_is_replaced_and_the_swap_is_not_given_up
     assert steps.lost_node(swarm.view, swarm.current(move)) == "node n1 is down"
     assert not steps.lost_node(swarm.view, swarm.put(move, phase=Phase.FINISHING))
     with pytest.raises(Conflict, match="too late"):
-        steps.cancelling(swarm.view, swarm.current(move), swarm.now_ns)
+        steps.plan_cancellation(swarm.view, swarm.current(move), swarm.now_ns)
     swarm.set_state("n1", NodeState.READY)
     swarm.complete(move)
     assert swarm.places() == ["n1"]

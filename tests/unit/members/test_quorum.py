@@ -8,7 +8,7 @@ import pytest
 
 from shoal.core.data.backups.readiness import pausing_for_backup, readiness
 from shoal.core.data.backups.subjects import subjects
-from shoal.core.data.volumes.moves.steps import replacing
+from shoal.core.data.volumes.moves.steps import plan_replacements
 from shoal.core.members.quorum import reason_to_keep
 from shoal.core.validation.service import prepare_service
 from shoal.errors import Conflict, InvalidArgument, OutOfSequence
@@ -66,7 +66,7 @@ def test_of_two_drained_nodes_only_one_loses_its_member():
 
 def test_of_two_entries_that_each_saw_three_members_only_one_applies():
     swarm = MemberSwarm()
-    first, second = (replacing(swarm.view, [swarm.member(slot)], swarm.new_id, swarm.now_ns) for slot in (1, 2))
+    first, second = (plan_replacements(swarm.view, [swarm.member(slot)], swarm.new_id, swarm.now_ns) for slot in (1, 2))
     swarm.apply(*first)
     with pytest.raises(OutOfSequence):
         swarm.apply(*second)

@@ -77,20 +77,20 @@ class DataSwarm(PureSwarm):
     def begin(self, target_id: str, volume: str = "data") -> Move:
         source = requests.source_of(self.view, volume)
         move = requests.new_move(self.view, self.new_id(), volume, source, self.node(target_id), self.now_ns)
-        self.apply(*requests.beginning(self.view, move))
+        self.apply(*requests.plan_new_move(self.view, move))
         return move
 
     def stop(self, move: Move) -> None:
-        self.apply(*steps.stopping(self.view, self.current(move), self.new_id, self.now_ns))
+        self.apply(*steps.plan_stop(self.view, self.current(move), self.new_id, self.now_ns))
         self.settle()
 
     def complete(self, move: Move) -> None:
         self.list_volumes(move.target_id, add=move.volumes)
-        self.apply(*steps.completing(self.view, self.current(move), self.node(move.target_id), self.now_ns))
+        self.apply(*steps.plan_completion(self.view, self.current(move), self.node(move.target_id), self.now_ns))
         self.settle()
 
     def fail(self, move: Move) -> None:
-        self.apply(*steps.failing(self.view, self.current(move), "it broke", self.now_ns))
+        self.apply(*steps.plan_failure(self.view, self.current(move), "it broke", self.now_ns))
         self.settle()
 
     def tidy(self, move: Move) -> None:

@@ -12,7 +12,7 @@ from shoal.core.data.backups.loading import saved_and_restored_names
 from shoal.core.data.backups.readiness import omissions_text, unsuitable_folders
 from shoal.core.data.backups.subjects import subjects
 from shoal.core.data.volumes.first_decision import labelled_home
-from shoal.core.data.volumes.moves.steps import failing
+from shoal.core.data.volumes.moves.steps import plan_failure
 from shoal.engine.volumes.transfer.folders import HostFolders
 from shoal.engine.volumes.transfer.staging import StagingArea
 from shoal.errors import Conflict, InvalidArgument
@@ -77,7 +77,7 @@ def test_a_late_failure_warns_of_folders_that_the_other_node_may_have_replaced(p
     swarm = shop()
     note_backup(swarm, "data", UPLOADS)
     move = replace(restore(swarm, "n2", snapshots=RUN), phase=phase)
-    swarm.apply(*failing(swarm.view, move, "node n2 is down", 0))
+    swarm.apply(*plan_failure(swarm.view, move, "node n2 is down", 0))
     assert (UPLOADS in MOVES.get(swarm.view, move.id).error) == (phase == Phase.FINISHING)
 
 

@@ -39,7 +39,7 @@ def test_a_move_that_ends_while_a_task_is_wanted_does_not_freeze_the_leader(phas
     async def update_after_cancelling(plan):
         assert next(attempts) < 10, "it repeats itself without waiting"
         if not swarm.current(move).has_ended:
-            await update(lambda view: steps.cancelling(view, move, swarm.now_ns))
+            await update(lambda view: steps.plan_cancellation(view, move, swarm.now_ns))
         return await update(plan)
 
     monkeypatch.setattr(store, "update", update_after_cancelling)

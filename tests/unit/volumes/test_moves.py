@@ -34,7 +34,7 @@ def test_a_task_waits_during_the_last_pass_and_then_has_a_new_home() -> None:
     assert swarm.places() == ["n1"]
     swarm.stop(move)
     assert swarm.reasons() == ["waits while volume data moves to node n2"]
-    assert not steps.stopping(swarm.view, swarm.current(move), swarm.new_id, swarm.now_ns)
+    assert not steps.plan_stop(swarm.view, swarm.current(move), swarm.new_id, swarm.now_ns)
     assert not steps.tasks_to_await(swarm.view, move)
     assert awaited_start(swarm.view, move) == "db.1"
     swarm.complete(move)
@@ -220,7 +220,7 @@ def test_a_scheduled_run_is_waited_for_like_a_job() -> None:
 def test_members_are_away_one_at_a_time() -> None:
     swarm = DataSwarm(spec_of("db", PER_SLOT, replicas=2))
     move = swarm.begin("n3", "data-1")
-    swarm.apply(*steps.stopping(swarm.view, move, swarm.new_id, swarm.now_ns))
+    swarm.apply(*steps.plan_stop(swarm.view, move, swarm.new_id, swarm.now_ns))
     assert not reason_to_wait(swarm.view, ("data-1",), "n1")
     assert reason_to_wait(swarm.view, ("data-2",), "n2") == "slot 1 of service db is starting"
 
@@ -243,10 +243,10 @@ def test_a_move_ends_with_a_lost_node_or_by_request() -> None:
     swarm.remove_node("n2")
     assert steps.lost_node(swarm.view, move) == "node n2 was removed from the swarm"
     assert not late_obstacle(swarm.view, move, swarm.now_ns)
-    swarm.apply(*steps.cancelling(swarm.view, move, swarm.now_ns))
+    swarm.apply(*steps.plan_cancellation(swarm.view, move, swarm.now_ns))
     assert swarm.current(move).phase == Phase.FAILED
     with pytest.raises(Conflict, match="too late"):
-        steps.cancelling(swarm.view, swarm.current(move), swarm.now_ns)
+        steps.plan_cancellation(swarm.view, swarm.current(move), swarm.now_ns)
 
 
 def test_a_task_that_does_not_start_after_its_move_is_reported() -> None:
@@ -255,7 +255,7 @@ def test_a_task_that_does_not_start_after_its_move_is_reported() -> None:
     assert not restart_error(swarm.view, swarm.current(move))
     swarm.bad_images.add("busybox")
     swarm.list_volumes("n2", add=["data"])
-    swarm.apply(*steps.completing(swarm.view, swarm.current(move), swarm.node("n2"), swarm.now_ns))
+    swarm.apply(*steps.plan_completion(swarm.view, swarm.current(move), swarm.node("n2"), swarm.now_ns))
     assert not restart_error(swarm.view, swarm.current(move))
     swarm.pass_seconds(1)
     assert restart_error(swarm.view, swarm.current(move)).startswith("db.1 doesn't run")

@@ -9,7 +9,7 @@ from shoal.core.data.backups.subjects import subjects
 from shoal.core.data.backups.volume_listing import list_volumes
 from shoal.core.data.copies.care import Care
 from shoal.core.data.copies.catalog import Catalog
-from shoal.core.data.copies.damage import unchecked
+from shoal.core.data.copies.damage import sources_with_accepted_damage
 from shoal.core.data.volumes import records
 from shoal.core.data.volumes.damage import plan_acceptance, plan_rebuilds, plan_replaceable
 from shoal.core.tasks.waits import damage_wait
@@ -322,7 +322,11 @@ def test_an_acceptance_for_good_ends_with_its_volume_or_when_it_is_taken_back(is
     report(swarm, 10, 20, 30)
     report(swarm, 10, 20, 30, damage=Damage.REPLACED)
     lose_disk(swarm)
-    assert (swarm.places(), texts(swarm), unchecked(swarm.view, ["data", "wal"], "n1")) == (["n1"], "", ("data",))
+    assert (swarm.places(), texts(swarm), sources_with_accepted_damage(swarm.view, ["data", "wal"], "n1")) == (
+        ["n1"],
+        "",
+        ("data",),
+    )
     if is_taken_back:
         swarm.apply(*plan_replaceable(swarm.view, "data", False, swarm.new_id, swarm.now_ns))
     else:

@@ -12,7 +12,7 @@ from types import SimpleNamespace
 import pytest
 
 from shoal.agent.stamps import DataStamps, Writer
-from shoal.core.data.copies.stamps import Occasion, checked, stamped_mounts
+from shoal.core.data.copies.stamps import Occasion, stamped_mounts, with_present_damage
 from shoal.engine.volumes import stamp_files
 from shoal.engine.volumes.local_volumes import LocalVolumes
 from shoal.errors import Conflict
@@ -226,7 +226,7 @@ def test_a_removed_volume_is_missing_and_not_unmounted(host) -> None:
 
 
 def test_a_directory_that_is_deleted_under_its_task_is_missing() -> None:
-    local = checked(LocalStamp(source="data"), Directory(open_inode=7), "d1", is_in_use=True)
+    local = with_present_damage(LocalStamp(source="data"), Directory(open_inode=7), "d1", is_in_use=True)
     assert local.stamp.damage == Damage.MISSING
 
 
@@ -234,4 +234,4 @@ def test_a_directory_that_is_deleted_under_its_task_is_missing() -> None:
 def test_a_replacement_is_only_a_rebuild_if_it_has_files(has_files) -> None:
     local = LocalStamp(source="/dist", directory=Directory(inode=1, has_files=True), marked_generation=1)
     found = Directory(inode=2, open_inode=1, has_files=has_files)
-    assert checked(local, found, "daemon", is_in_use=True).stamp.is_rebuilt is has_files
+    assert with_present_damage(local, found, "daemon", is_in_use=True).stamp.is_rebuilt is has_files

@@ -8,7 +8,7 @@ from shoal.core.deployments.phases import OUTCOMES, RUNNING
 from shoal.core.deployments.rollback_target import returns_to_failure
 from shoal.core.deployments.service_reports import ServiceReport
 from shoal.core.deployments.sites import sites_of
-from shoal.core.deployments.verdict import crashed_bystanders, outages, present_reports, reports_on
+from shoal.core.deployments.verdict import crashed_unwritten_servers, outages, present_reports, reports_on
 from shoal.lib.json_types import Json
 from shoal.model.deployments import DeploymentFailure, DeploymentHead, DeploymentPhase, StackDeployment
 from shoal.store.view import View
@@ -44,7 +44,7 @@ def progress_view(view: View, deployment: DeploymentHead, now_ns: int, *, with_a
     stack, state, failure = deployment.stack, deployment.state, deployment.state.failure
     names = dict.fromkeys((*state.watched, *state.returned))
     if state.phase in RUNNING:
-        names |= dict.fromkeys(crashed_bystanders(view, deployment, now_ns))
+        names |= dict.fromkeys(crashed_unwritten_servers(view, deployment, now_ns))
     if failure is not None and failure.service:
         names[failure.service] = None
     # only a verdict names releases, and whole deployments take long to decode

@@ -94,7 +94,7 @@ def verdict(stack: str, deployment: Json, seconds: int, *, is_new: bool) -> str:
         return f"{subject} was {what} before it had passed: see `shoal stack history {stack}`"
     # the reason of a service is in its row already
     cause = "" if deployment["Failure"]["Service"] else f": {deployment['Reason']}"
-    outcome = f"{subject} failed after {seconds} s{cause}. {_aftermath(stack, deployment, down)}"
+    outcome = f"{subject} failed after {seconds} s{cause}. {_state_after_failure(stack, deployment, down)}"
     if deployment.get("ReturnsToFailure") and deployment["Phase"] == "undone":
         return (
             f"{outcome}\nwarning: {_earlier(deployment)} had failed too, so some services may run an earlier release; "
@@ -137,7 +137,7 @@ def _addresses_text(deployment: Json) -> str:
     return f": {listed(answering, MAX_ADDRESSES)}" if answering else "."
 
 
-def _aftermath(stack: str, deployment: Json, down: str) -> str:
+def _state_after_failure(stack: str, deployment: Json, down: str) -> str:
     """Say in what state a failed deployment has left its stack."""
     if deployment["Obstacle"]:
         return f"The stack is half changed: {deployment['Obstacle']}"

@@ -122,7 +122,7 @@ def _obstacle(view: SwarmView, service: Service, slot: int, names: list[str], ha
     return None
 
 
-def rebuilding(view: SwarmView, task: Task, service: Service, node: Node) -> list[Action]:
+def plan_new_home(view: SwarmView, task: Task, service: Service, node: Node) -> list[Action]:
     """Return what gives a member its new node for good: a task on the old one must not go on if that returns."""
     before = members_of(view, service)
     if task.slot not in before.unseeded and restores_itself(view, service, task.slot):

@@ -43,7 +43,7 @@ def _holds(view: SwarmView, kept: ServiceSpec, name: str, change: ServiceChange,
     return bool(overlap(written_mounts(kept, "", 1).keys(), written_mounts(change.before, "", 1).keys()))
 
 
-def lost_entrance(view: SwarmView, changes: Mapping[str, ServiceChange], kept: Collection[str]) -> str:
+def lost_route_or_port(view: SwarmView, changes: Mapping[str, ServiceChange], kept: Collection[str]) -> str:
     """Return a route or a published port that a kept service has given to one that is gone now; empty if none."""
     present = {entrance for service in view.services() for entrance in target_ports(service.spec)}
     given_to = {entrance for change in changes.values() if change.after for entrance in target_ports(change.after)}

@@ -12,7 +12,7 @@ from shoal.core.deployments.folder_versions import are_being_applied, files_of_m
 from shoal.core.deployments.phases import Event, advance
 from shoal.core.deployments.service_reports import Condition
 from shoal.core.deployments.verdict import (
-    crashed_bystanders,
+    crashed_unwritten_servers,
     excused_services,
     find_failure,
     have_passed,
@@ -81,7 +81,7 @@ def state_with_verdict(view: SwarmView, head: DeploymentHead, now_ns: int) -> De
     state = head.state
     if state.phase not in (DeploymentPhase.WATCHING, DeploymentPhase.FAILED) or state.obstacle:
         return state
-    reports = reports_on(view, head, (*state.watched, *crashed_bystanders(view, head, now_ns)), now_ns)
+    reports = reports_on(view, head, (*state.watched, *crashed_unwritten_servers(view, head, now_ns)), now_ns)
     has_passed = have_passed(reports, excused_services(view, state))
     if state.phase == DeploymentPhase.FAILED:
         is_live = has_passed and _has_its_releases(view, history.with_specs(view, head))

@@ -71,7 +71,7 @@ def present_reports(view: SwarmView, stack: str, now_ns: int) -> list[ServiceRep
     return _with_blocked(reports)
 
 
-def crashed_bystanders(view: SwarmView, deployment: DeploymentHead, now_ns: int) -> list[str]:
+def crashed_unwritten_servers(view: SwarmView, deployment: DeploymentHead, now_ns: int) -> list[str]:
     """Return the servers that a deployment hasn't written, but that have crashed since it began.
 
     A migration may break an unchanged worker. One that comes back, as after the restart of its database, has passed.

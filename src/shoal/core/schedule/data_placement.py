@@ -15,7 +15,7 @@ from copy import copy
 
 from shoal.core.cluster.shutdown import has_said_goodbye
 from shoal.core.data.members.homes import nodes_of_other_members
-from shoal.core.data.rebuilds import Rebuild, plan_rebuild, rebuilding
+from shoal.core.data.rebuilds import Rebuild, plan_new_home, plan_rebuild
 from shoal.core.data.volumes.companions import Companions
 from shoal.core.data.volumes.first_decision import Home
 from shoal.core.data.volumes.homes import Homes
@@ -110,7 +110,7 @@ class DataPlacement:
     def decide(self, tasks: list[Task]) -> None:
         """Decide for pending tasks. Those with a home come first, so that no other task takes their room."""
         self._update_bindings(tasks)
-        homeless: list[tuple[Task, Service, tuple[DataSource, ...]]] = []
+        without_home: list[tuple[Task, Service, tuple[DataSource, ...]]] = []
         for task in tasks:
             service, spec = self._view.service(task.service_id), self._view.revision_of(task).spec
             sources = sources_of(mounted_spec(self._view, spec), task.service_id, task.slot)
@@ -135,7 +135,7 @@ class DataPlacement:
                 or self._needs_place_by_storage(task)
                 or self._node_of_anonymous_volumes(task, service)
             ):
-                homeless.append((task, service, sources))
+                without_home.append((task, service, sources))
             else:
                 self.others.append(task)
 
@@ -144,7 +144,7 @@ class DataPlacement:
             return not sources, bool(self._writers_for(task))
 
         # readers come last, to find their writers placed
-        for task, service, sources in sorted(homeless, key=writers_first):
+        for task, service, sources in sorted(without_home, key=writers_first):
             self._find_first_home(task, service, sources)
 
     def _obstacle_on_any_node(self, task: Task, service: Service | None, spec: ServiceSpec) -> Wait | None:
@@ -320,7 +320,7 @@ class DataPlacement:
         infos = {node_id: self._infos[node_id] for node_id in rebuild.node_ids}
         # one in each round, so that the next sees it
         if not self._rebuilds and (node_id := self._place(task, service, infos, REBUILD_MESSAGE)):
-            self._rebuilds = rebuilding(self._view, task, service, infos[node_id].node)
+            self._rebuilds = plan_new_home(self._view, task, service, infos[node_id].node)
 
     def _home_infos(self, task: Task, service: Service, home: Home) -> dict[str, NodeInfo]:
         """Return the nodes of a home. A task that was only interrupted may return to one that takes no new tasks."""

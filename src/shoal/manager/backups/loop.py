@@ -26,7 +26,7 @@ from shoal.core.data.backups.readiness import (
 from shoal.core.data.backups.repository import password_warning
 from shoal.core.data.backups.retention import former_names, options_to_forget
 from shoal.core.data.backups.subjects import Subject, find_repository, subjects
-from shoal.core.data.copies.damage import unchecked
+from shoal.core.data.copies.damage import sources_with_accepted_damage
 from shoal.core.settings.service import BACKUP_REPOSITORY
 from shoal.errors import Conflict, OutOfSequence, ShoalError
 from shoal.lib.locks import NamedLocks
@@ -152,7 +152,7 @@ class Backups:
                     task_id=ready.task_id,
                     command=settings.command,
                     is_open=opened is not None,
-                    unchecked=unchecked(self._store.view, names, node_id),
+                    unchecked=sources_with_accepted_damage(self._store.view, names, node_id),
                 )
                 snapshots = await self._save(subject, node_id, call)
                 if opened is None:

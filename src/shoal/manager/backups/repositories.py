@@ -87,7 +87,7 @@ class Repositories:
 
     async def remember(self, repository: Repository, node_id: str, found_id: str) -> None:
         """Record that a repository exists, with its id if the node has reported one."""
-        await store_result(self._work, lambda view: known.remembering(view, repository, node_id, found_id))
+        await store_result(self._work, lambda view: known.plan_found_repository(view, repository, node_id, found_id))
 
     async def _open(self, repository: Repository, node_id: str, creates: bool) -> calls.RepositoryOpened | None:
         work, node = self._work, self._work.store.view.node(node_id)

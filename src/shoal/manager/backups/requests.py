@@ -9,7 +9,7 @@ from shoal.core.data.backups import rehearsals, schedule
 from shoal.core.data.backups.inventory import check_can_be_saved
 from shoal.core.data.backups.subjects import Subject, subjects, subjects_named
 from shoal.core.data.volumes.homes import Homes
-from shoal.core.data.volumes.moves.obstacles import rival
+from shoal.core.data.volumes.moves.obstacles import conflicting_move
 from shoal.core.tokens.backups import subjects_for_token
 from shoal.core.tokens.scope import scope_of_actor
 from shoal.errors import Conflict, InvalidArgument, NotFound
@@ -105,7 +105,7 @@ async def cancel_work(work: DataWork, name: str) -> None:
             raise NotFound(f"volume {name} is neither being moved nor restored, backed up or rehearsed")
         return Planned(actions, None)
 
-    if rival(work.store.view, (name,), ()) is not None:
+    if conflicting_move(work.store.view, (name,), ()) is not None:
         await cancel_move(work, name)
     else:
         await work.store.update_with_retries(plan)

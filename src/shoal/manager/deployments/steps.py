@@ -7,7 +7,7 @@ from itertools import islice
 
 from shoal.core.deployments import history
 from shoal.core.deployments.folder_versions import are_being_applied
-from shoal.core.deployments.kept_services import lost_entrance
+from shoal.core.deployments.kept_services import lost_route_or_port
 from shoal.core.deployments.phases import Event, advance
 from shoal.core.deployments.pruning import plan_pruning
 from shoal.core.deployments.rollback_target import automatic_target
@@ -84,7 +84,7 @@ def _undo(view: View, deployment: StackDeployment, new_id: Callable[[], str], no
     is_settled = not restoring.actions and not are_being_applied(view, deployment.stack, now_ns)
     if not restoring.steps and not undoing.undecided and is_settled:
         obstacles = list(restoring.refusals)
-        if lost := lost_entrance(view, target.changes, state.kept):
+        if lost := lost_route_or_port(view, target.changes, state.kept):
             obstacles.append(f"{lost}; `shoal rollback --to {target.number} {deployment.stack}` returns it")
         state = state_after_undoing(view, replace(deployment, state=state), "; ".join(obstacles), now_ns)
     if state == deployment.state:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from shoal.core.confinement import may_hold
-from shoal.core.data.members.homes import awaits_heir, plan_homes
+from shoal.core.data.members.homes import is_kept_for_next_service, plan_homes
 from shoal.core.members.primary import choose_primary
 from shoal.core.members.quorum import has_members
 from shoal.core.settings.service import PRIMARY
@@ -53,7 +53,7 @@ def plan_members(view: View, service_id: str, now_ns: int) -> ReconcileResult:
     service, actions, wake_at_ns = view.service(service_id), [], None
     if service is not None and has_members(service):
         actions += plan_homes(view, service)
-    elif (members := MEMBERS.get(view, service_id)) is not None and not awaits_heir(view, members):
+    elif (members := MEMBERS.get(view, service_id)) is not None and not is_kept_for_next_service(view, members):
         actions.append(MEMBERS.remove(view, service_id))
     stored = PRIMARIES.get(view, service_id)
     if service is not None and PRIMARY.is_set(service.spec.labels):

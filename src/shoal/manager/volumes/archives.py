@@ -8,9 +8,9 @@ from shoal.core.data.backups.imports import new_import, present_node
 from shoal.core.data.backups.readiness import longest_stop_ns, stopping_writers
 from shoal.core.data.backups.restores import known_spelling
 from shoal.core.data.copies.catalog import Catalog
-from shoal.core.data.copies.damage import damage_obstacle, unchecked
+from shoal.core.data.copies.damage import damage_obstacle, sources_with_accepted_damage
 from shoal.core.data.volumes.moves.groups import tasks_using
-from shoal.core.data.volumes.moves.requests import beginning, refuse_rival
+from shoal.core.data.volumes.moves.requests import plan_new_move, refuse_conflicting_move
 from shoal.core.members.quorum import reason_to_keep_any
 from shoal.errors import Conflict, NotFound, ShoalError, Unavailable
 from shoal.lib.units import SECOND_NS
@@ -38,7 +38,7 @@ async def begin_import(work: DataWork, request: ImportRequest) -> Move:
         volumes = tuple(known_spelling(view, each) for each in request.volumes)
         chosen = find_node(view, request.node) if request.node else None
         move = new_import(view, move_id, volumes, chosen, work.store.clock.now_ns())
-        return Planned(beginning(view, move), move)
+        return Planned(plan_new_move(view, move), move)
 
     work.uploads[move_id] = Upload()
     try:
@@ -73,7 +73,7 @@ def node_to_export(view: View, volume: str, node_reference: str, consistency: st
     node = find_node(view, node_reference) if node_reference else present_node(view, (volume,), None)
     if node is None:
         raise NotFound(f"no node has the data of {volume}: see shoal volume ls --swarm, or name one with --node")
-    refuse_rival(view, (volume,), ())
+    refuse_conflicting_move(view, (volume,), ())
     doubt = damage_obstacle(view, (volume,), node.id)
     if not node_reference and Catalog(view).copy_on(volume, node.id).state == CopyState.OUTDATED:
         doubt = doubt or "only an outdated copy is left"
@@ -91,7 +91,7 @@ async def export(
         return Planned(stopping_writers(view, (volume,), node_id, work.ids.new, work.store.clock.now_ns()), None)
 
     stop_seconds = longest_stop_ns(work.store.view, (volume,), node_id) / SECOND_NS
-    is_checked = not as_is and not unchecked(work.store.view, (volume,), node_id)
+    is_checked = not as_is and not sources_with_accepted_damage(work.store.view, (volume,), node_id)
     async with stream_to(work, node_id) as end:
         await end.send(
             calls.PackArchive(volume=volume, consistency=consistency, stop_seconds=stop_seconds, is_checked=is_checked)

@@ -148,7 +148,7 @@ class MoveDriver:
                 raise OutOfSequence(kept)
             copied = after_load(view, move, untouched) if untouched else move
             copied = replace(copied, warnings=self._upload_warnings or ())
-            return steps.stopping(view, copied, self._work.ids.new, now_ns)
+            return steps.plan_stop(view, copied, self._work.ids.new, now_ns)
 
         await self._write(move, plan)
 
@@ -228,7 +228,7 @@ class MoveDriver:
                 raise OutOfSequence("the move has ended")
             await self._write(
                 move,
-                lambda view: steps.replacing(
+                lambda view: steps.plan_replacements(
                     view, steps.tasks_to_await(view, move), self._work.ids.new, store.clock.now_ns()
                 ),
             )
@@ -258,7 +258,7 @@ class MoveDriver:
         def plan(view: View) -> Sequence[Action]:
             if (node := view.node(move.target_id)) is None:
                 raise Conflict(steps.lost_node(view, move))
-            return steps.completing(view, move, node, self._store.clock.now_ns())
+            return steps.plan_completion(view, move, node, self._store.clock.now_ns())
 
         await self._write(move, plan)
 
@@ -283,7 +283,7 @@ class MoveDriver:
 
     async def _fail(self, move: Move, error: str) -> None:
         _log.warning("a move of volumes has failed", volumes=move.volumes, reason=error)
-        await self._write(move, lambda view: steps.failing(view, move, error, self._store.clock.now_ns()))
+        await self._write(move, lambda view: steps.plan_failure(view, move, error, self._store.clock.now_ns()))
 
     async def _write(self, move: Move, plan: Callable[[View], Sequence[Action]]) -> None:
         """Write a step, unless the move has changed since it was read."""

@@ -6,7 +6,7 @@ from collections.abc import Hashable
 
 from shoal.core.confinement import Confinement
 from shoal.core.data.volumes.moves.drain import plan_drains
-from shoal.core.data.volumes.moves.steps import failing, lost_node
+from shoal.core.data.volumes.moves.steps import lost_node, plan_failure
 from shoal.lib.units import SECOND_NS
 from shoal.manager.background_work import BackgroundWork, Work
 from shoal.manager.reconciler import Reconciler, ReconcileResult, all_at_once
@@ -48,7 +48,7 @@ class Moves:
         for move in MOVES.all(view).values():
             with confinement.to(move.id):
                 if not move.has_ended and (error := lost_node(view, move)):
-                    return ReconcileResult(actions=failing(view, move, error, now_ns))
+                    return ReconcileResult(actions=plan_failure(view, move, error, now_ns))
         plan = plan_drains(view, self._work.ids.new, now_ns, confinement)
         return ReconcileResult(
             actions=plan.actions,

@@ -15,7 +15,7 @@ from shoal.core.data.volumes.damage import plan_acceptance, plan_rebuilds, plan_
 from shoal.core.data.volumes.moves import requests, steps
 from shoal.core.data.volumes.moves.drain import failed_drains
 from shoal.core.data.volumes.moves.groups import holders
-from shoal.core.data.volumes.moves.obstacles import node_obstacle, rival
+from shoal.core.data.volumes.moves.obstacles import conflicting_move, node_obstacle
 from shoal.errors import Conflict, NotFound, ShoalError
 from shoal.lib.supervise import gather
 from shoal.manager.lookup import find_node
@@ -67,7 +67,7 @@ async def begin_move(work: DataWork, volume: str, request: MoveRequest) -> Move:
         source = requests.source_of(view, volume, find_node(view, request.source) if request.source else None)
         target = find_node(view, request.node)
         move = requests.new_move(view, move_id, volume, source, target, work.store.clock.now_ns())
-        return Planned(requests.beginning(view, move), move)
+        return Planned(requests.plan_new_move(view, move), move)
 
     return await work.store.update(plan)
 
@@ -98,7 +98,7 @@ async def begin_restore(work: DataWork, volume: str, request: RestoreVolumeReque
             repository=secret,
         )
         move = restores.new_restore(view, draft, chosen, snapshots, node, found.folders)
-        return Planned(requests.beginning(view, move), move)
+        return Planned(requests.plan_new_move(view, move), move)
 
     move = await work.store.update(plan)
     return move, restores.partial_restore_warnings(move, chosen, snapshots) if name == replaced else []
@@ -111,7 +111,7 @@ async def accept_copy(
 
     def plan(view: View) -> Planned[bool]:
         node = find_node(view, node_reference) if node_reference else None
-        requests.refuse_rival(view, (volume,), ())
+        requests.refuse_conflicting_move(view, (volume,), ())
         actions = plan_acceptance(view, volume, node, work.ids.new, work.store.clock.now_ns())
         rebuilds = plan_rebuilds(view, volume) if accepts_rebuilds else []
         return Planned([*actions, *rebuilds], bool(rebuilds))
@@ -121,7 +121,7 @@ async def accept_copy(
 
 async def set_replaceable(work: DataWork, volume: str, is_replaceable: bool, actor: str) -> None:
     def plan(view: View) -> Planned[None]:
-        requests.refuse_rival(view, (volume,), ())
+        requests.refuse_conflicting_move(view, (volume,), ())
         return Planned(plan_replaceable(view, volume, is_replaceable, work.ids.new, work.store.clock.now_ns()), None)
 
     await work.store.update_with_retries(plan, actor)
@@ -131,9 +131,9 @@ async def cancel_move(work: DataWork, volume: str) -> None:
     """End the move or the restore of a volume."""
 
     def plan(view: View) -> Sequence[Action]:
-        if (move := rival(view, (volume,), ())) is None:
+        if (move := conflicting_move(view, (volume,), ())) is None:
             raise NotFound(f"volume {volume} is neither being moved nor restored")
-        return steps.cancelling(view, move, work.store.clock.now_ns())
+        return steps.plan_cancellation(view, move, work.store.clock.now_ns())
 
     await work.store.update(plan)
 

@@ -14,7 +14,7 @@ from shoal.core.data.volumes.companions import Companions
 from shoal.core.data.volumes.homes import Homes
 from shoal.core.data.volumes.moves.groups import Group, group_of, holders
 from shoal.core.data.volumes.moves.obstacles import node_obstacle, placement_obstacle
-from shoal.core.data.volumes.moves.requests import host_names, refuse_rival
+from shoal.core.data.volumes.moves.requests import host_names, refuse_conflicting_move
 from shoal.core.data.volumes.sharing import stack_label
 from shoal.core.members.quorum import has_members
 from shoal.core.placement.filters import takes_tasks
@@ -40,7 +40,7 @@ def new_import(view: SwarmView, move_id: str, volumes: tuple[str, ...], chosen: 
     target = chosen or source or _first_node(view, volumes)
     source_id = source.id if source else ""
     group = group_of(view, volumes, source_id)
-    refuse_rival(view, group.volumes, (target.id,))
+    refuse_conflicting_move(view, group.volumes, (target.id,))
     move = Move(
         id=move_id,
         volumes=volumes,

@@ -45,7 +45,7 @@ def replaced_id(view: SwarmView, repository: Repository, node_id: str, found_id:
     return next(iter(ids.values()), "")
 
 
-def remembering(view: SwarmView, repository: Repository, node_id: str, found_id: str) -> list[Action]:
+def plan_found_repository(view: SwarmView, repository: Repository, node_id: str, found_id: str) -> list[Action]:
     """Record what a node has found, and that the backups in its predecessor no longer count.
 
     `found_id` is empty if the node's version doesn't report it.

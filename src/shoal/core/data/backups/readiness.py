@@ -15,8 +15,8 @@ from shoal.core.data.backups.subjects import Subject
 from shoal.core.data.copies.damage import damage_obstacle
 from shoal.core.data.volumes.homes import Homes
 from shoal.core.data.volumes.moves.groups import data_of_task, tasks_using
-from shoal.core.data.volumes.moves.obstacles import node_obstacle, reason_to_wait, rival
-from shoal.core.data.volumes.moves.steps import replacing
+from shoal.core.data.volumes.moves.obstacles import conflicting_move, node_obstacle, reason_to_wait
+from shoal.core.data.volumes.moves.steps import plan_replacements
 from shoal.core.members.quorum import has_members, interrupting, reason_to_keep_any
 from shoal.core.orchestrate.plan import NewId
 from shoal.core.services.data_sources import is_folder, is_part_of, overlap
@@ -52,7 +52,7 @@ def readiness(view: SwarmView, subject: Subject, service: Service, state: Backup
     """Return where to back up a slot, or what to wait for. Raises Conflict if waiting wouldn't help."""
     homes, settings, volumes = Homes(view), subject.settings, subject.volumes
     tasks = homes.slots_of(service.id).get(subject.slot, [])
-    if rival(view, volumes, ()) is not None:
+    if conflicting_move(view, volumes, ()) is not None:
         return Readiness(waits_for=f"volume {volumes[0]} is being moved or restored")
     refuse_after_loss(homes, subject, state)
     for task in tasks:
@@ -150,11 +150,11 @@ def stopping_for_backup(view: SwarmView, subject: Subject, node_id: str, new_id:
 def stopping_writers(
     view: SwarmView, volumes: tuple[str, ...], node_id: str, new_id: NewId, now_ns: int
 ) -> list[Action]:
-    is_moving = rival(view, volumes, ()) is not None
+    is_moving = conflicting_move(view, volumes, ()) is not None
     reason = "its volume is being moved" if is_moving else reason_to_wait(view, volumes, node_id)
     if reason:
         raise Conflict(f"the service was not stopped for it, since {reason}")
-    return replacing(view, _writers(view, volumes, node_id), new_id, now_ns)
+    return plan_replacements(view, _writers(view, volumes, node_id), new_id, now_ns)
 
 
 def pausing_for_backup(view: SwarmView, subject: Subject, node_id: str, state: BackupState) -> list[Action]:

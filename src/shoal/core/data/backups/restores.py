@@ -24,7 +24,7 @@ from shoal.core.data.volumes.homes import Homes
 from shoal.core.data.volumes.missing import MissingData
 from shoal.core.data.volumes.moves.groups import Group, group_of, has_volume, holders, tasks_using
 from shoal.core.data.volumes.moves.obstacles import level_obstacle, node_obstacle, placement_obstacle
-from shoal.core.data.volumes.moves.requests import host_names, refuse_rival
+from shoal.core.data.volumes.moves.requests import host_names, refuse_conflicting_move
 from shoal.core.data.volumes.sharing import bound_paths
 from shoal.core.members.quorum import has_members
 from shoal.core.services.data_sources import is_folder
@@ -171,7 +171,7 @@ def _check_target(view: SwarmView, draft: Move, group: Group, restored: Collecti
     (volume,) = draft.volumes
     if any(map(is_folder, restored)) and (obstacle := level_obstacle(view, (target,), "folders")):
         raise Conflict(f"cannot restore volume {volume}: {obstacle}")
-    refuse_rival(view, group.volumes, (target.id,))
+    refuse_conflicting_move(view, group.volumes, (target.id,))
     refuse_other_users(view, draft, restored, target)
     if draft.source_id == target.id:
         return

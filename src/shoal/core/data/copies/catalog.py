@@ -17,9 +17,9 @@ from typing import NamedTuple
 
 from shoal.core.cluster.feature_levels import can_store_records
 from shoal.core.data.copies.care import Care, care_for
-from shoal.core.data.copies.earlier_managers import converted, listed_bindings, with_lists, with_users
+from shoal.core.data.copies.earlier_managers import current_bindings, listed_bindings, with_lists, with_users
 from shoal.core.data.copies.generations import accepted, with_stamp
-from shoal.core.data.copies.provisional import may_have, settled
+from shoal.core.data.copies.provisional import may_have, remaining_bindings
 from shoal.core.tasks.reachability import is_down
 from shoal.core.tasks.waits import FOR_MISSING_DATA, wait_of
 from shoal.core.view import SwarmView
@@ -154,7 +154,7 @@ class Catalog:
 
     def bind(self, binding: Binding) -> None:
         key = (binding.service_name, binding.slot, binding.source)
-        self.set_history(*key, settled(self._view, (*self.history(*key), binding)))
+        self.set_history(*key, remaining_bindings(self._view, (*self.history(*key), binding)))
 
     def release(self, *bindings: Binding) -> None:
         for binding in bindings:
@@ -207,9 +207,11 @@ class Catalog:
         if source not in self._entries:
             record = self._stored(source)
             entry = self._entries[source] = _Entry({copy.node_id: copy for copy in record.copies}, {})
-            for binding in converted(self._view, record, self._listed.get(source, [])):
+            for binding in current_bindings(self._view, record, self._listed.get(source, [])):
                 entry.slots.setdefault((binding.service_name, binding.slot), []).append(binding)
-            entry.slots.update({slot: settled(self._view, bindings) for slot, bindings in entry.slots.items()})
+            entry.slots.update(
+                {slot: remaining_bindings(self._view, bindings) for slot, bindings in entry.slots.items()}
+            )
             for node_id in sorted({binding.node_id for binding in self.firm_bindings(source)}):
                 node = self._view.node(node_id)
                 if node is None or is_down(node):

@@ -30,7 +30,7 @@ def refused_damage(view: SwarmView, catalog: Catalog, source: str, node_id: str)
     return counted
 
 
-def unchecked(view: SwarmView, sources: Iterable[str], node_id: str) -> tuple[str, ...]:
+def sources_with_accepted_damage(view: SwarmView, sources: Iterable[str], node_id: str) -> tuple[str, ...]:
     """Return what counts as the data although its node may see damage."""
     catalog = Catalog(view)
     return tuple(source for source in sources if _is_damage_accepted(catalog, source, node_id))

@@ -27,7 +27,7 @@ def listed_bindings(view: SwarmView) -> dict[str, list[tuple[str, DataHome]]]:
     return listed
 
 
-def converted(view: SwarmView, record: DataRecord, listed: list[tuple[str, DataHome]]) -> Iterable[Binding]:
+def current_bindings(view: SwarmView, record: DataRecord, listed: list[tuple[str, DataHome]]) -> Iterable[Binding]:
     """Return a record's bindings, unless an earlier manager has since bound a slot or given a volume up."""
     ranks = {
         (binding.service_name, binding.slot): binding.rank for binding in record.bindings if not binding.is_provisional

@@ -53,7 +53,7 @@ def use_by(view: SwarmView, task: Task, source: str) -> Use:
     return Use.POSSIBLE
 
 
-def settled(view: SwarmView, bindings: Iterable[Binding]) -> list[Binding]:
+def remaining_bindings(view: SwarmView, bindings: Iterable[Binding]) -> list[Binding]:
     """Return what remains of a slot's bindings, the one in force last: the newest firm one, or else the oldest."""
     firm: dict[str, Binding] = {}
     provisional: list[Binding] = []

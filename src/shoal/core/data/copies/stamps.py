@@ -47,7 +47,7 @@ def stamped_mounts(spec: ServiceSpec, service_id: str, slot: int) -> dict[str, M
     return mounts
 
 
-def checked(local: LocalStamp, found: Directory, daemon_id: str, is_in_use: bool) -> LocalStamp:
+def with_present_damage(local: LocalStamp, found: Directory, daemon_id: str, is_in_use: bool) -> LocalStamp:
     """Return a stamp with the damage that its directory has now."""
     if is_in_use and not local.stamp.damage and found.inode == local.directory.inode and not found.marked_by:
         # a program such as `rsync -X` has removed the attribute from the directory that the task has

@@ -46,10 +46,10 @@ def surviving_data(view: SwarmView, members: Members) -> set[str]:
     }
 
 
-def awaits_heir(view: SwarmView, members: Members) -> bool:
+def is_kept_for_next_service(view: SwarmView, members: Members) -> bool:
     """Whether the record of a removed service must stay for the next service of its name."""
-    heir = view.service_named(members.service_name)
-    has_inherited = heir is not None and bool(stored_members(view, heir).homes)
+    next_service = view.service_named(members.service_name)
+    has_inherited = next_service is not None and bool(stored_members(view, next_service).homes)
     return not has_inherited and bool(surviving_data(view, members))
 
 

@@ -16,7 +16,7 @@ from shoal.core.data.copies.stamps import stamped_mounts
 from shoal.core.data.volumes.extra_copies import plan_choice
 from shoal.core.data.volumes.homes import Homes
 from shoal.core.data.volumes.moves.groups import must_finish
-from shoal.core.data.volumes.moves.steps import replacing
+from shoal.core.data.volumes.moves.steps import plan_replacements
 from shoal.core.data.volumes.remedies import last_snapshot, with_backup
 from shoal.core.orchestrate.plan import NewId
 from shoal.core.services.data_sources import has_source, is_folder, is_part_of
@@ -141,7 +141,7 @@ def _accepting(
         if stamp.damage and not stamp.is_emptied_in_use:
             tasks += _writers(view, source, copy.node_id)
     stoppable = [task for task in tasks if not must_finish(view, task)]
-    return [*catalog.plan(), *replacing(view, stoppable, new_id, now_ns)]
+    return [*catalog.plan(), *plan_replacements(view, stoppable, new_id, now_ns)]
 
 
 def _is_awaited(view: SwarmView, source: str, node_id: str) -> bool:

@@ -14,7 +14,7 @@ from shoal.core.data.volumes.companions import Companions
 from shoal.core.data.volumes.homes import Homes
 from shoal.core.data.volumes.moves.groups import tasks_using
 from shoal.core.data.volumes.moves.obstacles import unfinished_work
-from shoal.core.data.volumes.moves.steps import replacing
+from shoal.core.data.volumes.moves.steps import plan_replacements
 from shoal.core.data.volumes.records import overriding_binding
 from shoal.core.data.volumes.sharing import asks_for_copies, local_volumes, memory_volumes
 from shoal.core.orchestrate.plan import NewId
@@ -155,4 +155,4 @@ def plan_choice(view: SwarmView, homes: Homes, volume: str, node: Node, new_id: 
                 users.append(overriding_binding(view, homes.catalog, service.spec.name, slot, source, node.id))
     for user in users:
         homes.catalog.bind(replace(user, is_restored=True))
-    return [*homes.catalog.plan(), *replacing(view, tasks, new_id, now_ns)]
+    return [*homes.catalog.plan(), *plan_replacements(view, tasks, new_id, now_ns)]

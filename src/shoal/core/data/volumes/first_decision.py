@@ -53,7 +53,9 @@ def should_wait(view: SwarmView, catalog: Catalog, spec: ServiceSpec, sources: S
     return has_volume and is_stateful_by_default(view.cluster()) and keeps_one_copy(view, catalog, spec)
 
 
-def whole_sources(view: SwarmView, catalog: Catalog, spec: ServiceSpec, sources: Sequence[DataSource]) -> list[str]:
+def single_copy_sources(
+    view: SwarmView, catalog: Catalog, spec: ServiceSpec, sources: Sequence[DataSource]
+) -> list[str]:
     """Return the sources of which a slot expects the only copy, rather than one for each node."""
     if has_one_slot(spec):
         return [source.name for source in sources]

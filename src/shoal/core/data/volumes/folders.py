@@ -87,9 +87,9 @@ class Folders:
         self._infos = infos
         self._homes = Homes(view)
         self._earlier_manager = earlier_manager(view.nodes())
-        self._wished = frozenset(survey.creatable)
+        self._requested = frozenset(survey.creatable)
         # without labels, nothing would keep a task with its folder
-        self._creatable = self._wished if self._earlier_manager is None else frozenset()
+        self._creatable = self._requested if self._earlier_manager is None else frozenset()
         self.services: dict[str, ServiceFolders] = {}
         self.obstacles: list[Remark] = []
         self.warnings: list[Remark] = []
@@ -128,27 +128,27 @@ class Folders:
     def _plan_group(self, group: Sequence[ServiceSpec]) -> None:
         """Give services that share data one home. If constraints or existing data keep them apart, plan each alone."""
         allowed = self._allowed(group)
-        anchors = self._anchors(group, allowed)
-        if len(group) > 1 and (not allowed or len(anchors) > 1):
+        with_data = self._nodes_with_data(group, allowed)
+        if len(group) > 1 and (not allowed or len(with_data) > 1):
             others = ", ".join(spec.name for spec in group[1:])
             self._warn(group[0], f"it can't run on the same node as {others}, so they won't see the same data")
             for spec in group:
                 self._plan_group([spec])
         elif allowed and self._earlier_manager is None:
-            home_id = self._home_of(group, allowed, anchors)
+            home_id = self._home_of(group, allowed, with_data)
             self._data_node_ids.append(home_id)
             for spec in group:
                 self._plan_at_home(spec, home_id, allowed)
 
-    def _home_of(self, group: Sequence[ServiceSpec], allowed: list[str], anchors: list[str]) -> str:
+    def _home_of(self, group: Sequence[ServiceSpec], allowed: list[str], with_data: list[str]) -> str:
         """Return the node to which services must be tied; empty if they need none, or none will do."""
         paths = [path for spec in group for path in bound_paths(spec) if not is_host_interface(path)]
         existing = {path for path in paths if self._holders(path)}
         suitable = [node_id for node_id in allowed if node_id in self._found and existing <= self._found[node_id]]
-        if not self._needs_home(group, paths, allowed, suitable, anchors):
+        if not self._needs_home(group, paths, allowed, suitable, with_data):
             return ""
-        if anchors:
-            return anchors[0]
+        if with_data:
+            return with_data[0]
         if len(allowed) == 1 and allowed[0] not in self._found:
             return allowed[0]
         return min(suitable, key=lambda node_id: self._rank(group, node_id), default="")
@@ -159,11 +159,11 @@ class Folders:
         paths: list[str],
         allowed: list[str],
         suitable: list[str],
-        anchors: list[str],
+        with_data: list[str],
     ) -> bool:
         """`suitable`: those of the `allowed` nodes that have every one of the `paths` which exists anywhere."""
         is_deployed = any(self._view.service_named(spec.name) for spec in group)
-        is_tied = any(HOME.is_set(self._so_far(spec).labels) for spec in group)
+        is_tied = any(HOME.is_set(self._deployed_spec(spec).labels) for spec in group)
         # a stack that was removed gets the home again that its folders had
         if not is_deployed and any(binding.home_label for binding in self._homes.catalog.firm_bindings(*paths)):
             return True
@@ -177,7 +177,7 @@ class Folders:
         if len(suitable) == 1 and len(answering) > 1:
             return True
         # a home isn't given up because its node doesn't answer
-        return is_tied and any(node_id not in self._found for node_id in anchors)
+        return is_tied and any(node_id not in self._found for node_id in with_data)
 
     def _rank(self, group: Sequence[ServiceSpec], node_id: str) -> tuple[bool | int | str, ...]:
         """Return a sort key for nodes that may become a home; the smallest is the best."""
@@ -205,7 +205,7 @@ class Folders:
             task.is_wanted and task.node_id == node_id and still_anonymous(self._view, task, spec) for task in tasks
         )
 
-    def _anchors(self, group: Sequence[ServiceSpec], allowed: list[str]) -> list[str]:
+    def _nodes_with_data(self, group: Sequence[ServiceSpec], allowed: list[str]) -> list[str]:
         """Return the nodes that have data of these services, or may have. One that runs once follows the others."""
         servers = [spec for spec in group if not runs_once(spec)]
         return self._likeliest_nodes(servers, allowed) or self._likeliest_nodes(group, allowed)
@@ -256,7 +256,7 @@ class Folders:
             self._check_paths(spec, [path for path in paths if path not in harmless], allowed, "")
             return
         at_home = self._found.get(home_id)
-        earlier = labelled_home(self._so_far(spec), self._view)
+        earlier = labelled_home(self._deployed_spec(spec), self._view)
         kept: set[str] = set()
         # a service that moves with its folders must not create them at its earlier home
         if earlier is None or earlier.id == home_id:
@@ -307,7 +307,7 @@ class Folders:
                 self._warn(spec, f"{path} doesn't exist yet; the service starts once another has written it", path)
             # a folder that is only missing because its service has no home is no obstacle of its own
             elif self._holders(path) or path not in self._creatable:
-                self.obstacles.append(_remark(spec, self._lack(path, home_id), path))
+                self.obstacles.append(_remark(spec, self._missing_path_text(path, home_id), path))
         elsewhere = [path for path in paths if path not in missing and not self._is_everywhere(path)]
         if not any(self._found[node_id].issuperset(elsewhere) for node_id in node_ids):
             places = "; ".join(f"{path} is on {self._names(self._holders(path))}" for path in elsewhere)
@@ -315,7 +315,7 @@ class Folders:
                 _remark(spec, f"no node has all of its mounts: {places}; copy them to one node", elsewhere[0])
             )
 
-    def _lack(self, path: str, home_id: str) -> str:
+    def _missing_path_text(self, path: str, home_id: str) -> str:
         """Return why a service can't have a path, and what to do."""
         holders = self._holders(path)
         if holders:
@@ -323,7 +323,7 @@ class Folders:
             if home_id:
                 where = f"node {self._names([home_id])}, which has the service's data"
             return f"{path} exists on {self._names(holders)}, but not on {where}: copy it there"
-        if self._earlier_manager is not None and path in self._wished:
+        if self._earlier_manager is not None and path in self._requested:
             manager = node_name(self._earlier_manager, self._earlier_manager.id)
             return (
                 f"{path} doesn't exist on any node: create it where the service should run, "
@@ -427,13 +427,13 @@ class Folders:
         present = self._view.service_named(spec.name)
         return present is not None and any(task.running_since_ns for task in self._view.tasks_of_service(present.id))
 
-    def _so_far(self, spec: ServiceSpec) -> ServiceSpec:
+    def _deployed_spec(self, spec: ServiceSpec) -> ServiceSpec:
         """Return the spec that is deployed, or an empty one."""
         present = self._view.service_named(spec.name)
         return present.spec if present is not None else ServiceSpec()
 
     def _mounted_so_far(self, spec: ServiceSpec) -> list[str]:
-        return [mount.source for mount in mounts_of(self._so_far(spec), "bind")]
+        return [mount.source for mount in mounts_of(self._deployed_spec(spec), "bind")]
 
     def _new(self, spec: ServiceSpec, paths: Iterable[str], is_node_away: bool) -> list[str]:
         """Return the paths that are to be created, because no node has them."""
@@ -445,7 +445,7 @@ class Folders:
 
     def _created_so_far(self, spec: ServiceSpec) -> list[str]:
         """Return the sources that the running service creates, and still may. Changing that would replace its tasks."""
-        return [path for path in created_paths(self._so_far(spec)) if path in self._wished]
+        return [path for path in created_paths(self._deployed_spec(spec)) if path in self._requested]
 
 
 def _remark(spec: ServiceSpec, text: str, source: str) -> Remark:

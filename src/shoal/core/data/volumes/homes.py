@@ -19,7 +19,7 @@ from shoal.core.data.volumes.first_decision import (
     home_at,
     home_by_label,
     should_wait,
-    whole_sources,
+    single_copy_sources,
 )
 from shoal.core.data.volumes.sharing import is_spread
 from shoal.core.orchestrate.slots import age_key
@@ -86,7 +86,7 @@ class Homes:
         view, binding = self._view, self._bound(service, task.slot, sources)
         if binding is not None and not runs_once(spec):
             return home_at(binding)
-        names = whole_sources(view, self.catalog, service.spec, sources)
+        names = single_copy_sources(view, self.catalog, service.spec, sources)
         if binding is not None:
             # a backup or a migration needs the data of the service that it is for, wherever it ran last time
             return next(beside_writers(view, self.catalog, spec, names), home_at(binding))

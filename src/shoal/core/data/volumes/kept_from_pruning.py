@@ -23,8 +23,8 @@ def needed_volumes(view: SwarmView, node_id: str) -> frozenset[str]:
         home.source for home in Catalog(view).firm_bindings_of_node(node_id) if _is_mounted_by_a_revision(view, home)
     }
     for service in view.services():
-        for heir in filter(awaits_inheritance, view.tasks_of_service(service.id)):
-            names.update(heir.inherited_volumes.values())
+        for successor in filter(awaits_inheritance, view.tasks_of_service(service.id)):
+            names.update(successor.inherited_volumes.values())
         if has_named_volumes(service.spec):
             revision = Revision(id="", service_id=service.id, spec_version=0, spec=service.spec)
             for slot in planned_slots(service):

@@ -11,7 +11,7 @@ from collections.abc import Iterable, Mapping
 from shoal.core.cluster.feature_levels import can_store_records
 from shoal.core.data.copies.catalog import Catalog
 from shoal.core.data.copies.earlier_managers import last_users
-from shoal.core.data.copies.provisional import may_have, settled
+from shoal.core.data.copies.provisional import may_have, remaining_bindings
 from shoal.core.data.members.homes import members_of
 from shoal.core.data.volumes.first_decision import should_wait
 from shoal.core.services.data_sources import is_volume_name, keeps_data, planned_slots, sources_of
@@ -77,7 +77,7 @@ def update_bindings(view: SwarmView, catalog: Catalog, service_id: str) -> set[s
         key = (spec.name, task.slot, source)
         if all(binding.rank < task.meta.created_version for binding in catalog.history(*key)):
             bind_task(view, catalog, task, source, node_id)
-        history = settled(view, catalog.history(*key))
+        history = remaining_bindings(view, catalog.history(*key))
         if view.service(service_id) is not None and history[-1].node_id == node_id:
             history[-1] = replace(history[-1], home_label=HOME.of(spec.labels))
         catalog.set_history(*key, history)

@@ -12,7 +12,7 @@ from fnmatch import fnmatchcase
 
 from shoal.core.data.copies.catalog import Catalog
 from shoal.core.data.volumes.changes import requested_volumes
-from shoal.core.data.volumes.moves.requests import refuse_rival
+from shoal.core.data.volumes.moves.requests import refuse_conflicting_move
 from shoal.core.data.volumes.sharing import stack_label
 from shoal.core.services.data_sources import is_folder, mounted_data
 from shoal.core.view import SwarmView
@@ -71,7 +71,7 @@ def _reason_to_keep(view: SwarmView, stack: str, volume: Volume) -> str:
 
 
 def _check_is_expendable(view: SwarmView, name: str, place: str) -> None:
-    refuse_rival(view, (name,), ())
+    refuse_conflicting_move(view, (name,), ())
     if COVERAGES.get(view, name) is not None:
         raise Conflict(
             f"volume {name} has backups, so its data seems to matter: leave out --volumes, "

@@ -14,8 +14,8 @@ from shoal.core.data.volumes.companions import Companions
 from shoal.core.data.volumes.homes import Homes
 from shoal.core.data.volumes.moves.groups import group_of, has_volume
 from shoal.core.data.volumes.moves.placement import carried_data, drain_targets, leaves_by_move
-from shoal.core.data.volumes.moves.requests import beginning, new_move
-from shoal.core.data.volumes.moves.steps import failing
+from shoal.core.data.volumes.moves.requests import new_move, plan_new_move
+from shoal.core.data.volumes.moves.steps import plan_failure
 from shoal.core.orchestrate.plan import NewId, Plan
 from shoal.core.services.data_sources import keeps_data
 from shoal.core.view import SwarmView
@@ -50,7 +50,7 @@ def _plan_end(plan: Plan, view: SwarmView, move: Move, now_ns: int) -> None:
     """Cancel a move that is no longer needed and has stopped nothing yet, or forget one that is over."""
     is_needless = move.is_for_drain and not _is_drained(view.node(move.source_id))
     if is_needless and move.phase in (Phase.CHECKING, Phase.COPYING):
-        (cancelled,) = failing(view, move, "its node is no longer drained", now_ns)
+        (cancelled,) = plan_failure(view, move, "its node is no longer drained", now_ns)
         plan.add(cancelled, f"move {move.id}: cancelled")
     elif move.is_tidy and (move.ended_at_ns + RECORD_KEPT_NS <= now_ns or (is_needless and move.error)):
         plan.add(MOVES.remove(view, move.id), f"move {move.id}: forgotten")
@@ -74,7 +74,7 @@ def _plan_node(plan: Plan, view: SwarmView, node: Node, new_id: NewId, now_ns: i
                 continue
             move = _attempt(view, service, task.slot, node, earlier, new_id(), now_ns)
             if move is not None:
-                for action in beginning(view, replace(move, is_for_drain=True)):
+                for action in plan_new_move(view, replace(move, is_for_drain=True)):
                     plan.add(action, f"move {move.id}: node {node.id} is drained")
                 return
 

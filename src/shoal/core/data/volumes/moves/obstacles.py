@@ -121,7 +121,7 @@ def name_obstacle(volumes: tuple[str, ...], target: Node) -> str:
     return ""
 
 
-def rival(view: SwarmView, volumes: tuple[str, ...], node_ids: tuple[str, ...]) -> Move | None:
+def conflicting_move(view: SwarmView, volumes: tuple[str, ...], node_ids: tuple[str, ...]) -> Move | None:
     """Return a move of one of these volumes that is under way, or has yet to tidy up on one of these nodes."""
     for move in MOVES.all(view).values():
         is_in_the_way = not move.has_ended or (not move.is_tidy and move.spare_id in node_ids)

@@ -13,11 +13,11 @@ from shoal.core.data.volumes.moves.groups import (
     holders,
 )
 from shoal.core.data.volumes.moves.obstacles import (
+    conflicting_move,
     level_obstacle,
     name_obstacle,
     node_obstacle,
     placement_obstacle,
-    rival,
 )
 from shoal.core.services.data_sources import is_folder
 from shoal.core.view import SwarmView
@@ -52,7 +52,7 @@ def new_move(view: SwarmView, move_id: str, volume: str, source: Node, target: N
     # a slot that hasn't run yet may name volumes that don't exist
     volumes = tuple(name for name in group.volumes if has_volume(view, source, name))
     anonymous = anonymous_beside(view, volumes, source.id)
-    refuse_rival(view, group.volumes, (source.id, target.id))
+    refuse_conflicting_move(view, group.volumes, (source.id, target.id))
     obstacle = node_obstacle(source) or node_obstacle(target)
     if not obstacle and anonymous:
         obstacle = level_obstacle(view, (target,), "anonymous volumes")
@@ -77,7 +77,7 @@ def new_move(view: SwarmView, move_id: str, volume: str, source: Node, target: N
     )
 
 
-def beginning(view: SwarmView, move: Move) -> list[Action]:
+def plan_new_move(view: SwarmView, move: Move) -> list[Action]:
     """Return the actions that store a new move, in place of earlier ones of its volumes."""
     removals = []
     for earlier in MOVES.all(view).values():
@@ -86,9 +86,9 @@ def beginning(view: SwarmView, move: Move) -> list[Action]:
     return [*removals, MOVES.put(view, move.id, move)]
 
 
-def refuse_rival(view: SwarmView, volumes: tuple[str, ...], node_ids: tuple[str, ...]) -> None:
+def refuse_conflicting_move(view: SwarmView, volumes: tuple[str, ...], node_ids: tuple[str, ...]) -> None:
     """Raise Conflict if another move of these volumes is in the way."""
-    move = rival(view, volumes, node_ids)
+    move = conflicting_move(view, volumes, node_ids)
     if move is None:
         return
     name = move.volumes[0]

@@ -35,7 +35,7 @@ from shoal.model.volumes.moves import MOVES, Move, Phase
 from shoal.model.volumes.records import Binding, CopyState
 
 
-def replacing(view: SwarmView, tasks: Iterable[Task], new_id: NewId, now_ns: int) -> list[Action]:
+def plan_replacements(view: SwarmView, tasks: Iterable[Task], new_id: NewId, now_ns: int) -> list[Action]:
     """Stop tasks, and in the same entry create their successors, except for work that is done once.
 
     A successor is no step of an update: if the task that it `replaces` is outdated, it has the same revision.
@@ -69,7 +69,7 @@ def replacing(view: SwarmView, tasks: Iterable[Task], new_id: NewId, now_ns: int
     return actions
 
 
-def stopping(view: SwarmView, move: Move, new_id: NewId, now_ns: int) -> list[Action]:
+def plan_stop(view: SwarmView, move: Move, new_id: NewId, now_ns: int) -> list[Action]:
     """Replace the tasks that use the volumes, and hold their successors back."""
     tasks = tasks_using(view, move.volumes, move.source_id)
     slots = {*move.slots, *((view.revision_of(task).spec.name, task.slot) for task in tasks)}
@@ -77,7 +77,7 @@ def stopping(view: SwarmView, move: Move, new_id: NewId, now_ns: int) -> list[Ac
     actions = []
     if held != move:
         actions.append(MOVES.put(view, move.id, held))
-    return actions + replacing(view, tasks, new_id, now_ns)
+    return actions + plan_replacements(view, tasks, new_id, now_ns)
 
 
 def tasks_to_await(view: SwarmView, move: Move) -> list[Task]:
@@ -104,7 +104,7 @@ def lost_node(view: SwarmView, move: Move) -> str:
     return ""
 
 
-def failing(view: SwarmView, move: Move, error: str, now_ns: int) -> list[Action]:
+def plan_failure(view: SwarmView, move: Move, error: str, now_ns: int) -> list[Action]:
     """End a move. Its tasks go on, or start again, on the source."""
     if move.is_restore and move.phase == Phase.FINISHING and move.source_id != move.target_id:
         for path in filter(is_folder, move.volumes):
@@ -112,14 +112,14 @@ def failing(view: SwarmView, move: Move, error: str, now_ns: int) -> list[Action
     return [MOVES.put(view, move.id, replace(move, phase=Phase.FAILED, error=error, ended_at_ns=now_ns))]
 
 
-def cancelling(view: SwarmView, move: Move, now_ns: int) -> list[Action]:
+def plan_cancellation(view: SwarmView, move: Move, now_ns: int) -> list[Action]:
     """End a move for a user. Raises Conflict if it is too late."""
     if move.has_ended or (move.is_restore and move.phase == Phase.FINISHING):
         raise Conflict(f"it is too late to cancel: volume {move.volumes[0]} is {move.phase}")
-    return failing(view, move, "it was cancelled", now_ns)
+    return plan_failure(view, move, "it was cancelled", now_ns)
 
 
-def completing(view: SwarmView, move: Move, target: Node, now_ns: int) -> list[Action]:
+def plan_completion(view: SwarmView, move: Move, target: Node, now_ns: int) -> list[Action]:
     """End a move whose target has the volumes, and make that node the home of their slots. Raises Conflict."""
     catalog = Catalog(view)
     for name in move.volumes:
