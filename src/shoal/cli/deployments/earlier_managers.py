@@ -115,6 +115,7 @@ class StackWait:
             raise ShoalError("\n".join(f"{name}: {text}" for name, text in self._failures.items()))
 
     def _findings_once_routes_answer(self, screen: ProgressScreen, deadline: float) -> dict[str, list[Json]]:
+        """Wait while the server behind a route is still expected to listen, and return the last findings."""
         while True:
             findings = findings_about(self._client, self._ids)
             starting = {}

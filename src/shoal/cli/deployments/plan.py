@@ -100,6 +100,7 @@ def _request_preview(
 
 
 def _service_change(current: CurrentStack, stack: Stack, name: str, forecast: ReadOnlyJson | None) -> PlannedChange:
+    """Return the change that the manager predicts or, without a forecast, the difference of the two specs."""
     desired = stack.services[name]
     if forecast is not None:
         named = {key: with_network_names(forecast[key], current.networks) for key in ("Before", "After")}

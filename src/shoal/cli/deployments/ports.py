@@ -26,6 +26,7 @@ def opened_ports(current: CurrentStack, stack: Stack) -> Iterator[str]:
 
 
 def opened_databases(current: CurrentStack, stack: Stack) -> Iterator[Remark]:
+    """Yield a warning for each port of a database that becomes public."""
     for spec, ports in _newly_public(current, stack):
         for port in ports:
             if database := database_at(spec, port):

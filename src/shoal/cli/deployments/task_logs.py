@@ -17,6 +17,7 @@ LOG_LINES = 10
 
 
 def last_log_lines(client: Client, task: Json) -> list[str]:
+    """Return no lines if they can't be had, as when the task's node is down."""
     query = {"stdout": True, "stderr": True, "tail": LOG_LINES}
     with suppress(ShoalError), client.stream("GET", f"/containers/{task['ID']}/logs", query) as response:
         has_terminal = task["Spec"]["ContainerSpec"].get("TTY")

@@ -29,6 +29,7 @@ def rows_of(stack: str, deployment: Json, awaited: Collection[str] = ()) -> Iter
 
 
 def _rows_of_written(stack: str, deployment: Json) -> Iterator[Row]:
+    """Yield a row for each service that a deployment has watched, returned or kept."""
     reports = {report["Name"]: report for report in deployment["Progress"]}
     failure = deployment["Failure"] or {}
     for name in dict.fromkeys((*reports, *deployment["Returned"], *deployment["Kept"])):

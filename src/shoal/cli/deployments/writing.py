@@ -137,6 +137,7 @@ def uses_payload(spec: ReadOnlyJson, kind: str, name: str) -> bool:
 
 
 def _restore_payload(client: Client, change: PlannedChange, item: ReadOnlyJson) -> None:
+    """Undo the update of a secret or config. The API never shows a secret's data, so the manager restores that."""
     path = f"/{change.kind}s/{item['ID']}"
     if change.has_new_data or change.is_rolled_out:
         client.change(path, query={"keepData": not change.has_new_data}, endpoint="/shoal{}/restore")

@@ -44,6 +44,7 @@ def build_images(client: Client, builds: Iterable[ImageBuild]) -> frozenset[str]
 
 
 def _build(client: Client, build: ImageBuild) -> None:
+    """Build directly, unless the build needs `docker`, the user asks for buildx, or the node is too old."""
     # most deployments build nothing
     from shoal.cli.stacks.direct_build import build_directly, flags_for_buildx
 

@@ -125,6 +125,7 @@ def _query(build: ImageBuild) -> Query:
 
 
 def _known_digests(client: Client, kept: str) -> bytes | None:
+    """Return the digests of the pieces that the node has kept; None if its version keeps none."""
     try:
         with client.stream("GET", "/shoal/build/pieces", {"kept": kept}) as response:
             return response.read()

@@ -172,6 +172,7 @@ def _is_due(view: SwarmView, stack: str, folder: FilledFolder, author: Service) 
 
 
 def _tasks_with(view: SwarmView, folder: FilledFolder, content: str) -> Iterator[Task]:
+    """Yield the tasks that were made since their service began to name this content."""
     for service_id, user in folder.users.items():
         if user.content == content:
             for task in view.tasks_of_service(service_id):

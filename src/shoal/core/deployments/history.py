@@ -167,6 +167,7 @@ def plan_state(view: SwarmView, deployment: StackDeployment, state: DeploymentSt
 
 
 def plan_forgetting(view: SwarmView, deployments: Iterable[DeploymentHead]) -> list[Action]:
+    """Remove deployments, together with the records that keep their clients from writing."""
     keys = [deployment.key for deployment in deployments]
     actions = [DEPLOYMENTS.remove(view, key) for key in keys]
     for client_id, ended in ENDED_WRITES.all(view).items():

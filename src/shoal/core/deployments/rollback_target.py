@@ -108,6 +108,7 @@ def _target_of_hotfixes(view: SwarmView, history: Sequence[StackDeployment], num
 def _left_out(
     view: SwarmView, later: Sequence[StackDeployment], changes: Mapping[str, ServiceChange]
 ) -> dict[str, str]:
+    """Return the services that only `--to` would take back, each with the reason why an undo has kept it."""
     reasons = {name: reason for deployment in later for name, reason in deployment.state.kept.items()}
     left_out = {}
     for name, complete in _combined(view, later).items():

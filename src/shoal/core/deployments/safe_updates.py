@@ -38,6 +38,7 @@ def is_always_guarded(service: Service) -> bool:
 
 
 def _gets_defaults(deployed: DeployedService, spec: ServiceSpec) -> bool:
+    """Jobs never do. Any other service does if it has clients, or is a server that is always guarded."""
     kind = decide_kind(spec, deployed)
     if kind in (ServiceKind.ONE_SHOT, ServiceKind.SCHEDULED):
         return False

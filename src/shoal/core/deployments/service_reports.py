@@ -206,6 +206,7 @@ class ServiceReporter:
         return [task for task in self._crashes.ended if task in self._present and not task.is_wanted]
 
     def _failed_update(self, reason: str) -> ServiceReport:
+        """Report a rollout's failure. If its reason names a task, say what has happened to that task."""
         named = next((task for task in self._tasks if task.id in reason), None)
         if named is None:
             return self._as(Condition.FAILED, reason)
@@ -236,6 +237,7 @@ class ServiceReporter:
         return self._as(self._condition_of(behind), self._progress_text(), next(iter(behind), None))
 
     def _condition_of(self, behind: list[Task]) -> Condition:
+        """Return the condition of a service whose tasks `behind` have neither passed nor failed."""
         # a migration may take as long as it needs
         if self._must_complete and any(task.status.state == TaskState.RUNNING for task in behind):
             return Condition.BUSY
@@ -244,6 +246,7 @@ class ServiceReporter:
         return Condition.QUEUED
 
     def _wanted_count(self) -> int:
+        """Return how many tasks must pass. A global service needs one for each node that has got a task."""
         spec = self._service.spec
         if is_replicated(spec):
             return wanted_replicas(self._service)

@@ -202,6 +202,7 @@ class DataPlacement:
         return patch
 
     def _find_first_home(self, task: Task, service: Service, sources: tuple[DataSource, ...]) -> None:
+        """Place a task whose data is nowhere yet, if possible on a node that suits all users of that data."""
         # a task that this round has placed meanwhile may have given it one
         home = self._home_of(task, service, sources)
         if home is not None:
@@ -313,6 +314,7 @@ class DataPlacement:
         return home is not None
 
     def _rebuild(self, task: Task, service: Service, rebuild: Rebuild) -> None:
+        """Start a member that has lost its data on one of the nodes of its `rebuild`, or let it wait."""
         self._wake(rebuild.wake_at_ns)
         if rebuild.waits_for:
             self._hold(task, rebuild.waits_for, rebuild.lost.node_id)

@@ -79,6 +79,7 @@ def what_is_waited_for(service: Service, view: SwarmView) -> Wait | None:
 
 
 def _wait_for(service: Service, other: Service, condition: str, view: SwarmView) -> Wait | None:
+    """Return the wait for one dependency, or None if it meets the condition. One that sleeps counts as running."""
     if condition == COMPLETED or other.ran_elsewhere:
         return _lack_of_completion(service, other, view)
     if is_asleep(other):

@@ -80,6 +80,7 @@ def _stays(view: SwarmView, task: Task) -> bool:
 
 
 def _can_move(view: SwarmView, service: Service, task: Task, now_ns: int) -> bool:
+    """Whether nothing ties a service to its node, and another could run a task of it now."""
     spec = service.spec
     if (
         not (is_replicated(spec) and has_no_data(spec))

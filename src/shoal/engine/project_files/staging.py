@@ -67,6 +67,7 @@ class Staging:
         return Prepared(content=content, files=listing.files, copies=copies)
 
     def _give_all(self, owner: Owner) -> bool:
+        """Give all copies to an owner, and return whether that has worked."""
         status = self._files.lstat()
         if (status.st_uid, status.st_gid) == owner:
             return True

@@ -138,6 +138,7 @@ def _is_in_submodule(top: Path, inner: str) -> bool:
 
 
 def _ids_on_disk(top: Path, paths: list[str]) -> dict[str, str]:
+    """Return the ids that these files would get if they were committed now."""
     files, ids = [path for path in paths if (top / path).is_file()], dict[str, str]()
     for start in range(0, len(files), _FILES_PER_COMMAND):
         some = files[start : start + _FILES_PER_COMMAND]

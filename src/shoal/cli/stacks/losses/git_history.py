@@ -27,6 +27,7 @@ _COMMITTED_AT = re.compile(r"^committer .* ([0-9]{1,12}) \S+$", re.MULTILINE)
 
 
 def read_history(project: Project, live: LiveRelease) -> History:
+    """Describe this checkout's commit, with the live commits that it lacks if git can tell."""
     folder = resolved(project.directory)
     # unlike other formats, this one shows the parents that a shallow clone lacks
     raw = ask_git(folder, "rev-list", "--header", f"--max-count={MAX_ANCESTORS}", "HEAD", "--") or ""

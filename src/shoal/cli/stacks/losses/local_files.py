@@ -204,6 +204,7 @@ def names_in_project(project: Project) -> set[str]:
 
 
 def _files_of_context(project: Project, rules: _ContextRules, deployed: SourceFiles) -> LocalFiles:
+    """List what builds get from a context. Of the files that git lacks, only those count that may be settings."""
     name, root = rules.name, on_disk(project, rules.name)
     git = read_git_files(root, name, resolved(project.directory))
     entries: dict[str, os.DirEntry[str]] = {}

@@ -29,6 +29,7 @@ class ComparisonOutcome(NamedTuple):
 def compare_release(
     live: LiveRelease, compare_with: Callable[[LiveRelease], ReleaseComparison], *, is_stack_named: bool
 ) -> ComparisonOutcome:
+    """Compare with the live release, and with each other one of which some services still run."""
     try:
         comparison = compare_with(live)
         losses = comparison.losses(is_stack_named=is_stack_named)

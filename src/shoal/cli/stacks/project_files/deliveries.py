@@ -119,6 +119,7 @@ def _is_deployed_as_copy(current: CurrentStack, name: str) -> bool:
 def _is_deployed_from_node(
     current: CurrentStack, path: str, uses: list[tuple[str, Json]], *, is_writable: bool
 ) -> bool:
+    """Whether the deployed services have these mounts as paths of their nodes."""
     # by target, since the source is another one in a colleague's checkout
     targets = {(service, mount["Target"]) for service, mount in uses}
     for service, item in current.by_kind["service"].items():

@@ -227,6 +227,7 @@ def seems_only_read(project: Project, stack: Stack, source: str, mounts: list[Js
 
 
 def _old_nodes(current: CurrentStack) -> str:
+    """Return why no copies can be sent to this swarm; empty if all its nodes can unpack them."""
     names = current.client.find("/shoal/stacks/outdated-nodes")
     if names == []:
         return ""

@@ -261,6 +261,7 @@ class Scan:
         )
 
     def _without_databases(self, found: list[_Found]) -> Iterator[_Found]:
+        """Leave the files of databases out of a writable mount, unless the user has named the very file."""
         for item in found:
             if self._form is not Form.WRITABLE or item.path in self._forced or not _is_database(item):
                 yield item

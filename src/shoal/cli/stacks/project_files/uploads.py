@@ -97,6 +97,7 @@ def shown(name: str, path: str = "") -> str:
 
 
 def _upload(client: Client, stack: str, upload: Upload) -> str:
+    """Send the files, and return the name of the image that has them."""
     name = upload.files.name
     prefix = re.sub(r"[^a-z0-9]+", lambda gap: gap[0][0], stack.lower()).strip("-_.")
     repository, answers = f"{prefix}-files-{hashlib.sha256(name.encode()).hexdigest()[:8]}", []
@@ -111,6 +112,7 @@ def _upload(client: Client, stack: str, upload: Upload) -> str:
 
 
 def _archive_parts(scan: Scan) -> Iterator[Part]:
+    """Yield a tar archive of the scanned files. Raises ShoalError if one has changed since the scan."""
     # web servers and caches tell a changed file by its time, and a checkout's own times are arbitrary
     now = int(time.time())
     try:

@@ -103,6 +103,7 @@ def _coverage_by(backed_up: Iterable[Subject]) -> dict[str, Coverage]:
 
 
 def _may_exist(view: SwarmView, name: str, coverage: Coverage) -> bool:
+    """Whether data may still be there to protect. Nodes don't list folders, so a folder always may."""
     if coverage.is_volume:
         is_listed = any(name in (node.volumes or ()) for node in view.nodes())
         return is_listed or any(copy.state != CopyState.LOST for copy in Catalog(view).copies(name))

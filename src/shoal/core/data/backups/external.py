@@ -88,6 +88,7 @@ def external_findings(view: SwarmView, now_ns: int) -> Iterator[Finding]:
 
 
 def _risks(service: Service, running: list[Task], now_ns: int) -> Iterator[Finding]:
+    """Yield the risks that the command has printed, and that of a recipe's old image."""
     reports = [task.status.saving_remarks for task in running if task.status.saving_remarks is not None]
     risks = set()
     for report in reports:

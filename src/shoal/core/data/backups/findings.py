@@ -91,6 +91,7 @@ def good_backups(view: SwarmView, now_ns: int) -> Iterator[CheckResult]:
 
 
 def _finding(subject: Subject, state: BackupState, now_ns: int) -> Finding | None:
+    """Return the worst that is true of a backup: it has failed, is overdue, has a warning, or has never run."""
     schedule, since_ns = subject.settings.schedule, state.succeeded_at_ns or state.since_ns
     age, severity, advice = _last_success(state, now_ns), FAILURE, "remove the cause, then"
     if state.error:

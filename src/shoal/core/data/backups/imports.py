@@ -81,6 +81,7 @@ def present_node(view: SwarmView, volumes: tuple[str, ...], chosen: Node | None)
 
 
 def _places(view: SwarmView, name: str) -> list[Node]:
+    """Return the nodes on which an import would replace a volume, going by the best evidence that there is."""
     # a copy that somebody has filled on another node isn't the one that the services use
     expecting = [node for node in view.nodes() if group_of(view, (name,), node.id).users]
     having = holders(view, name)
@@ -128,8 +129,13 @@ def _check_is_meant(view: SwarmView, name: str) -> None:
     """Refuse data that no service would find, if one has it under a similar name."""
     if services_with(view, name):
         return
-    known = {mounted for service in view.services() for mounted in mounted_data(service.spec, service.id, 1)}
-    similar = {mounted for mounted in known if mounted.endswith(f"_{name}") or overlap([mounted], [name])}
+    similar = set()
+    for service in view.services():
+        for mounted in mounted_data(service.spec, service.id, 1):
+            lacks_stack_prefix = mounted.endswith(f"_{name}")
+            if lacks_stack_prefix or overlap([mounted], [name]):
+                similar.add(mounted)
+    # the user may have named a folder by its path in another checkout
     for folders in STACK_FOLDERS.all(view).values():
         similar |= {path for in_file, path in folders.paths.items() if name.endswith(f"/{in_file}")}
     if similar and name not in similar:
@@ -140,6 +146,7 @@ def _check_is_meant(view: SwarmView, name: str) -> None:
 
 
 def _group_obstacle(view: SwarmView, move: Move, group: Group, target: Node) -> str:
+    """Return why the slots that use the volumes couldn't go on with the imported data, or nothing."""
     for user in group.users:
         if has_members(user.service) and has_other_data(view, user.service, user.slot):
             return "it would set one member apart from the others: load a dump through the primary instead"

@@ -63,6 +63,7 @@ def isolated(
 
 
 def _isolated_mount(mount: Mount, scratch_names: Mapping[str, str]) -> Mount:
+    """Replace a mount by its scratch volume. Without one, real data is only read."""
     if mount.source not in scratch_names:
         return replace(mount, read_only=True) if mount.source else mount
     options = mount.volume_options or VolumeOptions(no_copy=mount.type != "volume")

@@ -99,6 +99,7 @@ def longest_stop_ns(view: SwarmView, volumes: tuple[str, ...], node_id: str) -> 
 
 
 def _refuse_outdated(view: SwarmView, homes: Homes, subject: Subject, service: Service, node_id: str) -> None:
+    """Raise Conflict if a node's copy is damaged, or is an earlier one than the copy that was lost."""
     if obstacle := damage_obstacle(view, subject.volumes, node_id):
         raise Conflict(obstacle)
     for lost in homes.lost(service, subject.slot, subject.volumes):

@@ -225,6 +225,7 @@ def repository_for(view: SwarmView, volume: str) -> str:
 
 
 def _stored(labels: dict[str, str]) -> BackupSettings | None:
+    """Like `backup_settings`, for labels that can no longer be refused. Invalid ones count as none."""
     try:
         return backup_settings(labels)
     except InvalidArgument:

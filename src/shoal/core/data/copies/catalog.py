@@ -132,6 +132,7 @@ class Catalog:
         return node_id
 
     def care(self, source: str) -> Care:
+        """Return what a source is worth, according to all services that have written to it."""
         if source not in self._cares:
             bound_names = {name for name, _ in self._entry(source).slots}
             # global services have no bindings, so only the stamps name them
@@ -204,6 +205,7 @@ class Catalog:
         return DATA_RECORDS.get(self._view, source) or _NO_RECORD
 
     def _entry(self, source: str) -> _Entry:
+        """Read a record on first use, and bring its bindings up to date with the tasks and nodes."""
         if source not in self._entries:
             record = self._stored(source)
             entry = self._entries[source] = _Entry({copy.node_id: copy for copy in record.copies}, {})
@@ -237,6 +239,7 @@ class Catalog:
             self.bind(replace(binding, node_id=node.id))
 
     def _is_same_host(self, source: str, copy: DataCopy, node: Node) -> bool:
+        """Whether a node is the host of a copy under a new id. The copy's last generation proves it."""
         stamp, former = self.stamp(source, node.id), self._view.node(copy.node_id)
         if copy.generation in stamp.generations:
             return True

@@ -33,6 +33,7 @@ def may_have(node: Node, source: str) -> bool:
 
 
 def use_by(view: SwarmView, task: Task, source: str) -> Use:
+    """Return how far a task has used a source. A stand-in's use stays open while the earlier task may return."""
     state, container, node = task.status.state, task.status.container, view.node(task.node_id)
     # a node lists a task's volumes before it reports the task as prepared
     if not task.node_id or (node is not None and state >= TaskState.READY and not may_have(node, source)):

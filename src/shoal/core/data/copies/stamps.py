@@ -73,6 +73,7 @@ def with_present_damage(local: LocalStamp, found: Directory, daemon_id: str, is_
 
 
 def _damage(local: LocalStamp, found: Directory, daemon_id: str, is_in_use: bool) -> Damage:
+    """Compare a directory with its stamp: first its mark, then the age of its files, then whether it has any."""
     if not found.inode:
         return Damage.MISSING
     if local.marked_generation and found.marked_by != daemon_id:
@@ -116,6 +117,7 @@ def leaves_mark(occasion: Occasion) -> bool:
 def next_generation(
     local: LocalStamp, found: Directory, occasion: Occasion, service_id: str, now_ns: int
 ) -> LocalStamp:
+    """Take a directory as it is now. Damage on which a task goes on is noted, so that the leader still sees it."""
     stamp = local.stamp
     generation = max(now_ns, stamp.generation + 1)
     if stamp.is_emptied_in_use and occasion != Occasion.ARRIVAL:

@@ -130,6 +130,7 @@ def plan_replaceable(view: SwarmView, source: str, is_replaceable: bool, new_id:
 def _accepting(
     view: SwarmView, catalog: Catalog, source: str, copies: Iterable[DataCopy], new_id: NewId, now_ns: int
 ) -> list[Action]:
+    """Return the writes that accept these copies, and replace the tasks that would go on seeing damage."""
     tasks: list[Task] = []
     for copy in copies:
         catalog.accept(source, copy.node_id)

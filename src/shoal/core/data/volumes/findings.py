@@ -130,6 +130,7 @@ def _unbound(homes: Homes, service: Service) -> Iterator[Finding]:
 
 
 def _waiting(view: SwarmView, service: Service, slot: int, tasks: list[Task], wall_ns: int) -> Iterator[Finding]:
+    """Yield a finding if a slot waits for the node with its data, and only a person can end that."""
     for task in tasks:
         wait, home_id = wait_of(task), task.awaited_node_id
         if wait is not None and home_id and needs_person(wait):

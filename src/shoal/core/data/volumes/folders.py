@@ -82,6 +82,7 @@ class Folders:
     ) -> None:
         self._view = view
         self._specs = specs
+        # a node that is missing here hasn't answered, so any path may be on it
         self._found = survey.found
         self._near_node_id = survey.near_node_id
         self._infos = infos
@@ -173,6 +174,7 @@ class Folders:
             return True
         if needs_chosen_home(group) and len(allowed) > 1 and (is_tied or not is_deployed):
             return True
+        # only one node has the folders, so a task on any other would fail
         answering = self._found.keys() & allowed
         if len(suitable) == 1 and len(answering) > 1:
             return True
@@ -182,15 +184,21 @@ class Folders:
     def _rank(self, group: Sequence[ServiceSpec], node_id: str) -> tuple[bool | int | str, ...]:
         """Return a sort key for nodes that may become a home; the smallest is the best."""
         info = self._infos[node_id]
-        is_new = all(data_node_id != node_id for spec in group for data_node_id, _ in self._data_of(spec))
-        failures = sum(first_failure(request_of(spec, None, "", 0), info) is not None for spec in group)
-        absent = sum(path not in self._found[node_id] for spec in group for path in bound_paths(spec))
+        has_data = has_anonymous_volumes = False
+        absent_path_count = unfit_service_count = 0
+        for spec in group:
+            has_data |= node_id in dict(self._data_of(spec))
+            has_anonymous_volumes |= self._has_anonymous_volumes(spec, node_id)
+            absent_path_count += len(set(bound_paths(spec)) - self._found[node_id])
+            if first_failure(request_of(spec, None, "", 0), info) is not None:
+                unfit_service_count += 1
         return (
             not takes_tasks(info.node),
-            is_new,
-            absent,
-            failures,
-            not any(self._has_anonymous_volumes(spec, node_id) for spec in group),
+            not has_data,
+            absent_path_count,
+            unfit_service_count,
+            not has_anonymous_volumes,
+            # the rest are mere preferences
             node_id not in self._proxy_node_ids,
             node_id not in self._data_node_ids,
             node_id != self._near_node_id,
@@ -200,7 +208,9 @@ class Folders:
 
     def _has_anonymous_volumes(self, spec: ServiceSpec, node_id: str) -> bool:
         present = self._view.service_named(spec.name)
-        tasks = self._view.tasks_of_service(present.id) if present is not None else ()
+        if present is None:
+            return False
+        tasks = self._view.tasks_of_service(present.id)
         return any(
             task.is_wanted and task.node_id == node_id and still_anonymous(self._view, task, spec) for task in tasks
         )
@@ -231,23 +241,24 @@ class Folders:
             home = self._homes.of_data(task, service, spec, (mounted,))
             if home is not None:
                 found.append((home.node_ids[0], home.source))
+        # volumes first: a folder may be on storage that several nodes share
         found.sort(key=lambda pair: not is_volume_name(pair[1]))
         if present is not None and (node := labelled_home(present.spec, self._view)) is not None:
             found += [(node.id, source) for source in (*bound_paths(present.spec), *local_volumes(present.spec))]
         # a folder that no node reports may be on one that is away, for a service of another stack
         unseen = {path for path in bound_paths(spec) if not self._holders(path)}
-        for silent_node in self._view.nodes():
-            if silent_node.id in self._found:
-                continue
+        silent_ids = [node.id for node in self._view.nodes() if node.id not in self._found]
+        for node_id in silent_ids:
             for path in sorted(unseen):
-                if self._homes.catalog.firm_bindings_on(path, silent_node.id):
-                    found.append((silent_node.id, path))
+                if self._homes.catalog.firm_bindings_on(path, node_id):
+                    found.append((node_id, path))
         return [(node_id, source) for node_id, source in found if not is_host_interface(source)]
 
     def _may_have(self, node_id: str, source: str) -> bool:
         return is_volume_name(source) or node_id not in self._found or source in self._found[node_id]
 
     def _plan_at_home(self, spec: ServiceSpec, home_id: str, allowed: list[str]) -> None:
+        """Tie a service to its home, which creates its new folders. Without a home, its folders must exist."""
         paths = bound_paths(spec)
         if not home_id:
             # these hold no data, so any node may create them
@@ -280,8 +291,9 @@ class Folders:
         """Plan for a service without a home. Each of its nodes creates folders of its own."""
         sources = list(dict.fromkeys(mount.source for mount in mounts_of(spec, "bind")))
         kept = {*self._created_so_far(spec), *created_paths(spec)}
-        new = self._new(spec, sources, len(self._found) < len(self._infos))
+        new = self._new(spec, sources, is_node_away=len(self._found) < len(self._infos))
         created = [path for path in sources if path in new or path in kept]
+        # a slot that went to another node would get an empty folder there, so it must wait for its own
         is_bound = created and has_slots(spec) and self._earlier_manager is None and not STATEFUL.is_set(spec.labels)
         self.services[spec.name] = ServiceFolders(
             name=spec.name,
@@ -289,7 +301,8 @@ class Folders:
             created=tuple(created),
             new=tuple(path for path in new if "{{" not in path or path not in self._mounted_so_far(spec)),
         )
-        allowed, needed = self._allowed([spec]), [path for path in bound_paths(spec) if path not in created]
+        allowed = self._allowed([spec])
+        needed = [path for path in bound_paths(spec) if path not in created]
         self._check_paths(spec, needed, allowed, "")
         self._check_other_copies(spec, new)
         for path in needed:
@@ -299,9 +312,9 @@ class Folders:
 
     def _check_paths(self, spec: ServiceSpec, paths: Sequence[str], node_ids: list[str], home_id: str) -> None:
         """Report the paths that none of these nodes has, or that none has together."""
-        if not node_ids or any(node_id not in self._found for node_id in node_ids):
-            return
-        missing = [path for path in paths if not any(path in self._found[node_id] for node_id in node_ids)]
+        if not node_ids or not self._found.keys() >= set(node_ids):
+            return  # a node that hasn't answered may have them all
+        missing = [path for path in paths if set(node_ids).isdisjoint(self._holders(path))]
         for path in missing:
             if not self._holders(path) and self._may_be_written_first(spec, path):
                 self._warn(spec, f"{path} doesn't exist yet; the service starts once another has written it", path)
@@ -339,8 +352,12 @@ class Folders:
     def _may_be_written_first(self, spec: ServiceSpec, path: str) -> bool:
         """Whether a service that this one waits for writes to a folder above the path."""
         awaited = {dependency.service for dependency in DEPENDS_ON.of(spec.labels)}
-        mounts = (mount for other in self._specs if other.name in awaited for mount in mounts_of(other, "bind"))
-        return any(not mount.read_only and mount.source != path and is_within(path, mount.source) for mount in mounts)
+        for other in self._specs:
+            for mount in mounts_of(other, "bind"):
+                is_above = mount.source != path and is_within(path, mount.source)
+                if other.name in awaited and is_above and not mount.read_only:
+                    return True
+        return False
 
     def _check_other_copies(self, spec: ServiceSpec, new: Iterable[str]) -> None:
         """Report the `new` folders that would be created empty although their data may exist, or has existed."""
@@ -386,6 +403,7 @@ class Folders:
             )
 
     def _warn_of_split_volumes(self, spec: ServiceSpec) -> None:
+        """Say that replicas on several nodes won't see what another service has in the same volume."""
         if not has_slots(spec) or has_one_slot(spec) or HOME.is_set(spec.labels | self.services[spec.name].labels):
             return
         others = {name for other in self._specs if other is not spec for name in local_volumes(other)}

@@ -78,6 +78,7 @@ class MissingData:
         spec = self._view.revision_of(task).spec
 
         def concerns(missing: MissingVolume) -> bool:
+            """Whether the task would use the very copy that is missing, rather than another of that name."""
             is_own = missing.service.id == task.service_id
             if is_own and (missing.slot == task.slot or not keeps_one_copy(self._view, self._catalog, spec)):
                 return missing.slot == task.slot

@@ -96,7 +96,9 @@ def _seen_paths(spec: ServiceSpec, local_paths: set[str]) -> Iterator[str]:
     """Yield the local paths that a service mounts, themselves or as a part of a folder above them."""
     for mount in filter(is_of_node, mounts_of(spec, "bind")):
         if mount.source != "/":
-            yield from (path for path in local_paths if is_within(path, mount.source))
+            for path in local_paths:
+                if is_within(path, mount.source):
+                    yield path
 
 
 def needs_chosen_home(group: Sequence[ServiceSpec]) -> bool:
@@ -104,14 +106,19 @@ def needs_chosen_home(group: Sequence[ServiceSpec]) -> bool:
 
     The scheduler can't consider a service that is yet to come, with its further volumes or constraints.
     """
-    uses = {use for spec in group for use in local_volumes(spec).items()}
-    written = {name for name, is_written in uses if is_written}
-    has_reader = any((name, False) in uses for name in written)
-    users = [spec for spec in group if not written.isdisjoint(local_volumes(spec))]
-    if has_reader:
+    written, read = set(), set()
+    for spec in group:
+        for name, is_written in local_volumes(spec).items():
+            if is_written:
+                written.add(name)
+            else:
+                read.add(name)
+    if written & read:
         return True
+    users = [spec for spec in group if not written.isdisjoint(local_volumes(spec))]
     if any(map(asks_for_copies, users)):
         return False
+    # writers that are alike, and all mount one volume, simply follow the first of them
     constraints = {frozenset(placement_of(spec).constraints) for spec in users}
-    have_common_volume = any(all(name in local_volumes(spec) for spec in users) for name in written)
-    return len(users) > 1 and (len(constraints) > 1 or not have_common_volume)
+    common_volumes = written.intersection(*map(local_volumes, users))
+    return len(users) > 1 and (len(constraints) > 1 or not common_volumes)

@@ -71,6 +71,7 @@ def _reason_to_keep(view: SwarmView, stack: str, volume: Volume) -> str:
 
 
 def _check_is_expendable(view: SwarmView, name: str, place: str) -> None:
+    """Raise Conflict if a volume is being moved, or has ever had backups."""
     refuse_conflicting_move(view, (name,), ())
     if COVERAGES.get(view, name) is not None:
         raise Conflict(

@@ -131,6 +131,7 @@ def conflicting_move(view: SwarmView, volumes: tuple[str, ...], node_ids: tuple[
 
 
 def unfinished_work(view: SwarmView, volumes: tuple[str, ...], node_id: str) -> str:
+    """Name a job that is using these volumes, and whose work a stop would cut short."""
     for task in tasks_using(view, volumes, node_id):
         if must_finish(view, task) and not is_down(view.node(node_id)):
             spec = view.revision_of(task).spec
