@@ -1,32 +1,40 @@
-"""The steps of `shoal stack deploy`."""
+"""The steps of `shoal stack deploy`.
+
+As with Docker, it ends once everything is written, unless it is asked to wait. A write that is refused is undone with
+those before it, but a service that fails afterwards takes no other service back.
+"""
 
 from __future__ import annotations
 
 from contextlib import ExitStack
 
+from shoal.cli.deployments.plan_output import show_plan
+from shoal.cli.deployments.preparation import prepare_deployment
+from shoal.cli.deployments.recording import Recording
+from shoal.cli.deployments.turn import turn_for
 from shoal.cli.deployments.waiting import wait_for_verdict
 from shoal.cli.session import connect
-from shoal.cli.stacks.history.checkout import paths_of, read_checkout
-from shoal.cli.stacks.history.recording import Recording
-from shoal.cli.stacks.history.turn import turn_for
-from shoal.cli.stacks.workflow import prepare_deployment, show_plan
+from shoal.cli.stacks.checkout import paths_of, read_checkout
+from shoal.cli.stacks.options import stack_options
 from shoal.client.connection import DaemonUnreachable, RemoteError
 from shoal.lib.json_types import Json
 
 
 def deploy_stack(given: Json, name: str) -> None:
+    options = stack_options(given)
     if given["dry_run"]:
-        show_plan(prepare_deployment(given, name))
+        show_plan(prepare_deployment(options, name))
         return
-    client, waits, quiet = connect(), bool(given["wait"] or given["detach"] is False), bool(given["quiet"])
+    client, quiet = connect(), bool(given["quiet"])
+    waits = bool(given["wait"]) or given["detach"] is False
     with ExitStack() as held:
         try:
             turn = held.enter_context(turn_for(client, name, given["timeout"], takes_over=bool(given["take_over"])))
         except (DaemonUnreachable, RemoteError):
             # the errors of the files come first, and need no swarm
-            prepare_deployment(given, name)
+            prepare_deployment(options, name)
             raise
-        plan = prepare_deployment(given, name, will_deploy=True)
+        plan = prepare_deployment(options, name, will_deploy=True)
         plan.announce()
         checkout = read_checkout(plan.project.directory, paths_of(plan.project))
         recording = Recording(client, turn, checkout, undoes_failure=False, awaits_verdict=waits)
@@ -35,6 +43,7 @@ def deploy_stack(given: Json, name: str) -> None:
         if not waits or not plan.specs:
             return
         unchanged = plan.current.unchanged_at
+        # if nothing was written, the verdict of the last deployment stands for this one
         is_recorded = bool(recording.number) or unchanged.keys() >= plan.specs.keys()
         number = recording.number or turn.last_number
         if turn.can_undo and number and is_recorded:

@@ -1,4 +1,8 @@
-"""Where the backup of a slot is made, whether it can begin, and which tasks it stops."""
+"""Where the backup of a slot is made, whether it can begin, and which tasks it stops.
+
+A backup waits for what ends by itself, such as a move of its volume. It fails at once if its node is down, or if the
+data is damaged or outdated: that would become the newest snapshot, which a restore takes.
+"""
 
 from __future__ import annotations
 
@@ -11,8 +15,8 @@ from shoal.core.data.backups.subjects import Subject
 from shoal.core.data.copies.damage import damage_obstacle
 from shoal.core.data.volumes.homes import Homes
 from shoal.core.data.volumes.moves.groups import data_of_task, tasks_using
-from shoal.core.data.volumes.moves.obstacles import node_obstacle, reason_to_wait, rival
-from shoal.core.data.volumes.moves.steps import replacing
+from shoal.core.data.volumes.moves.obstacles import conflicting_move, node_obstacle, reason_to_wait
+from shoal.core.data.volumes.moves.steps import plan_replacements
 from shoal.core.members.quorum import has_members, interrupting, reason_to_keep_any
 from shoal.core.orchestrate.plan import NewId
 from shoal.core.services.data_sources import is_folder, is_part_of, overlap
@@ -48,11 +52,12 @@ def readiness(view: SwarmView, subject: Subject, service: Service, state: Backup
     """Return where to back up a slot, or what to wait for. Raises Conflict if waiting wouldn't help."""
     homes, settings, volumes = Homes(view), subject.settings, subject.volumes
     tasks = homes.slots_of(service.id).get(subject.slot, [])
-    if rival(view, volumes, ()) is not None:
+    if conflicting_move(view, volumes, ()) is not None:
         return Readiness(waits_for=f"volume {volumes[0]} is being moved or restored")
     refuse_after_loss(homes, subject, state)
-    if blocked := [each for each in tasks if wait_of(each, *FOR_MISSING_DATA, *FOR_DAMAGED_DATA)]:
-        raise Conflict(f"its task {blocked[0].status.err}")
+    for task in tasks:
+        if wait_of(task, *FOR_MISSING_DATA, *FOR_DAMAGED_DATA):
+            raise Conflict(f"its task {task.status.err}")
     running = [task for task in tasks if task.is_wanted and task.status.state == TaskState.RUNNING]
     if settings.command:
         node_id = running[-1].node_id if running else ""
@@ -62,6 +67,7 @@ def readiness(view: SwarmView, subject: Subject, service: Service, state: Backup
     if node is None:
         return Readiness(waits_for="its task isn't running")
     if obstacle := node_obstacle(node):
+        # only a node that is connecting is worth waiting for
         if is_down(node) or node.status.state == NodeState.READY:
             raise Conflict(obstacle)
         return Readiness(waits_for=obstacle)
@@ -70,13 +76,22 @@ def readiness(view: SwarmView, subject: Subject, service: Service, state: Backup
         return Readiness(waits_for=f"member {subject.name}.{subject.slot} is not ready, so its data may be outdated")
     if settings.command:
         return Readiness(node_id=node_id, task_id=running[-1].id)
-    starting = [task for task in tasks_using(view, volumes, node_id) if task.status.state < TaskState.RUNNING]
-    reason = "its task is starting" if starting else reason_to_wait(view, volumes, node_id)
-    if settings.consistency == STOP and reason:
+    reason = _reason_to_leave_running(view, subject, node_id)
+    if reason:
         return Readiness(waits_for=reason)
-    if settings.consistency == PAUSE and (kept := reason_to_keep_any(view, _writers(view, volumes, node_id))):
-        return Readiness(waits_for=kept)
     return Readiness(node_id=node_id, stop_ns=longest_stop_ns(view, volumes, node_id))
+
+
+def _reason_to_leave_running(view: SwarmView, subject: Subject, node_id: str) -> str:
+    """Return why a backup of files can't stop or pause their writers now; empty if it can, or needn't."""
+    volumes = subject.volumes
+    if subject.settings.consistency == PAUSE:
+        return reason_to_keep_any(view, _writers(view, volumes, node_id))
+    if subject.settings.consistency != STOP:
+        return ""
+    if any(task.status.state < TaskState.RUNNING for task in tasks_using(view, volumes, node_id)):
+        return "its task is starting"
+    return reason_to_wait(view, volumes, node_id)
 
 
 def longest_stop_ns(view: SwarmView, volumes: tuple[str, ...], node_id: str) -> int:
@@ -84,6 +99,7 @@ def longest_stop_ns(view: SwarmView, volumes: tuple[str, ...], node_id: str) -> 
 
 
 def _refuse_outdated(view: SwarmView, homes: Homes, subject: Subject, service: Service, node_id: str) -> None:
+    """Raise Conflict if a node's copy is damaged, or is an earlier one than the copy that was lost."""
     if obstacle := damage_obstacle(view, subject.volumes, node_id):
         raise Conflict(obstacle)
     for lost in homes.lost(service, subject.slot, subject.volumes):
@@ -97,7 +113,8 @@ def unsuitable_folders(subject: Subject, state: BackupState, found: FoldersFound
     Raises:
         Conflict: nothing is left, or the last backup had one of them.
     """
-    folders, free_bytes, reasons = {each.path: each for each in found.folders}, found.free_bytes, {}
+    folders = {folder.path: folder for folder in found.folders}
+    free_bytes, reasons = found.free_bytes, {}
     for path in filter(is_folder, subject.names):
         folder = folders.get(path) or FoundFolder(path=path, obstacle="it doesn't exist")
         if folder.obstacle or is_part_of(repository, (path,)):
@@ -107,7 +124,7 @@ def unsuitable_folders(subject: Subject, state: BackupState, found: FoldersFound
         else:
             free_bytes -= folder.size_bytes or 0
     for path, reason in reasons.items():
-        if len(reasons) == len(subject.names) or any(each.volume == path for each in state.snapshots):
+        if len(reasons) == len(subject.names) or any(snapshot.volume == path for snapshot in state.snapshots):
             raise Conflict(f"{path} can't be saved: {reason}; if it needs no backup, add it to the label {BACKUP_SKIP}")
     return reasons
 
@@ -116,10 +133,11 @@ def omissions_text(view: SwarmView, subject: Subject, unsuitable: Mapping[str, s
     """Return what a backup of files lacks, as a warning."""
     reasons, service = dict(unsuitable), subject.service
     if service is not None and not subject.settings.command:
-        for task in (
-            each for each in view.tasks_of_service(service.id) if each.slot == subject.slot and each.is_wanted
-        ):
-            if (node := view.node(task.node_id)) is not None and not has_level(node, DATA_LEVEL):
+        for task in view.tasks_of_service(service.id):
+            if task.slot != subject.slot or not task.is_wanted:
+                continue
+            node = view.node(task.node_id)
+            if node is not None and not has_level(node, DATA_LEVEL):
                 reasons["any VOLUME of its image"] = "its node's version empties it with each stop, so upgrade that"
             reasons |= dict.fromkeys(anonymous_targets(task, service.spec), f"it is an anonymous volume, so {NAMING}")
     return "; ".join(f"{path} is not saved: {reason}" for path, reason in reasons.items())
@@ -133,10 +151,11 @@ def stopping_for_backup(view: SwarmView, subject: Subject, node_id: str, new_id:
 def stopping_writers(
     view: SwarmView, volumes: tuple[str, ...], node_id: str, new_id: NewId, now_ns: int
 ) -> list[Action]:
-    is_moving = rival(view, volumes, ()) is not None
-    if reason := "its volume is being moved" if is_moving else reason_to_wait(view, volumes, node_id):
+    is_moving = conflicting_move(view, volumes, ()) is not None
+    reason = "its volume is being moved" if is_moving else reason_to_wait(view, volumes, node_id)
+    if reason:
         raise Conflict(f"the service was not stopped for it, since {reason}")
-    return replacing(view, _writers(view, volumes, node_id), new_id, now_ns)
+    return plan_replacements(view, _writers(view, volumes, node_id), new_id, now_ns)
 
 
 def pausing_for_backup(view: SwarmView, subject: Subject, node_id: str, state: BackupState) -> list[Action]:

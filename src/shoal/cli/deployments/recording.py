@@ -1,4 +1,9 @@
-"""Enters a deployment in the history of its stack."""
+"""Enters a deployment in the history of its stack.
+
+A deployment consists of many ordinary writes. One request before them lets the leader store the specs as they were, and
+one after them says that all is written. If a laptop is closed in between, the leader thus knows that the stack is half
+changed, and what it had before.
+"""
 
 from __future__ import annotations
 
@@ -9,15 +14,17 @@ from http import HTTPStatus
 import click
 import msgspec
 
-from shoal.cli.stacks.history.checkout import Checkout, origin_of
-from shoal.cli.stacks.history.declarations import declarations
-from shoal.cli.stacks.history.outages import OUTAGE_SECONDS, despite_outages
-from shoal.cli.stacks.history.turn import Turn
+from shoal.cli.deployments.outages import OUTAGE_SECONDS, despite_outages
+from shoal.cli.deployments.turn import Turn
+from shoal.cli.stacks.checkout import Checkout, origin_of
 from shoal.client.author import author
 from shoal.client.connection import Client, RemoteError
+from shoal.compose.converting.aliases import scoped_name
 from shoal.compose.loading.project import Project
 from shoal.compose.stack import Stack
-from shoal.core.settings.service import HOME
+from shoal.core.settings.service import DEPENDS_ON, HOME
+from shoal.core.settings.values import COMPLETED
+from shoal.core.tasks.listening import MAX_PORTS_REPORTED
 from shoal.errors import ShoalError
 from shoal.language.stack_labels import DEPLOYMENT_HEADER
 from shoal.lib.json_types import Json
@@ -59,11 +66,8 @@ class Recording:
         is_news: bool = False,
     ) -> Iterator[None]:
         """Record what the block does to these services. `is_news`: it is recorded even if it writes none."""
-        path, outcome = f"/shoal/stacks/{stack.name}/deployments", self._turn.last_outcome
-        # after a failure, it is news that the files and the swarm agree
-        needs_verdict = outcome != "live" if self._undoes_failure else outcome in ("failed", "undone")
-        needs_verdict = needs_verdict or (self._awaits_verdict and not outcome) or bool(self.to_prune)
-        if services or needs_verdict or is_news:
+        path = f"/shoal/stacks/{stack.name}/deployments"
+        if services or self._needs_verdict() or is_news:
             self._begin(path, project, stack, services, sources())
         self._client.write_headers[DEPLOYMENT_HEADER] = self._turn.client_id
         error = "it was interrupted before everything was written"
@@ -84,6 +88,16 @@ class Recording:
             if self.number:
                 self._finish(f"{path}/{self.number}/finish", end)
 
+    def _needs_verdict(self) -> bool:
+        """Whether the leader must judge this deployment even if it writes no service."""
+        last_outcome = self._turn.last_outcome
+        if self.to_prune or (self._awaits_verdict and not last_outcome):
+            return True
+        # after a failure, it is news that the files and the swarm agree
+        if self._undoes_failure:
+            return last_outcome != "live"
+        return last_outcome in ("failed", "undone")
+
     def _finish(self, path: str, end: Json) -> None:
         """Without this, the leader takes the deployment for an incomplete one. So it has to outlast an election."""
         try:
@@ -95,6 +109,7 @@ class Recording:
     def _begin(
         self, path: str, project: Project, stack: Stack, services: Sequence[str], sources: ReleaseSources | None
     ) -> None:
+        """Get a number. `stack deploy` goes on without one, unless somebody else has changed the stack meanwhile."""
         homes = (HOME.of(spec["Labels"]) for spec in stack.services.values() if HOME.is_set(spec["Labels"]))
         start = {
             "Author": author(),
@@ -108,7 +123,7 @@ class Recording:
             "CommitSubject": self._checkout.subject,
             "HasUncommittedFiles": self._checkout.has_uncommitted_files,
             "ToPrune": self.to_prune,
-            **declarations(project, stack),
+            **_declarations(project, stack),
             "Inputs": sorted(project.inputs.given),
             "Origin": msgspec.to_builtins(origin_of(project, self._checkout)),
             "Sources": msgspec.to_builtins(sources),
@@ -122,3 +137,28 @@ class Recording:
             if error.http_status != HTTPStatus.NOT_FOUND:
                 warning = f"`stack rollback` won't be able to undo this deployment: {error.message}"
                 click.echo(f"warning: {warning}", err=True)
+
+
+def _declarations(project: Project, stack: Stack) -> Json:
+    """Return what a deployment tells the leader about its services, beyond their specs."""
+    dependencies = [dependency for spec in stack.services.values() for dependency in DEPENDS_ON.of(spec["Labels"])]
+    awaited = {name for name, condition in dependencies if condition == COMPLETED}
+    exposed = {}
+    for key, service in (project.values.get("services") or {}).items():
+        name = scoped_name(stack.name, key)
+        if name in stack.services and (ports := _tcp_ports(service.get("expose"))):
+            exposed[name] = ports
+    return {"MayFinish": stack.may_finish, "Awaited": sorted(awaited), "ExposedPorts": exposed}
+
+
+def _tcp_ports(entries: object) -> list[int]:
+    """Return the ports in `expose`. A range is for connections that come and go, and tells nothing about a start."""
+    if not isinstance(entries, list):
+        return []
+    ports = set()
+    for entry in entries:
+        text = str(entry).removesuffix("/tcp")
+        is_number = text.isascii() and text.isdecimal() and len(text) <= 5
+        if is_number and 0 < int(text) < 1 << 16:
+            ports.add(int(text))
+    return sorted(ports)[:MAX_PORTS_REPORTED]
