@@ -73,6 +73,7 @@ EXAMPLES: dict[str, str] = {
     "lab freeze": "shoal lab freeze m1",
     "lab heal": "shoal lab heal",
     "lab kill": "shoal lab kill m1",
+    "lab link": "shoal lab link m1 m2 --delay 50ms --loss 5",
     "lab logs": "shoal lab logs -f m1",
     "lab memory": "shoal lab memory w1 300M",
     "lab partition": "shoal lab partition m2 --from m1 --one-way in",

@@ -7,9 +7,9 @@ from __future__ import annotations
 
 from shoal.model.base import Struct
 from shoal.model.floating_address import AddressRequest, AddressResponse
-from shoal.model.paths import PathReport
 from shoal.model.routes import TaskTraffic
 from shoal.model.status.incidents import Absence
+from shoal.model.status.paths import PathReport
 
 # the kind of a `Problem` about a task, on any node, that leaves the requests of this node's gateway unanswered
 HANGING_TASK = "hanging-task"

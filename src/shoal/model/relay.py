@@ -24,8 +24,8 @@ from shoal.model.containers.container import (
 )
 from shoal.model.containers.streams import AttachOptions, ContainerStats, ExecConfig, ExecRecord, ProcessTable
 from shoal.model.containers.volume import Volume
-from shoal.model.paths import PathsRead, ReadPaths
 from shoal.model.routes import ReadRouteLog, RouteLogRead
+from shoal.model.status.paths import PathsRead, ReadPaths
 from shoal.model.status.usage import ReadUsage, UsageRead
 from shoal.model.volumes.calls import CopyFrame, DataCall, DataResponse
 

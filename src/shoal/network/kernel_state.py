@@ -35,8 +35,8 @@ from shoal.model.netstate import (
     Sandbox,
     SandboxRequest,
 )
-from shoal.model.paths import MeasuredPath, PathsRead
 from shoal.model.status.diagnosis import PortConflict
+from shoal.model.status.paths import MeasuredPath, PathsRead
 from shoal.network.firewall.entry_table import EntryTable
 from shoal.network.ingress.balancer import PortBalancer
 from shoal.network.ingress.gates import render_hold, without_ports

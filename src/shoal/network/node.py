@@ -30,9 +30,9 @@ from shoal.model.netstate import (
     Sandbox,
     SandboxRequest,
 )
-from shoal.model.paths import MeasuredPath
 from shoal.model.routes import HTTP_PORT, HTTPS_PORT
 from shoal.model.status.diagnosis import PathFacts, PortConflict, SwarmFacts
+from shoal.model.status.paths import MeasuredPath
 from shoal.network.firewall.host_firewall import HostFirewall, has_legacy_rules
 from shoal.network.firewall.watcher import RulesetWatcher
 from shoal.network.ingress.gates import lacks_backends

@@ -15,8 +15,8 @@ from collections.abc import Collection, Mapping
 from shoal.lib.supervise import gather
 from shoal.model.base import replace
 from shoal.model.netstate import DataPath, Peer
-from shoal.model.paths import PathState
 from shoal.model.status.diagnosis import PathFacts, PeerFacts, WireGuardPeerFacts
+from shoal.model.status.paths import PathState
 from shoal.network.ingress import mesh_link
 from shoal.network.ingress.mesh import IngressMesh
 from shoal.network.ingress.mesh_state import link_address

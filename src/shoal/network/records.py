@@ -18,7 +18,7 @@ from shoal.lib.files import make_private_directory, write_atomically
 from shoal.model.base import Struct
 from shoal.model.migrate import PortGates
 from shoal.model.netstate import DataPath, GatewayNetwork, IngressState, OverlayUpdate, SandboxRequest
-from shoal.model.paths import PathsRead
+from shoal.model.status.paths import PathsRead
 from shoal.network.overlay_state import NetworkState, OverlayState, apply_update
 
 RecordType = TypeVar("RecordType", bound=Struct)

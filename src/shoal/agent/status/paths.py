@@ -7,7 +7,7 @@ from collections.abc import Callable
 from shoal.agent.monitoring import LeaderLink
 from shoal.model.base import replace
 from shoal.model.monitoring import FromLeader
-from shoal.model.paths import PathsRead, ReadPaths
+from shoal.model.status.paths import PathsRead, ReadPaths
 from shoal.network.paths.watch import PathWatch
 
 

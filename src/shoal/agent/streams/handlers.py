@@ -16,9 +16,9 @@ from shoal.lib.threads import STREAM_THREADS
 from shoal.model import relay
 from shoal.model.base import Done, replace
 from shoal.model.containers.container import Container
-from shoal.model.paths import PathsRead, ReadPaths
 from shoal.model.relay import ToNode
 from shoal.model.routes import ReadRouteLog, RouteLogRead
+from shoal.model.status.paths import PathsRead, ReadPaths
 from shoal.model.status.usage import ReadUsage, UsageRead
 from shoal.model.volumes.calls import DataCall
 from shoal.rpc.relay import NodeEnd

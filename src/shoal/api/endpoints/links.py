@@ -15,7 +15,7 @@ from shoal.lib.json_types import Json
 from shoal.manager.lookup import find_node
 from shoal.model.actions import PATHS_LEVEL
 from shoal.model.objects import node_name
-from shoal.model.paths import ReadPaths
+from shoal.model.status.paths import ReadPaths
 from shoal.model.tokens import ADMIN
 
 RESPONSE_TIMEOUT_SECONDS = 5.0

@@ -18,7 +18,7 @@ from collections.abc import Iterable, Sequence
 from typing import Protocol, TypeVar
 
 from shoal.model.base import Struct
-from shoal.model.paths import MeasuredPath, PathState
+from shoal.model.status.paths import MeasuredPath, PathState
 
 PREFER_LOCAL = "prefer-local"
 NEAR_MS = 10.0

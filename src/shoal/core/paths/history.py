@@ -14,7 +14,7 @@ Times are those of a monotonic clock.
 from __future__ import annotations
 
 from shoal.model.base import Struct, replace
-from shoal.model.paths import MeasuredPath, PathState
+from shoal.model.status.paths import MeasuredPath, PathState
 
 PROBE_SECONDS = 1.0
 HURRIED_PROBE_SECONDS = 0.25

@@ -10,7 +10,7 @@ from statistics import fmean
 from shoal.core.paths.peers import NEXT_PEERS
 from shoal.model.base import Struct, replace
 from shoal.model.objects import Node, node_name
-from shoal.model.paths import MeasuredPath, PathState
+from shoal.model.status.paths import MeasuredPath, PathState
 
 UNKNOWN, LOSSY, FLAPPING = "unknown", "lossy", "flapping"
 

@@ -14,9 +14,9 @@ from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
 from shoal.model.actions import PATHS_LEVEL, Action
 from shoal.model.objects import Node
-from shoal.model.paths import MeasuredPath, PathReport, PathState
 from shoal.model.records import RecordKind
 from shoal.model.states import NodeState
+from shoal.model.status.paths import MeasuredPath, PathReport, PathState
 
 # by the id of the node that has measured
 PATH_REPORTS = RecordKind("path-report", PathReport)

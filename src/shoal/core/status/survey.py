@@ -96,6 +96,11 @@ def survey(
                 found += exposure_findings(service)
                 found += repository_findings(view, service)
                 found += schedule_findings(service)
+    return _arranged(view, found, now_ns, confinement)
+
+
+def _arranged(view: SecretsView, found: list[Finding], now_ns: int, confinement: Confinement) -> list[Finding]:
+    """Return each finding once, with its start, its silence and its cause, and the most severe first."""
     with confinement.to("deployments"):
         found = with_their_deployments(view, with_accepted_runs(view, found))
     found = [lowered_for_previews(view, each) for each in found]

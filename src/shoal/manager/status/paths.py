@@ -6,7 +6,7 @@ from shoal.core.cluster.feature_levels import can_store_records
 from shoal.core.paths.reports import plan_path_reports
 from shoal.manager.reconciler import Reconciler, ReconcileResult, all_at_once
 from shoal.model.monitoring import FromNode
-from shoal.model.paths import PathReport
+from shoal.model.status.paths import PathReport
 from shoal.store.store import Store
 from shoal.store.view import View
 

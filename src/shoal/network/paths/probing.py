@@ -10,7 +10,7 @@ from shoal.core.paths import history, sizes
 from shoal.core.paths.history import PathHistory, Probe
 from shoal.core.paths.sizes import SizeCheck
 from shoal.model.base import replace
-from shoal.model.paths import MeasuredPath, PathState
+from shoal.model.status.paths import MeasuredPath, PathState
 
 SEQUENCES = 1 << 16
 # The first check that finds a limit makes the node send smaller packets. The next one shows whether that has helped.

@@ -12,7 +12,7 @@ from shoal.core.paths.backends import paths_for_balancers
 from shoal.core.paths.history import HURRIED_PROBE_SECONDS, PROBE_SECONDS
 from shoal.core.paths.reports import next_report
 from shoal.model.base import replace
-from shoal.model.paths import MeasuredPath, PathReport
+from shoal.model.status.paths import MeasuredPath, PathReport
 from shoal.network.paths.probing import PathProbing, Tunnel
 
 _log = structlog.get_logger(__name__)

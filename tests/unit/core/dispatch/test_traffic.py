@@ -6,6 +6,7 @@ from shoal.core.cluster.shutdown import connected_status
 from shoal.core.cluster.sick_nodes import DISK_FAULTS
 from shoal.core.dispatch.ingress import is_serving
 from shoal.core.dispatch.traffic import tasks_for_traffic
+from shoal.core.tasks.silent_nodes import NODE_SILENCES, NodeSilence
 from shoal.model.actions import PatchNode
 from shoal.model.base import replace
 from shoal.model.monitoring import DiskFault
@@ -46,7 +47,11 @@ def fate(swarm, task, is_internal=False):
 )
 def test_a_task_without_a_replacement(status, alone, beside_another):
     assert fate(*with_first_node(status, service_spec())) == alone
-    assert fate(*with_first_node(status, service_spec(replicas=None))) == beside_another
+    swarm, task = with_first_node(status, service_spec(replicas=None))
+    if status in (MISSING, LOST):
+        assert fate(swarm, task) == "reachable"
+        swarm.apply(NODE_SILENCES.put(swarm.view, task.node_id, NodeSilence(is_lost=True)))
+    assert fate(swarm, task) == beside_another
 
 
 @pytest.mark.parametrize(("status", "expected"), [(CRASHED, "reachable"), (MISSING, "reset"), (LOST, "reset")])

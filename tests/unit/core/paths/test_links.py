@@ -5,7 +5,7 @@ import pytest
 from shoal.core.paths.links import links_of
 from shoal.core.paths.peers import peers_to_watch
 from shoal.model.objects import Node
-from shoal.model.paths import MeasuredPath, PathState
+from shoal.model.status.paths import MeasuredPath, PathState
 
 
 def nodes(count):

@@ -4,9 +4,9 @@ from shoal.core.paths.backends import NodePaths
 from shoal.core.paths.routes import GatewayPaths, with_chosen_targets
 from shoal.core.routes.hanging import Backlog, without_suspicions
 from shoal.model.netstate import Backend
-from shoal.model.paths import PathState
 from shoal.model.route_steps import ForwardAuth, Login
 from shoal.model.routes import GatewayState, HttpRoute, RouteTarget, RouteTraffic, TaskTraffic
+from shoal.model.status.paths import PathState
 from shoal.network.routes.near_tasks import NearTasks
 
 ENDPOINTS = {f"10.0.0.{n}": Backend(task_id=f"t{n}", address=f"10.0.0.{n}", node_number=n) for n in (1, 2)}

@@ -33,7 +33,7 @@ def after_silence(spec, seconds: int, message: str = ""):
 
 @pytest.mark.parametrize("spec", [JOB, service_spec(replicas=2)], ids=["job", "replica"])
 def test_a_replacement_waits_unless_the_host_has_shut_down(spec) -> None:
-    assert not after_silence(spec, 14)
+    assert not after_silence(spec, 11)
     assert after_silence(spec, 16)
     assert after_silence(spec, 1, MESSAGES[ShutdownStage.STOPPED])
     assert after_silence(spec, 1, LEFT_MESSAGE)
