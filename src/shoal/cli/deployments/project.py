@@ -1,4 +1,8 @@
-"""The steps of `shoal deploy`."""
+"""The steps of `shoal deploy`.
+
+Unlike `stack deploy`, it builds by default, refuses a checkout from which production would lose something, and waits
+for the verdict. If a service fails, the leader undoes the deployment, even if this command has ended by then.
+"""
 
 from __future__ import annotations
 
@@ -14,21 +18,24 @@ import click
 from shoal.cli.deployments import wording
 from shoal.cli.deployments.board import DONE, FAILED, Board, LastLine, Row, say
 from shoal.cli.deployments.following import follow
+from shoal.cli.deployments.plan_output import show_plan
+from shoal.cli.deployments.preparation import LossCheck, PreparedDeployment, prepare_deployment
 from shoal.cli.deployments.pruning import reason_to_go_first
+from shoal.cli.deployments.recording import Recording
 from shoal.cli.deployments.remarks import print_warnings, remarks_of_tasks
+from shoal.cli.deployments.turn import turn_for
 from shoal.cli.project_names import check_is_no_service, stack_name
 from shoal.cli.screen import terminal_width
 from shoal.cli.services.findings import findings_about, print_findings
 from shoal.cli.session import connect
 from shoal.cli.stacks.build_images import build_images
+from shoal.cli.stacks.checkout import Checkout, paths_of, read_checkout
 from shoal.cli.stacks.files import read_project
-from shoal.cli.stacks.history.checkout import Checkout, paths_of, read_checkout
-from shoal.cli.stacks.history.recording import Recording
-from shoal.cli.stacks.history.turn import turn_for
-from shoal.cli.stacks.workflow import LossCheck, PreparedDeployment, prepare_deployment, show_plan
+from shoal.cli.stacks.options import stack_options
 from shoal.client.connection import Client
 from shoal.compose.builds import ImageBuild
 from shoal.compose.plan import REMOVE
+from shoal.compose.pull_policies import Building
 from shoal.core.settings.service import is_routed
 from shoal.errors import ShoalError
 from shoal.language.texts import ellipsis
@@ -42,14 +49,15 @@ NOT_RUN_AGAIN = "completed earlier, not run again"
 
 def deploy_project(given: Json, name: str | None) -> None:
     """Exit with 1 unless the deployment is live and its stack works."""
-    given, client, began_at = {**given, "build": given["build"] is not False}, connect(), time.monotonic()
+    options = stack_options(given, default_building=Building.USUAL)
+    client, began_at = connect(), time.monotonic()
     stack, quiet = stack_name(name, given), bool(given["quiet"])
     project = read_project(given)
     if name is not None:
         check_is_no_service(name, project)
     check = LossCheck(are_accepted=bool(given["accept_losses"]), is_stack_named=name is not None)
     if given["dry_run"]:
-        show_plan(prepare_deployment(given, stack, check=check))
+        show_plan(prepare_deployment(options, stack, check=check))
         return
     names = ["build", *(project.values.get("services") or ())]
     with turn_for(client, stack, given["timeout"], takes_over=bool(given["take_over"])) as turn:
@@ -62,7 +70,7 @@ def deploy_project(given: Json, name: str | None) -> None:
         check = check._replace(last=LiveRelease(inputs=turn.inputs, origin=turn.origin))
         say(_opening_line(f"Deploying {stack} to {client.get('/info')['Name']}", checkout))
         build = partial(_build, Board(names, quiet=quiet), quiet)
-        plan = prepare_deployment(given, stack, will_deploy=True, check=check, build=build)
+        plan = prepare_deployment(options, stack, will_deploy=True, check=check, build=build)
         plan.announce()
         to_prune = _pruned_after_verdict(plan) if turn.can_prune else []
         recording = Recording(client, turn, checkout, undoes_failure=True, to_prune=to_prune)
@@ -95,7 +103,7 @@ def _build(board: Board, quiet: bool, client: Client, builds: Sequence[ImageBuil
     """Show the whole output only if a build fails."""
     if not builds:
         return frozenset()
-    services = ", ".join(each.service for each in builds)
+    services = ", ".join(build.service for build in builds)
     board.show([Row("build", f"building {services}")])
     output = LastLine(board, "build") if board.is_live and not quiet else io.StringIO()
     try:
@@ -113,7 +121,10 @@ def _pruned_after_verdict(plan: PreparedDeployment) -> list[str]:
     """Return the services that can stay until the verdict, and warn of a site that can't."""
     written = {name: spec for name, spec in plan.specs.items() if name not in plan.current.unchanged_at}
     late = []
-    for name in (change.name for change in plan.changes if change.action == REMOVE):
+    for change in plan.changes:
+        if change.action != REMOVE:
+            continue
+        name = change.name
         spec = plan.current.by_kind["service"][name]["Spec"]
         reason = reason_to_go_first(spec, written, plan.current.by_kind["service"].keys())
         has_clients = is_routed(spec.get("Labels") or {}) or (spec.get("EndpointSpec") or {}).get("Ports")
@@ -126,19 +137,24 @@ def _pruned_after_verdict(plan: PreparedDeployment) -> list[str]:
 
 
 def _write_and_follow(plan: PreparedDeployment, recording: Recording, last_number: int, given: Json) -> Json:
+    """Return the leader's last view of this deployment or, if nothing was recorded, of the one before it."""
     stack = plan.desired.name
+    # the leader makes these after its verdict
     removals = [change for change in plan.changes if change.action == REMOVE and change.name in recording.to_prune]
     plan = plan._replace(changes=[change for change in plan.changes if change not in removals])
     # the board says the same in fewer lines
     with redirect_stdout(io.StringIO()):
         plan.write(recording)
-    for name in (each.name for each in plan.changes if each.action == REMOVE):
-        click.echo(f"Removing service {name}")
+    for change in plan.changes:
+        if change.action == REMOVE:
+            click.echo(f"Removing service {change.name}")
     plan.announce_ports()
     names = ["build", *(name.removeprefix(f"{stack}_") for name in plan.specs)]
     board = Board(names, quiet=bool(given["quiet"]) or not recording.number)
-    not_run = [name for name in plan.findings.completed_runs if name in plan.current.unchanged_at]
-    further_rows = [Row(name.removeprefix(f"{stack}_"), NOT_RUN_AGAIN, DONE) for name in not_run]
+    further_rows = []
+    for name in plan.findings.completed_runs:
+        if name in plan.current.unchanged_at:
+            further_rows.append(Row(name.removeprefix(f"{stack}_"), NOT_RUN_AGAIN, DONE))
     number = recording.number or last_number
     deployment = follow(plan.current.client, stack, number, board, given["timeout"], further_rows)
     for name in recording.to_prune:
@@ -147,6 +163,7 @@ def _write_and_follow(plan: PreparedDeployment, recording: Recording, last_numbe
         elif deployment["Outcome"] in ("running", "failed"):
             click.echo(f"Service {name} is removed once this deployment is live")
     if recording.number and deployment["Outcome"] == "live":
+        # the leader reports only on services that exist
         reported = {report["Name"] for report in deployment["Progress"]}
         removed = sorted(plan.specs.keys() - plan.current.unchanged_at.keys() - reported)
         deployment["Down"] |= dict.fromkeys(removed, "somebody has removed it meanwhile")
@@ -162,8 +179,11 @@ def _print_remarks(plan: PreparedDeployment, deployment: Json) -> None:
     client, written = plan.current.client, plan.specs.keys() - plan.current.unchanged_at.keys()
     for note in remarks_of_tasks(client, plan.desired.name, {name: plan.specs[name] for name in written}, deployment):
         say(note)
-    found, new = findings_about(client, plan.specs), written - plan.current.by_kind["service"].keys()
+    found = findings_about(client, plan.specs)
+    new = written - plan.current.by_kind["service"].keys()
     told = {*deployment["Down"], (deployment["Failure"] or {}).get("Service")}
-    alerts = [each for each in found["Alerts"] if each["Kind"] != RELEASE and each["Subject"] not in told]
-    risks = [each for each in found["Risks"] if new.intersection(each["Services"]) and not deployment["Failure"]]
+    alerts = [alert for alert in found["Alerts"] if alert["Kind"] != RELEASE and alert["Subject"] not in told]
+    risks = []
+    if not deployment["Failure"]:
+        risks = [risk for risk in found["Risks"] if new.intersection(risk["Services"])]
     print_findings({"Alerts": alerts, "Risks": risks}, quiet=False)

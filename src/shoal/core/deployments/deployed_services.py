@@ -1,9 +1,13 @@
-"""Decides what is stored beside the spec that a deployment or a person sends. Pure."""
+"""Decides what is stored beside the spec that a deployment or a person sends. Pure.
+
+A spec doesn't say whether a service is a server, but its past does. If `web` has served for a week, a release that
+exits with 0 has failed. If `web` is renamed to `app`, which takes its route, `app` inherits that past.
+"""
 
 from __future__ import annotations
 
 from shoal.core.data.volumes.sharing import stack_label
-from shoal.core.deployments.history import change_from, last_deployment, whole
+from shoal.core.deployments.history import change_from, last_deployment, with_specs
 from shoal.core.deployments.safe_updates import has_always_started_first
 from shoal.core.orchestrate.comparison import is_same_but_restarted
 from shoal.core.services.declarations import new_declaration
@@ -20,7 +24,8 @@ from shoal.model.stacks.deployed_services import Declaration, DeployedService, S
 def of_new_service(view: SwarmView, spec: ServiceSpec, now_ns: int) -> DeployedService:
     declaration = new_declaration(view, spec) or Declaration()
     facts = DeployedService(declaration=declaration, may_start_first=True)
-    if (replaced := _replaced_server(view, spec, declaration, now_ns)) is not None:
+    replaced = _replaced_server(view, spec, declaration, now_ns)
+    if replaced is not None:
         facts = replace(facts, served_ns=replaced.served_ns, has_listened=replaced.has_listened, is_successor=True)
     return with_kind(facts, spec)
 
@@ -33,7 +38,7 @@ def _replaced_server(
     taken = target_ports(spec, declaration.exposed_ports).keys()
     if last is None or last.is_finished or not taken:
         return None
-    removed = [change for name, change in whole(view, last).changes.items() if view.service_named(name) is None]
+    removed = [change for name, change in with_specs(view, last).changes.items() if view.service_named(name) is None]
     still_running = [change_from(view, name, now_ns) for name in last.state.to_prune]
     for change in (*removed, *still_running):
         if change.before is None or change.deployed is None or change.deployed.kind != ServiceKind.SERVER:

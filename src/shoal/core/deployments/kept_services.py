@@ -35,6 +35,7 @@ def held_by_kept(
 
 
 def _holds(view: SwarmView, kept: ServiceSpec, name: str, change: ServiceChange, created: Collection[str]) -> bool:
+    """Whether a kept service needs a new one, or has taken up the data of a removed one."""
     if change.before is None:
         return any(dependency.service == name for dependency in DEPENDS_ON.of(kept.labels))
     if view.service_named(name) is not None or kept.name not in created:
@@ -42,13 +43,15 @@ def _holds(view: SwarmView, kept: ServiceSpec, name: str, change: ServiceChange,
     return bool(overlap(written_mounts(kept, "", 1).keys(), written_mounts(change.before, "", 1).keys()))
 
 
-def lost_entrance(view: SwarmView, changes: Mapping[str, ServiceChange], kept: Collection[str]) -> str:
+def lost_route_or_port(view: SwarmView, changes: Mapping[str, ServiceChange], kept: Collection[str]) -> str:
     """Return a route or a published port that a kept service has given to one that is gone now; empty if none."""
     present = {entrance for service in view.services() for entrance in target_ports(service.spec)}
     given_to = {entrance for change in changes.values() if change.after for entrance in target_ports(change.after)}
     for name in kept:
         before = changes[name].before if name in changes else None
-        lost = sorted(given_to.intersection(target_ports(before) if before else ()) - present)
+        if before is None:
+            continue
+        lost = sorted(given_to.intersection(target_ports(before)) - present)
         if lost:
             return f"no service has the {lost[0]} any more, since {name} keeps the new release"
     return ""

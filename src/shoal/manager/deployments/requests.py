@@ -1,26 +1,26 @@
-"""Plans what clients ask of a stack's history: to begin a deployment, and to end its writes."""
+"""Plans the beginning of a deployment, which its client asks for before its first write.
+
+If deployment 5 has no verdict yet when 6 begins, 6 replaces it, and also answers for the services that 5 has written.
+"""
 
 from __future__ import annotations
 
 from shoal.core.deployments import history
 from shoal.core.deployments.baseline import with_baseline
-from shoal.core.deployments.folder_versions import files_of_members
 from shoal.core.deployments.phases import Event, advance
+from shoal.core.deployments.transitions import MAX_TEXT_CHARACTERS, verdict_so_far
 from shoal.core.orchestrate.phase import is_rollback, is_unfinished
 from shoal.core.services.kinds import is_meant_to_end
 from shoal.core.services.scheduled_runs import has_scheduled_runs
 from shoal.errors import Conflict
 from shoal.manager.control.service_plans import current_release, previous_spec
-from shoal.manager.deployments.steps import broken_off, judged
 from shoal.model.actions import Action
 from shoal.model.base import replace
-from shoal.model.deployments import DeploymentHead, DeploymentPhase, DeploymentStart, DeploymentState, StackDeployment
+from shoal.model.deployments import DeploymentPhase, DeploymentStart, DeploymentState, StackDeployment
 from shoal.model.objects import Service
 from shoal.model.specs import ServiceSpec
 from shoal.store.store import Planned
 from shoal.store.view import View
-
-MAX_TEXT_CHARACTERS = 200
 
 
 def plan_beginning(view: View, stack: str, start: DeploymentStart, actor: str, now_ns: int) -> Planned[int]:
@@ -28,7 +28,7 @@ def plan_beginning(view: View, stack: str, start: DeploymentStart, actor: str, n
     last = history.last_deployment(view, stack)
     if last is not None and start.after not in (None, last.number):
         raise Conflict(f"nothing was deployed, because {last.author} has changed stack {stack} meanwhile: deploy again")
-    record, actions = begun_deployment(view, stack, start.services, start.author, now_ns), list[Action]()
+    record, actions = new_record(view, stack, start.services, start.author, now_ns), list[Action]()
     state = DeploymentState(
         phase_since_ns=now_ns,
         client_id=start.client_id[:MAX_TEXT_CHARACTERS],
@@ -36,14 +36,16 @@ def plan_beginning(view: View, stack: str, start: DeploymentStart, actor: str, n
         undoes_failure=start.undoes_failure and history.has_services(view, stack),
         watched=start.services,
         to_prune={
-            each.spec.name: each.id for each in history.services_of(view, stack) if each.spec.name in start.to_prune
+            service.spec.name: service.id
+            for service in history.services_of(view, stack)
+            if service.spec.name in start.to_prune
         },
     )
     never_worked, cut_short = list[str](), None
     if last is not None and record.number > 1:
         before = advance(verdict_so_far(view, last, now_ns), Event.REPLACE, now_ns)
         if before != last.state:
-            actions += history.plan_state(view, history.whole(view, last), before)
+            actions += history.plan_state(view, history.with_specs(view, last), before)
         if not before.was_live:
             # what has yet to pass is a part of this deployment, even if it isn't written again
             watched = (*start.services, *(name for name in start.unchanged if name in before.watched))
@@ -70,14 +72,9 @@ def plan_beginning(view: View, stack: str, start: DeploymentStart, actor: str, n
     return Planned([*actions, *history.plan_storing(view, record)], record.number)
 
 
-def verdict_so_far(view: View, deployment: DeploymentHead, now_ns: int) -> DeploymentState:
-    """Only the leader's loop prunes, so only it may call a deployment live that has something to prune."""
-    state = judged(view, deployment, now_ns)
-    return deployment.state if state.to_prune and state.phase == DeploymentPhase.LIVE else state
-
-
-def begun_deployment(view: View, stack: str, names: tuple[str, ...], author: str, now_ns: int) -> StackDeployment:
-    record = history.begun(view, stack, names, author[:MAX_TEXT_CHARACTERS], now_ns)
+def new_record(view: View, stack: str, names: tuple[str, ...], author: str, now_ns: int) -> StackDeployment:
+    """Return a record that also has the last stable spec of each service whose present release is still on trial."""
+    record = history.new_deployment(view, stack, names, author[:MAX_TEXT_CHARACTERS], now_ns)
     for service in filter(None, map(view.service_named, names)):
         # a run in progress looks like an update, but it is no release on trial
         if has_scheduled_runs(service.spec):
@@ -97,20 +94,3 @@ def _has_never_worked(view: View, service: Service | None, now_ns: int) -> bool:
     if service is None or is_meant_to_end(service) or is_rollback(service):
         return False
     return not current_release(view, service, now_ns).is_stable and _proven_predecessor(view, service) is None
-
-
-def plan_end_of_writes(
-    view: View, record: StackDeployment, error: str, awaits_verdict: bool, now_ns: int
-) -> list[Action]:
-    """Store what a client has changed. `error`: why it has stopped early."""
-    record = replace(history.finished(view, record), folders=files_of_members(view, record.members))
-    if error:
-        state = broken_off(record.state, error[:MAX_TEXT_CHARACTERS], now_ns)
-        is_news = state.undoes_failure
-    else:
-        # a release may have been rolled back already, and so is no change
-        state = verdict_so_far(view, replace(record, state=advance(record.state, Event.WRITTEN, now_ns)), now_ns)
-        is_news = awaits_verdict or state.follows_failure or state.failure is not None
-    if record.changes or is_news:
-        return history.plan_storing(view, replace(record, state=state))
-    return history.plan_forgetting(view, [record])

@@ -1,4 +1,7 @@
-"""Which volumes of a node the swarm will use, although no container may refer to them now."""
+"""Which volumes of a node the swarm will use, although no container may refer to them now.
+
+A database that is scaled to 0 has no container, so to its node the volume looks unused. Only the managers know better.
+"""
 
 from __future__ import annotations
 
@@ -16,10 +19,12 @@ def needed_volumes(view: SwarmView, node_id: str) -> frozenset[str]:
     """Return the volumes that a prune on a node must keep. Not all of them need exist there."""
     node = view.node(node_id) or Node(id=node_id)
     # these include slots beyond the number of replicas, and volumes that a rollback would mount again
-    names = {home.source for home in Catalog(view).users_of_node(node_id) if _is_mounted_by_a_revision(view, home)}
+    names = {
+        home.source for home in Catalog(view).firm_bindings_of_node(node_id) if _is_mounted_by_a_revision(view, home)
+    }
     for service in view.services():
-        for heir in filter(awaits_inheritance, view.tasks_of_service(service.id)):
-            names.update(heir.inherited_volumes.values())
+        for successor in filter(awaits_inheritance, view.tasks_of_service(service.id)):
+            names.update(successor.inherited_volumes.values())
         if has_named_volumes(service.spec):
             revision = Revision(id="", service_id=service.id, spec_version=0, spec=service.spec)
             for slot in planned_slots(service):
@@ -35,7 +40,7 @@ def needed_volumes(view: SwarmView, node_id: str) -> frozenset[str]:
 def _is_mounted_by_a_revision(view: SwarmView, home: Binding) -> bool:
     service = view.service_named(home.service_name)
     revisions = view.revisions_of(service.id) if service is not None else ()
-    return any(home.source in mounted_volumes(each.spec, each.service_id, home.slot) for each in revisions)
+    return any(home.source in mounted_volumes(revision.spec, revision.service_id, home.slot) for revision in revisions)
 
 
 def awaits_inheritance(task: Task) -> bool:

@@ -1,122 +1,29 @@
-"""Deploys a stack: creates, updates and removes objects in order."""
+"""Deploys a stack: creates, updates and removes objects in order.
+
+The API has no transaction for that. So each write notes how to take it back, and if the third service is refused, the
+first two return to their revisions.
+"""
 
 from __future__ import annotations
 
-import threading
 from collections.abc import Callable, Mapping
-from contextlib import suppress
-from functools import partial
 from typing import Any
 
 import click
 
+from shoal.cli.deployments.write_order import in_write_order
 from shoal.cli.registry_logins import Logins
-from shoal.cli.services.progress import has_other_containers, has_unfinished_run, is_job, may_stop_restarting
-from shoal.cli.services.sending import ResolvedImage, print_warnings, resolve_image, with_platforms
-from shoal.cli.services.spec import familiar_image
-from shoal.cli.session import filter_query
+from shoal.cli.services.progress import has_other_containers
+from shoal.cli.services.sending import print_warnings
 from shoal.cli.stacks.objects import id_of
 from shoal.cli.stacks.state import CurrentStack
-from shoal.cli.stacks.write_order import in_write_order
 from shoal.client.connection import Client, RemoteError
-from shoal.client.parallel import in_parallel
 from shoal.compose.plan import CREATE, REMOVE, UPDATE, PlannedChange
 from shoal.compose.stack import Stack
 from shoal.core.routes.guards import guards_left_behind
 from shoal.errors import ShoalError
-from shoal.language.image_reference import has_registry
 from shoal.language.stack_labels import IMAGE_LABEL
 from shoal.lib.json_types import ReadOnlyJson
-
-
-def specs_to_send(
-    current: CurrentStack, stack: Stack, *, resolve: str, logins: Logins | None = None, quiet: bool = False
-) -> dict[str, ReadOnlyJson]:
-    """Return the specs of a stack's services with their images resolved, so that plan and deployment use the same.
-
-    Args:
-        current: state of the stack in the swarm.
-        stack: its desired state.
-        resolve: when to ask registries for digests: always, changed or never.
-        logins: registry credentials; None to send none.
-        quiet: don't warn about registries that don't answer.
-    """
-    images = {spec["TaskTemplate"]["ContainerSpec"]["Image"] for spec in stack.services.values()}
-    locks, found = {image: threading.Lock() for image in images}, dict[str, ResolvedImage]()
-
-    def look_up(image: str) -> ResolvedImage:
-        # once for each image, so that services which share a tag also share its digest
-        with locks[image]:
-            if image not in found:
-                headers = logins.headers(image) if logins is not None else {}
-                found[image] = resolve_image(current.client, familiar_image(image), headers, quiet=quiet)
-            return found[image]
-
-    calls = (partial(_spec_to_send, current, spec, resolve, look_up) for spec in stack.services.values())
-    return dict(zip(stack.services, in_parallel(*calls), strict=True))
-
-
-def _spec_to_send(
-    current: CurrentStack, desired: ReadOnlyJson, resolve: str, look_up: Callable[[str], ResolvedImage]
-) -> ReadOnlyJson:
-    present = (current.by_kind["service"].get(desired["Name"]) or {}).get("Spec")
-    template = dict(desired["TaskTemplate"])
-    requested = template["ContainerSpec"]["Image"]
-    # the form that Docker's command sends: another would replace the tasks
-    image = familiar_image(requested)
-    was = (present or {}).get("Labels", {}).get(IMAGE_LABEL)
-    # a registry in the name would be asked first, and may have an older image
-    is_only_here = requested in current.built and has_registry(requested)
-    if requested in current.built:
-        resolve, was = "never" if is_only_here else "always", None
-    platforms = None
-    if resolve == "always" or (resolve == "changed" and was != requested):
-        image, platforms = look_up(requested)
-    elif present is not None and was == requested:
-        image = present["TaskTemplate"]["ContainerSpec"]["Image"]
-    if present is not None and present["TaskTemplate"]["ContainerSpec"]["Image"] in (image, image.partition("@")[0]):
-        had = (present["TaskTemplate"].get("Placement") or {}).get("Platforms")
-        # an earlier version set none, and deploying the same file again must change nothing
-        platforms = platforms if platforms and had else had
-    # `platform` in the file comes first
-    if platforms and not (template.get("Placement") or {}).get("Platforms"):
-        template = with_platforms(template, platforms)
-    template["ContainerSpec"] = {**template["ContainerSpec"], "Image": image}
-    if is_only_here:
-        template["ContainerSpec"]["PullOptions"] = {"IsBuilt": True}
-    if present is not None:
-        # without a digest, the spec doesn't show that the image has changed
-        is_renewed = is_only_here and _runs_other_image(
-            current, desired["Name"], image, if_unknown=requested in current.renewed
-        )
-        is_forced = is_renewed or desired["Name"] in current.run_again or _needs_another_run(current, desired["Name"])
-        template["ForceUpdate"] = present["TaskTemplate"].get("ForceUpdate", 0) + is_forced
-    return {**desired, "TaskTemplate": template}
-
-
-def _runs_other_image(current: CurrentStack, name: str, image: str, *, if_unknown: bool) -> bool:
-    """Whether a service's newest task has another image than the tag. A task that runs counts first."""
-    client, service = current.client, current.by_kind["service"][name]
-    tasks = client.get("/tasks", filter_query((f"service={service['ID']}",)))
-    started = sorted(
-        (each for each in tasks if "ContainerStatus" in each["Status"]),
-        key=lambda each: (each["Status"]["State"] == "running", each["CreatedAt"]),
-    )
-    for task in reversed(started):
-        # its node may be down
-        with suppress(RemoteError):
-            return bool(
-                client.get(f"/containers/{task['ID']}/json")["Image"] != client.get(f"/images/{image}/json")["Id"]
-            )
-    return if_unknown
-
-
-def _needs_another_run(current: CurrentStack, name: str) -> bool:
-    """Whether a service that runs once didn't complete. Deploying again is how users try again, as with Compose."""
-    service = current.by_kind["service"][name]
-    if is_job(service) or not may_stop_restarting(service):
-        return False
-    return has_unfinished_run(service, current.client.get("/tasks", filter_query((f"service={service['ID']}",))))
 
 
 class _Undo:
@@ -176,11 +83,13 @@ def apply_changes(
             elif change.kind == "service" and not change.is_outside:
                 touched[change.name] = _write_service(current, specs[change.name], logins, undo)
     except ShoalError as error:
-        outcome = "the stack is as it was before" if undo.run() else "the stack is incomplete"
+        is_undone = undo.run()
+        outcome = "the stack is as it was before" if is_undone else "the stack is incomplete"
         reason = error.text if isinstance(error, RemoteError) else error.message
         raise ShoalError(f"{reason}\n{outcome}") from error
     # the manager sees one service at a time, and so can't tell that a route has gone from one to another
-    before, after = ({name: spec.get("Labels") or {} for name, spec in each.items()} for each in (present, specs))
+    before = {name: spec.get("Labels") or {} for name, spec in present.items()}
+    after = {name: spec.get("Labels") or {} for name, spec in specs.items()}
     print_warnings({"Warnings": list(guards_left_behind(before, after))})
     return touched
 
@@ -212,7 +121,9 @@ def _write_payload(current: CurrentStack, change: PlannedChange, stack: Stack, u
         # these services get the new data with their own update, so that their old code never starts with it
         present = current.by_kind["service"]
         users = tuple(
-            each for each in stack.services if each in present and uses_payload(present[each]["Spec"], kind, name)
+            service
+            for service in stack.services
+            if service in present and uses_payload(present[service]["Spec"], kind, name)
         )
         current.client.change(f"/{kind}s/{item['ID']}", lambda _: body, {"deployedWith": users}, always=True)
         undo.add(f"Restoring {kind} {name}", lambda: _restore_payload(current.client, change, item))
@@ -220,10 +131,13 @@ def _write_payload(current: CurrentStack, change: PlannedChange, stack: Stack, u
 
 def uses_payload(spec: ReadOnlyJson, kind: str, name: str) -> bool:
     word = kind.capitalize()
-    return any(each[f"{word}Name"] == name for each in spec["TaskTemplate"]["ContainerSpec"].get(f"{word}s", ()))
+    return any(
+        reference[f"{word}Name"] == name for reference in spec["TaskTemplate"]["ContainerSpec"].get(f"{word}s", ())
+    )
 
 
 def _restore_payload(client: Client, change: PlannedChange, item: ReadOnlyJson) -> None:
+    """Undo the update of a secret or config. The API never shows a secret's data, so the manager restores that."""
     path = f"/{change.kind}s/{item['ID']}"
     if change.has_new_data or change.is_rolled_out:
         client.change(path, query={"keepData": not change.has_new_data}, endpoint="/shoal{}/restore")
@@ -233,6 +147,7 @@ def _restore_payload(client: Client, change: PlannedChange, item: ReadOnlyJson) 
 
 
 def _write_service(current: CurrentStack, desired: ReadOnlyJson, logins: Logins | None, undo: _Undo) -> str:
+    """Create or update a service, unless it is unchanged, and return its id."""
     client, name = current.client, desired["Name"]
     if name in current.unchanged_at:
         click.echo(f"Keeping service {name}")
@@ -257,7 +172,7 @@ def _write_service(current: CurrentStack, desired: ReadOnlyJson, logins: Logins 
 
 def _current_revision(client: Client, service_id: str) -> int:
     return next(
-        int(each["Revision"]) for each in client.get(f"/shoal/services/{service_id}/history") if each["Current"]
+        int(entry["Revision"]) for entry in client.get(f"/shoal/services/{service_id}/history") if entry["Current"]
     )
 
 
@@ -268,11 +183,13 @@ def _restore_service(client: Client, service_id: str, revision: int) -> None:
 
 
 def with_ids(current: CurrentStack, spec: ReadOnlyJson) -> dict[str, Any]:
+    """Add the ids of a spec's secrets and configs, which are only known once those exist."""
     container = dict(spec["TaskTemplate"]["ContainerSpec"])
     for kind, field in (("secret", "Secrets"), ("config", "Configs")):
         if field in container:
             word = kind.capitalize()
             container[field] = [
-                {f"{word}ID": current.id_of_payload(kind, each[f"{word}Name"]), **each} for each in container[field]
+                {f"{word}ID": current.id_of_payload(kind, reference[f"{word}Name"]), **reference}
+                for reference in container[field]
             ]
     return {**spec, "TaskTemplate": {**spec["TaskTemplate"], "ContainerSpec": container}}

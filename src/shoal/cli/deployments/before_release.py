@@ -1,4 +1,8 @@
-"""`stack build` and `stack run`: they use the next release, and leave the services as they are."""
+"""`stack build` and `stack run`: they use the next release, and leave the services as they are.
+
+For example, `stack run web rake db:migrate` runs a migration with the new image and variables while the old release
+still serves.
+"""
 
 from __future__ import annotations
 
@@ -8,14 +12,15 @@ from contextlib import redirect_stdout
 
 import click
 
+from shoal.cli.deployments.preparation import PreparedDeployment, prepare_deployment
+from shoal.cli.deployments.writing import apply_changes, uses_payload, with_ids
 from shoal.cli.services.one_off import one_off_request, run_one_off
 from shoal.cli.session import connect
 from shoal.cli.stacks.build_images import build_images
-from shoal.cli.stacks.deploy import apply_changes, uses_payload, with_ids
 from shoal.cli.stacks.files import load_project, read_project
 from shoal.cli.stacks.image_choices import warn_of_replaced_images
+from shoal.cli.stacks.options import project_selection, stack_options
 from shoal.cli.stacks.project_files.uploads import deployed_files, shown
-from shoal.cli.stacks.workflow import PreparedDeployment, prepare_deployment
 from shoal.compose.builds import image_builds, with_bases
 from shoal.compose.converting.aliases import scoped_name
 from shoal.compose.plan import CREATE, PlannedChange
@@ -30,21 +35,22 @@ from shoal.model.containers.project_files import (
 
 
 def build_stack(given: Json, stack: str, services: Sequence[str]) -> None:
-    project = load_project(given["compose_file"], given["env_file"], given["profile"], name=stack)
+    project = load_project(*project_selection(given), name=stack)
     for warning in project.warnings:
         click.echo(f"warning: {warning}", err=True)
-    builds = {each.service: each for each in image_builds(project, stack)}
-    if unknown := [each for each in services if each not in builds]:
-        raise InvalidArgument(
-            f"the files have no active service {unknown[0]} with a build section: check its name and --profile"
-        )
+    builds = {build.service: build for build in image_builds(project, stack)}
+    for service in services:
+        if service not in builds:
+            raise InvalidArgument(
+                f"the files have no active service {service} with a build section: check its name and --profile"
+            )
     if not builds:
         click.echo("No service has a build section.")
     options = [option for option, key in (("--no-cache", "no_cache"), ("--pull", "pull")) if given[key]]
     chosen = with_bases(list(builds.values()), services or builds)
     warn_of_replaced_images(connect(), project, chosen)
-    build_images(connect(), (replace(each, arguments=(*options, *each.arguments)) for each in chosen))
-    if any(has_registry(each.image) for each in builds.values()):
+    build_images(connect(), (replace(build, arguments=(*options, *build.arguments)) for build in chosen))
+    if any(has_registry(build.image) for build in builds.values()):
         click.echo("Give `stack run` and `stack deploy` the flag --build, or they take the images in the registry.")
 
 
@@ -52,10 +58,11 @@ def run_from_files(given: Json, stack: str, service: str, words: tuple[str, ...]
     body, name = one_off_request(words, given), scoped_name(stack, service)
     # as with `docker compose run`, naming a service activates its profile
     project = read_project(given)
-    given = {**given, "profile": (*project.profiles, *project.inactive_services.get(service, ()))}
+    profiles = (*project.profiles, *project.inactive_services.get(service, ()))
+    options = stack_options({**given, "profile": profiles, "prune": False})
     # standard output is the command's, which may be a dump
     with redirect_stdout(sys.stderr):
-        plan = prepare_deployment({**given, "resolve_image": None, "prune": False}, stack, will_deploy=True)
+        plan = prepare_deployment(options, stack, will_deploy=True)
         if name not in plan.specs:
             raise InvalidArgument(f"the files have no service {service}: check its name")
         if obstacles := plan.lines(plan.findings.obstacles):
@@ -76,16 +83,16 @@ def run_from_files(given: Json, stack: str, service: str, words: tuple[str, ...]
 
 def _provide_objects(plan: PreparedDeployment, spec: ReadOnlyJson) -> None:
     """Create the networks, secrets and configs that are new. Changing one would restart the services that use it."""
-    needed = [each for each in plan.changes if _is_needed(each, spec)]
-    apply_changes(plan.current, plan.desired, {}, [each for each in needed if each.action == CREATE])
+    needed = [change for change in plan.changes if _is_needed(change, spec)]
+    apply_changes(plan.current, plan.desired, {}, [change for change in needed if change.action == CREATE])
     for files in sent_files(spec["TaskTemplate"]["ContainerSpec"].get("Labels") or {}).values():
         is_shared = not files.is_mounted and plan.current.by_kind["service"]
         if is_shared and files not in deployed_files(plan.current, files.name):
             click.echo(f"warning: the command gets {shown(files.name)} as it is before the release", err=True)
-    for each in needed:
-        if each.has_new_data:
+    for change in needed:
+        if change.has_new_data:
             click.echo(
-                f"warning: the command gets the data that {each.kind} {each.name} has before the release, which is "
+                f"warning: the command gets the data that {change.kind} {change.name} has before the release, which is "
                 "what the swarm stores now and not what your file has",
                 err=True,
             )
@@ -93,5 +100,5 @@ def _provide_objects(plan: PreparedDeployment, spec: ReadOnlyJson) -> None:
 
 def _is_needed(change: PlannedChange, spec: ReadOnlyJson) -> bool:
     if change.kind == "network":
-        return any(each["Target"] == change.name for each in spec["TaskTemplate"]["Networks"])
+        return any(network["Target"] == change.name for network in spec["TaskTemplate"]["Networks"])
     return change.kind != "service" and uses_payload(spec, change.kind, change.name)
