@@ -86,7 +86,8 @@ def _is_given_up(view: SwarmView, task: Task, node: Node, has_others: bool) -> b
     # A host without its daemon still sends its own clients to the task, which needs its peers to answer them.
     if not is_silent(node):
         return False
-    is_stateless = has_no_data(view.revision_of(task).spec)
+    # the attachment of a standalone container has no revision
+    is_stateless = task.container is None and has_no_data(view.revision_of(task).spec)
     # So does a host that only the leader has lost, if the task is behind a route or a published port.
     is_in_mesh = any(not attachment.driver for attachment in task.attachments)
     if is_stateless and is_in_mesh and nodes_that_still_reach(view, node):
