@@ -108,3 +108,26 @@ def test_a_return_is_forgotten_after_an_hour(swarm):
     view = swarm.store.view
     actions, _ = plan_silences(view, (), swarm.store.clock.now_ns() + RECENT_RETURN_NS)
     assert actions == [NODE_SILENCES.remove(view, "node4")]
+
+
+@pytest.mark.parametrize(("seconds", "arrives"), [(6, True), (25, False)])
+def test_a_move_sits_out_a_blip(swarm, seconds, arrives):
+    source = swarm.database()
+    target = next(host for host in swarm.hosts.values() if host not in (source, swarm.leader))
+    swarm.cut_off(target)
+    swarm.shoal(f"volume move -d data {target.name}")
+    swarm.pass_seconds(seconds)
+    swarm.heal()
+    swarm.pass_seconds(60)
+    assert swarm.places("db") == [target if arrives else source]
+    swarm.has_rows()
+
+
+@pytest.mark.parametrize("returns", [True, False])
+def test_a_backup_waits_for_a_silent_host(swarm, returns):
+    host = swarm.database(is_backed_up=True)
+    swarm.cut_off(host)
+    swarm.until(lambda: counts_as_down(swarm, host))
+    if returns:
+        swarm.world.loop.call_later(2, swarm.heal, context=swarm.world.loop.neutral)
+    swarm.shoal("volume backup data", fails=not returns)

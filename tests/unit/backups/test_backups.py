@@ -17,6 +17,7 @@ from shoal.core.data.backups.settings import backup_settings
 from shoal.core.data.backups.volume_listing import list_volumes
 from shoal.core.data.volumes.moves import steps
 from shoal.core.status.checks import as_check
+from shoal.core.tasks.silent_nodes import NODE_SILENCES, NodeSilence
 from shoal.errors import Conflict, InvalidArgument, NotFound
 from shoal.model.actions import Remove, Replace
 from shoal.model.backups import BACKUPS, Snapshot
@@ -265,6 +266,7 @@ def test_a_backup_waits_for_a_move_and_fails_without_its_node() -> None:
     swarm.set_state("n2", NodeState.UNKNOWN)
     assert swarm.ready().waits_for == "node n2 is not connected"
     swarm.set_state("n2", NodeState.DOWN)
+    swarm.apply(NODE_SILENCES.put(swarm.view, "n2", NodeSilence(is_lost=True)))
     with pytest.raises(Conflict, match="node n2 is down"):
         swarm.ready()
 

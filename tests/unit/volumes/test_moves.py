@@ -11,6 +11,7 @@ from shoal.core.data.volumes.moves import requests, steps
 from shoal.core.data.volumes.moves.obstacles import late_obstacle, reason_to_wait
 from shoal.core.data.volumes.moves.outcome import awaited_start, restart_error
 from shoal.core.data.volumes.moves.placement import arriving_services
+from shoal.core.tasks.silent_nodes import NODE_SILENCES, NodeSilence
 from shoal.errors import Conflict, InvalidArgument, NotFound
 from shoal.model.actions import Create, PatchNode, Remove
 from shoal.model.base import replace
@@ -239,6 +240,7 @@ def test_a_move_ends_with_a_lost_node_or_by_request() -> None:
     move = swarm.begin("n2")
     assert not steps.lost_node(swarm.view, move)
     swarm.set_state("n2", NodeState.DOWN)
+    swarm.apply(NODE_SILENCES.put(swarm.view, "n2", NodeSilence(is_lost=True)))
     assert steps.lost_node(swarm.view, move) == "node n2 is down"
     swarm.remove_node("n2")
     assert steps.lost_node(swarm.view, move) == "node n2 was removed from the swarm"

@@ -61,6 +61,11 @@ def is_lost(view: SwarmView, node: Node) -> bool:
     return silence.is_lost
 
 
+def may_be_blip(view: SwarmView, node: Node) -> bool:
+    """Whether a node is down, but work that needs it should still wait."""
+    return is_silent(node) and not is_lost(view, node)
+
+
 def has_returned_recently(view: SwarmView, node_id: str) -> bool:
     """Whether a node's link has dropped out within the last hour, so that the next silence will probably pass too."""
     silence = NODE_SILENCES.get(view, node_id)

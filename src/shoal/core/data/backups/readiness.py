@@ -24,6 +24,7 @@ from shoal.core.services.update_order import stop_duration_ns
 from shoal.core.settings.service import BACKUP_SKIP
 from shoal.core.tasks.data_texts import source_text
 from shoal.core.tasks.reachability import is_down
+from shoal.core.tasks.silent_nodes import may_be_blip
 from shoal.core.tasks.waits import (
     FOR_DAMAGED_DATA,
     FOR_MISSING_DATA,
@@ -67,10 +68,10 @@ def readiness(view: SwarmView, subject: Subject, service: Service, state: Backup
     if node is None:
         return Readiness(waits_for="its task isn't running")
     if obstacle := node_obstacle(node):
-        # only a node that is connecting is worth waiting for
-        if is_down(node) or node.status.state == NodeState.READY:
-            raise Conflict(obstacle)
-        return Readiness(waits_for=obstacle)
+        is_connecting = not is_down(node) and node.status.state != NodeState.READY
+        if is_connecting or may_be_blip(view, node):
+            return Readiness(waits_for=obstacle)
+        raise Conflict(obstacle)
     _refuse_outdated(view, homes, subject, service, node_id)
     if has_members(service) and any(task.is_wanted for task in tasks) and not any(task.is_ready for task in running):
         return Readiness(waits_for=f"member {subject.name}.{subject.slot} is not ready, so its data may be outdated")

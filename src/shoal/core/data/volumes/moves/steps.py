@@ -23,6 +23,7 @@ from shoal.core.orchestrate.slots import age_key, is_dirty
 from shoal.core.services.data_sources import has_slots, is_folder, is_part_of, keeps_data, sources_of
 from shoal.core.services.label_proxies import is_label_proxy, is_site
 from shoal.core.tasks.reachability import is_down
+from shoal.core.tasks.silent_nodes import may_be_blip
 from shoal.core.view import SwarmView
 from shoal.errors import Conflict
 from shoal.model.actions import Action, Create, PatchTask
@@ -99,6 +100,9 @@ def lost_node(view: SwarmView, move: Move) -> str:
         node = view.node(node_id)
         if node is None:
             return f"node {node_id} was removed from the swarm"
+        # Waiting saves what has been copied. In later phases it would keep the service stopped.
+        if move.phase in (Phase.CHECKING, Phase.COPYING) and may_be_blip(view, node):
+            continue
         if is_down(node) and not may_have_swapped(move):
             return f"node {node_name(node, node_id)} is down"
     return ""
