@@ -2,6 +2,9 @@
 
 Only a request shows a gateway that a task has recovered, and one that has lost the floating address gets none.
 While nobody visits a route at all, the report stands: nothing says that the task works.
+
+For example, gateway A reports that web.1 hangs, and the address moves to B. Once B has answered enough requests for
+that route and `HANDOVER_SECONDS` have passed, A is told to forget its report.
 """
 
 from __future__ import annotations
@@ -38,15 +41,16 @@ def next_bypasses(
     reporting = [
         node_id
         for node_id, report in NODE_PROBLEMS.all(view).items()
-        if any(each.kind == HANGING_TASK for each in report.problems)
+        if any(problem.kind == HANGING_TASK for problem in report.problems)
     ]
     if not reporting:
         return {}
     answers: Counter[tuple[str, str]] = Counter()
-    for count in (each for of_node in counts.values() for each in of_node):
-        answers[count.service_id, count.address] += count.answered
+    for counts_of_node in counts.values():
+        for count in counts_of_node:
+            answers[count.service_id, count.address] += count.answered
 
-    def advanced(node_id: str) -> dict[str, Bypass]:
+    def bypasses_of(node_id: str) -> dict[str, Bypass]:
         bypasses = dict(before.get(node_id, {}))
         for (service_id, address), more in answers.items():
             bypass = bypasses.get(address, Bypass())
@@ -54,16 +58,16 @@ def next_bypasses(
                 total = bypass.answers + more
                 needed = ANSWERS_PER_TASK * sum(task.is_wanted for task in view.tasks_of_service(service_id))
                 bypasses[address] = Bypass(answers=total, enough_since_seconds=now_seconds if total >= needed else None)
-        visited = {each.address for each in counts.get(node_id, ())}
+        visited = {count.address for count in counts.get(node_id, ())}
         return {address: bypass for address, bypass in bypasses.items() if address not in visited}
 
-    return {node_id: advanced(node_id) for node_id in reporting}
+    return {node_id: bypasses_of(node_id) for node_id in reporting}
 
 
 def routes_served_elsewhere(bypasses: Bypasses, node_id: str, now_seconds: float) -> tuple[str, ...]:
     """Return the addresses of the routes whose hanging tasks this node's gateway should forget."""
     return tuple(
         address
-        for address, each in bypasses.get(node_id, {}).items()
-        if each.enough_since_seconds is not None and now_seconds - each.enough_since_seconds >= HANDOVER_SECONDS
+        for address, bypass in bypasses.get(node_id, {}).items()
+        if bypass.enough_since_seconds is not None and now_seconds - bypass.enough_since_seconds >= HANDOVER_SECONDS
     )

@@ -1,4 +1,9 @@
-"""Groups findings under their causes, so that people get one entry and one message for each. Pure."""
+"""Groups findings under their causes, so that people get one entry and one message for each. Pure.
+
+One fault shows in many places. If the node with a database's volume goes down, there are findings about the node, the
+data and the missing task. The last two get the key of the first in `explained_by`, and the first gets a summary of its
+effects. The table in `model/findings/causes.py` says which cause can explain which.
+"""
 
 from __future__ import annotations
 
@@ -15,39 +20,54 @@ from shoal.model.findings.cause import CAUSES
 from shoal.model.objects import Service
 from shoal.model.status import kinds
 from shoal.model.status.finding import FAILURE, FOREVER_NS, Finding, Summary, listed
+from shoal.model.status.remedies import Step
 
 MAX_LISTED = 5
 
 
 def explained(view: SwarmView, findings: Collection[Finding]) -> Iterator[Finding]:
     """Yield the findings. A failure has the key of its deepest cause, or else a summary of what follows from it."""
-    # nobody hears of a failure that was accepted, so it must not hide others
-    failures = [
-        each
-        for each in findings
-        if each.cause and each.severity == FAILURE and not each.is_undecided and each.silenced_until_ns != FOREVER_NS
-    ]
-    by_owner: defaultdict[str, list[Finding]] = defaultdict(list)
-    for each in failures:
-        # a path belongs to every service at its ends
-        owners = each.services if each.kind == kinds.PATH else (_owner(each),)
-        for owner in owners:
-            by_owner[owner].append(each)
-    direct: dict[str, Finding] = {}
-    for each in failures:
-        # services may depend on each other
-        if cause := next((one for one in _causes(view, each, by_owner) if _chain(one, direct)[-1] is not each), None):
-            direct[each.key] = cause
+    failures = list(filter(_is_open_failure, findings))
+    direct = _direct_causes(view, failures)
+    # by the key of the deepest cause, which comes first in its group
     groups: defaultdict[str, list[Finding]] = defaultdict(list)
-    for each in sorted(failures, key=lambda each: (len(_chain(each, direct)), each.kind, each.subject)):
-        groups[_chain(each, direct)[-1].key].append(each)
-    for each in findings:
-        if each.key in direct:
-            root = _chain(each, direct)[-1]
-            until_ns = each.silenced_until_ns or root.silenced_until_ns
-            yield replace(each, explained_by=root.key, silenced_until_ns=until_ns)
+    for failure in sorted(failures, key=lambda failure: (len(_chain(failure, direct)), failure.kind, failure.subject)):
+        root = _chain(failure, direct)[-1]
+        groups[root.key].append(failure)
+    for finding in findings:
+        if finding.key in direct:
+            root = _chain(finding, direct)[-1]
+            until_ns = finding.silenced_until_ns or root.silenced_until_ns
+            yield replace(finding, explained_by=root.key, silenced_until_ns=until_ns)
+        elif finding.key in groups:
+            yield _with_summary(view, *groups[finding.key])
         else:
-            yield _with_summary(view, *groups[each.key]) if each.key in groups else each
+            yield finding
+
+
+def _is_open_failure(finding: Finding) -> bool:
+    # nobody hears of a failure that was accepted, so it must not hide others
+    is_accepted = finding.silenced_until_ns == FOREVER_NS
+    return bool(finding.cause) and finding.severity == FAILURE and not finding.is_undecided and not is_accepted
+
+
+def _direct_causes(view: SwarmView, failures: list[Finding]) -> dict[str, Finding]:
+    """Return the nearest cause of each failure that has one, by the failure's key."""
+    by_owner: defaultdict[str, list[Finding]] = defaultdict(list)
+    for failure in failures:
+        # a path belongs to every service at its ends
+        owners = failure.services if failure.kind == kinds.PATH else (_owner(failure),)
+        for owner in owners:
+            by_owner[owner].append(failure)
+    direct: dict[str, Finding] = {}
+    for failure in failures:
+        for cause in _causes(view, failure, by_owner):
+            # services may depend on each other
+            would_form_cycle = _chain(cause, direct)[-1] is failure
+            if not would_form_cycle:
+                direct[failure.key] = cause
+                break
+    return direct
 
 
 def _owner(finding: Finding) -> str:
@@ -56,6 +76,7 @@ def _owner(finding: Finding) -> str:
 
 
 def _chain(finding: Finding, direct: Mapping[str, Finding]) -> list[Finding]:
+    """Return a finding, its cause, the cause of that, and so on."""
     chain = [finding]
     while chain[-1].key in direct:
         chain.append(direct[chain[-1].key])
@@ -63,55 +84,74 @@ def _chain(finding: Finding, direct: Mapping[str, Finding]) -> list[Finding]:
 
 
 def _causes(view: SwarmView, finding: Finding, by_owner: Mapping[str, list[Finding]]) -> Iterator[Finding]:
+    """Yield the failures that could explain a finding: those that its row names, then outages of its dependencies."""
     row = CAUSES[finding.cause]
     for cause in row.explained_by:
         owners = (finding.down_node_id,) if cause is causes.NODE_DOWN else finding.services or ("",)
-        yield from (each for owner in owners for each in by_owner.get(owner, ()) if each.cause == cause.name)
+        yield from (failure for owner in owners for failure in by_owner.get(owner, ()) if failure.cause == cause.name)
     if row in causes.OF_DEPENDENTS and (service := view.service_named(finding.subject)) is not None:
         for name, _ in DEPENDS_ON.of(service.spec.labels):
-            yield from (each for each in by_owner.get(name, ()) if CAUSES[each.cause].visitors == causes.NO_ANSWER)
+            yield from (
+                failure for failure in by_owner.get(name, ()) if CAUSES[failure.cause].visitors == causes.NO_ANSWER
+            )
 
 
 def _with_summary(view: SwarmView, root: Finding, *followers: Finding) -> Finding:
+    """Return a cause with what visitors notice, its other effects, and the steps that end them all."""
     # the first finding about a service is nearest to the cause
     nearest: dict[str, Finding] = {}
-    for each in (each for each in followers if each.effect):
-        nearest.setdefault(_owner(each), each)
-    effects = [each.effect for each in nearest.values()]
+    for follower in followers:
+        if follower.effect:
+            nearest.setdefault(_owner(follower), follower)
+    effects = [follower.effect for follower in nearest.values()]
     if len(effects) > MAX_LISTED:
         effects[MAX_LISTED:] = [f"and {len(effects) - MAX_LISTED} more"]
-    steps = root.steps
-    if ways := [step for each in followers if each.kind == kinds.DATA for step in each.steps if step.command]:
-        # retiring a node brings no data back
-        steps = (root.steps[0], *sorted(dict.fromkeys(ways), key=lambda step: step.loss))
-    elif stalled := [each for each in followers if each.kind == kinds.UPDATE]:
-        steps += tuple(each.steps[-1] for each in stalled)
     sentences = _for_visitors(view, (root, *followers))
     summary = Summary(
         visitors=listed(list(dict.fromkeys(filter(None, sentences.values()))), MAX_LISTED),
         effects=tuple(effects),
-        steps=steps,
+        steps=_steps_for_group(root, followers),
         outages=tuple(sentences),
     )
-    # tasks that wait for their data during planned work are expected to
-    of_tasks = (each.patience_ns for each in followers if each.kind == kinds.REPLICAS)
-    is_wait = root.kind == kinds.DATA and root.may_pass
-    return replace(root, summary=summary, patience_ns=next(of_tasks, 0) if is_wait else root.patience_ns)
+    patience_ns = root.patience_ns
+    if root.kind == kinds.DATA and root.may_pass:
+        # tasks that wait for their data during planned work are expected to
+        patience_ns = next((follower.patience_ns for follower in followers if follower.kind == kinds.REPLICAS), 0)
+    return replace(root, summary=summary, patience_ns=patience_ns)
+
+
+def _steps_for_group(root: Finding, followers: Collection[Finding]) -> tuple[Step, ...]:
+    data_steps: list[Step] = []
+    update_steps: list[Step] = []
+    for follower in followers:
+        if follower.kind == kinds.DATA:
+            data_steps += [step for step in follower.steps if step.command]
+        elif follower.kind == kinds.UPDATE:
+            update_steps.append(follower.steps[-1])
+    if data_steps:
+        # these replace the cause's later steps, since retiring a node brings no data back
+        least_loss_first = sorted(dict.fromkeys(data_steps), key=lambda step: step.loss)
+        return (root.steps[0], *least_loss_first)
+    return (*root.steps, *update_steps)
 
 
 def _for_visitors(view: SwarmView, findings: Collection[Finding]) -> dict[str, str]:
     """Return what visitors notice, by the services that fail or depend on one that does."""
-    noticed = sorted(((CAUSES[each.cause].visitors, each.subject) for each in findings), key=_is_partial)
+    noticed = sorted(((CAUSES[finding.cause].visitors, finding.subject) for finding in findings), key=_is_partial)
     sentences: dict[str, str] = {}
     for what, name in noticed:
         if what and (service := view.service_named(name)) is not None:
             sentences.setdefault(name, _about_site(service, what))
+    # a service without a site of its own, such as a database, is noticed at the sites that need it
     down = (name for what, name in noticed if what == causes.NO_ANSWER and not sentences.get(name))
     for lost in filter(None, map(view.service_named, list(down))):
-        stack, what = lost.spec.labels.get(NAMESPACE_LABEL), f"may fail without {lost.spec.name}"
+        stack = lost.spec.labels.get(NAMESPACE_LABEL)
+        what = f"may fail without {lost.spec.name}"
         for other in view.services():
             labels = other.spec.labels
-            if lost.spec.name in dict(DEPENDS_ON.of(labels)) or (stack and labels.get(NAMESPACE_LABEL) == stack):
+            is_dependent = lost.spec.name in dict(DEPENDS_ON.of(labels))
+            is_in_same_stack = bool(stack) and labels.get(NAMESPACE_LABEL) == stack
+            if is_dependent or is_in_same_stack:
                 sentences.setdefault(other.spec.name, _about_site(other, what))
     return sentences
 
@@ -121,7 +161,10 @@ def _is_partial(noticed: tuple[str, str]) -> bool:
 
 
 def _about_site(service: Service, what: str) -> str:
-    routing, endpoint = routing_of(service.spec.labels), service.spec.endpoint_spec
+    """Return a sentence about a service's first route or published port; empty if it has neither."""
+    routing = routing_of(service.spec.labels)
+    endpoint = service.spec.endpoint_spec
     sites = [str(address) for address in routing.ports] if routing is not None else []
-    sites += [f"port {each.published_port}" for each in (endpoint.ports if endpoint else ()) if each.published_port]
+    if endpoint is not None:
+        sites += [f"port {port.published_port}" for port in endpoint.ports if port.published_port]
     return f"{sites[0]} {what}" if sites else ""

@@ -1,4 +1,8 @@
-"""Says why a task has failed, which command helps, and which services a fault affects. Pure."""
+"""Says why a task has failed, which command helps, and which services a fault affects. Pure.
+
+The same exit can need different remedies. A task that was killed at its own limit of 256 MiB gets the advice to allow
+512 MiB. If its node ran out of memory instead, a higher limit wouldn't help.
+"""
 
 from __future__ import annotations
 
@@ -40,8 +44,8 @@ def failing_output(health: Health | None) -> str:
     if health is None or not health.failing_streak:
         return ""
     # a check that the end of the container has cut short says nothing
-    telling = [each for each in health.log if each.exit_code > 0 and each.output] or health.log
-    return ellipsis("".join(each.output for each in telling[-1:]).rstrip(), MAX_OUTPUT_CHARACTERS)
+    informative = [probe for probe in health.log if probe.exit_code > 0 and probe.output] or health.log
+    return ellipsis("".join(probe.output for probe in informative[-1:]).rstrip(), MAX_OUTPUT_CHARACTERS)
 
 
 def _reached_limit_bytes(view: SwarmView, task: Task) -> int:
@@ -53,11 +57,13 @@ def _reached_limit_bytes(view: SwarmView, task: Task) -> int:
 
 
 def remedy_for(view: SwarmView, task: Task | None, service_name: str) -> list[Step]:
+    """Return the command that shows why a task has ended, or that gives it more memory."""
     if task is None or task.status.state not in (TaskState.FAILED, TaskState.COMPLETE):
         return [Step("see", f"shoal service ps --no-trunc {service_name}")]
     if not is_out_of_memory(task):
         return [Step("see", f"shoal service logs {service_name}")]
-    if limit_bytes := _reached_limit_bytes(view, task):
+    limit_bytes = _reached_limit_bytes(view, task)
+    if limit_bytes:
         command = f"shoal service update --limit-memory {2 * limit_bytes // MEBIBYTE}m {service_name}"
         return [Step("let it use less memory, or double its limit with", command)]
     node = node_name(view.node(task.node_id), task.node_id)
@@ -66,6 +72,7 @@ def remedy_for(view: SwarmView, task: Task | None, service_name: str) -> list[St
 
 def down_node_of(view: SwarmView, slot: Slot) -> str:
     """Return the id of a node that is down and has a slot's task or its data; empty if there is none."""
+    # the task before the latest may be the one that was left on the node
     unfinished = (task for task in slot.tasks[-2:] if not task.status.state.is_terminal)
     node_ids = (task.node_id or task.awaited_node_id for task in unfinished)
     return next((node_id for node_id in node_ids if is_down(view.node(node_id))), "")

@@ -1,4 +1,8 @@
-"""Judges which nodes are fit to hold the floating address, and finds what is wrong with it. Pure."""
+"""Judges which nodes are fit to hold the floating address, and finds what is wrong with it. Pure.
+
+Visitors reach the swarm through the holder, so it should be a node that stays up and can serve every site. If the
+holder is drained, a sound active node takes over. When the drain ends, the address doesn't move back.
+"""
 
 from __future__ import annotations
 
@@ -30,7 +34,10 @@ def candidates(view: SwarmView, avoided_id: str = "") -> list[str]:
     unserved_sites = unserved_site_counts(view)
 
     def rank(node: Node) -> tuple[int | str, ...]:
-        is_faulty = any(each.kind in (GATEWAY, HOST) and not each.is_risk for each in stored_problems(view, node.id))
+        """Lower is better, and an earlier value outweighs all later ones."""
+        is_faulty = any(
+            problem.kind in (GATEWAY, HOST) and not problem.is_risk for problem in stored_problems(view, node.id)
+        )
         is_leaving = node.spec.availability == Availability.DRAIN or node.id == avoided_id
         lacks_gateway = not node.description.has_haproxy
         return (
@@ -50,18 +57,23 @@ def candidates(view: SwarmView, avoided_id: str = "") -> list[str]:
 def choose_holder(view: SwarmView, address: str, responses: Mapping[str, AddressResponse | None]) -> Holder:
     """Return the first of the candidates that can hold the address, or why none can. None: it didn't respond."""
     given = {node_id: response for node_id, response in responses.items() if response is not None}
-    for node in view.nodes() if address else ():
-        if address == node.status.address or (node.id in given and address in given[node.id].node_addresses):
-            return Holder(obstacle=f"{address} is a fixed address of node {node_name(node, node.id)}")
+    if address:
+        for node in view.nodes():
+            is_on_interface = node.id in given and address in given[node.id].node_addresses
+            if address == node.status.address or is_on_interface:
+                return Holder(obstacle=f"{address} is a fixed address of node {node_name(node, node.id)}")
     for node_id, response in given.items():
         if not response.obstacle:
             return Holder(node_id=node_id, address=address, node_addresses=response.node_addresses)
-    reasons = (f"on node {node_name(view.node(node_id), node_id)}, {each.obstacle}" for node_id, each in given.items())
-    return Holder(obstacle=next(reasons, "no node of this version responds"))
+    if not given:
+        return Holder(obstacle="no node of this version responds")
+    best_id = next(iter(given))
+    return Holder(obstacle=f"on node {node_name(view.node(best_id), best_id)}, {given[best_id].obstacle}")
 
 
 def address_findings(view: SwarmView) -> Iterator[Finding]:
-    (address, job_name), holder = address_settings(view), holder_of(view)
+    (address, job_name) = address_settings(view)
+    holder = holder_of(view)
     if (address or job_name) and (holder.obstacle or not holder.node_id):
         yield causes.NO_ADDRESS_HOLDER.about(address or job_name, why=holder.obstacle or "none has been chosen yet")
     if job_name and address_job(view) is None:

@@ -1,4 +1,9 @@
-"""Works out what the loss of each host would cost: which services stay down, and which data is gone. Pure."""
+"""Works out what the loss of each host would cost: which services stay down, and which data is gone. Pure.
+
+People should learn this before a host fails. For example, with three managers, `db` has its only volume on A and `web`
+depends on `db`. Losing A stops `db` ("it waits for its data") and `web` ("it depends on db"). A service without data
+isn't listed if another node can run it.
+"""
 
 from __future__ import annotations
 
@@ -43,23 +48,25 @@ class HostFailure(Struct):
 
 
 def host_failures(view: SwarmView, now_ns: int) -> Iterator[HostFailure]:
+    """Yield what would happen if one node were lost while the others stay as they are, for each node by name."""
     data = [item for item in inventory(view) if STATEFUL.of(item.service.spec.labels) is not False]
     managers = [node for node in view.nodes() if node.manager_status is not None]
     infos = survey(filter(takes_tasks, view.nodes()), view, now_ns)
     cluster = view.cluster()
-    has_address = cluster is not None and any(each.is_set(cluster.spec.labels) for each in (ADDRESS, ADDRESS_JOB))
+    has_address = cluster is not None and any(setting.is_set(cluster.spec.labels) for setting in (ADDRESS, ADDRESS_JOB))
     has_visitors = any(map(_has_visitors, view.services()))
     with_leases = [service.spec.name for service in view.services() if FAILOVER.of(service.spec.labels)]
-    for node in sorted(view.nodes(), key=lambda each: node_name(each, each.id)):
-        costs_majority = 2 * sum(each is not node and can_vote(view, each) for each in managers) <= len(managers)
+    for node in sorted(view.nodes(), key=lambda node: node_name(node, node.id)):
+        votes_left = sum(manager is not node and can_vote(view, manager) for manager in managers)
+        costs_majority = 2 * votes_left <= len(managers)
         # all of its tasks compete for what the other nodes have left
         spare = _SpareCapacity(view, infos, node, now_ns)
         tasks = {task.service_id: task for task in view.tasks_of_node(node.id) if task.is_wanted}
-        stops = {
-            service.spec.name: reason
-            for service in filter(None, map(view.service, sorted(tasks)))
-            if (reason := _reason_to_stop(view, service, tasks[service.id], costs_majority, spare))
-        }
+        stops = {}
+        for service in filter(None, map(view.service, sorted(tasks))):
+            reason = _reason_to_stop(view, service, tasks[service.id], costs_majority, spare)
+            if reason:
+                stops[service.spec.name] = reason
         if costs_majority:
             stops = dict.fromkeys(with_leases, "no manager could renew its lease") | stops
         loses = (
@@ -76,11 +83,14 @@ def host_failures(view: SwarmView, now_ns: int) -> Iterator[HostFailure]:
 
 
 class _SpareCapacity:
+    """What the other nodes have left for the tasks of a lost one. `infos` is shared, so only copies are changed."""
+
     def __init__(self, view: SwarmView, infos: dict[str, NodeInfo], lost: Node, now_ns: int) -> None:
         self._view, self._shared, self._lost, self._now_ns = view, infos, lost, now_ns
         self._used: dict[str, NodeInfo] = {}
 
     def place(self, task: Task, service: Service) -> bool:
+        """Reserve capacity for a task on the first node that suits it. Return whether there is one."""
         request = request_for(task, self._view.revision_of(task), service)
         volumes = drivers_of_shared(self._view, service.spec)
         for node_id, info in self._shared.items():
@@ -100,46 +110,51 @@ def _has_visitors(service: Service) -> bool:
 
 
 def _members_elsewhere(view: SwarmView, service: Service, node_id: str) -> int:
-    return sum(task.node_id != node_id for task in ready_members(view, service).values()) if has_members(service) else 0
+    if not has_members(service):
+        return 0
+    return sum(task.node_id != node_id for task in ready_members(view, service).values())
 
 
 def _reason_to_stop(view: SwarmView, service: Service, task: Task, costs_majority: bool, spare: _SpareCapacity) -> str:
+    """Return why a service would stay down without the node of this task; empty if it would go on or recover."""
     spec = service.spec
     if is_job(spec):
         return ""
     if costs_majority and (primary := primary_of(view, service.id)) is not None and primary.node_id == task.node_id:
         return "no manager could lead its clients to a new primary"
     if has_members(service):
-        return (
-            ""
-            if 2 * _members_elsewhere(view, service, task.node_id) > wanted_replicas(service)
-            else "it loses its majority"
-        )
+        keeps_majority = 2 * _members_elsewhere(view, service, task.node_id) > wanted_replicas(service)
+        return "" if keeps_majority else "it loses its majority"
     homes = Homes(view)
     group = Companions(view, homes).group_of(service)
-    for each in group or [service]:
-        if homes.waits(replace(each, spec=mounted_spec(view, each.spec)), task.slot) and not FAILOVER.of(
-            each.spec.labels
-        ):
-            return (
-                "it waits for its data"
-                if group or has_one_slot(spec)
-                else f"its replica {task.slot} waits for its data"
-            )
+    # services that share a volume stay together, so if one waits, all do
+    for companion in group or [service]:
+        as_mounted = replace(companion, spec=mounted_spec(view, companion.spec))
+        if homes.waits(as_mounted, task.slot) and not FAILOVER.of(companion.spec.labels):
+            if group or has_one_slot(spec):
+                return "it waits for its data"
+            return f"its replica {task.slot} waits for its data"
     others = all_as_reachable(view.tasks_of_service(service.id), view)
     if any(other.is_wanted and other.is_ready and other.node_id != task.node_id for other in others):
         return ""
-    if costs_majority or restart_policy(spec.task_template).condition == "none":
-        return "no manager could start it elsewhere" if costs_majority else "its restart condition is none"
+    if costs_majority:
+        return "no manager could start it elsewhere"
+    if restart_policy(spec.task_template).condition == "none":
+        return "its restart condition is none"
     return "" if spare.place(task, service) else "no other node can run it"
 
 
 def _with_dependents(view: SwarmView, stops: dict[str, str]) -> dict[str, str]:
     """Add the services that depend on these, also through a job such as a migration."""
-    found, causes = dict(stops), [(name, name) for name in stops]
+    found = dict(stops)
+    causes = [(name, name) for name in stops]
+    # the list grows during the loop, which thus reaches the dependents of dependents
     for name, cause in causes:
-        for spec in (each.spec for each in view.services()):
-            if spec.name not in dict(causes) and any(each[0] == name for each in DEPENDS_ON.of(spec.labels)):
-                causes.append((spec.name, cause))
-                found |= {} if is_job(spec) else {spec.name: f"it depends on {cause}"}
+        for service in view.services():
+            spec = service.spec
+            if spec.name in dict(causes) or name not in dict(DEPENDS_ON.of(spec.labels)):
+                continue
+            causes.append((spec.name, cause))
+            if not is_job(spec):
+                found[spec.name] = f"it depends on {cause}"
     return found

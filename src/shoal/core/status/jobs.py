@@ -1,6 +1,9 @@
 """Finds jobs that have failed or are overdue. Pure.
 
 The next run removes the tasks of the last, so a bad outcome is kept in a record until a run succeeds.
+
+For example, a nightly job fails on Monday. While Tuesday's run is under way no failed task is left, yet the finding
+stays. It ends when Tuesday's run has completed.
 """
 
 from __future__ import annotations
@@ -50,8 +53,10 @@ def is_batch(service: Service) -> bool:
 
 
 def job_finding(view: SwarmView, service: Service, waits: Waits, now_ns: int) -> Finding | None:
+    """Report a job. One that may yet succeed is a risk at first, and a failure when its time is up."""
     slots = _current_run(view, service)
-    bad, name = _bad_run(view, service, slots) or _blocked(slots), service.spec.name
+    bad = _bad_run(view, service, slots) or _blocked(slots)
+    name = service.spec.name
     if bad is None:
         return None
     task = next((task for task in view.tasks_of_service(service.id) if task.id == bad.task_id), None)
@@ -81,7 +86,8 @@ def plan_due_time(view: SwarmView, service: Service, due_ns: int, is_run: bool) 
     if not is_batch(service):
         return ()
     slots = _current_run(view, service)
-    bad, unfinished = _bad_run(view, service, slots), [slot for slot in slots if not _is_done(slot)]
+    bad = _bad_run(view, service, slots)
+    unfinished = [slot for slot in slots if not _is_done(slot)]
     if bad is None and unfinished:
         task = last_changed(task for slot in unfinished for task in slot.tasks if task.status.err)
         cause = f": {cause_of(view, task)}" if task is not None else ""
@@ -94,12 +100,16 @@ def plan_due_time(view: SwarmView, service: Service, due_ns: int, is_run: bool) 
 
 
 def _store(view: SwarmView, service_id: str, bad: BadRun | None) -> tuple[Action, ...]:
+    """Return the action that writes or removes the record, unless it is up to date or a manager is too old for it."""
     if bad == BAD_RUNS.get(view, service_id) or manager_below_level(view.cluster(), view.nodes()) is not None:
         return ()
-    return (BAD_RUNS.remove(view, service_id) if bad is None else BAD_RUNS.put(view, service_id, bad),)
+    if bad is None:
+        return (BAD_RUNS.remove(view, service_id),)
+    return (BAD_RUNS.put(view, service_id, bad),)
 
 
 def _current_run(view: SwarmView, service: Service) -> list[Slot]:
+    """Return the slots of the latest run. A global job isn't expected on nodes that are down or drained."""
     status, mode = service.job_status, service.spec.mode
     by_node = mode.replicated is None and mode.replicated_job is None
 
@@ -107,7 +117,10 @@ def _current_run(view: SwarmView, service: Service) -> list[Slot]:
         node = view.node(task.node_id)
         if by_node and (node is None or is_down(node) or node.spec.availability == Availability.DRAIN):
             return False
-        return task.job_iteration == status.iteration if status else not is_dirty(task, service, view.revision_of, node)
+        if status is not None:
+            return task.job_iteration == status.iteration
+        # a scheduled service that is no job gets a new spec for each run
+        return not is_dirty(task, service, view.revision_of, node)
 
     return list(group(filter(counts, view.tasks_of_service(service.id)), by_node).values())
 
@@ -121,33 +134,43 @@ def _bad_run(view: SwarmView, service: Service, slots: list[Slot]) -> BadRun | N
     service, stored = service.as_running, BAD_RUNS.get(view, service.id)
     unfinished = [slot for slot in slots if not _is_done(slot)]
     failures = filter(None, (_failure(view, service, slot) for slot in unfinished))
-    found = max(failures, key=lambda each: each.is_certain, default=None)
+    found = max(failures, key=lambda failure: failure.is_certain, default=None)
     if stored is None:
         return found
     stored = replace(stored, since_ns=stored.since_ns or BAD_RUNS.created_at_ns(view, service.id))
     if found is not None:
         return replace(found, since_ns=stored.since_ns, is_certain=found.is_certain or stored.is_certain)
     job = service.spec.mode.replicated_job
-    is_complete = not unfinished and len(slots) >= ((job.total_completions if job is not None else 0) or 1)
-    return (
-        None if is_complete and max(slot.latest.status.applied_at_ns for slot in slots) >= stored.since_ns else stored
-    )
+    wanted_completions = 1
+    if job is not None and job.total_completions:
+        wanted_completions = job.total_completions
+    if unfinished or len(slots) < wanted_completions:
+        return stored
+    completed_at_ns = max(slot.latest.status.applied_at_ns for slot in slots)
+    if completed_at_ns < stored.since_ns:
+        # an earlier success doesn't make up for a run that was missed
+        return stored
+    return None
 
 
 def _failure(view: SwarmView, service: Service, slot: Slot) -> BadRun | None:
-    failed, latest = [task for task in slot.tasks if has_failed(task, service)], slot.latest
+    """Return the failure of a slot that won't be tried again, or has failed `MAX_ATTEMPTS` times."""
+    failed = [task for task in slot.tasks if has_failed(task, service)]
+    latest = slot.latest
     has_ended = latest.status.state.is_terminal or not slot.active
     is_given_up = has_ended and not should_restart(slot, latest, service.spec.task_template)
     if not is_given_up and max(len(failed), latest.failures_before) < MAX_ATTEMPTS:
         return None
-    task, is_certain = (failed or [latest])[-1], bool(failed) or not is_given_up
+    task = (failed or [latest])[-1]
+    is_certain = bool(failed) or not is_given_up
     text = f"{'has failed' if is_certain else 'was interrupted'}: {cause_of(view, task)}"
     return BadRun(since_ns=task.status.applied_at_ns, text=text, is_certain=is_certain, task_id=task.id)
 
 
 def _blocked(slots: list[Slot]) -> BadRun | None:
     """A job that waits for another service is left out, since that service has a finding if it doesn't come up."""
-    for task in (task for slot in slots for task in slot.active):
-        if has_no_place(task) and not awaits_service(task):
-            return BadRun(since_ns=task.meta.created_at_ns, text=f"can't start: {task.status.err}")
+    for slot in slots:
+        for task in slot.active:
+            if has_no_place(task) and not awaits_service(task):
+                return BadRun(since_ns=task.meta.created_at_ns, text=f"can't start: {task.status.err}")
     return None

@@ -1,4 +1,8 @@
-"""Finds leader loops that keep failing. Pure."""
+"""Finds leader loops that keep failing. Pure.
+
+A loop retries after an error, so a lasting error would show only in the leader's log. If a loop has failed for one
+service for two minutes, a record makes that a finding on every manager. The record goes when the failure ends.
+"""
 
 from __future__ import annotations
 
@@ -35,14 +39,18 @@ FAILING_LOOPS = RecordKind("failing-loop", LoopFailure)
 
 def plan_loop_failures(view: SwarmView, failures: Mapping[str, Iterable[Failing]]) -> list[Action]:
     """Store the failures that last. `failures`: those of each loop, by its name."""
-    stored, actions = FAILING_LOOPS.all(view), []
+    stored = FAILING_LOOPS.all(view)
+    actions = []
     current: set[str] = set()
     for name, of_loop in failures.items():
-        longest = {_key(name, each.object_id): each for each in sorted(of_loop)}
+        # sorted by duration, so the longest failure of an object overwrites the others
+        longest = {_key(name, failure.object_id): failure for failure in sorted(of_loop)}
         current.update(longest)
         lasting = [key for key in sorted(longest.keys() - stored.keys()) if longest[key].seconds >= LASTING_SECONDS]
-        room = MAX_OBJECTS_PER_LOOP - len(longest.keys() & stored.keys())
-        actions += [FAILING_LOOPS.put(view, key, LoopFailure(reason=longest[key].reason)) for key in lasting[:room]]
+        free_count = MAX_OBJECTS_PER_LOOP - len(longest.keys() & stored.keys())
+        actions += [
+            FAILING_LOOPS.put(view, key, LoopFailure(reason=longest[key].reason)) for key in lasting[:free_count]
+        ]
     return [FAILING_LOOPS.remove(view, key) for key in stored if key not in current] + actions
 
 
@@ -64,9 +72,11 @@ def _key(loop_name: str, object_id: str) -> str:
 
 
 def _describe(view: SwarmView, object_id: str) -> str:
-    if (service := view.service(object_id)) is not None:
+    service = view.service(object_id)
+    if service is not None:
         return f"service {service.spec.name}"
-    if (node := view.node(object_id)) is not None:
+    node = view.node(object_id)
+    if node is not None:
         return f"node {node_name(node, object_id)}"
     containers = (f"container {task.container.name}" for task in view.tasks_of_service(object_id) if task.container)
     # other objects, such as host names, are known by their keys

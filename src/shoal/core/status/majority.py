@@ -1,4 +1,8 @@
-"""The notifications that a manager sends directly while there is no leader to store them. Pure."""
+"""The notifications that a manager sends directly while there is no leader to store them. Pure.
+
+If two of three managers fail, nothing can be written, not even a notification. So the third calls the webhook itself.
+It waits longer if a manager was shut down on purpose, as for a reboot.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +23,8 @@ def majority_notification(
     view: SwarmView, raft_id: int, has_leader: bool, since_ns: int, lasted_ns: int
 ) -> Notification | None:
     """Return the message that a manager has lost its leader, or has one again; None if it is too early for it."""
-    waits, finding = waits_of(view), with_silence(view, no_leader(view, since_ns), since_ns + lasted_ns)
+    waits = waits_of(view)
+    finding = with_silence(view, no_leader(view, since_ns), since_ns + lasted_ns)
     managers = {node.manager_status.raft_id: node for node in view.nodes() if node.manager_status is not None}
     name = node_name(managers.get(raft_id), f"{raft_id:x}")
     if has_leader:
@@ -31,7 +36,10 @@ def majority_notification(
             f"manager {name} has lost the majority of the managers. Unless it is only cut off from them, {finding.text}"
         )
         is_planned = any(map(shutdown_stage, managers.values()))
-        wait_ns = waits.planned_ns if is_planned else max(waits.after_ns, MIN_LEADERLESS_NS)
+        if is_planned:
+            wait_ns = waits.planned_ns
+        else:
+            wait_ns = max(waits.after_ns, MIN_LEADERLESS_NS)
     if lasted_ns < wait_ns or (finding.silenced_until_ns and not has_leader):
         return None
     id_ = f"{since_ns:020d}-{raft_id:x}"

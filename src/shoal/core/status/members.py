@@ -1,4 +1,8 @@
-"""Finds work that waits for a quorum, quorums that wouldn't survive a failure, and missing primaries. Pure."""
+"""Finds work that waits for a quorum, quorums that wouldn't survive a failure, and missing primaries. Pure.
+
+All tasks of such a service may run while it is in danger. If two of a database's three members share a node, the loss
+of that node would cost the majority.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +30,8 @@ def member_findings(view: SwarmView, service: Service, waits: Waits) -> Iterator
     if chosen is None and not has_members(service):
         return
     tasks = [task for task in view.tasks_of_service(service.id) if task.is_wanted]
-    if kept := next((task for task in tasks if task.kept_because), None):
+    kept = next((task for task in tasks if task.kept_because), None)
+    if kept:
         yield causes.AWAITED_MEMBERS.about(
             service, kept.meta.updated_at_ns, why=kept.kept_because, patience_ns=waits.planned_ns
         )
@@ -35,23 +40,24 @@ def member_findings(view: SwarmView, service: Service, waits: Waits) -> Iterator
     primary = primary_of(view, service.id)
     node = view.node(primary.node_id) if primary is not None else None
     is_lost = node is None or (is_down(node) and node.status.host == HostState.LOST)
-    if (
-        chosen is not None
-        and is_lost
-        and tasks
-        and all(PRIMARY.is_set(view.revision_of(each).spec.labels) for each in tasks)
-    ):
+    if chosen is None or not is_lost or not tasks:
+        return
+    # a task from before the check was added may be the primary without saying so
+    if all(PRIMARY.is_set(view.revision_of(task).spec.labels) for task in tasks):
         yield causes.NO_PRIMARY.about(service, node.meta.updated_at_ns if node is not None else chosen.since_ns)
 
 
 def _risk(view: SwarmView, service: Service, tasks: list[Task]) -> Finding | None:
+    """Report a quorum that has too few members, or two of them on one node."""
     if 0 < wanted_replicas(service) < MIN_MEMBERS:
         return causes.FEW_MEMBERS.about(service)
     places = sorted({(task.node_id, task.slot) for task in tasks})
     for (node_id, _), (next_id, slot) in pairwise(places):
         if node_id == next_id and (node := view.node(node_id)) is not None:
             free = [
-                node_reference(view, each) for each in drain_targets(view, service, slot, node) if not is_down(each)
+                node_reference(view, target)
+                for target in drain_targets(view, service, slot, node)
+                if not is_down(target)
             ]
             return causes.CROWDED_MEMBERS.about(
                 service, node=node_name(node, node_id), volume=carried_data(service, slot)[:1], free_node=free[:1]

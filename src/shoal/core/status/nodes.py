@@ -1,4 +1,8 @@
-"""Finds what is wrong with nodes: some are down, the quorum is at risk, or a disk is nearly full or fails. Pure."""
+"""Finds what is wrong with nodes: some are down, the quorum is at risk, or a disk is nearly full or fails. Pure.
+
+If one of three managers is down, there are two findings: about the node, and that no other manager may fail. A node
+whose state is unknown, as after a change of leader, is undecided: its alert neither begins nor ends.
+"""
 
 from __future__ import annotations
 
@@ -28,7 +32,9 @@ FULL_DISKS = RecordKind("full-disk", DiskReport)
 
 
 def node_findings(view: SwarmView, waits: Waits) -> Iterator[Finding]:
-    disks, faults, lost_votes = FULL_DISKS.all(view), DISK_FAULTS.all(view), LOST_VOTES.all(view)
+    disks = FULL_DISKS.all(view)
+    faults = DISK_FAULTS.all(view)
+    lost_votes = LOST_VOTES.all(view)
     waiting = _tasks_by_awaited_node(view) if any(map(is_down, view.nodes())) else {}
     for node in view.nodes():
         if node.status.state == NodeState.UNKNOWN:
@@ -48,6 +54,7 @@ def node_findings(view: SwarmView, waits: Waits) -> Iterator[Finding]:
             )
         if node.id in disks:
             yield causes.FULL_DISK.about(node, FULL_DISKS.created_at_ns(view, node.id), why=disks[node.id].text)
+        # a full disk that was reported above isn't reported again for refusing writes
         if node.id in faults and not (faults[node.id].lacks_space and node.id in disks):
             # a disk may have been slow before it stalled
             stored_at_ns = DISK_FAULTS.updated_at_ns if faults[node.id].lasted_ns else DISK_FAULTS.created_at_ns
@@ -60,13 +67,15 @@ def node_findings(view: SwarmView, waits: Waits) -> Iterator[Finding]:
 
 
 def _stalled_rotation(view: SwarmView, waits: Waits) -> Iterator[Finding]:
+    """Report the nodes that hold up a rotation of the root CA: they are down, and lack the new certificate."""
     cluster = view.cluster()
     if cluster is None or (rotation := cluster.root_rotation) is None:
         return
     for node in filter(is_down, view.nodes()):
         if rotation.public_key and node.description.certificate_issuer_public_key == rotation.public_key:
             continue
-        reference, since_ns = node_reference(view, node), max(node.meta.updated_at_ns, cluster.meta.updated_at_ns)
+        reference = node_reference(view, node)
+        since_ns = max(node.meta.updated_at_ns, cluster.meta.updated_at_ns)
         patience_ns = waits.planned_ns if shutdown_stage(node) else 0
         yield causes.STALLED_ROTATION.about(
             node, since_ns, reference=reference, manager=node.manager_status and reference, patience_ns=patience_ns
@@ -105,12 +114,14 @@ def _quorum(view: SwarmView, waits: Waits) -> Iterator[Finding]:
     managers = [node for node in nodes if node.manager_status is not None]
     missing = [node for node in managers if not can_vote(view, node)]
     down = sorted(node_name(node, node.id) for node in missing)
-    if down and len(managers) - len(down) <= len(managers) // 2 + 1:
+    majority = len(managers) // 2 + 1
+    voting_count = len(managers) - len(down)
+    if down and voting_count <= majority:
         last = max(missing, key=lambda node: node.meta.updated_at_ns)
         yield causes.LAST_MAJORITY.about(
             "swarm",
             max(LOST_VOTES.created_at_ns(view, node.id) or node.meta.updated_at_ns for node in missing),
-            up=len(managers) - len(down),
+            up=voting_count,
             managers=len(managers),
             missing=", ".join(down),
             patience_ns=waits.planned_ns if all(shutdown_stage(node) for node in missing) else 0,
@@ -119,8 +130,9 @@ def _quorum(view: SwarmView, waits: Waits) -> Iterator[Finding]:
     elif any(node.status.state == NodeState.UNKNOWN for node in managers):
         yield undecided(QUORUM, "")
     elif len(managers) in (1, 2) and len(nodes) > 1:
-        workers = sorted(node_reference(view, each) for each in nodes if not each.manager_status and not is_down(each))
-        needed, since_ns = 3 - len(managers), max(node.meta.created_at_ns for node in nodes)
+        workers = sorted(node_reference(view, node) for node in nodes if not node.manager_status and not is_down(node))
+        needed = 3 - len(managers)
+        since_ns = max(node.meta.created_at_ns for node in nodes)
         yield causes.FEW_MANAGERS.about(
             "swarm", since_ns, managers=len(managers), workers=workers[:needed] if len(workers) >= needed else []
         )

@@ -1,4 +1,8 @@
-"""Decides whether a manager must tell people about its disk by itself. Pure."""
+"""Decides whether a manager must tell people about its disk by itself. Pure.
+
+A notification is normally stored before it is sent. If the disk of the only manager is full, nothing can be stored, so
+that manager calls the webhook directly.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +27,7 @@ def unrecorded_disk_notification(
     if can_others_record or raft_id not in managers or settings_of(view.cluster()) is None or is_rehearsal(view):
         return None
     finding = with_silence(view, disk_fault_finding(view, managers[raft_id], fault, now_ns), now_ns)
-    if not finding.needs_person or any(each.key == finding.key for each in told_findings(view)):
+    if not finding.needs_person or any(told.key == finding.key for told in told_findings(view)):
         return None
     return Notification(
         id=f"{now_ns:020d}-{raft_id:x}-disk",

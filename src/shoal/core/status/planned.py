@@ -1,4 +1,8 @@
-"""Recognizes planned work, during which a short interruption is no reason to alarm anybody. Pure."""
+"""Recognizes planned work, during which a short interruption is no reason to alarm anybody. Pure.
+
+A database has no running task while its volume moves, just as after a crash. The finding is the same, but during the
+move its notification waits for `Waits.planned_ns`.
+"""
 
 from __future__ import annotations
 
@@ -51,9 +55,13 @@ def is_maintained(view: SwarmView) -> bool:
 
 def has_planned_work(view: SwarmView) -> bool:
     """Whether any service may be interrupted on purpose. Nobody knows which others need it to answer requests."""
-    by_service = (view.tasks_of_service(service.id) for service in view.services() if not is_meant_to_end(service))
-    return is_maintained(view) or any(
-        any(map(is_on_its_way, tasks))
-        and not any(task.is_wanted and task.status.state == TaskState.RUNNING for task in tasks)
-        for tasks in by_service
-    )
+    if is_maintained(view):
+        return True
+    for service in view.services():
+        if is_meant_to_end(service):
+            continue
+        tasks = view.tasks_of_service(service.id)
+        is_starting = any(map(is_on_its_way, tasks))
+        if is_starting and not any(task.is_wanted and task.status.state == TaskState.RUNNING for task in tasks):
+            return True
+    return False

@@ -1,4 +1,8 @@
-"""Finds releases that have failed, and updates that stand still. Pure."""
+"""Finds releases that have failed, and updates that stand still. Pure.
+
+After an automatic rollback a service looks healthy, although it doesn't run what was deployed. So the rollback stays a
+finding. A rollback that a person has asked for has no `cause`, and is no finding.
+"""
 
 from __future__ import annotations
 
@@ -20,6 +24,7 @@ FAILED_BEFORE_NS = 60 * SECOND_NS
 
 
 def release_finding(view: SwarmView, service: Service, tasks: list[Task]) -> Finding | None:
+    """Report an update that has paused after a failure, or was rolled back automatically."""
     status = service.update_status
     if status is None:
         return None
@@ -37,16 +42,21 @@ def release_finding(view: SwarmView, service: Service, tasks: list[Task]) -> Fin
         for task in tasks
         if has_failed(task, service) and task.status.applied_at_ns >= status.started_at_ns - FAILED_BEFORE_NS
     )
-    if failed is not None and (cause := cause_of(view, failed)) not in text:
-        text = (
-            text.replace(failed.status.err, cause)
-            if failed.status.err and failed.status.err in text
-            else f"{text}: {cause}"
-        )
+    if failed is not None:
+        text = _with_cause(text, failed.status.err, cause_of(view, failed))
     # a rollback that fails in its turn is news
     occurrence = status.started_at_ns + (status.state == UpdateState.ROLLBACK_PAUSED)
     since_ns = status.completed_at_ns or status.started_at_ns
     return row.about(service, since_ns, why=text, task_id=failed.id if failed else "", occurrence=occurrence)
+
+
+def _with_cause(text: str, error: str, cause: str) -> str:
+    """Add why a task has ended, without saying it twice: `cause` begins with the task's `error`."""
+    if cause in text:
+        return text
+    if error and error in text:
+        return text.replace(error, cause)
+    return f"{text}: {cause}"
 
 
 def update_finding(view: SwarmView, service: Service, tasks: list[Task], waits: Waits, now_ns: int) -> Finding | None:
@@ -71,11 +81,16 @@ def update_finding(view: SwarmView, service: Service, tasks: list[Task], waits: 
 
 
 def _stuck_task(service: Service, tasks: list[Task], waits: Waits, now_ns: int) -> Task | None:
+    """Return the first task that keeps failing its health check, or should be running by now."""
     container = service.spec.task_template.container_spec
     start_ns = container.healthcheck.start_period if container and container.healthcheck else 0
     stop_ns = container.stop_grace_period if container else 0
     for task in tasks:
-        allowed_ns = waits.overdue_ns if is_unplaceable(task) else waits.planned_ns + (start_ns or 0) + (stop_ns or 0)
+        if is_unplaceable(task):
+            allowed_ns = waits.overdue_ns
+        else:
+            # the task before it may use its whole grace period, and this one its whole start period
+            allowed_ns = waits.planned_ns + (start_ns or 0) + (stop_ns or 0)
         is_late = task.status.state < TaskState.RUNNING and now_ns - task.status.applied_at_ns >= allowed_ns
         # a migration may take as long as it likes, and has a finding of its own if it fails
         if fails_health_check(task) or (task.is_wanted and is_late and not awaits_service(task)):

@@ -1,6 +1,9 @@
 """What nodes have found out about themselves: which of it is stored, and the findings that follow. Pure.
 
 The leader stores changes, never samples: a node without problems has no record.
+
+For example, one check finds that a path to another node is broken, and nothing is stored. If the next check finds the
+same, it is stored and becomes a finding. The first check that doesn't find it removes it.
 """
 
 from __future__ import annotations
@@ -46,37 +49,46 @@ def _absent_numbers(view: SwarmView) -> set[str]:
 def meaningful(view: SwarmView, problems: tuple[Problem, ...]) -> tuple[Problem, ...]:
     """Leave out paths to nodes that are away, which can't be expected to answer."""
     absent = _absent_numbers(view) if problems else set()
-    return tuple(each for each in problems if each.kind != PATH or each.about not in absent)
+    return tuple(problem for problem in problems if problem.kind != PATH or problem.about not in absent)
 
 
 def plan_report(
     view: SwarmView, node_id: str, problems: Iterable[Problem], before: Iterable[Problem], now_ns: int
 ) -> list[Action]:
     """Return the action that stores a node's problems. A new one counts if the check `before` has found it too."""
-    stored, cluster = stored_problems(view, node_id), view.cluster()
-    known = {(each.kind, each.about): each for each in stored}
-    confirmed = {(each.kind, each.about) for each in before} | known.keys()
+    stored = stored_problems(view, node_id)
+    cluster = view.cluster()
+    known = {(problem.kind, problem.about): problem for problem in stored}
+    confirmed = {(problem.kind, problem.about) for problem in before} | known.keys()
     # a path to a node that is away hasn't been repaired
-    judged = meaningful(view, stored)
-    kept = {key: each for key, each in known.items() if each not in judged}
-    for each in problems:
+    checkable = meaningful(view, stored)
+    kept = {key: problem for key, problem in known.items() if problem not in checkable}
+    for problem in problems:
+        key = (problem.kind, problem.about)
         # a kill is a fact, which needs no second look
-        if (key := (each.kind, each.about)) in confirmed or each.kind == MEMORY:
-            old = known.get(key, replace(each, since_ns=now_ns - each.lasted_ns))
-            # a text may contain a measurement, which is no reason to write
-            is_same = (old.remedy, old.is_risk) == (each.remedy, each.is_risk)
-            is_new_kill = each.kind == MEMORY and not each.is_risk and each.text != old.text
-            kept.setdefault(key, old if is_same and not is_new_kill else replace(each, since_ns=old.since_ns))
+        if key in confirmed or problem.kind == MEMORY:
+            kept.setdefault(key, _version_to_store(problem, known.get(key), now_ns))
     wanted = tuple(kept[key] for key in sorted(kept))[:MAX_PROBLEMS]
     # the first record shuts managers of versions without records out, which no risk but a pending reboot is worth
     is_first = not stored and cluster is not None and cluster.feature_level < RECORDS_LEVEL
-    if wanted == stored or (is_first and all(each.is_risk and each.about != Check.REBOOT for each in wanted)):
+    are_minor = all(problem.is_risk and problem.about != Check.REBOOT for problem in wanted)
+    if wanted == stored or (is_first and are_minor):
         return []
-    return [
-        NODE_PROBLEMS.put(view, node_id, NodeProblems(problems=wanted))
-        if wanted
-        else NODE_PROBLEMS.remove(view, node_id)
-    ]
+    if not wanted:
+        return [NODE_PROBLEMS.remove(view, node_id)]
+    return [NODE_PROBLEMS.put(view, node_id, NodeProblems(problems=wanted))]
+
+
+def _version_to_store(reported: Problem, stored: Problem | None, now_ns: int) -> Problem:
+    """Return the stored problem unless the report has news. Either way, a problem keeps the time when it began."""
+    if stored is None:
+        return replace(reported, since_ns=now_ns - reported.lasted_ns)
+    # a text may contain a measurement, which is no reason to write
+    is_same = (stored.remedy, stored.is_risk) == (reported.remedy, reported.is_risk)
+    is_new_kill = reported.kind == MEMORY and not reported.is_risk and reported.text != stored.text
+    if is_same and not is_new_kill:
+        return stored
+    return replace(reported, since_ns=stored.since_ns)
 
 
 def report_findings(view: SwarmView, waits: Waits, now_ns: int) -> Iterator[Finding]:
@@ -85,16 +97,17 @@ def report_findings(view: SwarmView, waits: Waits, now_ns: int) -> Iterator[Find
     for node in view.nodes():
         problems = stored_problems(view, node.id)
         yield from _unchecked(node, problems, waits, now_ns)
-        for each in problems:
-            if each.kind == HOST:
-                yield _host(node, each)
-            elif each.kind == MEMORY:
-                yield _memory(node, each)
-            elif each.kind == PATH and each.about in by_number:
-                yield _path(view, node, by_number[each.about], each)
+        for problem in problems:
+            if problem.kind == HOST:
+                yield _host(node, problem)
+            elif problem.kind == MEMORY:
+                yield _memory(node, problem)
+            elif problem.kind == PATH and problem.about in by_number:
+                yield _path(view, node, by_number[problem.about], problem)
 
 
 def _unchecked(node: Node, problems: Iterable[Problem], waits: Waits, now_ns: int) -> Iterator[Finding]:
+    """Report a node that isn't down but sends no checks, so that its lack of problems doesn't pass for health."""
     cause, since_ns = causes.UNCHECKED_NODE, node.meta.updated_at_ns
     if is_down(node):
         return
@@ -102,8 +115,9 @@ def _unchecked(node: Node, problems: Iterable[Problem], waits: Waits, now_ns: in
         yield cause.about(node, since_ns, why=node.status.message or "it hasn't connected to the leader yet")
     elif not has_level(node, DATA_LEVEL):
         yield cause.about(node, since_ns, why="its version doesn't check itself", advice=[Step("upgrade it")])
-    elif silence := next((each for each in problems if each.kind == UNCHECKED), None):
-        cause = causes.SILENT_NODE if now_ns - silence.since_ns >= waits.planned_ns else cause
+    elif silence := next((problem for problem in problems if problem.kind == UNCHECKED), None):
+        if now_ns - silence.since_ns >= waits.planned_ns:
+            cause = causes.SILENT_NODE
         yield cause.about(node, silence.since_ns, why="it doesn't answer the leader's checks")
 
 
@@ -120,7 +134,9 @@ def _host(node: Node, problem: Problem) -> Finding:
 
 
 def _memory(node: Node, problem: Problem) -> Finding:
-    name, service = node_name(node, node.id), problem.about.partition("/")[2]
+    """`problem.about` is "service/NAME" if a service has reached its own limit. Otherwise the node lacks memory."""
+    name = node_name(node, node.id)
+    service = problem.about.partition("/")[2]
     return causes.NO_MEMORY.about(
         service or name,
         problem.since_ns,

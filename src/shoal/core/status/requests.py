@@ -1,6 +1,13 @@
 """Decides from the counts of all gateways whose requests fail, or are slow. Pure.
 
 A streak is a time in which enough of a route's requests were bad. The same rules serve for errors and for slowness.
+
+A busy site always has a few errors, and a quiet one may get three requests in an hour, so neither a count nor a share
+is enough. For example, a single failed request begins a streak, but is never reported. If every request fails for as
+long as `--notify-after`, and there were at least three, the streak "has lasted" and people are told. That streak ends
+when requests succeed again, not when visitors give up.
+
+The leader calls `next_streaks` after each round of checks, and `plan_failing_routes` says which streaks to store.
 """
 
 from __future__ import annotations
@@ -74,8 +81,8 @@ class Tally(Struct):
         return Tally(
             requests=self.requests + count.answered + count.failed,
             failed=self.failed + count.failed,
-            task_requests=Counter(self.task_requests) + Counter({id_: each.requests for id_, each in tasks}),
-            task_errors=Counter(self.task_errors) + Counter({id_: each.errors for id_, each in tasks}),
+            task_requests=Counter(self.task_requests) + Counter({id_: of_task.requests for id_, of_task in tasks}),
+            task_errors=Counter(self.task_errors) + Counter({id_: of_task.errors for id_, of_task in tasks}),
         )
 
     def is_bad(self, share: float) -> bool:
@@ -121,8 +128,10 @@ def stored_streaks(
 def slow_counts(counts: Iterable[RouteCount]) -> list[RouteCount]:
     """Return counts in which the slow responses are the failed ones."""
     return [
-        RouteCount(service_id=each.service_id, address=each.address, answered=each.timed - each.slow, failed=each.slow)
-        for each in counts
+        RouteCount(
+            service_id=count.service_id, address=count.address, answered=count.timed - count.slow, failed=count.slow
+        )
+        for count in counts
     ]
 
 
@@ -153,10 +162,12 @@ def next_streaks(
 
     `share`: of bad requests; by default that of each service. `unknown`: routes whose streaks can't end now.
     """
-    result, waits = _with_counts(view, streaks, counts, now_ns), waits_of(view)
+    result = _with_counts(view, streaks, counts, now_ns)
+    waits = waits_of(view)
     is_planned = cache(lambda: has_planned_work(view))
     for address, before in tuple(result.items()):
-        service, streak = view.service(before.route.service_id), before
+        service = view.service(before.route.service_id)
+        streak = before
         own_share = share or ERROR_SHARE.of(service.spec.labels if service else {}) / 100
         if streak.since_last.is_bad(own_share):
             streak = _continued(streak, now_ns, is_planned=is_planned())
@@ -165,6 +176,7 @@ def next_streaks(
         if not streak.route.failed:
             del result[address]
             continue
+        # a new spec may be the repair, so it isn't blamed for the failures before it
         is_changed = service is None or service.spec_version != streak.route.spec_version
         has_ended = address not in unknown and _has_ended(streak, own_share, waits, now_ns)
         result[address] = replace(streak, is_over=is_changed or has_ended)
@@ -174,14 +186,16 @@ def next_streaks(
 def _with_counts(
     view: SwarmView, streaks: Mapping[str, Streak], counts: Iterable[RouteCount], now_ns: int
 ) -> dict[str, Streak]:
-    counts = sorted(counts, key=lambda each: (not each.failed, -each.waited_seconds))
+    """Add the counts to `since_last` of each streak, and begin a streak for each route with its first failures."""
+    # the failure that has waited longest comes first, since it dates a new streak
+    counts = sorted(counts, key=lambda count: (not count.failed, -count.waited_seconds))
     failed = Counter[str]()
     for count in counts:
         failed[count.address] += count.failed
     result = {
         address: replace(streak, is_unbroken=streak.is_unbroken and not streak.since_last.requests)
         for address, streak in streaks.items()
-        if not streak.is_over and not _were_strays(streak, failed[address])
+        if not streak.is_over and not _were_isolated_errors(streak, failed[address])
     }
     for count in counts:
         if count.failed and count.address not in result and (service := view.service(count.service_id)) is not None:
@@ -195,20 +209,23 @@ def _with_counts(
                 requests=0,
             )
             result[count.address] = Streak(route=route)
-        if (streak := result.get(count.address)) is not None:
+        streak = result.get(count.address)
+        if streak is not None:
             result[count.address] = replace(streak, since_last=streak.since_last.plus(count))
     return result
 
 
-def _were_strays(streak: Streak, now_failed: int) -> bool:
+def _were_isolated_errors(streak: Streak, now_failed: int) -> bool:
     """Whether an outage begins now, which a few errors some time ago must not date back."""
     has_paused = streak.since_last.requests > 0
     return has_paused and not streak.route.has_enough and now_failed > max(streak.route.failed, MIN_FAILED_REQUESTS)
 
 
 def _continued(streak: Streak, now_ns: int, *, is_planned: bool) -> Streak:
+    """Make the requests since the last bad check part of the streak."""
     route, added = streak.route, streak.since_last
-    errors, failed = Counter(streak.task_errors) + Counter(added.task_errors), route.failed + added.failed
+    errors = Counter(streak.task_errors) + Counter(added.task_errors)
+    failed = route.failed + added.failed
     culprit = next((task_id for task_id, count in errors.items() if count >= CULPRIT_SHARE * failed), "")
     return Streak(
         route=replace(route, last_ns=now_ns, failed=failed, requests=route.requests + added.requests, task_id=culprit),
@@ -219,12 +236,16 @@ def _continued(streak: Streak, now_ns: int, *, is_planned: bool) -> Streak:
 
 
 def _has_lasted(streak: Streak, waits: Waits, clock_speed: float) -> bool:
+    """Whether a streak is long enough, and has enough failures, to tell people."""
     route = streak.route
     is_long = streak.unplanned_ns >= waits.after_ns * clock_speed or route.last_ns - route.since_ns >= waits.planned_ns
-    return is_long and (route.has_enough if streak.is_unbroken else route.failed >= MIN_FAILED_BESIDE_ANSWERS)
+    if streak.is_unbroken:
+        return is_long and route.has_enough
+    return is_long and route.failed >= MIN_FAILED_BESIDE_ANSWERS
 
 
 def _has_ended(streak: Streak, share: float, waits: Waits, now_ns: int) -> bool:
+    """Whether a route has recovered. The fewer good requests show that, the longer it must go without a bad check."""
     route, later, quiet_ns = streak.route, streak.since_last, now_ns - streak.route.last_ns
     if route.has_lasted and route.is_mostly_failing:
         # that nobody asks repairs nothing
@@ -233,7 +254,9 @@ def _has_ended(streak: Streak, share: float, waits: Waits, now_ns: int) -> bool:
     if has_missed_many and later.failed <= later.requests * share / 2:
         return quiet_ns >= waits.after_ns // 2
     is_doubtful = has_missed_many or (later.requests > 0 and not route.has_lasted)
-    return quiet_ns >= (5 * waits.after_ns if is_doubtful else MAX_GAP_NS)
+    if is_doubtful:
+        return quiet_ns >= 5 * waits.after_ns
+    return quiet_ns >= MAX_GAP_NS
 
 
 def plan_failing_routes(view: SwarmView, streaks: Mapping[str, Streak], now_ns: int) -> list[Action]:
@@ -241,6 +264,7 @@ def plan_failing_routes(view: SwarmView, streaks: Mapping[str, Streak], now_ns: 
     recent_ns = now_ns - waits_of(view).overdue_ns
 
     def is_acute(streak: Streak) -> bool:
+        """Whether most requests are failing right now, which `shoal status` shows before anybody is notified."""
         route = streak.route
         goes_on = (
             streak.is_unbroken and not streak.since_last.requests and route.last_ns > max(route.since_ns, recent_ns)
@@ -248,21 +272,25 @@ def plan_failing_routes(view: SwarmView, streaks: Mapping[str, Streak], now_ns: 
         return route.is_mostly_failing and route.has_enough and goes_on
 
     return _storing(
-        view, FAILING_ROUTES, {key: each for key, each in streaks.items() if each.route.has_lasted or is_acute(each)}
+        view,
+        FAILING_ROUTES,
+        {key: streak for key, streak in streaks.items() if streak.route.has_lasted or is_acute(streak)},
     )
 
 
 def plan_slow_routes(view: SwarmView, streaks: Mapping[str, Streak]) -> list[Action]:
     lasting = {
-        key: each
-        for key, each in streaks.items()
-        if each.route.has_lasted and each.route.failed >= MIN_FAILED_BESIDE_ANSWERS
+        key: streak
+        for key, streak in streaks.items()
+        if streak.route.has_lasted and streak.route.failed >= MIN_FAILED_BESIDE_ANSWERS
     }
     return _storing(view, SLOW_ROUTES, lasting)
 
 
 def _storing(view: SwarmView, records: RecordKind[FailingRoute], streaks: Mapping[str, Streak]) -> list[Action]:
-    stored, wanted = records.all(view), {address: each.route for address, each in streaks.items() if not each.is_over}
+    """Make the records match these streaks. New counts alone are written only every `MAX_STORED_AGE_NS`."""
+    stored = records.all(view)
+    wanted = {address: streak.route for address, streak in streaks.items() if not streak.is_over}
     actions = [records.remove(view, address) for address in stored if address not in wanted]
     for address, route in wanted.items():
         old = stored.get(address)
@@ -275,7 +303,7 @@ def culprit_text(view: SwarmView, route: FailingRoute) -> str:
     """Name the task that has most of a streak's errors, if its service has others."""
     tasks = {task.id: task for task in view.tasks_of_service(route.service_id)}
     task = tasks.get(route.task_id)
-    if task is None or len({each.slot or each.node_id for each in tasks.values()}) == 1:
+    if task is None or len({other.slot or other.node_id for other in tasks.values()}) == 1:
         return ""
     name = task_name(view.revision_of(task).spec.name, task)
     return f", most of them at task {name} on {node_name(view.node(task.node_id), task.node_id)}"

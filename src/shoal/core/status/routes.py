@@ -1,4 +1,8 @@
-"""Finds routes and published ports that fail, and what is wrong with certificates and gateways. Pure."""
+"""Finds routes and published ports that fail, and what is wrong with certificates and gateways. Pure.
+
+A site can be down while all its tasks run: for example, its route leads to port 80 and its server listens on 3000. So
+these findings also use what the gateways and the tasks' nodes have seen.
+"""
 
 from __future__ import annotations
 
@@ -45,24 +49,30 @@ def route_findings(
     view: SwarmView, certificates: Iterable[CertificateStatus], seen_here: Iterable[Problem], waits: Waits, now_ns: int
 ) -> Iterator[Finding]:
     """`seen_here`: tasks that this node's gateway can't connect to, which no report may have mentioned yet."""
-    reported = (each for node in view.nodes() if not is_down(node) for each in stored_problems(view, node.id))
+    reported = (problem for node in view.nodes() if not is_down(node) for problem in stored_problems(view, node.id))
     # behind a bad link, only the task's own node can tell whether it listens
     with_bad_links = {node_id for pair in bad_pairs(view) for node_id in pair}
     seen_here = [problem for problem in seen_here if _node_id_of(view, problem.about) not in with_bad_links]
-    closed = {each.about: each for each in (*seen_here, *reported) if each.kind == ROUTE}
+    closed = {problem.about: problem for problem in (*seen_here, *reported) if problem.kind == ROUTE}
     failing = FAILING_ROUTES.all(view)
     owners: dict[str, str] = {}
     by_host: dict[str, list[str]] = {}
-    for service in sorted(view.services(), key=lambda each: (each.meta.created_version, each.id)):
-        routing, name = routing_of(service.spec.labels), service.spec.name
-        for address in routing.ports if routing is not None else ():
+    for service in sorted(view.services(), key=lambda service: (service.meta.created_version, service.id)):
+        routing = routing_of(service.spec.labels)
+        name = service.spec.name
+        if routing is None:
+            # it may still have a published port that is closed
+            if closed:
+                yield from _of_service(view, service, [], closed, failing, waits)
+            continue
+        for address in routing.ports:
             by_host.setdefault(address.host, []).append(name)
+            # an address belongs to the oldest service that claims it
             owner = owners.setdefault(str(address), name)
             if owner != name and owner not in handover_partners(view, service.spec):
                 yield causes.TAKEN_ROUTE.about(service, address=address, owner=owner, addresses=[str(address)])
-        if routing is not None or closed:
-            addresses = [str(address) for address in routing.ports] if routing is not None else []
-            yield from _of_service(view, service, addresses, closed, failing, waits)
+        addresses = [str(address) for address in routing.ports]
+        yield from _of_service(view, service, addresses, closed, failing, waits)
     yield from _hanging(view, closed)
     yield from _slow(view)
     for status in certificates:
@@ -80,31 +90,34 @@ def _of_service(
     failing: Mapping[str, FailingRoute],
     waits: Waits,
 ) -> Iterator[Finding]:
-    name, tasks = service.spec.name, all_as_reachable(view.tasks_of_service(service.id), view)
+    """Yield the first reason why visitors don't reach a service. `closed` is by task id, `failing` by address."""
+    name = service.spec.name
+    tasks = all_as_reachable(view.tasks_of_service(service.id), view)
     running = [task for task in tasks if task.is_wanted and task.status.state == TaskState.RUNNING]
     never_listening = _never_listening(view, service, running) if addresses else {}
     closed = {**never_listening, **_still_closed(view, service, running, closed)}
     route = _route_text(addresses)
+    refusing = [task for task in running if task.id in closed]
     if addresses and (broken := next(broken_references(view, service.spec), None)):
         yield causes.BROKEN_ROUTE.about(
             service, route=route, why=broken[0], advice=steps_in(broken[1]), addresses=addresses
         )
     elif addresses and HTTPS_MAINTENANCE.of(service.spec.labels):
         yield causes.MAINTENANCE.about(service, route=route, addresses=addresses)
-    elif deaf := [task for task in running if task.id in closed]:
-        problem = closed[deaf[0].id]
-        has_listened = any(task.status.listening_ports and task.id not in never_listening for task in deaf)
-        others = deaf[0].status.listening_ports if deaf[0].id in never_listening else None
+    elif refusing:
+        problem = closed[refusing[0].id]
+        has_listened = any(task.status.listening_ports and task.id not in never_listening for task in refusing)
+        others = refusing[0].status.listening_ports if refusing[0].id in never_listening else None
         yield causes.CLOSED_PORT.about(
             service,
             problem.since_ns,
             route=route,
             check=route if addresses else "",
-            tasks=f"{len(deaf)} of its tasks accept{'s' * (len(deaf) == 1)}",
+            tasks=f"{len(refusing)} of its tasks accept{'s' * (len(refusing) == 1)}",
             port=problem.text + (listens_elsewhere(others) if others else ""),
             advice=_port_advice(name, others, has_listened=has_listened, has_route=bool(addresses)),
             addresses=addresses,
-            task_id=deaf[0].id,
+            task_id=refusing[0].id,
             # without a health check, a first task counts as running while its server is still starting
             patience_ns=0 if has_listened else waits.planned_ns,
         )
@@ -114,19 +127,26 @@ def _of_service(
         yield causes.ROUTE_WITHOUT_TASKS.about(
             service, route=route, stopped=name if is_off else "", addresses=addresses, patience_ns=patience_ns
         )
-    elif bad := {
-        each: failing[each] for each in addresses if each in failing and failing[each].service_id == service.id
-    }:
-        yield _failing(view, service, bad, running)
+    else:
+        own_failing = {}
+        for address in addresses:
+            # the record may be about an earlier owner of the address
+            if address in failing and failing[address].service_id == service.id:
+                own_failing[address] = failing[address]
+        if own_failing:
+            yield _failing(view, service, own_failing, running)
 
 
 def _port_advice(name: str, others: tuple[int, ...] | None, *, has_listened: bool, has_route: bool) -> Iterator[Step]:
+    """`others`: the ports on which the task listens instead."""
     if others:
         yield Step("set shoal.https.port in its file, or", f"shoal service update --https-port {others[0]} {name}")
         return
     yield Step("see", f"shoal service logs {name}")
-    restart = Step("restart it with", f"shoal service update --force {name}")
-    yield restart if has_listened else Step("it may still be starting")
+    if has_listened:
+        yield Step("restart it with", f"shoal service update --force {name}")
+    else:
+        yield Step("it may still be starting")
     if has_route:
         yield Step("its server must listen on 0.0.0.0, on the port in shoal.https.port")
 
@@ -135,37 +155,40 @@ def _still_closed(
     view: SwarmView, service: Service, running: list[Task], reported: Mapping[str, Problem]
 ) -> dict[str, Problem]:
     """Leave out the reports about ports to which nobody is sent any more. Their nodes withdraw them only later."""
-    found, revision_of = {}, routed_revisions(view, service)
+    found = {}
+    revision_of = routed_revisions(view, service)
     for task in running:
-        if (problem := reported.get(task.id)) is not None:
-            ports = resolved(target_ports(revision_of(task).spec).values(), task)
-            if (
-                not is_routed(service.spec.labels)
-                or IMAGE_PORT in ports
-                or any(str(port) in problem.text.split(", ") for port in ports)
-            ):
-                found[task.id] = problem
+        problem = reported.get(task.id)
+        if problem is None:
+            continue
+        ports = resolved(target_ports(revision_of(task).spec).values(), task)
+        are_targets_known = is_routed(service.spec.labels) and IMAGE_PORT not in ports
+        is_target_closed = any(str(port) in problem.text.split(", ") for port in ports)
+        if is_target_closed or not are_targets_known:
+            found[task.id] = problem
     return found
 
 
 def _failing(view: SwarmView, service: Service, bad: Mapping[str, FailingRoute], running: list[Task]) -> Finding:
-    worst = max(bad.values(), key=lambda each: each.failed)
+    """Report failed requests. The finding shows at once, but nobody is notified until a streak has lasted."""
+    worst = max(bad.values(), key=lambda route: route.failed)
     return causes.FAILING_REQUESTS.about(
         service,
-        min(each.since_ns for each in bad.values()),
+        min(route.since_ns for route in bad.values()),
         route=_route_text(list(bad)),
         share="most" if worst.is_mostly_failing else "some",
         counts=f": {worst.failed} of {worst.requests}{culprit_text(view, worst)}" if worst.last_ns else "",
         advice=link_advice(view, {task.node_id for task in running}),
         addresses=bad,
         task_id=worst.task_id or next((task.id for task in running), ""),
-        patience_ns=0 if any(each.has_lasted for each in bad.values()) else FOREVER_NS,
+        patience_ns=0 if any(route.has_lasted for route in bad.values()) else FOREVER_NS,
     )
 
 
 def _slow(view: SwarmView) -> Iterator[Finding]:
     for address, route in SLOW_ROUTES.all(view).items():
-        if (service := view.service(route.service_id)) is not None:
+        service = view.service(route.service_id)
+        if service is not None:
             # without `addresses`, since `route ls` shows the findings of an address as its errors
             yield causes.SLOW_ROUTE.about(
                 service,
@@ -182,14 +205,17 @@ def _hanging(view: SwarmView, closed: Mapping[str, Problem]) -> Iterator[Finding
     reported = _hanging_behind_good_links(view)
     # of several gateways, the first to notice counts
     since_ns = {
-        each.about: each.since_ns
-        for each in sorted(reported, key=lambda each: -each.since_ns)
-        if each.about not in closed
+        problem.about: problem.since_ns
+        for problem in sorted(reported, key=lambda problem: -problem.since_ns)
+        if problem.about not in closed
     }
-    for service in view.services() if since_ns else ():
+    if not since_ns:
+        return
+    for service in view.services():
         tasks = all_as_reachable(view.tasks_of_service(service.id), view)
         hanging = [task for task in tasks if task.id in since_ns and task.is_wanted and task.is_ready]
-        name, routing = service.spec.name, routing_of(service.spec.labels)
+        name = service.spec.name
+        routing = routing_of(service.spec.labels)
         if not hanging or routing is None:
             continue
         places = sorted(
@@ -230,9 +256,11 @@ def _node_id_of(view: SwarmView, task_id: str) -> str:
 
 def _never_listening(view: SwarmView, service: Service, running: Iterable[Task]) -> dict[str, Problem]:
     """Return the tasks that have opened no port of their routes. Their status shows that before their node's check."""
-    found, revision_of = {}, routed_revisions(view, service)
+    found = {}
+    revision_of = routed_revisions(view, service)
     for task in running:
-        if ports := unopened_ports(task, revision_of(task).spec):
+        ports = unopened_ports(task, revision_of(task).spec)
+        if ports:
             found[task.id] = replace(closed_ports(task.id, ports), since_ns=task.running_since_ns)
     return found
 
@@ -242,6 +270,7 @@ def _route_text(addresses: list[str]) -> str:
 
 
 def _certificate(status: CertificateStatus, services: tuple[str, ...], waits: Waits, now_ns: int) -> Iterator[Finding]:
+    """Report a certificate that is missing, expires or can't be renewed. Waiting for the first is only a risk."""
     result = certificate_finding(status, now_ns)
     if result.level != GOOD:
         # what remains is one that has expired although no order has failed, as when the swarm was switched off
@@ -258,13 +287,17 @@ def _certificate(status: CertificateStatus, services: tuple[str, ...], waits: Wa
 
 
 def _gateway(view: SwarmView, node: Node, services: tuple[str, ...]) -> Iterator[Finding]:
-    reported = (each.text for each in stored_problems(view, node.id) if each.kind in (GATEWAY, FULL_GATEWAY))
-    cause, remedy = node.description.gateway_error or next(reported, ""), GATEWAY_RETRIES
+    """Report a gateway that has an error, or is too old for the routes. `services`: all that have routes."""
+    reported = (problem.text for problem in stored_problems(view, node.id) if problem.kind in (GATEWAY, FULL_GATEWAY))
+    cause = node.description.gateway_error or next(reported, "")
+    remedy = GATEWAY_RETRIES
     if services and not has_level(node):
         cause, remedy = "it runs a version without routes", "upgrade it, or let no name point to it"
     elif not cause and not has_level(node, SITES_LEVEL):
-        new = sorted(each.spec.name for each in view.services() if has_new_routes(each.spec))
-        cause, remedy = f"its version lacks options of the routes of {listed(new)}" if new else "", "upgrade it"
+        unsupported = sorted(service.spec.name for service in view.services() if has_new_routes(service.spec))
+        if unsupported:
+            cause = f"its version lacks options of the routes of {listed(unsupported)}"
+            remedy = "upgrade it"
     if cause:
         yield causes.BROKEN_GATEWAY.about(
             node,

@@ -1,4 +1,9 @@
-"""Finds services that crash or lack tasks. Pure."""
+"""Finds services that crash or lack tasks. Pure.
+
+A service that crashes every minute runs most of the time, so counting its tasks would raise and resolve an alert over
+and over. Instead, three crashes within 15 minutes are one failure, which lasts until a task has run for long enough.
+After that they are a risk, until they are a day old.
+"""
 
 from __future__ import annotations
 
@@ -57,9 +62,11 @@ def service_findings(view: SwarmView, service: Service, waits: Waits, now_ns: in
     elif crashes is not None:
         yield crashes
     if replicas is not None:
-        is_out = not any(task.is_ready for task in tasks)
-        # an update lacks a task most of the time, but not all of them for long
-        is_explained = not is_out if is_updating else crashes is not None and crashes.severity == FAILURE
+        if is_updating:
+            # an update lacks a task most of the time, but not all of them for long
+            is_explained = any(task.is_ready for task in tasks)
+        else:
+            is_explained = crashes is not None and crashes.severity == FAILURE
         yield undecided(REPLICAS, service.id) if is_explained else replicas
     elif is_unstable:
         yield undecided(REPLICAS, service.id)
@@ -86,7 +93,9 @@ def _is_unstable(tasks: list[Task], failed: list[Task], lacks_tasks: bool, waits
         return False
     ended_ns = last.status.applied_at_ns
     ran_ns = ended_ns - (last.running_since_ns or ended_ns)
-    stable_ns = max(waits.stable_ns, min(2 * ran_ns, MAX_STABLE_NS)) if last.failures_before else waits.stable_ns
+    stable_ns = waits.stable_ns
+    if last.failures_before:
+        stable_ns = max(stable_ns, min(2 * ran_ns, MAX_STABLE_NS))
     later = [
         task
         for task in tasks
@@ -94,10 +103,13 @@ def _is_unstable(tasks: list[Task], failed: list[Task], lacks_tasks: bool, waits
         and task.meta.created_version > last.meta.created_version
     ]
     back_ns = min((task.running_since_ns for task in later if task.running_since_ns), default=None)
-    return lacks_tasks if back_ns is None else now_ns - back_ns < stable_ns
+    if back_ns is None:
+        return lacks_tasks
+    return now_ns - back_ns < stable_ns
 
 
 def _crashes(view: SwarmView, service: Service, failed: list[Task], is_unstable: bool, now_ns: int) -> Finding | None:
+    """Report repeated crashes, or a single kill for lack of memory."""
     today = [task for task in failed if is_unstable or now_ns - task.status.applied_at_ns < DAY_NS]
     last = last_changed(today)
     if last is None:
@@ -109,9 +121,13 @@ def _crashes(view: SwarmView, service: Service, failed: list[Task], is_unstable:
     is_acute = is_series or is_out_of_memory(last)
     if not is_acute and len(today) < MIN_CRASHES:
         return None
-    name, what = service.spec.name, "has run out of memory" if is_out_of_memory(last) else "has crashed repeatedly"
+    name = service.spec.name
     if is_series and is_unstable:
         what = "can't start its tasks" if last.status.state == TaskState.REJECTED else "keeps crashing"
+    elif is_out_of_memory(last):
+        what = "has run out of memory"
+    else:
+        what = "has crashed repeatedly"
     return causes.CRASHES.about(
         service,
         min(task.status.applied_at_ns for task in recent),
@@ -125,6 +141,8 @@ def _crashes(view: SwarmView, service: Service, failed: list[Task], is_unstable:
 
 
 def _replicas(view: SwarmView, service: Service, tasks: list[Task], failed: list[Task], waits: Waits) -> Finding | None:
+    """Report a service that has fewer ready tasks than it should."""
+    # a task's place is its slot, or its node if the service is global
     running = {task.slot or task.node_id for task in tasks if task.is_wanted and task.is_ready}
     by_node = not is_replicated(service.spec)
     if not by_node and len(running) >= wanted_replicas(service):
@@ -134,13 +152,16 @@ def _replicas(view: SwarmView, service: Service, tasks: list[Task], failed: list
     missing = [slot for slot in idle if not has_succeeded(slot.latest, service)]
     if by_node:
         missing = [slot for slot in missing if _needs_task(view.node(str(slot.place)), slot)]
-    wanted = len(running) + len(missing) if by_node else wanted_replicas(service) - (len(idle) - len(missing))
+        wanted = len(running) + len(missing)
+    else:
+        finished_count = len(idle) - len(missing)
+        wanted = wanted_replicas(service) - finished_count
     if len(running) >= wanted:
         return None
-    name, routing = service.spec.name, routing_of(service.spec.labels)
+    name = service.spec.name
+    routing = routing_of(service.spec.labels)
     crashed = last_changed(task for slot in missing for task in slot.tasks[-2:] if task in failed)
-    reasons = (_why_missing(slot.latest) for slot in missing if slot.latest is not crashed)
-    reason, ways_out = next((each for each in reasons if each[0]), (cause_of(view, crashed) if crashed else "", []))
+    reason, ways_out = _first_reason(view, missing, crashed)
     why = f": {reason}" if reason else ""
     if routing is not None and not running:
         why += f"; nothing answers at {listed([str(address) for address in routing.ports])}"
@@ -161,12 +182,28 @@ def _replicas(view: SwarmView, service: Service, tasks: list[Task], failed: list
     )
 
 
+def _first_reason(view: SwarmView, missing: list[Slot], crashed: Task | None) -> tuple[str, list[Step]]:
+    """Return why tasks are missing, and what helps. What holds a task up now matters more than the last crash."""
+    for slot in missing:
+        if slot.latest is crashed:
+            continue
+        reason, steps = _why_missing(slot.latest)
+        if reason:
+            return reason, steps
+    if crashed is not None:
+        return cause_of(view, crashed), []
+    return "", []
+
+
 def _why_missing(task: Task) -> tuple[str, list[Step]]:
     """Steps that cost data are left to the finding about that data, which knows its backups."""
-    if (wait := wait_of(task)) is None:
+    wait = wait_of(task)
+    if wait is None:
         return task.status.err or task.status.unready_because, []
     steps = wait_steps(wait)
-    return wait_text(wait), [] if any(each.loss for each in steps) else steps
+    if any(step.loss for step in steps):
+        return wait_text(wait), []
+    return wait_text(wait), steps
 
 
 def _needs_task(node: Node | None, slot: Slot) -> bool:

@@ -1,4 +1,8 @@
-"""Findings that people have silenced for a time or accepted for good. Pure."""
+"""Findings that people have silenced for a time or accepted for good. Pure.
+
+A silence covers a kind and a subject, such as `replicas` of `web`, even if the finding begins later. An acceptance
+covers only the findings that exist now: if an accepted risk becomes a failure, people are told.
+"""
 
 from __future__ import annotations
 
@@ -51,7 +55,9 @@ def lowered_for_previews(view: SwarmView, finding: Finding) -> Finding:
     """Return a failure as a risk if it affects only previews."""
     if finding.severity != FAILURE or finding.kind not in _OF_SERVICES or not finding.services:
         return finding
-    are_previews = all(each and PREVIEW.of(each.spec.labels) for each in map(view.service_named, finding.services))
+    are_previews = all(
+        service and PREVIEW.of(service.spec.labels) for service in map(view.service_named, finding.services)
+    )
     return replace(finding, severity=RISK, fails_doctor=False) if are_previews else finding
 
 
@@ -59,7 +65,9 @@ def with_silence(view: SwarmView, finding: Finding, now_ns: int) -> Finding:
     silence = SILENCES.get(view, _acceptance_key(finding)) or SILENCES.get(
         view, _silence_key(finding.kind, finding.subject)
     )
-    return replace(finding, silenced_until_ns=silence.until_ns) if silence and silence.until_ns > now_ns else finding
+    if silence is None or silence.until_ns <= now_ns:
+        return finding
+    return replace(finding, silenced_until_ns=silence.until_ns)
 
 
 def plan_silence(
@@ -73,19 +81,26 @@ def plan_silence(
         raise InvalidArgument(f'"{kind}" is not a kind of finding: use one of {", ".join(sorted(KINDS))}')
     if duration_ns is not None and not 0 < duration_ns <= MAX_SILENCE_NS:
         raise InvalidArgument("a silence must last for more than 0s and at most a year: or use `shoal finding accept`")
-    of_kind = [each for each in findings if each.kind == kind and not each.is_undecided]
-    found = [each for each in of_kind if each.subject == subject]
+    of_kind = [finding for finding in findings if finding.kind == kind and not finding.is_undecided]
+    found = [finding for finding in of_kind if finding.subject == subject]
     exists = view.service_named(subject) or subject in ("swarm", *(node_name(node, node.id) for node in view.nodes()))
     if not found and (duration_ns is None or not exists):
-        others = listed(sorted({each.subject for each in of_kind}))
+        others = listed(sorted({finding.subject for finding in of_kind}))
         hint = f", only about {others}" if others else ""
         raise NotFound(f"there is no finding {kind} about {subject}{hint}: see `shoal status`")
-    keys = {_acceptance_key(each) for each in found} if duration_ns is None else {_silence_key(kind, subject)}
-    silence = Silence(kind=kind, subject=subject, until_ns=FOREVER_NS if duration_ns is None else now_ns + duration_ns)
-    stored = {key: each for key, each in SILENCES.all(view).items() if key not in keys}
-    outdated = [
-        key for key, each in stored.items() if each.until_ns <= now_ns or (each.kind, each.subject) == (kind, subject)
-    ]
+    if duration_ns is None:
+        keys = set(map(_acceptance_key, found))
+        until_ns = FOREVER_NS
+    else:
+        keys = {_silence_key(kind, subject)}
+        until_ns = now_ns + duration_ns
+    silence = Silence(kind=kind, subject=subject, until_ns=until_ns)
+    stored = {key: earlier for key, earlier in SILENCES.all(view).items() if key not in keys}
+    outdated = []
+    for key, earlier in stored.items():
+        is_replaced = (earlier.kind, earlier.subject) == (kind, subject)
+        if is_replaced or earlier.until_ns <= now_ns:
+            outdated.append(key)
     if len(stored) - len(outdated) >= MAX_SILENCES:
         raise InvalidArgument(f"{MAX_SILENCES} findings are silenced or accepted: end some with `shoal finding reset`")
     return [
@@ -96,7 +111,7 @@ def plan_silence(
 
 def plan_reset(view: SwarmView, kind: str, subject: str) -> list[Action]:
     """End a silence or an acceptance. Raises NotFound."""
-    keys = [key for key, each in SILENCES.all(view).items() if (each.kind, each.subject) == (kind, subject)]
+    keys = [key for key, silence in SILENCES.all(view).items() if (silence.kind, silence.subject) == (kind, subject)]
     if not keys:
         raise NotFound(f"no finding {kind} about {subject} is silenced or accepted: see `shoal finding ls`")
     return [SILENCES.remove(view, key) for key in keys]

@@ -1,4 +1,7 @@
-"""Finds overlay networks that hide hosts: their subnets overlap routes of a node's host."""
+"""Finds overlay networks that hide hosts: their subnets overlap routes of a node's host.
+
+If an overlay has 10.0.1.0/24 and so has the hosts' private network, its containers can't reach a server at 10.0.1.5.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +29,7 @@ def subnet_findings(networks: Iterable[Network], nodes: Iterable[Node]) -> tuple
             hosts[text].append(node.description.hostname or node.id)
     routes = [(ipaddress.IPv4Network(text), names) for text, names in sorted(hosts.items())]
     found = []
-    for network in sorted(filter(is_overlay, networks), key=lambda each: each.spec.name):
+    for network in sorted(filter(is_overlay, networks), key=lambda network: network.spec.name):
         for subnet in (ipaddress.IPv4Network(text) for text in network.subnets if ":" not in text):
             for route, names in routes:
                 if subnet.overlaps(route):

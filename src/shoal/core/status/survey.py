@@ -1,4 +1,9 @@
-"""Derives the list of findings from the state of a swarm. Pure."""
+"""Derives the list of findings from the state of a swarm. Pure.
+
+Each topic and each service is examined separately. If examining one service raises an error, that becomes a finding,
+and the others are still reported. An undecided finding means "can't tell now": it neither raises an alert nor resolves
+one.
+"""
 
 from __future__ import annotations
 
@@ -103,10 +108,10 @@ def _arranged(view: SecretsView, found: list[Finding], now_ns: int, confinement:
     """Return each finding once, with its start, its silence and its cause, and the most severe first."""
     with confinement.to("deployments"):
         found = with_their_deployments(view, with_accepted_runs(view, found))
-    found = [lowered_for_previews(view, each) for each in found]
+    found = [lowered_for_previews(view, finding) for finding in found]
     if confinement.errors:
         found = [*_about_unexamined(view, confinement.errors), *found]
-    by_key = {each.key: with_silence(view, _with_start(view, each), now_ns) for each in found}
+    by_key = {finding.key: with_silence(view, _with_start(view, finding), now_ns) for finding in found}
     found = list(by_key.values())
     with confinement.to("causes"):
         found = list(explained(view, found))
@@ -120,7 +125,7 @@ def _order(finding: Finding) -> tuple[int, bool, str, str, str]:
 
 def _with_start(view: SwarmView, finding: Finding) -> Finding:
     """The ledger remembers the start when the first failed tasks are gone. The last resort is the last change."""
-    known = [each for each in (finding.since_ns, noticed_at_ns(view, finding)) if each]
+    known = [time_ns for time_ns in (finding.since_ns, noticed_at_ns(view, finding)) if time_ns]
     owner = (view.service_named(finding.services[0]) if finding.services else None) or view.cluster()
     return replace(finding, since_ns=min(known, default=owner.meta.updated_at_ns if owner is not None else 0))
 

@@ -1,4 +1,8 @@
-"""Finds the tokens that are about to expire."""
+"""Finds the tokens that are about to expire.
+
+An expired token breaks the next deployment from CI. So a token that was made for a year is a risk in its last 14 days,
+and a failure from three days before its end.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +24,8 @@ def token_findings(view: SwarmView, now_ns: int) -> Iterator[Finding]:
         left_ns = token.expires_at_ns - now_ns
         is_lasting = token.expires_at_ns - TOKENS.created_at_ns(view, name) > WARNING_NS
         if left_ns <= WARNING_NS:
-            expires, day = "expires" if left_ns > 0 else "has expired", format_time(token.expires_at_ns)[:10]
+            expires = "expires" if left_ns > 0 else "has expired"
+            day = format_time(token.expires_at_ns)[:10]
             yield causes.EXPIRING_TOKEN.about(
                 name, expires=expires, day=day, is_risk=not is_lasting or left_ns > ALARM_NS
             )

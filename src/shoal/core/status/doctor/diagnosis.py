@@ -1,4 +1,8 @@
-"""Turns facts about a machine and a swarm into findings: what works, what doesn't, and how to fix it."""
+"""Turns facts about a machine and a swarm into findings: what works, what doesn't, and how to fix it.
+
+The facts are gathered elsewhere, so any host can be judged in a test. What every node needs is a problem if it is
+missing, such as VXLAN. What only some swarms need is a note, such as WireGuard, and doesn't make the doctor fail.
+"""
 
 from __future__ import annotations
 
@@ -86,11 +90,11 @@ def examine_port_conflicts(conflicts: Iterable[PortConflict]) -> tuple[CheckResu
         CheckResult(
             check="published ports",
             level=PROBLEM,
-            text=f"{each.port} is published, but another program listens there on {each.address} and may lose its "
-            "clients",
+            text=f"{conflict.port} is published, but another program listens there on {conflict.address} "
+            "and may lose its clients",
             remedy="publish another port, or move that program; `ss -lnptu` names it",
         )
-        for each in conflicts
+        for conflict in conflicts
     )
 
 
@@ -130,6 +134,7 @@ def _runtime(facts: MachineFacts) -> Iterator[CheckResult]:
 
 
 def _feature(name: str, refusal: str) -> CheckResult:
+    """`refusal`: the kernel's error when the feature was tried; empty if it worked."""
     if not refusal:
         return CheckResult(check=f"kernel {name}", level=GOOD, text="works")
     return CheckResult(
@@ -152,6 +157,7 @@ def _egress_hook(facts: MachineFacts) -> Iterator[CheckResult]:
 
 
 def _encryption(facts: MachineFacts) -> CheckResult:
+    """Encrypted networks need the tool `wg`, and either the kernel's WireGuard or wireguard-go with a tun device."""
     check = "encrypted networks"
     has_kernel = facts.features.get(WIREGUARD) == ""
     has_program = facts.programs.get(WIREGUARD_PROGRAM, False) and facts.features.get(TUN) == ""
@@ -168,6 +174,7 @@ def _encryption(facts: MachineFacts) -> CheckResult:
 
 
 def _leftovers(leftovers: tuple[Leftover, ...]) -> Iterator[CheckResult]:
+    """Report what daemons that no longer run have left on the host, with one result for each daemon."""
     if not leftovers:
         yield CheckResult(check="leftovers", level=GOOD, text="nothing left of a removed daemon")
     for owner in dict.fromkeys(leftover.owner for leftover in leftovers):
@@ -202,6 +209,7 @@ def _helper(helper: HelperFacts) -> CheckResult:
 
 
 def _managers(facts: SwarmFacts) -> Iterator[CheckResult]:
+    """Check the way to each manager, except at the address that this host had before it moved."""
     has_moved = facts.stored_address not in ("", facts.own_address)
     if has_moved and not facts.has_session:
         yield CheckResult(
@@ -211,7 +219,7 @@ def _managers(facts: SwarmFacts) -> Iterator[CheckResult]:
             remedy="if the managers have moved too, run `shoal fleet up --manager HOST` again, and name every node",
         )
     former = facts.stored_address if has_moved else None
-    yield from (_manager(each) for each in facts.managers if host_of(each.address) != former)
+    yield from (_manager(manager) for manager in facts.managers if host_of(manager.address) != former)
 
 
 def _manager(manager: ManagerFacts) -> CheckResult:
@@ -229,6 +237,7 @@ def _between(facts: SwarmFacts, address: str) -> str:
 
 
 def _peer(peer: PeerFacts, facts: SwarmFacts) -> Iterator[CheckResult]:
+    """Judge the VXLAN path to a node: whether it answers, whether large packets pass, and whether the clocks agree."""
     check = f"{Check.DATA_PATH} to node {peer.node_number} ({peer.address})"
     port = facts.paths.port
     between = _between(facts, peer.address)
@@ -267,6 +276,7 @@ def _secret_port(paths: PathFacts) -> Iterator[CheckResult]:
 
 
 def _secret_peer(peer: WireGuardPeerFacts, facts: SwarmFacts) -> CheckResult:
+    """Judge the WireGuard path to a node, which encrypted networks use."""
     check = f"{Check.ENCRYPTED_PATH} to node {peer.node_number} ({peer.address})"
     between = _between(facts, peer.address)
     if not peer.has_key:

@@ -31,8 +31,9 @@ def newer_kernel(running: str, installed: Collection[str]) -> str:
     if running not in installed:
         # the provider boots a kernel of its own
         return ""
-    alike = (each for each in installed if re.sub(r"\d+", "", each) == re.sub(r"\d+", "", running))
-    newest = max(alike, key=lambda each: [int(number) for number in re.findall(r"\d+", each)])
+    # a flavour is a name without its numbers: 6.1.0-18-amd64 is like 6.1.0-21-amd64, but not 6.1.0-21-cloud-amd64
+    alike = (kernel for kernel in installed if re.sub(r"\d+", "", kernel) == re.sub(r"\d+", "", running))
+    newest = max(alike, key=lambda kernel: [int(number) for number in re.findall(r"\d+", kernel)])
     return "" if newest == running else newest
 
 

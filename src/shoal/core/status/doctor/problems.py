@@ -1,4 +1,8 @@
-"""Turns the results of a node's checks into the problems that it reports to the leader."""
+"""Turns the results of a node's checks into the problems that it reports to the leader.
+
+Nobody runs `shoal doctor` at night, so nodes run its checks themselves. A failed check that containers depend on, such
+as that of the firewall, becomes a failure. Any other check of the host becomes a risk.
+"""
 
 from __future__ import annotations
 
@@ -15,26 +19,29 @@ from shoal.model.status.kinds import HOST, PATH, ROUTE
 
 
 def host_problems(results: Iterable[CheckResult]) -> Iterator[Problem]:
-    for each in results:
+    for result in results:
         # a pending reboot doesn't make `shoal doctor` fail
-        if each.level == PROBLEM or each.check == Check.REBOOT:
+        if result.level == PROBLEM or result.check == Check.REBOOT:
             yield Problem(
                 kind=HOST,
-                about=each.check,
-                text=each.text,
-                remedy=each.remedy,
-                is_risk=each.check not in NEEDED_BY_CONTAINERS,
+                about=result.check,
+                text=result.text,
+                remedy=result.remedy,
+                is_risk=result.check not in NEEDED_BY_CONTAINERS,
             )
 
 
 def path_problems(paths: PathFacts, own_address: str = "") -> Iterator[Problem]:
     """Yield the paths that fail, and the clocks that differ."""
+    # each peer is examined alone, so that its results can be given its number
     single = [(peer.node_number, replace(paths, peers=(peer,), secret_peers=())) for peer in paths.peers]
     single += [(peer.node_number, replace(paths, peers=(), secret_peers=(peer,))) for peer in paths.secret_peers]
     for number, path in single:
-        for each in host_problems(examine_swarm(SwarmFacts(own_address=own_address, paths=path))):
-            is_clock = check_of(each.about) == Check.CLOCK
-            yield each if is_clock else replace(each, kind=PATH, about=str(number), is_risk=False)
+        for problem in host_problems(examine_swarm(SwarmFacts(own_address=own_address, paths=path))):
+            if check_of(problem.about) == Check.CLOCK:
+                yield problem
+            else:
+                yield replace(problem, kind=PATH, about=str(number), is_risk=False)
 
 
 def used_published_ports(task: Task, spec: ServiceSpec) -> set[int]:

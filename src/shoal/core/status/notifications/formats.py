@@ -44,10 +44,12 @@ class TaskOutput(Struct):
 
 def render(format_: str, notification: Notification, swarm_id: str, log: Sequence[str] = ()) -> WebhookRequest:
     """Return the request in one of `settings.FORMATS`."""
-    text, remedy = _safe(notification.text, MAX_TEXT_CHARACTERS), _safe(notification.remedy, MAX_REMEDY_CHARACTERS)
+    text = _safe(notification.text, MAX_TEXT_CHARACTERS)
+    remedy = _safe(notification.remedy, MAX_REMEDY_CHARACTERS)
     is_good = notification.state in (RESOLVED, TEST)
     title = "Shoal: test" if notification.state == TEST else f"Shoal: {notification.kind} {notification.state}"
     log = [_safe(line, MAX_REMEDY_CHARACTERS) for line in log]
+    # two lines for each step: its text, then its command, which may be empty
     steps = [_safe(line, MAX_REMEDY_CHARACTERS) for step in notification.steps[:MAX_STEPS] for line in step[:2]]
     lines = "\n".join(filter(None, (text, *(steps or [remedy]), *(f"| {line}" for line in log))))
     headers = {"Content-Type": "application/json", "Idempotency-Key": f'"{swarm_id}-{notification.id}"'}
@@ -58,6 +60,7 @@ def render(format_: str, notification: Notification, swarm_id: str, log: Sequenc
             "Priority": "default" if is_good else "high",
             "Tags": "white_check_mark" if is_good else "warning",
         }
+        # decoding drops a character that the cut has split
         return WebhookRequest(headers=headers, body=lines.encode()[:MAX_NTFY_BYTES].decode(errors="ignore").encode())
     document: dict[str, object] = {
         "id": notification.id,
@@ -69,7 +72,8 @@ def render(format_: str, notification: Notification, swarm_id: str, log: Sequenc
         "text": text,
         "remedy": remedy,
     }
-    if commands := list(filter(None, steps[1::2])):
+    commands = list(filter(None, steps[1::2]))
+    if commands:
         document["commands"] = commands
     if log:
         document["log"] = log

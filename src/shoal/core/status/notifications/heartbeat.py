@@ -1,4 +1,8 @@
-"""When the heartbeat must stop, and the findings about it. Pure."""
+"""When the heartbeat must stop, and the findings about it. Pure.
+
+A swarm that is dead can't call a webhook. So the leader calls an outside monitor regularly, which raises the alarm when
+the calls stop. The leader also stops them on purpose, for example while the webhook refuses its messages.
+"""
 
 from __future__ import annotations
 
@@ -27,20 +31,25 @@ _KEY = "last"
 def reason_to_withhold(view: SwarmView, unwatched_ns: int, now_ns: int) -> str:
     """Return why only silence can raise the alarm now. `unwatched_ns`: how long the leader has failed to survey."""
     overdue_ns = waits_of(view).overdue_ns
-    if any(each.error and now_ns - each.at_ns >= overdue_ns for each in UNSENT.all(view).values()):
+    if any(unsent.error and now_ns - unsent.at_ns >= overdue_ns for unsent in UNSENT.all(view).values()):
         return "notifications can't be delivered"
-    return "the leader fails to make notifications" if unwatched_ns >= overdue_ns else ""
+    if unwatched_ns >= overdue_ns:
+        return "the leader fails to make notifications"
+    return ""
 
 
 def plan_result(view: SwarmView, error: str) -> list[Action]:
     """Return the action that stores the error of a call, or that it had none, if that is news."""
     if error == (FAILURES.get(view, _KEY) or HeartbeatFailure(error="")).error:
         return []
-    return [FAILURES.put(view, _KEY, HeartbeatFailure(error=error)) if error else FAILURES.remove(view, _KEY)]
+    if error:
+        return [FAILURES.put(view, _KEY, HeartbeatFailure(error=error))]
+    return [FAILURES.remove(view, _KEY)]
 
 
 def heartbeat_findings(view: SwarmView) -> Iterator[Finding]:
-    settings, failure = heartbeat_of(view.cluster()), FAILURES.get(view, _KEY)
+    settings = heartbeat_of(view.cluster())
+    failure = FAILURES.get(view, _KEY)
     if settings is None and settings_of(view.cluster()) is not None:
         yield causes.NO_HEARTBEAT.about("swarm")
     elif settings is not None and failure is not None:

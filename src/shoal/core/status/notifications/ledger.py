@@ -2,6 +2,10 @@
 
 Both are records. An alert's entry and its notification are written in one log entry, and a notification is removed only
 after its receiver has accepted it, so a new leader neither loses one nor makes it again.
+
+People should hear of a failure once, and once of its end. For example, with `--notify-after 1m`, a service lacks a task
+for 40 seconds, and nobody is told. Ten minutes later it happens again. The two spells add up, so the alert is raised
+after 20 seconds. It is resolved when the service has had all its tasks for a minute.
 """
 
 from __future__ import annotations
@@ -111,7 +115,8 @@ def plan_notifications(view: RecordView, alerts: Iterable[Finding], after_ns: in
     unsent_count = len(view.records(UNSENT.topic))
     actions: list[Action] = []
     for key in sorted(entries.keys() | present.keys()):
-        before, alert = entries.get(key), present.get(key)
+        before = entries.get(key)
+        alert = present.get(key)
         if len(actions) >= MAX_ACTIONS:
             break
         if alert is not None and _is_suspended(alert, entries):
@@ -121,7 +126,8 @@ def plan_notifications(view: RecordView, alerts: Iterable[Finding], after_ns: in
             if before is None or before.is_told:
                 continue
             # nobody was told yet, so this spell has to last afresh
-            alert, entry = None, replace(_observed(before, None, now_ns), spells=before.spells)
+            alert = None
+            entry = replace(_observed(before, None, now_ns), spells=before.spells)
         else:
             entry = _observed(before, alert, now_ns)
         entry = _excused(entry, alert, now_ns)
@@ -133,7 +139,8 @@ def plan_notifications(view: RecordView, alerts: Iterable[Finding], after_ns: in
             actions.append(UNSENT.put(view, notification.id, notification))
             unsent_count += 1
             entry = _told(entry, state, alert or entry.alert, now_ns)
-        if not (entry.holds or entry.is_told or _recent(entry, now_ns) or _spells(entry, now_ns)):
+        is_needed = entry.holds or entry.is_told or _recent(entry, now_ns) or _spells(entry, now_ns)
+        if not is_needed:
             actions.append(_records_for(key).remove(view, key))
         elif entry != before:
             actions.append(_records_for(key).put(view, key, entry))
@@ -148,7 +155,7 @@ def _unannounced_outages(alerts: dict[str, Finding], entries: dict[str, Entry]) 
         told = cause.alert.summary if cause is not None and cause.is_told else None
         if told is not None and CAUSES[alert.cause].visitors and alert.subject not in told.outages:
             news.setdefault(alert.subject, replace(alert, explained_by="", summary=alerts[alert.explained_by].summary))
-    return {each.key: each for each in news.values()}
+    return {alert.key: alert for alert in news.values()}
 
 
 def plan_forgetting(view: RecordView) -> list[Action]:
@@ -158,6 +165,7 @@ def plan_forgetting(view: RecordView) -> list[Action]:
 
 
 def _observed(entry: Entry | None, alert: Finding | None, now_ns: int) -> Entry:
+    """Return the entry after a survey that has found the alert, or with None has not found it."""
     if entry is None:
         assert alert is not None, "the key is that of an entry or of an alert"
         return Entry(alert=alert, since_ns=now_ns)
@@ -170,6 +178,7 @@ def _observed(entry: Entry | None, alert: Finding | None, now_ns: int) -> Entry:
 
 
 def _ended(entry: Entry, now_ns: int) -> Entry:
+    """Note that an alert no longer holds. If it was too short for a message, remember how long it was."""
     spells = _spells(entry, now_ns)
     if entry.alert.may_pass and not entry.is_told and not _was_excused(entry):
         spells = (*spells, Spell(ended_ns=now_ns, lasted_ns=now_ns - entry.since_ns))[-MAX_SPELLS:]
@@ -182,15 +191,19 @@ def _was_excused(entry: Entry) -> bool:
 
 
 def _spells(entry: Entry, now_ns: int) -> tuple[Spell, ...]:
-    return tuple(each for each in entry.spells if now_ns - each.ended_ns < FLAPPING_WINDOW_NS)
+    """Return the spells that have ended within the window."""
+    return tuple(spell for spell in entry.spells if now_ns - spell.ended_ns < FLAPPING_WINDOW_NS)
 
 
 def _earlier_ns(entry: Entry, now_ns: int) -> int:
     """Return the time that earlier spells add to the present one."""
-    return 0 if _was_excused(entry) else sum(each.lasted_ns for each in _spells(entry, now_ns))
+    if _was_excused(entry):
+        return 0
+    return sum(spell.lasted_ns for spell in _spells(entry, now_ns))
 
 
 def _excused(entry: Entry, alert: Finding | None, now_ns: int) -> Entry:
+    """Note when planned work or another finding begins or ceases to explain an alert that nobody was told about."""
     is_excused = alert is not None and bool(alert.patience_ns or alert.explained_by)
     if entry.is_told or is_excused == entry.is_excused:
         return entry
@@ -206,26 +219,39 @@ def _is_suspended(alert: Finding, entries: dict[str, Entry]) -> bool:
 def _due(entry: Entry, alert: Finding | None, after_ns: int, now_ns: int) -> str:
     """Return the state to tell people about now; empty if there is none."""
     lasted_ns = now_ns - entry.since_ns
+    is_flapping = entry.returns is not None
     if alert is None:
-        quiet_ns = after_ns if entry.returns is None else max(after_ns, FLAPPING_QUIET_NS)
+        quiet_ns = after_ns
+        if is_flapping:
+            quiet_ns = max(after_ns, FLAPPING_QUIET_NS)
         return RESOLVED if entry.is_told and lasted_ns >= quiet_ns else ""
     if alert.silenced_until_ns or alert.explained_by:
         return ""
     if entry.is_told:
-        return RAISED if alert.occurrence != entry.alert.occurrence and entry.returns is None else ""
-    # when planned work ends, its traces need a moment to go
-    unexcused_ns = lasted_ns if entry.is_excused else min(lasted_ns, now_ns - entry.excused_until_ns)
-    if lasted_ns < alert.patience_ns or (alert.may_pass and unexcused_ns + _earlier_ns(entry, now_ns) < after_ns):
+        is_new_event = alert.occurrence != entry.alert.occurrence
+        return RAISED if is_new_event and not is_flapping else ""
+    if lasted_ns < alert.patience_ns:
         return ""
+    counted_ns = lasted_ns
+    if not entry.is_excused:
+        # when planned work ends, its traces need a moment to go
+        counted_ns = min(lasted_ns, now_ns - entry.excused_until_ns)
+    if alert.may_pass and counted_ns + _earlier_ns(entry, now_ns) < after_ns:
+        return ""
+    raised_count = len(_recent(entry, now_ns)) + 1
     # failed releases are separate events, which people have caused
-    return FLAPPING if not alert.occurrence and len(_recent(entry, now_ns)) + 1 >= FLAPPING_COUNT else RAISED
+    if raised_count >= FLAPPING_COUNT and not alert.occurrence:
+        return FLAPPING
+    return RAISED
 
 
 def _recent(entry: Entry, now_ns: int) -> tuple[int, ...]:
+    """Return the times within the window at which the alert was raised."""
     return tuple(at_ns for at_ns in entry.told_at_ns if now_ns - at_ns < FLAPPING_WINDOW_NS)
 
 
 def _told(entry: Entry, state: str, alert: Finding, now_ns: int) -> Entry:
+    """Return the entry after a notification with this state was made."""
     if state == RESOLVED:
         return replace(entry, is_told=False, returns=None)
     told_at_ns = (*_recent(entry, now_ns), now_ns)[-FLAPPING_COUNT:]
@@ -235,9 +261,11 @@ def _told(entry: Entry, state: str, alert: Finding, now_ns: int) -> Entry:
 
 
 def _notification(id_: str, state: str, entry: Entry, alert: Finding, now_ns: int) -> Notification:
+    """Write the message: first what visitors notice, then the cause, then its other effects."""
     summary = alert.summary or Summary(steps=alert.steps)
     text = ". ".join(filter(None, (summary.visitors, alert.text, *summary.effects)))
     remedy = as_prose(summary.steps) or alert.remedy
+    task_id, steps = alert.task_id, summary.steps
     if state == FLAPPING:
         text += (
             f". This has happened {FLAPPING_COUNT} times within an hour; "
@@ -248,6 +276,7 @@ def _notification(id_: str, state: str, entry: Entry, alert: Finding, now_ns: in
         text += f". This has happened {len(_spells(entry, now_ns)) + 1} times within an hour, for {total} in all"
     elif state == RESOLVED:
         text, remedy = alert.over_text, ""
+        task_id, steps = "", ()
         if entry.returns:
             text += f"; it came back {entry.returns} more time{'s' if entry.returns > 1 else ''} since the last message"
     return Notification(
@@ -258,16 +287,16 @@ def _notification(id_: str, state: str, entry: Entry, alert: Finding, now_ns: in
         text=text,
         remedy=remedy,
         at_ns=now_ns,
-        task_id="" if state == RESOLVED else alert.task_id,
-        steps=() if state == RESOLVED else summary.steps,
+        task_id=task_id,
+        steps=steps,
     )
 
 
 def delivery_finding(view: RecordView) -> Finding | None:
     """Return the alert that notifications can't carry: they don't arrive."""
     unsent = UNSENT.all(view)
-    error = next((each.error for each in unsent.values() if each.error), "")
+    error = next((notification.error for notification in unsent.values() if notification.error), "")
     if not error:
         return None
-    since_ns = min(each.at_ns for each in unsent.values())
+    since_ns = min(notification.at_ns for notification in unsent.values())
     return causes.UNDELIVERED.about("swarm", since_ns, notifications=counted(len(unsent), "notification"), why=error)

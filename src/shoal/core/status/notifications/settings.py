@@ -30,7 +30,9 @@ class HeartbeatSettings(Struct):
 def settings_of(cluster: Cluster | None) -> NotifySettings | None:
     """Return the swarm's settings, None if nobody is notified."""
     labels = cluster.spec.labels if cluster is not None else {}
-    (format_, name), after_ns, logs = NOTIFY.of(labels), NOTIFY_AFTER.of(labels), NOTIFY_LOGS.of(labels)
+    (format_, name) = NOTIFY.of(labels)
+    after_ns = NOTIFY_AFTER.of(labels)
+    logs = NOTIFY_LOGS.of(labels)
     return NotifySettings(format=format_, secret_name=name, after_ns=after_ns, sends_logs=logs) if name else None
 
 

@@ -1,4 +1,8 @@
-"""How long things may take before they count as failures. All times follow `--notify-after`. Pure."""
+"""How long things may take before they count as failures. All times follow `--notify-after`. Pure.
+
+With `--notify-after 1m`, planned work may take four minutes, work is overdue after three, a service has recovered from
+a crash after five, and nodes are checked every 15 seconds.
+"""
 
 from __future__ import annotations
 
