@@ -109,4 +109,4 @@ class Sticky(Struct, tag="sticky"):
 Authentication = Login | HashedLogin | ForwardAuth
 # no other spelling of a path may lead around these
 Guard = Authentication | RateLimit | BodyLimit
-Step = Guard | Maintenance | Redirect | RewritePath | StripPrefix | Headers | Cors | Sticky
+RouteStep = Guard | Maintenance | Redirect | RewritePath | StripPrefix | Headers | Cors | Sticky

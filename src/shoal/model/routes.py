@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from shoal.model.base import Call, Struct
-from shoal.model.route_steps import Step
+from shoal.model.route_steps import RouteStep
 
 HTTP_PORT, HTTPS_PORT = 80, 443
 # The gateways open websockets from these ports, which no kernel chooses by default. So a task's node can tell them from
@@ -47,7 +47,7 @@ class HttpRoute(Struct):
     ignored_paths: tuple[str, ...] = ()
     is_asleep: bool = False
     is_text_prefix: bool = False
-    steps: tuple[Step, ...] = ()
+    steps: tuple[RouteStep, ...] = ()
     hsts: str = ""
     compresses: bool = False
     affinity: str = "random"

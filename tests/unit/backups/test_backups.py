@@ -16,7 +16,7 @@ from shoal.core.data.backups.repository import parse_repository, sftp_server
 from shoal.core.data.backups.settings import backup_settings
 from shoal.core.data.backups.volume_listing import list_volumes
 from shoal.core.data.volumes.moves import steps
-from shoal.core.status.checks import as_check
+from shoal.core.status.doctor.finding_lines import as_check
 from shoal.core.tasks.silent_nodes import NODE_SILENCES, NodeSilence
 from shoal.errors import Conflict, InvalidArgument, NotFound
 from shoal.model.actions import Remove, Replace

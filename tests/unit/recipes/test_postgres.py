@@ -23,7 +23,7 @@ from shoal.recipes.postgres.disk_watch import MAX_ROUNDS_WITHOUT_WRITE, DiskWatc
 from shoal.recipes.postgres.importing import loadable
 from shoal.recipes.postgres.records import DAY_SECONDS, Failure, History, Report, Wish
 from shoal.recipes.postgres.server import PUSH_WAL, reset_altered
-from shoal.recipes.postgres.steps import Step, next_step
+from shoal.recipes.postgres.steps import RecipeStep, next_step
 from shoal.recipes.postgres.storage.archive import Archive
 from shoal.recipes.postgres.storage.bucket import Bucket, read_secret
 from shoal.recipes.postgres.storage.chain import Backup, choose_backups, due_backup, holes
@@ -43,25 +43,25 @@ def backup(ended_at, is_full=True):
 @pytest.mark.parametrize(
     ("current", "has_data", "wish", "expected"),
     [
-        (None, False, Wish(17), Step.CREATE),
+        (None, False, Wish(17), RecipeStep.CREATE),
         (None, False, Wish(17, generation=2), "doesn't exist yet"),
-        (None, False, Wish(17, imported="old"), Step.IMPORT),
+        (None, False, Wish(17, imported="old"), RecipeStep.IMPORT),
         (SECOND, True, Wish(17), "outdated"),
         (SECOND, False, Wish(17), "outdated"),
         (SECOND, True, Wish(17, generation=3), "add at, from or import"),
-        (SECOND, True, Wish(17, generation=3, at=5), Step.RESTORE),
+        (SECOND, True, Wish(17, generation=3, at=5), RecipeStep.RESTORE),
         (SECOND, True, Wish(17, generation=2, source="b"), "write generation: 3"),
-        (SECOND, True, Wish(17, generation=2, source="a"), Step.FINISH),
-        (SECOND, False, Wish(17, generation=2, source="a"), Step.RECOVER),
+        (SECOND, True, Wish(17, generation=2, source="a"), RecipeStep.FINISH),
+        (SECOND, False, Wish(17, generation=2, source="a"), RecipeStep.RECOVER),
         (SECOND, True, Wish(16, generation=2), "downgraded"),
-        (SECOND, True, Wish(18, generation=2), Step.UPGRADE),
-        (SECOND, True, Wish(18, generation=2, members=3), Step.GROW),
+        (SECOND, True, Wish(18, generation=2), RecipeStep.UPGRADE),
+        (SECOND, True, Wish(18, generation=2, members=3), RecipeStep.GROW),
         (replace(SECOND, members=3), True, Wish(17, generation=2), "members: 3"),
-        (replace(SECOND, members=3), False, Wish(17, generation=2), Step.RECOVER),
+        (replace(SECOND, members=3), False, Wish(17, generation=2), RecipeStep.RECOVER),
     ],
 )
 def test_the_next_step(current, has_data, wish, expected):
-    if isinstance(expected, Step):
+    if isinstance(expected, RecipeStep):
         assert next_step(current, has_data, wish) == expected
     else:
         with pytest.raises(Failure, match=expected):
@@ -107,10 +107,10 @@ def test_only_earlier_histories_expire_and_only_when_they_are_old(site):
 def test_a_release_needs_two_members_and_an_upgrade_or_a_recovery_all():
     history = replace(SECOND, members=3).encode()
     two = [Report(slot, "f", history, has_data=True, is_ready=True, is_primary=slot == 2) for slot in (1, 2)]
-    assert not member_obstacle(two, Step.FINISH, 3, "f")
-    assert "new settings" in member_obstacle(two, Step.FINISH, 3, "g")
-    assert "2 of 3" in member_obstacle(two, Step.UPGRADE, 3, "f")
-    assert "2 of 3" in member_obstacle([Report(1, "f"), Report(2, "f")], Step.RECOVER, 3, "f")
+    assert not member_obstacle(two, RecipeStep.FINISH, 3, "f")
+    assert "new settings" in member_obstacle(two, RecipeStep.FINISH, 3, "g")
+    assert "2 of 3" in member_obstacle(two, RecipeStep.UPGRADE, 3, "f")
+    assert "2 of 3" in member_obstacle([Report(1, "f"), Report(2, "f")], RecipeStep.RECOVER, 3, "f")
 
 
 def test_an_import_changes_roles_and_never_rows():

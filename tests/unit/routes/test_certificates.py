@@ -46,7 +46,7 @@ def valid(from_ns: int, days: int = 90) -> WebCertificate:
 
 
 def ordered(now_ns: int, record: CertificateRecord | None = None) -> CertificateRecord:
-    return rules.issued(rules.begun(record or CertificateRecord(), now_ns), valid(now_ns), now_ns)
+    return rules.issued(rules.with_order_started(record or CertificateRecord(), now_ns), valid(now_ns), now_ns)
 
 
 @given(st.lists(st.tuples(st.sampled_from(["fails", "leader dies", "succeeds"]), st.booleans()), max_size=60))
@@ -60,7 +60,7 @@ def test_nothing_breaks_the_limits_of_lets_encrypt(history: list[tuple[str, bool
             now_ns = max(now_ns, step[1])
             record = rules.advised(record, now_ns + DAY_NS, now_ns)
         now_ns = max(now_ns, step[1])
-        record = rules.begun(record, now_ns)
+        record = rules.with_order_started(record, now_ns)
         (issued if outcome == "succeeds" else failed).append(now_ns)
         if outcome != "leader dies":
             record = (
@@ -74,12 +74,14 @@ def test_nothing_breaks_the_limits_of_lets_encrypt(history: list[tuple[str, bool
 
 def test_failures_back_off_but_a_new_leader_goes_on_at_once() -> None:
     record, times = CertificateRecord(), [START_NS]
-    assert rules.next_step(rules.begun(record, START_NS), is_wanted=True) == (CertificateStep.ORDER, 0)
+    assert rules.next_step(rules.with_order_started(record, START_NS), is_wanted=True) == (CertificateStep.ORDER, 0)
     for _ in range(5):
-        record = rules.failed(rules.begun(record, times[-1]), "no", times[-1])
+        record = rules.failed(rules.with_order_started(record, times[-1]), "no", times[-1])
         times.append(rules.next_step(record, is_wanted=True)[1])
     assert [(each - START_NS) // MINUTE_NS for each in times] == [0, 1, 5, 20, 80, 140]
-    limited = rules.failed(rules.begun(CertificateRecord(), START_NS), "no", START_NS, is_rate_limited=True)
+    limited = rules.failed(
+        rules.with_order_started(CertificateRecord(), START_NS), "no", START_NS, is_rate_limited=True
+    )
     assert rules.next_step(limited, is_wanted=True)[1] == START_NS + 3 * HOUR_NS
 
 
@@ -201,7 +203,7 @@ def test_the_leader_orders_once_the_nodes_answer_and_its_successor_goes_on(
     ("header", "seconds"), [("5", 60), ("7200", 7200), ("Thu, 01 Jan 1970 01:00:00 GMT", 3600), ("x", 10800)]
 )
 def test_retry_after_is_honoured_within_the_own_limits(header: str, seconds: int) -> None:
-    record = certificates.begun(certificates.CertificateRecord(), 0)
+    record = certificates.with_order_started(certificates.CertificateRecord(), 0)
     record = certificates.failed(record, "no", 0, is_rate_limited=True, retry_after_ns=parse_retry_after_ns(header, 0))
     assert certificates.next_step(record, is_wanted=True)[1] == seconds * 10**9
 

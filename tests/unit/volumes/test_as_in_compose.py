@@ -12,11 +12,11 @@ from shoal.core.containers.volume import accompanying_volumes, uncovering_volume
 from shoal.core.data.backups.inventory import unprotected_findings
 from shoal.core.data.backups.rehearsals import needed_service
 from shoal.core.data.backups.subjects import subjects
-from shoal.core.deployments.hidden_sites import hidden_site_findings, proxy_remarks
 from shoal.core.one_off import next_release_spec, origin_in_stack
 from shoal.core.orchestrate.trial import judge
 from shoal.core.routes.preview import preview_routers
 from shoal.core.routes.settings import settings_of
+from shoal.core.status.hidden_sites import hidden_site_findings, proxy_remarks
 from shoal.core.status.survey import survey
 from shoal.core.tasks.as_in_compose import for_its_node, start_patience_ns, trusts_early_check
 from shoal.core.tasks.container_config import container_config

@@ -6,7 +6,7 @@ import pytest
 
 from shoal.core.data.volumes.moves.drain import RECORD_KEPT_NS, RETRY_NS, drain_findings, plan_drains
 from shoal.core.data.volumes.moves.outcome import tasks_left, tasks_waiting
-from shoal.core.status.checks import as_check
+from shoal.core.status.doctor.finding_lines import as_check
 from shoal.model.objects import ManagerStatus
 from shoal.model.specs import Placement
 from shoal.model.states import Availability, NodeState

@@ -7,7 +7,7 @@ import contextlib
 import socket
 from pathlib import Path
 
-from shoal.agent.backups.still_copies import ConsistentCopies
+from shoal.agent.backups.consistent_copies import ConsistentCopies
 from shoal.agent.node_parts import NodeParts
 from shoal.agent.volumes.pieces import Receive
 from shoal.agent.volumes.progress import ProgressMeter

@@ -11,8 +11,8 @@ import socket
 from pathlib import Path
 
 from shoal.agent.backups.commands import run_command
+from shoal.agent.backups.consistent_copies import ConsistentCopies
 from shoal.agent.backups.restores import NodeRestores
-from shoal.agent.backups.still_copies import ConsistentCopies
 from shoal.agent.node_parts import NodeParts
 from shoal.agent.volumes.progress import ProgressMeter
 from shoal.agent.volumes.staging import StagedCopies

@@ -10,7 +10,7 @@ from shoal.api.responses import json_response
 from shoal.api.routing import Route
 from shoal.core.data.backups.findings import good_backups
 from shoal.core.routes.findings import good_certificates
-from shoal.core.status.checks import as_check
+from shoal.core.status.doctor.finding_lines import as_check
 from shoal.manager.routes.statuses import certificate_statuses
 from shoal.model.status import kinds
 from shoal.model.status.checks import Check, check_of

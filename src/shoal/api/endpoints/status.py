@@ -23,7 +23,7 @@ from shoal.model.actions import DATA_LEVEL
 from shoal.model.objects import Node, Service, Task
 from shoal.model.status.finding import FAILURE, FOREVER_NS, RISK, UNKNOWN, Finding, Summary
 from shoal.model.status.kinds import KINDS
-from shoal.model.status.remedies import Step
+from shoal.model.status.remedies import RemedyStep
 from shoal.model.tokens import ADMIN, READ
 
 # each is a request to a node
@@ -88,7 +88,7 @@ def _summary_view(summary: Summary) -> Json:
     }
 
 
-def _steps_view(steps: tuple[Step, ...]) -> list[Json]:
+def _steps_view(steps: tuple[RemedyStep, ...]) -> list[Json]:
     return [{"Text": each.text, "Command": each.command} for each in steps]
 
 

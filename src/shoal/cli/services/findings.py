@@ -17,7 +17,7 @@ from shoal.lib.json_types import Json
 from shoal.lib.safe_text import printable_line
 from shoal.lib.units import SECOND_NS, parse_time_ns
 from shoal.model.status.finding import RISK
-from shoal.model.status.remedies import Step, steps_in
+from shoal.model.status.remedies import RemedyStep, steps_in
 
 HEADINGS = {"Unknown": "Unknown:", "Risks": "Risks:", "Silenced": "Silenced or accepted:"}
 
@@ -49,7 +49,7 @@ def _entry(finding: Json, summary: Json, width: int, *, is_red: bool) -> Iterato
     for text in (*texts, *summary.get("Effects", ())):
         yield from wrapped(text, width, "  ")
     yield from (f"  | {printable_line(line)}" for line in finding.get("Log", ()))
-    steps = [Step(each["Text"], each["Command"]) for each in (summary or finding).get("Steps", ())]
+    steps = [RemedyStep(each["Text"], each["Command"]) for each in (summary or finding).get("Steps", ())]
     for step in steps or steps_in(finding["Remedy"]):
         yield from wrapped(step.text, width, "  -> ")
         if step.command:

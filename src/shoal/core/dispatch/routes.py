@@ -22,7 +22,7 @@ from shoal.core.settings.service import AUTOSCALE_IGNORE, BALANCING, drain_time_
 from shoal.errors import InvalidArgument
 from shoal.model.base import replace
 from shoal.model.objects import Service, Task
-from shoal.model.route_steps import MAX_PAGE_BYTES, ForwardAuth, Login, Maintenance, Step
+from shoal.model.route_steps import MAX_PAGE_BYTES, ForwardAuth, Login, Maintenance, RouteStep
 from shoal.model.routes import FULL_WEIGHT, HTTP_PORT, HttpRoute, RouteTarget
 from shoal.model.specs import ServiceSpec
 from shoal.model.states import TaskState
@@ -84,7 +84,7 @@ def _serving(view: RouteView, service: Service) -> list[Task]:
     return sorted(tasks, key=lambda task: task.id)
 
 
-def _completed(view: RouteView, spec: ServiceSpec, step: Step) -> Step:
+def _completed(view: RouteView, spec: ServiceSpec, step: RouteStep) -> RouteStep:
     """Fill in what a step names: the tasks of an authentication service, or a page."""
     if isinstance(step, ForwardAuth) and (service := find_auth_service(view, spec, step.service)) is not None:
         tasks = _serving(view, service)[:MAX_AUTH_TASKS] if is_routed(service.spec.labels) else []

@@ -84,7 +84,7 @@ def _observe(context: UpdateContext) -> UpdateProgress:
     progress = measure(context.having(rollout))
     rollout = progress.rollout
     if rollout.phase in PAUSED:
-        return replace(progress, rollout=without_verdicts(rollout), slots=tuple(progress.judged(Verdict.MONITORED)))
+        return replace(progress, rollout=without_verdicts(rollout), slots=tuple(progress.slots_with(Verdict.MONITORED)))
     if rollout.phase == Phase.AWAITING_PROMOTION and rollout.passed != context.rollout.passed:
         return replace(progress, rollout=replace(rollout, message=_awaiting_message(context, progress)))
     if rollout.passed and canary is None and not progress.is_undecided:
@@ -155,7 +155,7 @@ def _finish(plan: Plan, context: UpdateContext) -> Rollout:
 def _await_promotion(plan: Plan, context: UpdateContext, progress: UpdateProgress) -> Rollout:
     """Promote the candidate once each of its present canaries has worked for the time that the service names."""
     rollout, after_ns = context.rollout, PROMOTE_AFTER.of(context.service.spec.labels)
-    canaries = progress.judged(Verdict.PASSED)
+    canaries = progress.slots_with(Verdict.PASSED)
     if after_ns and 0 < len(canaries) == len(progress.slots):
         passed_at_ns = max(each.task.ready_since_ns for each in canaries) + context.config.monitor
         if plan.wait_until(max(passed_at_ns, rollout.completed_at_ns) + after_ns, context.now_ns):

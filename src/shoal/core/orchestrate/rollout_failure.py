@@ -26,7 +26,7 @@ class Failure(Struct):
 def find_failure(context: UpdateContext, progress: UpdateProgress) -> Failure | None:
     """Return why a rollout fails now, if it does."""
     phase = context.rollout.phase
-    culprits = [*progress.among(Standing.OVERDUE), *progress.judged(Verdict.FAILED)]
+    culprits = [*progress.among(Standing.OVERDUE), *progress.slots_with(Verdict.FAILED)]
     if phase in UNPROMOTED:
         # a canary is on trial for as long as it waits, and none of its failures is tolerated
         culprits += [each for each in progress.slots if _has_faltered(context, each.task)]

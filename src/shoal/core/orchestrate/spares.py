@@ -35,7 +35,7 @@ def set_apart(tasks: Iterable[Task]) -> tuple[tuple[Task, ...], tuple[Task, ...]
 def start(plan: Plan, context: UpdateContext, progress: UpdateProgress, new_id: NewId) -> Rollout:
     """Create the spares once the first new task works: it may have migrated a database, which others mustn't do too."""
     rollout = context.rollout
-    is_due = rollout.phase == Phase.TRIAL and not rollout.has_started_spares and progress.judged(Verdict.MONITORED)
+    is_due = rollout.phase == Phase.TRIAL and not rollout.has_started_spares and progress.slots_with(Verdict.MONITORED)
     if not is_due or not progress.outdated or not _uses_spares(context):
         return rollout
     for slot in progress.outdated[:MAX_SPARES]:

@@ -139,7 +139,7 @@ def _keeps_member(plan: Plan, context: UpdateContext, progress: UpdateProgress, 
     if not task.is_ready and plan.wait_until(task.status.applied_at_ns + BROKEN_AFTER_NS, context.now_ns):
         # the update may be the repair
         return False
-    return plan.must_keep(task) or bool(progress.judged(Verdict.MONITORED))
+    return plan.must_keep(task) or bool(progress.slots_with(Verdict.MONITORED))
 
 
 def _frees_capacity(context: UpdateContext, new: Task, outdated: list[Task]) -> Task | None:

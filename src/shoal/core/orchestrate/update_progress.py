@@ -66,7 +66,7 @@ class UpdateProgress(Struct):
     def among(self, *standings: Standing) -> list[SlotProgress]:
         return [each for each in self.slots if each.standing in standings]
 
-    def judged(self, verdict: Verdict) -> list[SlotProgress]:
+    def slots_with(self, verdict: Verdict) -> list[SlotProgress]:
         return [each for each in self.slots if each.trial.verdict == verdict]
 
     @property
@@ -82,7 +82,7 @@ class UpdateProgress(Struct):
     @property
     def is_undecided(self) -> bool:
         """Whether a slot has yet to pass or to fail."""
-        decided = {*self.rollout.failed, *places_of(self.judged(Verdict.PASSED))}
+        decided = {*self.rollout.failed, *places_of(self.slots_with(Verdict.PASSED))}
         return not decided.issuperset(places_of(self.among(Standing.BUSY, Standing.WATCHED)))
 
 
@@ -229,7 +229,7 @@ def _recorded(context: UpdateContext, progress: UpdateProgress) -> Rollout:
     rollout, spec = context.rollout, context.service.spec
     trials = [each.trial for each in progress.slots if each.standing != Standing.DONE or each.trial.setback_count]
     tried = {trial.place for trial in rollout.trials}
-    passing = set(places_of(progress.judged(Verdict.PASSED)))
+    passing = set(places_of(progress.slots_with(Verdict.PASSED)))
     committed = passing.union(rollout.committed)
     if not context.starts_first:
         committed.update(each.trial.place for each in progress.slots if has_started(each.task))
@@ -241,6 +241,6 @@ def _recorded(context: UpdateContext, progress: UpdateProgress) -> Rollout:
         rollout,
         trials=tuple(trials[:MAX_STORED_TRIALS]),
         passed=tuple(sorted(places & {*rollout.passed, *(passing & tried)})),
-        failed=tuple(sorted(places & {*rollout.failed, *places_of(progress.judged(Verdict.FAILED))})),
+        failed=tuple(sorted(places & {*rollout.failed, *places_of(progress.slots_with(Verdict.FAILED))})),
         committed=tuple(sorted(committed)),
     )

@@ -11,7 +11,7 @@ from collections.abc import Collection, Mapping
 from shoal.core.paths.backends import ALL_GOOD, NodePaths, choose_backends, usable_backends
 from shoal.model.base import Struct, replace
 from shoal.model.netstate import Backend
-from shoal.model.route_steps import ForwardAuth, Step
+from shoal.model.route_steps import ForwardAuth, RouteStep
 from shoal.model.routes import FULL_WEIGHT, GatewayState, HttpRoute, TaskTraffic
 
 # not 0, so that a request which the near task refuses is still tried at a far one
@@ -83,7 +83,7 @@ def with_chosen_targets(state: GatewayState, gateway: GatewayPaths, spilling: Co
     return replace(state, routes=routes)
 
 
-def _with_usable_tasks(step: Step, gateway: GatewayPaths) -> Step:
+def _with_usable_tasks(step: RouteStep, gateway: GatewayPaths) -> RouteStep:
     if not isinstance(step, ForwardAuth):
         return step
     usable = usable_backends([gateway.backend_at(address) for address in step.addresses], gateway.paths)

@@ -112,7 +112,7 @@ def allowed_from_ns(record: CertificateRecord) -> int:
     return max(from_ns, min(record.issued_at_ns[0] + WEEK_NS, _usual_renewal_ns(record.certificate)))
 
 
-def begun(record: CertificateRecord, now_ns: int) -> CertificateRecord:
+def with_order_started(record: CertificateRecord, now_ns: int) -> CertificateRecord:
     """Return the record to store before an order."""
     return replace(
         record,
@@ -133,7 +133,7 @@ def failed(
     is_rate_limited: bool = False,
     retry_after_ns: int | None = None,
 ) -> CertificateRecord:
-    """Return the record after an order that has `begun` and failed."""
+    """Return the record after an order that was started and has failed."""
     if retry_after_ns is not None:
         return replace(record, is_ordering=False, error=error, blocked_until_ns=now_ns + retry_after_ns)
     retry_at_ns = max(record.retry_at_ns, now_ns + 3 * HOUR_NS if is_rate_limited else 0)

@@ -49,7 +49,7 @@ from shoal.model.route_steps import (
     Maintenance,
     RateLimit,
     Redirect,
-    Step,
+    RouteStep,
     Sticky,
     StripPrefix,
 )
@@ -85,7 +85,7 @@ class Routing(Struct):
         return {address: options.port for address, options in self.routes.items()}
 
     @property
-    def steps(self) -> set[Step]:
+    def steps(self) -> set[RouteStep]:
         return {step for options in self.routes.values() for step in options.steps}
 
     @property
@@ -180,7 +180,7 @@ def _with_own_options(routes: dict[Address, RouteOptions], labels: Labels) -> di
     return result
 
 
-def _guards(labels: Labels) -> Iterator[Step]:
+def _guards(labels: Labels) -> Iterator[RouteStep]:
     # first, so that it slows down the guessing of passwords
     if rate := HTTPS_RATE_LIMIT.parse(labels):
         yield RateLimit(per_second=rate[0] * SECOND_NS / rate[1], burst=rate[0])
@@ -196,7 +196,7 @@ def _guards(labels: Labels) -> Iterator[Step]:
         yield replace(step, identity_headers=names or step.identity_headers)
 
 
-def _edits(labels: Labels) -> Iterator[Step]:
+def _edits(labels: Labels) -> Iterator[RouteStep]:
     with _about(HTTPS_REQUEST_HEADER):
         request = header_lines(HTTPS_REQUEST_HEADER.by_name(labels))
     with _about(HTTPS_RESPONSE_HEADER):

@@ -18,7 +18,7 @@ from shoal.model.route_steps import (
     RateLimit,
     Redirect,
     RewritePath,
-    Step,
+    RouteStep,
     Sticky,
     StripPrefix,
 )
@@ -39,7 +39,7 @@ class RouteOptions(Struct):
     port: int = 0
     protocol: str = "http"
     allowed: tuple[str, ...] | None = None
-    steps: tuple[Step, ...] = ()
+    steps: tuple[RouteStep, ...] = ()
     hsts: str = ""
     compresses: bool = False
     is_text_prefix: bool = False

@@ -10,7 +10,7 @@ from shoal.model.findings import causes
 from shoal.model.objects import Service
 from shoal.model.specs import PortConfig, ServiceSpec
 from shoal.model.status.finding import Finding, listed
-from shoal.model.status.remedies import Step
+from shoal.model.status.remedies import RemedyStep
 
 _DATABASES = {
     1433: "SQL Server", 1521: "Oracle", 2379: "etcd", 3306: "MySQL", 5432: "PostgreSQL", 5672: "RabbitMQ",
@@ -52,5 +52,5 @@ def closing_advice(port: PortConfig) -> str:
 def exposure_findings(service: Service) -> Iterator[Finding]:
     spec = service.spec
     if ports := [port for port in public_ports(spec) if database_at(spec, port)]:
-        names, advice = listed([port_text(each) for each in ports]), [Step(closing_advice(ports[0]))]
+        names, advice = listed([port_text(each) for each in ports]), [RemedyStep(closing_advice(ports[0]))]
         yield causes.EXPOSED.about(service, ports=names, database=database_at(spec, ports[0]), advice=advice)

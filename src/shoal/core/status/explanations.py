@@ -20,7 +20,7 @@ from shoal.model.findings.cause import CAUSES
 from shoal.model.objects import Service
 from shoal.model.status import kinds
 from shoal.model.status.finding import FAILURE, FOREVER_NS, Finding, Summary, listed
-from shoal.model.status.remedies import Step
+from shoal.model.status.remedies import RemedyStep
 
 MAX_LISTED = 5
 
@@ -120,9 +120,9 @@ def _with_summary(view: SwarmView, root: Finding, *followers: Finding) -> Findin
     return replace(root, summary=summary, patience_ns=patience_ns)
 
 
-def _steps_for_group(root: Finding, followers: Collection[Finding]) -> tuple[Step, ...]:
-    data_steps: list[Step] = []
-    update_steps: list[Step] = []
+def _steps_for_group(root: Finding, followers: Collection[Finding]) -> tuple[RemedyStep, ...]:
+    data_steps: list[RemedyStep] = []
+    update_steps: list[RemedyStep] = []
     for follower in followers:
         if follower.kind == kinds.DATA:
             data_steps += [step for step in follower.steps if step.command]

@@ -16,7 +16,7 @@ from shoal.model.containers.container import KILLED_BELOW_LIMIT, Health
 from shoal.model.objects import Task, node_name
 from shoal.model.states import TaskState
 from shoal.model.status.finding import listed
-from shoal.model.status.remedies import Step
+from shoal.model.status.remedies import RemedyStep
 
 MEBIBYTE = 1 << 20
 MAX_OUTPUT_CHARACTERS = 300
@@ -56,18 +56,20 @@ def _reached_limit_bytes(view: SwarmView, task: Task) -> int:
     return resources.limits.memory_bytes if resources and resources.limits else 0
 
 
-def remedy_for(view: SwarmView, task: Task | None, service_name: str) -> list[Step]:
+def remedy_for(view: SwarmView, task: Task | None, service_name: str) -> list[RemedyStep]:
     """Return the command that shows why a task has ended, or that gives it more memory."""
     if task is None or task.status.state not in (TaskState.FAILED, TaskState.COMPLETE):
-        return [Step("see", f"shoal service ps --no-trunc {service_name}")]
+        return [RemedyStep("see", f"shoal service ps --no-trunc {service_name}")]
     if not is_out_of_memory(task):
-        return [Step("see", f"shoal service logs {service_name}")]
+        return [RemedyStep("see", f"shoal service logs {service_name}")]
     limit_bytes = _reached_limit_bytes(view, task)
     if limit_bytes:
         command = f"shoal service update --limit-memory {2 * limit_bytes // MEBIBYTE}m {service_name}"
-        return [Step("let it use less memory, or double its limit with", command)]
+        return [RemedyStep("let it use less memory, or double its limit with", command)]
     node = node_name(view.node(task.node_id), task.node_id)
-    return [Step(f"another service may be the cause: see who has used the memory of node {node} in", "shoal status")]
+    return [
+        RemedyStep(f"another service may be the cause: see who has used the memory of node {node} in", "shoal status")
+    ]
 
 
 def down_node_of(view: SwarmView, slot: Slot) -> str:

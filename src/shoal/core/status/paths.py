@@ -13,7 +13,7 @@ from shoal.core.view import SwarmView
 from shoal.model.findings import causes
 from shoal.model.objects import Node, node_name
 from shoal.model.status.finding import Finding, listed
-from shoal.model.status.remedies import Step
+from shoal.model.status.remedies import RemedyStep
 
 
 def link_findings(view: SwarmView) -> Iterator[Finding]:
@@ -51,21 +51,23 @@ def bad_pairs(view: SwarmView) -> set[frozenset[str]]:
     return {frozenset((start.id, end.id)) for start, end, _ in _bad_paths(view)}
 
 
-def link_advice(view: SwarmView, node_ids: Collection[str]) -> list[Step]:
+def link_advice(view: SwarmView, node_ids: Collection[str]) -> list[RemedyStep]:
     """Return the advice to look at the network first, if any of these nodes has a bad link."""
     for reported in _bad_paths(view):
         if reported.start.id in node_ids or reported.end.id in node_ids:
             ends = " and ".join(_names(reported))
-            return [Step(f"the link between {ends} may be the cause: see", "shoal node links")]
+            return [RemedyStep(f"the link between {ends} may be the cause: see", "shoal node links")]
     return []
 
 
-def advice_for_reached_host(view: SwarmView, node: Node) -> list[Step]:
+def advice_for_reached_host(view: SwarmView, node: Node) -> list[RemedyStep]:
     """Return what to do about a node that is down although other nodes reach its host."""
     names = sorted(node_name(other, other.id) for other in nodes_that_still_reach(view, node))
     if not names:
         return []
-    return [Step(f"its host still answers {listed(names)}, so mend its path to the managers: see", "shoal node links")]
+    return [
+        RemedyStep(f"its host still answers {listed(names)}, so mend its path to the managers: see", "shoal node links")
+    ]
 
 
 def _unreliable_paths(view: SwarmView) -> Iterator[ReportedPath]:

@@ -25,7 +25,7 @@ from shoal.model.states import NodeState
 from shoal.model.status.checks import Check
 from shoal.model.status.finding import Finding
 from shoal.model.status.kinds import HOST, MEMORY, PATH, UNCHECKED
-from shoal.model.status.remedies import Step, steps_in
+from shoal.model.status.remedies import RemedyStep, steps_in
 
 MAX_PROBLEMS = 100
 
@@ -114,7 +114,7 @@ def _unchecked(node: Node, problems: Iterable[Problem], waits: Waits, now_ns: in
     if node.status.state != NodeState.READY:
         yield cause.about(node, since_ns, why=node.status.message or "it hasn't connected to the leader yet")
     elif not has_level(node, DATA_LEVEL):
-        yield cause.about(node, since_ns, why="its version doesn't check itself", advice=[Step("upgrade it")])
+        yield cause.about(node, since_ns, why="its version doesn't check itself", advice=[RemedyStep("upgrade it")])
     elif silence := next((problem for problem in problems if problem.kind == UNCHECKED), None):
         if now_ns - silence.since_ns >= waits.planned_ns:
             cause = causes.SILENT_NODE

@@ -42,7 +42,7 @@ from shoal.model.states import TaskState
 from shoal.model.status.diagnosis import GOOD, PROBLEM
 from shoal.model.status.finding import FOREVER_NS, Finding, listed
 from shoal.model.status.kinds import GATEWAY, ROUTE
-from shoal.model.status.remedies import Step, steps_in
+from shoal.model.status.remedies import RemedyStep, steps_in
 
 
 def route_findings(
@@ -137,18 +137,22 @@ def _of_service(
             yield _failing(view, service, own_failing, running)
 
 
-def _port_advice(name: str, others: tuple[int, ...] | None, *, has_listened: bool, has_route: bool) -> Iterator[Step]:
+def _port_advice(
+    name: str, others: tuple[int, ...] | None, *, has_listened: bool, has_route: bool
+) -> Iterator[RemedyStep]:
     """`others`: the ports on which the task listens instead."""
     if others:
-        yield Step("set shoal.https.port in its file, or", f"shoal service update --https-port {others[0]} {name}")
+        yield RemedyStep(
+            "set shoal.https.port in its file, or", f"shoal service update --https-port {others[0]} {name}"
+        )
         return
-    yield Step("see", f"shoal service logs {name}")
+    yield RemedyStep("see", f"shoal service logs {name}")
     if has_listened:
-        yield Step("restart it with", f"shoal service update --force {name}")
+        yield RemedyStep("restart it with", f"shoal service update --force {name}")
     else:
-        yield Step("it may still be starting")
+        yield RemedyStep("it may still be starting")
     if has_route:
-        yield Step("its server must listen on 0.0.0.0, on the port in shoal.https.port")
+        yield RemedyStep("its server must listen on 0.0.0.0, on the port in shoal.https.port")
 
 
 def _still_closed(

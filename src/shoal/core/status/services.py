@@ -31,7 +31,7 @@ from shoal.model.objects import Node, Service, Task
 from shoal.model.states import Availability, TaskState
 from shoal.model.status.finding import FAILURE, Finding, listed, undecided
 from shoal.model.status.kinds import CRASHES, REPLICAS
-from shoal.model.status.remedies import Step
+from shoal.model.status.remedies import RemedyStep
 
 # A service keeps crashing after this many failures within the window. Within the day, they are a risk.
 MIN_CRASHES = 3
@@ -182,7 +182,7 @@ def _replicas(view: SwarmView, service: Service, tasks: list[Task], failed: list
     )
 
 
-def _first_reason(view: SwarmView, missing: list[Slot], crashed: Task | None) -> tuple[str, list[Step]]:
+def _first_reason(view: SwarmView, missing: list[Slot], crashed: Task | None) -> tuple[str, list[RemedyStep]]:
     """Return why tasks are missing, and what helps. What holds a task up now matters more than the last crash."""
     for slot in missing:
         if slot.latest is crashed:
@@ -195,7 +195,7 @@ def _first_reason(view: SwarmView, missing: list[Slot], crashed: Task | None) ->
     return "", []
 
 
-def _why_missing(task: Task) -> tuple[str, list[Step]]:
+def _why_missing(task: Task) -> tuple[str, list[RemedyStep]]:
     """Steps that cost data are left to the finding about that data, which knows its backups."""
     wait = wait_of(task)
     if wait is None:

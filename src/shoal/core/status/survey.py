@@ -18,7 +18,6 @@ from shoal.core.data.backups.subjects import SecretsView
 from shoal.core.data.volumes.findings import data_findings
 from shoal.core.data.volumes.moves.drain import drain_findings
 from shoal.core.deployments.findings import deployment_findings, with_accepted_runs, with_their_deployments
-from shoal.core.deployments.hidden_sites import hidden_site_findings
 from shoal.core.deployments.unreadable_schedules import schedule_findings, swarm_schedule_findings
 from shoal.core.project_files.findings import repository_findings
 from shoal.core.routes.findings import CertificateStatus
@@ -27,6 +26,7 @@ from shoal.core.settings.service import ONE_OFF
 from shoal.core.status.auto_update import tag_findings
 from shoal.core.status.explanations import explained
 from shoal.core.status.floating_address import address_findings
+from shoal.core.status.hidden_sites import hidden_site_findings
 from shoal.core.status.loops import MAX_OBJECTS_PER_LOOP, loop_finding, loop_findings
 from shoal.core.status.members import member_findings
 from shoal.core.status.nodes import node_findings

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from shoal.core.settings.service import STATEFUL
 from shoal.model.objects import Node, node_name
-from shoal.model.status.remedies import Step
+from shoal.model.status.remedies import RemedyStep
 
 STARTED_WITHOUT = "started without the data of"
 
@@ -35,7 +35,7 @@ def removal_advice(volume: str) -> str:
     return f"docker volume rm {volume} (if it is in use, first: docker ps -aqf volume={volume} | xargs docker rm)"
 
 
-def removal_steps(text: str, volume: str) -> list[Step]:
+def removal_steps(text: str, volume: str) -> list[RemedyStep]:
     """Like `removal_advice`, as commands that can be pasted."""
     containers = f"docker ps -aqf volume={volume} | xargs docker rm"
-    return [Step(text, f"docker volume rm {volume}"), Step("if it is in use, first:", containers)]
+    return [RemedyStep(text, f"docker volume rm {volume}"), RemedyStep("if it is in use, first:", containers)]

@@ -11,7 +11,7 @@ from typing import NamedTuple
 from shoal.core.tasks.data_texts import removal_advice, removal_steps, source_text, way_out
 from shoal.model.objects import Task
 from shoal.model.states import TaskState
-from shoal.model.status.remedies import Loss, Step, as_prose
+from shoal.model.status.remedies import Loss, RemedyStep, as_prose
 from shoal.model.status.waits import Wait, WaitKind
 from shoal.model.volumes.stamps import EMPTIED_IN_USE, Damage
 
@@ -20,39 +20,39 @@ class _Meaning(NamedTuple):
     """The texts can mention a wait's details and its subject: as `subject`, as `data`, or `quoted` for a shell."""
 
     text: str
-    steps: tuple[Step, ...] = ()
+    steps: tuple[RemedyStep, ...] = ()
     needs_person: bool = False
 
 
 _WAY_OUT = way_out("{service}")
 _MISSING = "waits for its {data}, which is missing on {place}"
 _DAMAGED = "waits because its {data} on node {node} {damage}"
-_FOR_GOOD = Step("if that is normal, as for a cache or a spool:", "shoal volume accept --always {quoted}")
+_FOR_GOOD = RemedyStep("if that is normal, as for a cache or a spool:", "shoal volume accept --always {quoted}")
 _RESTORE = (
-    Step("to get it back:", "shoal volume restore {options}{quoted}", Loss.SINCE_BACKUP),
-    Step("to start without that data:", "{command}", Loss.EVERYTHING),
+    RemedyStep("to get it back:", "shoal volume restore {options}{quoted}", Loss.SINCE_BACKUP),
+    RemedyStep("to start without that data:", "{command}", Loss.EVERYTHING),
 )
 _MEANINGS: dict[str, _Meaning] = {
     WaitKind.DATA_NODE: _Meaning(
         "waits for node {node}, which has its {data} but {obstacle}",
-        (Step("to start elsewhere without that data:", _WAY_OUT, Loss.EVERYTHING),),
+        (RemedyStep("to start elsewhere without that data:", _WAY_OUT, Loss.EVERYTHING),),
         needs_person=True,
     ),
     WaitKind.HEALTH: _Meaning(
         "keeps failing its health check, and has {limit} to finish starting",
-        (Step("if a slow start is normal, give the check a start_period"),),
+        (RemedyStep("if a slow start is normal, give the check a start_period"),),
     ),
     WaitKind.DATA_NODE_CONNECTING: _Meaning("waits for node {node} to connect, which has its {data}"),
     WaitKind.MISSING_DATA_WITH_COPIES: _Meaning(
         _MISSING,
-        (*_RESTORE, Step("to use the copy on {others}, which may be outdated, add a constraint and:", _WAY_OUT)),
+        (*_RESTORE, RemedyStep("to use the copy on {others}, which may be outdated, add a constraint and:", _WAY_OUT)),
         needs_person=True,
     ),
     WaitKind.MISSING_DATA: _Meaning(_MISSING, _RESTORE, needs_person=True),
     WaitKind.UNDEFINED_VOLUME: _Meaning(
         "waits for a node that has its {data} from shared storage",
         (
-            Step(
+            RemedyStep(
                 "on a node for this task, remove any local volume of that name, and create it with the same driver and "
                 "options"
             ),
@@ -62,9 +62,9 @@ _MEANINGS: dict[str, _Meaning] = {
     WaitKind.DAMAGED_DATA: _Meaning(
         _DAMAGED,
         (
-            Step("to keep all data, {repair}"),
-            Step("to go on from the last backup:", "shoal volume restore {quoted}", Loss.SINCE_BACKUP),
-            Step("to go on with what is there now:", "shoal volume accept {quoted}"),
+            RemedyStep("to keep all data, {repair}"),
+            RemedyStep("to go on from the last backup:", "shoal volume restore {quoted}", Loss.SINCE_BACKUP),
+            RemedyStep("to go on with what is there now:", "shoal volume accept {quoted}"),
             _FOR_GOOD,
         ),
         needs_person=True,
@@ -72,12 +72,12 @@ _MEANINGS: dict[str, _Meaning] = {
     WaitKind.DAMAGED_SELF_SAVED_DATA: _Meaning(
         _DAMAGED,
         (
-            Step("to keep all data, {repair}"),
-            Step(
+            RemedyStep("to keep all data, {repair}"),
+            RemedyStep(
                 "to have the service fetch its latest data from its other members or its own backups, on {node}:",
                 "{removal}",
             ),
-            Step("to let it start on what is there now:", "shoal volume accept {quoted}"),
+            RemedyStep("to let it start on what is there now:", "shoal volume accept {quoted}"),
             _FOR_GOOD,
         ),
         needs_person=True,
@@ -86,7 +86,7 @@ _MEANINGS: dict[str, _Meaning] = {
     WaitKind.CHOICE_OF_COPY: _Meaning(
         "waits for a choice between the volumes {subject} on {node} and {other}, "
         "since the restored state can't tell which is newer",
-        (Step("on the node with the older one, remove it:", removal_advice("{subject}")),),
+        (RemedyStep("on the node with the older one, remove it:", removal_advice("{subject}")),),
         needs_person=True,
     ),
     WaitKind.MOVE: _Meaning("waits while volume {subject} moves to node {node}"),
@@ -94,8 +94,8 @@ _MEANINGS: dict[str, _Meaning] = {
     WaitKind.OTHER_WRITER: _Meaning(
         "waits for another writer, service {writer}, to stop using {data}",
         (
-            Step("if {new} replaces {old}:", "docker service rm {old}"),
-            Step("if both are meant to write, give one the label shoal.shared-data=true"),
+            RemedyStep("if {new} replaces {old}:", "docker service rm {old}"),
+            RemedyStep("if both are meant to write, give one the label shoal.shared-data=true"),
         ),
         needs_person=True,
     ),
@@ -104,38 +104,38 @@ _MEANINGS: dict[str, _Meaning] = {
     WaitKind.MISSING_DEPENDENCY: _Meaning("waits for service {subject}, which does not exist", needs_person=True),
     WaitKind.UNDONE_DEPENDENCY: _Meaning(
         "waits for service {subject} to complete: its update was rolled back",
-        (Step("deploy it again"),),
+        (RemedyStep("deploy it again"),),
         needs_person=True,
     ),
     WaitKind.DEPENDENCY: _Meaning("waits for service {subject} {condition}"),
     WaitKind.COMPANION_NODE: _Meaning(
         "waits for node {node}, which has the other users of its volumes but {obstacle}",
-        (Step("to start elsewhere with volumes of its own:", way_out("{subject}"), Loss.EVERYTHING),),
+        (RemedyStep("to start elsewhere with volumes of its own:", way_out("{subject}"), Loss.EVERYTHING),),
         needs_person=True,
     ),
     WaitKind.LOWER_SLOT: _Meaning("waits for slot {slot} to start"),
     WaitKind.UNREACHABLE_WRITER: _Meaning(
         "waits for node {node}, which is down but may still run the task before it",
-        (Step("if that host is off, to start elsewhere:", way_out("{subject}")),),
+        (RemedyStep("if that host is off, to start elsewhere:", way_out("{subject}")),),
         needs_person=True,
     ),
     WaitKind.LEASE_END: _Meaning("waits until the task before it has lost its lease on node {node}, which is down"),
     WaitKind.NODE_RETURN: _Meaning("waits for node {node}, which is down, for up to {limit}"),
     WaitKind.MEMBER_NODE: _Meaning(
         "waits for node {node}, which is down",
-        (Step("if it is lost for good:", "shoal fleet replace {node} NEW_HOST"),),
+        (RemedyStep("if it is lost for good:", "shoal fleet replace {node} NEW_HOST"),),
         needs_person=True,
     ),
     WaitKind.MAJORITY: _Meaning(
         "has lost its data, and only a majority of ready members can rebuild it",
-        (Step("to start without one, {step}"),),
+        (RemedyStep("to start without one, {step}"),),
         needs_person=True,
     ),
     WaitKind.REBUILD: _Meaning("waits while member {subject}.{slot} is rebuilt"),
     WaitKind.FREE_NODE: _Meaning("waits for a node that has no other member of its quorum", needs_person=True),
     WaitKind.EMPTY_NODE: _Meaning(
         "waits for a node that has no other member and no outdated copy of its data",
-        (Step("add a node"),),
+        (RemedyStep("add a node"),),
         needs_person=True,
     ),
 }
@@ -185,10 +185,10 @@ def wait_remedy(wait: Wait) -> str:
     return _filled(as_prose(_MEANINGS[wait.kind].steps), wait)
 
 
-def wait_steps(wait: Wait) -> list[Step]:
+def wait_steps(wait: Wait) -> list[RemedyStep]:
     steps = []
     for text, command, loss in _MEANINGS[wait.kind].steps:
-        step = Step(_filled(text, wait), _filled(command, wait), loss)
+        step = RemedyStep(_filled(text, wait), _filled(command, wait), loss)
         # the messages have these two commands in one clause, which earlier versions parse
         steps += removal_steps(step.text, wait.subject) if step.command == removal_advice(wait.subject) else [step]
     return steps
@@ -220,7 +220,7 @@ def parse_wait(message: str) -> Wait | None:
 
 def _template(kind: str) -> str:
     text, steps, _ = _MEANINGS[kind]
-    return as_prose((Step(text), *steps))
+    return as_prose((RemedyStep(text), *steps))
 
 
 def _filled(template: str, wait: Wait) -> str:

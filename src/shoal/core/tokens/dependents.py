@@ -20,7 +20,7 @@ from shoal.model.objects import Service
 from shoal.model.route_steps import ForwardAuth, Maintenance
 from shoal.model.specs import ConfigSpec, SecretSpec, ServiceSpec
 
-Step = TypeVar("Step", ForwardAuth, Maintenance)
+StepKind = TypeVar("StepKind", ForwardAuth, Maintenance)
 
 
 class Dependents:
@@ -109,7 +109,7 @@ class Dependents:
             found = find_config(self._view, spec, name)
             yield from (_in_stack(spec, name), found.spec.name if found else name)
 
-    def _steps(self, spec: ServiceSpec, kind: type[Step]) -> list[Step]:
+    def _steps(self, spec: ServiceSpec, kind: type[StepKind]) -> list[StepKind]:
         routing, _ = served_routing(self._view, spec)
         return [step for step in (routing.steps if routing else ()) if isinstance(step, kind)]
 

@@ -48,7 +48,7 @@ class AcmeOrders:
     async def order(self, host: str, settings: RouteSettings) -> None:
         request = await self._request(host, settings)
         await self._wait_for_gateways()
-        await self._change(host, settings, lambda record: certificates.begun(record, self._clock.now_ns()))
+        await self._change(host, settings, lambda record: certificates.with_order_started(record, self._clock.now_ns()))
         _log.info("ordering a certificate", host=host, directory=settings.acme_directory)
         try:
             if is_ordered_by_dns(self._store.view, host):

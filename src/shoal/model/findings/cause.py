@@ -9,7 +9,7 @@ from string import Formatter
 
 from shoal.model.objects import Node, Service, node_name
 from shoal.model.status.finding import FAILURE, RISK, Finding
-from shoal.model.status.remedies import Step, as_prose
+from shoal.model.status.remedies import RemedyStep, as_prose
 
 CAUSES: dict[str, Cause] = {}
 
@@ -32,7 +32,7 @@ class Cause:
     text: str
     _: KW_ONLY
     meaning: str
-    steps: tuple[Step, ...] = ()
+    steps: tuple[RemedyStep, ...] = ()
     severity: str = FAILURE
     over: str = ""
     check: str = ""
@@ -53,7 +53,7 @@ class Cause:
         subject: Service | Node | str,
         since_ns: int = 0,
         *,
-        advice: Iterable[Step] = (),
+        advice: Iterable[RemedyStep] = (),
         is_risk: bool = False,
         services: Iterable[str] = (),
         addresses: Iterable[str] = (),
@@ -102,10 +102,10 @@ class Cause:
         )
 
 
-def filled(steps: Iterable[Step], details: Mapping[str, object]) -> Iterator[Step]:
+def filled(steps: Iterable[RemedyStep], details: Mapping[str, object]) -> Iterator[RemedyStep]:
     """In a command, a detail is quoted for a shell, and a list gives several words."""
     for text, command, loss in steps:
         used = {field: details[field] for _, field, _, _ in Formatter().parse(text + command) if field}
         if all(used.values()):
             words = {field: shlex.join(each if isinstance(each, list) else [str(each)]) for field, each in used.items()}
-            yield Step(text.format_map(used), command.format_map(words), loss)
+            yield RemedyStep(text.format_map(used), command.format_map(words), loss)

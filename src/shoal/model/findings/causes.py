@@ -5,15 +5,15 @@ from __future__ import annotations
 from shoal.model.findings.cause import Cause
 from shoal.model.status import kinds
 from shoal.model.status.finding import RISK, UNKNOWN
-from shoal.model.status.remedies import Step
+from shoal.model.status.remedies import RemedyStep
 
 NO_ANSWER, ERRORS = "is down", "fails for some visitors"
-SEE_LOGS = Step("see", "shoal service logs {name}")
-SEE_TASKS = Step("see", "shoal service ps --no-trunc {name}")
-_START_HOST = Step("start its host and shoald")
-_GIVE_UP = Step("to give it up,", "shoal service rollback {name}")
-_DOCTOR = Step("on that node, run", "shoal doctor")
-_SEE_LINKS = Step("see", "shoal node links")
+SEE_LOGS = RemedyStep("see", "shoal service logs {name}")
+SEE_TASKS = RemedyStep("see", "shoal service ps --no-trunc {name}")
+_START_HOST = RemedyStep("start its host and shoald")
+_GIVE_UP = RemedyStep("to give it up,", "shoal service rollback {name}")
+_DOCTOR = RemedyStep("on that node, run", "shoal doctor")
+_SEE_LINKS = RemedyStep("see", "shoal node links")
 _ROUTE = "{route} of service {name}"
 
 # fmt: off
@@ -21,59 +21,61 @@ _ROUTE = "{route} of service {name}"
 
 NODE_DOWN = Cause("node-down", kinds.NODE, "node {name} is down: {why}{affected}",
     meaning="A node that isn't drained is down.",
-    steps=(_START_HOST, Step("or retire it with", "shoal node update --availability drain {reference}")),
+    steps=(_START_HOST, RemedyStep("or retire it with", "shoal node update --availability drain {reference}")),
     over="node {name} is no longer missing", may_pass=True)
 CLONE = Cause("clone", kinds.CLONE,
     "two hosts claim to be node {name}: the swarm uses the one at {original}, and refuses the one at {clone}",
     meaning="A copy of a node's disk runs on a further host. It is over within a minute after that host stops asking.",
-    steps=(Step("switch {clone} off, or run there", "shoal swarm leave --force"),
-           Step("to keep that host instead, switch {original} off, then delete swarm/{file} in the data directory of "
-                "{clone} and restart its shoald")),
+    steps=(RemedyStep("switch {clone} off, or run there", "shoal swarm leave --force"),
+           RemedyStep("to keep that host instead, switch {original} off, "
+                      "then delete swarm/{file} in the data directory of "
+                      "{clone} and restart its shoald")),
     over="the host at {clone} is no longer refused as a clone of node {name}")
 NO_LEADER = Cause("no-leader", kinds.QUORUM,
     "the swarm has no leader: no task is started or repaired, and this list may be outdated{affected}{leases}",
     meaning="The manager that was asked knows no leader.",
-    steps=(Step("start more than half of the managers"),
-           Step("to see which can be reached, and failed disks, run", "shoal doctor")), key="leader")
+    steps=(RemedyStep("start more than half of the managers"),
+           RemedyStep("to see which can be reached, and failed disks, run", "shoal doctor")), key="leader")
 LAST_MAJORITY = Cause("last-majority", kinds.QUORUM,
     "one more failure would cost the majority: {up} of {managers} managers are up, without {missing}",
     meaning="Managers are missing, and one more failure would cost the majority.",
-    steps=(Step("bring the missing managers back, or demote them and promote other nodes"),),
+    steps=(RemedyStep("bring the missing managers back, or demote them and promote other nodes"),),
     explained_by=(NODE_DOWN,), effect="{up} of {managers} managers are left, a bare majority: don't restart another",
     over="the majority of managers is no longer at risk", key="", may_pass=True)
 LOST_VOTE = Cause("lost-vote", kinds.QUORUM, "manager {name} can't vote, although its node is connected",
     meaning="A manager's node is connected, but it takes no part in decisions.",
-    steps=(Step("its disk may have failed, or the leader can't connect to it"), _DOCTOR),
+    steps=(RemedyStep("its disk may have failed, or the leader can't connect to it"), _DOCTOR),
     explained_by=(LAST_MAJORITY,), effect="manager {name} is connected, but can't vote: its disk may have failed",
     over="the vote of manager {name} is no longer missing", may_pass=True)
 FEW_MANAGERS = Cause("few-managers", kinds.QUORUM,
     "the swarm has no manager to spare: it has {managers}, and repairs nothing while one is away",
     meaning="A swarm of several nodes has fewer than three managers.",
-    steps=(Step("have three managers"), Step("run", "shoal node promote {workers}")), severity=RISK, key="")
+    steps=(RemedyStep("have three managers"), RemedyStep("run", "shoal node promote {workers}")), severity=RISK, key="")
 STALLED_ROTATION = Cause("stalled-rotation", kinds.ROTATION,
     "the rotation of the root certificate waits for node {name}, which is down: the old root is still trusted",
     meaning="`shoal swarm ca --rotate` waits for a node that is down, even a drained one.",
-    steps=(_START_HOST, Step("if it is gone for good, run", "shoal node demote {manager}"),
-           Step("if it won't return, and its data is restored elsewhere, run", "shoal node rm {reference}")),
+    steps=(_START_HOST, RemedyStep("if it is gone for good, run", "shoal node demote {manager}"),
+           RemedyStep("if it won't return, and its data is restored elsewhere, run", "shoal node rm {reference}")),
     over="the rotation of the root certificate no longer waits for node {name}", may_pass=True)
 NO_ADDRESS_HOLDER = Cause("no-address-holder", kinds.ADDRESS, "no node holds the floating address: {why}",
     meaning="No node can hold the floating address.",
-    steps=(Step("remove the cause, or correct it with", "shoal swarm update --address ADDRESS"),),
+    steps=(RemedyStep("remove the cause, or correct it with", "shoal swarm update --address ADDRESS"),),
     over="a node holds the floating address again", key="holder", may_pass=True)
 NO_ADDRESS_JOB = Cause("no-address-job", kinds.ADDRESS,
     "nobody is told when the floating address moves: there is no replicated job {job}",
     meaning="The job of the floating address doesn't exist.",
-    steps=(Step("deploy that job, or name another with", "shoal swarm update --address-job JOB"),),
+    steps=(RemedyStep("deploy that job, or name another with", "shoal swarm update --address-job JOB"),),
     over="the job of the floating address is no longer missing", key="job", may_pass=True)
 FAILING_LOOP = Cause("failing-loop", kinds.LOOP, "the leader keeps failing at {step}: {why}",
     meaning="A control loop, such as the scheduler, has failed at the same step for 2 minutes. It goes on with other "
     "objects. A traceback in the log is a bug in Shoal.",
-    steps=(Step("on the leader, read", "journalctl -u shoald"),),
+    steps=(RemedyStep("on the leader, read", "journalctl -u shoald"),),
     over="the leader no longer fails at {step}", may_pass=True)
 FULL_DISK = Cause("full-disk", kinds.DISK, "a disk of node {name} is nearly full: {why}",
     meaning="The filesystem of a node's data, images or volumes has used 90% of its space or inodes after collecting "
     "images. It is over below 87%.",
-    steps=(Step("on that node, see", "shoal system df"), Step("remove what isn't needed, or enlarge the disk")),
+    steps=(RemedyStep("on that node, see", "shoal system df"),
+           RemedyStep("remove what isn't needed, or enlarge the disk")),
     over="the disks of node {name} have space again")
 FAILING_DISK = Cause("failing-disk", kinds.DISK, "a disk of node {name} {what}: {why}{affected}",
     meaning="A filesystem that the node or its containers write to refuses a write, or doesn't finish it in 25 "
@@ -89,11 +91,11 @@ BROKEN_PATH = Cause("broken-path", kinds.PATH, "from node {start} to {end}: {why
 BAD_LINK = Cause("bad-link", kinds.LINK, "the link between nodes {ends} {faults}",
     meaning="For two minutes, a link has lost about 5% of its packets in each direction, or more in a shorter time. "
     "Or it has dropped out three times in ten minutes.",
-    steps=(_SEE_LINKS, Step("tell the hosts' providers; restarting services won't help")),
+    steps=(_SEE_LINKS, RemedyStep("tell the hosts' providers; restarting services won't help")),
     severity=RISK, check="link between {ends}", may_pass=True)
 INDIRECT_LEADER = Cause("indirect-leader", kinds.LINK, "node {name} reaches the leader only through {intermediary}",
     meaning="Another manager passes a node's connections on to the leader. The node tries again every minute.",
-    steps=(Step("allow the managers' TCP port, by default 2377, between all nodes"), _DOCTOR),
+    steps=(RemedyStep("allow the managers' TCP port, by default 2377, between all nodes"), _DOCTOR),
     severity=RISK, check="link from {name} to the leader", may_pass=True)
 HOST_PROBLEM = Cause("host-problem", kinds.HOST, "{check} on {name}: {why}",
     meaning="A node's firewall drops containers' packets, a helper process is dead, or containers use up their process "
@@ -105,29 +107,29 @@ UNCHECKED_NODE = Cause("unchecked-node", kinds.UNCHECKED, _UNKNOWN_STATE,
     steps=(_DOCTOR,), severity=UNKNOWN, may_pass=True)
 SILENT_NODE = Cause("silent-node", kinds.UNCHECKED, _UNKNOWN_STATE,
     meaning="A node hasn't answered the leader's checks for 4 minutes.",
-    steps=(_DOCTOR, Step("read the log of its shoald")),
+    steps=(_DOCTOR, RemedyStep("read the log of its shoald")),
     over="node {name} no longer ignores the leader's checks", may_pass=True)
 OVERLAPPING_SUBNET = Cause("overlapping-subnet", kinds.SUBNET, "network {name}: its subnet {subnet} overlaps the route "
     "{route} of {nodes}: its containers can't reach hosts at those addresses",
     meaning="The subnet of an overlay network overlaps a route of a node's host. A risk if the route is the wider one.",
-    steps=(Step("remove and recreate the network: it gets a subnet that no node has a route to"),
-           Step("to create the ingress network:", "docker network create --ingress -d overlay {ingress}")),
+    steps=(RemedyStep("remove and recreate the network: it gets a subnet that no node has a route to"),
+           RemedyStep("to create the ingress network:", "docker network create --ingress -d overlay {ingress}")),
     over="network {name} no longer overlaps the route {route}", check="network {name}", key="{id}/{subnet}/{route}")
 NO_HEARTBEAT = Cause("no-heartbeat", kinds.HEARTBEAT,
     "the swarm has no heartbeat: if all managers stop, nobody is told",
     meaning="The swarm has a webhook, but no heartbeat.",
-    steps=(Step("", "shoal swarm update --notify-heartbeat SECRET"),), severity=RISK, key="")
+    steps=(RemedyStep("", "shoal swarm update --notify-heartbeat SECRET"),), severity=RISK, key="")
 FAILING_HEARTBEAT = Cause("failing-heartbeat", kinds.HEARTBEAT, "the heartbeat fails: {why}",
     meaning="The heartbeat's receiver doesn't accept calls.",
-    steps=(Step("check the receiver, or correct its address with", "shoal secret update {secret} -"),),
+    steps=(RemedyStep("check the receiver, or correct its address with", "shoal secret update {secret} -"),),
     over="the heartbeat no longer fails", key="", may_pass=True)
 UNDELIVERED = Cause("undelivered", kinds.NOTIFY, "{notifications} could not be delivered yet: {why}",
     meaning="The webhook doesn't accept messages.",
-    steps=(Step("check the webhook and its secret, then try it with", "shoal swarm test-notify"),), key="")
+    steps=(RemedyStep("check the webhook and its secret, then try it with", "shoal swarm test-notify"),), key="")
 EXPIRING_TOKEN = Cause("expiring-token", kinds.TOKEN, "token {name} {expires} on {day}",
     meaning="A risk two weeks before a token expires, and a failure from three days before. One that was made for two "
     "weeks or less stays a risk.",
-    steps=(Step("give its user a new one, then", "shoal token rm {name}"),), over="token {name} was removed")
+    steps=(RemedyStep("give its user a new one, then", "shoal token rm {name}"),), over="token {name} was removed")
 
 # -- data
 
@@ -151,24 +153,24 @@ ABANDONED_DATA = Cause("abandoned-data", kinds.DATA, "{what}",
 SPLIT_VOLUME = Cause("split-volume", kinds.DATA,
     "volume {name} has separate copies on {places}, so its tasks don't see each other's files",
     meaning="A volume has copies that nobody asked for.",
-    steps=(Step("copy the files of all to {node}, then:", "shoal volume accept --node {node} {name}"),
-           Step("if each node is meant to have its own:", "shoal finding accept data {name}")),
+    steps=(RemedyStep("copy the files of all to {node}, then:", "shoal volume accept --node {node} {name}"),
+           RemedyStep("if each node is meant to have its own:", "shoal finding accept data {name}")),
     over="volume {name} has one copy again", check="copies of volume {name}", key="{id}/copies")
 SPLIT_TMPFS = Cause("split-tmpfs", kinds.DATA, "{users} share the tmpfs volume {name}, but run on different nodes",
     meaning="The users of a volume in memory run on different nodes.",
-    steps=(Step("give them the same constraint, such as node.hostname=={node}"),),
+    steps=(RemedyStep("give them the same constraint, such as node.hostname=={node}"),),
     over="the users of volume {name} run on one node again",
     check="copies of volume {name}", key="{id}/copies", may_pass=True)
 UNUSED_COPY = Cause("unused-copy", kinds.DATA_RISK,
     "node {node} has a volume {name} that no task uses: {service} has the one on {home}",
     meaning="A copy of a volume was made by no task, as by `docker run` on another node.",
-    steps=(Step("to use it instead:", "shoal volume accept --node {reference} {name}"),
-           Step("if you don't need it, on {node}:", "docker volume rm {name}")),
+    steps=(RemedyStep("to use it instead:", "shoal volume accept --node {reference} {name}"),
+           RemedyStep("if you don't need it, on {node}:", "docker volume rm {name}")),
     severity=RISK, check="copies of volume {name}", key="{id}/{node_id}")
 DISTANT_READER = Cause("distant-reader", kinds.DATA_RISK,
     "data of {name}: it reads a volume {volume} on node {here}, but that data is written on node {home}",
     meaning="A task reads another copy of a volume than its writer has.",
-    steps=(Step("let it run on {home}, then:", "docker service update --force {name}"),),
+    steps=(RemedyStep("let it run on {home}, then:", "docker service update --force {name}"),),
     severity=RISK, check="data of {name}", key="{id}/reader")
 OVERLAPPING_WRITERS = Cause("overlapping-writers", kinds.DATA_RISK, "data of {name}: {why}",
     meaning="Two tasks write to a volume during updates. Use the order `stop-first`.",
@@ -176,24 +178,25 @@ OVERLAPPING_WRITERS = Cause("overlapping-writers", kinds.DATA_RISK, "data of {na
 UNBOUND_DATA = Cause("unbound-data", kinds.DATA_RISK,
     "data of {name}: if its node fails or is drained, a task starts elsewhere without the data of {data}",
     meaning="A task would start without its data if its node failed.",
-    steps=(Step("to make it wait for its node:", "docker service update --label-add shoal.stateful=true {name}"),
-           Step("or for all {similar}:", "shoal swarm update --stateful-by-default"),
-           Step("shoal.stateful=false accepts the risk")),
+    steps=(RemedyStep("to make it wait for its node:", "docker service update --label-add shoal.stateful=true {name}"),
+           RemedyStep("or for all {similar}:", "shoal swarm update --stateful-by-default"),
+           RemedyStep("shoal.stateful=false accepts the risk")),
     severity=RISK, check="data of {name}", key="{id}/failover")
 SECOND_WRITER = Cause("second-writer", kinds.DATA_RISK,
     "data of {name}: if its node is cut off, a second task starts while the first still writes to volume {volume}",
     meaning="A service without a lease writes to a plugin's volume or a file server. Two servers can ruin that data.",
-    steps=(Step("to fail over safely, give it the label shoal.stateful.failover=60s, which stops the task while the "
-                "managers have no majority:", "shoal service update --failover 60s {leasable}"),
-           Step("to wait for its node instead, give it the label shoal.stateful=true:",
-                "shoal service update --stateful {name}"),
-           Step("shoal.stateful=false accepts the risk"),
-           Step("put the label into the file of stack {stack} too, or the next deployment removes it")),
+    steps=(RemedyStep("to fail over safely, give it the label shoal.stateful.failover=60s, "
+                      "which stops the task while the "
+                      "managers have no majority:", "shoal service update --failover 60s {leasable}"),
+           RemedyStep("to wait for its node instead, give it the label shoal.stateful=true:",
+                      "shoal service update --stateful {name}"),
+           RemedyStep("shoal.stateful=false accepts the risk"),
+           RemedyStep("put the label into the file of stack {stack} too, or the next deployment removes it")),
     severity=RISK, check="data of {name}", key="{id}/second-writer")
 FAILED_MOVE = Cause("failed-move", kinds.MOVE, "move of volume {name}: it is still on the drained node {node}: {why}",
     meaning="A drain has failed to move a volume.",
-    steps=(Step("remove the cause, then:", "shoal node drain --wait {reference}"),
-           Step("to stop the task instead, give its service the label shoal.stateful.on-drain=wait")),
+    steps=(RemedyStep("remove the cause, then:", "shoal node drain --wait {reference}"),
+           RemedyStep("to stop the task instead, give its service the label shoal.stateful.on-drain=wait")),
     over="volume {name} no longer holds up the drain of node {node}",
     check="move of volume {name}", key="{node_id}/{name}")
 
@@ -201,19 +204,19 @@ FAILED_MOVE = Cause("failed-move", kinds.MOVE, "move of volume {name}: it is sti
 
 UNPROTECTED = Cause("unprotected", kinds.UNPROTECTED, "data of {name} is not protected by a backup: {data}",
     meaning="A service writes to a volume or folder that is in no backup. `shoal volume ls --swarm` lists all data.",
-    steps=(Step("if it needs no backup, list its mount point in the label shoal.backup.skip"),), severity=RISK)
+    steps=(RemedyStep("if it needs no backup, list its mount point in the label shoal.backup.skip"),), severity=RISK)
 FAILED_BACKUP = Cause("failed-backup", kinds.BACKUP, "{what}: {why}",
     meaning="The last backup has failed, or one is overdue. A risk if none has succeeded, or the last had a warning.",
     explained_by=(AWAITED_DATA, DAMAGED_DATA), effect="{what} isn't backed up meanwhile",
     over="backups of {what} no longer fail", check="{check}")
 FAILED_REHEARSAL = Cause("failed-rehearsal", kinds.BACKUP, "{slot}: the rehearsal of its backup failed: {why}",
     meaning="A backup could not be restored on trial.",
-    steps=(Step("remove the cause (a service that needs a network takes --backup-check files), then:",
-                "shoal volume rehearse {volume}"),),
+    steps=(RemedyStep("remove the cause (a service that needs a network takes --backup-check files), then:",
+                      "shoal volume rehearse {volume}"),),
     over="rehearsals of the backup of {slot} no longer fail", check="rehearsal of {slot}")
 UNPROVEN_BACKUP = Cause("unproven-backup", kinds.BACKUP, "{slot}: its backup has never been restored",
     meaning="No rehearsal has succeeded yet.",
-    steps=(Step("{obstacle}"), Step("try it:", "shoal volume rehearse {volume}")),
+    steps=(RemedyStep("{obstacle}"), RemedyStep("try it:", "shoal volume rehearse {volume}")),
     severity=RISK, check="rehearsal of {slot}")
 HELD_BACKUPS = Cause("held-backups", kinds.BACKUP,
     "all backups are on hold, since this swarm was restored and the original may still be running",
@@ -221,42 +224,43 @@ HELD_BACKUPS = Cause("held-backups", kinds.BACKUP,
     over="the restored swarm makes backups again", check="backups of the restored swarm", key="(restored)")
 REHEARSED_SWARM = Cause("rehearsed-swarm", kinds.BACKUP,
     "this swarm is a rehearsal: it runs no backups, scheduled jobs, certificate orders or notifications",
-    meaning="The swarm was restored on trial.", steps=(Step("when you are done:", "docker swarm leave --force"),),
+    meaning="The swarm was restored on trial.", steps=(RemedyStep("when you are done:", "docker swarm leave --force"),),
     severity=RISK, check="backups of the restored swarm", key="(restored)")
 UNSAVED_DATA = Cause("unsaved-data", kinds.BACKUP, "{name}: {why}",
-    meaning="A service that saves its own data fails to.", steps=(Step("remove the cause"), SEE_LOGS),
+    meaning="A service that saves its own data fails to.", steps=(RemedyStep("remove the cause"), SEE_LOGS),
     over="{name} saves its data again", check="backup of {name}", key="{name}/external")
 SAVING_AT_RISK = Cause("saving-at-risk", kinds.BACKUP, "{name}: {why}",
     meaning="A service that saves its own data reports a risk.", steps=(SEE_LOGS,),
     severity=RISK, check="backup of {name}", key="{name}/external/{digest:08x}")
 OLD_RECIPE = Cause("old-recipe", kinds.BACKUP, "{name}: {why}", meaning="The image of a recipe is old.",
-    steps=(Step("deploy its stack with --renew-recipes, which restarts the database"),),
+    steps=(RemedyStep("deploy its stack with --renew-recipes, which restarts the database"),),
     severity=RISK, check="backup of {name}", key="{name}/external/image")
 ENDED_BACKUPS = Cause("ended-backups", kinds.BACKUP_ENDED, "{what} {loss}",
     meaning="Data that still exists has lost its backups or their schedule: through a deployment, an update, a "
     "rollback or the removal of its service.",
-    steps=(Step("set the labels shoal.backup.* again (for a stack, in its file), or confirm it with",
-                "shoal finding accept backup-ended {name}"),),
+    steps=(RemedyStep("set the labels shoal.backup.* again (for a stack, in its file), or confirm it with",
+                      "shoal finding accept backup-ended {name}"),),
     over="{what} is backed up again, or was removed", may_pass=True)
 
 # -- services
 
 PAUSED_RELEASE = Cause("paused-release", kinds.RELEASE, "service {name}: {why}",
     meaning="An update was paused after a failure.",
-    steps=(Step("see", "shoal service ps {name}"), Step("then deploy a fix, or", "shoal service rollback {name}")),
+    steps=(RemedyStep("see", "shoal service ps {name}"),
+           RemedyStep("then deploy a fix, or", "shoal service rollback {name}")),
     over="service {name} no longer has a failed release")
 UNDONE_RELEASE = Cause("undone-release", kinds.RELEASE, "a release of service {name} was rolled back {why}",
     meaning="An update was rolled back automatically.",
-    steps=(Step("deploy a fix, or accept the earlier release with", "shoal service update {name}"),),
+    steps=(RemedyStep("deploy a fix, or accept the earlier release with", "shoal service update {name}"),),
     over=PAUSED_RELEASE.over)
 HALF_DEPLOYED = Cause("half-deployed", kinds.RELEASE, "deployment {number} has left stack {name} half changed: {why}",
     meaning="A deployment has failed or lost its client, and wasn't undone.",
-    steps=(Step("deploy again, or", "shoal stack rollback {name}"),),
+    steps=(RemedyStep("deploy again, or", "shoal stack rollback {name}"),),
     explained_by=(PAUSED_RELEASE,), effect="deployment {number} has left stack {name} half changed",
     over="stack {name} is no longer half changed", key="stack/{name}")
 UNDONE_DEPLOYMENT = Cause("undone-deployment", kinds.RELEASE, "deployment {number} of stack {name} was undone: {why}",
     meaning="A deployment was undone, and no service is left to show that: only new ones had changed.",
-    steps=(Step("deploy a fix, or accept the earlier release with", "shoal stack rollback {name}"),),
+    steps=(RemedyStep("deploy a fix, or accept the earlier release with", "shoal stack rollback {name}"),),
     over="stack {name} has no undone deployment any more", key="stack/{name}")
 CRASHES = Cause("crashes", kinds.CRASHES, "service {name} {what}: {why}",
     meaning="Tasks of the current release have failed three times within 15 minutes, or one has run out of memory. It "
@@ -269,7 +273,7 @@ UNHEALTHY_UPDATE = Cause("unhealthy-update", kinds.UPDATE, "the update of servic
 _STOPS_TASKS = (AWAITED_DATA, NODE_DOWN, BLOCKED_DATA, DAMAGED_DATA, PAUSED_RELEASE, UNHEALTHY_UPDATE)
 FEW_TASKS = Cause("few-tasks", kinds.REPLICAS, "service {name} runs {running} of {wanted} tasks{why}",
     meaning="A service runs fewer tasks than it should.",
-    steps=(Step("start it again with", "shoal service update --force {stopped}"),),
+    steps=(RemedyStep("start it again with", "shoal service update --force {stopped}"),),
     explained_by=_STOPS_TASKS, effect="{name} runs {running} of {wanted} tasks",
     over="service {name} no longer lacks tasks", may_pass=True)
 NO_TASKS = Cause("no-tasks", kinds.REPLICAS, FEW_TASKS.text, meaning="A service runs none of its tasks.",
@@ -278,7 +282,7 @@ NO_TASKS = Cause("no-tasks", kinds.REPLICAS, FEW_TASKS.text, meaning="A service 
 STOPPED_SERVER = Cause("stopped-server", kinds.REPLICAS,
     "service {name} has exited with 0 after {seconds} s, and stays stopped as with Compose",
     meaning="A service without `restart` has ended after its deployment. A risk if it ran only briefly.",
-    steps=(Step('in its file, set restart to always if it should keep running, or else to "no"'),),
+    steps=(RemedyStep('in its file, set restart to always if it should keep running, or else to "no"'),),
     over="service {name} is no longer stopped by accident")
 STALLED_UPDATE = Cause("stalled-update", kinds.UPDATE, UNHEALTHY_UPDATE.text,
     meaning="A new task has found no node for 3 minutes, or hasn't come up 4 minutes after its start period and stop "
@@ -286,47 +290,51 @@ STALLED_UPDATE = Cause("stalled-update", kinds.UPDATE, UNHEALTHY_UPDATE.text,
     steps=(_GIVE_UP,), explained_by=(NO_TASKS, FEW_TASKS, CRASHES), effect="the update of {name} stands still",
     over=UNHEALTHY_UPDATE.over, may_pass=True)
 AWAITED_PROMOTION = Cause("awaited-promotion", kinds.UPDATE, STALLED_UPDATE.text, meaning="A canary awaits promotion.",
-    steps=(Step("", "shoal service promote {name}"), _GIVE_UP), severity=RISK)
+    steps=(RemedyStep("", "shoal service promote {name}"), _GIVE_UP), severity=RISK)
 FAILED_JOB = Cause("failed-job", kinds.JOB, "job {name} {why}",
     meaning="A run has failed for good or three times, or was missed because the swarm had no leader. A run that can't "
     "start, was interrupted, or is unfinished when the next is due is a risk for 3 minutes, then a failure. It is over "
     "when a run succeeds.",
-    steps=(Step("run it again with", "shoal service update --force {name}"),),
+    steps=(RemedyStep("run it again with", "shoal service update --force {name}"),),
     explained_by=(NODE_DOWN,), effect="job {name} can't finish", over="job {name} no longer fails")
 UNREADABLE_SCHEDULE = Cause("unreadable-schedule", kinds.JOB, "the {what} of {owner} have stopped: {why}",
     meaning="The manager can't read a stored schedule, as when it doesn't know its time zone.",
-    steps=(Step("correct that label; if the zone exists, install tzdata and tzdata-legacy on the managers"),),
+    steps=(RemedyStep("correct that label; if the zone exists, install tzdata and tzdata-legacy on the managers"),),
     over="the {what} of {owner} no longer lack their schedule", key="{id}/schedule/{what}")
 UNFOLLOWED_TAG = Cause("unfollowed-tag", kinds.REGISTRY, "service {name} can't follow {tag}: {why}",
     meaning="A service that follows its tag has failed to ask its registry three times in a row. A risk before that.",
-    steps=(Step("to renew credentials, log in and run", "shoal service update --with-registry-auth {name}"),),
+    steps=(RemedyStep("to renew credentials, log in and run", "shoal service update --with-registry-auth {name}"),),
     over="service {name} no longer fails to follow its tag", check="auto-update", fails_doctor=True)
 AWAITED_MEMBERS = Cause("awaited-members", kinds.MEMBERS, "an update, a drain or scaling down waits: {why}",
     meaning="Going on would cost a service the majority of its members.",
-    steps=(SEE_TASKS, Step("to go on regardless, remove the label shoal.quorum")),
+    steps=(SEE_TASKS, RemedyStep("to go on regardless, remove the label shoal.quorum")),
     explained_by=(FEW_TASKS,), effect="an update, a drain or scaling down of {name} waits",
     over="nothing waits for the members of service {name} any more", key="{id}/waiting", may_pass=True)
 FEW_MEMBERS = Cause("few-members", kinds.MEMBERS, "service {name} has too few members to survive a failure",
-    meaning="A quorum has fewer than three members.", steps=(Step("", "shoal service scale {name}=3"),), severity=RISK)
+    meaning="A quorum has fewer than three members.",
+    steps=(RemedyStep("", "shoal service scale {name}=3"),), severity=RISK)
 CROWDED_MEMBERS = Cause("crowded-members", kinds.MEMBERS, "service {name} has several members on node {node}",
     meaning="The loss of one node would cost a quorum several members.",
-    steps=(Step("move one to a free node"), Step("run", "shoal volume move {volume} {free_node}")), severity=RISK)
+    steps=(RemedyStep("move one to a free node"),
+           RemedyStep("run", "shoal volume move {volume} {free_node}")), severity=RISK)
 NO_PRIMARY = Cause("no-primary", kinds.PRIMARY,
     "service {name} has no primary, so its clients get no answer: no ready task passes shoal.primary",
     meaning="No ready task passes the check in `shoal.primary`, so the service's name leads nowhere.",
-    steps=(SEE_LOGS, Step("try the command in each task")), explained_by=(NO_TASKS,), visitors=NO_ANSWER,
+    steps=(SEE_LOGS, RemedyStep("try the command in each task")), explained_by=(NO_TASKS,), visitors=NO_ANSWER,
     over="service {name} has a primary again", may_pass=True)
 EXPOSED = Cause("exposed", kinds.EXPOSED,
     "service {name} publishes {ports} ({database}) to everybody, past the hosts' firewalls",
     meaning="A service publishes the port of a database on all addresses, or on a public one.",
-    steps=(Step("if a firewall in front of the hosts closes it:", "shoal finding accept exposed {name}"),),
+    steps=(RemedyStep("if a firewall in front of the hosts closes it:", "shoal finding accept exposed {name}"),),
     severity=RISK)
 SENT_REPOSITORY = Cause("sent-repository", kinds.GIT,
     "service {name} has a git repository at {paths}, and may serve its history and the token in its config",
     meaning="A mount has the project's `.git`, which Shoal 0.6 and earlier sent with small read-only mounts.",
-    steps=(Step("change any token or password that .git/config had where stack {stack} was deployed from, as in CI"),
-           Step("then deploy again with the current shoal command, which leaves .git out:", "shoal deploy {stack}"),
-           Step("if you send it on purpose:", "shoal finding accept git {name}")),
+    steps=(RemedyStep("change any token or password that .git/config had where stack {stack} was deployed from, "
+                      "as in CI"),
+           RemedyStep("then deploy again with the current shoal command, which leaves .git out:",
+                      "shoal deploy {stack}"),
+           RemedyStep("if you send it on purpose:", "shoal finding accept git {name}")),
     severity=RISK)
 
 # -- routes
@@ -334,7 +342,7 @@ SENT_REPOSITORY = Cause("sent-repository", kinds.GIT,
 _ROUTE_OVER = _ROUTE + " no longer fails"
 ROUTE_WITHOUT_TASKS = Cause("route-without-tasks", kinds.ROUTE, _ROUTE + ": it has no task",
     meaning="A route has no task, and doesn't sleep.",
-    steps=(Step("", "shoal service scale {stopped}=1"), SEE_TASKS, Step("or remove the route")),
+    steps=(RemedyStep("", "shoal service scale {stopped}=1"), SEE_TASKS, RemedyStep("or remove the route")),
     explained_by=(NO_TASKS, CRASHES), visitors=NO_ANSWER, over=_ROUTE_OVER, check="{route}", may_pass=True)
 CLOSED_PORT = Cause("closed-port", kinds.ROUTE, _ROUTE + ": {tasks} no connections on port {port}",
     meaning="A task doesn't listen on its route's port, or has closed a published one. A health check lets the swarm "
@@ -346,13 +354,13 @@ FAILING_REQUESTS = Cause("failing-requests", kinds.ROUTE,
     meaning="Most requests fail, and at least three. Or for a minute, at least ten requests and 5% of all "
     "(`--https-error-share`) or most of one task's have failed. It is over when requests succeed or the service is "
     "updated. The statuses 501 and 505 don't count, because they describe the request.",
-    steps=(SEE_LOGS, Step("list the requests with", "shoal route logs --failed")),
+    steps=(SEE_LOGS, RemedyStep("list the requests with", "shoal route logs --failed")),
     explained_by=(CRASHES, BROKEN_PATH), effect="{share} requests to {name} fail", visitors=ERRORS,
     over=_ROUTE_OVER, check="{route}", has_own_incident=True)
 HANGING_TASK = Cause("hanging-task", kinds.ROUTE,
     _ROUTE + ": requests to {tasks} get no answer, so the route prefers the other tasks",
     meaning="One task has left requests unanswered for 30 seconds, while others answer.",
-    steps=(SEE_LOGS, Step("replace its tasks with", "shoal service update --force {to_restart}")),
+    steps=(SEE_LOGS, RemedyStep("replace its tasks with", "shoal service update --force {to_restart}")),
     explained_by=(BROKEN_PATH,), effect="some requests to {name} get no answer",
     over="no task of service {name} hangs any more", check="{route}", key="{id}/{topic}", may_pass=True)
 BROKEN_ROUTE = Cause("broken-route", kinds.ROUTE, _ROUTE + ": it refuses everybody: {why}",
@@ -360,32 +368,33 @@ BROKEN_ROUTE = Cause("broken-route", kinds.ROUTE, _ROUTE + ": it refuses everybo
     visitors=NO_ANSWER, over=_ROUTE_OVER, check="{route}", may_pass=True)
 MAINTENANCE = Cause("maintenance", kinds.ROUTE, _ROUTE + ": it shows the maintenance page",
     meaning="A route shows its maintenance page.",
-    steps=(Step("end that with", "shoal service update --https-maintenance false {name}"),),
+    steps=(RemedyStep("end that with", "shoal service update --https-maintenance false {name}"),),
     severity=RISK, check="{route}")
 TAKEN_ROUTE = Cause("taken-route", kinds.ROUTE,
     "route {address} of service {name}: service {owner} had this route first",
-    meaning="An older service has the same route.", steps=(Step("give it another"),),
+    meaning="An older service has the same route.", steps=(RemedyStep("give it another"),),
     severity=RISK, check="route {address}", key="{id}/{address}")
 SLOW_ROUTE = Cause("slow-route", kinds.SLOW,
     "route {address} of service {name}: it is slow: {slow} of {answers} timed answers took 5 s or more",
     meaning="For a minute, half of a route's answers, and at least ten, have taken 5 seconds or more to begin.",
-    steps=(Step("list them with", "shoal route logs"),
-           Step("if they are long polls, run", "shoal finding accept slow {name}")),
+    steps=(RemedyStep("list them with", "shoal route logs"),
+           RemedyStep("if they are long polls, run", "shoal finding accept slow {name}")),
     severity=RISK, check="route {address}", key="{id}/{address}", may_pass=True)
 HIDDEN_SITE = Cause("hidden-site", kinds.ROUTE, "proxy {proxy} on {proxy_nodes} can't find service {name} on {nodes}: "
     "docker.sock shows only the containers of one node",
     meaning="A proxy that reads containers' labels runs on another node than a site.",
-    steps=(Step("bring both to one node: move a volume, add a constraint, or", "shoal service update --force {name}"),
-           Step("or remove the proxy, and {use_routes}")),
+    steps=(RemedyStep("bring both to one node: move a volume, add a constraint, or",
+                      "shoal service update --force {name}"),
+           RemedyStep("or remove the proxy, and {use_routes}")),
     over="service {name} is no longer hidden from its proxy", key="{id}/proxy", may_pass=True)
 BAD_CERTIFICATE = Cause("bad-certificate", kinds.CERTIFICATE, "certificate of {name}: {why}",
     meaning="An order for a route's certificate has failed, or a certificate is invalid or about to expire.",
-    steps=(Step("wait for its order, or", "shoal route renew {ordered}"),),
+    steps=(RemedyStep("wait for its order, or", "shoal route renew {ordered}"),),
     over="the certificate of {name} no longer fails", check="certificate of {name}")
 BROKEN_GATEWAY = Cause("broken-gateway", kinds.GATEWAY, "node {name} doesn't serve all routes: {why}",
     meaning="A node's HAProxy is missing, can't start, doesn't answer or is at its limit of connections. Or the node's "
     "version has no routes.",
-    steps=(_DOCTOR, Step("{outlook}")),
+    steps=(_DOCTOR, RemedyStep("{outlook}")),
     over="the gateway of node {name} no longer fails", check="routes on {name}", may_pass=True, fails_doctor=True)
 # fmt: on
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from shoal.model.base import Struct
-from shoal.model.status.remedies import Step
+from shoal.model.status.remedies import RemedyStep
 
 # Only a failure makes commands fail and is sent to the webhook.
 FAILURE, UNKNOWN, RISK = "failure", "unknown", "risk"
@@ -22,7 +22,7 @@ class Summary(Struct):
 
     visitors: str = ""
     effects: tuple[str, ...] = ()
-    steps: tuple[Step, ...] = ()
+    steps: tuple[RemedyStep, ...] = ()
     outages: tuple[str, ...] = ()
 
 
@@ -81,7 +81,7 @@ class Finding(Struct):
     has_exact_start: bool = False
     cause: str = ""
     effect: str = ""
-    steps: tuple[Step, ...] = ()
+    steps: tuple[RemedyStep, ...] = ()
     down_node_id: str = ""
     summary: Summary | None = None
 

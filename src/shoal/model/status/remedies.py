@@ -19,7 +19,7 @@ class Loss(IntEnum):
     EVERYTHING = 2
 
 
-class Step(NamedTuple):
+class RemedyStep(NamedTuple):
     """What a person does or reads, and the command that the text leads up to."""
 
     text: str
@@ -27,20 +27,20 @@ class Step(NamedTuple):
     loss: Loss = Loss.NOTHING
 
 
-def as_prose(steps: Iterable[Step]) -> str:
+def as_prose(steps: Iterable[RemedyStep]) -> str:
     """Return a remedy in one line, as programs and earlier versions read it."""
     return "; ".join(map(_clause, steps))
 
 
-def _clause(step: Step) -> str:
+def _clause(step: RemedyStep) -> str:
     is_bare = not step.command or step.text.endswith(":")
     return f"{step.text} {step.command if is_bare else f'`{step.command}`'}".strip()
 
 
-def steps_in(prose: str) -> tuple[Step, ...]:
+def steps_in(prose: str) -> tuple[RemedyStep, ...]:
     """Return the steps of a remedy that was sent in one line, as nodes of all versions send those of their checks."""
     clauses = ((each, _COMMAND.search(each)) for each in re.split(r"; (?=[^`]*(?:`[^`]*`[^`]*)*$)", prose) if each)
     return tuple(
-        Step(clause[: found.start()].strip(), found[1] or found[2]) if found else Step(clause)
+        RemedyStep(clause[: found.start()].strip(), found[1] or found[2]) if found else RemedyStep(clause)
         for clause, found in clauses
     )

@@ -15,7 +15,7 @@ from urllib.parse import quote
 
 import msgspec
 
-from shoal.model.route_steps import IDENTITY_HEADERS, ForwardAuth, Maintenance, Step
+from shoal.model.route_steps import IDENTITY_HEADERS, ForwardAuth, Maintenance, RouteStep
 
 # HAProxy silently cuts a line of a map's file at 16 KB, whatever its buffer size is
 PART_BYTES = 8000
@@ -35,7 +35,7 @@ def escaped(value: object) -> str:
 
 
 @lru_cache(maxsize=1024)
-def encode(steps: tuple[Step, ...]) -> tuple[str, dict[str, str]]:
+def encode(steps: tuple[RouteStep, ...]) -> tuple[str, dict[str, str]]:
     """Return the key of the steps, and all their entries. Raises ValueError."""
     entries, encoded = {}, []
     for step in steps:

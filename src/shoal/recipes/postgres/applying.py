@@ -11,7 +11,7 @@ from shoal.recipes.postgres.peers import Etcd, ask, reports
 from shoal.recipes.postgres.programs import comes_true, say
 from shoal.recipes.postgres.records import NOTE, Failure, Order, Report, Wish
 from shoal.recipes.postgres.serving import HISTORY_KEY
-from shoal.recipes.postgres.steps import Step, next_step, served_history
+from shoal.recipes.postgres.steps import RecipeStep, next_step, served_history
 from shoal.recipes.postgres.task import SLOTS, Task
 
 POLL_SECONDS = 1
@@ -23,13 +23,13 @@ HEAD_START_SECONDS = 300
 
 def apply(task: Task, wish: Wish) -> None:
     """Order one step after the other, until the database is as the file says."""
-    step: Step | None = None
+    step: RecipeStep | None = None
     verifiers = {name: verifier_of(task, name, password) for name, password in task.role_passwords.items()}
     wish, began_at = replace(wish, verifiers=verifiers), time.time()
     first = served_history(reports(task))
-    while step != Step.FINISH:
+    while step != RecipeStep.FINISH:
         before, (step, slot) = step, _await_turn(task, wish)
-        if before == step == Step.GROW:
+        if before == step == RecipeStep.GROW:
             comes_true(lambda: any(each.is_primary for each in reports(task)), PATIENCE_SECONDS, POLL_SECONDS)
             raise Failure(
                 "the server didn't start as one of three members, and goes on alone: "
@@ -40,7 +40,7 @@ def apply(task: Task, wish: Wish) -> None:
         try:
             _order(task, slot, wish)
         except Failure:
-            if step == Step.UPGRADE and comes_true(
+            if step == RecipeStep.UPGRADE and comes_true(
                 lambda: _are_ready(task, wish.members), PATIENCE_SECONDS, POLL_SECONDS
             ):
                 say("the database serves as before")
@@ -53,10 +53,10 @@ def apply(task: Task, wish: Wish) -> None:
 
 
 def _are_ready(task: Task, members: int) -> bool:
-    return not member_obstacle(reports(task, SLOTS[:members]), Step.FINISH, members, task.fingerprint)
+    return not member_obstacle(reports(task, SLOTS[:members]), RecipeStep.FINISH, members, task.fingerprint)
 
 
-def _await_turn(task: Task, wish: Wish) -> tuple[Step, int]:
+def _await_turn(task: Task, wish: Wish) -> tuple[RecipeStep, int]:
     deadline, told = time.monotonic() + PATIENCE_SECONDS, ""
     while True:
         found = reports(task, SLOTS[: wish.members])
@@ -68,7 +68,7 @@ def _await_turn(task: Task, wish: Wish) -> tuple[Step, int]:
         is_copying = any(each.is_primary for each in found) and not all(
             each.has_data or each.waits_because for each in found
         )
-        if any(each.is_busy for each in found) or (is_copying and step != Step.GROW):
+        if any(each.is_busy for each in found) or (is_copying and step != RecipeStep.GROW):
             deadline = time.monotonic() + PATIENCE_SECONDS
         if time.monotonic() > deadline:
             raise Failure(f"{obstacle}; see `shoal service logs {task.service}`, and deploy again")
@@ -78,10 +78,10 @@ def _await_turn(task: Task, wish: Wish) -> tuple[Step, int]:
         time.sleep(POLL_SECONDS)
 
 
-def member_obstacle(found: list[Report], step: Step, members: int, fingerprint: str) -> str:
+def member_obstacle(found: list[Report], step: RecipeStep, members: int, fingerprint: str) -> str:
     """Return why the members can't take a step yet."""
     served, majority = served_history(found), members // 2 + 1
-    needed = members if served is None or step in (Step.GROW, Step.UPGRADE) else majority
+    needed = members if served is None or step in (RecipeStep.GROW, RecipeStep.UPGRADE) else majority
     if len(found) < needed:
         return f"{len(found)} of {members} members answer"
     if any(each.is_busy for each in found):
@@ -90,7 +90,7 @@ def member_obstacle(found: list[Report], step: Step, members: int, fingerprint: 
     is_growing = served is not None and served.members < members
     if not is_growing and any(each.fingerprint != fingerprint for each in found):
         return "not all members have the new settings"
-    if step not in (Step.FINISH, Step.UPGRADE):
+    if step not in (RecipeStep.FINISH, RecipeStep.UPGRADE):
         return ""
     ready = [each for each in found if each.is_ready and each.history == served]
     if len(ready) >= needed and any(each.is_primary for each in ready):

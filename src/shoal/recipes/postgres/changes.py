@@ -14,7 +14,7 @@ from shoal.recipes.postgres.roles import set_roles
 from shoal.recipes.postgres.server import PORT
 from shoal.recipes.postgres.serving import GROWING, Serving
 from shoal.recipes.postgres.space import check_standbys, size_bytes, sparing_disk
-from shoal.recipes.postgres.steps import Step, next_step
+from shoal.recipes.postgres.steps import RecipeStep, next_step
 from shoal.recipes.postgres.storage.archive import RivalWriter, Source, find_source
 from shoal.recipes.postgres.task import Task
 
@@ -30,14 +30,14 @@ def take_step(task: Task, serving: Serving, wish: Wish) -> None:
         raise Failure("the data is gone, and the archive is empty: correct the archive's secret", "archive")
     step = next_step(current, served is not None, wish)
     say(step.value)
-    if step == Step.FINISH:
+    if step == RecipeStep.FINISH:
         accounts.check_accounts(task, PORT)
         accounts.set_passwords(task, PORT)
         accounts.create_extensions(wish.extensions, task.settings.database, PORT)
         set_roles(task, wish.roles, wish.verifiers)
         if wish.members > 1:
             serving.patroni.lower_limits()
-    elif step == Step.GROW and served is not None:
+    elif step == RecipeStep.GROW and served is not None:
         check_standbys(serving.others(), size_bytes(volume.directory_of(served)))
         serving.begin_change(wish.members)
         # until a second member has copied the data, rows are acknowledged as before
@@ -46,8 +46,8 @@ def take_step(task: Task, serving: Serving, wish: Wish) -> None:
         serving.switch(replace(served, members=wish.members))
     else:
         new = _new_history(task, served, wish)
-        if current is not None and step in (Step.RECOVER, Step.UPGRADE):
-            new = replace(new, origin=current.origin, is_recovery=step == Step.RECOVER)
+        if current is not None and step in (RecipeStep.RECOVER, RecipeStep.UPGRADE):
+            new = replace(new, origin=current.origin, is_recovery=step == RecipeStep.RECOVER)
             wish = Wish(version=wish.version)
         serving.begin_change(new.members)
         _replace_history(task, serving, step, wish, new)
@@ -93,7 +93,7 @@ def _new_history(task: Task, served: History | None, wish: Wish) -> History:
     )
 
 
-def _replace_history(task: Task, serving: Serving, step: Step, wish: Wish, new: History) -> None:
+def _replace_history(task: Task, serving: Serving, step: RecipeStep, wish: Wish, new: History) -> None:
     old, provenance = serving.history, ""
 
     def sparing_disks(needed_bytes: int) -> contextlib.AbstractContextManager[None]:
@@ -103,13 +103,13 @@ def _replace_history(task: Task, serving: Serving, step: Step, wish: Wish, new: 
 
     with contextlib.ExitStack() as cleanup, contextlib.ExitStack() as pause:
         cleanup.callback(_discard, task, new)
-        if step == Step.UPGRADE and old is not None:
+        if step == RecipeStep.UPGRADE and old is not None:
             with sparing_disks(size_bytes(volume.directory_of(old))):
                 upgrade = drafts.Upgrade(task, volume.directory_of(old), old.version, new)
                 upgrade.check_while_serving()
                 pause.enter_context(serving.paused(old))
                 upgrade.convert(keeps_old=True)
-        elif step in (Step.CREATE, Step.IMPORT):
+        elif step in (RecipeStep.CREATE, RecipeStep.IMPORT):
             with sparing_disks(importing.source_bytes(task, wish) if wish.imported else 0):
                 provenance = _create(task, wish, new)
         else:

@@ -11,7 +11,7 @@ from shoal.recipes.postgres.peers import TIMEOUT_SECONDS, reports
 from shoal.recipes.postgres.programs import say
 from shoal.recipes.postgres.records import FROM_VOLUME, Failure, History, Report, Wish
 from shoal.recipes.postgres.server import DRAFT_PORT, MEMBER_ROLE, PORT, initialize, member_login, private_server, query
-from shoal.recipes.postgres.steps import Step, next_step, served_history
+from shoal.recipes.postgres.steps import RecipeStep, next_step, served_history
 from shoal.recipes.postgres.storage.archive import RivalWriter, find_source
 from shoal.recipes.postgres.task import Task
 from shoal.recipes.postgres.volume import SCRATCH, remove
@@ -29,14 +29,14 @@ def check(task: Task, wish: Wish) -> None:
     step = next_step(current, served is not None, wish)
     if served is None and current is not None and not any(each.is_busy for each in found):
         _check_succession(task, current, step)
-    is_changed = step != Step.FINISH or any(each.fingerprint != task.fingerprint for each in found)
+    is_changed = step != RecipeStep.FINISH or any(each.fingerprint != task.fingerprint for each in found)
     if is_changed:
         task.archive.ages()
         for primary in (each for each in found if each.is_primary):
             _check_with_primary(task, primary, step)
-    if step == Step.RESTORE:
+    if step == RecipeStep.RESTORE:
         find_source(task.bucket, task.service, wish)
-    elif step == Step.IMPORT:
+    elif step == RecipeStep.IMPORT:
         _check_import(task, wish)
     if wish.extensions or (is_changed and task.settings.parameters):
         _try_settings(task, wish.version, wish.extensions, as_standby=is_changed and wish.members > 1)
@@ -45,10 +45,10 @@ def check(task: Task, wish: Wish) -> None:
         _try_settings(task, served.version, (), as_standby=wish.members > 1)
 
 
-def _check_succession(task: Task, latest: History, step: Step) -> None:
+def _check_succession(task: Task, latest: History, step: RecipeStep) -> None:
     task.archive.backups(latest)
     try:
-        if step == Step.RECOVER and _is_listening(task.former_host):
+        if step == RecipeStep.RECOVER and _is_listening(task.former_host):
             raise RivalWriter(
                 f"the archive has earlier data of {task.service}, which would replace that of the running service: "
                 f"write generation: {latest.generation + 1}",
@@ -83,7 +83,7 @@ def _check_import(task: Task, wish: Wish) -> None:
         importing.check_space_of_former(task)
 
 
-def _check_with_primary(task: Task, primary: Report, step: Step) -> None:
+def _check_with_primary(task: Task, primary: Report, step: RecipeStep) -> None:
     """Refuse the settings that work on an empty database, but not on this one."""
     login, parameters = member_login(task, task.host(primary.slot)), task.settings.parameters
     try:
@@ -95,7 +95,7 @@ def _check_with_primary(task: Task, primary: Report, step: Step) -> None:
         say(f"the primary can't be asked about its settings: {failure}")
         return
     ignored = ", ".join(sorted(set(altered).intersection(SHARED_PARAMETERS)))
-    if step == Step.GROW and ignored:
+    if step == RecipeStep.GROW and ignored:
         raise Failure(
             f"three members would ignore ALTER SYSTEM for {ignored}: write that in parameters, "
             "and deploy it with members: 1 first",

@@ -8,7 +8,7 @@ from enum import Enum
 from shoal.recipes.postgres.records import FROM_NOTHING, Failure, History, Report, Wish
 
 
-class Step(Enum):
+class RecipeStep(Enum):
     CREATE = "creating an empty database"
     IMPORT = "importing"
     RESTORE = "restoring"
@@ -18,16 +18,16 @@ class Step(Enum):
     FINISH = "setting the passwords and the extensions"
 
 
-def next_step(current: History | None, has_data: bool, wish: Wish) -> Step:
+def next_step(current: History | None, has_data: bool, wish: Wish) -> RecipeStep:
     """`current`: the members' history or, if none has data, the archive's. Raises Failure."""
     if current is None or wish.generation > current.generation:
         if wish.source == FROM_NOTHING:
-            return Step.CREATE
+            return RecipeStep.CREATE
         if wish.origin:
-            return Step.IMPORT if wish.imported else Step.RESTORE
+            return RecipeStep.IMPORT if wish.imported else RecipeStep.RESTORE
         if wish.generation > 1:
             raise Failure(f"generation {wish.generation} doesn't exist yet: add at, from or import", "generation")
-        return Step.CREATE
+        return RecipeStep.CREATE
     if wish.generation < current.generation:
         raise Failure(
             f"the file is outdated: the database is at generation {current.generation} ({current.origin}). "
@@ -42,12 +42,12 @@ def next_step(current: History | None, has_data: bool, wish: Wish) -> Step:
         )
     check_version(current, wish)
     if not has_data:
-        return Step.RECOVER
+        return RecipeStep.RECOVER
     if wish.members < current.members:
         raise Failure(f"the database has {current.members} members: write members: {current.members}", "members")
     if wish.members > current.members:
-        return Step.GROW
-    return Step.UPGRADE if wish.version > current.version else Step.FINISH
+        return RecipeStep.GROW
+    return RecipeStep.UPGRADE if wish.version > current.version else RecipeStep.FINISH
 
 
 def check_version(history: History, wish: Wish) -> None:

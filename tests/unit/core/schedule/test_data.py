@@ -10,7 +10,7 @@ from shoal.core.data.volumes.records import plan_volume_list
 from shoal.core.services.data_sources import reported_volumes, sources_of
 from shoal.core.services.earlier_versions import check_managers_know
 from shoal.core.services.stateful import overlap_warning
-from shoal.core.status.checks import as_check
+from shoal.core.status.doctor.finding_lines import as_check
 from shoal.core.validation.swarm import prepare_cluster
 from shoal.errors import InvalidArgument
 from shoal.model.actions import PatchNode, PatchTask, Remove, Replace

@@ -4,7 +4,6 @@ import re
 
 import pytest
 
-from shoal.core.status.checks import as_check
 from shoal.core.status.doctor.diagnosis import (
     BRIDGE,
     EGRESS_HOOK,
@@ -17,6 +16,7 @@ from shoal.core.status.doctor.diagnosis import (
     examine_swarm,
     is_good,
 )
+from shoal.core.status.doctor.finding_lines import as_check
 from shoal.model.base import replace
 from shoal.model.containers.runtimes import Runtime, Runtimes
 from shoal.model.status.diagnosis import (

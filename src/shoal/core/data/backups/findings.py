@@ -21,7 +21,7 @@ from shoal.model.backups import BACKUPS, BackupState
 from shoal.model.findings import causes
 from shoal.model.status.diagnosis import GOOD, CheckResult
 from shoal.model.status.finding import FAILURE, RISK, Finding
-from shoal.model.status.remedies import Step
+from shoal.model.status.remedies import RemedyStep
 
 # how long a backup may take, or wait for others
 OVERDUE_NS = 2 * 3600 * SECOND_NS
@@ -44,7 +44,7 @@ def _hold_findings(view: SwarmView) -> Iterator[Finding]:
     if is_rehearsal(view):
         yield causes.REHEARSED_SWARM.about("swarm")
     elif (first := next(subjects(view), None)) is not None:
-        step = Step("if this swarm replaces it, restore the volumes, then:", first.backup_command)
+        step = RemedyStep("if this swarm replaces it, restore the volumes, then:", first.backup_command)
         yield causes.HELD_BACKUPS.about("swarm", advice=[step])
 
 
@@ -113,7 +113,7 @@ def _finding(subject: Subject, state: BackupState, now_ns: int) -> Finding | Non
         what=what,
         why=cause,
         check=_check(subject),
-        advice=[Step(f"{advice}:", subject.backup_command)],
+        advice=[RemedyStep(f"{advice}:", subject.backup_command)],
         is_risk=severity == RISK,
         services=(subject.name,) if subject.slot else (),
     )

@@ -37,7 +37,7 @@ from shoal.model.findings import causes
 from shoal.model.objects import Service, node_name
 from shoal.model.specs import ServiceSpec
 from shoal.model.status.finding import Finding
-from shoal.model.status.remedies import Step
+from shoal.model.status.remedies import RemedyStep
 
 VOLUME, FOLDER, ANONYMOUS, REMOTE = "volume", "folder", "anonymous", "remote"
 # why data has no backup
@@ -50,12 +50,12 @@ UNNAMED = "lost with its task"
 NOT_REPLICATED = "of a job or global service"
 NOT_PORTABLE = "not a plain volume or folder"
 _REMEDIES = {
-    NO_BACKUP: Step("to back up all data:", "shoal swarm update --backup-repository SECRET --backup-all"),
-    LEFT_OUT: Step("back it up by hand, which saves it or says why not"),
-    ONLY_DUMP: Step("back up the files instead, unless the dump has this data"),
-    UNNAMED: Step(NAMING),
-    NOT_REPLICATED: Step("mount it in a replicated service that is backed up"),
-    NOT_PORTABLE: Step("mount a volume without options or a folder instead, or back it up by other means"),
+    NO_BACKUP: RemedyStep("to back up all data:", "shoal swarm update --backup-repository SECRET --backup-all"),
+    LEFT_OUT: RemedyStep("back it up by hand, which saves it or says why not"),
+    ONLY_DUMP: RemedyStep("back up the files instead, unless the dump has this data"),
+    UNNAMED: RemedyStep(NAMING),
+    NOT_REPLICATED: RemedyStep("mount it in a replicated service that is backed up"),
+    NOT_PORTABLE: RemedyStep("mount a volume without options or a folder instead, or back it up by other means"),
 }
 
 

@@ -44,7 +44,7 @@ from shoal.model.findings import causes
 from shoal.model.objects import Service, Task, node_name
 from shoal.model.states import TaskState
 from shoal.model.status.finding import Finding
-from shoal.model.status.remedies import Step, steps_in
+from shoal.model.status.remedies import RemedyStep, steps_in
 from shoal.model.status.waits import WaitKind
 
 
@@ -135,7 +135,7 @@ def _waiting(view: SwarmView, service: Service, slot: int, tasks: list[Task], wa
         wait, home_id = wait_of(task), task.awaited_node_id
         if wait is not None and home_id and needs_person(wait):
             snapshot = last_snapshot(view, service, slot)
-            steps = [Step("make that node usable again"), *wait_steps(wait)]
+            steps = [RemedyStep("make that node usable again"), *wait_steps(wait)]
             if snapshot is not None:
                 steps += restore_elsewhere(view, service, slot, snapshot, home_id)
             advice = with_backup(steps, snapshot, wall_ns)
@@ -150,7 +150,7 @@ def _left_behind(view: SwarmView, homes: Homes, service: Service, slot: int, tas
     started = (task for task in tasks if task.is_wanted and task.status.state >= TaskState.STARTING)
     notices = [f"task {name}.{slot} {task.data_notice}" for task in started if task.data_notice]
     # the text and the remedy, by what was left
-    losses: dict[str, tuple[str, list[Step]]] = {}
+    losses: dict[str, tuple[str, list[RemedyStep]]] = {}
     for source in sources_of(service.spec, service.id, slot):
         if not is_volume_name(source.name):
             continue
@@ -163,14 +163,14 @@ def _left_behind(view: SwarmView, homes: Homes, service: Service, slot: int, tas
                 f"its earlier data is on node {there}"
             )
             remedy = [
-                Step("to go back to that data:", _way_back(view, service, source.name, node_id)),
-                Step(f"then remove the copy on {here}"),
+                RemedyStep("to go back to that data:", _way_back(view, service, source.name, node_id)),
+                RemedyStep(f"then remove the copy on {here}"),
                 *removal_steps(f"to give it up, on {there}:", source.name),
             ]
             losses[f"{source.name}/{node_id}"] = (notices[-1] if notices else f"data of {name}.{slot}: {text}", remedy)
     if notices and not losses:
-        accept = Step("if the present data is right,", f"shoal service update --force {name}")
-        losses["notice"] = (notices[-1], [Step("copy the data or restore a backup"), accept])
+        accept = RemedyStep("if the present data is right,", f"shoal service update --force {name}")
+        losses["notice"] = (notices[-1], [RemedyStep("copy the data or restore a backup"), accept])
     since_ns = max((task.meta.created_at_ns for task in tasks if task.data_notice), default=0)
     is_risk = STATEFUL.of(service.spec.labels) is False
     return [

@@ -18,7 +18,7 @@ from shoal.language.texts import age_text
 from shoal.lib.units import DAY_NS, SECOND_NS, format_time
 from shoal.model.backups import BACKUPS, Snapshot
 from shoal.model.objects import Node, Service
-from shoal.model.status.remedies import Loss, Step
+from shoal.model.status.remedies import Loss, RemedyStep
 
 
 def last_snapshot(view: SwarmView, service: Service, slot: int, source: str = "") -> Snapshot | None:
@@ -33,7 +33,7 @@ def last_snapshot(view: SwarmView, service: Service, slot: int, source: str = ""
     return max(found, key=lambda snapshot: snapshot.at_ns, default=None)
 
 
-def with_backup(steps: Iterable[Step], snapshot: Snapshot | None, wall_ns: int) -> Iterator[Step]:
+def with_backup(steps: Iterable[RemedyStep], snapshot: Snapshot | None, wall_ns: int) -> Iterator[RemedyStep]:
     """Say what a restore costs, and don't offer to start without data that has a backup."""
     for step in steps:
         if step.loss == Loss.SINCE_BACKUP:
@@ -44,7 +44,9 @@ def with_backup(steps: Iterable[Step], snapshot: Snapshot | None, wall_ns: int) 
             yield step
 
 
-def restore_elsewhere(view: SwarmView, service: Service, slot: int, snapshot: Snapshot, home_id: str) -> Iterator[Step]:
+def restore_elsewhere(
+    view: SwarmView, service: Service, slot: int, snapshot: Snapshot, home_id: str
+) -> Iterator[RemedyStep]:
     """Name the least busy node that can take the slot."""
     home = view.node(home_id) or Node(id=home_id)
     targets = [target for target in drain_targets(view, service, slot, home) if not is_down(target)]
@@ -56,8 +58,8 @@ def restore_elsewhere(view: SwarmView, service: Service, slot: int, snapshot: Sn
         node = node_reference(view, min(targets, key=load))
     else:
         node = "NODE"
-        yield Step("no other node can take it: add one, change its constraints, or remove an old copy")
-    yield Step("", shlex.join(["shoal", "volume", "restore", "--node", node, snapshot.volume]), Loss.SINCE_BACKUP)
+        yield RemedyStep("no other node can take it: add one, change its constraints, or remove an old copy")
+    yield RemedyStep("", shlex.join(["shoal", "volume", "restore", "--node", node, snapshot.volume]), Loss.SINCE_BACKUP)
 
 
 def _backup_text(snapshot: Snapshot, wall_ns: int) -> str:

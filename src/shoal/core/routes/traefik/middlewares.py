@@ -22,7 +22,7 @@ from shoal.model.route_steps import (
     RateLimit,
     Redirect,
     RewritePath,
-    Step,
+    RouteStep,
     Sticky,
     StripPrefix,
 )
@@ -115,7 +115,7 @@ def _below(settings: Settings, prefix: str) -> Settings:
     return {key.removeprefix(prefix): settings.pop(key) for key in sorted(settings) if key.startswith(prefix)}
 
 
-def _headers(settings: Settings) -> Iterator[Step]:
+def _headers(settings: Settings) -> Iterator[RouteStep]:
     response = _below(settings, "customresponseheaders.")
     response |= dict(header for key, header in _SWITCHED_HEADERS.items() if _is_on(settings, key))
     response |= {name: value for key, name in _TEXT_HEADERS.items() if (value := settings.pop(key, ""))}
@@ -142,7 +142,7 @@ def _cors_headers(settings: Settings, *names: str) -> Settings:
     return {f"access-control-{name}": ",".join(items) for name, items in found.items() if items}
 
 
-def _basic_auth(settings: Settings) -> Iterator[Step]:
+def _basic_auth(settings: Settings) -> Iterator[RouteStep]:
     yield HashedLogin(
         users=tuple(map(_user, words(settings.pop("users")))),
         realm=matching(r"[ !#-\[\]-~]*", "{} is not a realm")(settings.pop("realm", "traefik")),
@@ -151,7 +151,7 @@ def _basic_auth(settings: Settings) -> Iterator[Step]:
     )
 
 
-def _forward_auth(settings: Settings) -> Iterator[Step]:
+def _forward_auth(settings: Settings) -> Iterator[RouteStep]:
     yield replace(
         parse_forward_auth(settings.pop("address")),
         identity_headers=_names(settings, "authresponseheaders"),
@@ -160,7 +160,7 @@ def _forward_auth(settings: Settings) -> Iterator[Step]:
     )
 
 
-def _rate_limit(settings: Settings) -> Iterator[Step]:
+def _rate_limit(settings: Settings) -> Iterator[RouteStep]:
     period = settings.pop("period", "1s")
     period_ns = duration_ns("1ms")(f"{period}s" if period.isdecimal() else period)
     average, burst = (whole_number(settings.pop(key, "0")) for key in ("average", "burst"))
@@ -168,7 +168,7 @@ def _rate_limit(settings: Settings) -> Iterator[Step]:
         yield RateLimit(per_second=average * SECOND_NS / period_ns, burst=max(1, burst))
 
 
-def _buffering(settings: Settings) -> Iterator[Step]:
+def _buffering(settings: Settings) -> Iterator[RouteStep]:
     if settings.get("maxresponsebodybytes") == "0":
         del settings["maxresponsebodybytes"]
     if (max_bytes := whole_number(settings.pop("maxrequestbodybytes", "0"))) > 0:
@@ -198,29 +198,29 @@ def _substitution(settings: Settings) -> tuple[str, str]:
     return f"^(.*?)({regex})(.*)$", f"{{1}}{template}{{{compiled.groups + 3}}}"
 
 
-def _redirect_regex(settings: Settings) -> Iterator[Step]:
+def _redirect_regex(settings: Settings) -> Iterator[RouteStep]:
     pattern, template = _substitution(settings)
     yield Redirect(pattern=pattern, template=template, is_permanent=_is_on(settings, "permanent"))
 
 
-def _replace_path_regex(settings: Settings) -> Iterator[Step]:
+def _replace_path_regex(settings: Settings) -> Iterator[RouteStep]:
     pattern, template = _substitution(settings)
     yield RewritePath(pattern=pattern, template=template.replace("?", "%3F"), header="x-replaced-path")
 
 
-def _replace_path(settings: Settings) -> Iterator[Step]:
+def _replace_path(settings: Settings) -> Iterator[RouteStep]:
     yield RewritePath(pattern="^", template=_path(settings.pop("path")), header="x-replaced-path")
 
 
-def _add_prefix(settings: Settings) -> Iterator[Step]:
+def _add_prefix(settings: Settings) -> Iterator[RouteStep]:
     yield RewritePath(pattern="^(.*)$", template=_path(settings.pop("prefix")) + "{1}")
 
 
-def _strip_prefix(settings: Settings) -> Iterator[Step]:
+def _strip_prefix(settings: Settings) -> Iterator[RouteStep]:
     yield StripPrefix(prefixes=tuple(map(_path, words(settings.pop("prefixes")))))
 
 
-def sticky_cookie(settings: Settings) -> Iterator[Step]:
+def sticky_cookie(settings: Settings) -> Iterator[RouteStep]:
     """Read and remove the `sticky` settings of a load balancer. Raises ValueError."""
     is_on = any([_is_on(settings, "sticky"), _is_on(settings, "sticky.cookie")])  # both must be removed
     if is_on or any(key.startswith("sticky.cookie.") for key in settings):
@@ -239,7 +239,7 @@ def sticky_cookie(settings: Settings) -> Iterator[Step]:
         )
 
 
-_READERS: dict[str, Callable[[Settings], Iterator[Step]]] = {
+_READERS: dict[str, Callable[[Settings], Iterator[RouteStep]]] = {
     "addprefix": _add_prefix,
     "basicauth": _basic_auth,
     "buffering": _buffering,

@@ -21,7 +21,7 @@ from shoal.model.findings.cause import CAUSES
 from shoal.model.records import RecordKind, RecordView
 from shoal.model.status import kinds
 from shoal.model.status.finding import RISK, UNKNOWN, Finding, Summary
-from shoal.model.status.remedies import Step, as_prose
+from shoal.model.status.remedies import RemedyStep, as_prose
 
 RAISED, FLAPPING, RESOLVED = "raised", "flapping", "resolved"
 # An alert flaps when it is raised for the third time within the window. It is then over only after the quiet time.
@@ -75,7 +75,7 @@ class Notification(Struct):
     error: str = ""
     # its output is read when the message is sent, so that no log is stored
     task_id: str = ""
-    steps: tuple[Step, ...] = ()
+    steps: tuple[RemedyStep, ...] = ()
 
 
 ENTRIES = RecordKind("alert", Entry)

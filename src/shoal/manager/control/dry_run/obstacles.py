@@ -12,7 +12,6 @@ from shoal.core.data.volumes.shared.second_writer_risk import writers_of_other_s
 from shoal.core.data.volumes.sharing import bound_paths
 from shoal.core.data.volumes.writers import second_writers
 from shoal.core.deployments.folder_versions import has_other_files
-from shoal.core.deployments.hidden_sites import proxy_remarks
 from shoal.core.deployments.migrations import completed_runs
 from shoal.core.networks.changes import Difference, network_changes
 from shoal.core.networks.encryption import with_encryption
@@ -24,6 +23,7 @@ from shoal.core.routes.admission import taken_routes
 from shoal.core.schedule.fit import Fit, plan_fit, release_tasks
 from shoal.core.services.earlier_versions import check_managers_know, earlier_manager, is_new_label
 from shoal.core.settings.service import DEVICES
+from shoal.core.status.hidden_sites import proxy_remarks
 from shoal.core.tasks.container_config import check_placeholders
 from shoal.core.validation.obstacles import (
     missing_devices,
