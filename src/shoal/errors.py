@@ -2,6 +2,8 @@
 
     ShoalError             500
     ├── InvalidArgument    400   bad input: names the field and the remedy
+    │   ├── InvalidLabel   400
+    │   └── NoBindSource   400
     ├── Unauthenticated    401
     │   └── WrongUnlockKey 401
     ├── Forbidden          403
@@ -20,7 +22,7 @@ omits it.
 
 from __future__ import annotations
 
-from typing import ClassVar
+from typing import ClassVar, Self
 
 
 class ShoalError(Exception):
@@ -37,6 +39,23 @@ class InvalidArgument(ShoalError):
     """Bad input."""
 
     status = 400
+
+
+class InvalidLabel(InvalidArgument):
+    """A label is refused. `brief` is for tables: the message without "service label" and without general advice."""
+
+    def __init__(self, message: str, label: str = "", brief: str = "") -> None:
+        super().__init__(message)
+        self.label = label
+        self.brief = brief or message
+
+    @classmethod
+    def of_service(cls, label: str, text: str) -> Self:
+        return cls(f"service label {label}: {text}", label, f"{label}: {text}")
+
+
+class NoBindSource(InvalidArgument):
+    """The source of a bind mount doesn't exist."""
 
 
 class Unauthenticated(ShoalError):

@@ -27,7 +27,7 @@ from shoal.model.base import replace
 from shoal.model.objects import Task, TaskStatus
 from shoal.model.routes import HTTP_PORT
 from shoal.model.specs import ServiceSpec
-from shoal.model.states import Lifetime
+from shoal.model.states import Lifetime, TaskCause
 
 # the pause between two polls, as a share of the time since the first
 POLL_SHARE = 0.02
@@ -78,7 +78,9 @@ class PortWatch:
             is_late = task.ports_timeout_ns is not None and waited_seconds * SECOND_NS >= task.ports_timeout_ns
             if not missing or is_late:
                 return
-            self._set_status(replace(self._task().status, message=waiting_message(missing, ports - awaited)))
+            others = ports - awaited
+            cause = TaskCause.LISTENS_ELSEWHERE if others else TaskCause.NOT_LISTENING
+            self._set_status(replace(self._task().status, message=waiting_message(missing, others), cause=cause))
             await asyncio.sleep(_pause_seconds(waited_seconds, MIN_WAITING_POLL_SECONDS))
 
     async def follow(self) -> None:

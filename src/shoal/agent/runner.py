@@ -35,10 +35,11 @@ from shoal.core.status.failed_tasks import failing_output
 from shoal.core.tasks.container_config import container_config, task_name
 from shoal.core.tasks.draining import any_active, drain_seconds
 from shoal.core.tasks.state_machine import Detail, Instruction, TaskEvent, advance, decide
+from shoal.core.tasks.status_causes import exit_cause
 from shoal.core.tasks.waits import (
     wait_message,
 )
-from shoal.errors import Conflict, NotFound, ShoalError
+from shoal.errors import Conflict, NoBindSource, NotFound, ShoalError
 from shoal.lib.backoff import Backoff
 from shoal.lib.supervise import cancel_and_wait
 from shoal.lib.units import SECOND_NS
@@ -56,7 +57,7 @@ from shoal.model.node_port import AttachResponse
 from shoal.model.objects import ContainerStatus, Revision, Task, TaskStatus
 from shoal.model.routes import HTTP_PORT
 from shoal.model.specs import PortConfig
-from shoal.model.states import Lifetime, TaskState
+from shoal.model.states import Lifetime, TaskCause, TaskState
 from shoal.network.free_ports import find_free_port
 
 _log = structlog.get_logger(__name__)
@@ -180,7 +181,7 @@ class TaskRunner:
                 # a failure of the disk, a subprocess or the kernel, not a refusal: try again while the task is wanted
                 delay = backoff.next_delay_seconds()
                 _log.exception("a step of a task failed, will retry", task=self.task.id, retry_seconds=delay)
-                self._set(replace(self.status, err=str(error), wait=None))
+                self._set(replace(self.status, err=str(error), cause="", wait=None))
                 await self._wait_for(self._desired_changed, delay)
 
     async def _step(self) -> bool:
@@ -220,7 +221,8 @@ class TaskRunner:
             await step()
         except ShoalError as error:
             _log.info("task refused", task=self.task.id, reason=error.message)
-            self._advance(TaskEvent.REFUSED, Detail(err=error.message))
+            cause = TaskCause.MISSING_BIND_SOURCE if isinstance(error, NoBindSource) else ""
+            self._advance(TaskEvent.REFUSED, Detail(err=error.message, cause=cause))
 
     # -- steps
 
@@ -369,9 +371,10 @@ class TaskRunner:
         has_lost_lease = self._parts.gates.has_run_out(self.task.id)
         self._is_blameless = self._is_blameless or has_lost_lease
         text = EXPIRED_TEXT if has_lost_lease else exit_text(exit_status, is_unhealthy)
+        cause = "" if has_lost_lease else exit_cause(exit_status, is_unhealthy)
         container = self._find_container() if is_unhealthy else None
         output = failing_output(container.state.health) if container is not None else ""
-        self._advance(TaskEvent.EXITED_WITH_ERROR, Detail(err=text, container=known, health_output=output))
+        self._advance(TaskEvent.EXITED_WITH_ERROR, Detail(err=text, cause=cause, container=known, health_output=output))
 
     async def _stop(self) -> None:
         container = self._find_container()

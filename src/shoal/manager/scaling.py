@@ -169,4 +169,4 @@ def scaled_service(view: View, service: Service, replicas: int, why: str) -> Ser
     if not replicas:
         node_id = next((task.node_id for task in view.tasks_of_service(service.id) if task.is_wanted), "")
     reason = f"{wanted_replicas(service)} to {replicas}: {why}"
-    return replace(service, scaling=Scaling(replicas=replicas, reason=reason, node_id=node_id))
+    return replace(service, scaling=Scaling(replicas=replicas, reason=reason, trigger=why, node_id=node_id))

@@ -76,7 +76,7 @@ class PatchTask(Struct, tag="patch-task"):
 
     `node_id` is set only once: a task never moves to another node. A new `pull_node_id` resets whether the image was
     pulled. An address that is in use elsewhere fails the entry. `awaited_node_id` takes effect with a new status, and
-    `data_notice`, `expected_data` and `refused_damage` with the node.
+    `data_notice`, `starts_empty`, `expected_data` and `refused_damage` with the node.
     """
 
     id: str
@@ -89,6 +89,7 @@ class PatchTask(Struct, tag="patch-task"):
     pulled: bool = False
     awaited_node_id: str = ""
     data_notice: str = ""
+    starts_empty: bool = False
     expected_data: tuple[str, ...] = ()
     refused_damage: dict[str, tuple[str, ...]] = {}
     takes_over: bool = False

@@ -115,6 +115,8 @@ class BackupState(Struct):
     repository_address: str = ""
     secrets_digest: str = ""
     services_digest: str = ""
+    # `Task.starts_empty` of the task that `loss` is about
+    has_started_empty: bool = False
 
 
 class Protection(IntEnum):

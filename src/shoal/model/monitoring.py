@@ -10,6 +10,7 @@ from shoal.model.floating_address import AddressRequest, AddressResponse
 from shoal.model.routes import TaskTraffic
 from shoal.model.status.incidents import Absence
 from shoal.model.status.paths import PathReport
+from shoal.model.status.remedies import RemedyStep
 
 # the kind of a `Problem` about a task, on any node, that leaves the requests of this node's gateway unanswered
 HANGING_TASK = "hanging-task"
@@ -98,6 +99,9 @@ class Problem(Struct):
     is_risk: bool = False
     since_ns: int = 0
     lasted_ns: int = 0
+    # Nodes up to 0.6 send these only in words: the steps in `remedy`, and a task's closed ports in `text`.
+    steps: tuple[RemedyStep, ...] = ()
+    ports: tuple[int, ...] = ()
 
 
 class RouteCount(Struct):

@@ -27,7 +27,7 @@ from shoal.model.specs import (
     SecretSpec,
     ServiceSpec,
 )
-from shoal.model.stacks.deployed_services import DeployedService, ManualChange
+from shoal.model.stacks.deployed_services import DeployedService, ManualChange, Withdrawn
 from shoal.model.states import HostState, Lifetime, NodeState, Promotion, TaskState, UpdateState
 from shoal.model.status.waits import Wait
 
@@ -111,6 +111,8 @@ class NodeStatus(Struct):
     address: str = ""
     # Only counts while it is DOWN. It must never change alone: managers of earlier versions would see no change.
     host: HostState = HostState.LOST
+    # a `NodeCause`, if one fits; `message` has the same in words
+    cause: str = ""
 
 
 class ManagerStatus(Struct):
@@ -208,17 +210,8 @@ class Scaling(Struct):
     replicas: int | bool  # Shoal 0.6 has logged True for 1, which no manager could then read
     reason: str = ""
     node_id: str = ""
-
-
-class Withdrawn(Struct):
-    """What the undo or rollback of its stack has taken from a service, although tags and secrets still mean it."""
-
-    # digests
-    images: tuple[str, ...] = ()
-    # versions of data, by the ids of secrets and configs
-    payloads: dict[str, int] = {}
-    # It runs once, so it has kept the spec of the withdrawn release. Nothing of the earlier release waits for it.
-    is_own_release: bool = False
+    # `reason` without the numbers of replicas
+    trigger: str = ""
 
 
 class Service(Struct, tag="service"):
@@ -365,6 +358,8 @@ class TaskStatus(Struct):
     # what it passes on to the next task of its slot; see core/tasks/identity.py
     hostname: str = ""
     lifetime: Lifetime = Lifetime.UNKNOWN
+    # a `TaskCause`, if one fits; `err` or `message` has the same in words
+    cause: str = ""
 
 
 class NetworkAttachment(Struct):
@@ -441,6 +436,8 @@ class Task(Struct, tag="task"):
     awaited_node_id: str = ""
     # set with its node if that doesn't have the slot's data: says where the data is
     data_notice: str = ""
+    # the notice is about data that is known to be gone or elsewhere, and not merely in doubt
+    starts_empty: bool = False
     # set with its node: volumes and folders that hold data there, so that it waits rather than create them empty
     expected_data: tuple[str, ...] = ()
     # only on its way to its node: the files that its folders must have, by their paths

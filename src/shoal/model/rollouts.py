@@ -32,6 +32,13 @@ class SlotTrial(Struct):
     setback_count: int = 0
 
 
+class BlamedTask(Struct):
+    """The task that has made a rollout fail. `text`: what the rollout's message or cause says after naming it."""
+
+    id: str
+    text: str = ""
+
+
 class Rollout(Struct):
     """The way of one release into the slots of a service. Versions are those of the service's revisions."""
 
@@ -65,3 +72,5 @@ class Rollout(Struct):
     completed_at_ns: int = 0
     message: str = ""
     cause: str = ""
+    # the task that `cause` names or, without a cause, `message`
+    blamed: BlamedTask | None = None

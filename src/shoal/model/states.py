@@ -63,6 +63,30 @@ class ShutdownStage(IntEnum):
     STOPPED = 3
 
 
+class NodeCause(StrEnum):
+    """What the message of a node's status says, where decisions depend on it. Stored as text, so more can be added."""
+
+    HANDING_OVER = "handing-over"
+    DRAINING = "draining"
+    STOPPED = "stopped"
+    LEFT = "left"
+    LEADER_CHANGED = "leader-changed"
+
+
+class TaskCause(StrEnum):
+    """Like `NodeCause`, for the error or the message of a task's status."""
+
+    # it has exited with an error, and nothing more is known
+    EXIT_CODE = "exit-code"
+    OUT_OF_MEMORY = "out-of-memory"
+    # it had not reached its own limit when its node ran out of memory
+    KILLED_BELOW_LIMIT = "killed-below-limit"
+    MISSING_BIND_SOURCE = "missing-bind-source"
+    NOT_LISTENING = "not-listening"
+    # it has opened other ports than those that are awaited
+    LISTENS_ELSEWHERE = "listens-elsewhere"
+
+
 class Availability(StrEnum):
     """Whether a node may run tasks, as set by the operator."""
 

@@ -184,13 +184,15 @@ class _Transaction:
             changes["desired_state"] = action.desired_state
         if action.status is not None and action.status.state >= task.status.state:
             status = replace(action.status, applied_at_ns=self.at_ns)
-            if replace(status, applied_at_ns=task.status.applied_at_ns) != task.status:
+            # Managers of 0.6 don't see a cause. It is no change by itself, so that all agree on the task's version.
+            if replace(status, applied_at_ns=task.status.applied_at_ns, cause=task.status.cause) != task.status:
                 changes |= {"status": status, "awaited_node_id": action.awaited_node_id}
                 changes |= dict.fromkeys(_times_reached(task, status), self.at_ns)
         if action.node_id and not task.node_id:
             changes |= {
                 "node_id": action.node_id,
                 "data_notice": action.data_notice,
+                "starts_empty": action.starts_empty,
                 "expected_data": action.expected_data,
                 "refused_damage": action.refused_damage,
             }
@@ -250,7 +252,8 @@ class _Transaction:
         if node is None:
             return
         changed = node
-        if action.status is not None:
+        # as for tasks, a cause is no change by itself
+        if action.status is not None and replace(action.status, cause=node.status.cause) != node.status:
             changed = replace(changed, status=action.status)
         if action.description is not None:
             changed = replace(changed, description=action.description)

@@ -7,6 +7,7 @@ from typing import NamedTuple, TypeVar
 
 import msgspec
 
+from shoal.core.earlier_sentences import parse_scaling_trigger
 from shoal.core.history.absences import incident_of_absence
 from shoal.core.history.records import ABSENCES, INCIDENTS, REQUEST_INCIDENTS
 from shoal.core.orchestrate.comparison import is_same_release
@@ -18,7 +19,7 @@ from shoal.core.status.failed_tasks import cause_of
 from shoal.core.status.nodes import FULL_DISKS
 from shoal.core.status.silences import SILENCES
 from shoal.model.backups import BACKUPS
-from shoal.model.base import Struct
+from shoal.model.base import Struct, replace
 from shoal.model.events import BACKED_UP, INCIDENT, RAN, TASK_FAILED
 from shoal.model.objects import Cluster, Config, Node, Record, Revision, Secret, Service, Task, node_name, revision_id
 from shoal.model.records import RecordKind
@@ -126,7 +127,11 @@ def _of_service(old: Service | None, new: Service, view: View) -> Iterable[tuple
         elif status.state == UpdateState.COMPLETED and not _is_run(new, view):
             yield "completed", {"revision": revision["revision"]}
     if is_scaled:
-        reason = new.scaling.reason.partition(": ")[2] if new.scaling and new.scaling != old.scaling else ""
+        reason = ""
+        # a leader of 0.6 drops the trigger of a scaling that it doesn't change
+        before = old.scaling and replace(old.scaling, trigger="")
+        if new.scaling and replace(new.scaling, trigger="") != before:
+            reason = new.scaling.trigger or parse_scaling_trigger(new.scaling.reason)
         yield "scaled", {"from": str(wanted_replicas(old)), "to": str(wanted_replicas(new)), "text": reason}
 
 

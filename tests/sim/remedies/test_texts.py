@@ -10,8 +10,9 @@ from pathlib import Path
 import click
 
 import shoal
+from shoal.core.earlier_sentences import steps_in
 from shoal.model.findings.cause import CAUSES
-from shoal.model.status.remedies import as_prose, steps_in
+from shoal.model.status.remedies import as_prose
 from shoal.model.status.waits import WaitKind
 from tests.sim.remedies import test_waits
 from tests.sim.remedies.commands import commands_in, parse

@@ -7,7 +7,8 @@ import pytest
 from shoal.core.data.backups.external import after_report, external_findings
 from shoal.core.data.backups.inventory import NOT_YET, inventory
 from shoal.core.data.copies.damage import wait_for_copy
-from shoal.core.tasks.waits import parse_wait, wait_message
+from shoal.core.earlier_sentences import parse_wait
+from shoal.core.tasks.waits import wait_message
 from shoal.lib.units import SECOND_NS
 from shoal.model.objects import TaskStatus
 from shoal.model.volumes.records import DataCopy

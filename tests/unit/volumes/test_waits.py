@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import pytest
 
+from shoal.core.earlier_sentences import parse_wait
 from shoal.core.status.planned import has_planned_work, is_unplaceable
-from shoal.core.tasks.waits import new_wait, parse_wait, wait_message, wait_of
+from shoal.core.tasks.waits import new_wait, wait_message, wait_of
 from shoal.model.base import replace
 from shoal.model.states import NodeState
 from shoal.model.status.waits import Wait, WaitKind

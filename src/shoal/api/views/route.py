@@ -34,7 +34,7 @@ def route_views(view: View, statuses: Iterable[CertificateStatus], findings: Ite
 
 def _errors(route: HttpRoute, findings: Iterable[Finding]) -> Iterator[str]:
     for each in findings:
-        cause = each.text.partition(": ")[2]
+        cause = each.reason
         if each.kind == GATEWAY:
             yield f"{each.check}: {cause}"
         elif each.kind == CERTIFICATE and each.subject == route.host and each.severity == FAILURE:

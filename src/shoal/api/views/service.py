@@ -11,7 +11,7 @@ from shoal.core.services.insert_defaults import insert_defaults
 from shoal.lib.json_types import Json
 from shoal.model.objects import JobStatus, Service, Task, UpdateStatus
 from shoal.model.specs import PortConfig, ServiceSpec, TaskSpec
-from shoal.model.states import AWAITS_NEXT_RUN, TaskState, UpdateState
+from shoal.model.states import AWAITS_NEXT_RUN, Promotion, TaskState, UpdateState
 
 
 def service_view(
@@ -44,6 +44,9 @@ def service_view(
         view["UpdateStatus"] = _update_status_view(stored)
     elif service.update_status is not None:
         view["UpdateStatus"] = _update_status_view(service.update_status)
+        if service.update_status.promotion in (Promotion.AWAITED, Promotion.HELD):
+            # Shoal's own field: Docker's state is "paused", as after a failure
+            view["UpdateStatus"]["AwaitsPromotion"] = True
     if status is not None:
         view["ServiceStatus"] = status
     if service.job_status is not None:

@@ -13,7 +13,7 @@ from shoal.api.views.shared import as_json, meta_view, time_text
 from shoal.core.networks.kinds import PREDEFINED
 from shoal.lib.json_types import Json
 from shoal.model.objects import Network, Task
-from shoal.model.states import TaskState
+from shoal.model.states import TaskCause, TaskState
 from shoal.store.view import View
 
 
@@ -96,6 +96,11 @@ def _status_view(task: Task) -> Json:
         view["Message"] = message
     if error:
         view["Err"] = error
+    # Shoal's own fields, for what only its tasks do, so that its client needn't parse the texts
+    if status.wait is not None and status.err:
+        view["Wait"] = {"Kind": status.wait.kind, "Subject": status.wait.subject}
+    if status.cause == TaskCause.LISTENS_ELSEWHERE:
+        view["ListensElsewhere"] = True
     # clients take it as the sign that they can use the container, and expect it of every task that is starting
     if status.container is not None and status.state >= TaskState.STARTING:
         view["ContainerStatus"] = {

@@ -24,8 +24,8 @@ from shoal.client.connection import Client
 from shoal.client.parallel import in_parallel
 from shoal.compose.converting.start_order import COMPLETED
 from shoal.compose.recipes.postgres import APPLY, CHECK
+from shoal.core.earlier_sentences import EARLIER_LISTENS_ELSEWHERE
 from shoal.core.settings.service import DEPENDS_ON, QUORUM
-from shoal.core.tasks.waits import LISTENS_ELSEWHERE
 from shoal.errors import ShoalError
 from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.language.texts import duration_text
@@ -234,7 +234,7 @@ def wait_for_rollback(client: Client, stack: str, plan: Json, timeout_ns: int | 
 
 
 def _not_listening_text(finding: Json) -> str:
-    _, found, ports = finding["Text"].partition(LISTENS_ELSEWHERE)
+    _, found, ports = finding["Text"].partition(EARLIER_LISTENS_ELSEWHERE)
     if found:
         return f"not listening yet{found}{ports}: check shoal.https.port"
     return "not listening yet"

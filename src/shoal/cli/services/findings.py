@@ -11,13 +11,14 @@ import click
 
 from shoal.cli.screen import RED, paint, terminal_width
 from shoal.client.connection import Client
+from shoal.core.earlier_sentences import steps_in
 from shoal.errors import ShoalError
 from shoal.language.texts import age_text
 from shoal.lib.json_types import Json
 from shoal.lib.safe_text import printable_line
 from shoal.lib.units import SECOND_NS, parse_time_ns
 from shoal.model.status.finding import RISK
-from shoal.model.status.remedies import RemedyStep, steps_in
+from shoal.model.status.remedies import RemedyStep
 
 HEADINGS = {"Unknown": "Unknown:", "Risks": "Risks:", "Silenced": "Silenced or accepted:"}
 

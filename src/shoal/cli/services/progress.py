@@ -5,12 +5,9 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple
 
+from shoal.core.earlier_sentences import EARLIER_LISTENS_ELSEWHERE, parse_wait, says_awaiting_promotion
 from shoal.core.settings.service import CANARY, STRATEGY
-from shoal.core.tasks.waits import (
-    FOR_DEPENDENCY,
-    LISTENS_ELSEWHERE,
-    parse_wait,
-)
+from shoal.core.tasks.waits import FOR_DEPENDENCY
 from shoal.lib.json_types import ReadOnlyJson
 from shoal.model.status.waits import Wait, WaitKind
 
@@ -21,7 +18,6 @@ _RANK = {state: rank for rank, state in enumerate((*STATES, *ENDED), start=1)}
 _DONE = _RANK["complete"]
 MAX_LINES = 20
 # beginning of an update's message while it awaits promotion (docs/reference/update-strategies.md)
-AWAITING_PROMOTION = "awaiting promotion"
 DEFAULT_MONITOR_NS = 5_000_000_000
 
 
@@ -31,6 +27,7 @@ class Slot(NamedTuple):
     name: str
     state: str
     error: str = ""
+    wait: Wait | None = None
 
 
 class ServiceProgress(NamedTuple):
@@ -64,7 +61,8 @@ def promotion_awaited(service: ReadOnlyJson) -> str:
     """Return the message of an update that awaits the promotion of its canaries, else an empty string."""
     status = service.get("UpdateStatus") or {}
     message = str(status.get("Message", ""))
-    return message if status.get("State") == "paused" and message.startswith(AWAITING_PROMOTION) else ""
+    is_awaited = status.get("AwaitsPromotion") or says_awaiting_promotion(message)
+    return message if status.get("State") == "paused" and is_awaited else ""
 
 
 def update_state(service: ReadOnlyJson) -> str:
@@ -103,7 +101,7 @@ def indefinite_wait_reason(tasks: Sequence[ReadOnlyJson], failed_services: Colle
     for task in tasks:
         error = str(task["Status"].get("Err", ""))
         if task["Status"]["State"] == "pending" and _RANK.get(task["DesiredState"], 0) <= _DONE:
-            wait = parse_wait(error) or Wait(kind="")
+            wait = _reported_wait(task["Status"]) or parse_wait(error) or Wait(kind="")
             is_for_node = wait.kind in (WaitKind.DATA_NODE, WaitKind.UNREACHABLE_WRITER)
             if is_for_node or (wait.kind in FOR_DEPENDENCY and wait.subject in failed_services):
                 return error
@@ -237,10 +235,18 @@ def _is_newer(one: ReadOnlyJson, other: ReadOnlyJson) -> bool:
     )
 
 
+def _reported_wait(status: ReadOnlyJson) -> Wait | None:
+    """Return what a task waits for. Managers up to 0.6 say that only in its error."""
+    wait = status.get("Wait")
+    return Wait(kind=wait["Kind"], subject=wait["Subject"]) if wait else None
+
+
 def _slot(name: str, task: ReadOnlyJson) -> Slot:
     status = task["Status"]
     message = status.get("Message", "") if status["State"] == "starting" else ""
-    return Slot(name, status["State"], status.get("Err") or (message if LISTENS_ELSEWHERE in message else ""))
+    listens_elsewhere = status.get("ListensElsewhere") or EARLIER_LISTENS_ELSEWHERE in message
+    error = status.get("Err") or (message if listens_elsewhere else "")
+    return Slot(name, status["State"], error, _reported_wait(status))
 
 
 def describe(progress: ServiceProgress, bar_width: int = 0) -> list[str]:

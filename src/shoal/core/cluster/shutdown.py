@@ -1,13 +1,14 @@
 """The status of a node whose host shuts down.
 
-The stage is stored as the message of the state UNKNOWN. Managers of earlier versions apply that like any other status:
+The stage is stored as the cause of the state UNKNOWN. Managers of earlier versions apply that like any other status:
 they give the node no tasks, and mark it as down unless it returns.
 """
 
 from __future__ import annotations
 
+from shoal.core.earlier_sentences import parse_node_cause
 from shoal.model.objects import Node, NodeStatus
-from shoal.model.states import NodeState, ShutdownStage
+from shoal.model.states import NodeCause, NodeState, ShutdownStage
 
 # How long replacements may take. Whoever has asked for the shutdown may cut the power if it takes too long.
 HANDOVER_SECONDS = 30.0
@@ -17,19 +18,28 @@ MESSAGES = {
     ShutdownStage.STOPPED: "the host has shut down",
 }
 LEFT_MESSAGE = "the node is leaving the swarm"
-_STAGES = {message: stage for stage, message in MESSAGES.items()}
+_CAUSES = {
+    ShutdownStage.HANDING_OVER: NodeCause.HANDING_OVER,
+    ShutdownStage.DRAINING: NodeCause.DRAINING,
+    ShutdownStage.STOPPED: NodeCause.STOPPED,
+}
+_STAGES: dict[str, ShutdownStage] = {cause: stage for stage, cause in _CAUSES.items()}
+
+
+def node_cause(node: Node) -> str:
+    return node.status.cause or parse_node_cause(node.status.message)
 
 
 def shutdown_stage(node: Node | None) -> ShutdownStage:
-    return _STAGES.get(node.status.message, ShutdownStage.NONE) if node is not None else ShutdownStage.NONE
+    return _STAGES.get(node_cause(node), ShutdownStage.NONE) if node is not None else ShutdownStage.NONE
 
 
 def has_said_goodbye(node: Node) -> bool:
     """Whether a node shuts down or has left the swarm, so that its absence is neither a pause nor a broken link."""
-    return bool(shutdown_stage(node)) or node.status.message == LEFT_MESSAGE
+    return bool(shutdown_stage(node)) or node_cause(node) == NodeCause.LEFT
 
 
 def connected_status(stage: ShutdownStage, address: str) -> NodeStatus:
     """Return the status of a node that has a session."""
     state = NodeState.UNKNOWN if stage else NodeState.READY
-    return NodeStatus(state=state, message=MESSAGES.get(stage, ""), address=address)
+    return NodeStatus(state=state, message=MESSAGES.get(stage, ""), cause=_CAUSES.get(stage, ""), address=address)

@@ -20,7 +20,7 @@ from shoal.core.deployments.history import (
     with_actual_changes,
 )
 from shoal.core.deployments.manual_changes import failed_hotfixes, hotfixes
-from shoal.core.deployments.undoing import RUNS_ONCE
+from shoal.core.deployments.undoing import RUNS_ONCE_REASONS
 from shoal.core.orchestrate.comparison import is_same_but_restarted
 from shoal.core.settings.service import HOME
 from shoal.core.view import SwarmView
@@ -116,7 +116,7 @@ def _left_out(
         is_reached = complete.before is None or (
             planned is not None and is_same_but_restarted(planned, complete.before)
         )
-        if not is_reached and reasons.get(name) not in (None, RUNS_ONCE):
+        if not is_reached and reasons.get(name) not in (None, *RUNS_ONCE_REASONS):
             left_out[name] = reasons[name]
     return left_out
 

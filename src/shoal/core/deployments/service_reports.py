@@ -11,9 +11,18 @@ from enum import StrEnum
 
 from shoal.core.deployments.crashes import SETTLED_NS, Crashes
 from shoal.core.deployments.manual_changes import has_other_release_since
+from shoal.core.earlier_sentences import parse_blamed_task
 from shoal.core.members.primary import primary_of
 from shoal.core.members.quorum import has_majority, has_members
-from shoal.core.orchestrate.phase import FINISHED, HALTED, UNDER_WAY, is_rollback, is_under_way, phase_of
+from shoal.core.orchestrate.phase import (
+    FINISHED,
+    HALTED,
+    UNDER_WAY,
+    is_rollback,
+    is_under_way,
+    phase_of,
+    stored_rollout,
+)
 from shoal.core.orchestrate.ports.route_ports import routed_revisions
 from shoal.core.orchestrate.rollout_requests import present_tasks
 from shoal.core.orchestrate.slots import age_key, has_no_place, is_dirty, is_node_gone, suits, waits_for_lost_node
@@ -25,12 +34,12 @@ from shoal.core.services.scheduled_runs import has_scheduled_runs
 from shoal.core.settings.service import DEPENDS_ON, DRAIN, HTTPS_PORT, PRIMARY, PROMOTE_AFTER, drain_time_ns
 from shoal.core.tasks.listening import (
     IMAGE_PORT,
-    WAITING_MESSAGE,
     ports_text,
     resolved,
     unopened_ports,
     waiting_message,
 )
+from shoal.core.tasks.status_causes import awaits_port, has_cause
 from shoal.core.tasks.waits import FOR_DAMAGED_DATA, FOR_DEPENDENCY, FOR_MISSING_DATA, wait_of
 from shoal.core.view import SwarmView
 from shoal.language.stack_labels import STOPPED_LABEL
@@ -38,7 +47,7 @@ from shoal.language.texts import span_text
 from shoal.lib.units import SECOND_NS
 from shoal.model.base import Struct
 from shoal.model.objects import Service, Task, node_name
-from shoal.model.states import Phase, TaskState, Verdict
+from shoal.model.states import Phase, TaskCause, TaskState, Verdict
 from shoal.model.status.finding import listed
 
 # right after the change that ends a wait, the task still shows it
@@ -207,12 +216,16 @@ class ServiceReporter:
 
     def _failed_update(self, reason: str) -> ServiceReport:
         """Report a rollout's failure. If its reason names a task, say what has happened to that task."""
-        named = next((task for task in self._tasks if task.id in reason), None)
-        if named is None:
+        tasks = {task.id: task for task in self._tasks}
+        rollout = stored_rollout(self._service)
+        blamed = rollout.blamed if rollout is not None else None
+        blamed = blamed or parse_blamed_task(reason, tasks)
+        if blamed is None or blamed.id not in tasks:
             return self._as(Condition.FAILED, reason)
+        named = tasks[blamed.id]
         if has_failed(named, self._service):
             return self._as(Condition.FAILED, self._end_text(named), named)
-        return self._as(Condition.FAILED, reason.partition(named.id)[2].lstrip(": "), named)
+        return self._as(Condition.FAILED, blamed.text, named)
 
     def _by_tasks(self, *, is_monitored: bool) -> ServiceReport:
         """`is_monitored`: a rollout has already watched the tasks for the monitoring period."""
@@ -336,7 +349,7 @@ class ServiceReporter:
             return f"{waiting_message(closed, status.listening_ports)}: check {HTTPS_PORT}"
         if (task.is_restart or has_failed(task, self._service)) and self._crashes.ended:
             return self._end_text(self._crashes.ended[-1])
-        is_not_listening = status.message.startswith(WAITING_MESSAGE) or (task.is_ready and not self._must_complete)
+        is_not_listening = awaits_port(status) or (task.is_ready and not self._must_complete)
         if status.err or status.unready_because or not is_not_listening:
             return status.err or status.unready_because
         ports = (closed or resolved(task.awaited_ports, task)) - {IMAGE_PORT}
@@ -344,7 +357,7 @@ class ServiceReporter:
 
     def _end_text(self, task: Task) -> str:
         code = task.status.container.exit_code if task.status.container else 0
-        is_plain_exit = task.status.err in ("", f"task: non-zero exit ({code})")
+        is_plain_exit = not task.status.err or has_cause(task.status, TaskCause.EXIT_CODE)
         what = f"exited with {code}" if is_plain_exit else task.status.err
         text = f"{what}, on {node_name(self._view.node(task.node_id), task.node_id)}"
         if task.status.state == TaskState.COMPLETE and is_server_only_by_its_past(self._service):

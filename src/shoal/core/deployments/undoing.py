@@ -15,6 +15,7 @@ from shoal.core.deployments.manual_changes import has_other_release_since
 from shoal.core.deployments.safe_updates import has_data
 from shoal.core.deployments.service_reports import Condition
 from shoal.core.deployments.verdict import reports_on
+from shoal.core.earlier_sentences import EARLIER_RUNS_ONCE
 from shoal.core.orchestrate.comparison import is_same_but_restarted, is_same_release
 from shoal.core.orchestrate.phase import FINISHED, is_rollback, phase_of
 from shoal.core.orchestrate.slots import is_dirty
@@ -33,6 +34,8 @@ from shoal.model.stacks.deployed_services import DeployedService, ServiceKind
 KEEPS_DATA = "keeps the new release, which may have changed its data"
 KEEPS_DATA_WITH_EARLIER_FILES = f"{KEEPS_DATA}, but a folder that it shares has the earlier files again"
 RUNS_ONCE = "isn't undone, because it runs once"
+# the reasons are stored, also by earlier versions
+RUNS_ONCE_REASONS = (RUNS_ONCE, EARLIER_RUNS_ONCE)
 CHANGED_MEANWHILE = "isn't undone, because somebody has changed it meanwhile"
 WAS_BROKEN = "isn't undone, because it didn't work before either"
 
@@ -85,7 +88,7 @@ def _keep_what_is_held(
     """Modify `found`, so that a service shares the fate of a staying one that holds it (`kept_services.py`)."""
     # what has failed is of no use to anybody
     removable = {name: change for name, change in found.returning.items() if name != culprit}
-    staying = [name for name, reason in (state.kept | found.kept).items() if reason != RUNS_ONCE]
+    staying = [name for name, reason in (state.kept | found.kept).items() if reason not in RUNS_ONCE_REASONS]
     for name, holder in held_by_kept(view, removable, [*staying, *found.undecided], created).items():
         del found.returning[name]
         if holder in found.undecided:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 
 from shoal.core.deployments import history
-from shoal.core.deployments.undoing import RUNS_ONCE
+from shoal.core.deployments.undoing import RUNS_ONCE_REASONS
 from shoal.core.losses.by_hand import changes_by_hand
 from shoal.core.view import SwarmView
 from shoal.language.stack_labels import NAMESPACE_LABEL
@@ -28,7 +28,7 @@ def live_release(view: SwarmView, stack: str) -> LiveRelease:
 
 
 def _has_kept_a_release(undone: DeploymentHead) -> bool:
-    return any(reason != RUNS_ONCE for reason in undone.state.kept.values())
+    return any(reason not in RUNS_ONCE_REASONS for reason in undone.state.kept.values())
 
 
 def _has_gone_back(view: SwarmView, failed: StackDeployment) -> bool:

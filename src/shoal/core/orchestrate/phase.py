@@ -101,6 +101,9 @@ def advance(rollout: Rollout, event: Event, now_ns: int, message: str = STARTED_
     if event == Event.SPREAD:
         return replace(rollout, phase=phase)
     moved = replace(rollout, phase=phase, message=message, is_promoted=phase == Phase.SPREADING)
+    if phase in UNDER_WAY or not rollout.cause:
+        # the text that has named the task is replaced
+        moved = replace(moved, blamed=None)
     if phase in UNDER_WAY:
         # a new attempt: earlier failures and deadlines no longer count
         return replace(without_verdicts(moved), started_at_ns=now_ns, completed_at_ns=0, cause="")

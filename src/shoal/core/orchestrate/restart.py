@@ -291,7 +291,9 @@ def plan_orphans(plan: Plan, tasks: Iterable[Task], nodes: Mapping[str, Node], n
     for task in tasks:
         state = task.status.state
         if task.node_id and task.node_id not in nodes and TaskState.ASSIGNED <= state <= TaskState.RUNNING:
-            lost = replace(task.status, state=TaskState.ORPHANED, timestamp_ns=now_ns, message=ORPHANED_MESSAGE)
+            lost = replace(
+                task.status, state=TaskState.ORPHANED, timestamp_ns=now_ns, message=ORPHANED_MESSAGE, cause=""
+            )
             plan.add(PatchTask(id=task.id, status=lost), f"{task_label(task)}: orphaned, its node was removed")
         elif task.desired_state == TaskState.SHUTDOWN and state < TaskState.ASSIGNED:
             ended = replace(task.status, state=TaskState.SHUTDOWN, timestamp_ns=now_ns, message=NEVER_ASSIGNED_MESSAGE)

@@ -22,7 +22,7 @@ from shoal.core.orchestrate.phase import (
 )
 from shoal.core.orchestrate.plan import NewId, Plan
 from shoal.core.orchestrate.restart import is_recovering
-from shoal.core.orchestrate.rollout_failure import failing, find_failure, paused, shortage
+from shoal.core.orchestrate.rollout_failure import blamed_for_shortage, failing, find_failure, paused, shortage
 from shoal.core.orchestrate.update import capacity, plan_replacements
 from shoal.core.orchestrate.update_context import UpdateContext
 from shoal.core.orchestrate.update_progress import Standing, UpdateProgress, measure, watch_ns
@@ -118,7 +118,7 @@ def _step(plan: Plan, context: UpdateContext, progress: UpdateProgress, new_id: 
         return rollout
     if plan.guard is not None and plan.guard.kept and (reason := shortage(context, progress)):
         # the members would wait forever for a majority that this release has cost them
-        return paused(context, reason)
+        return paused(context, reason, blamed_for_shortage(context, progress))
     if is_settled and not context.leaving and not capacity(context, progress):
         return _conclude(plan, context, progress)
     return replace(rollout, message=f"{context.word} in progress: {notice}") if notice else rollout
@@ -134,7 +134,7 @@ def _conclude(plan: Plan, context: UpdateContext, progress: UpdateProgress) -> R
     if had_work and not plan.wait_until(rollout.started_at_ns + watch_ns(context.config), now_ns):
         return rollout
     if reason := shortage(context, progress):
-        return paused(context, reason)
+        return paused(context, reason, blamed_for_shortage(context, progress))
     if is_canary_phase(context.service):
         return advance(rollout, Event.AWAIT, now_ns, _awaiting_message(context, progress))
     return _finish(plan, context)

@@ -7,12 +7,13 @@ from shoal.core.orchestrate.trial import has_failed
 from shoal.core.orchestrate.update_context import RollbackTarget, UpdateContext
 from shoal.core.orchestrate.update_progress import MAX_SETBACKS, SlotProgress, Standing, UpdateProgress, places_of
 from shoal.core.settings.service import PRIMARY, PROGRESS_DEADLINE
-from shoal.core.tasks.listening import WAITING_MESSAGE, is_at_former_port, resolved, waiting_message
+from shoal.core.tasks.listening import is_at_former_port, resolved, waiting_message
 from shoal.core.tasks.reachability import is_down
+from shoal.core.tasks.status_causes import awaits_port
 from shoal.model.actions import Action, Replace
 from shoal.model.base import Struct, replace
 from shoal.model.objects import Service, Task
-from shoal.model.rollouts import Rollout
+from shoal.model.rollouts import BlamedTask, Rollout
 from shoal.model.states import Verdict
 
 
@@ -20,6 +21,7 @@ class Failure(Struct):
     """`reason` continues a sentence such as "update paused". `error`: that of a task that has ended."""
 
     reason: str
+    blamed: BlamedTask
     error: str = ""
 
 
@@ -48,14 +50,19 @@ def _has_faltered(context: UpdateContext, canary: Task) -> bool:
 def _failure_of(context: UpdateContext, slot: SlotProgress) -> Failure:
     task, spec = slot.task, context.service.spec
     if has_failed(task, context.service):
-        return Failure(reason=f"due to failure or early termination of task {task.id}", error=task.status.err)
+        reason = f"due to failure or early termination of task {task.id}"
+        return Failure(reason=reason, blamed=BlamedTask(id=task.id), error=task.status.err)
     if slot.standing != Standing.OVERDUE:
-        return Failure(reason=f"because task {task.id} failed its readiness check", error=task.status.unready_because)
+        return _because_of(task, "failed its readiness check", error=task.status.unready_because)
     if is_at_former_port(task):
         ports = waiting_message(resolved(task.awaited_ports, task), task.status.listening_ports or ())
-        return Failure(reason=f"because task {task.id} {ports}: correct the port of its route")
+        return _because_of(task, f"{ports}: correct the port of its route")
     deadline = PROGRESS_DEADLINE.text(spec.labels)
-    return Failure(reason=f"because task {task.id} did not start within {deadline}: {_cause(context, slot)}")
+    return _because_of(task, f"did not start within {deadline}: {_cause(context, slot)}")
+
+
+def _because_of(task: Task, text: str, error: str = "") -> Failure:
+    return Failure(reason=f"because task {task.id} {text}", blamed=BlamedTask(id=task.id, text=text), error=error)
 
 
 def _cause(context: UpdateContext, slot: SlotProgress) -> str:
@@ -67,7 +74,7 @@ def _cause(context: UpdateContext, slot: SlotProgress) -> str:
         return status.err
     if is_down(context.nodes.get(slot.task.node_id)):
         return "its node is down"
-    if status.message.startswith(WAITING_MESSAGE):
+    if awaits_port(status):
         return f"it {status.message}: let it listen on 0.0.0.0, or stop publishing the port, or add a health check"
     if slot.task.is_ready:
         return f"no task passes the check in {PRIMARY}"
@@ -83,26 +90,37 @@ def shortage(context: UpdateContext, progress: UpdateProgress) -> str:
     return f"because {len(missing)} of {progress.total} slots run no new task; {last.task.id}: {_cause(context, last)}"
 
 
+def blamed_for_shortage(context: UpdateContext, progress: UpdateProgress) -> BlamedTask | None:
+    """Return the task that `shortage` names."""
+    missing = progress.among(Standing.OVERDUE, Standing.ABANDONED)
+    return BlamedTask(id=missing[-1].task.id, text=_cause(context, missing[-1])) if missing else None
+
+
 def failing(stored: Service, context: UpdateContext, failure: Failure) -> Action | None:
     """Return the action that rolls a failed update back, pauses it or holds it; None if it is held already."""
-    reason = failure.reason
+    reason, blamed = failure.reason, failure.blamed
     may_undo = context.config.failure_action == "rollback" and accepts(context.rollout, Event.UNDO)
     if may_undo and (target := context.lookups.rollback_target()) is not None:
         if not target.obstacle:
             return Replace(object=_rolled_back(context, target, failure), expected_version=stored.meta.version)
-        reason += f"; it can't be rolled back: {target.obstacle}"
-    return storing(stored, paused(context, reason)) if accepts(context.rollout, Event.FAIL) else None
+        remark = f"; it can't be rolled back: {target.obstacle}"
+        reason += remark
+        blamed = replace(blamed, text=blamed.text + remark)
+    return storing(stored, paused(context, reason, blamed)) if accepts(context.rollout, Event.FAIL) else None
 
 
-def paused(context: UpdateContext, reason: str) -> Rollout:
+def paused(context: UpdateContext, reason: str, blamed: BlamedTask | None = None) -> Rollout:
     rollout = context.rollout
     what = f"{rollout.message}; not promoted automatically" if rollout.phase in UNPROMOTED else f"{context.word} paused"
-    return advance(rollout, Event.FAIL, context.now_ns, f"{what} {reason}")
+    halted = advance(rollout, Event.FAIL, context.now_ns, f"{what} {reason}")
+    # a rollback that fails keeps its cause, and so the task that the cause names
+    return halted if halted.cause else replace(halted, blamed=blamed)
 
 
 def _rolled_back(context: UpdateContext, target: RollbackTarget, failure: Failure) -> Service:
     failed = context.rollout
     cause = ": ".join(filter(None, (failure.reason, failure.error)))
+    about_task = ": ".join(filter(None, (failure.blamed.text, failure.error)))
     rollback = replace(
         advance(failed, Event.UNDO, context.now_ns, f"update rolled back {failure.reason}"),
         first_version=target.spec_version,
@@ -112,6 +130,7 @@ def _rolled_back(context: UpdateContext, target: RollbackTarget, failure: Failur
         # as in Docker; no deadline counts from it
         started_at_ns=failed.started_at_ns,
         cause="; ".join((cause, *target.warnings)),
+        blamed=replace(failure.blamed, text="; ".join((about_task, *target.warnings))),
     )
     restored = replace(
         context.service,

@@ -10,7 +10,7 @@ from shoal.core.networks.kinds import NO_DRIVER, PREDEFINED, driver_of
 from shoal.core.routes.addresses import WILDCARD, covers
 from shoal.core.routes.labels import ACME, ACME_BY_DNS, AUTOMATIC, Routing, parse_routing, routing_of
 from shoal.core.routes.levels import check_nodes_know
-from shoal.core.routes.references import broken_references, resolve
+from shoal.core.routes.references import broken_references, resolve, without_advice
 from shoal.core.routes.settings import RouteSettings, settings_of
 from shoal.core.routes.traefik.instances import check_same_instance
 from shoal.core.routes.traefik.routers import UndefinedMiddleware, group_of, wants_traefik
@@ -18,7 +18,7 @@ from shoal.core.routes.view import RouteView, routings_of_host
 from shoal.core.services.defaults import is_job
 from shoal.core.settings.service import HTTPS, HTTPS_ALLOW, HTTPS_CERTIFICATE, HTTPS_TRAEFIK, SERVICE, is_routed
 from shoal.core.settings.swarm import TRAEFIK_LABELS
-from shoal.errors import InvalidArgument
+from shoal.errors import InvalidArgument, InvalidLabel
 from shoal.model.base import replace
 from shoal.model.deployments import Remark
 from shoal.model.objects import Cluster, Service, node_name
@@ -120,7 +120,8 @@ def check_routers(spec: ServiceSpec, services: Iterable[ServiceSpec]) -> None:
             with contextlib.suppress(UndefinedMiddleware):
                 theirs = resolve(other, after)
         except InvalidArgument as error:
-            raise InvalidArgument(f"the routes of service {other.name} would fail: {error.message}") from None
+            effect = f"the routes of service {other.name} would fail"
+            raise InvalidLabel(f"{effect}: {error.message}", brief=f"{effect}: {without_advice(error)}") from None
         if own is not None and theirs is not None:
             _check_priorities(own, spec.name, theirs, other.name)
             _check_priorities(theirs, other.name, own, spec.name)
@@ -229,9 +230,10 @@ def taken_routes(view: RouteView, specs: Sequence[ServiceSpec], removed: Collect
             check_together(marked[-1], rivals)
             check_routers(marked[-1], deployed.values())
         except InvalidArgument as error:
-            label = error.message.removeprefix("service label ").partition(" ")[0].removesuffix(":")
-            is_label = label in spec.labels
-            yield Remark(name=spec.name, text=error.message, topic="label" if is_label else "", detail=label * is_label)
+            if isinstance(error, InvalidLabel) and error.label in spec.labels:
+                yield Remark(name=spec.name, text=error.message, topic="label", detail=error.label)
+            else:
+                yield Remark(name=spec.name, text=error.message)
 
 
 def route_warnings(view: RouteView, spec: ServiceSpec) -> list[str]:

@@ -11,6 +11,7 @@ from shoal.model.base import Struct
 from shoal.model.routes import RouteTraffic, WebCertificate
 from shoal.model.status.checks import Check
 from shoal.model.status.diagnosis import GOOD, NOTE, PROBLEM, CheckResult
+from shoal.model.status.remedies import RemedyStep
 
 # how early the owner of a certificate from a secret is told to replace it
 NOTICE_NS = 14 * DAY_NS
@@ -37,22 +38,23 @@ def certificate_finding(status: CertificateStatus, now_ns: int) -> CheckResult:
     if certificate is not None:
         state = f"it is valid for {left_ns // DAY_NS} more days" if left_ns > 0 else "it has expired"
     kind, _, name = status.source.partition(":")
-    replacement = f"give {kind} {name} a valid chain with its key: shoal {kind} update {name} FILE"
+    replacement = RemedyStep(f"give {kind} {name} a valid chain with its key:", f"shoal {kind} update {name} FILE")
     if status.error and status.source == ACME:
         minutes = max(0, (status.retry_at_ns - now_ns) * 60 // HOUR_NS)
-        advice = "let the name point to a node, with port 80 open to the internet"
-        if status.is_by_dns:
-            advice = "check the provider and the secret in `shoal swarm update --acme-dns PROVIDER:SECRET`"
-        remedy = f"{advice}; the next order is in {minutes} minutes, or now with: shoal route renew {status.host}"
+        next_order = f"the next order is in {minutes} minutes"
+        advice = RemedyStep("let the name point to a node, with port 80 open to the internet")
+        retry = RemedyStep(f"{next_order}, or now with:", f"shoal route renew {status.host}")
         if status.is_postponed:
-            remedy = f"the authority has asked to wait; the next order is in {minutes} minutes"
-        return CheckResult(check=check, level=PROBLEM, text=f"{state}; {status.error}", remedy=remedy)
+            advice, retry = RemedyStep("the authority has asked to wait"), RemedyStep(next_order)
+        elif status.is_by_dns:
+            advice = RemedyStep("check the provider and the secret in", "shoal swarm update --acme-dns PROVIDER:SECRET")
+        return CheckResult.problem(check, f"{state}; {status.error}", advice, retry)
     if status.error:
-        return CheckResult(check=check, level=PROBLEM, text=status.error, remedy=replacement)
+        return CheckResult.problem(check, status.error, replacement)
     if certificate is not None and ":" in status.source:
         lifetime_ns = certificate.not_after_ns - certificate.not_before_ns
         if left_ns < min(NOTICE_NS, lifetime_ns // 4):
-            return CheckResult(check=check, level=PROBLEM, text=state, remedy=replacement)
+            return CheckResult.problem(check, state, replacement)
     return CheckResult(check=check, level=GOOD if left_ns > 0 else NOTE, text=state)
 
 

@@ -38,7 +38,7 @@ from shoal.core.settings.service import (
     is_routed,
 )
 from shoal.core.settings.setting import Labels, Setting
-from shoal.errors import InvalidArgument
+from shoal.errors import InvalidArgument, InvalidLabel
 from shoal.lib.units import SECOND_NS
 from shoal.model.base import Struct, replace
 from shoal.model.route_steps import (
@@ -128,7 +128,8 @@ def parse_routing(labels: Mapping[str, str], definitions: traefik.Definitions | 
         )
         # beside Traefik's labels, it can be set before they become routes
         if stray and not HTTPS.is_set(labels) and not traefik.wants_traefik(labels):
-            raise InvalidArgument(f"service label {stray} needs {HTTPS}: set that as well, or remove this one")
+            brief = f"{stray} needs {HTTPS}: set that as well, or remove this one"
+            raise InvalidLabel(f"service label {brief}", str(stray), brief)
         return None
     routers = [] if HTTPS.is_set(labels) else traefik.read_routers(labels, definitions)
     routes = traefik.routes_by_address(routers) or dict.fromkeys(_addresses(HTTPS.of(labels)), RouteOptions())

@@ -9,7 +9,7 @@ from shoal.core.routes.references import resolve
 from shoal.core.routes.settings import RouteSettings
 from shoal.core.routes.traefik.routers import PREFIX, group_of, is_enabled
 from shoal.core.settings.service import HTTPS, HTTPS_TRAEFIK
-from shoal.errors import InvalidArgument
+from shoal.errors import InvalidArgument, InvalidLabel
 from shoal.model.base import Struct, replace
 from shoal.model.specs import ServiceSpec
 
@@ -59,7 +59,8 @@ def _previews(specs: Sequence[ServiceSpec], settings: RouteSettings) -> Iterator
             check_switched(spec, marked, settings, is_chosen=HTTPS_TRAEFIK.is_set(before.labels))
             yield from _served(spec, marked)
         except InvalidArgument as error:
-            note = f"refused: {error.message.removeprefix('service label ').partition('; change that')[0]}"
+            reason = error.brief if isinstance(error, InvalidLabel) else error.message
+            note = f"refused: {reason}"
             yield from (RouterPreview(service=spec.name, router=name, note=note, is_refused=True) for name in names)
 
 

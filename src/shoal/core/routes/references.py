@@ -9,7 +9,7 @@ from shoal.core.routes.labels import Routing, parse_routing, routing_of
 from shoal.core.routes.traefik.routers import definitions_in
 from shoal.core.settings.service import HTTPS, is_routed
 from shoal.core.view import SwarmView
-from shoal.errors import InvalidArgument
+from shoal.errors import InvalidArgument, InvalidLabel
 from shoal.language.stack_labels import NAMESPACE_LABEL, is_short_name
 from shoal.model.base import replace
 from shoal.model.objects import Service
@@ -33,7 +33,12 @@ def served_routing(view: SwarmView, spec: ServiceSpec) -> tuple[Routing | None, 
         routing = routing_of(spec.labels)
         assert routing is not None, "only routes borrow"
         closed = {address: replace(options, allowed=()) for address, options in routing.routes.items()}
-        return replace(routing, routes=closed), error.message.partition("; change that")[0]
+        return replace(routing, routes=closed), without_advice(error)
+
+
+def without_advice(error: InvalidArgument) -> str:
+    """Return why routes can't be resolved, without the advice for somebody who is just submitting their labels."""
+    return f"service label {error.brief}" if isinstance(error, InvalidLabel) else error.message
 
 
 def find_auth_service(view: SwarmView, spec: ServiceSpec, name: str) -> Service | None:

@@ -48,7 +48,7 @@ def next_scaling(service: Service, spec: ServiceSpec, is_release: bool) -> Scali
         return service.scaling if AUTOSCALE.is_set(service.spec.labels) else Scaling(replicas=replicas)
     reason = DEPLOYED if policy.clamp(before) != replicas else f"the range is {AUTOSCALE.of(spec.labels)}"
     node_id = service.scaling.node_id if service.scaling is not None and replicas == 1 else ""
-    return Scaling(replicas=replicas, reason=f"{before} to {replicas}: {reason}", node_id=node_id)
+    return Scaling(replicas=replicas, reason=f"{before} to {replicas}: {reason}", trigger=reason, node_id=node_id)
 
 
 def scaling_warnings(submitted: ServiceSpec, before: Service | None, after: Service) -> list[str]:

@@ -191,8 +191,13 @@ class DataPlacement:
             if damage := self._missing.damage_on(task, node_id):
                 return keep_pending(task, damage, self._now_ns)
             expected, refused = self._missing.expected_on(task, node_id), self._missing.refused_on(task, node_id)
+            notice = self._missing.notice(task, node_id)
             patch = replace(
-                patch, data_notice=self._missing.notice(task, node_id), expected_data=expected, refused_damage=refused
+                patch,
+                data_notice=notice.text,
+                starts_empty=notice.starts_empty,
+                expected_data=expected,
+                refused_damage=refused,
             )
         for source in sources_of(self._view.revision_of(task).spec, task.service_id, task.slot):
             if bind_task(self._view, self._homes.catalog, task, source.name, node_id) or is_rebuilt:
@@ -406,7 +411,7 @@ class DataPlacement:
         node_id = patch.node_id or ""
         if left is not None and node_id not in left.node_ids:
             notice = data_texts.data_notice(left.source, self._view.node(left.node_ids[0]), left.node_ids[0])
-            patch = replace(patch, data_notice=notice)
+            patch = replace(patch, data_notice=notice, starts_empty=True)
         self.patches.append(patch)
         self._placed_members.add((task.service_id, node_id))
         self._companions.note_placed(service, node_id)

@@ -95,11 +95,12 @@ def has_one_writer(spec: ServiceSpec) -> bool:
     return owns_volume(spec, sources) or (bool(sources) and stated is True)
 
 
+OVERLAP_RISK = "this service starts a new task before the old one stops, so both will write to its volume for a while"
+OVERLAP_REMEDY = "for a database, use the order stop-first in updates and rollbacks"
+
+
 def overlap_warning(spec: ServiceSpec) -> str:
     """Return a warning if the updates of a service run two tasks on a volume that is meant for one."""
     if not may_overlap(spec) or not has_one_writer(spec):
         return ""
-    return (
-        "this service starts a new task before the old one stops, so both will write to its volume for a while; "
-        "for a database, use the order stop-first in updates and rollbacks"
-    )
+    return f"{OVERLAP_RISK}; {OVERLAP_REMEDY}"

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator, Mapping
 from functools import lru_cache
 from typing import Any, Generic, TypeVar
 
-from shoal.errors import InvalidArgument
+from shoal.errors import InvalidArgument, InvalidLabel
 
 T = TypeVar("T")
 Labels = Mapping[str, str]
@@ -92,7 +92,7 @@ class Setting(Generic[T]):
         return {label.removeprefix(prefix): self.parse({self.label: labels[label]}) for label in own}
 
     def refusal(self, text: str) -> InvalidArgument:
-        return InvalidArgument(f"{self.subject}: {text}")
+        return InvalidLabel(f"{self.subject}: {text}", self.label, f"{self.label}: {text}")
 
     def removed_from(self, labels: Labels) -> dict[str, str]:
         return {label: text for label, text in labels.items() if label != self.label}
@@ -114,7 +114,8 @@ class Table(dict[str, Setting[Any]]):
         """Refuse invalid values, and settings without the one that they need. Raises InvalidArgument."""
         for each in (each for each in self.given(labels) if not each.lazy):
             if each.needs is not None and not each.needs.is_set(labels) and not each.is_default(labels):
-                raise InvalidArgument(f"{each.subject} needs {each.needs}: set that as well, or remove this one")
+                text = f"needs {each.needs}: set that as well, or remove this one"
+                raise InvalidLabel(f"{each.subject} {text}", each.label, f"{each.label} {text}")
             each.parse(labels)
 
     def to_store(self, labels: Labels) -> dict[str, str]:

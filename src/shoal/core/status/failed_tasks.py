@@ -10,11 +10,12 @@ from collections.abc import Iterable
 
 from shoal.core.orchestrate.slots import Slot
 from shoal.core.tasks.reachability import is_down
+from shoal.core.tasks.status_causes import has_cause
 from shoal.core.view import SwarmView
 from shoal.language.texts import ellipsis
-from shoal.model.containers.container import KILLED_BELOW_LIMIT, Health
+from shoal.model.containers.container import Health
 from shoal.model.objects import Task, node_name
-from shoal.model.states import TaskState
+from shoal.model.states import TaskCause, TaskState
 from shoal.model.status.finding import listed
 from shoal.model.status.remedies import RemedyStep
 
@@ -27,7 +28,7 @@ def last_changed(tasks: Iterable[Task]) -> Task | None:
 
 
 def is_out_of_memory(task: Task) -> bool:
-    return task.status.err.endswith("OOM killed")
+    return has_cause(task.status, TaskCause.OUT_OF_MEMORY, TaskCause.KILLED_BELOW_LIMIT)
 
 
 def cause_of(view: SwarmView, task: Task) -> str:
@@ -51,7 +52,7 @@ def failing_output(health: Health | None) -> str:
 def _reached_limit_bytes(view: SwarmView, task: Task) -> int:
     """Return the limit at which a task was killed; 0 if it was its node that ran out of memory."""
     resources = view.revision_of(task).spec.task_template.resources
-    if task.status.err.endswith(KILLED_BELOW_LIMIT):
+    if has_cause(task.status, TaskCause.KILLED_BELOW_LIMIT):
         return 0
     return resources.limits.memory_bytes if resources and resources.limits else 0
 

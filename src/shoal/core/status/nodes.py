@@ -25,7 +25,7 @@ from shoal.model.records import RecordKind
 from shoal.model.states import Availability, NodeState
 from shoal.model.status.finding import Finding, undecided
 from shoal.model.status.kinds import NODE, QUORUM
-from shoal.model.status.remedies import steps_in
+from shoal.model.status.remedies import single_step
 
 # by node id, only of those whose disks are nearly full
 FULL_DISKS = RecordKind("full-disk", DiskReport)
@@ -92,7 +92,7 @@ def disk_fault_finding(view: SwarmView, node: Node, fault: DiskFault, since_ns: 
         what="is slow" if fault.is_risk else "takes no writes",
         why=fault.text,
         affected=affecting(services),
-        advice=steps_in(fault.remedy),
+        advice=single_step(fault.remedy),
         is_risk=fault.is_risk,
         has_exact_start=bool(fault.lasted_ns),
         services=services,

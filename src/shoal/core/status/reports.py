@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 
 from shoal.core.cluster.feature_levels import has_level
+from shoal.core.earlier_sentences import steps_in
 from shoal.core.status.failed_tasks import affecting, services_of
 from shoal.core.status.notifications.waits import Waits
 from shoal.core.tasks.reachability import is_down
@@ -25,7 +26,7 @@ from shoal.model.states import NodeState
 from shoal.model.status.checks import Check
 from shoal.model.status.finding import Finding
 from shoal.model.status.kinds import HOST, MEMORY, PATH, UNCHECKED
-from shoal.model.status.remedies import RemedyStep, steps_in
+from shoal.model.status.remedies import RemedyStep
 
 MAX_PROBLEMS = 100
 
@@ -127,7 +128,7 @@ def _host(node: Node, problem: Problem) -> Finding:
         problem.since_ns,
         check=problem.about,
         why=problem.text,
-        advice=steps_in(problem.remedy),
+        advice=problem.steps or steps_in(problem.remedy),
         is_risk=problem.is_risk,
         is_undecided=node.status.state != NodeState.READY,
     )
@@ -144,7 +145,7 @@ def _memory(node: Node, problem: Problem) -> Finding:
         node=name,
         place=f"service {service} on node {name}" if service else f"node {name}",
         why=problem.text,
-        advice=steps_in(problem.remedy),
+        advice=problem.steps or steps_in(problem.remedy),
         is_risk=problem.is_risk,
         services=(service,) if service else (),
         is_undecided=node.status.state != NodeState.READY,
@@ -165,7 +166,7 @@ def _path(view: SwarmView, node: Node, peer: Node, problem: Problem) -> Finding:
         ends=f"{one} and {other}",
         why=problem.text,
         affected=affecting(services),
-        advice=steps_in(problem.remedy),
+        advice=problem.steps or steps_in(problem.remedy),
         services=services,
         is_undecided=any(end.status.state != NodeState.READY for end in ends),
     )

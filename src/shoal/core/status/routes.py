@@ -10,6 +10,7 @@ from collections.abc import Iterable, Iterator, Mapping
 
 from shoal.core.cluster.feature_levels import has_level
 from shoal.core.deployments.pruning import handover_partners
+from shoal.core.earlier_sentences import parse_closed_ports
 from shoal.core.orchestrate.ports.route_ports import routed_revisions
 from shoal.core.routes.findings import GATEWAY_RETRIES, CertificateStatus, certificate_finding
 from shoal.core.routes.labels import routing_of
@@ -42,7 +43,7 @@ from shoal.model.states import TaskState
 from shoal.model.status.diagnosis import GOOD, PROBLEM
 from shoal.model.status.finding import FOREVER_NS, Finding, listed
 from shoal.model.status.kinds import GATEWAY, ROUTE
-from shoal.model.status.remedies import RemedyStep, steps_in
+from shoal.model.status.remedies import RemedyStep
 
 
 def route_findings(
@@ -100,7 +101,7 @@ def _of_service(
     refusing = [task for task in running if task.id in closed]
     if addresses and (broken := next(broken_references(view, service.spec), None)):
         yield causes.BROKEN_ROUTE.about(
-            service, route=route, why=broken[0], advice=steps_in(broken[1]), addresses=addresses
+            service, route=route, why=broken[0], advice=[RemedyStep(broken[1])], addresses=addresses
         )
     elif addresses and HTTPS_MAINTENANCE.of(service.spec.labels):
         yield causes.MAINTENANCE.about(service, route=route, addresses=addresses)
@@ -167,7 +168,7 @@ def _still_closed(
             continue
         ports = resolved(target_ports(revision_of(task).spec).values(), task)
         are_targets_known = is_routed(service.spec.labels) and IMAGE_PORT not in ports
-        is_target_closed = any(str(port) in problem.text.split(", ") for port in ports)
+        is_target_closed = not ports.isdisjoint(problem.ports or parse_closed_ports(problem.text))
         if is_target_closed or not are_targets_known:
             found[task.id] = problem
     return found
@@ -282,7 +283,7 @@ def _certificate(status: CertificateStatus, services: tuple[str, ...], waits: Wa
         yield causes.BAD_CERTIFICATE.about(
             status.host,
             why=result.text,
-            advice=steps_in(result.remedy),
+            advice=result.advice,
             ordered="" if result.remedy else status.host,
             is_risk=is_first,
             services=services,

@@ -3,10 +3,18 @@
 from __future__ import annotations
 
 from shoal.core.settings.service import STATEFUL
+from shoal.model.base import Struct
 from shoal.model.objects import Node, node_name
 from shoal.model.status.remedies import RemedyStep
 
 STARTED_WITHOUT = "started without the data of"
+
+
+class DataNotice(Struct):
+    """What becomes the `data_notice` and `starts_empty` of a task."""
+
+    text: str = ""
+    starts_empty: bool = False
 
 
 def source_text(source: str) -> str:

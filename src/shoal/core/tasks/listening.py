@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable
 
 from shoal.core.routes.labels import routing_of
-from shoal.core.tasks.waits import LISTENS_ELSEWHERE
 from shoal.lib.units import SECOND_NS
 from shoal.model.objects import Task
 from shoal.model.routes import HTTP_PORT
@@ -22,7 +21,6 @@ IMAGE_PORT = 0
 MAX_PORTS_REPORTED = 32
 # a server that opens several ports is given this long between them
 OPENING_NS = 10 * SECOND_NS
-WAITING_MESSAGE = "accepts no connections on port"
 
 
 def target_ports(spec: ServiceSpec, exposed: Iterable[int] = ()) -> dict[str, int]:
@@ -107,8 +105,8 @@ def ports_text(ports: Iterable[int]) -> str:
 
 def listens_elsewhere(listening: Collection[int]) -> str:
     """Return the end of a sentence about a closed port."""
-    return f"{LISTENS_ELSEWHERE}{ports_text(listening)})" if listening else ""
+    return f" (it listens on {ports_text(listening)})" if listening else ""
 
 
 def waiting_message(missing: Collection[int], listening: Collection[int] = ()) -> str:
-    return f"{WAITING_MESSAGE} {ports_text(missing)}{listens_elsewhere(listening)}"
+    return f"accepts no connections on port {ports_text(missing)}{listens_elsewhere(listening)}"

@@ -81,6 +81,7 @@ class Detail(Struct):
     host_ports: tuple[PortConfig, ...] | None = None
     image: ImagePin | None = None
     health_output: str = ""
+    cause: str = ""
 
 
 def decide(state: TaskState, desired: TaskState) -> Instruction:
@@ -122,6 +123,7 @@ def advance(
         # a failed task keeps the message about its last step; the error explains the rest
         message=MESSAGES.get(state, status.message),
         err=detail.err,
+        cause=detail.cause,
         wait=None,
         container=detail.container or status.container,
         image=detail.image or status.image,

@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
-import re
 import shlex
-from functools import cache
-from string import Formatter
 from typing import NamedTuple
 
+from shoal.core.earlier_sentences import parse_wait
 from shoal.core.tasks.data_texts import removal_advice, removal_steps, source_text, way_out
 from shoal.model.objects import Task
 from shoal.model.states import TaskState
@@ -151,8 +149,6 @@ _DAMAGES: dict[str, tuple[str, str]] = {
         "scale its services to 0, stop shoald, and put the original directory back",
     ),
 }
-# in the message of a task that waits for one port, and has opened others
-LISTENS_ELSEWHERE = " (it listens on "
 FOR_DEPENDENCY = (WaitKind.DEPENDENCY, WaitKind.UNDONE_DEPENDENCY)
 FOR_DAMAGED_DATA = (WaitKind.DAMAGED_DATA, WaitKind.DAMAGED_SELF_SAVED_DATA)
 FOR_MISSING_DATA = (WaitKind.MISSING_DATA, WaitKind.MISSING_DATA_WITH_COPIES)
@@ -207,17 +203,6 @@ def wait_of(task: Task, *kinds: WaitKind) -> Wait | None:
     return wait if wait is not None and wait.kind in (kinds or _MEANINGS) else None
 
 
-def parse_wait(message: str) -> Wait | None:
-    """Return the wait that has this message. Docker's API and Shoal up to 0.4 pass on nothing but the message."""
-    for kind in _MEANINGS:
-        if match := _pattern(kind).fullmatch(message):
-            details = match.groupdict()
-            subject = details.pop("subject", "") or details.pop("data", "").partition(" ")[2]
-            details.pop("quoted", None)
-            return new_wait(WaitKind(kind), subject, **details)
-    return None
-
-
 def _template(kind: str) -> str:
     text, steps, _ = _MEANINGS[kind]
     return as_prose((RemedyStep(text), *steps))
@@ -226,15 +211,3 @@ def _template(kind: str) -> str:
 def _filled(template: str, wait: Wait) -> str:
     subject = wait.subject
     return template.format(subject=subject, data=source_text(subject), quoted=shlex.quote(subject), **wait.details)
-
-
-@cache
-def _pattern(kind: str) -> re.Pattern[str]:
-    pattern, seen = "", set[str]()
-    for literal, field, _, _ in Formatter().parse(_template(kind)):
-        pattern += re.escape(literal)
-        if field:
-            value = r"(--node \S+ )?" if field == "options" else ".*?"
-            pattern += f"(?P={field})" if field in seen else f"(?P<{field}>{value})"
-            seen.add(field)
-    return re.compile(pattern)

@@ -14,8 +14,9 @@ from shoal.core.orchestrate.phase import awaits_promotion, is_halted
 from shoal.core.services.defaults import is_job
 from shoal.manager.control.service_images import as_built, has_same_image, is_built, tagged_images, with_renewed_images
 from shoal.manager.control.service_payloads import current_versions, outdated_uses, versions_of, with_versions
-from shoal.model.objects import Service, Withdrawn
+from shoal.model.objects import Service
 from shoal.model.specs import ServiceSpec
+from shoal.model.stacks.deployed_services import Withdrawn
 from shoal.store.view import View
 
 

@@ -34,8 +34,9 @@ from shoal.manager.control.service_plans import (
 from shoal.model.actions import Action, Create, Remove, Replace
 from shoal.model.base import Spec, replace
 from shoal.model.deployments import DeploymentFailure, ServiceChange
-from shoal.model.objects import Endpoint, JobStatus, Revision, Secret, Service, Withdrawn
+from shoal.model.objects import Endpoint, JobStatus, Revision, Secret, Service
 from shoal.model.specs import ServiceSpec
+from shoal.model.stacks.deployed_services import Withdrawn
 from shoal.model.tokens import token_name_of
 from shoal.store.view import View
 

@@ -12,7 +12,7 @@ from shoal.core.deployments.phases import Event, advance
 from shoal.core.deployments.pruning import plan_pruning
 from shoal.core.deployments.rollback_target import automatic_target
 from shoal.core.deployments.transitions import state_after_interruption, state_after_undoing, state_with_verdict
-from shoal.core.deployments.undoing import RUNS_ONCE, choose_what_to_undo
+from shoal.core.deployments.undoing import RUNS_ONCE_REASONS, choose_what_to_undo
 from shoal.core.deployments.verdict import (
     may_prune_despite_failure,
 )
@@ -73,7 +73,7 @@ def _undo(view: View, deployment: StackDeployment, new_id: Callable[[], str], no
     )
     unreturned = target.changes.keys() - state.returned
     has_been_live = any(head.state.was_live for head in history.heads_of(view, deployment.stack))
-    single_runs = [name for name, reason in state.kept.items() if reason == RUNS_ONCE and has_been_live]
+    single_runs = [name for name, reason in state.kept.items() if reason in RUNS_ONCE_REASONS and has_been_live]
     # the migration of an earlier undo stays withdrawn if this deployment hasn't written it
     single_runs += [
         service.spec.name for service in history.services_of(view, deployment.stack) if service.is_withdrawn

@@ -22,7 +22,7 @@ from itertools import islice
 import structlog
 
 from shoal.core.cluster.restarts import is_excused
-from shoal.core.cluster.shutdown import connected_status, shutdown_stage
+from shoal.core.cluster.shutdown import LEFT_MESSAGE, connected_status, node_cause, shutdown_stage
 from shoal.core.dispatch.session_pace import manager_silence_seconds, opening_seconds
 from shoal.core.services.stateful import SILENCE_BEFORE_DOWN_NS, has_own_heartbeat
 from shoal.errors import Forbidden, NotFound, ShoalError
@@ -49,7 +49,7 @@ from shoal.model.base import replace
 from shoal.model.messages import EndSession, OpenSession
 from shoal.model.node_port import Identity
 from shoal.model.objects import Node, NodeStatus
-from shoal.model.states import HostState, NodeState, ShutdownStage
+from shoal.model.states import HostState, NodeCause, NodeState, ShutdownStage
 from shoal.rpc.link import Link, LinkClosed, LinkSilent, PeerHangs
 from shoal.store.store import MAX_ACTIONS_PER_ENTRY, Planned, Store
 from shoal.store.view import View
@@ -122,7 +122,12 @@ class Dispatcher:
 
         def plan(view: View) -> Planned[bool]:
             patches = (
-                PatchNode(id=node.id, status=replace(node.status, state=NodeState.UNKNOWN, message=LEADER_CHANGED))
+                PatchNode(
+                    id=node.id,
+                    status=replace(
+                        node.status, state=NodeState.UNKNOWN, message=LEADER_CHANGED, cause=NodeCause.LEADER_CHANGED
+                    ),
+                )
                 for node in view.find(Node)
                 if node.status.state == NodeState.READY and not self._is_watched(node.id)
             )
@@ -313,7 +318,9 @@ class Dispatcher:
 
     def _is_expected(self, node_id: str) -> bool:
         node = self._store.view.node(node_id)
-        return node is not None and node.status.state == NodeState.UNKNOWN and node.status.message == LEADER_CHANGED
+        return (
+            node is not None and node.status.state == NodeState.UNKNOWN and node_cause(node) == NodeCause.LEADER_CHANGED
+        )
 
     async def _wait_for_arrivals(self, node_id: str) -> None:
         """Wait until no expected node has arrived for a heartbeat period, if this is one of them."""
@@ -346,14 +353,18 @@ class Dispatcher:
         if host != HostState.LOST:
             await self._wait_for_restart(node_id)
         backoff = Backoff(max_seconds=MAX_RETRY_SECONDS)
+        cause = NodeCause.LEFT if reason == LEFT_MESSAGE else ""
         while (node := self._store.view.get(Node, node_id)) is not None and node_id not in self._sessions:
             if node.status.state == NodeState.DOWN:
                 # written again nevertheless: an entry that makes it ready may still be on its way
-                host, reason = node.status.host, node.status.message
+                host, reason, cause = node.status.host, node.status.message, node.status.cause
             elif stage := shutdown_stage(node):
                 host = HostState.LOST
-                reason = node.status.message if stage == ShutdownStage.STOPPED else reason
-            status = NodeStatus(state=NodeState.DOWN, message=reason, address=node.status.address, host=host)
+                if stage == ShutdownStage.STOPPED:
+                    reason, cause = node.status.message, node.status.cause
+            status = NodeStatus(
+                state=NodeState.DOWN, message=reason, cause=cause, address=node.status.address, host=host
+            )
             try:
                 await self._write(PatchNode(id=node_id, status=status))
             except ShoalError as error:

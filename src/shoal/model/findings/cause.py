@@ -19,6 +19,7 @@ class Cause:
     """One thing that can be wrong. Its texts mention the `name` and `id` of its subject, and the details of a case.
 
     Attributes:
+        reason: follows `text` after a colon. `route ls` shows it alone, beside the route.
         meaning: Markdown for the reference.
         steps: one that mentions an empty detail is left out.
         over, check, key: the `over_text`, `check` and `subject_id` of its findings, which also explain the flags.
@@ -32,6 +33,7 @@ class Cause:
     text: str
     _: KW_ONLY
     meaning: str
+    reason: str = ""
     steps: tuple[RemedyStep, ...] = ()
     severity: str = FAILURE
     over: str = ""
@@ -73,6 +75,8 @@ class Cause:
             id_, name = (subject, subject) if isinstance(subject, str) else (subject.id, node_name(subject, subject.id))
         details = {"id": id_, "name": name, **details}
         steps = (*advice, *filled(self.steps, details))
+        text = self.text.format_map(details)
+        reason = self.reason.format_map(details)
         return Finding(
             cause=self.name,
             kind=self.kind,
@@ -80,7 +84,8 @@ class Cause:
             subject=name,
             severity=RISK if is_risk else self.severity,
             since_ns=since_ns,
-            text=self.text.format_map(details),
+            text=f"{text}: {reason}" if self.reason else text,
+            reason=reason,
             effect=self.effect.format_map(details),
             steps=steps,
             remedy=as_prose(steps),

@@ -340,17 +340,17 @@ SENT_REPOSITORY = Cause("sent-repository", kinds.GIT,
 # -- routes
 
 _ROUTE_OVER = _ROUTE + " no longer fails"
-ROUTE_WITHOUT_TASKS = Cause("route-without-tasks", kinds.ROUTE, _ROUTE + ": it has no task",
+ROUTE_WITHOUT_TASKS = Cause("route-without-tasks", kinds.ROUTE, _ROUTE, reason="it has no task",
     meaning="A route has no task, and doesn't sleep.",
     steps=(RemedyStep("", "shoal service scale {stopped}=1"), SEE_TASKS, RemedyStep("or remove the route")),
     explained_by=(NO_TASKS, CRASHES), visitors=NO_ANSWER, over=_ROUTE_OVER, check="{route}", may_pass=True)
-CLOSED_PORT = Cause("closed-port", kinds.ROUTE, _ROUTE + ": {tasks} no connections on port {port}",
+CLOSED_PORT = Cause("closed-port", kinds.ROUTE, _ROUTE, reason="{tasks} no connections on port {port}",
     meaning="A task doesn't listen on its route's port, or has closed a published one. A health check lets the swarm "
     "replace such tasks.",
     effect="{name} accepts no connections", visitors=ERRORS,
     over=_ROUTE_OVER, check="{check}", may_pass=True, has_closed_port=True)
 FAILING_REQUESTS = Cause("failing-requests", kinds.ROUTE,
-    _ROUTE + ": {share} requests get a 5xx status or no answer{counts}",
+    _ROUTE, reason="{share} requests get a 5xx status or no answer{counts}",
     meaning="Most requests fail, and at least three. Or for a minute, at least ten requests and 5% of all "
     "(`--https-error-share`) or most of one task's have failed. It is over when requests succeed or the service is "
     "updated. The statuses 501 and 505 don't count, because they describe the request.",
@@ -358,20 +358,20 @@ FAILING_REQUESTS = Cause("failing-requests", kinds.ROUTE,
     explained_by=(CRASHES, BROKEN_PATH), effect="{share} requests to {name} fail", visitors=ERRORS,
     over=_ROUTE_OVER, check="{route}", has_own_incident=True)
 HANGING_TASK = Cause("hanging-task", kinds.ROUTE,
-    _ROUTE + ": requests to {tasks} get no answer, so the route prefers the other tasks",
+    _ROUTE, reason="requests to {tasks} get no answer, so the route prefers the other tasks",
     meaning="One task has left requests unanswered for 30 seconds, while others answer.",
     steps=(SEE_LOGS, RemedyStep("replace its tasks with", "shoal service update --force {to_restart}")),
     explained_by=(BROKEN_PATH,), effect="some requests to {name} get no answer",
     over="no task of service {name} hangs any more", check="{route}", key="{id}/{topic}", may_pass=True)
-BROKEN_ROUTE = Cause("broken-route", kinds.ROUTE, _ROUTE + ": it refuses everybody: {why}",
+BROKEN_ROUTE = Cause("broken-route", kinds.ROUTE, _ROUTE, reason="it refuses everybody: {why}",
     meaning="Something that guards a route, such as the secret with its users, is missing or invalid.",
     visitors=NO_ANSWER, over=_ROUTE_OVER, check="{route}", may_pass=True)
-MAINTENANCE = Cause("maintenance", kinds.ROUTE, _ROUTE + ": it shows the maintenance page",
+MAINTENANCE = Cause("maintenance", kinds.ROUTE, _ROUTE, reason="it shows the maintenance page",
     meaning="A route shows its maintenance page.",
     steps=(RemedyStep("end that with", "shoal service update --https-maintenance false {name}"),),
     severity=RISK, check="{route}")
 TAKEN_ROUTE = Cause("taken-route", kinds.ROUTE,
-    "route {address} of service {name}: service {owner} had this route first",
+    "route {address} of service {name}", reason="service {owner} had this route first",
     meaning="An older service has the same route.", steps=(RemedyStep("give it another"),),
     severity=RISK, check="route {address}", key="{id}/{address}")
 SLOW_ROUTE = Cause("slow-route", kinds.SLOW,
@@ -387,11 +387,11 @@ HIDDEN_SITE = Cause("hidden-site", kinds.ROUTE, "proxy {proxy} on {proxy_nodes} 
                       "shoal service update --force {name}"),
            RemedyStep("or remove the proxy, and {use_routes}")),
     over="service {name} is no longer hidden from its proxy", key="{id}/proxy", may_pass=True)
-BAD_CERTIFICATE = Cause("bad-certificate", kinds.CERTIFICATE, "certificate of {name}: {why}",
+BAD_CERTIFICATE = Cause("bad-certificate", kinds.CERTIFICATE, "certificate of {name}", reason="{why}",
     meaning="An order for a route's certificate has failed, or a certificate is invalid or about to expire.",
     steps=(RemedyStep("wait for its order, or", "shoal route renew {ordered}"),),
     over="the certificate of {name} no longer fails", check="certificate of {name}")
-BROKEN_GATEWAY = Cause("broken-gateway", kinds.GATEWAY, "node {name} doesn't serve all routes: {why}",
+BROKEN_GATEWAY = Cause("broken-gateway", kinds.GATEWAY, "node {name} doesn't serve all routes", reason="{why}",
     meaning="A node's HAProxy is missing, can't start, doesn't answer or is at its limit of connections. Or the node's "
     "version has no routes.",
     steps=(_DOCTOR, RemedyStep("{outlook}")),

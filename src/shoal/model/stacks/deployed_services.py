@@ -57,3 +57,14 @@ class ManualChange(Struct):
     release_at_ns: int = 0
     # what it had when its stack's last deployment ended; None if only the data of secrets or configs has changed
     deployed_spec: ServiceSpec | None = None
+
+
+class Withdrawn(Struct):
+    """What the undo or rollback of its stack has taken from a service, although tags and secrets still mean it."""
+
+    # digests
+    images: tuple[str, ...] = ()
+    # versions of data, by the ids of secrets and configs
+    payloads: dict[str, int] = {}
+    # It runs once, so it has kept the spec of the withdrawn release. Nothing of the earlier release waits for it.
+    is_own_release: bool = False

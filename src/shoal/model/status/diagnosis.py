@@ -5,6 +5,7 @@ from __future__ import annotations
 from shoal.model.base import Struct
 from shoal.model.containers.runtimes import Runtimes
 from shoal.model.netstate import WIREGUARD_PORT
+from shoal.model.status.remedies import RemedyStep, as_prose, single_step
 
 GOOD, NOTE, PROBLEM = "good", "note", "problem"
 
@@ -16,6 +17,16 @@ class CheckResult(Struct):
     level: str
     text: str
     remedy: str = ""
+    # for a result that becomes a finding, if its remedy has a command or several steps
+    steps: tuple[RemedyStep, ...] = ()
+
+    @classmethod
+    def problem(cls, check: str, text: str, *steps: RemedyStep) -> CheckResult:
+        return cls(check=check, level=PROBLEM, text=text, remedy=as_prose(steps), steps=steps)
+
+    @property
+    def advice(self) -> tuple[RemedyStep, ...]:
+        return self.steps or single_step(self.remedy)
 
 
 class Leftover(Struct):

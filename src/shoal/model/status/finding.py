@@ -36,6 +36,7 @@ class Finding(Struct):
         subject_id: unique among the findings of its kind; `subject` is the name that people use.
         since_ns: when it began, as far as the swarm's state shows.
         text, effect: what is wrong and why, naming the subject; the same in a few words.
+        reason: the end of `text`, without the subject. Only findings that `route ls` shows have it.
         steps, remedy: what helps; the same in one line.
         summary: only of a failure that nothing explains.
         down_node_id: the node whose absence brings it about.
@@ -84,6 +85,7 @@ class Finding(Struct):
     steps: tuple[RemedyStep, ...] = ()
     down_node_id: str = ""
     summary: Summary | None = None
+    reason: str = ""
 
     @property
     def key(self) -> str:

@@ -2,13 +2,9 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterable
 from enum import IntEnum
 from typing import NamedTuple
-
-# A command stands in backticks, or fills the rest of its clause.
-_COMMAND = re.compile(r"`([^`]+)`$|(?:^|(?<=: ))((?:shoal|docker|apt-get|sysctl|ufw|firewall-cmd|modprobe) [^`]+)$")
 
 
 class Loss(IntEnum):
@@ -37,10 +33,6 @@ def _clause(step: RemedyStep) -> str:
     return f"{step.text} {step.command if is_bare else f'`{step.command}`'}".strip()
 
 
-def steps_in(prose: str) -> tuple[RemedyStep, ...]:
-    """Return the steps of a remedy that was sent in one line, as nodes of all versions send those of their checks."""
-    clauses = ((each, _COMMAND.search(each)) for each in re.split(r"; (?=[^`]*(?:`[^`]*`[^`]*)*$)", prose) if each)
-    return tuple(
-        RemedyStep(clause[: found.start()].strip(), found[1] or found[2]) if found else RemedyStep(clause)
-        for clause, found in clauses
-    )
+def single_step(remedy: str) -> tuple[RemedyStep, ...]:
+    """Return the steps of a remedy that is one piece of advice, without a command to paste."""
+    return (RemedyStep(remedy),) if remedy else ()

@@ -19,7 +19,9 @@ def with_loss(homes: Homes, subject: Subject, state: BackupState) -> BackupState
         return state
     for task in homes.slots_of(subject.service.id).get(subject.slot, ()):
         if task.data_notice and task.meta.created_at_ns > state.lost_at_ns:
-            state = replace(state, lost_at_ns=task.meta.created_at_ns, loss=task.data_notice)
+            state = replace(
+                state, lost_at_ns=task.meta.created_at_ns, loss=task.data_notice, has_started_empty=task.starts_empty
+            )
     return state
 
 

@@ -27,7 +27,7 @@ from shoal.core.services.data_sources import (
     read_volumes,
     sources_of,
 )
-from shoal.core.services.stateful import overlap_warning, owns_volume
+from shoal.core.services.stateful import OVERLAP_REMEDY, OVERLAP_RISK, overlap_warning, owns_volume
 from shoal.core.settings.service import STATEFUL
 from shoal.core.tasks.data_texts import removal_steps, source_text
 from shoal.core.tasks.waits import (
@@ -44,7 +44,7 @@ from shoal.model.findings import causes
 from shoal.model.objects import Service, Task, node_name
 from shoal.model.states import TaskState
 from shoal.model.status.finding import Finding
-from shoal.model.status.remedies import RemedyStep, steps_in
+from shoal.model.status.remedies import RemedyStep
 from shoal.model.status.waits import WaitKind
 
 
@@ -114,9 +114,10 @@ def _reading_elsewhere(view: SwarmView, homes: Homes, service: Service) -> Itera
 
 
 def _overlapping(service: Service) -> Iterator[Finding]:
-    if warning := overlap_warning(service.spec):
-        text, _, remedy = warning.partition("; ")
-        yield causes.OVERLAPPING_WRITERS.about(service, service.meta.created_at_ns, why=text, advice=steps_in(remedy))
+    if overlap_warning(service.spec):
+        yield causes.OVERLAPPING_WRITERS.about(
+            service, service.meta.created_at_ns, why=OVERLAP_RISK, advice=[RemedyStep(OVERLAP_REMEDY)]
+        )
 
 
 def _unbound(homes: Homes, service: Service) -> Iterator[Finding]:

@@ -34,14 +34,12 @@ from shoal.core.services.data_sources import (
     sources_of,
 )
 from shoal.core.settings.service import HOME
+from shoal.core.tasks.status_causes import has_cause
 from shoal.core.view import SwarmView
 from shoal.model.objects import Service, Task
 from shoal.model.specs import ServiceSpec
-from shoal.model.states import TaskState
+from shoal.model.states import TaskCause, TaskState
 from shoal.model.volumes.records import Binding
-
-# the engine's words for a bind mount without a source
-MISSING_SOURCE = "bind source path does not exist"
 
 
 class Homes:
@@ -78,7 +76,8 @@ class Homes:
 
     def has_lost_directory(self, task: Task, home: Home) -> bool:
         """Whether the tasks before this one were refused at home because the source of a bind mount is gone."""
-        refused = (other for other in self.slots_of(task.service_id)[task.slot] if MISSING_SOURCE in other.status.err)
+        of_slot = self.slots_of(task.service_id)[task.slot]
+        refused = (other for other in of_slot if has_cause(other.status, TaskCause.MISSING_BIND_SOURCE))
         return home.source.startswith("/") and any(other.node_id in home.node_ids for other in refused)
 
     def of_data(self, task: Task, service: Service, spec: ServiceSpec, sources: tuple[DataSource, ...]) -> Home | None:

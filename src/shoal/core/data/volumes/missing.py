@@ -32,7 +32,7 @@ from shoal.core.services.data_sources import (
     sources_of,
 )
 from shoal.core.settings.service import BACKUP_EXTERNAL, STATEFUL
-from shoal.core.tasks.data_texts import data_notice, loss_notice
+from shoal.core.tasks.data_texts import DataNotice, data_notice, loss_notice
 from shoal.core.tasks.reachability import is_down
 from shoal.core.tasks.waits import FOR_MISSING_DATA, new_wait, wait_of
 from shoal.core.view import SwarmView
@@ -147,26 +147,29 @@ class MissingData:
                 return wait_for_copy(self._view, name, copy)
         return None
 
-    def notice(self, task: Task, node_id: str) -> str:
+    def notice(self, task: Task, node_id: str) -> DataNotice:
         """Return what is said about a task that starts on data which nobody vouches for; it suspends backups."""
         view, service, spec = self._view, self._view.service(task.service_id), self._view.revision_of(task).spec
         sources = sources_of(spec, task.service_id, task.slot)
         names = [source.name for source in sources if self._catalog.care(source.name) != Care.REPLACEABLE]
         if service is None or not names or BACKUP_EXTERNAL.of(service.spec.labels):
-            return ""
+            return DataNotice()
         place = node_name(view.node(node_id), node_id)
         own = next((missing for missing in self.of_task(task) if missing.service.id == service.id), None)
         if own is not None:
             old = f"node {node_name(view.node(own.node_id), own.node_id)}" if own.node_id else "its earlier node"
-            return f"goes on with the volume {own.name} that node {place} has: it no longer exists on {old}"
+            return DataNotice(
+                text=f"goes on with the volume {own.name} that node {place} has: it no longer exists on {old}"
+            )
         for lost in self._homes.lost(service, task.slot, names):
             node = view.node(lost.node_id)
             if node is None:
-                return data_notice(lost.source, node, lost.node_id)
-            return loss_notice(lost.source, node, lost.node_id)
+                return DataNotice(text=data_notice(lost.source, node, lost.node_id), starts_empty=True)
+            return DataNotice(text=loss_notice(lost.source, node, lost.node_id), starts_empty=True)
         if not wait_of(task, *FOR_MISSING_DATA) or self._was_restored_for(task, spec.name):
-            return ""
-        return f"started on node {place} with a volume that was missing and has not been restored, so it may be empty"
+            return DataNotice()
+        text = f"started on node {place} with a volume that was missing and has not been restored, so it may be empty"
+        return DataNotice(text=text)
 
     def _was_restored_for(self, task: Task, service_name: str) -> bool:
         """Whether a restore of a task's slot has succeeded since the task was created."""

@@ -9,7 +9,7 @@ from collections.abc import Iterable
 
 from shoal.core.settings.service import HTTPS_TRAEFIK
 from shoal.core.settings.values import items_of
-from shoal.errors import InvalidArgument
+from shoal.errors import InvalidLabel
 from shoal.model.specs import ServiceSpec
 
 _NETWORK = "traefik.docker.network"
@@ -31,10 +31,12 @@ def check_same_instance(spec: ServiceSpec, services: Iterable[ServiceSpec]) -> N
             values = own.get(label), theirs.get(label)
             # a constraint excludes services without its label, but the network has a default
             if values[0] != values[1] and (label != _NETWORK or all(values)):
-                raise InvalidArgument(
-                    f"service label {label}: it is {values[0] or 'not set'} here and {values[1] or 'not set'} for "
+                raise InvalidLabel.of_service(
+                    label,
+                    f"it is {values[0] or 'not set'} here and {values[1] or 'not set'} for "
                     f"service {name}, so one of them may be meant for a Traefik that isn't public: "
-                    f"set {HTTPS_TRAEFIK}=true to serve {spec.name} to everybody, or {HTTPS_TRAEFIK}=false for no route"
+                    f"set {HTTPS_TRAEFIK}=true to serve {spec.name} to everybody, "
+                    f"or {HTTPS_TRAEFIK}=false for no route",
                 )
 
 

@@ -21,7 +21,7 @@ from shoal.core.routes.traefik.rules import parse_rule
 from shoal.core.settings.service import HTTPS, HTTPS_TRAEFIK
 from shoal.core.settings.setting import Labels
 from shoal.core.settings.values import choice, items_of, words
-from shoal.errors import InvalidArgument
+from shoal.errors import InvalidArgument, InvalidLabel
 from shoal.model.base import Struct, replace
 from shoal.model.routes import EXACT
 
@@ -48,7 +48,7 @@ Group = dict[str, Settings]
 Definitions = Mapping[str, list[Settings]]
 
 
-class UndefinedMiddleware(InvalidArgument):
+class UndefinedMiddleware(InvalidLabel):
     """No service defines a middleware that a router uses."""
 
 
@@ -114,20 +114,16 @@ def read_routers(labels: Labels, definitions: Definitions | None) -> list[Router
     """Return all routers. Without `definitions`, borrowed middlewares are left out. Raises InvalidArgument."""
     try:
         if not wants_traefik(labels):
-            raise InvalidArgument(
-                f"{HTTPS_TRAEFIK}: it needs traefik.enable=true and a router that isn't Traefik's own"
-            )
+            raise HTTPS_TRAEFIK.refusal("it needs traefik.enable=true and a router that isn't Traefik's own")
         for label in labels:
             is_known = re.match(r"traefik\.http\.(routers|services|middlewares)\.", label.lower())
             rest = label.lower().removeprefix(PREFIX)
             if rest != label.lower() and not is_known and not re.match(_NOT_ABOUT_ROUTES, rest):
-                raise InvalidArgument(f"{label}: Shoal doesn't implement it")
+                raise InvalidLabel.of_service(label, "Shoal doesn't implement it")
         return _RouterReader(labels, definitions).read()
-    except InvalidArgument as error:
-        raise type(error)(
-            f"service label {error.message}; change that, or use {HTTPS} instead, or set {HTTPS_TRAEFIK}=false to give "
-            "the service no route"
-        ) from None
+    except InvalidLabel as error:
+        advice = f"change that, or use {HTTPS} instead, or set {HTTPS_TRAEFIK}=false to give the service no route"
+        raise type(error)(f"{error.message}; {advice}", error.label, error.brief) from None
 
 
 class _RouterReader:
@@ -216,7 +212,7 @@ class _RouterReader:
             return self._own.get(name, {})
         if name not in self._definitions:
             text = f"middleware {reference} isn't defined by any service, so its effect is unknown"
-            raise UndefinedMiddleware(_refusal(router, "middlewares", text).message)
+            raise UndefinedMiddleware.of_service(f"traefik.http.routers.{router}.middlewares", text)
         if len(self._definitions[name]) > 1:
             raise _refusal(router, "middlewares", f"middleware {reference} is defined differently by several services")
         return self._definitions[name][0]
@@ -238,7 +234,7 @@ class _RouterReader:
                 if not key.startswith(_BALANCER_PREFIXES) and not (key == "passhostheader" and value.lower() in _TRUE):
                     raise ValueError("Shoal doesn't implement it")
         except (ValueError, InvalidArgument) as error:
-            raise InvalidArgument(f"traefik.http.services.{name}.loadbalancer.{key}: {error}") from None
+            raise InvalidLabel.of_service(f"traefik.http.services.{name}.loadbalancer.{key}", str(error)) from None
         return replace(options, port=port, protocol=protocol, steps=steps)
 
 
@@ -257,7 +253,7 @@ def routes_by_address(routers: list[Router]) -> dict[Address, RouteOptions]:
             )
             if is_tied or is_merged:
                 text = f"another router sends {address} to another port, or through other middlewares"
-                raise InvalidArgument(f"service label {_refusal(router.name, 'rule', text).message}")
+                raise _refusal(router.name, "rule", text)
         # a router that comes first only because its rule is longer takes over only if it keeps more people out
         has_priority = (first.has_priority or router.has_priority) and first.is_secure == router.is_secure
         is_meant = has_priority or first.options.restrictions - router.options.restrictions
@@ -302,4 +298,4 @@ def _own_name(reference: str) -> str:
 
 
 def _refusal(router: str, key: str, text: str) -> InvalidArgument:
-    return InvalidArgument(f"traefik.http.routers.{router}.{key}: {text}")
+    return InvalidLabel.of_service(f"traefik.http.routers.{router}.{key}", text)

@@ -26,6 +26,7 @@ from shoal.model.status.diagnosis import (
     SwarmFacts,
     WireGuardPeerFacts,
 )
+from shoal.model.status.remedies import RemedyStep
 
 MAX_SKEW_MS = 5_000
 NAMESPACES, VETH, BRIDGE, VXLAN = "network namespaces", "veth", "bridge", "vxlan"
@@ -87,12 +88,12 @@ def examine_set_aside(things: Iterable[tuple[object, str]]) -> tuple[CheckResult
 def examine_port_conflicts(conflicts: Iterable[PortConflict]) -> tuple[CheckResult, ...]:
     """Report the published ports that other programs of the host listen on."""
     return tuple(
-        CheckResult(
-            check="published ports",
-            level=PROBLEM,
-            text=f"{conflict.port} is published, but another program listens there on {conflict.address} "
+        CheckResult.problem(
+            "published ports",
+            f"{conflict.port} is published, but another program listens there on {conflict.address} "
             "and may lose its clients",
-            remedy="publish another port, or move that program; `ss -lnptu` names it",
+            RemedyStep("publish another port, or move that program"),
+            RemedyStep("`ss -lnptu` names it"),
         )
         for conflict in conflicts
     )

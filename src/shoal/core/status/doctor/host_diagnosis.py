@@ -8,12 +8,14 @@ from collections.abc import Collection, Iterator
 from shoal.core.fleet.firewall_boot import FILTER_TABLE, LOAD_RULES
 from shoal.model.status.checks import Check
 from shoal.model.status.diagnosis import GOOD, NOTE, PROBLEM, CheckResult, FirewallFacts, HostSetup
+from shoal.model.status.remedies import RemedyStep
 
 LEAST_NEIGHBOURS = 4096
-CLOSED_TO_CONTAINERS = (
+_LET_SHOALD_OPEN = RemedyStep(
     "shoald opens it by default: remove --iptables=false from its flags, or iptables from its daemon.json, and see "
-    "its log; a firewall managed by hand must accept traffic from and to the interfaces ingh-*"
+    "its log"
 )
+_OPEN_BY_HAND = "a firewall managed by hand must accept traffic from and to the interfaces ingh-*"
 
 
 def examine_host(facts: HostSetup) -> tuple[CheckResult, ...]:
@@ -46,18 +48,18 @@ def examine_reboot(reason: str) -> Iterator[CheckResult]:
 def _firewall(facts: FirewallFacts) -> Iterator[CheckResult]:
     check = Check.FIREWALL.value
     found = [
-        CheckResult(
-            check=check,
-            level=PROBLEM,
-            text=f"the chain {chain} drops packets of containers: published ports and egress do not work",
-            remedy=CLOSED_TO_CONTAINERS,
+        CheckResult.problem(
+            check,
+            f"the chain {chain} drops packets of containers: published ports and egress do not work",
+            _LET_SHOALD_OPEN,
+            RemedyStep(_OPEN_BY_HAND),
         )
         for chain in facts.refusing
     ]
     if facts.has_no_zone:
         text = "firewalld has not assigned the containers' interface to a trusted zone and rejects their traffic"
-        remedy = f"{CLOSED_TO_CONTAINERS}: firewall-cmd --permanent --zone=trusted --add-interface=…"
-        found.append(CheckResult(check=check, level=PROBLEM, text=text, remedy=remedy))
+        by_hand = RemedyStep(f"{_OPEN_BY_HAND}:", "firewall-cmd --permanent --zone=trusted --add-interface=…")
+        found.append(CheckResult.problem(check, text, _LET_SHOALD_OPEN, by_hand))
     if facts.lacks_iptables:
         text = "the kernel has legacy iptables rules, and the program to change them for containers is missing"
         remedy = "install the package iptables"

@@ -27,6 +27,7 @@ def host_problems(results: Iterable[CheckResult]) -> Iterator[Problem]:
                 about=result.check,
                 text=result.text,
                 remedy=result.remedy,
+                steps=result.advice,
                 is_risk=result.check not in NEEDED_BY_CONTAINERS,
             )
 
@@ -53,4 +54,4 @@ def used_published_ports(task: Task, spec: ServiceSpec) -> set[int]:
 
 
 def closed_ports(task_id: str, ports: Collection[int]) -> Problem:
-    return Problem(kind=ROUTE, about=task_id, text=", ".join(map(str, sorted(ports))))
+    return Problem(kind=ROUTE, about=task_id, text=", ".join(map(str, sorted(ports))), ports=tuple(sorted(ports)))

@@ -9,7 +9,7 @@ from pathlib import Path
 from shoal.core.containers.docker_paths import own_counterpart
 from shoal.engine.runtime.oci import overlaps
 from shoal.engine.runtime.root.rootfs import ContainerLayout
-from shoal.errors import InvalidArgument
+from shoal.errors import InvalidArgument, NoBindSource
 from shoal.language.host_paths import is_data_folder, is_within
 from shoal.lib.rootless import mapped_owner
 from shoal.model.base import replace
@@ -54,9 +54,7 @@ def prepare_binds(layout: ContainerLayout, config: ContainerConfig) -> Container
     for mount in missing:
         is_created = any(_is_created(other) and is_within(other.source, mount.source) for other in missing)
         if not is_created:
-            raise InvalidArgument(
-                f'invalid mount config for type "bind": bind source path does not exist: {mount.source}'
-            )
+            raise NoBindSource(f'invalid mount config for type "bind": bind source path does not exist: {mount.source}')
     for mount in missing:
         try:
             Path(mount.source).mkdir(parents=True, exist_ok=True)

@@ -1,0 +1,28 @@
+"""What the error or the message of a task is about, whichever version has reported it. Pure."""
+
+from __future__ import annotations
+
+from shoal.core.earlier_sentences import parse_task_cause
+from shoal.model.containers.container import ExitStatus
+from shoal.model.objects import TaskStatus
+from shoal.model.states import TaskCause
+
+
+def has_cause(status: TaskStatus, *causes: TaskCause) -> bool:
+    return (status.cause or parse_task_cause(status)) in causes
+
+
+def awaits_port(status: TaskStatus) -> bool:
+    """Whether a task counts as starting because it doesn't listen on a port yet."""
+    return has_cause(status, TaskCause.NOT_LISTENING, TaskCause.LISTENS_ELSEWHERE)
+
+
+def exit_cause(exit_status: ExitStatus, is_unhealthy: bool) -> str:
+    """Return the cause to report for a container that has failed; empty if none fits."""
+    if exit_status.was_below_limit:
+        return TaskCause.KILLED_BELOW_LIMIT
+    if exit_status.oom_killed:
+        return TaskCause.OUT_OF_MEMORY
+    if is_unhealthy or exit_status.code is None:
+        return ""
+    return TaskCause.EXIT_CODE
