@@ -21,6 +21,9 @@ SOURCE = Path(__file__).resolve().parents[2] / "src" / "shoal"
 MEASURED_TESTS = (
     "tests/unit/",
     "tests/property/",
+    "tests/sim/decisions/test_bad_paths",
+    "tests/sim/decisions/test_silent_hosts",
+    "tests/sim/remedies/test_findings.py::test_link",
     "tests/sim/decisions/test_deployments",
     "tests/sim/decisions/test_safe_updates",
     "tests/sim/decisions/test_identity",

@@ -33,6 +33,7 @@ FEATURES = {
 # tests in those folders that run many swarms in memory
 SLOW_UNITS = (
     "sim/decisions/test_anonymous_volumes",
+    "sim/decisions/test_bad_paths",
     "sim/decisions/test_emptied_data",
     "sim/decisions/test_instructions",
     "sim/decisions/test_pre_start",
