@@ -17,7 +17,6 @@ ENDED = ("complete", "shutdown", "failed", "rejected", "remove", "orphaned")
 _RANK = {state: rank for rank, state in enumerate((*STATES, *ENDED), start=1)}
 _DONE = _RANK["complete"]
 MAX_LINES = 20
-# beginning of an update's message while it awaits promotion (docs/reference/update-strategies.md)
 DEFAULT_MONITOR_NS = 5_000_000_000
 
 

@@ -98,36 +98,36 @@ def _about_users(about: str, what: str, uses: Mapping[Owner, int], is_risk: bool
     first = next(suspects, largest[0])
     limit = f"`shoal service update --limit-memory SIZE {first.service}`"
     remedy = f"set a limit with {limit}" if first.service and not first.has_own_data else f"let {first.title} use less"
-    step = RemedyStep(f"{remedy}, or give the host more memory")
+    advice = RemedyStep(f"{remedy}, or give the host more memory")
     return Problem(
         kind=MEMORY,
         about=about,
         text=f"{what}; the most was used by {users}",
-        remedy=as_prose([step]),
-        steps=(step,),
+        remedy=as_prose([advice]),
+        steps=(advice,),
         is_risk=is_risk,
     )
 
 
 def killed_at_limit(service: str, limit_bytes: int) -> Problem:
     limit = size_text(limit_bytes, binary=True)
-    step = RemedyStep("let it use less memory, or", f"shoal service update --limit-memory SIZE {service}")
+    advice = RemedyStep("let it use less memory, or", f"shoal service update --limit-memory SIZE {service}")
     return Problem(
         kind=MEMORY,
         about=f"service/{service}",
         text=f"has killed processes of service {service} at its memory limit of {limit}, while their task runs on",
-        remedy=as_prose([step]),
-        steps=(step,),
+        remedy=as_prose([advice]),
+        steps=(advice,),
     )
 
 
 def out_of_processes(owner: Owner, count: int) -> Problem:
     command = f"shoal service update --limit-pids NUMBER {owner.service}" if owner.service else "--pids-limit"
-    step = RemedyStep(f"restart {owner.title} if it leaks them, or set its own limit with", command)
+    advice = RemedyStep(f"restart {owner.title} if it leaks them, or set its own limit with", command)
     return Problem(
         kind=HOST,
         about="process ids",
         text=f"{owner.title} has {count} processes and threads, and can start few more or none",
-        remedy=as_prose([step]),
-        steps=(step,),
+        remedy=as_prose([advice]),
+        steps=(advice,),
     )
