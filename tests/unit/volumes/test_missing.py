@@ -225,3 +225,11 @@ def test_the_remedy_for_a_lost_node_names_the_backup_first() -> None:
     swarm.settle()
     (finding,) = data_findings(swarm.view)
     assert finding.remedy.endswith("old: shoal volume restore --node n2 data")
+
+
+def test_an_empty_start_is_known_whatever_its_notice_says() -> None:
+    swarm = DataSwarm(spec_of("db", "data", "wal", labels={"stateful": "false"}), node_count=1)
+    lose_disk(swarm, "data", "wal")
+    starts_empty = swarm.running("s-db")[0].starts_empty
+    note_backup(swarm, lost_at_ns=swarm.now_ns + 1, loss="reworded", has_started_empty=starts_empty)
+    assert restore(swarm).volumes == ("data", "wal")

@@ -40,10 +40,9 @@ def member_findings(view: SwarmView, service: Service, waits: Waits) -> Iterator
     primary = primary_of(view, service.id)
     node = view.node(primary.node_id) if primary is not None else None
     is_lost = node is None or (is_down(node) and node.status.host == HostState.LOST)
-    if chosen is None or not is_lost or not tasks:
-        return
     # a task from before the check was added may be the primary without saying so
-    if all(PRIMARY.is_set(view.revision_of(task).spec.labels) for task in tasks):
+    are_all_checked = all(PRIMARY.is_set(view.revision_of(task).spec.labels) for task in tasks)
+    if chosen is not None and is_lost and tasks and are_all_checked:
         yield causes.NO_PRIMARY.about(service, node.meta.updated_at_ns if node is not None else chosen.since_ns)
 
 
