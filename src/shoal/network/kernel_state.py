@@ -13,13 +13,15 @@ finish what a killed one began. The kernel, the resolver and the IPv6 proxy go o
 
 from __future__ import annotations
 
+import time
 from collections.abc import Collection
 from functools import partial
 from pathlib import Path
 
 import structlog
 
-from shoal.core.paths.backends import NodePaths, node_paths
+from shoal.core.paths.backends import NEAR_MS, NodePaths, node_paths
+from shoal.core.paths.overload import Overload, next_overload
 from shoal.core.paths.peers import peers_to_watch
 from shoal.core.paths.routes import GatewayPaths
 from shoal.errors import Forbidden, Unavailable
@@ -99,6 +101,7 @@ class KernelState:
         self.gates = PortGates()
         self.has_overlays = False
         self.paths: tuple[MeasuredPath, ...] = ()
+        self._overload = Overload()
         self._tunnels = OpenTunnels(self.ingress)
 
     def set_egress(self, options: GatewayNetwork) -> None:
@@ -310,7 +313,20 @@ class KernelState:
             self._balancer.forget_attempts(unreachable)
 
     def _node_paths(self, *, is_encrypted: bool = False) -> NodePaths:
-        return node_paths(self.paths, self.ingress_state.cut_off_tasks, is_encrypted=is_encrypted)
+        paths = node_paths(self.paths, self.ingress_state.cut_off_tasks, is_encrypted=is_encrypted)
+        return replace(paths, overloaded_task_ids=frozenset(self._overload.until_seconds))
+
+    def watch_overload(self) -> bool:
+        """Let far tasks help this node's own if these leave connections waiting. Return whether that has changed."""
+        has_far_nodes = any((path.round_trip_ms or 0.0) > NEAR_MS for path in self.paths)
+        task_ids = self.tasks.tasks if has_far_nodes else ()
+        queuing_ids = frozenset(filter(self.tasks.leaves_connections_waiting, task_ids))
+        before, self._overload = self._overload, next_overload(self._overload, queuing_ids, time.monotonic())
+        if before.until_seconds.keys() == self._overload.until_seconds.keys():
+            return False
+        self._update_ports()
+        self._update_virtual_ips()
+        return True
 
     def _update_virtual_ips(self) -> None:
         self.overlays.set_paths(self._node_paths(), self._node_paths(is_encrypted=True))

@@ -349,6 +349,8 @@ class NodeNetwork:
             await self._run(self._state.proxy.ensure)
             await self._run(self._state.overlays.wireguard.ensure)
             await self._run(self._state.watch_port_conflicts)
+            if await self._run(self._state.watch_overload):
+                self.gateway.follow_paths()
             # the administrator may have edited the firewall file
             await self._run(self._state.repair_rules)
             # legacy iptables sends no events

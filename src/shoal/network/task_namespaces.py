@@ -225,6 +225,15 @@ class TaskNamespaces:
             self._forward_gateways(record, hidden)
         return ports.union(self._forwarded.get(task_id, ()))
 
+    def leaves_connections_waiting(self, task_id: str) -> bool:
+        if self.tasks[task_id].request.host_network:
+            return False
+        try:
+            with contextlib.closing(self.open_socket(task_id, sock_diag.SOCK_DIAG)) as channel:
+                return sock_diag.has_unaccepted_connections(channel)
+        except OSError:
+            return False
+
     def _forward_gateways(self, record: TaskRecord, addresses: dict[int, str]) -> None:
         """Send the gateways' connections for these ports on to the task's addresses in its overlay networks."""
         task_id, settings = record.request.task_id, self._ingress.settings

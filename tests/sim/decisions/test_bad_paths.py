@@ -207,10 +207,10 @@ def test_blips_become_a_risk_and_no_loss(swarm):
     assert (path(swarm, "h2", 3).blips, path(swarm, "h2", 3).loss_percent) == (3, 0)
 
 
-@pytest.mark.parametrize(("reporter", "is_shown"), [("h2", False), ("h4", True)])
-def test_nobody_is_told_to_restart_a_task_behind_a_lossy_link(swarm, reporter, is_shown):
+@pytest.mark.parametrize(("reporter", "loss", "is_shown"), [("h2", 0.2, False), ("h2", 0.06, True), ("h4", 0.2, True)])
+def test_nobody_is_told_to_restart_a_task_behind_a_lossy_link(swarm, reporter, loss, is_shown):
     site(swarm)
-    swarm.hosts["h3"].paths.loss[2] = 0.2
+    swarm.hosts["h3"].paths.loss[2] = loss
     swarm.until(lambda: found(swarm, "bad-link"))
     task = next(task for task in swarm.store.view.find(Task) if task.node_id == "node3")
     swarm.hosts[reporter].reports.problems = [Problem(kind=HANGING_TASK, about=task.id)]
@@ -241,3 +241,56 @@ def test_a_route_is_not_repaired_by_the_silence_of_its_gateway(swarm):
     assert found(swarm, "failing-requests")
     swarm.hosts["h3"].power_off()
     swarm.until(lambda: not found(swarm, "failing-requests"))
+
+
+def test_a_named_dependency_counts_for_more_than_a_database(swarm):
+    database(swarm)
+    swarm.start("api", "--network back --constraint node.hostname==h3")
+    site(
+        swarm, "--label shoal.depends-on=api --constraint node.hostname!=h1 --constraint node.hostname!=h4", replicas=2
+    )
+    swarm.break_pair("h2", "h3")
+    swarm.pass_seconds(5)
+    assert chosen(swarm, "h1") == {3}
+
+
+def test_a_task_that_reaches_only_cut_off_tasks_is_cut_off_too(swarm):
+    swarm.shoal("network create -d overlay inner")
+    swarm.start("db", "--network inner --mount src=data,dst=/data --constraint node.hostname==h2")
+    swarm.start("api", "--network back --network inner --constraint node.hostname!=h4", replicas=2)
+    site(swarm)
+    swarm.break_pair("h2", "h3")
+    swarm.pass_seconds(5)
+    assert chosen(swarm, "h1") == {1, 2, 4}
+
+
+@pytest.mark.parametrize("far_end", ["h3", "h4"])
+def test_scaling_and_updates_keep_away_from_a_host_without_the_database(swarm, far_end):
+    database(swarm)
+    site(swarm, "--constraint node.hostname!=h1 --constraint node.hostname!=h2", replicas=2)
+    swarm.break_pair("h2", far_end)
+    swarm.pass_seconds(5)
+    for change in ("--replicas 1", "--force --replicas-max-per-node 0 --update-order start-first"):
+        swarm.shoal(f"service update {change} web")
+        swarm.pass_seconds(20)
+        assert swarm.hosts[far_end] not in swarm.places("web")
+
+
+def test_the_replica_beside_the_database_serves_if_only_the_manager_has_lost_both(swarm):
+    database(swarm)
+    site(swarm, "--constraint node.hostname!=h3 --constraint node.hostname!=h4", replicas=2)
+    swarm.break_pair("h1", "h2")
+    swarm.pass_seconds(20)
+    assert chosen(swarm, "h3") == {2}
+
+
+def test_a_link_that_loses_half_of_its_packets_counts_as_broken(swarm):
+    site(swarm)
+    swarm.hosts["h2"].paths.loss[3] = 0.5
+    swarm.pass_seconds(45)
+    for _ in range(30):
+        swarm.pass_seconds(2)
+        assert chosen(swarm, "h2") == {1, 2, 4}
+        assert found(swarm, "broken-path")
+    swarm.hosts["h2"].paths.loss.clear()
+    swarm.until(lambda: chosen(swarm, "h2") == ALL, 20)

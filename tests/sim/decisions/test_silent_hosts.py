@@ -131,3 +131,14 @@ def test_a_backup_waits_for_a_silent_host(swarm, returns):
     if returns:
         swarm.world.loop.call_later(2, swarm.heal, context=swarm.world.loop.neutral)
     swarm.shoal("volume backup data", fails=not returns)
+
+
+def test_a_blip_of_the_only_manager_restarts_no_replica(swarm):
+    swarm.shoal("node update --availability pause h1")
+    swarm.create("web", "--replicas 2")
+    swarm.pass_seconds(10)
+    swarm.shoal("node update --availability active h1")
+    swarm.journal.clear()
+    swarm.blip(swarm.leader, 6)
+    swarm.pass_seconds(30)
+    assert swarm.journal == []

@@ -69,6 +69,8 @@ def test_requests_stay_near_until_they_queue():
         under_load = site.ask("w2", "route", "/cgi-bin/slow", 120, patience_seconds=30)
         assert FAILED not in under_load
         assert under_load.count("w2") < 100
+        lab.node("w2").docker("kill", "--signal=STOP", site.container("w2"))
+        wait_for(lambda: "m1" in site.ask("w2", "port", STATIC), "a frozen task isn't the port's only one")
 
 
 @pytest.mark.long

@@ -2,85 +2,114 @@
 
 Suppose that nodes B and C can't reach each other, and the database runs on B. Node A reaches the web task on C, but
 that task answers only with errors. A can't see that, so the leader tells all nodes. They then prefer the other web
-tasks, if they reach any (`core/paths/backends.py`).
+tasks, if they reach any (`core/paths/backends.py`). New web tasks avoid C as well.
 """
 
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Collection, Iterable
 
 from shoal.core.allocate.plan import ingress_ports
 from shoal.core.dispatch.ingress import is_serving
 from shoal.core.dispatch.traffic import tasks_for_traffic
 from shoal.core.networks.kinds import OVERLAY_DRIVER
-from shoal.core.paths.reports import ReportedPath, failing_paths
+from shoal.core.paths.reports import failing_paths
 from shoal.core.services.stateful import has_no_data
-from shoal.core.settings.service import is_routed
+from shoal.core.settings.service import DEPENDS_ON, is_routed
 from shoal.core.view import SwarmView
-from shoal.model.objects import Task
+from shoal.model.objects import Service, Task
+from shoal.model.specs import ServiceSpec
+from shoal.model.status.paths import FROM_DATA, FROM_DEPENDENCY, FROM_SERVICE
 
-# Nobody says which services a task uses. It more likely needs one with data than any other, which may be a worker.
-FROM_SERVICE, FROM_DATA = 1, 2
-
-
-def cut_off_tasks(view: SwarmView, encrypted_network_ids: Collection[str] = ()) -> dict[str, int]:
-    """Return `FROM_SERVICE` or `FROM_DATA` for each task that reaches no task of some other service."""
-    failing = failing_paths(view)
-    found: dict[str, int] = {}
-    for is_encrypted in (False, True):
-        paths = [reported for reported in failing if reported.path.is_encrypted == is_encrypted]
-        for node_id, unreachable_ids in _unreachable_by_node(paths).items():
-            by_network = _unreachable_services(view, unreachable_ids)
-            for task in filter(is_serving, view.tasks_of_node(node_id)):
-                for network_id in _overlay_ids(task) & by_network.keys():
-                    if (network_id in encrypted_network_ids) == is_encrypted:
-                        found[task.id] = max(found.get(task.id, 0), by_network[network_id])
-    return found
+# how many services a request may pass on its way to the one that can't be reached
+MAX_HOPS = 3
 
 
-def unserved_site_counts(view: SwarmView) -> dict[str, int]:
-    """Return, by node id, how many services with a route or a published port have no working task in its reach."""
-    plain = [reported for reported in failing_paths(view) if not reported.path.is_encrypted]
-    if not plain:
-        return {}
-    unreachable_by_node, cut_off = _unreachable_by_node(plain), cut_off_tasks(view)
-    counts: dict[str, int] = defaultdict(int)
-    for service in view.services():
-        if not is_routed(service.spec.labels) and not ingress_ports(service.endpoint.ports):
-            continue
-        serving = list(filter(is_serving, tasks_for_traffic(view, service.id)))
-        least_cut_off = min((cut_off.get(task.id, 0) for task in serving), default=0)
-        working_ids = {task.node_id for task in serving if cut_off.get(task.id, 0) == least_cut_off}
-        for node_id, unreachable_ids in unreachable_by_node.items():
-            if working_ids and working_ids <= unreachable_ids:
-                counts[node_id] += 1
-    return counts
+class CutOffs:
+    """How badly tasks are cut off in one state of the swarm: 0 if they aren't, else see `model/status/paths.py`.
+
+    Attributes:
+        of_tasks: by the ids of the serving tasks that are cut off.
+    """
+
+    def __init__(self, view: SwarmView) -> None:
+        self._view = view
+        # by a node's id, and by whether the network is encrypted
+        self._unreachable_ids: dict[tuple[str, bool], set[str]] = defaultdict(set)
+        for start, end, path in failing_paths(view):
+            # a connection needs both directions, so one end's report counts for the other end too
+            self._unreachable_ids[start.id, path.is_encrypted].add(end.id)
+            self._unreachable_ids[end.id, path.is_encrypted].add(start.id)
+        self._node_ids = {node_id for node_id, _ in self._unreachable_ids}
+        # the services with a task at either end of a failing path, with all their serving tasks
+        self._serving: list[tuple[Service, list[Task]]] = []
+        service_ids = {task.service_id for node_id in self._node_ids for task in view.tasks_of_node(node_id)}
+        for service in filter(None, map(view.service, service_ids)):
+            tasks = tasks_for_traffic(view, service.id, is_internal=True)
+            self._serving.append((service, list(filter(is_serving, tasks))))
+        self.of_tasks: dict[str, int] = {}
+        for _ in range(MAX_HOPS):
+            before, self.of_tasks = self.of_tasks, self._one_hop_further()
+            if self.of_tasks == before:
+                break
+
+    def worst_nodes_for(self, spec: ServiceSpec) -> set[str]:
+        """Return the nodes on which a new task would be cut off most badly."""
+        by_node = {node_id: self._of_spec(spec, node_id) for node_id in self._node_ids}
+        worst = max(by_node.values(), default=0)
+        return {node_id for node_id, cut_off in by_node.items() if cut_off and cut_off == worst}
+
+    def unserved_sites(self, node_id: str) -> int:
+        """Count the services with a route or a published port that have no working task in a node's reach."""
+        count = 0
+        for service, tasks in self._serving:
+            is_site = is_routed(service.spec.labels) or bool(ingress_ports(service.endpoint.ports))
+            if not is_site or not tasks:
+                continue
+            reachable = self._reachable(tasks, node_id, is_encrypted=False)
+            if not reachable or self._least(reachable) > self._least(tasks):
+                count += 1
+        return count
+
+    def _one_hop_further(self) -> dict[str, int]:
+        found = dict(self.of_tasks)
+        for _, tasks in self._serving:
+            for task in tasks:
+                cut_off = self._of_spec(self._view.revision_of(task).spec, task.node_id)
+                if cut_off > found.get(task.id, 0):
+                    found[task.id] = cut_off
+        return found
+
+    def _of_spec(self, spec: ServiceSpec, node_id: str) -> int:
+        if node_id not in self._node_ids:
+            return 0
+        network_ids = {network.target for network in spec.task_template.networks}
+        worst = 0
+        for service, tasks in self._serving:
+            attachments = (attachment for task in tasks for attachment in task.attachments)
+            shared = next(
+                (one for one in attachments if one.network_id in network_ids and one.driver == OVERLAY_DRIVER), None
+            )
+            if shared is None or service.spec.name == spec.name:
+                continue
+            reachable = self._reachable(tasks, node_id, is_encrypted=shared.encrypted)
+            if not reachable:
+                worst = max(worst, _need_for(service, spec))
+            elif self._least(reachable) > self._least(tasks):
+                # the only tasks in reach are cut off themselves
+                worst = max(worst, self._least(reachable))
+        return worst
+
+    def _reachable(self, tasks: list[Task], node_id: str, *, is_encrypted: bool) -> list[Task]:
+        unreachable_ids = self._unreachable_ids[node_id, is_encrypted]
+        return [task for task in tasks if task.node_id not in unreachable_ids]
+
+    def _least(self, tasks: list[Task]) -> int:
+        return min(self.of_tasks.get(task.id, 0) for task in tasks)
 
 
-def _unreachable_by_node(paths: Iterable[ReportedPath]) -> dict[str, set[str]]:
-    """A connection needs both directions, so one end's report counts for the other end too."""
-    unreachable: dict[str, set[str]] = defaultdict(set)
-    for start, end, _ in paths:
-        unreachable[start.id].add(end.id)
-        unreachable[end.id].add(start.id)
-    return unreachable
-
-
-def _unreachable_services(view: SwarmView, node_ids: set[str]) -> dict[str, int]:
-    """Return the networks with a service that serves only on these nodes, each with the worst kind of such a loss."""
-    service_ids = {task.service_id for node_id in node_ids for task in view.tasks_of_node(node_id)}
-    by_network: dict[str, int] = {}
-    for service in filter(None, map(view.service, service_ids)):
-        serving = list(filter(is_serving, tasks_for_traffic(view, service.id, is_internal=True)))
-        if any(task.node_id not in node_ids for task in serving):
-            continue
-        loss = FROM_SERVICE if has_no_data(service.spec) else FROM_DATA
-        for task in serving:
-            for network_id in _overlay_ids(task):
-                by_network[network_id] = max(by_network.get(network_id, 0), loss)
-    return by_network
-
-
-def _overlay_ids(task: Task) -> set[str]:
-    return {attachment.network_id for attachment in task.attachments if attachment.driver == OVERLAY_DRIVER}
+def _need_for(service: Service, client: ServiceSpec) -> int:
+    """Without `depends_on`, a client more likely needs a service with data than any other, which may be a worker."""
+    if service.spec.name in dict(DEPENDS_ON.of(client.labels)):
+        return FROM_DEPENDENCY
+    return FROM_SERVICE if has_no_data(service.spec) else FROM_DATA

@@ -48,6 +48,10 @@ def tasks_for_traffic(view: SwarmView, service_id: str, *, is_internal: bool = F
     for task, node in away:
         if _is_given_up(view, task, node, has_others):
             continue
+        if task.is_wanted and is_silent(node) and is_lost(view, node) and _is_cut_off_from(view, node, tasks):
+            # Either side of the broken path may be the one that works, so each node chooses for itself.
+            tasks.append(task)
+            continue
         # the managers may have lost a node that its peers and clients still reach
         is_last_resort = not has_others and not has_said_goodbye(node)
         is_needed = is_quorum or task is primary or is_last_resort
@@ -57,6 +61,12 @@ def tasks_for_traffic(view: SwarmView, service_id: str, *, is_internal: bool = F
         else:
             tasks.append(replace(task, desired_state=TaskState.SHUTDOWN))
     return tasks
+
+
+def _is_cut_off_from(view: SwarmView, node: Node, tasks: list[Task]) -> bool:
+    """Whether some nodes reach a host, but none of those on which the other tasks serve."""
+    reaching_ids = {other.id for other in nodes_that_still_reach(view, node)}
+    return bool(reaching_ids) and not any(is_serving(task) and task.node_id in reaching_ids for task in tasks)
 
 
 def _avoiding(node_ids: set[str], tasks: list[Task]) -> list[Task]:

@@ -175,11 +175,16 @@ def _highest(filled: dict[SlotKey, Slot], count: int) -> list[Slot]:
 def _choose_surplus(context: UpdateContext, count: int) -> list[Slot]:
     """Choose slots to remove: first those that don't work, then by release, from the fullest nodes, and the highest."""
     ranks = release_ranks(context, len(context.slots) - count)
-    slots = sorted(context.slots.values(), key=lambda s: (s.is_working, s.is_running, ranks[s.place], -int(s.place)))
+    cut_off_tasks = context.lookups.cut_off_tasks()
+
+    def usefulness(slot: Slot) -> tuple[object, ...]:
+        return slot.is_working, slot.is_running, ranks[slot.place], -cut_off_tasks.get(slot.latest.id, 0)
+
+    slots = sorted(context.slots.values(), key=lambda slot: (usefulness(slot), -int(slot.place)))
     remaining = Counter(task.node_id for slot in slots for task in slot.active)
     # a node's fullness when it is a slot's turn follows from the slots of that node which go before it
     fullness: dict[SlotKey, int] = {}
     for slot in slots:
         fullness[slot.place] = remaining[slot.active[-1].node_id] if slot.is_running else 0
         remaining.subtract(task.node_id for task in slot.active)
-    return sorted(slots, key=lambda s: (s.is_working, s.is_running, ranks[s.place], -fullness[s.place]))[:count]
+    return sorted(slots, key=lambda slot: (usefulness(slot), -fullness[slot.place]))[:count]

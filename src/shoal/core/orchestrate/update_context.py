@@ -41,6 +41,8 @@ class Lookups(Struct):
     gets_traffic: Callable[[str], bool] = lambda _task_id: False
     # whether a task can only start on a node that is down or drained
     waits_for_lost_node: Callable[[Task], bool] = lambda _task: False
+    # how badly broken paths cut tasks off from other services, by their ids
+    cut_off_tasks: Callable[[], Mapping[str, int]] = dict
 
 
 NO_LOOKUPS = Lookups()

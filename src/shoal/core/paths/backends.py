@@ -44,12 +44,14 @@ class NodePaths(Struct):
         states, round_trips_ms: by node number.
         lossy_numbers: the nodes behind lossy paths. Their tasks still get traffic, since TCP copes with loss.
         cut_off_tasks: see `IngressState`.
+        overloaded_task_ids: this node's own tasks that leave connections waiting, so that distance no longer counts.
     """
 
     states: dict[int, PathState] = {}
     round_trips_ms: dict[int, float] = {}
     lossy_numbers: frozenset[int] = frozenset()
     cut_off_tasks: dict[str, int] = {}
+    overloaded_task_ids: frozenset[str] = frozenset()
 
     @property
     def broken_numbers(self) -> set[int]:
@@ -102,6 +104,8 @@ def choose_backends(
     if affinity == PREFER_LOCAL:
         return [task for task in usable if task.node_number == own_number] or usable
     if not prefers_near or not paths.round_trips_ms:
+        return usable
+    if any(task.task_id in paths.overloaded_task_ids for task in usable):
         return usable
     round_trips_ms = {task.node_number: paths.round_trips_ms.get(task.node_number, 0.0) for task in usable}
     limit_ms = min(round_trips_ms.values(), default=0.0) + NEAR_MS

@@ -32,6 +32,11 @@ LOSS_SAMPLES, MIN_LOSS_SAMPLES = 120, 30
 LOSSY_FROM_LOST, LOSSY_UNTIL_LOST = 10, 4
 ANSWERS_THAT_END_LOSS = 60
 
+# From about 40 % in each direction, most connections stall. All probes count for this, but few of any single outage.
+RECENT_PROBES, MAX_LOST_IN_A_ROW = 50, 6
+USELESS_FROM_LOST, USELESS_UNTIL_LOST = 32, 20
+ANSWERS_THAT_END_USELESS = 8
+
 MAX_BLIP_SECONDS = 15.0
 BLIPS_KEPT_SECONDS = 3600.0
 FLAPPING_BLIPS, FLAPPING_SECONDS = 3, 600.0
@@ -52,6 +57,7 @@ class PathHistory(Struct):
         pending: the probes since the last one that was answered.
         silent_since_seconds, unanswered: when the first probe after the last sign of life left, and how many have.
         samples: for the last probes, oldest first, whether they were answered.
+        recent: the same with the hurried probes. `is_useless`: so many are lost that the path counts as broken.
     """
 
     state: PathState = PathState.GOOD
@@ -63,6 +69,8 @@ class PathHistory(Struct):
     round_trips_ms: tuple[float, ...] = ()
     samples: tuple[bool, ...] = ()
     is_lossy: bool = False
+    recent: tuple[bool, ...] = ()
+    is_useless: bool = False
     blip_ends_seconds: tuple[float, ...] = ()
 
     def is_overdue(self, now_seconds: float) -> bool:
@@ -94,12 +102,21 @@ def after_answer(history: PathHistory, sequence: int, round_trip_ms: float, now_
     samples = samples[-LOSS_SAMPLES:]
     threshold = LOSSY_UNTIL_LOST if history.is_lossy else LOSSY_FROM_LOST
     return replace(
-        after_sign_of_life(history, now_seconds),
+        after_sign_of_life(_with_recent(history, lost_count=position), now_seconds),
         pending=history.pending[position + 1 :],
         round_trips_ms=(*history.round_trips_ms, round_trip_ms)[-ROUND_TRIP_SAMPLES:],
         samples=tuple(samples),
         is_lossy=samples.count(False) >= threshold,
     )
+
+
+def _with_recent(history: PathHistory, lost_count: int) -> PathHistory:
+    lost = [False] * min(lost_count, MAX_LOST_IN_A_ROW)
+    recent = (*history.recent, *lost, True)[-RECENT_PROBES:]
+    if all(recent[-ANSWERS_THAT_END_USELESS:]):
+        recent = recent[-ANSWERS_THAT_END_USELESS:]
+    threshold = USELESS_UNTIL_LOST if history.is_useless else USELESS_FROM_LOST
+    return replace(history, recent=recent, is_useless=recent.count(False) >= threshold)
 
 
 def after_sign_of_life(history: PathHistory, now_seconds: float) -> PathHistory:
@@ -139,7 +156,7 @@ def measured(path: MeasuredPath, history: PathHistory, now_seconds: float) -> Me
     recent_blips = sum(age < FLAPPING_SECONDS for age in blip_ages)
     return replace(
         path,
-        state=history.state,
+        state=PathState.BROKEN if history.is_useless else history.state,
         round_trip_ms=min(history.round_trips_ms, default=path.round_trip_ms),
         loss_percent=_loss_percent(history),
         is_lossy=history.is_lossy,
@@ -149,6 +166,8 @@ def measured(path: MeasuredPath, history: PathHistory, now_seconds: float) -> Me
 
 
 def _loss_percent(history: PathHistory) -> int:
+    if history.is_useless and len(history.pending) < MAX_PENDING_PROBES:
+        return round(100 * history.recent.count(False) / len(history.recent))
     if history.state == PathState.BROKEN:
         return 100
     samples = history.samples

@@ -57,7 +57,7 @@ def _with_figures(link: Link, directions: Sequence[MeasuredPath]) -> Link:
         return link
     link = replace(link, state=_worst_state(directions), blips=max(path.blips for path in directions))
     if link.state == PathState.BROKEN:
-        return replace(link, loss_percent=100)
+        return replace(link, loss_percent=max(path.loss_percent for path in directions))
     round_trips_ms = [path.round_trip_ms for path in directions if path.round_trip_ms is not None]
     if not round_trips_ms:
         return replace(link, state=UNKNOWN)

@@ -13,6 +13,7 @@ from shoal.model.base import Struct, replace
 from shoal.model.netstate import Backend
 from shoal.model.route_steps import ForwardAuth, RouteStep
 from shoal.model.routes import FULL_WEIGHT, GatewayState, HttpRoute, TaskTraffic
+from shoal.model.status.paths import FROM_SERVICE, PathState
 
 # not 0, so that a request which the near task refuses is still tried at a far one
 FAR_WEIGHT = 1
@@ -36,10 +37,15 @@ class GatewayPaths(Struct):
 
 
 class RouteChoice(Struct):
-    """The ids of a route's tasks, by what they get. `detour_ms`: what a request to the nearest far task costs."""
+    """The ids of a route's tasks, by what they get.
+
+    `doubtful` tasks may well work. They keep their sticky sessions, and get other requests only when the route spills
+    over. `detour_ms`: what a request to the nearest far task costs.
+    """
 
     near: frozenset[str]
     far: frozenset[str]
+    doubtful: frozenset[str]
     unusable: frozenset[str]
     detour_ms: float = 0.0
 
@@ -59,12 +65,25 @@ def choose_targets(route: HttpRoute, gateway: GatewayPaths) -> RouteChoice:
     usable_ids = frozenset(backend.task_id for backend in usable)
     far = [backend for backend in usable if backend.task_id not in near_ids]
     far_ms = [gateway.paths.round_trips_ms.get(backend.node_number, 0.0) for backend in far]
+    avoided = [backend for backend in backends if backend.task_id not in usable_ids]
+    are_all_cut_off = usable_ids <= gateway.paths.cut_off_tasks.keys()
+    doubtful_ids = frozenset(
+        backend.task_id for backend in avoided if _may_work(backend, gateway.paths, are_all_cut_off)
+    )
     return RouteChoice(
         near=near_ids,
         far=usable_ids - near_ids,
-        unusable=frozenset(backend.task_id for backend in backends) - usable_ids,
+        doubtful=doubtful_ids,
+        unusable=frozenset(backend.task_id for backend in avoided) - doubtful_ids,
         detour_ms=ROUND_TRIPS_PER_REQUEST * min(far_ms, default=0.0),
     )
+
+
+def _may_work(backend: Backend, paths: NodePaths, are_all_cut_off: bool) -> bool:
+    """If every task is cut off from something, only the requests can show which of them works."""
+    if paths.states.get(backend.node_number, PathState.GOOD).fails:
+        return False
+    return are_all_cut_off or paths.cut_off_tasks.get(backend.task_id, 0) <= FROM_SERVICE
 
 
 def with_chosen_targets(state: GatewayState, gateway: GatewayPaths, spilling: Collection[str]) -> GatewayState:
@@ -76,6 +95,8 @@ def with_chosen_targets(state: GatewayState, gateway: GatewayPaths, spilling: Co
         for target in route.targets:
             if target.task_id in choice.far and route.address not in spilling:
                 targets.append(replace(target, weight=FAR_WEIGHT))
+            elif target.task_id in choice.doubtful and route.address not in spilling:
+                targets.append(replace(target, weight=0))
             elif target.task_id not in choice.unusable:
                 targets.append(target)
         steps = tuple(_with_usable_tasks(step, gateway) for step in route.steps)

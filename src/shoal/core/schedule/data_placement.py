@@ -60,7 +60,7 @@ from shoal.core.settings.service import FAILOVER, HOME, STATEFUL
 from shoal.core.tasks import data_texts
 from shoal.core.tasks.as_in_compose import previous_task_with_volumes
 from shoal.core.tasks.reachability import is_down
-from shoal.core.tasks.silent_nodes import has_returned_recently, is_silent
+from shoal.core.tasks.silent_nodes import has_returned_recently, is_silent, probably_serves
 from shoal.core.tasks.waits import new_wait
 from shoal.core.view import SwarmView
 from shoal.language.texts import duration_text
@@ -486,13 +486,7 @@ class DataPlacement:
         if runs_once(spec) or has_scheduled_runs(spec):
             return True
         if task.service_id not in self._is_serving:
-            self._is_serving[task.service_id] = any(
-                other.is_ready
-                and other.is_wanted
-                and not other.withheld
-                and not is_down(self._view.node(other.node_id))
-                for other in self._view.tasks_of_service(task.service_id)
-            )
+            self._is_serving[task.service_id] = probably_serves(self._view, task.service_id)
         return self._is_serving[task.service_id]
 
     def _slot_of(self, task: Task) -> list[Task]:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable
 
+from shoal.core.dispatch.cut_off_tasks import CutOffs
 from shoal.core.placement.nodes import NodeInfo
 from shoal.core.placement.place import Placement, confirm, place
 from shoal.core.placement.requests import avoided_nodes, request_for
@@ -46,6 +47,7 @@ def plan_placement(
         request = request_for(task, view.revision_of(task), view.service(task.service_id))
         found = confirm(request, task.node_id, infos)
         patches.append(placement_patch(task, found, 0, CONFIRMED_MESSAGE, now_ns))
+    cut_offs = CutOffs(view)
     for (_, _, avoided), members in groups.items():
         members.sort(key=lambda task: (task.slot, task.id))
         service = view.service(members[0].service_id)
@@ -54,6 +56,9 @@ def plan_placement(
         unwanted_ids: Collection[str] = avoided
         if not avoided and service is not None and service.scaling is not None and service.scaling.node_id in infos:
             unwanted_ids = infos.keys() - {service.scaling.node_id}
+        cut_off_ids = cut_offs.worst_nodes_for(view.revision_of(members[0]).spec)
+        if cut_off_ids:
+            unwanted_ids = avoided | cut_off_ids
         found = place(request, len(members), infos, unwanted_ids)
         for position, task in enumerate(members):
             patches.append(placement_patch(task, found, position, ASSIGNED_MESSAGE, now_ns))

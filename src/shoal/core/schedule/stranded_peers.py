@@ -1,13 +1,15 @@
 """Finds the database that a replacement task couldn't reach, because the daemon of its node is down.
 
 A host without its daemon goes on running its tasks, but learns of no new ones and so can't answer them. Replacing a web
-task beside the database would then turn a working task into one that fails its share of the requests.
+task beside the database would then turn a working task into one that fails its share of the requests. The same holds
+for a host that only the managers can't reach.
 """
 
 from __future__ import annotations
 
 from shoal.core.data.volumes.homes import Homes
 from shoal.core.dispatch.ingress import is_serving
+from shoal.core.paths.reports import nodes_that_still_reach
 from shoal.core.settings.service import FAILOVER
 from shoal.core.view import SwarmView
 from shoal.lib.units import SECOND_NS
@@ -20,7 +22,8 @@ STRANDED_PEER_DELAY_NS = 600 * SECOND_NS
 
 def stranded_peer(view: SwarmView, homes: Homes, stand_in: Task, node: Node) -> str:
     """Return the name of a stateful service that stays on a node that is down, and shares a network with the task."""
-    if node.status.host != HostState.UP or not stand_in.stands_in_for:
+    is_host_up = node.status.host == HostState.UP or bool(nodes_that_still_reach(view, node))
+    if not is_host_up or not stand_in.stands_in_for:
         return ""
     networks = {network.target for network in view.revision_of(stand_in).spec.task_template.networks}
     for peer in filter(is_serving, view.tasks_of_node(node.id)):

@@ -10,7 +10,7 @@ from collections.abc import Iterator, Mapping
 
 from shoal.core.cluster.feature_levels import has_level
 from shoal.core.cluster.shutdown import shutdown_stage
-from shoal.core.dispatch.cut_off_tasks import unserved_site_counts
+from shoal.core.dispatch.cut_off_tasks import CutOffs
 from shoal.core.floating_address.job import address_job, address_settings, holder_of
 from shoal.core.placement.filters import takes_tasks
 from shoal.core.status.reports import stored_problems
@@ -31,7 +31,7 @@ def candidates(view: SwarmView, avoided_id: str = "") -> list[str]:
     A drained or faulty node comes last but isn't left out, since it is better than none.
     """
     holder_id = holder_of(view).node_id
-    unserved_sites = unserved_site_counts(view)
+    cut_offs = CutOffs(view)
 
     def rank(node: Node) -> tuple[int | str, ...]:
         """Lower is better, and an earlier value outweighs all later ones."""
@@ -44,7 +44,7 @@ def candidates(view: SwarmView, avoided_id: str = "") -> list[str]:
             bool(shutdown_stage(node)),
             is_faulty,
             lacks_gateway,
-            unserved_sites.get(node.id, 0),
+            cut_offs.unserved_sites(node.id),
             is_leaving,
             node.id != holder_id,
             not takes_tasks(node),

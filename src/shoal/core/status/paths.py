@@ -15,13 +15,15 @@ from shoal.model.objects import Node, node_name
 from shoal.model.status.finding import Finding, listed
 from shoal.model.status.remedies import RemedyStep
 
+HEAVY_LOSS_PERCENT = 20
+
 
 def link_findings(view: SwarmView) -> Iterator[Finding]:
     """Both ends give the same key, so that they make one finding. That with the most loss comes last, and counts."""
     for reported in sorted(_unreliable_paths(view), key=lambda reported: reported.path.loss_percent):
         start, end, path = reported
         faults = []
-        if path.is_lossy and not path.state.fails:
+        if path.is_lossy and path.loss_percent < 100:
             faults.append(f"has a packet loss of about {path.loss_percent}%, counting both directions")
         if path.is_flapping or not faults:
             faults.append("keeps dropping out for some seconds")
@@ -47,8 +49,12 @@ def intermediary_findings(view: SwarmView) -> Iterator[Finding]:
 
 
 def bad_pairs(view: SwarmView) -> set[frozenset[str]]:
-    """Return the ids of the ends of each path that fails or is unreliable."""
-    return {frozenset((start.id, end.id)) for start, end, _ in _bad_paths(view)}
+    """Return the ids of the ends of each path that is bad enough to leave requests unanswered."""
+    pairs = set()
+    for start, end, path in _bad_paths(view):
+        if path.state.fails or path.loss_percent >= HEAVY_LOSS_PERCENT:
+            pairs.add(frozenset((start.id, end.id)))
+    return pairs
 
 
 def link_advice(view: SwarmView, node_ids: Collection[str]) -> list[RemedyStep]:

@@ -72,6 +72,23 @@ def has_returned_recently(view: SwarmView, node_id: str) -> bool:
     return silence is not None and silence.returned_at_ns != 0
 
 
+def probably_serves(view: SwarmView, service_id: str) -> bool:
+    """Whether a service has a working task on a node that is up, or on several that have just gone silent together.
+
+    Two hosts rarely die in the same seconds. More likely the leader's own link has dropped out.
+    """
+    silent_ids = set()
+    for task in view.tasks_of_service(service_id):
+        if not task.is_ready or not task.is_wanted or task.withheld:
+            continue
+        node = view.node(task.node_id)
+        if node is None or not is_down(node):
+            return True
+        if may_be_blip(view, node):
+            silent_ids.add(node.id)
+    return len(silent_ids) > 1
+
+
 def plan_silences(view: SwarmView, returned_ids: Collection[str], now_ns: int) -> tuple[list[Action], int | None]:
     """Return the changes of the records, and when to plan again. `returned_ids`: nodes that have just come back."""
     stored = NODE_SILENCES.all(view)

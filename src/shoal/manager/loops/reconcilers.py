@@ -23,6 +23,7 @@ from shoal.core.data.volumes.kept_from_pruning import awaits_inheritance
 from shoal.core.data.volumes.moves.placement import lingering_nodes
 from shoal.core.data.volumes.ordering import has_ordered_slots
 from shoal.core.data.volumes.records import plan_records, update_bindings
+from shoal.core.dispatch.cut_off_tasks import CutOffs
 from shoal.core.dispatch.ingress import awaits_health
 from shoal.core.floating_address.job import on_holder
 from shoal.core.images.pins import with_known_images
@@ -39,6 +40,7 @@ from shoal.core.orchestrate.restart import plan_orphans
 from shoal.core.orchestrate.scheduled import for_stored_service, nodes_for_run
 from shoal.core.orchestrate.slots import is_node_gone, waits_for_lost_node
 from shoal.core.orchestrate.update_context import NO_LOOKUPS, Lookups
+from shoal.core.paths.reports import PATH_REPORTS
 from shoal.core.placement.filters import takes_tasks
 from shoal.core.placement.nodes import survey
 from shoal.core.schedule.crowding import find_crowded_out
@@ -317,6 +319,7 @@ def _plan_tasks(
             fits_instead=has_capacity,
             gets_traffic=gets_traffic,
             waits_for_lost_node=partial(waits_for_lost_node, view),
+            cut_off_tasks=lambda: CutOffs(view).of_tasks,
         )
         result = plan(service, tasks, nodes, view.revision_of, now_ns, new_id, lookups, crowded_out, waits)
         if result.actions:
@@ -436,7 +439,14 @@ def scheduler(store: Store, clock: Clock) -> Reconciler:
             return (
                 (ALL,)
                 if record.topic
-                in (MOVES.topic, MEMBERS.topic, PRIMARIES.topic, DATA_RECORDS.topic, REPLACEABLE_DATA.topic)
+                in (
+                    MOVES.topic,
+                    MEMBERS.topic,
+                    PRIMARIES.topic,
+                    DATA_RECORDS.topic,
+                    REPLACEABLE_DATA.topic,
+                    PATH_REPORTS.topic,
+                )
                 else ()
             )
         return (ALL,) if change.kind != "node" or _node_matters(change) else ()

@@ -11,7 +11,7 @@ from shoal.core.allocate.plan import requested_ingress_ports
 from shoal.core.cluster.shutdown import shutdown_stage
 from shoal.core.cluster.sick_nodes import DISK_FAULTS
 from shoal.core.confinement import Confinement
-from shoal.core.dispatch.cut_off_tasks import cut_off_tasks
+from shoal.core.dispatch.cut_off_tasks import CutOffs
 from shoal.core.dispatch.ingress import Published, is_placed, mesh_ports, publish
 from shoal.core.dispatch.overlay import (
     data_path,
@@ -171,7 +171,7 @@ class NetworkFeed:
                     differing.setdefault(network_id, set()).add(service_id)
         cut_off = self.mesh.cut_off_tasks
         with confinement.to("broken paths"):
-            cut_off = _cut_off_tasks(view)
+            cut_off = CutOffs(view).of_tasks if view.records(PATH_REPORTS.topic) else {}
         mesh_differs |= cut_off != self.mesh.cut_off_tasks
         had_routes = bool(self.routes.state.routes)
         routes_differ = self.routes.update(view, batch, affected, confinement)
@@ -282,12 +282,6 @@ class NetworkFeed:
         if differs:
             self._data_path = None
         return differs
-
-
-def _cut_off_tasks(view: View) -> dict[str, int]:
-    if not view.records(PATH_REPORTS.topic):
-        return {}
-    return cut_off_tasks(view, {network.id for network in view.find(Network) if is_encrypted(network)})
 
 
 def _specs(view: View, service_id: str) -> Iterator[ServiceSpec]:

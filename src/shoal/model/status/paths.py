@@ -6,6 +6,9 @@ from enum import StrEnum
 
 from shoal.model.base import Call, Struct
 
+# What a broken path cuts a task off from, worst last: any service on its networks, one with data, one that it names.
+FROM_SERVICE, FROM_DATA, FROM_DEPENDENCY = 1, 2, 3
+
 
 class PathState(StrEnum):
     GOOD = "good"
@@ -13,6 +16,7 @@ class PathState(StrEnum):
     RECOVERING = "recovering"
     # large packets vanish, although the node has tried to send smaller ones
     SMALL_ONLY = "small packets only"
+    # it answers nothing, or too little for TCP
     BROKEN = "broken"
 
     @property

@@ -26,6 +26,8 @@ _OWN_END = struct.Struct(">H2x16s")
 # what an address for IPv4 begins with on a socket for IPv6
 _MAPPED = bytes(10) + b"\xff\xff"
 _FOUND_BYTES = 72
+# idiag_rqueue
+_QUEUED = struct.Struct("=56xI")
 # struct tcp_info: last_data_sent and last_data_recv in milliseconds, then bytes_acked and bytes_received
 _INFO = struct.Struct("=44xI4xI64xQQ")
 
@@ -74,6 +76,15 @@ def listeners(channel: Socket) -> list[tuple[IPv4Address, int]]:
             elif is_dual_stack or address.startswith(_MAPPED):
                 found.append((IPv4Address(address[-4:]), port))
     return found
+
+
+def has_unaccepted_connections(channel: Socket) -> bool:
+    """Whether connections wait in the queue of any listener of a namespace. Raises OSError."""
+    queued = 0
+    for family in (socket.AF_INET, socket.AF_INET6):
+        for body in channel.dump(SOCK_DIAG_BY_FAMILY, _REQUEST.pack(family, socket.IPPROTO_TCP, 0, 1 << LISTEN)):
+            queued += _QUEUED.unpack_from(body)[0]
+    return queued > 0
 
 
 def _sockets(

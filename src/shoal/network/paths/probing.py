@@ -123,7 +123,7 @@ class PathProbing:
 
     @property
     def _has_echoes(self) -> bool:
-        if self._history.state == PathState.BROKEN or not self._history.round_trips_ms:
+        if self._history.state == PathState.BROKEN or self._history.is_useless or not self._history.round_trips_ms:
             return False
         return len(self._history.pending) < history.MAX_PENDING_PROBES
 

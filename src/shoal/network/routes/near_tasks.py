@@ -34,11 +34,13 @@ class NearTasks:
         """Return the routes as this node should serve them. One with a task that hangs needs all its others."""
         routes = state.routes.values()
         self._choices = {route.address: choose_targets(route, self.paths) for route in routes}
-        self.services_with_far_tasks = {route.service_id for route in routes if self._choices[route.address].far}
+        may_spill = {address for address, choice in self._choices.items() if choice.far or choice.doubtful}
+        self.services_with_far_tasks = {route.service_id for route in routes if route.address in may_spill}
         return with_chosen_targets(state, self.paths, {*self._spills_until_seconds, *with_hanging_tasks})
 
     def unusable_task_ids(self, address: str) -> frozenset[str]:
-        return self._choices[address].unusable if address in self._choices else frozenset()
+        choice = self._choices.get(address)
+        return choice.unusable | choice.doubtful if choice is not None else frozenset()
 
     def note_traffic(self, traffic: Iterable[RouteTraffic], now_seconds: float) -> bool:
         """Return whether a route begins or ceases to spill over."""

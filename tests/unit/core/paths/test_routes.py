@@ -1,12 +1,14 @@
 import pytest
 
 from shoal.core.paths.backends import NodePaths
+from shoal.core.paths.overload import Overload, next_overload
 from shoal.core.paths.routes import GatewayPaths, with_chosen_targets
 from shoal.core.routes.hanging import Backlog, without_suspicions
+from shoal.model.base import replace
 from shoal.model.netstate import Backend
 from shoal.model.route_steps import ForwardAuth, Login
 from shoal.model.routes import GatewayState, HttpRoute, RouteTarget, RouteTraffic, TaskTraffic
-from shoal.model.status.paths import PathState
+from shoal.model.status.paths import FROM_DATA, FROM_SERVICE, PathState
 from shoal.network.routes.near_tasks import NearTasks
 
 ENDPOINTS = {f"10.0.0.{n}": Backend(task_id=f"t{n}", address=f"10.0.0.{n}", node_number=n) for n in (1, 2)}
@@ -68,3 +70,27 @@ def test_a_route_spills_over_while_its_near_task_needs_help(queued_before, after
 def test_a_change_of_paths_excuses_only_tasks_that_did_not_hang_before():
     hanging, suspect = (Backlog(start={}, last=TaskTraffic(), owed=5, is_hanging=hangs) for hangs in (True, False))
     assert without_suspicions({"a": {"t1": hanging, "t2": suspect}}) == {"a": {"t1": hanging}}
+
+
+@pytest.mark.parametrize(
+    ("paths", "stays"),
+    [
+        (NodePaths(states={2: PathState.RECOVERING}), True),
+        (NodePaths(cut_off_tasks={"t2": FROM_SERVICE}), True),
+        (NodePaths(cut_off_tasks={"t1": FROM_SERVICE, "t2": FROM_DATA}), True),
+        (NodePaths(cut_off_tasks={"t2": FROM_DATA}), False),
+    ],
+)
+def test_a_task_that_may_work_stays_for_sticky_sessions_and_for_need(paths, stays):
+    gateway = GatewayPaths(own_number=1, paths=paths, endpoints=ENDPOINTS)
+    assert weights_of(with_chosen_targets(state_with(), gateway, ())) == ([256, 0] if stays else [256])
+    assert weights_of(with_chosen_targets(state_with(), gateway, {"a"})) == ([256, 256] if stays else [256])
+
+
+def test_distance_does_not_count_while_the_near_task_leaves_connections_waiting():
+    overload, far_weights = Overload(), []
+    for seconds, queuing_ids in ((0, {"t1"}), (5, {"t1"}), (10, ()), (40, ())):
+        overload = next_overload(overload, frozenset(queuing_ids), seconds)
+        paths = replace(FAR.paths, overloaded_task_ids=frozenset(overload.until_seconds))
+        far_weights.append(weights_of(with_chosen_targets(state_with(), replace(FAR, paths=paths), ()))[1])
+    assert far_weights == [1, 256, 256, 1]
