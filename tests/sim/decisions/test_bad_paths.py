@@ -115,7 +115,12 @@ def test_the_floating_address_leaves_a_host_that_reaches_no_task(swarm):
     swarm.shoal("swarm update --address 10.0.0.200")
     assert swarm.until(swarm.world.holders) == [swarm.hosts["h2"]]
     swarm.break_pair("h2", "h3")
-    swarm.pass_seconds(8)
+    swarm.pass_seconds(4.5)
+    swarm.heal()
+    swarm.pass_seconds(20)
+    assert swarm.world.holders() == [swarm.hosts["h2"]]
+    swarm.break_pair("h2", "h3")
+    swarm.pass_seconds(12)
     assert swarm.world.holders() == [swarm.hosts["h3"]]
 
 
@@ -197,7 +202,7 @@ def test_loss_is_neither_a_broken_path_nor_a_small_mtu(swarm, loss, is_risk):
 
 
 def test_blips_become_a_risk_and_no_loss(swarm):
-    for seconds in (5, 30, 5, 5):
+    for seconds in (5, 150, 30, 5):
         assert not found(swarm, "bad-link")
         swarm.break_pair("h2", "h3")
         swarm.pass_seconds(seconds)
@@ -294,3 +299,13 @@ def test_a_link_that_loses_half_of_its_packets_counts_as_broken(swarm):
         assert found(swarm, "broken-path")
     swarm.hosts["h2"].paths.loss.clear()
     swarm.until(lambda: chosen(swarm, "h2") == ALL, 20)
+
+
+def test_power_cuts_are_not_blamed_on_the_links(swarm):
+    for _ in range(3):
+        swarm.hosts["h3"].power_off()
+        swarm.pass_seconds(10)
+        swarm.switch_on(swarm.hosts["h3"])
+        swarm.pass_seconds(20)
+    assert path(swarm, "h2", 3).is_flapping
+    assert not found(swarm, "bad-link")

@@ -9,10 +9,11 @@ from shoal.api.requests import read_view, require_manager
 from shoal.api.responses import json_response
 from shoal.api.routing import Route
 from shoal.core.cluster.feature_levels import has_level
+from shoal.core.networks.keys import is_encrypted
 from shoal.core.paths.links import Link, links_of
 from shoal.errors import InvalidArgument
 from shoal.lib.json_types import Json
-from shoal.manager.lookup import find_node
+from shoal.manager.lookup import find_node, ingress_network
 from shoal.model.actions import PATHS_LEVEL
 from shoal.model.objects import node_name
 from shoal.model.status.paths import ReadPaths
@@ -36,7 +37,9 @@ async def list_links(request: web.Request) -> web.Response:
     answers = await query_nodes(
         measuring, lambda node_id: remote.request(node_id, ReadPaths()), RESPONSE_TIMEOUT_SECONDS
     )
-    links = links_of(nodes, {node.number: answers[node.id].paths for node in measuring if node.id in answers})
+    measured = {node.number: answers[node.id].paths for node in measuring if node.id in answers}
+    mesh = ingress_network(view)
+    links = links_of(nodes, measured, is_mesh_encrypted=mesh is not None and is_encrypted(mesh))
     named_ids = {node.id for node in named}
     return json_response([_link_view(link) for link in links if any(end.id in named_ids for end in link.ends)])
 

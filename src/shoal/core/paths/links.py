@@ -27,10 +27,13 @@ class Link(Struct):
     blips: int | None = None
 
 
-def links_of(nodes: Collection[Node], measured: Mapping[int, Sequence[MeasuredPath]]) -> list[Link]:
+def links_of(
+    nodes: Collection[Node], measured: Mapping[int, Sequence[MeasuredPath]], *, is_mesh_encrypted: bool = False
+) -> list[Link]:
     """Return the links, given the paths of the nodes that have answered, by their numbers.
 
-    In a small swarm every pair is listed, so that one which nobody has measured isn't taken for good.
+    In a small swarm every pair is listed, so that one which nobody has measured isn't taken for good. If the routing
+    mesh is encrypted, so are all probes, and nothing is known about plain networks.
     """
     by_number = {node.number: node for node in nodes}
     paths: dict[tuple[frozenset[int], bool], list[MeasuredPath]] = defaultdict(list)
@@ -39,7 +42,7 @@ def links_of(nodes: Collection[Node], measured: Mapping[int, Sequence[MeasuredPa
             paths[frozenset(pair), False] = []
     for number, of_node in measured.items():
         for path in of_node:
-            paths[frozenset((number, path.node_number)), path.is_encrypted].append(path)
+            paths[frozenset((number, path.node_number)), path.is_encrypted or is_mesh_encrypted].append(path)
     links = []
     for (numbers, is_encrypted), directions in paths.items():
         if numbers <= by_number.keys():
@@ -75,6 +78,6 @@ def _worst_state(directions: Sequence[MeasuredPath]) -> str:
             return state
     if any(path.is_lossy for path in directions):
         return LOSSY
-    if any(path.is_flapping for path in directions):
+    if all(path.is_flapping for path in directions):
         return FLAPPING
     return PathState.GOOD

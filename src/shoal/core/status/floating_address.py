@@ -22,7 +22,7 @@ from shoal.model.floating_address import AddressResponse, Holder
 from shoal.model.objects import Node, node_name
 from shoal.model.states import Availability
 from shoal.model.status.finding import Finding
-from shoal.model.status.kinds import GATEWAY, HOST
+from shoal.model.status.kinds import GATEWAY, HOST, PATH
 
 
 def candidates(view: SwarmView, avoided_id: str = "") -> list[str]:
@@ -38,13 +38,16 @@ def candidates(view: SwarmView, avoided_id: str = "") -> list[str]:
         is_faulty = any(
             problem.kind in (GATEWAY, HOST) and not problem.is_risk for problem in stored_problems(view, node.id)
         )
+        # A move breaks visitors' connections, so a blip is no reason. A stored problem has lasted for two checks.
+        has_broken_path = any(problem.kind == PATH for problem in stored_problems(view, node.id))
+        unserved_sites = cut_offs.unserved_sites(node.id) if has_broken_path else 0
         is_leaving = node.spec.availability == Availability.DRAIN or node.id == avoided_id
         lacks_gateway = not node.description.has_haproxy
         return (
             bool(shutdown_stage(node)),
             is_faulty,
             lacks_gateway,
-            cut_offs.unserved_sites(node.id),
+            unserved_sites,
             is_leaving,
             node.id != holder_id,
             not takes_tasks(node),

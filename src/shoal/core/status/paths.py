@@ -26,7 +26,7 @@ def link_findings(view: SwarmView) -> Iterator[Finding]:
         if path.is_lossy and path.loss_percent < 100:
             faults.append(f"has a packet loss of about {path.loss_percent}%, counting both directions")
         if path.is_flapping or not faults:
-            faults.append("keeps dropping out for some seconds")
+            faults.append("keeps dropping out")
         yield causes.BAD_LINK.about(
             ",".join(_names(reported)),
             PATH_REPORTS.updated_at_ns(view, start.id),
@@ -77,9 +77,12 @@ def advice_for_reached_host(view: SwarmView, node: Node) -> list[RemedyStep]:
 
 
 def _unreliable_paths(view: SwarmView) -> Iterator[ReportedPath]:
-    for reported in reported_paths(view):
-        is_unreliable = reported.path.is_lossy or reported.path.is_flapping
-        if is_unreliable and not is_down(reported.end):
+    between_live_nodes = [reported for reported in reported_paths(view) if not is_down(reported.end)]
+    flapping = {(start.id, end.id) for start, end, path in between_live_nodes if path.is_flapping}
+    for reported in between_live_nodes:
+        # a host that has merely rebooted has seen no blips itself
+        flaps_at_both_ends = reported.path.is_flapping and (reported.end.id, reported.start.id) in flapping
+        if reported.path.is_lossy or flaps_at_both_ends:
             yield reported
 
 

@@ -75,7 +75,8 @@ def has_returned_recently(view: SwarmView, node_id: str) -> bool:
 def probably_serves(view: SwarmView, service_id: str) -> bool:
     """Whether a service has a working task on a node that is up, or on several that have just gone silent together.
 
-    Two hosts rarely die in the same seconds. More likely the leader's own link has dropped out.
+    Two hosts rarely die in the same seconds. More likely the link of the only manager has dropped out. A leader that
+    has other managers couldn't have written anything without its link.
     """
     silent_ids = set()
     for task in view.tasks_of_service(service_id):
@@ -86,7 +87,10 @@ def probably_serves(view: SwarmView, service_id: str) -> bool:
             return True
         if may_be_blip(view, node):
             silent_ids.add(node.id)
-    return len(silent_ids) > 1
+    if len(silent_ids) <= 1:
+        return False
+    managers = [node for node in view.nodes() if node.manager_status is not None]
+    return len(managers) == 1
 
 
 def plan_silences(view: SwarmView, returned_ids: Collection[str], now_ns: int) -> tuple[list[Action], int | None]:

@@ -7,8 +7,10 @@ from functools import partial
 
 import structlog
 
+from shoal.core.cluster.shutdown import has_said_goodbye
 from shoal.core.floating_address.job import address_job, address_settings, holder_of, next_run_ns
 from shoal.core.status.floating_address import candidates, choose_holder
+from shoal.core.tasks.reachability import is_down
 from shoal.errors import OutOfSequence
 from shoal.lib.ids import Ids
 from shoal.lib.supervise import gather
@@ -91,11 +93,15 @@ class FloatingAddress:
         ranked = candidates(view, avoided_id)[:MAX_ASKED] if address or job_name else []
         if ranked[:1] == [holder.node_id] and holder.address == address and await self._renew(holder.node_id, request):
             return RENEWAL_SECONDS
+        # it may be back by the time that the others have answered
+        was_down = is_down(view.node(holder.node_id))
         responses = dict(zip(ranked, await gather(*(self._ask(each, request) for each in ranked)), strict=True))
         chosen = choose_holder(view, address, responses)
         if holder.node_id not in ("", chosen.node_id) and self._now() < self._free_at:
             # one that has only missed a response keeps the address, and its connections, until its lease is over
             is_silent = holder.node_id in responses and responses[holder.node_id] is None
+            holder_node = view.node(holder.node_id)
+            is_silent |= was_down and holder_node is not None and not has_said_goodbye(holder_node)
             released = None if is_silent else await self._ask(holder.node_id, replace(request, releases=True))
             if released is None or released.obstacle:
                 return RETRY_SECONDS

@@ -32,7 +32,7 @@ class MeasuredPath(Struct):
         round_trip_ms: the shortest of the last ten probes, so without the time in queues. None before any answer.
         loss_percent: of the probes, which are lost if either direction drops a packet.
         mtu_bytes: the largest packets that the node sends to that host.
-        blips: how often the path has dropped out for some seconds within the last hour.
+        blips: how often the path has dropped out for up to two minutes within the last hour.
         is_flapping: several of these blips are recent.
     """
 

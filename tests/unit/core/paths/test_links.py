@@ -19,7 +19,7 @@ def nodes(count):
         ({"state": PathState.BROKEN, "is_lossy": True}, "broken"),
         ({"state": PathState.RECOVERING}, "recovering"),
         ({"is_lossy": True}, "lossy"),
-        ({"is_flapping": True}, "flapping"),
+        ({"is_flapping": True}, "good"),
     ],
 )
 def test_a_link_is_as_bad_as_either_end_says(trouble, state):
@@ -32,6 +32,12 @@ def test_a_link_without_a_measurement_is_not_called_good():
     measured = {1: [MeasuredPath(node_number=2), MeasuredPath(node_number=99)]}
     assert [link.state for link in links_of(nodes(3), measured)] == ["unknown"] * 3
     assert len(links_of(nodes(20), measured)) == 1
+
+
+def test_an_encrypted_mesh_says_nothing_about_plain_networks():
+    measured = {1: [MeasuredPath(node_number=2, round_trip_ms=1, is_flapping=True)]}
+    links = links_of(nodes(2), measured, is_mesh_encrypted=True)
+    assert [(link.is_encrypted, link.state) for link in links] == [(False, "unknown"), (True, "flapping")]
 
 
 @pytest.mark.parametrize(("size", "in_use", "watchers"), [(3, False, 2), (200, False, 8), (200, True, 16)])
