@@ -28,6 +28,7 @@ from shoal.manager.images.pruning import ImageNeeds
 from shoal.manager.loops import reconcilers as loops
 from shoal.manager.loops.cron import cron
 from shoal.manager.loops.floating_address import FloatingAddress
+from shoal.manager.loops.network_keys import network_keys
 from shoal.manager.loops.one_offs import OneOffs
 from shoal.manager.rebalance import rebalancer
 from shoal.manager.reconciler import Reconciler, ReconcileResult, all_at_once
@@ -132,7 +133,7 @@ class Leader:
             loops.scheduler(store, store.clock),
             loops.home_recorder(store, store.clock),
             loops.reaper(store, store.clock),
-            loops.network_keys(store, store.clock),
+            network_keys(store, store.clock),
             late_payloads(store, store.clock),
             cron(store, clock),
             self.one_offs.loop,

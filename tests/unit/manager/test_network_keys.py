@@ -7,7 +7,7 @@ import asyncio
 from shoal.core.networks.keys import ROTATION_PERIOD_NS
 from shoal.lib.clock import ManualClock
 from shoal.lib.supervise import cancel_and_wait
-from shoal.manager.loops.reconcilers import network_keys
+from shoal.manager.loops.network_keys import network_keys
 from shoal.model.actions import Create
 from shoal.model.objects import Cluster, Network
 from shoal.model.specs import NetworkSpec

@@ -29,7 +29,6 @@ from shoal.core.floating_address.job import on_holder
 from shoal.core.images.pins import with_known_images
 from shoal.core.members.guard import MajorityGuard
 from shoal.core.members.quorum import has_members
-from shoal.core.networks.keys import order_rotation, rotation_due_ns
 from shoal.core.orchestrate import global_, jobs, replicated
 from shoal.core.orchestrate.plan import NewId
 from shoal.core.orchestrate.plan import Plan as OrchestrationPlan
@@ -56,7 +55,6 @@ from shoal.lib.units import SECOND_NS
 from shoal.manager.control.rollback_target import rollback_target
 from shoal.manager.lookup import ingress_network
 from shoal.manager.reconciler import ALL, Reconciler, ReconcileResult
-from shoal.model.actions import Replace
 from shoal.model.base import replace
 from shoal.model.members import MEMBERS, PRIMARIES
 from shoal.model.objects import Network, Node, Record, Revision, Service, Task
@@ -537,28 +535,6 @@ def home_recorder(store: Store, clock: Clock) -> Reconciler:
 def _keeps_data(view: View, task: Task) -> bool:
     revision = view.revision(task.service_id, task.spec_version)
     return revision is not None and keeps_data(revision.spec)
-
-
-def network_keys(store: Store, clock: Clock) -> Reconciler:
-    """Start a key rotation of encrypted networks when it is due."""
-
-    def plan(view: View, keys: Iterable[str], now_ns: int) -> dict[str, ReconcileResult]:
-        cluster = view.cluster()
-        due_ns = rotation_due_ns(cluster, view.find(Network)) if cluster is not None else None
-        if cluster is None or due_ns is None or not tuple(keys):
-            return {ALL: ReconcileResult()}
-        if due_ns > now_ns:
-            return {ALL: ReconcileResult(wake_at_ns=due_ns)}
-        ordered = Replace(object=order_rotation(cluster, now_ns), expected_version=cluster.meta.version)
-        return {ALL: ReconcileResult(actions=(ordered,), why=("key rotation of encrypted networks is due",))}
-
-    return Reconciler(
-        name="network keys",
-        store=store,
-        clock=clock,
-        kinds=("network", "cluster"),
-        plan=plan,
-    )
 
 
 def _is_pending(task: Task) -> bool:
