@@ -187,12 +187,15 @@ class NodeNetwork:
         if not request.task_id or "/" in request.task_id or request.task_id.startswith("."):
             raise InvalidArgument(f'invalid task id "{request.task_id}": it must be usable as a file name')
         sandbox = await self._run(lambda: self._state.attach(request))
+        if request.overlays:
+            self.path_watch.note_change()
         await self._state.proxy.wait_until_listening(request.host_ports)
         return sandbox
 
     async def detach(self, task_id: str) -> None:
         """Remove a task's namespace and host ports. Does nothing if the task is not attached."""
         await self._run(lambda: self._state.detach(task_id))
+        self.path_watch.note_change()
 
     async def entrust(self, task_id: str, pid: int) -> None:
         """Let a task's running container keep its namespace, which then needs no mount on the host."""
@@ -349,7 +352,7 @@ class NodeNetwork:
             await self._run(self._state.proxy.ensure)
             await self._run(self._state.overlays.wireguard.ensure)
             await self._run(self._state.watch_port_conflicts)
-            if await self._run(self._state.watch_overload):
+            if self._state.paths and await self._run(self._state.watch_overload):
                 self.gateway.follow_paths()
             # the administrator may have edited the firewall file
             await self._run(self._state.repair_rules)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Protocol
 
@@ -17,8 +18,7 @@ from shoal.network.paths.probing import PathProbing, Tunnel
 
 _log = structlog.get_logger(__name__)
 
-# a link may be made again without any change from a manager
-REFRESH_SECONDS = 10.0
+REFRESH_SECONDS, TROUBLED_REFRESH_SECONDS = 60.0, 5.0
 # the kernel forgets a path's MTU after ten minutes
 RENEW_MTU_SECONDS = 30.0
 
@@ -89,11 +89,13 @@ class PathWatch:
 
     async def run(self) -> None:
         loop = asyncio.get_running_loop()
-        refresh_at = loop.time()
+        refreshed_at = -math.inf
         while True:
-            if self._is_outdated.is_set() or loop.time() >= refresh_at:
+            # a link may be made again without any change from a manager, which silences its paths
+            period_seconds = TROUBLED_REFRESH_SECONDS if self.report.paths else REFRESH_SECONDS
+            if self._is_outdated.is_set() or loop.time() >= refreshed_at + period_seconds:
                 await self._refresh()
-                refresh_at = loop.time() + REFRESH_SECONDS
+                refreshed_at = loop.time()
             now = loop.time()
             for tunnel in self._tunnels:
                 self._probe(tunnel, now)
