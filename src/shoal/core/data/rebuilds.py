@@ -51,13 +51,15 @@ def plan_rebuild(view: SwarmView, homes: Homes, task: Task, service: Service, no
     if node is not None and not is_down(node):
         if home.is_rebuilding and all(has_volume(view, node, name) or is_folder(name) for name in names):
             return Rebuild(lost=home, node_ids=(node.id,))
-        # a volume that was removed while there was no service has left no record
+        # The home may be inherited from an earlier service of this name. If the owner has removed the volume between
+        # the two services, no record says so.
         is_inherited = home.rank < service.meta.created_version
         is_given_up = is_inherited and not bindings and not any(has_volume(view, node, name) for name in names)
         if not home.is_rebuilding and not is_given_up and not any(map(homes.catalog.is_gone, bindings)):
             return None
     taken = nodes_of_other_members(view, service, task.slot)
     free = [other for other in view.nodes() if other.id not in taken]
+    # nodes that have the member's volumes already, so that it needn't start empty
     provided = []
     for other in free:
         has_all_volumes = bool(names) and set(names) <= set(other.volumes or ())

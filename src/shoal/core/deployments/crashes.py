@@ -1,7 +1,7 @@
 """Tells the crashes of a service's release from the other ways in which its tasks end. Pure.
 
 A queue worker that exits with 0 after each thousand jobs, and is restarted, only renews itself. The same exit after one
-second, or without a restart, is a crash.
+second is a crash.
 """
 
 from __future__ import annotations

@@ -154,7 +154,7 @@ def _as_known(view: SwarmView, stored: FilledFolder | None, user: _User, changed
     """Return a folder's note of which files a service names, and since when."""
     service = user.service
     if stored is None:
-        # As after an upgrade. Earlier versions have written the files of the newest revision that has started a task.
+        # As after an upgrade. An earlier Shoal has written the files of the newest revision that has started a task.
         started = filter(has_started, view.tasks_of_service(service.id))
         changed_at_ns = max((view.revision_of(task).meta.created_at_ns for task in started), default=0)
     elif (known := stored.users.get(service.id)) is not None and known.content == user.files.content:

@@ -33,7 +33,7 @@ def safe_defaults(view: SwarmView, service: Service, spec: ServiceSpec) -> Updat
 
 
 def is_always_guarded(service: Service) -> bool:
-    """Whether a hotfix or a changed secret has the defaults too."""
+    """Whether updates outside a deployment get the defaults too, such as `service update` or `secret update`."""
     return service.deployed is not None and service.deployed.declaration.is_always_guarded
 
 
@@ -57,7 +57,10 @@ def has_always_started_first(spec: ServiceSpec) -> bool:
 
 
 def with_open_keys(service: Service, prepared: ServiceSpec, submitted: ServiceSpec) -> ServiceSpec:
-    """Return a spec to store, without the order and the failure action that validation has added for Docker."""
+    """Return a spec to store, without the order and the failure action that validation has added for Docker.
+
+    These keys are open: the user has left them out, so the defaults decide at each update.
+    """
     if service.deployed is None:
         return prepared
     stored = service.spec.update_config

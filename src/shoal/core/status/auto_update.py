@@ -1,6 +1,6 @@
 """Finds the services that can't follow their tags, such as after their registry credentials have expired. Pure.
 
-Such a service keeps running its old image, so nobody would notice. Two failed checks are a risk, three a failure.
+Such a service keeps running its old image, so nobody would notice. One failed check is a risk, three are a failure.
 """
 
 from __future__ import annotations

@@ -44,8 +44,10 @@ def release_finding(view: SwarmView, service: Service, tasks: list[Task]) -> Fin
     )
     if failed is not None:
         text = _with_cause(text, failed.status.err, cause_of(view, failed))
-    # a rollback that fails in its turn is news
-    occurrence = status.started_at_ns + (status.state == UpdateState.ROLLBACK_PAUSED)
+    occurrence = status.started_at_ns
+    if status.state == UpdateState.ROLLBACK_PAUSED:
+        # A rollback that fails is news too, and any other number makes it a new occurrence.
+        occurrence += 1
     since_ns = status.completed_at_ns or status.started_at_ns
     return row.about(service, since_ns, why=text, task_id=failed.id if failed else "", occurrence=occurrence)
 
@@ -69,7 +71,7 @@ def update_finding(view: SwarmView, service: Service, tasks: list[Task], waits: 
     if not is_under_way(service) or (task := _stuck_task(service, tasks, waits, now_ns)) is None:
         return None
     why = task.status.err or task.status.unready_because or task.status.message
-    # as urgent as the failed release that it would be in Docker
+    # Docker would have failed the update for an unhealthy task, so that case gets the more urgent finding.
     unhealthy = next(filter(fails_health_check, tasks), None)
     return (causes.STALLED_UPDATE if unhealthy is None else causes.UNHEALTHY_UPDATE).about(
         service,

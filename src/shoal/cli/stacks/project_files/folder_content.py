@@ -62,6 +62,7 @@ def _plain_statuses(project: Project) -> list[os.stat_result]:
 
 
 def content_to_send(project: Project, scan: Scan, question: MountQuestion, deployed: Sequence[SentFiles]) -> Content:
+    """`question.winners` says for some paths whether the project's or the node's version wins a conflict."""
     umask, name, winners = checkout_umask(project), question.name, question.winners
     # Docker creates missing folders as root
     plain_users = {0, *(plain.st_uid for plain in _plain_statuses(project))}
@@ -79,7 +80,7 @@ def content_to_send(project: Project, scan: Scan, question: MountQuestion, deplo
         # a key may have to stay private, so files lose their own modes only to restart nothing
         signatures = with_folder_modes(scan.files, rights.modes, umask)
     status = scan.root.stat()
-    # Shoal 0.6 didn't store whether the owner was meant
+    # The empty path is the folder itself. Shoal 0.6 didn't store whether its owner was set on purpose, so that stays.
     is_owner_kept = bool(deployed) and "" not in before.owners
     plain_owner = deployed[0].owner if is_owner_kept else (status.st_uid, status.st_gid)
     files = SentFiles(

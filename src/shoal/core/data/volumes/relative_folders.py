@@ -26,6 +26,7 @@ class FolderPath(Spec):
     """`is_separated`: it is new, and another stack has the path that it would have got.
 
     `is_stored`: the stack's record has it, or a folder around it. `inner_folders`: the record's names inside it.
+    `is_filled`: deployments send the project's files to it.
     """
 
     path: str
@@ -118,7 +119,8 @@ def plan_folder_record(
 ) -> list[Action]:
     """Store the paths that a deployment has used, or that these new `one_offs` of the stack use.
 
-    Only those count to which the stack writes. A token could otherwise make the next deployment mount any path.
+    Only those count to which the stack writes. Otherwise, a client with a limited access token could make the next
+    deployment mount any path.
     """
     specs = [*one_offs, *(service.spec for service in view.services() if stack_label(service.spec) == stack)]
     written = {mount.source for spec in specs for mount in mounts_of(spec, "bind") if not mount.read_only}

@@ -59,7 +59,7 @@ def wait_for_lost_writer(view: SwarmView, task: Task, service: Service, other: T
     if not shared_volumes(lost_spec, other.slot) and not FAILOVER.of(own_spec.labels):
         return None
     delay_ns = _delay_ns(view.cluster(), service.spec, lost_spec)
-    # The node was marked as down by its last write, or by an earlier one.
+    # The node has been down at least since its object in the store last changed.
     until_ns = node.meta.updated_at_ns + delay_ns
     if until_ns <= now_ns:
         return None
