@@ -9,6 +9,7 @@ from functools import partial
 from shoal.core.confinement import Confinement, may_hold
 from shoal.core.data.volumes.companions import Companions
 from shoal.core.data.volumes.homes import Homes
+from shoal.core.dispatch.cut_off_tasks import CutOffs
 from shoal.core.images.pins import with_known_images
 from shoal.core.members.quorum import has_members
 from shoal.core.orchestrate.plan import NewId
@@ -112,7 +113,8 @@ def propose(view: View, service: Service, now_ns: int, limit: int = MAX_MOVES_SH
         return Proposal(obstacle=obstacle)
     request = request_for(tasks[0], view.revision_of(tasks[0]), service)
     counts = Counter(task.node_id for task in tasks)
-    open_nodes = [node for node in nodes.values() if takes_tasks(node)]
+    cut_off_ids = CutOffs(view).worst_nodes_for(service.spec)
+    open_nodes = [node for node in nodes.values() if takes_tasks(node) and node.id not in cut_off_ids]
     gap = max(counts.values()) - min((counts[node.id] for node in open_nodes), default=0)
     if gap < GAP_LEAST and not request.spread:
         # the common case: skip the expensive survey of all nodes

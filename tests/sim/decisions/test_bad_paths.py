@@ -309,3 +309,51 @@ def test_power_cuts_are_not_blamed_on_the_links(swarm):
         swarm.pass_seconds(20)
     assert path(swarm, "h2", 3).is_flapping
     assert not found(swarm, "bad-link")
+
+
+@pytest.mark.parametrize("fault", ["broken path", "dead host"])
+def test_a_member_stays_while_the_others_do_not_reach_each_other(swarm, fault):
+    swarm.shoal("swarm update --dispatcher-heartbeat 20s")
+    swarm.start("db", "--network back --quorum --ready-cmd ready", replicas=3)
+    if fault == "dead host":
+        swarm.hosts["h2"].power_off()
+    else:
+        swarm.break_pair("h2", "h3")
+    swarm.pass_seconds(8)
+    swarm.shoal("node update --availability drain h4")
+    swarm.pass_seconds(30)
+    assert swarm.hosts["h4"] in swarm.places("db")
+    assert "out of reach" in swarm.shoal("service ps --no-trunc db")
+
+
+@pytest.mark.parametrize("dead", ["h3", "h4"])
+def test_scaling_down_drops_the_replica_of_a_dead_host_that_is_still_waited_for(swarm, dead):
+    swarm.shoal("swarm update --dispatcher-heartbeat 20s")
+    site(swarm, "--constraint node.hostname!=h1 --constraint node.hostname!=h2", replicas=2)
+    swarm.hosts[dead].power_off()
+    swarm.pass_seconds(8)
+    swarm.shoal("service scale -d web=1")
+    swarm.pass_seconds(40)
+    assert swarm.places("web")
+
+
+def test_a_drain_moves_data_to_a_host_with_good_paths(swarm):
+    swarm.shoal("node update --availability pause h1")
+    swarm.create("db", "--network back --mount src=data,dst=/data")
+    assert swarm.until(lambda: swarm.places("db")) == [swarm.hosts["h2"]]
+    swarm.shoal("node update --availability active h1")
+    swarm.create("worker", "--constraint node.hostname==h1")
+    swarm.break_pair("h3", "h4")
+    swarm.pass_seconds(10)
+    swarm.shoal("node drain --wait h2")
+    assert swarm.places("db") == [swarm.hosts["h1"]]
+
+
+def test_rebalancing_moves_no_replica_away_from_its_database(swarm):
+    database(swarm)
+    swarm.break_pair("h2", "h3")
+    swarm.pass_seconds(5)
+    swarm.start("web", "--network back --constraint node.hostname!=h2", replicas=2)
+    swarm.shoal("service rebalance -d web")
+    swarm.pass_seconds(60)
+    assert swarm.places("web") == [swarm.hosts["h4"]] * 2

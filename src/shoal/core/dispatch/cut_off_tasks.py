@@ -10,16 +10,18 @@ from __future__ import annotations
 from collections import defaultdict
 
 from shoal.core.allocate.plan import ingress_ports
+from shoal.core.cluster.feature_levels import has_level
 from shoal.core.dispatch.ingress import is_serving
 from shoal.core.dispatch.traffic import tasks_for_traffic
 from shoal.core.networks.kinds import OVERLAY_DRIVER
-from shoal.core.paths.reports import failing_paths
-from shoal.core.services.stateful import has_no_data
+from shoal.core.paths.reports import ReportedPath, failing_paths, nodes_that_still_reach
+from shoal.core.services.stateful import has_no_data, has_own_heartbeat
 from shoal.core.settings.service import DEPENDS_ON, is_routed
 from shoal.core.view import SwarmView
+from shoal.model.actions import PATHS_LEVEL
 from shoal.model.objects import Service, Task
 from shoal.model.specs import ServiceSpec
-from shoal.model.status.paths import FROM_DATA, FROM_DEPENDENCY, FROM_SERVICE
+from shoal.model.status.paths import FROM_DATA, FROM_DEPENDENCY, FROM_EVERYTHING, FROM_SERVICE, PathState
 
 # how many services a request may pass on its way to the one that can't be reached
 MAX_HOPS = 3
@@ -36,7 +38,9 @@ class CutOffs:
         self._view = view
         # by a node's id, and by whether the network is encrypted
         self._unreachable_ids: dict[tuple[str, bool], set[str]] = defaultdict(set)
-        for start, end, path in failing_paths(view):
+        failing = failing_paths(view)
+        self._dead_ids = _probably_dead(view, failing)
+        for start, end, path in failing:
             # a connection needs both directions, so one end's report counts for the other end too
             self._unreachable_ids[start.id, path.is_encrypted].add(end.id)
             self._unreachable_ids[end.id, path.is_encrypted].add(start.id)
@@ -83,6 +87,8 @@ class CutOffs:
     def _of_spec(self, spec: ServiceSpec, node_id: str) -> int:
         if node_id not in self._node_ids:
             return 0
+        if node_id in self._dead_ids:
+            return FROM_EVERYTHING
         network_ids = {network.target for network in spec.task_template.networks}
         worst = 0
         for service, tasks in self._serving:
@@ -113,3 +119,17 @@ def _need_for(service: Service, client: ServiceSpec) -> int:
     if service.spec.name in dict(DEPENDS_ON.of(client.labels)):
         return FROM_DEPENDENCY
     return FROM_SERVICE if has_no_data(service.spec) else FROM_DATA
+
+
+def _probably_dead(view: SwarmView, failing: list[ReportedPath]) -> set[str]:
+    """With a long heartbeat, a dead node stays ready for a while. Nobody reaches it, and it reports no broken path."""
+    if not failing or not has_own_heartbeat(view.cluster()):
+        return set()
+    reporting_ids = {reported.start.id for reported in failing}
+    dead_ids = set()
+    for _, end, path in failing:
+        is_quiet = end.id not in reporting_ids and has_level(end, PATHS_LEVEL)
+        is_host_silent = path.state == PathState.BROKEN and not path.is_encrypted
+        if is_quiet and is_host_silent and not nodes_that_still_reach(view, end):
+            dead_ids.add(end.id)
+    return dead_ids

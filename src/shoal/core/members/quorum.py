@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable
 
 from shoal.core.cluster.shutdown import shutdown_stage
+from shoal.core.paths.reports import failing_paths
 from shoal.core.services.defaults import wanted_replicas
 from shoal.core.settings.service import QUORUM
 from shoal.core.tasks.reachability import is_down
@@ -58,12 +59,25 @@ def reason_to_keep(view: SwarmView, task: Task, leaving: Collection[int] = ()) -
     if node.status.state == NodeState.UNKNOWN:
         return f"{name} is kept until node {node_name(node, node.id)} has connected"
     slots = {*range(1, size + 1), *(each.slot for each in view.tasks_of_service(service.id) if each.is_wanted)}
-    absent = slots - (ready_members(view, service).keys() - {*leaving}) - {task.slot}
+    ready = ready_members(view, service)
+    staying = [member for member in ready.values() if member.slot != task.slot and member.slot not in leaving]
+    absent = slots - _slots_in_touch(view, staying) - {task.slot}
     # after scaling down, the majority is one of those that remain
     if not absent or 2 * (len(slots) - len(absent) - 1) > len(slots) - (task.slot > size):
         return ""
     others = ", ".join(f"{service.spec.name}.{slot}" for slot in sorted(absent))
-    return f"{name} is needed for the majority while {others} {'is' if len(absent) == 1 else 'are'} not ready"
+    state = "out of reach" if any(member.slot in absent for member in staying) else "not ready"
+    return f"{name} is needed for the majority while {others} {'is' if len(absent) == 1 else 'are'} {state}"
+
+
+def _slots_in_touch(view: SwarmView, members: Collection[Task]) -> set[int]:
+    """Return the most members that one of them could lead: itself, and those that no broken path parts from it."""
+    broken_pairs = [{start.id, end.id} for start, end, _ in failing_paths(view)]
+    most: set[int] = set()
+    for leader in members:
+        in_touch = {member.slot for member in members if {leader.node_id, member.node_id} not in broken_pairs}
+        most = max(most, in_touch, key=len)
+    return most
 
 
 def reason_to_keep_any(view: SwarmView, tasks: Iterable[Task]) -> str:

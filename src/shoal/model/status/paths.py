@@ -7,7 +7,7 @@ from enum import StrEnum
 from shoal.model.base import Call, Struct
 
 # What a broken path cuts a task off from, worst last: any service on its networks, one with data, one that it names.
-FROM_SERVICE, FROM_DATA, FROM_DEPENDENCY = 1, 2, 3
+FROM_SERVICE, FROM_DATA, FROM_DEPENDENCY, FROM_EVERYTHING = 1, 2, 3, 4
 
 
 class PathState(StrEnum):

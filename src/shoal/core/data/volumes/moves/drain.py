@@ -17,6 +17,7 @@ from shoal.core.data.volumes.moves.placement import carried_data, drain_targets,
 from shoal.core.data.volumes.moves.requests import new_move, plan_new_move
 from shoal.core.data.volumes.moves.steps import plan_failure
 from shoal.core.orchestrate.plan import NewId, Plan
+from shoal.core.paths.reports import failing_paths
 from shoal.core.services.data_sources import keeps_data
 from shoal.core.view import SwarmView
 from shoal.errors import ShoalError
@@ -89,10 +90,18 @@ def _attempt(
     # a proxy and its sites move one after the other, and may be in different stacks
     gone_to = {homes.node_of(companion) for companion in companions.group_of(service)} - {"", node.id}
     preferred = gone_to or companions.preferred_nodes(service)
+    with_broken_paths = {end.id for reported in failing_paths(view) for end in (reported.start, reported.end)}
 
-    def rank(target: Node) -> tuple[bool, bool, bool, int, str]:
+    def rank(target: Node) -> tuple[int | str, ...]:
         load = sum(task.is_wanted for task in view.tasks_of_node(target.id))
-        return target.status.state != NodeState.READY, target.id in tried, target.id not in preferred, load, target.id
+        return (
+            target.status.state != NodeState.READY,
+            target.id in tried,
+            target.id not in preferred,
+            target.id in with_broken_paths,
+            load,
+            target.id,
+        )
 
     targets = sorted(drain_targets(view, service, slot, node), key=rank)
     own = [name for name in carried_data(service, slot) if has_volume(view, node, name)]
