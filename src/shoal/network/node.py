@@ -352,8 +352,10 @@ class NodeNetwork:
             await self._run(self._state.proxy.ensure)
             await self._run(self._state.overlays.wireguard.ensure)
             await self._run(self._state.watch_port_conflicts)
-            if self._state.paths and await self._run(self._state.watch_overload):
-                self.gateway.follow_paths()
+            if self._state.paths:
+                has_changed = await self._run(self._state.watch_overload)
+                if has_changed:
+                    self.gateway.follow_paths()
             # the administrator may have edited the firewall file
             await self._run(self._state.repair_rules)
             # legacy iptables sends no events
