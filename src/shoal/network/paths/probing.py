@@ -15,6 +15,8 @@ from shoal.model.status.paths import MeasuredPath, PathState
 SEQUENCES = 1 << 16
 # The first check that finds a limit makes the node send smaller packets. The next one shows whether that has helped.
 FAILED_CHECKS_OF_FAULT = 2
+# A probe must not begin WireGuard's handshake before the other end is ready, since the next attempt comes 5 s later.
+HANDSHAKE_SECONDS = 6.0
 
 
 class Echo(NamedTuple):
@@ -66,7 +68,8 @@ class Tunnel(Protocol):
 class PathProbing:
     """`known`: the path as an earlier daemon has left it, which holds until probes say otherwise."""
 
-    def __init__(self, known: MeasuredPath) -> None:
+    def __init__(self, known: MeasuredPath, now: float) -> None:
+        self._begins_at = now + HANDSHAKE_SECONDS if known.is_encrypted else now
         self._known = known
         self._history = PathHistory(state=PathState.BROKEN if known.state == PathState.BROKEN else PathState.GOOD)
         self._failed_checks = FAILED_CHECKS_OF_FAULT if known.state == PathState.SMALL_ONLY else 0
@@ -128,6 +131,8 @@ class PathProbing:
         return len(self._history.pending) < history.MAX_PENDING_PROBES
 
     def send(self, tunnel: Tunnel, now: float) -> None:
+        if now < self._begins_at:
+            return
         number = self._known.node_number
         is_sample = now - self._sampled_at >= history.OVERDUE_SECONDS
         if not is_sample and not self.is_hurried(now):

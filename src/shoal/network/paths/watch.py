@@ -126,7 +126,7 @@ class PathWatch:
             for number in tunnel.hosts:
                 key = number, tunnel.is_encrypted
                 path = known.get(key) or MeasuredPath(node_number=number, is_encrypted=tunnel.is_encrypted)
-                probings[key] = self._probings.get(key) or PathProbing(path)
+                probings[key] = self._probings.get(key) or PathProbing(path, asyncio.get_running_loop().time())
                 mtus_bytes.setdefault(number, self._mtus_bytes.get(number, tunnel.full_bytes))
         self._probings, self._mtus_bytes = probings, mtus_bytes
 
