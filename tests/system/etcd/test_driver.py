@@ -208,6 +208,9 @@ def test_snapshots_replace_old_entries(shared: Etcd, tmp_path: Path) -> None:
             leader.set_snapshots(50, 10, 1)
             for number in range(20):
                 await asyncio.gather(*(leader.propose(b"%d " % number + b"x" * 50_000) for _ in range(10)))
+            # a snapshot that falls due while another is written begins only with the next entry
+            await until(lambda: leader._snapshotting is not None and leader._snapshotting.done(), "none is written")
+            await leader.propose(b"last")
             log = leader._log
             await until(lambda: (found := leader._election.seen.snapshot) is not None and found.index >= 150, "some")
             await until(lambda: leader._snapshotting is not None and leader._snapshotting.done(), "the last is written")
