@@ -98,7 +98,7 @@ def _is_given_up(view: SwarmView, task: Task, node: Node, has_others: bool) -> b
         return False
     # the attachment of a standalone container has no revision
     is_stateless = task.container is None and has_no_data(view.revision_of(task).spec)
-    # So does a host that only the leader has lost, if the task is behind a route or a published port.
+    # A host that only the leader has lost still sends its visitors to a task behind a route or a published port.
     is_in_mesh = any(not attachment.driver for attachment in task.attachments)
     if is_stateless and is_in_mesh and nodes_that_still_reach(view, node):
         return False

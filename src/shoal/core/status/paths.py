@@ -19,7 +19,7 @@ HEAVY_LOSS_PERCENT = 20
 
 
 def link_findings(view: SwarmView) -> Iterator[Finding]:
-    """Both ends give the same key, so that they make one finding. That with the most loss comes last, and counts."""
+    """Both ends give the same key, and so one finding. The end with the higher loss comes last, and wins."""
     for reported in sorted(_unreliable_paths(view), key=lambda reported: reported.path.loss_percent):
         start, end, path = reported
         faults = []
