@@ -9,18 +9,21 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable
 
 from shoal.core.dispatch.cut_off_tasks import CutOffs
+from shoal.core.placement.filters import Request
 from shoal.core.placement.nodes import NodeInfo
 from shoal.core.placement.place import Placement, confirm, place
 from shoal.core.placement.requests import avoided_nodes, request_for
 from shoal.core.schedule.dependencies import health_wait, what_is_waited_for
 from shoal.core.services.data_sources import has_named_volumes
+from shoal.core.tasks.reachability import is_down
 from shoal.core.tasks.waits import (
     new_wait,
     wait_message,
 )
 from shoal.core.view import SwarmView
 from shoal.model.actions import PatchTask
-from shoal.model.objects import Service, Task, TaskStatus
+from shoal.model.base import replace
+from shoal.model.objects import Service, Task, TaskStatus, node_name
 from shoal.model.states import TaskState
 from shoal.model.status.waits import Wait, WaitKind
 
@@ -59,10 +62,45 @@ def plan_placement(
         cut_off_ids = cut_offs.worst_nodes_for(view.revision_of(members[0]).spec)
         if cut_off_ids:
             unwanted_ids = avoided | cut_off_ids
-        found = place(request, len(members), infos, unwanted_ids)
-        for position, task in enumerate(members):
-            patches.append(placement_patch(task, found, position, ASSIGNED_MESSAGE, now_ns))
+        successors = _successors_of_connected_tasks(members, cut_off_ids, view)
+        if successors:
+            found = _place_on_connected_nodes(request, len(successors), infos, avoided, cut_off_ids)
+            patches += _assignments(successors, found, now_ns)
+        others = [task for task in members if task not in successors]
+        patches += _assignments(others, place(request, len(others), infos, unwanted_ids), now_ns)
     return [patch for patch in patches if patch is not None]
+
+
+def _assignments(tasks: list[Task], found: Placement, now_ns: int) -> list[PatchTask | None]:
+    return [placement_patch(task, found, position, ASSIGNED_MESSAGE, now_ns) for position, task in enumerate(tasks)]
+
+
+def _successors_of_connected_tasks(members: list[Task], cut_off_ids: Collection[str], view: SwarmView) -> list[Task]:
+    """Return the tasks with which an update replaces a task that runs on a node with good paths.
+
+    For other tasks, a node that is cut off is better than none. These would exchange a working task for a failing one.
+    """
+    if not cut_off_ids:
+        return []
+    slots = set()
+    for task in view.tasks_of_service(members[0].service_id):
+        is_outdated = task.spec_version != members[0].spec_version
+        is_connected = task.node_id not in cut_off_ids and not is_down(view.node(task.node_id))
+        if is_outdated and is_connected and task.status.state == TaskState.RUNNING:
+            slots.add(task.slot)
+    return [task for task in members if task.slot in slots]
+
+
+def _place_on_connected_nodes(
+    request: Request, count: int, infos: dict[str, NodeInfo], avoided: Collection[str], cut_off_ids: Collection[str]
+) -> Placement:
+    """A task that gets no node lacks room like any other, so its update may stop the old task and take that node."""
+    connected = {node_id: info for node_id, info in infos.items() if node_id not in cut_off_ids}
+    found = place(request, count, connected, avoided)
+    if not found.explanation:
+        return found
+    names = sorted(node_name(info.node, node_id) for node_id, info in infos.items() if node_id in cut_off_ids)
+    return replace(found, explanation=f"{found.explanation}, and a broken link cuts off {', '.join(names)}")
 
 
 def hold_back(tasks: Iterable[Task], view: SwarmView, now_ns: int) -> tuple[list[Task], list[PatchTask]]:
