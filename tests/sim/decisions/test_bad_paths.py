@@ -281,7 +281,41 @@ def test_scaling_and_updates_keep_away_from_a_host_without_the_database(swarm, f
         assert swarm.hosts[far_end] not in swarm.places("web")
 
 
-def test_the_replica_beside_the_database_serves_if_only_the_manager_has_lost_both(swarm):
+@pytest.mark.parametrize("order", ["stop-first", "start-first"])
+@pytest.mark.parametrize("fault", ["broken link", "dead host"])
+def test_an_update_keeps_the_good_host_if_only_a_cut_off_one_has_room(swarm, order, fault):
+    swarm.shoal("swarm update --dispatcher-heartbeat 60s")
+    database(swarm)
+    site(swarm, f"--constraint node.hostname!=h1 --constraint node.hostname!=h2 --update-order {order}", replicas=1)
+    (good,) = swarm.places("web")
+    other = "h4" if good is swarm.hosts["h3"] else "h3"
+    if fault == "broken link":
+        swarm.break_pair("h2", other)
+    else:
+        swarm.hosts[other].power_off()
+    swarm.pass_seconds(8)
+    swarm.shoal("service update -d --force web")
+    swarm.pass_seconds(40)
+    assert list(swarm.places("web")) == [good]
+    assert swarm.get("/services/web")["UpdateStatus"]["State"] == "completed"
+
+
+def test_an_update_to_a_cut_off_host_waits_for_its_link(swarm):
+    database(swarm)
+    site(swarm, "--constraint node.hostname==h4", replicas=1)
+    swarm.break_pair("h2", "h3")
+    swarm.pass_seconds(5)
+    swarm.shoal("service update -d --constraint-rm node.hostname==h4 --constraint-add node.hostname==h3 web")
+    swarm.pass_seconds(20)
+    assert list(swarm.places("web")) == [swarm.hosts["h4"]]
+    assert "a broken link cuts off h3" in swarm.shoal("service ps --no-trunc web")
+    swarm.heal()
+    swarm.until(lambda: list(swarm.places("web")) == [swarm.hosts["h3"]])
+
+
+@pytest.mark.parametrize("delay", ["", "--failover-delay 10m"])
+def test_the_replica_beside_the_database_serves_if_only_the_manager_has_lost_both(swarm, delay):
+    swarm.shoal(f"swarm update --task-history-limit 5 {delay}")
     database(swarm)
     site(swarm, "--constraint node.hostname!=h3 --constraint node.hostname!=h4", replicas=2)
     swarm.break_pair("h1", "h2")

@@ -48,7 +48,7 @@ def tasks_for_traffic(view: SwarmView, service_id: str, *, is_internal: bool = F
     for task, node in away:
         if _is_given_up(view, task, node, has_others):
             continue
-        if task.is_wanted and is_silent(node) and is_lost(view, node) and _is_cut_off_from(view, node, tasks):
+        if task.is_wanted and is_silent(node) and _is_cut_off_from(view, node, tasks):
             # Either side of the broken path may be the one that works, so each node chooses for itself.
             tasks.append(task)
             continue
