@@ -8,11 +8,12 @@ import pytest
 from shoal.cli.deployments import project
 from shoal.cli.services.sending import ResolvedImage
 from shoal.cli.terminal import terminal_and_input
-from shoal.client.connection import Client
+from shoal.client.connection import Client, RemoteError
 from shoal.model.containers.container import RemoteManifest
 from tests.doubles.engine import MemoryImages
 from tests.sim.decisions.project import DATA, at_request, deploy, releases_of, service, write
 from tests.sim.decisions.shared_storage import ON_WORKERS
+from tests.unit.compose.test_recipes import recipe_file
 
 DIGEST = f"sha256:{'a' * 64}"
 
@@ -159,6 +160,22 @@ def test_a_moved_tag_is_not_followed_with_an_earlier_manager(swarm, monkeypatch)
     for newest in (DIGEST, DIGEST.replace("aa", "bb")):  # noqa: B007
         swarm.shoal("deploy")
         assert swarm.get("/services/shop_db")["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"].endswith(DIGEST)
+
+
+@pytest.mark.parametrize(
+    "text", ["services: {db: {image: good, pull_policy: missing}}", recipe_file()], ids=["policy", "recipe"]
+)
+def test_a_manager_that_fails_has_not_said_that_an_image_is_missing(swarm, monkeypatch, text):
+    def get_while_failing(client, path, *rest):
+        if "/distribution/" in path:
+            raise RemoteError("the manager is starting", 503)
+        return get(client, path, *rest)
+
+    get = Client.get
+    monkeypatch.setattr(Client, "get", get_while_failing)
+    Path("compose.yaml").write_text(text)
+    assert "the manager is starting" in swarm.shoal("deploy", fails=True)
+    assert swarm.get("/services") == []
 
 
 def test_the_verbs_of_compose_are_answered(swarm):

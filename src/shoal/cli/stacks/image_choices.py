@@ -7,8 +7,8 @@ answer depends on its `pull_policy`, on --build, and on whether the swarm or a r
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from contextlib import suppress
 from functools import cache
+from http import HTTPStatus
 from typing import NamedTuple
 
 import click
@@ -145,6 +145,9 @@ def _sources(client: Client, image: str, deployed: Json | None, policy: str) -> 
     except RemoteError as error:
         if policy and is_unknown_request(error):
             return _sources_in_earlier_version(client, image, deployed)
+        if policy and error.http_status >= HTTPStatus.INTERNAL_SERVER_ERROR:
+            # the image may well be there, and must then neither be built nor pulled
+            raise
         return Sources()
     runs_published = False
     if deployed is not None:
@@ -164,10 +167,16 @@ def _has_run(client: Client, service: Json) -> bool:
     return any(task["Status"].get("ContainerStatus", {}).get("ContainerID") for task in tasks)
 
 
+def digest_in_earlier_version(client: Client, image: str) -> str:
+    """Such a daemon only tells whether an image can be had, from the swarm or from a registry. Empty if it can't."""
+    try:
+        found = client.get(f"/distribution/{image}/json", None, read_logins().headers(image))
+    except RemoteError:
+        return ""
+    return str(found["Descriptor"]["digest"])
+
+
 def _sources_in_earlier_version(client: Client, image: str, deployed: Json | None) -> Sources:
-    """Such a daemon only tells whether an image can be had, from the swarm or from a registry."""
-    digest = ""
-    with suppress(RemoteError):
-        digest = client.get(f"/distribution/{image}/json", None, read_logins().headers(image))["Descriptor"]["digest"]
+    digest = digest_in_earlier_version(client, image)
     has_run = deployed is not None and _has_run(client, deployed)
     return Sources(pulled_digest=digest, runs_published=has_run, registry_digest=lambda: digest, knows_builds=False)
