@@ -48,13 +48,18 @@ def test_the_flag_image_takes_the_build_of_another_deployment(begin, swarm, imag
     history.check()
 
 
-def test_a_secret_that_is_changed_by_hand_after_an_undo_reaches_all(begin, swarm):
+@pytest.mark.parametrize("was_withdrawn", [False, True])
+def test_a_secret_that_is_changed_by_hand_after_an_undo_reaches_all(begin, swarm, was_withdrawn):
     history = begin()
     fail(history, "migrate")
-    swarm.shoal("secret update shop_key -", "by hand")
+    secret = Path("key").read_text() if was_withdrawn else "by hand"
+    swarm.shoal("secret update shop_key -", secret)
     for name in ("web", "worker", JOB):
-        history.shop.changed_by_hand(name, secret="by hand")
+        history.shop.changed_by_hand(name, secret=secret)
     history.check()
+    version = swarm.get("/services/shop_web")["Version"]
+    swarm.shoal("secret update shop_key -", secret)
+    assert swarm.get("/services/shop_web")["Version"] == version
 
 
 def test_a_failed_migration_holds_nothing_up_until_it_is_deployed_again(begin, swarm):

@@ -87,13 +87,17 @@ class _PayloadHandlers(Generic[Payload]):
         return json_response(self._view(payload))
 
     async def update(self, request: web.Request) -> web.Response:
-        """Replace a payload's labels and data. The services in `deployedWith` get the data with their next update."""
+        """Replace a payload's labels and data. The services in `deployedWith` get the data with their next update.
+
+        With `toAll`, services that were rolled back get the data even if the payload has it already.
+        """
         spec = await read_body(request, self._spec_type)
         version = version_number(request, self._kind)
         payloads = (await up_to_date_control(request)).payloads
         deployment = Deployment(
             service_names=request.query.getall("deployedWith", ()),
             is_of_stack=request.headers.get("User-Agent", "").startswith(DOCKER_CLIENT),
+            wants_all_updated=flag(request, "toAll"),
         )
         await payloads.update(self._type, request.match_info["id"], version, spec, actor_of(request), deployment)
         return empty_response()

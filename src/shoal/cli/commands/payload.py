@@ -95,7 +95,7 @@ def _create(kind: str, name: str, path: str | None, given: Mapping[str, Any]) ->
 
 def _update(kind: str, name: str, path: str) -> None:
     data = _read(path)
-    connect().change(f"/{kind}s/{name}", lambda spec: {**spec, "Data": data}, always=True)
+    connect().change(f"/{kind}s/{name}", lambda spec: {**spec, "Data": data}, {"toAll": True}, always=True)
     click.echo(name)
 
 

@@ -94,6 +94,12 @@ def users_of(view: View, payload: Secret | Config) -> Iterator[tuple[Service, in
             yield service, version
 
 
+def has_outdated_users(view: View, payload: Secret | Config) -> bool:
+    """Whether a service or a job has other data than the current one."""
+    versions = [versions_of(view, service.spec).get(payload.id) for service in view.find(Service)]
+    return any(version_to_use(payload, version) != version for version in versions if version is not None)
+
+
 def roll_out(
     view: View, payload: Secret | Config, deployed: Collection[str], now_ns: int, *, to_others: bool
 ) -> Iterator[Action]:

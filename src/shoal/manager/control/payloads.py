@@ -13,7 +13,7 @@ from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.lib.clock import Clock
 from shoal.lib.ids import Ids
 from shoal.manager.control.notify_checks import check_notify_secret
-from shoal.manager.control.payload_rollout import roll_out, undo_rollout, with_data
+from shoal.manager.control.payload_rollout import has_outdated_users, roll_out, undo_rollout, with_data
 from shoal.manager.control.rollback_target import check_no_update_needs
 from shoal.manager.control.service_payloads import versions_of
 from shoal.manager.lookup import find_object
@@ -38,6 +38,8 @@ class Deployment(Struct):
 
     service_names: Collection[str] = ()
     is_of_stack: bool = False
+    # Unchanged data doesn't show that: a client that only changes a config's labels sends its data back too.
+    wants_all_updated: bool = False
 
 
 def plan_payload_update(
@@ -46,6 +48,9 @@ def plan_payload_update(
     """Return the actions that give a secret or config the labels and data of `spec`. Raises InvalidArgument."""
     _check_drivers(payload, spec, deployment)
     is_new = spec.data not in (b"", payload.spec.data)
+    if spec.data and deployment is not None and deployment.wants_all_updated:
+        # as a new version, the data is no longer one that a rollback has withdrawn
+        is_new |= has_outdated_users(view, payload)
     if is_new:
         check_notify_secret(view, payload, spec.data)
         check_repository_secret(view, payload, spec.data)
