@@ -70,3 +70,21 @@ def test_only_another_project_of_the_same_name_is_refused(swarm, monkeypatch, ma
     assert releases_of(swarm, "web") == [1 if is_refused else 2]
     deploy(swarm, "shop", web=service(3))
     deploy(swarm, web=service(4))
+
+
+def test_a_shallow_clone_leaves_the_stack_guarded_even_if_the_project_has_moved(swarm, monkeypatch):
+    top = Path.cwd()
+    git("init -q ours", "init -q other", "-C other commit -q --allow-empty -m Blog")
+    monkeypatch.chdir("ours")
+    write(web=service(1))
+    git("add .", "commit -q -m One")
+    swarm.shoal(DEPLOY)
+    Path("app").mkdir()
+    git("mv compose.yaml app", "commit -q -m Move", "clone -q --no-local --depth 1 . ../ci")
+    monkeypatch.chdir(top / "ci" / "app")
+    deploy(swarm, web=service(2))
+    monkeypatch.chdir(top / "other")
+    assert "another git repository" in deploy(swarm, fails=True, web=service(3))
+    monkeypatch.chdir(top / "ours" / "app")
+    deploy(swarm, web=service(4))
+    assert releases_of(swarm, "web") == [4]

@@ -10,7 +10,14 @@ from shoal.core.losses.by_hand import changes_by_hand
 from shoal.core.view import SwarmView
 from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.model.base import replace
-from shoal.model.deployments import ChangesByHand, DeploymentHead, DeploymentPhase, LiveRelease, StackDeployment
+from shoal.model.deployments import (
+    ChangesByHand,
+    DeploymentHead,
+    DeploymentPhase,
+    LiveRelease,
+    ProjectOrigin,
+    StackDeployment,
+)
 from shoal.model.specs import ServiceSpec
 
 
@@ -25,6 +32,13 @@ def live_release(view: SwarmView, stack: str) -> LiveRelease:
         others += [head for head in standing[:-1] if head.state.was_live][-1:]
     partly_live = tuple(_release(history.with_specs(view, head), heads) for head in others)
     return replace(_release(live, heads), partly_live=partly_live)
+
+
+def with_known_repository(view: SwarmView, stack: str, origin: ProjectOrigin) -> ProjectOrigin:
+    """A shallow clone, as in CI, doesn't know its repository. The stack must not forget which project it belongs to."""
+    if origin.repository:
+        return origin
+    return replace(origin, repository=live_release(view, stack).origin.repository)
 
 
 def _has_kept_a_release(undone: DeploymentHead) -> bool:

@@ -9,6 +9,7 @@ from shoal.core.deployments import history
 from shoal.core.deployments.baseline import with_baseline
 from shoal.core.deployments.phases import Event, advance
 from shoal.core.deployments.transitions import MAX_TEXT_CHARACTERS, verdict_so_far
+from shoal.core.losses.live import with_known_repository
 from shoal.core.orchestrate.phase import is_rollback, is_unfinished
 from shoal.core.services.kinds import is_meant_to_end
 from shoal.core.services.scheduled_runs import has_scheduled_runs
@@ -65,7 +66,7 @@ def plan_beginning(view: View, stack: str, start: DeploymentStart, actor: str, n
         awaited=start.awaited,
         exposed_ports=start.exposed_ports,
         guards_updates=start.undoes_failure,
-        origin=start.origin,
+        origin=with_known_repository(view, stack, start.origin),
         sources=start.sources,
         members=(*start.services, *start.unchanged),
     )

@@ -145,13 +145,14 @@ def _from_folder(folder: Path, path: Path) -> str:
 
 
 def has_project_moved(project: Project, live: LiveRelease) -> bool:
-    """Whether the commits since the live one have taken its Compose file away from the folder that it was in."""
+    """Whether commits have taken the live Compose file away from the folder that is on record."""
     if not _is_commit_id(live.commit) or not live.origin.files:
         return False
     folder = resolved(project.directory)
     file = posixpath.normpath(posixpath.join(live.origin.repository.partition(":")[2], live.origin.files[0]))
     is_later = ask_git(folder, "merge-base", "--is-ancestor", live.commit, "HEAD") is not None
-    was_there = ask_git(folder, "cat-file", "-e", f"{live.commit}:{file}") is not None
+    # a shallow clone may have deployed the move already, and has then left the earlier folder on record
+    was_there = bool(ask_git(folder, "rev-list", "-1", live.commit, "--", f":(top,literal){file}"))
     is_there = ask_git(folder, "cat-file", "-e", f"HEAD:{file}") is not None
     return is_later and was_there and not is_there
 
