@@ -91,6 +91,13 @@ def test_life_of_a_service(swarm):
     wait_for(lambda: column(swarm, "{{.ID}}", "ps") == [], "no container")
 
 
+@pytest.mark.parametrize("swarm", ["shoal"], indirect=True)
+def test_the_log_of_a_service_with_a_terminal(swarm):
+    swarm.run(*CREATE, "--name", "typing", "--tty", "busybox", "sh", "-c", "echo started; sleep 1000")
+    wait_for(lambda: swarm.run("logs", "typing").stdout == "started\n", "the output")
+    assert swarm.run("service", "logs", "typing").stdout == "started\n"
+
+
 def test_global_service_and_its_container(swarm):
     swarm.run(*CREATE, "--name", "everywhere", "--mode", "global", "busybox", "sh", "-c", "echo started; sleep 1000")
     assert column(swarm, "{{.Mode}} {{.Replicas}}", "service", "ls") == ["global 1/1"]

@@ -138,12 +138,14 @@ def logs(name: str, **given: Any) -> None:
     except RemoteError as error:
         if error.http_status != HTTPStatus.NOT_FOUND:
             raise
+        from shoal.cli.commands.service import find_service_or_task
         from shoal.cli.commands.service_logs import print_service_log
 
         try:
-            print_service_log(name, defaultdict(lambda: None, given, raw=given["no_log_prefix"]))
+            find_service_or_task(connect(), name)
         except ShoalError:
             raise error from None
+        print_service_log(name, defaultdict(lambda: None, given, raw=given["no_log_prefix"]))
 
 
 def _print_log(name: str, given: dict[str, Any]) -> None:

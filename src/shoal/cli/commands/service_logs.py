@@ -51,8 +51,6 @@ def print_service_log(name: str, given: Mapping[str, Any]) -> None:
     kind, found = find_service_or_task(client, name)
     spec = found["Spec"]["TaskTemplate"] if kind == "services" else found["Spec"]
     has_terminal = (spec.get("ContainerSpec") or {}).get("TTY")
-    if has_terminal and not given["raw"]:
-        raise InvalidArgument("tty service logs only supported with --raw")
     _print_log(f"/{kind}/{found['ID']}/logs", given, has_terminal=bool(has_terminal))
 
 
@@ -70,8 +68,9 @@ def stack_logs(name: str | None, services: tuple[str, ...], **given: Any) -> Non
 def _print_log(path: str, given: Mapping[str, Any], services: tuple[str, ...] = (), has_terminal: bool = False) -> None:
     if given["follow"] and given["until"]:
         raise InvalidArgument("--until and --follow exclude each other: remove one")
-    # the details contain the line's task
-    client, query = connect(), log_query({**given, "details": not given["raw"] or given["details"]})
+    # The details contain the line's task. The log of a terminal has no frames, so it is always shown raw.
+    shows_tasks = not given["raw"] and not has_terminal
+    client, query = connect(), log_query({**given, "details": shows_tasks or given["details"]})
     with client.stream("GET", path, {**query, "removed": True, "service": services}) as response:
         if has_terminal:
             print_raw(response)
