@@ -17,14 +17,7 @@ from tests.system.search_path import path_without
 pytestmark = [pytest.mark.root, pytest.mark.long]
 
 # wrong results and former wordings that those tests expect: the file, what it says, and what is right
-CORRECTIONS: tuple[tuple[str, str, str], ...] = (
-    (
-        "services/test_stacks.py",
-        "networks.n.driver: the network becomes an overlay network",
-        "bridge networks become overlay networks",
-    ),
-    ("test_shoal_reach.py", 'login = "-oConnectTimeout', 'login = "-T -oRemoteCommand=none -oConnectTimeout'),
-)
+CORRECTIONS: tuple[tuple[str, str, str], ...] = ()
 
 
 def test_they_pass(tmp_path):
