@@ -267,7 +267,8 @@ def build(request: Message, steps: list[str], blobs: Path | None = None) -> None
         **(settings.get("Labels") or {}),
         **{key.removeprefix("label:"): text for key, text in options.items() if key.startswith("label:")},
     }
-    config["created"] = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime())
+    created_at_seconds = float(options.get("build-arg:SOURCE_DATE_EPOCH", time.time()))
+    config["created"] = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(created_at_seconds))
     config.pop("history", None)
     manifest["config"] = {**manifest["config"], **target.push(json.dumps(config).encode())}
     ask(f"{target.url}/manifests/{target.tag}", "PUT", json.dumps(manifest).encode())

@@ -84,7 +84,7 @@ def running_stage(setup: Setup, disks_can_fail: bool = True) -> Iterator[Stage]:
         of_project = {"DOCKER_BUILDKIT": "0", visitor.UPLOADS_VARIABLE: "1"} if setup.variant == "project" else {}
         if of_project:
             check_out(directory)
-            variables["PATH"] = path_with_buildkitd(directory / "bin")
+        variables["PATH"] = path_with_buildkitd(directory / "bin")
         lab = stack.enter_context(
             running_lab(setup.managers, setup.workers, variables, etcd=etcd, prepare=equip, has_disks=disks_can_fail)
         )

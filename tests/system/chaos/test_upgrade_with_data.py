@@ -14,6 +14,7 @@ import pytest
 from shoal.recipes.postgres.records import time_text
 from tests.system.chaos.replicated import DEPLOY, prepare_shop
 from tests.system.chaos.stage import Setup, Stage, running_stage
+from tests.system.chaos.upgraded_project import UpgradedProject
 from tests.system.chaos.witness.evidence import Evidence, Period, Request
 from tests.system.chaos.witness.visitor import AUTHORITY, read_news
 from tests.system.daemon import write_shoal_program
@@ -49,6 +50,7 @@ FILES = {
 
 def blog(*command: str) -> str:
     deploy = {"replicas": 3, "labels": {"shoal.https": "blog.localhost", "shoal.https.port": "80"}}
+    deploy["update_config"] = {"failure_action": "pause"}
     return json.dumps({"services": {"web": {**BOX, "command": command, "deploy": deploy}}})
 
 
@@ -86,7 +88,8 @@ class Swarm:
         ]
 
     def running_tasks(self) -> set[str]:
-        return {row.partition(" Running ")[0] for row in self.do(TASKS).splitlines() if " Running " in row}
+        rows = [row for row in self.do(TASKS).splitlines() if not row.startswith("wiki_report")]
+        return {row.partition(" Running ")[0] for row in rows if " Running " in row}
 
     def rows(self, service: str) -> list[str]:
         return self.do(IN_EACH_CONTAINER % (service, "cat /data/rows")).split()
@@ -152,7 +155,11 @@ def test_no_row_is_lost_and_no_task_is_replaced(release: str, tmp_path: Path) ->
     with contextlib.ExitStack() as held:
         stage = held.enter_context(running_stage(Setup(revision=release, variant="replicated"), disks_can_fail=False))
         swarm = Swarm(stage)
+        # earlier releases have no `shoal deploy`
+        project = UpgradedProject(swarm.do, stage.shell.directory) if release == PREVIOUS else None
         fill(swarm)
+        if project:
+            project.create()
         if release != BEFORE_STAMPS:
             held.enter_context(recipe_database(stage, source_of(release, tmp_path)))
         swarm.await_orders()
@@ -168,6 +175,8 @@ def test_no_row_is_lost_and_no_task_is_replaced(release: str, tmp_path: Path) ->
             assert sum(each.split()[1] in good_tasks for each in now) >= 2
             assert (swarm.rows("files_[fvc]"), swarm.do(UPDATE_STATE)) == (rows, "paused")
             swarm.do(f"visit blog.localhost / && within 20 {WITH_TOKEN} shoal service ls")
+            if project:
+                project.check()
 
         leader = leader_of(list(stage.lab.nodes))
         for node in sorted(stage.lab.nodes, key=lambda each: each.name == leader.name):
@@ -178,6 +187,8 @@ def test_no_row_is_lost_and_no_task_is_replaced(release: str, tmp_path: Path) ->
         # the team's scripts run with the command that they have, and later with today's
         for _ in range(2):
             swarm.do(f"{DEPLOY} && {DEPLOY_FILES}")
+            if project:
+                project.deploy()
             check_nothing_has_changed()
             write_shoal_program(stage.shell.directory / "bin")
 
@@ -186,6 +197,8 @@ def test_no_row_is_lost_and_no_task_is_replaced(release: str, tmp_path: Path) ->
         swarm.do("shoal stack rollback files && shoal exec files_sent env | grep EDITION=earlier")
 
         restore_earlier_backups(swarm)
+        if project:
+            project.go_back_and_on()
         swarm.do(f"echo '{blog('httpd', '-f', '-v', '-h', '/www')}' >blog.yaml; {DEPLOY_BLOG} --wait")
         assert swarm.do(UPDATE_STATE) == "completed"
         stage.end_visits()
