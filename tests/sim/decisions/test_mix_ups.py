@@ -88,3 +88,9 @@ def test_a_shallow_clone_leaves_the_stack_guarded_even_if_the_project_has_moved(
     monkeypatch.chdir(top / "ours" / "app")
     deploy(swarm, web=service(4))
     assert releases_of(swarm, "web") == [4]
+
+
+@pytest.mark.parametrize("flags", ["", "--dry-run"])
+def test_a_project_without_an_active_service_says_what_it_needs(swarm, flags):
+    assert "to choose from web" in deploy(swarm, flags, fails=True, web=service(1, profiles=["web"]))
+    assert "services" in deploy(swarm, flags, fails=True)

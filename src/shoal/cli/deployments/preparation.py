@@ -138,6 +138,8 @@ def prepare_deployment(
     _check_options(options)
     draft = _read_draft(options, name, check, will_deploy=will_deploy)
     desired, current = draft.desired, draft.current
+    if check is not None:
+        _check_has_services(draft)
     compare = cache(partial(_compare_with_live_release, draft, options.selection, check or LossCheck()))
 
     mount_obstacles = _mount_obstacles(draft, check)
@@ -184,6 +186,18 @@ class _Draft(NamedTuple):
     writable: WritableMounts
     uploads: Sequence[Upload]
     mounts: Mapping[str, MountContent]
+
+
+def _check_has_services(draft: _Draft) -> None:
+    """A stack without services has no deployments, so there would be no verdict to wait for."""
+    if draft.desired.services or draft.current.by_kind["service"]:
+        return
+    profiles = sorted({profile for of_service in draft.project.inactive_services.values() for profile in of_service})
+    if not profiles:
+        raise InvalidArgument("services: the project has none; add one")
+    raise InvalidArgument(
+        f"no service is active: use --profile or COMPOSE_PROFILES to choose from {', '.join(profiles)}"
+    )
 
 
 def _read_draft(options: StackOptions, name: str, check: LossCheck | None, *, will_deploy: bool) -> _Draft:
