@@ -46,7 +46,7 @@ class BuildkitProgram:
     """The host's `buildkitd`, as a process of this node.
 
     Args:
-        program: its path.
+        program: its path, or its name on the PATH.
         directory: for its socket and its log.
         root: for its cache.
     """

@@ -173,7 +173,10 @@ def no_buildkit(tmp_path_factory: pytest.TempPathFactory) -> dict[str, str]:
 
 @pytest.mark.skipif(bool(REAL), reason="the builder belongs to somebody else")
 def test_a_builder_that_does_not_start_says_why(directory: Path, no_buildkit: dict[str, str]) -> None:
-    with running_daemon("--buildkit-image", "broken", environment=no_buildkit) as daemon:
+    programs = directory / "programs"
+    programs.mkdir()
+    environment = {"PATH": f"{programs}:{no_buildkit['PATH']}"}
+    with running_daemon("--buildkit-image", "broken", environment=environment) as daemon:
         daemon.import_busybox()
         refused = build(daemon, str(directory), check=False)
         assert "building images needs BuildKit, and this node has none" in refused
@@ -184,6 +187,9 @@ def test_a_builder_that_does_not_start_says_why(directory: Path, no_buildkit: di
         refused = build(daemon, str(directory), check=False)
         assert "in container shoal-buildkit did not start: out of order --allow-insecure-entitlement" in refused
         daemon.docker("rm", "made")
+        # the remedy needs no restart
+        path_with_buildkitd(programs)
+        build(daemon, str(directory))
 
 
 def test_a_client_may_speak_grpc_from_the_start(daemon: RunningDaemon) -> None:

@@ -75,11 +75,10 @@ class NodeBuildkit:
         self._container_socket = directory / "container" / SOCKET_NAME
         can_confine = apparmor_profile and _APPARMOR_FOLDER.exists() and _APPARMOR_PARSER.exists()
         self._confinement = ("--oci-worker-apparmor-profile", apparmor_profile) if can_confine else ()
-        program = shutil.which(PROGRAM)
         self._program = BuildkitProgram(
-            Path(program or PROGRAM), directory / "host", settings.data_root / "buildkit", self._confinement
+            Path(PROGRAM), directory / "host", settings.data_root / "buildkit", self._confinement
         )
-        self._has_program = program is not None
+        self._has_program = False
         self._registries = registries
         self._access_directory = directory / "settings"
         # what the builder was started with; None unless this daemon runs one
@@ -92,6 +91,9 @@ class NodeBuildkit:
             return Path(host.removeprefix("unix://"))
         if listener_of(HOST_SOCKET):
             return HOST_SOCKET
+        if self._access is None:
+            # it may have been installed since the last build, but a builder that runs stays in use
+            self._has_program = shutil.which(PROGRAM) is not None
         return self._program.socket if self._has_program else self._container_socket
 
     async def start(self) -> Path:
