@@ -56,7 +56,7 @@ def return_after_the_wal_is_gone(site):
     site.do(f"shoal lab kill {away}")
     site.until(f"{ORDER}2")
     site.until("shoal exec shop_db psql -Atc 'select 1 from pg_replication_slots where not active' | grep 1")
-    assert "shop_db serves with only 2/3 members" in site.do(f"{DEPLOY} 2>&1")
+    assert "shop_db: it serves with only 2/3 members" in site.do(f"{DEPLOY} 2>&1")
     needed = site.sql("shop", "select pg_walfile_name(pg_current_wal_lsn())")
     # what ten minutes would do to its slot and to the WAL
     forget = "select pg_drop_replication_slot(slot_name) from pg_replication_slots where not active"
