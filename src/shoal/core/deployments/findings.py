@@ -9,6 +9,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from shoal.core.deployments.history import has_services, last_deployments
+from shoal.core.deployments.manual_changes import has_other_release_since
+from shoal.core.deployments.undoing import KEEPS_DATA, KEEPS_DATA_WITH_EARLIER_FILES
+from shoal.core.orchestrate.phase import is_rollback
 from shoal.core.view import SwarmView
 from shoal.model.base import replace
 from shoal.model.deployments import DeploymentHead, DeploymentPhase
@@ -35,6 +38,21 @@ def deployment_findings(view: SwarmView) -> Iterator[Finding]:
             why = f"{state.failure.text} ({_origin_text(deployment)})"
             yield causes.UNDONE_DEPLOYMENT.about(
                 stack, state.phase_since_ns, number=deployment.number, why=why, occurrence=deployment.at_ns
+            )
+        if state.phase == DeploymentPhase.UNDONE:
+            yield from _kept_releases(view, deployment)
+
+
+def _kept_releases(view: SwarmView, deployment: DeploymentHead) -> Iterator[Finding]:
+    """A plain rollback ends the finding about the failure, but leaves these services as they are."""
+    state = deployment.state
+    for name, reason in state.kept.items():
+        service = view.service_named(name)
+        if service is None or reason not in (KEEPS_DATA, KEEPS_DATA_WITH_EARLIER_FILES):
+            continue
+        if not is_rollback(service) and not has_other_release_since(service, deployment.at_ns):
+            yield causes.KEPT_RELEASE.about(
+                service, state.phase_since_ns, number=deployment.number, to=state.returns_to, stack=deployment.stack
             )
 
 

@@ -262,6 +262,11 @@ UNDONE_DEPLOYMENT = Cause("undone-deployment", kinds.RELEASE, "deployment {numbe
     meaning="A deployment was undone, and no service is left to show that: only new ones had changed.",
     steps=(RemedyStep("deploy a fix, or accept the earlier release with", "shoal stack rollback {name}"),),
     over="stack {name} has no undone deployment any more", key="stack/{name}")
+KEPT_RELEASE = Cause("kept-release", kinds.RELEASE, "service {name} still runs deployment {number}, which was undone",
+    meaning="An undo has left a service with the failed deployment's release, which may have changed its data.",
+    steps=(RemedyStep("deploy a fix, or if the earlier release can read its data:",
+        "shoal rollback --to {to} {stack}"),),
+    severity=RISK, key="kept/{name}")
 CRASHES = Cause("crashes", kinds.CRASHES, "service {name} {what}: {why}",
     meaning="Tasks of the current release have failed three times within 15 minutes, or one has run out of memory. It "
     "is over when they have run for 5 minutes, or another release runs. A risk for a day afterwards, and after three "
