@@ -79,3 +79,38 @@ def test_a_long_run_is_not_cut_short(swarm):
 def test_the_traps_of_swarm_cronjob_get_a_warning(swarm, mode, enable, warning):
     labels = {"swarm.cronjob.schedule": "@weekly"} | ({"swarm.cronjob.enable": enable} if enable else {})
     assert warning in deploy(swarm, report=service(1, deploy={"mode": mode, "labels": labels}))
+
+
+def nightly(swarm, job_seconds, **settings):
+    """Deploy a job that is due together with the backup of its database, and wait for it to start."""
+    swarm.shoal("secret create backups -", "RESTIC_REPOSITORY=/mnt/backups\nRESTIC_PASSWORD=p\n")
+    backed_up = {"shoal.backup.repository": "backups", "shoal.backup.schedule": "15 * * * *"}
+    database = service(1, volumes=["data:/data"], restart="always", deploy={"labels": backed_up})
+    report = service(1, f"quit:{job_seconds}", deploy={"labels": {"shoal.schedule": "15 * * * *"}}, **settings)
+    deploy(swarm, db=database, report=report)
+    swarm.journal.clear()
+    swarm.until(lambda: starts(swarm), 120)
+
+
+def was_backed_up(swarm) -> bool:
+    return any(each.startswith("+shop_db") for each in swarm.journal)
+
+
+def test_a_backup_stops_the_database_only_after_the_nightly_job_whoever_leads(swarm):
+    swarm.promote("h2", "h3")
+    nightly(swarm, 120)
+    swarm.pass_seconds(20)
+    swarm.change_leader()
+    swarm.until(lambda: was_backed_up(swarm), 150)
+    assert [each["Outcome"] for each in swarm.get("/shoal/services/shop_report/runs")["Runs"]] == ["succeeded"]
+
+
+@pytest.mark.parametrize("event", ["time is up", "by hand", "other network"])
+def test_a_job_that_hangs_does_not_prevent_backups(swarm, monkeypatch, event):
+    if event == "time is up":
+        monkeypatch.setattr("shoal.manager.backups.loop.WAIT_BEFORE_COPY_SECONDS", 30)
+    nightly(swarm, 9999, **({"network_mode": "host"} if event == "other network" else {}))
+    if event == "by hand":
+        swarm.shoal("volume backup shop_data")
+    swarm.until(lambda: was_backed_up(swarm), 120)
+    assert swarm.places("shop_report")
