@@ -90,6 +90,10 @@ _WAITS = {
         "waits for node {node}, which has the other users of its volumes but {obstacle}; to start elsewhere with "
         "volumes of its own: docker service update --label-add shoal.stateful=false {subject}"
     ),
+    WaitKind.WRITER_NODE: (
+        "waits for node {node}, where service {subject} writes to the same volume, but that node {obstacle}; to let "
+        "it run elsewhere, stop that service until this step has ended: shoal service scale {subject}=0"
+    ),
     WaitKind.LOWER_SLOT: "waits for slot {slot} to start",
     WaitKind.UNREACHABLE_WRITER: (
         "waits for node {node}, which is down but may still run the task before it; if that host is off, to start "

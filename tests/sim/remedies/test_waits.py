@@ -13,7 +13,8 @@ from shoal.model.backups import RECOVERIES, Recovery
 from shoal.model.containers.volume import VolumeRequest
 from shoal.model.objects import NodeStatus
 from shoal.model.states import NodeState
-from tests.sim.decisions.shared_storage import define_on
+from tests.sim.decisions.shared_storage import NFS, database, define_on, deploy
+from tests.sim.decisions.test_pre_start import step
 from tests.sim.remedies.test_findings import QUORUM
 from tests.sim.swarm.swarm import DATA, ROWS
 
@@ -274,6 +275,18 @@ def test_undefined_volume(swarm, reader):
     define_on(swarm, swarm.hosts["h3"], swarm.hosts["h4"])
     reader.ends()
     assert swarm.places("db")
+
+
+def test_writer_node(swarm, reader):
+    deploy(swarm, volume=NFS, db=database())
+    (host,) = swarm.places("shop_db")
+    swarm.shoal(f"node update --availability pause {host.name}")
+    deploy(swarm, "stack deploy shop", volume=NFS, db=database(2, pre_start=[step()]))
+    reader.waits("writer-node")
+    assert swarm.places("shop_db") == [host]
+    reader.follow("service scale")
+    reader.ends()
+    assert "+shop_db-pre-start-1.1" in swarm.journal
 
 
 def test_node_return(swarm, reader):

@@ -30,7 +30,12 @@ from shoal.core.data.volumes.moves.placement import (
 from shoal.core.data.volumes.named_storage import drivers_of_shared, mounted_spec, reaches, undefined_volumes
 from shoal.core.data.volumes.ordering import awaited_slot, has_ordered_slots
 from shoal.core.data.volumes.records import bind_task, update_bindings, update_waits
-from shoal.core.data.volumes.shared.attached_disks import disks_of, tasks_on_same_disks
+from shoal.core.data.volumes.shared.attached_disks import (
+    disks_of,
+    required_node_of_step,
+    servers_with_same_files,
+    tasks_on_same_disks,
+)
 from shoal.core.data.volumes.shared.lost_writers import is_guarded, wait_for_lost_writer
 from shoal.core.data.volumes.sharing import is_spread
 from shoal.core.data.volumes.writers import Writers
@@ -63,6 +68,7 @@ from shoal.core.tasks.reachability import is_down
 from shoal.core.tasks.silent_nodes import has_returned_recently, is_silent, probably_serves
 from shoal.core.tasks.waits import new_wait
 from shoal.core.view import SwarmView
+from shoal.language.stack_labels import STEP_LABEL
 from shoal.language.texts import duration_text
 from shoal.model.actions import Action, PatchTask
 from shoal.model.base import replace
@@ -235,6 +241,14 @@ class DataPlacement:
                 details = {"node": node_name(node, node.id), "obstacle": _obstacle(node, explain(request, infos))}
                 self._hold(task, new_wait(WaitKind.COMPANION_NODE, service.spec.name, **details), node.id)
                 return ""
+        node = required_node_of_step(self._view, task)
+        if node is not None:
+            infos = {node.id: self._infos[node.id]}
+            if node.status.state != NodeState.UNKNOWN and first_failure(request, infos[node.id]):
+                owner = self._view.revision_of(task).spec.labels[STEP_LABEL]
+                details = {"node": node_name(node, node.id), "obstacle": _obstacle(node, explain(request, infos))}
+                self._hold(task, new_wait(WaitKind.WRITER_NODE, owner, **details))
+                return ""
         node_id = self._node_of_anonymous_volumes(task, service)
         if node_id in infos:
             return self._place(task, service, {node_id: infos[node_id]}, ASSIGNED_MESSAGE, left)
@@ -260,12 +274,13 @@ class DataPlacement:
         spec = self._view.revision_of(task).spec
         if not has_named_volumes(spec):
             return False
-        return bool(disks_of(spec)) or bool(drivers_of_shared(self._view, spec))
+        view = self._view
+        return bool(disks_of(view, spec) or drivers_of_shared(view, spec) or servers_with_same_files(view, task))
 
     def _nodes_with_disks(self, task: Task) -> list[str]:
         """Return the nodes to which a task's volumes of plugins are attached, or are about to be."""
         attached = [other.node_id for other in tasks_on_same_disks(self._view, task)]
-        placed = [self._placed_disks.get(name, "") for name in disks_of(self._view.revision_of(task).spec)]
+        placed = [self._placed_disks.get(name, "") for name in disks_of(self._view, self._view.revision_of(task).spec)]
         return [*attached, *placed]
 
     def _home_of(self, task: Task, service: Service, sources: tuple[DataSource, ...]) -> Home | None:
@@ -415,7 +430,7 @@ class DataPlacement:
         self.patches.append(patch)
         self._placed_members.add((task.service_id, node_id))
         self._companions.note_placed(service, node_id)
-        self._placed_disks |= dict.fromkeys(disks_of(spec), node_id)
+        self._placed_disks |= dict.fromkeys(disks_of(self._view, spec), node_id)
         return node_id
 
     def _hold(self, task: Task, reason: Wait | str, awaited_node_id: str = "") -> None:

@@ -111,6 +111,16 @@ _MEANINGS: dict[str, _Meaning] = {
         (RemedyStep("to start elsewhere with volumes of its own:", way_out("{subject}"), Loss.EVERYTHING),),
         needs_person=True,
     ),
+    WaitKind.WRITER_NODE: _Meaning(
+        "waits for node {node}, where service {subject} writes to the same volume, but that node {obstacle}",
+        (
+            RemedyStep(
+                "to let it run elsewhere, stop that service until this step has ended:",
+                "shoal service scale {subject}=0",
+            ),
+        ),
+        needs_person=True,
+    ),
     WaitKind.LOWER_SLOT: _Meaning("waits for slot {slot} to start"),
     WaitKind.UNREACHABLE_WRITER: _Meaning(
         "waits for node {node}, which is down but may still run the task before it",

@@ -29,6 +29,7 @@ class WaitKind(StrEnum):
     MISSING_DEPENDENCY = "missing-dependency"
     UNDONE_DEPENDENCY = "undone-dependency"
     COMPANION_NODE = "companion-node"
+    WRITER_NODE = "writer-node"
     LOWER_SLOT = "lower-slot"
     UNREACHABLE_WRITER = "unreachable-writer"
     LEASE_END = "lease-end"

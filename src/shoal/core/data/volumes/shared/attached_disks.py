@@ -1,30 +1,70 @@
-"""Finds the tasks of other services that mount a task's volume of a plugin.
+"""Finds the tasks of other services whose host a task should share, because of a volume on shared storage.
 
 A provider's disk is attached to one host at a time, and some plugins take it from the host that has it. So a job or a
 reader goes to the node of the database.
+
+A file server has no such limit, and servers that share its files are spread as usual. But SQLite, for one, can only be
+shared within a host. So a migration or a job that writes to a server's files goes to that server's node too.
 """
 
 from __future__ import annotations
 
+from shoal.core.containers.volume import LOCAL_DRIVER
 from shoal.core.data.volumes.moves.groups import may_be_running
-from shoal.core.services.data_sources import all_mounts, has_one_slot
-from shoal.core.services.shared_storage import is_of_plugin
+from shoal.core.data.volumes.named_storage import drivers_of_shared, mounted_spec
+from shoal.core.services.data_sources import all_mounts, has_named_volumes, has_one_slot
+from shoal.core.services.kinds import is_meant_to_end
+from shoal.core.services.shared_storage import exclusive_shared_volumes, is_of_plugin, shared_volumes
+from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
-from shoal.model.objects import Task
+from shoal.language.stack_labels import STEP_LABEL
+from shoal.model.objects import Node, Task
 from shoal.model.specs import ServiceSpec
 
 
 def tasks_on_same_disks(view: SwarmView, task: Task) -> list[Task]:
     """Return the tasks that may be running. Replicas that share a volume show that it can be on several hosts."""
-    own_disks = disks_of(view.revision_of(task).spec)
+    servers = servers_with_same_files(view, task)
+    own_disks = disks_of(view, view.revision_of(task).spec)
     if not own_disks:
-        return []
-    sharing = [other for other in view.services() if other.id != task.service_id and own_disks & disks_of(other.spec)]
-    return [other for service in sharing for other in view.tasks_of_service(service.id) if may_be_running(other)]
+        return servers
+    others = [other for other in view.services() if other.id != task.service_id]
+    sharing = [other for other in others if own_disks & disks_of(view, other.spec)]
+    attached = [other for service in sharing for other in view.tasks_of_service(service.id) if may_be_running(other)]
+    return [*servers, *attached]
 
 
-def disks_of(spec: ServiceSpec) -> set[str]:
+def disks_of(view: SwarmView, spec: ServiceSpec) -> set[str]:
     mounts = all_mounts(spec)
     if not mounts or not has_one_slot(spec):
         return set()
-    return {mount.source for mount in mounts if is_of_plugin(mount)}
+    external = {name for name, driver in drivers_of_shared(view, spec).items() if driver != LOCAL_DRIVER}
+    return external | {mount.source for mount in mounts if is_of_plugin(mount)}
+
+
+def servers_with_same_files(view: SwarmView, task: Task) -> list[Task]:
+    """For a task that is meant to end, return the tasks of servers that otherwise have its shared volumes alone."""
+    spec, service = view.revision_of(task).spec, view.service(task.service_id)
+    if service is None or not is_meant_to_end(service) or not has_one_slot(spec):
+        return []
+    written = set(shared_volumes(mounted_spec(view, spec)))
+    if not written:
+        return []
+    servers = (other for other in view.services() if not is_meant_to_end(other))
+    running = (other for server in servers for other in view.tasks_of_service(server.id) if may_be_running(other))
+    return [other for other in running if written.intersection(_exclusive_volumes(view, other))]
+
+
+def _exclusive_volumes(view: SwarmView, task: Task) -> list[str]:
+    spec = view.revision_of(task).spec
+    return exclusive_shared_volumes(mounted_spec(view, spec)) if has_named_volumes(spec) else []
+
+
+def required_node_of_step(view: SwarmView, task: Task) -> Node | None:
+    """Return the only node for a step of `pre_start`. Other tasks just prefer it, since Docker runs them anywhere."""
+    owner = view.revision_of(task).spec.labels.get(STEP_LABEL)
+    for other in servers_with_same_files(view, task):
+        node = view.node(other.node_id)
+        if view.revision_of(other).spec.name == owner and not is_down(node):
+            return node
+    return None

@@ -1,0 +1,37 @@
+"""What runs once writes to a server's shared storage from that server's host, where their locks and caches agree."""
+
+import pytest
+
+from tests.sim.decisions.shared_storage import EXTERNAL, NFS, PLUGIN, database, define_on, deploy, writers
+from tests.sim.decisions.test_pre_start import step
+
+
+def nodes_of(swarm, name):
+    view = swarm.store.view
+    return {task.node_id for task in view.tasks_of_service(view.service_named(name).id) if task.node_id}
+
+
+@pytest.mark.parametrize("volume", [PLUGIN, NFS, EXTERNAL])
+def test_steps_and_migrations_run_on_the_host_of_the_old_task(swarm, volume):
+    if volume is EXTERNAL:
+        define_on(swarm)
+    deploy(swarm, volume=volume, db=database())
+    (host,) = writers(swarm)
+    db = database(2, pre_start=[step()], depends_on={"migrate": {"condition": "service_completed_successfully"}})
+    deploy(swarm, volume=volume, db=db, migrate=database(variables=["EXITS=yes"]))
+    assert nodes_of(swarm, "shop_db-pre-start-1") == nodes_of(swarm, "shop_migrate") == {host.node_id}
+
+
+def test_a_step_waits_for_the_lease_of_a_host_that_is_cut_off(swarm):
+    deploy(swarm, volume=NFS, db=database())
+    (lost,) = writers(swarm)
+    swarm.cut_off(lost)
+    swarm.pass_seconds(20)
+    deploy(swarm, "stack deploy shop", volume=NFS, db=database(2, pre_start=[step()]))
+    swarm.until(lambda: nodes_of(swarm, "shop_db-pre-start-1"))
+    assert lost not in writers(swarm)
+
+
+def test_servers_that_share_an_export_are_still_spread(swarm):
+    deploy(swarm, volume=NFS, web=database(), worker=database())
+    assert len(set(writers(swarm))) == 2
