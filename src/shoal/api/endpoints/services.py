@@ -21,7 +21,7 @@ from shoal.api.responses import ENCODED_SERVICES, empty_response, json_response,
 from shoal.api.routing import Route, Scope
 from shoal.api.views.service import service_status, service_view
 from shoal.core.data.backups.coverage import ended_backups
-from shoal.core.data.backups.subjects import password_warnings
+from shoal.core.data.backups.subjects import password_warnings, shared_storage_warnings
 from shoal.core.data.volumes.writers import split_warnings, writer_warnings
 from shoal.core.images.auto_update import following_warning
 from shoal.core.networks.aliases import alias_warnings
@@ -123,6 +123,7 @@ def _warnings(view: View, spec: ServiceSpec) -> list[str]:
         *split_warnings(view, spec.name),
         *filter(None, [following_warning(spec)]),
         *password_warnings(view, spec),
+        *shared_storage_warnings(view, spec),
         *route_warnings(view, spec),
         *(f"{text}, or install its plugin; until then tasks wait" for text in missing.values()),
     ]

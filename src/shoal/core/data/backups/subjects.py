@@ -16,6 +16,7 @@ from shoal.core.confinement import UNCONFINED, Confinement, may_hold
 from shoal.core.data.backups.repository import parse_repository
 from shoal.core.data.backups.settings import BackupSettings, backup_settings
 from shoal.core.data.volumes.homes import Homes
+from shoal.core.data.volumes.named_storage import drivers_of_shared
 from shoal.core.data.volumes.one_copy import keeps_one_copy
 from shoal.core.services.data_sources import (
     has_own_backup,
@@ -60,12 +61,16 @@ class SecretsView(SwarmView, Protocol):
 
 
 class Subject(Struct):
-    """A slot, or without a service the swarm. `key` is that of its record. `omitted`: what this backup leaves out."""
+    """A slot, or without a service the swarm. `key` is that of its record. `omitted`: what this backup leaves out.
+
+    `on_shared_storage`: external volumes whose files no backup can read.
+    """
 
     settings: BackupSettings
     service: Service | None = None
     slot: int = 0
     omitted: tuple[str, ...] = ()
+    on_shared_storage: tuple[str, ...] = ()
 
     @property
     def name(self) -> str:
@@ -92,7 +97,7 @@ class Subject(Struct):
             if is_listed_in(BACKUP_SKIP, spec, mount)
         }
         kept = outermost(name for name in names if normpath(name) not in skipped)
-        return tuple(name for name in kept if name not in self.omitted)
+        return tuple(name for name in kept if name not in (*self.omitted, *self.on_shared_storage))
 
     @property
     def names(self) -> tuple[str, ...]:
@@ -181,7 +186,8 @@ def subjects_of(view: SwarmView, service: Service) -> Iterator[Subject]:
     if settings is None:
         return
     for slot in planned_slots(service):
-        subject = Subject(settings=settings, service=service, slot=slot)
+        shared = tuple(drivers_of_shared(view, spec, slot))
+        subject = Subject(settings=settings, service=service, slot=slot, on_shared_storage=shared)
         if subject.volumes or settings.command:
             yield subject
 
@@ -259,7 +265,36 @@ def check_service_backups(view: SecretsView, spec: ServiceSpec) -> None:
             f"the service writes to no named local volume without options "
             f"and to no folder, and other mounts aren't backed up: give it one, or set {BACKUP_COMMAND}"
         )
+    _check_has_local_data(view, spec)
     find_repository(view, settings.repository)
+
+
+def _check_has_local_data(view: SwarmView, spec: ServiceSpec) -> None:
+    """A service that is stored with such labels only gets a warning, so that it can still be updated."""
+    unreadable, stored = _unreadable_volumes(view, spec), view.service_named(spec.name)
+    if not unreadable or (stored is not None and _unreadable_volumes(view, stored.spec)):
+        return
+    if not any(subjects_of(view, Service(id="", spec=spec))):
+        raise BACKUP_REPOSITORY.refusal(_shared_storage_text(unreadable[0]))
+
+
+def shared_storage_warnings(view: SwarmView, spec: ServiceSpec) -> list[str]:
+    return [f"service {spec.name}: {_shared_storage_text(name)}" for name in _unreadable_volumes(view, spec)]
+
+
+def _unreadable_volumes(view: SwarmView, spec: ServiceSpec) -> list[str]:
+    """Return the external volumes on shared storage whose files a service's own labels ask to save."""
+    if not has_own_backup(spec) or BACKUP_COMMAND.is_set(spec.labels):
+        return []
+    shared, written = drivers_of_shared(view, spec), written_mounts(spec, "", 1)
+    return [name for name, mount in written.items() if name in shared and not is_listed_in(BACKUP_SKIP, spec, mount)]
+
+
+def _shared_storage_text(volume: str) -> str:
+    return (
+        f"volume {volume} is on shared storage, which backups don't read: set {BACKUP_COMMAND}, "
+        f"or back it up by other means and list it in {BACKUP_SKIP}"
+    )
 
 
 def password_warnings(view: SecretsView, spec: ServiceSpec) -> list[str]:

@@ -14,7 +14,7 @@ from shoal.model.objects import Node
 from shoal.model.specs import ServiceSpec
 
 
-def drivers_of_shared(view: SwarmView, spec: ServiceSpec) -> dict[str, str]:
+def drivers_of_shared(view: SwarmView, spec: ServiceSpec, slot: int = 1) -> dict[str, str]:
     """Return the merely named volumes of a spec that are on shared storage, each with its driver."""
     found: dict[str, str] = {}
     names = merely_named_volumes(spec)
@@ -23,13 +23,13 @@ def drivers_of_shared(view: SwarmView, spec: ServiceSpec) -> dict[str, str]:
     for node in view.nodes():
         reported = node.description.shared_volumes or {}
         found |= {name: reported[name] for name in names if name in reported}
-    return {name: driver for name, driver in found.items() if not _has_used_local_copy(view, spec, name)}
+    return {name: driver for name, driver in found.items() if not _has_used_local_copy(view, spec, slot, name)}
 
 
-def _has_used_local_copy(view: SwarmView, spec: ServiceSpec, name: str) -> bool:
+def _has_used_local_copy(view: SwarmView, spec: ServiceSpec, slot: int, name: str) -> bool:
     """A service whose data is on one node keeps it, whatever has that name on another."""
     catalog = Catalog(view)
-    bindings = catalog.history(spec.name, 1, name)
+    bindings = catalog.history(spec.name, slot, name)
     return any(not binding.is_provisional and not catalog.is_gone(binding) for binding in bindings)
 
 
