@@ -32,7 +32,7 @@ from shoal.core.validation.service import warnings_of
 from shoal.errors import InvalidArgument
 from shoal.language.stack_labels import CHECKED_DEPLOYMENT
 from shoal.lib.json_types import Json
-from shoal.manager.control.node_questions import check_volume_changes
+from shoal.manager.control.node_questions import check_volume_changes, record_volumes_of_plugins
 from shoal.manager.control.service_plans import ROLLBACK_PREVIOUS, ServiceUpdate, previous_spec
 from shoal.manager.lookup import find_service
 from shoal.model.objects import Node, Service
@@ -104,6 +104,7 @@ async def create(request: web.Request) -> web.Response:
     """Create a service and return its id."""
     spec = await read_body(request, ServiceSpec)
     manager = require_manager(request)
+    await record_volumes_of_plugins(manager.store, manager.remote_containers, spec)
     control, view = manager.control, manager.store.view
     service_id = await control.create_service(spec, registry_auth(request), actor_of(request), deployment_of(request))
     warnings = _warnings(view, spec)
@@ -152,6 +153,7 @@ async def update(request: web.Request) -> web.Response:
         if change.rollback == ROLLBACK_PREVIOUS
         else await check_volume_changes(manager.store.view, manager.remote_containers, spec)
     )
+    await record_volumes_of_plugins(manager.store, manager.remote_containers, spec)
     warnings += await control.update_service(request.match_info["id"], change, actor_of(request))
     return json_response({"Warnings": _warnings(manager.store.view, spec) + warnings or None})
 

@@ -7,6 +7,7 @@ from collections.abc import Awaitable, Callable, Iterable, Sequence
 from typing import TypeVar
 
 from shoal.core.data.volumes.changes import LABELS, requested_volumes, volume_conflicts, volume_patterns
+from shoal.core.data.volumes.unreported_storage import has_volume_plugin, plan_found_volumes, unknown_volumes
 from shoal.errors import InvalidArgument, ShoalError
 from shoal.lib.supervise import gather
 from shoal.manager.sessions.remote_containers import RemoteContainers
@@ -15,6 +16,7 @@ from shoal.model.objects import Node, Service
 from shoal.model.relay import PathsFound
 from shoal.model.specs import ServiceSpec
 from shoal.model.states import NodeState
+from shoal.store.store import Planned, Store
 from shoal.store.view import View
 
 # how long to wait for nodes to report which paths or volumes exist
@@ -56,6 +58,17 @@ async def check_volume_changes(view: View, containers: RemoteContainers, spec: S
     if refusals := [each.text for each in conflicts if each.is_refused and each.field != LABELS]:
         raise InvalidArgument("\n".join(refusals))
     return [each.text for each in conflicts]
+
+
+async def record_volumes_of_plugins(store: Store, containers: RemoteContainers, spec: ServiceSpec) -> None:
+    """Store which of a spec's volumes only a plugin knows, before a task of that spec can get a node."""
+    names = unknown_volumes(store.view, spec)
+    if not names:
+        return
+    by_node = await request_volumes(containers, filter(has_volume_plugin, store.view.nodes()), names)
+    found = [volume for volumes in by_node.values() for volume in volumes]
+    if plan_found_volumes(store.view, names, found):
+        await store.update_with_retries(lambda view: Planned(plan_found_volumes(view, names, found), None))
 
 
 async def _ask_nodes(nodes: Iterable[Node], ask: Callable[[str], Awaitable[_Answer | None]]) -> dict[str, _Answer]:

@@ -21,6 +21,7 @@ from shoal.core.data.backups.subjects import check_swarm_backups
 from shoal.core.data.volumes.relative_folders import plan_folder_record
 from shoal.core.data.volumes.reused_data import returning_data
 from shoal.core.data.volumes.shared.lost_writers import obstacle_to_removal
+from shoal.core.data.volumes.unreported_storage import plan_volumes_of_removed_node
 from shoal.core.data.volumes.writers import as_deployed
 from shoal.core.deployments.folder_versions import shared_folder_warnings
 from shoal.core.deployments.manual_changes import as_changed_by_hand
@@ -361,7 +362,8 @@ class Control:
                 raise InvalidArgument(f"node {node.id} is not down and can't be removed")
             if not force and (obstacle := obstacle_to_removal(view, node)):
                 raise InvalidArgument(obstacle)
-            return Planned([Remove(kind="node", id=node.id, expected_version=node.meta.version)], node.id)
+            removal = Remove(kind="node", id=node.id, expected_version=node.meta.version)
+            return Planned([removal, *plan_volumes_of_removed_node(view, node)], node.id)
 
         node_id = await self._store.update(plan, actor)
         _log.info("node removed", node_id=node_id, forced=force, actor=actor)

@@ -96,8 +96,17 @@ class Replaceable(Struct):
     only_rebuilds: bool = False
 
 
+class UnreportedVolume(Struct):
+    """A volume on shared storage. `local_node_ids`: the nodes that had a local volume of its name at that time."""
+
+    driver: str
+    local_node_ids: tuple[str, ...] = ()
+
+
 # both by the volume's name or the folder's path
 DATA_RECORDS = RecordKind("data", DataRecord)
 REPLACEABLE_DATA = RecordKind("replaceable-data", Replaceable)
 # by node: what it has last reported
 NODE_STAMPS = RecordKind("data-stamps", NodeStamps)
+# by the volume's name
+UNREPORTED_VOLUMES = RecordKind("unreported-volumes", UnreportedVolume)

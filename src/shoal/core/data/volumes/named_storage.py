@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from shoal.core.containers.volume import LOCAL_DRIVER
 from shoal.core.data.copies.catalog import Catalog
+from shoal.core.data.volumes.unreported_storage import remembered_driver
 from shoal.core.services.drivers import has_drivers
 from shoal.core.services.shared_storage import as_mounted, merely_named_volumes
 from shoal.core.view import SwarmView
@@ -23,6 +24,9 @@ def drivers_of_shared(view: SwarmView, spec: ServiceSpec, slot: int = 1) -> dict
     for node in view.nodes():
         reported = node.description.shared_volumes or {}
         found |= {name: reported[name] for name in names if name in reported}
+    for name in names:
+        if name not in found and (driver := remembered_driver(view, name)):
+            found[name] = driver
     return {name: driver for name, driver in found.items() if not _has_used_local_copy(view, spec, slot, name)}
 
 
