@@ -22,8 +22,9 @@ from shoal.core.orchestrate.trial import has_succeeded
 from shoal.core.placement.filters import takes_tasks
 from shoal.core.services.data_sources import has_slots, runs_once
 from shoal.core.services.defaults import is_asleep, is_replicated, replicas_of, restart_policy
+from shoal.core.services.dependency_graph import all_dependencies
 from shoal.core.settings.service import DEPENDS_ON, PROGRESS_DEADLINE
-from shoal.core.settings.values import COMPLETED, RUNNING, Dependency
+from shoal.core.settings.values import COMPLETED, RUNNING
 from shoal.core.tasks.reachability import is_down
 from shoal.core.tasks.waits import (
     new_wait,
@@ -109,7 +110,7 @@ def health_wait(service: Service, view: SwarmView) -> HealthWait:
     longest_ns = PROGRESS_DEADLINE.of(service.spec.labels) * 3 // 4
     waits = [HealthWait()]
     # indirect ones too: a migration may reach its database through a connection pool
-    for _, dependency, other in _all_dependencies(service, view):
+    for _, dependency, other in all_dependencies(service, view):
         if dependency.condition != COMPLETED:
             reason = new_wait(
                 WaitKind.DEPENDENCY, dependency.service, condition="to become healthy, for a limited time"
@@ -176,24 +177,9 @@ def _is_restored_job(service: Service, view: SwarmView) -> bool:
 
 def _awaited_by_dependencies(service: Service, view: SwarmView) -> Iterator[Service]:
     """Yield the services whose completion is awaited by those that a service depends on, directly or not."""
-    for dependent, dependency, other in _all_dependencies(service, view):
+    for dependent, dependency, other in all_dependencies(service, view):
         if dependency.condition == COMPLETED and dependent is not service:
             yield other
-
-
-def _all_dependencies(service: Service, view: SwarmView) -> Iterator[tuple[Service, Dependency, Service]]:
-    """Yield the direct and indirect dependencies that exist, each between the two services that it links."""
-    seen, unvisited = {service.spec.name}, [service]
-    while unvisited:
-        current = unvisited.pop()
-        for dependency in DEPENDS_ON.parse(current.spec.labels):
-            other = view.service_named(dependency.service)
-            if other is None or other.id == service.id:
-                continue
-            yield current, dependency, other
-            if dependency.service not in seen:
-                seen.add(dependency.service)
-                unvisited.append(other)
 
 
 def _counted(service: Service, other: Service, view: SwarmView) -> list[Task]:

@@ -32,6 +32,7 @@ from shoal.core.services.data_sources import (
     runs_once,
     written_mounts,
 )
+from shoal.core.services.dependency_graph import awaits_completion
 from shoal.core.services.shared_storage import export_of, storage_of
 from shoal.core.settings.service import SHARED_DATA
 from shoal.core.tasks.data_texts import source_text
@@ -202,6 +203,10 @@ class Writers:
         # an update stops a task only once its successor has a node, so two services that swap volumes mustn't wait
         is_update = any(own.is_wanted and may_be_running(own) for own in self._view.tasks_of_service(task.service_id))
         if other.service_id == task.service_id or (other.is_wanted and is_update):
+            return False
+        # a server's old task stays until its migration has completed, so that migration runs beside it, as any does
+        server = self._view.service(other.service_id)
+        if other.is_wanted and server is not None and awaits_completion(server, task.service_id, self._view):
             return False
         return not is_local or self._may_meet(task, other)
 
