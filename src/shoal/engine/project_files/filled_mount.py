@@ -29,7 +29,7 @@ from shoal.core.project_files.merging import (
     winners_for,
     with_own,
 )
-from shoal.core.project_files.signatures import bucket_of, buckets_of, content_of, digest_of
+from shoal.core.project_files.signatures import FOLDER, bucket_of, buckets_of, content_of, digest_of
 from shoal.engine.project_files.changes import Change, apply_changes, entries_of, find_changes
 from shoal.engine.project_files.image_files import files_at
 from shoal.engine.project_files.locks import TreeLocks
@@ -130,7 +130,13 @@ class FilledMount:
             buckets=tuple(map(digest_of, buckets_of(ledger.sent))) if ledger.sent and not asked else (),
             different=tuple(different[:MAX_PATHS_NAMED]),
             conflicts=tuple(conflicts[:MAX_PATHS_NAMED]),
+            is_emptied=not asked and self._is_emptied(ledger),
         )
+
+    def _is_emptied(self, ledger: Ledger) -> bool:
+        """Folders don't count, since a service may have made them again."""
+        files = [path for path, text in ledger.sent.items() if content_of(text) not in (FOLDER, UNSETTLED)]
+        return bool(files) and all(self._tree.status(path) is None for path in files)
 
     def prepare(self, filling: Filling, origin: Path, owner: Owner) -> None:
         """Do the slow part of `fill` ahead of it, and leave the mount as it is. Raises OSError."""

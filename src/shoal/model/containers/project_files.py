@@ -96,6 +96,7 @@ class MountAnswer(Spec):
     """`identity`: the same for a checkout that is this very folder. `buckets`: digests of what Shoal has put there.
 
     Of the files in the question, `different` aren't there as they are, and `conflicts` may not be written.
+    `is_emptied`: nothing is left of what Shoal has put there.
     """
 
     source: str
@@ -104,6 +105,7 @@ class MountAnswer(Spec):
     buckets: tuple[str, ...] = ()
     different: tuple[str, ...] = ()
     conflicts: tuple[str, ...] = ()
+    is_emptied: bool = False
 
 
 class MountQuestions(Spec):

@@ -147,6 +147,7 @@ class WritableMounts:
             has_ledger = bool(answer.buckets)
             if is_in_use and (has_ledger or is_news):
                 asked.append(answer)
+        self._warn_if_emptied(question, asked, is_news=is_news)
         conflicts = self._conflicts(question, scan, asked)
         if conflicts and self._settles_conflicts:
             # The content stays the same, so that the next deployment restarts nothing when it drops these choices.
@@ -156,6 +157,22 @@ class WritableMounts:
             content_id = files.content if is_news else digest_of(scan.files | winners)
             files = replace(files, winners=winners, settlement=settlement, content=content_id)
         self.uploads.append(Upload(scan, files, self._users(question)))
+
+    def _warn_if_emptied(self, question: MountQuestion, asked: list[MountAnswer], *, is_news: bool) -> None:
+        """Only a person knows whether a service has deleted the files on purpose, as an installer does."""
+        nodes = [answer.node for answer in asked if answer.is_emptied]
+        winner, name = winner_of("", question.winners), shown(question.name)
+        if not nodes or winner == NODE or (winner == PROJECT and is_news):
+            return
+        if winner == PROJECT:
+            remedy = "change one of them and deploy"
+        else:
+            remedy = f"deploy once with `{KEY}: {{{name}: {PROJECT}}}` in the file"
+        text = (
+            f"{name} on {listed(nodes)} has none of the files that were sent to it; to send them all again, {remedy}; "
+            f"{NODE} instead of {PROJECT} ends this warning"
+        )
+        self.warnings.append(self._remark(question, text))
 
     def _conflicts(self, question: MountQuestion, scan: Scan, asked: list[MountAnswer]) -> list[str]:
         """Note and return the paths that both sides have changed. A node names only a few at a time."""
