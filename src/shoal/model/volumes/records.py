@@ -66,6 +66,7 @@ class Binding(Struct):
         former_homes: values of that label which mean this node, since a move has brought the data here.
         is_restored: the data has come from a backup or was chosen, so a user has given up the earlier copies.
         restored_at_ns: when the last restore or import began; 0 if none is known.
+        stack: that of the service, or empty if it is in none. None if an earlier manager has bound it.
     """
 
     source: str
@@ -79,6 +80,7 @@ class Binding(Struct):
     former_homes: tuple[str, ...] = ()
     is_restored: bool = False
     restored_at_ns: int = 0
+    stack: str | None = None
 
     @property
     def is_provisional(self) -> bool:

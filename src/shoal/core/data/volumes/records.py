@@ -14,6 +14,7 @@ from shoal.core.data.copies.earlier_managers import last_users
 from shoal.core.data.copies.provisional import may_have, remaining_bindings
 from shoal.core.data.members.homes import members_of
 from shoal.core.data.volumes.first_decision import should_wait
+from shoal.core.data.volumes.sharing import stack_label
 from shoal.core.services.data_sources import is_volume_name, keeps_data, planned_slots, sources_of
 from shoal.core.settings.service import HOME
 from shoal.core.view import SwarmView
@@ -51,6 +52,7 @@ def overriding_binding(view: SwarmView, catalog: Catalog, name: str, slot: int, 
     """Return a binding for a move, a restore or a choice. It outranks all that names the slot's other nodes."""
     ranks = [0, *(binding.rank for binding in catalog.history(name, slot, source))]
     labels: set[str] = set()
+    newest = catalog.newest_binding(name, slot, source)
     service = view.service_named(name)
     if service is not None:
         member, tasks = members_of(view, service).homes.get(slot), view.tasks_of_service(service.id)
@@ -64,6 +66,7 @@ def overriding_binding(view: SwarmView, catalog: Catalog, name: str, slot: int, 
         node_id=node_id,
         rank=max(ranks) + 1,
         former_homes=tuple(sorted(labels)),
+        stack=newest.stack if newest is not None else None,
     )
 
 
@@ -86,7 +89,10 @@ def update_bindings(view: SwarmView, catalog: Catalog, service_id: str) -> set[s
 
 
 def update_waits(view: SwarmView, catalog: Catalog, service_id: str) -> None:
-    """Decide again whether a service's slots wait, also for the sources that only an earlier revision mounts."""
+    """Decide again whether a service's slots wait, also for the sources that only an earlier revision mounts.
+
+    The bindings that name no stack yet get the service's.
+    """
     service = view.service(service_id)
     if service is None:
         return
@@ -96,7 +102,12 @@ def update_waits(view: SwarmView, catalog: Catalog, service_id: str) -> None:
         for slot in slots:
             for source in sources_of(revision.spec, service_id, slot):
                 key = (service.spec.name, slot, source.name)
-                catalog.set_history(*key, [replace(binding, waits=waits) for binding in catalog.history(*key)])
+                history = [_with_stack(binding, service) for binding in catalog.history(*key)]
+                catalog.set_history(*key, [replace(binding, waits=waits) for binding in history])
+
+
+def _with_stack(binding: Binding, service: Service) -> Binding:
+    return replace(binding, stack=stack_label(service.spec)) if binding.stack is None else binding
 
 
 def plan_records(view: SwarmView, service_ids: Iterable[str], *, of_all_data: bool) -> list[Action]:

@@ -22,6 +22,7 @@ from shoal.model.backups import COVERAGES
 from shoal.model.base import Spec
 from shoal.model.containers.volume import Volume
 from shoal.model.objects import node_name
+from shoal.model.volumes.records import Binding
 
 
 class StackVolume(Spec):
@@ -66,8 +67,13 @@ def _reason_to_keep(view: SwarmView, stack: str, volume: Volume) -> str:
             return "a service outside the stack mounts it"
         if requested_volumes(spec).get(volume.name) == Volume(name=volume.name):
             return "it is external"
-    is_shared = any(not user.service_name.startswith(f"{stack}_") for user in Catalog(view).firm_bindings(volume.name))
+    is_shared = any(not _is_of_stack(user, stack) for user in Catalog(view).firm_bindings(volume.name))
     return "a service outside the stack has written to it" if is_shared else ""
+
+
+def _is_of_stack(binding: Binding, stack: str) -> bool:
+    """A name is ambiguous: `shop_x_db` may be of `shop_x`. But an earlier version has left no more of a service."""
+    return binding.service_name.startswith(f"{stack}_") if binding.stack is None else binding.stack == stack
 
 
 def _check_is_expendable(view: SwarmView, name: str, place: str) -> None:
