@@ -141,3 +141,22 @@ def test_stack_deploy_and_a_rollback_only_warn(swarm):
     assert "without its files at /data" in swarm.shoal("stack deploy --resolve-image never --wait shop")
     assert "without its files at /data" in swarm.shoal("rollback")
     assert releases_of(swarm, "app") == [1, 1]
+
+
+@pytest.mark.parametrize("cause", ["drain", "shutdown", "power cut"])
+@pytest.mark.parametrize("is_needed", [True, False])
+def test_a_task_that_leaves_its_files_on_another_node_says_so(swarm, cause, is_needed):
+    labels = {} if is_needed else {"shoal.backup.skip": "/data"}
+    deploy(swarm, app=app(1, {"placement": {"constraints": ["node.role==worker"]}, "labels": labels}))
+    (host,) = swarm.places("shop_app")
+    if cause == "drain":
+        swarm.shoal(f"node drain --wait {host.name}")
+    elif cause == "shutdown":
+        host.shut_down()
+    else:
+        host.power_off()
+    swarm.until(lambda: set(swarm.places("shop_app")) - {host})
+    swarm.pass_seconds(5)
+    notice = f"without the files of its anonymous volume at /data, which were on node {host.name}"
+    assert (notice in swarm.shoal("service ps --no-trunc shop_app")) == is_needed
+    assert (notice in swarm.shoal("status", fails=None)) == is_needed

@@ -14,6 +14,7 @@ from collections.abc import Iterable
 from copy import copy
 
 from shoal.core.cluster.shutdown import has_said_goodbye
+from shoal.core.data.backups.anonymous_data import notice_of_left_files
 from shoal.core.data.members.homes import nodes_of_other_members
 from shoal.core.data.rebuilds import Rebuild, plan_new_home, plan_rebuild
 from shoal.core.data.volumes.companions import Companions
@@ -170,12 +171,16 @@ class DataPlacement:
     def with_bindings(self, patches: list[PatchTask]) -> list[Action]:
         """Return the round's final patches, together with what the same entry says about their data."""
         view, catalog = self._view, self._homes.catalog
-        by_load = {task.id: task for task in (*self.others, *self.crowded) if all_mounts(view.revision_of(task).spec)}
+        by_load = {task.id: task for task in (*self.others, *self.crowded) if self._has_mounts(task)}
         # the tasks that this step has placed are bound already
         final = [self._assigned(by_load[patch.id], patch) if patch.id in by_load else patch for patch in patches]
         for service_id in {service_id for service_id, _ in self._bound}:
             update_waits(view, catalog, service_id)
         return [*catalog.plan(sorted({source for _, source in self._bound})), *self._rebuilds, *filter(None, final)]
+
+    def _has_mounts(self, task: Task) -> bool:
+        """No spec mentions the volumes of an image."""
+        return bool(all_mounts(self._view.revision_of(task).spec) or previous_task_with_volumes(self._view, task))
 
     def _update_bindings(self, tasks: list[Task]) -> None:
         """The loop that follows changed labels may not have run yet, for these services or their volumes' writers."""
@@ -200,7 +205,7 @@ class DataPlacement:
             notice = self._missing.notice(task, node_id)
             patch = replace(
                 patch,
-                data_notice=notice.text,
+                data_notice=notice.text or notice_of_left_files(self._view, task, node_id),
                 starts_empty=notice.starts_empty,
                 expected_data=expected,
                 refused_damage=refused,

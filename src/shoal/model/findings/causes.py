@@ -147,7 +147,7 @@ DAMAGED_DATA = Cause("damaged-data", kinds.DATA, "data of {name}: {copy} {damage
     over="{copy} was put back, restored or accepted", check="data of {name}", key="{id}/{source}/{node_id}")
 ABANDONED_DATA = Cause("abandoned-data", kinds.DATA, "{what}",
     meaning="A task has started without its data, or has left a volume behind. "
-    "A risk if the service has `shoal.stateful=false`.",
+    "A risk if the service has `shoal.stateful=false`, or if the volume is anonymous.",
     over="the task of service {name} that started without its data has ended, or that data was given up",
     check="data of {name}.{slot}", key="{id}/{slot}/{left}", fails_doctor=True)
 SPLIT_VOLUME = Cause("split-volume", kinds.DATA,

@@ -9,25 +9,17 @@ from __future__ import annotations
 import shlex
 from collections.abc import Iterator
 
-from shoal.core.data.volumes.inheritance import may_hand_over
+from shoal.core.data.volumes.inheritance import anonymous_targets, may_hand_over
 from shoal.core.orchestrate.slots import is_dirty
-from shoal.core.services.data_sources import is_listed_in
+from shoal.core.services.data_sources import keeps_data
 from shoal.core.services.kinds import is_meant_to_end
 from shoal.core.services.stack import follows_compose
 from shoal.core.settings.service import BACKUP_SKIP
-from shoal.core.tasks.as_in_compose import still_anonymous
+from shoal.core.tasks.as_in_compose import previous_task_with_volumes, still_anonymous
 from shoal.core.view import SwarmView
-from shoal.model.containers.spec import Mount
-from shoal.model.objects import Service, Task
-from shoal.model.specs import ServiceSpec
+from shoal.model.objects import Service, Task, node_name
 
 NAMING = "mount a named volume exactly there, which starts empty, and copy the files as the update's warning says"
-
-
-def anonymous_targets(task: Task, spec: ServiceSpec) -> list[str]:
-    """Return where a task has an anonymous volume, unless that is known to be empty or declared dispensable."""
-    used = (target for target in task.anonymous_volumes if target not in task.status.unused_volumes)
-    return [target for target in used if not is_listed_in(BACKUP_SKIP, spec, Mount(target=target))]
 
 
 def abandoned_data(view: SwarmView, after: Service) -> list[str]:
@@ -46,6 +38,22 @@ def abandoned_data(view: SwarmView, after: Service) -> list[str]:
             f"{target} in the label {BACKUP_SKIP.label}"
         )
     return warnings
+
+
+def notice_of_left_files(view: SwarmView, task: Task, node_id: str) -> str:
+    """Return what is said about a task that would have inherited files on another node; empty for other tasks.
+
+    A notice suspends backups. So a service with named data gets none here: that data has its own.
+    """
+    spec = view.revision_of(task).spec
+    before = previous_task_with_volumes(view, task)
+    if before is None or before.node_id == node_id or task.inherited_volumes or keeps_data(spec):
+        return ""
+    targets = [target for target in anonymous_targets(before, spec) if target in still_anonymous(view, before, spec)]
+    if not targets:
+        return ""
+    node = node_name(view.node(before.node_id), before.node_id)
+    return f"started without the files of its anonymous volume at {', '.join(targets)}, which were on node {node}"
 
 
 def emptied_targets(view: SwarmView, after: Service) -> tuple[str, ...]:

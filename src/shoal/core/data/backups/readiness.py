@@ -9,11 +9,12 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from shoal.core.cluster.feature_levels import has_level
-from shoal.core.data.backups.anonymous_data import NAMING, anonymous_targets
+from shoal.core.data.backups.anonymous_data import NAMING
 from shoal.core.data.backups.losses import refuse_after_loss
 from shoal.core.data.backups.subjects import Subject
 from shoal.core.data.copies.damage import damage_obstacle
 from shoal.core.data.volumes.homes import Homes
+from shoal.core.data.volumes.inheritance import anonymous_targets
 from shoal.core.data.volumes.moves.groups import data_of_task, tasks_using
 from shoal.core.data.volumes.moves.obstacles import conflicting_move, node_obstacle, reason_to_wait
 from shoal.core.data.volumes.moves.steps import plan_replacements

@@ -15,6 +15,7 @@ from shoal.core.data.copies.catalog import Catalog
 from shoal.core.data.volumes.damage import damage_findings
 from shoal.core.data.volumes.extra_copies import extra_copy_findings, needs_copies
 from shoal.core.data.volumes.homes import Homes
+from shoal.core.data.volumes.inheritance import anonymous_targets
 from shoal.core.data.volumes.missing import MissingData, missing_wait
 from shoal.core.data.volumes.remedies import last_snapshot, restore_elsewhere, with_backup
 from shoal.core.data.volumes.shared.second_writer_risk import second_writer_findings
@@ -23,12 +24,13 @@ from shoal.core.members.quorum import has_members
 from shoal.core.services.data_sources import (
     all_mounts,
     is_volume_name,
+    keeps_data,
     mounted_volumes,
     read_volumes,
     sources_of,
 )
 from shoal.core.services.stateful import OVERLAP_REMEDY, OVERLAP_RISK, overlap_warning, owns_volume
-from shoal.core.settings.service import STATEFUL
+from shoal.core.settings.service import BACKUP_SKIP, STATEFUL
 from shoal.core.tasks.data_texts import removal_steps, source_text
 from shoal.core.tasks.waits import (
     FOR_DAMAGED_DATA,
@@ -55,6 +57,7 @@ def data_findings(view: SwarmView, wall_ns: int = 0) -> tuple[Finding, ...]:
     damaged = {finding.subject for finding in found}
     missing = MissingData(view, homes)
     for service in view.services():
+        found += islice(_without_anonymous_files(view, service), 1)
         if not all_mounts(service.spec):
             continue
         found += islice(_blocked(view, missing, service, service.spec.name in damaged, wall_ns), 1)
@@ -178,6 +181,21 @@ def _left_behind(view: SwarmView, homes: Homes, service: Service, slot: int, tas
         causes.ABANDONED_DATA.about(service, since_ns, slot=slot, left=left, what=text, advice=remedy, is_risk=is_risk)
         for left, (text, remedy) in losses.items()
     ]
+
+
+def _without_anonymous_files(view: SwarmView, service: Service) -> Iterator[Finding]:
+    """Yield a risk while a task runs that has left such files behind. They may have been a mere cache."""
+    spec = service.spec
+    for task in view.tasks_of_service(service.id):
+        if task.data_notice and task.is_wanted and anonymous_targets(task, spec) and not keeps_data(spec):
+            advice = [
+                RemedyStep("mount a named volume there, and fetch the files from the earlier task while it is listed"),
+                RemedyStep(f"if you don't need them, list that path in the label {BACKUP_SKIP}"),
+            ]
+            what, since_ns = f"task {spec.name}.{task.slot} {task.data_notice}", task.meta.created_at_ns
+            yield causes.ABANDONED_DATA.about(
+                service, since_ns, slot=task.slot, left="anonymous", what=what, advice=advice, is_risk=True
+            )
 
 
 def _holders_since_restore(catalog: Catalog, service_name: str, slot: int, volume: str) -> list[str]:

@@ -11,12 +11,21 @@ from shoal.core.data.volumes.homes import Homes
 from shoal.core.placement.filters import fits_beside
 from shoal.core.placement.requests import request_of
 from shoal.core.services.constraint import may_run_on
-from shoal.core.services.data_sources import sources_of
+from shoal.core.services.data_sources import is_listed_in, sources_of
+from shoal.core.settings.service import BACKUP_SKIP
 from shoal.core.tasks.as_in_compose import may_inherit
 from shoal.core.view import SwarmView
 from shoal.model.base import replace
+from shoal.model.containers.spec import Mount
 from shoal.model.objects import Node, Service, Task
+from shoal.model.specs import ServiceSpec
 from shoal.model.states import NodeState
+
+
+def anonymous_targets(task: Task, spec: ServiceSpec) -> list[str]:
+    """Return where a task has an anonymous volume, unless that is known to be empty or declared dispensable."""
+    used = (target for target in task.anonymous_volumes if target not in task.status.unused_volumes)
+    return [target for target in used if not is_listed_in(BACKUP_SKIP, spec, Mount(target=target))]
 
 
 def may_hand_over(view: SwarmView, task: Task, after: Service) -> bool:
