@@ -54,6 +54,18 @@ def test_a_site_whose_entrance_has_gone_with_a_failed_proxy_is_reported(swarm, e
     assert answers(swarm) if entrance == "route" else ports, (verdict(printed), alarms(swarm))
 
 
+@pytest.mark.parametrize("front", [site, published])
+def test_a_site_that_has_only_given_up_its_entrance_gets_it_back(swarm, front):
+    app = front(1, **DATA)
+    deploy(swarm, app=app)
+    before = swarm.get("/services/shop_app")
+    behind_proxy = {key: value for key, value in app.items() if key not in ("deploy", "ports")}
+    deploy(swarm, app=behind_proxy, proxy=front(2, "crash:1"), fails=True)
+    assert outcomes(swarm) == ["live", "undone"]
+    assert swarm.get("/services/shop_app")["Endpoint"].get("Ports") == before["Endpoint"].get("Ports")
+    assert (answers(swarm) if front is site else releases_of(swarm, "app")) == [1]
+
+
 def test_status_fails_after_the_undo_of_a_new_service(swarm):
     deploy(swarm, web=site(1))
     deploy(swarm, web=site(1), worker=service(2, "crash:1"), fails=True)

@@ -16,7 +16,7 @@ from shoal.core.deployments.safe_updates import has_data
 from shoal.core.deployments.service_reports import Condition
 from shoal.core.deployments.verdict import reports_on
 from shoal.core.earlier_sentences import EARLIER_RUNS_ONCE
-from shoal.core.orchestrate.comparison import is_same_but_restarted, is_same_release
+from shoal.core.orchestrate.comparison import is_same_but_reached_otherwise, is_same_but_restarted
 from shoal.core.orchestrate.phase import FINISHED, is_rollback, phase_of
 from shoal.core.orchestrate.slots import is_dirty
 from shoal.core.orchestrate.trial import has_started
@@ -175,7 +175,8 @@ def _was_changed_by_a_person(service: Service | None, change: ServiceChange, dep
 def _may_have_changed_data(view: SwarmView, service: Service, change: ServiceChange) -> bool:
     """Whether a task of the new release has started on a service's data."""
     before, spec = change.before, service.spec
-    if not has_data(view, service) or (before and is_same_release(before, spec) and before.mode == spec.mode):
+    is_same_program = before is not None and is_same_but_reached_otherwise(before, spec) and before.mode == spec.mode
+    if is_same_program or not has_data(view, service):
         return False
     tasks = view.tasks_of_service(service.id)
     return any(has_started(task) and not is_dirty(task, service, view.revision_of, None) for task in tasks)

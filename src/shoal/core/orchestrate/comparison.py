@@ -49,6 +49,14 @@ def is_same_but_restarted(one: ServiceSpec, other: ServiceSpec) -> bool:
     return is_same_release(one, replace(other, task_template=template))
 
 
+def is_same_but_reached_otherwise(one: ServiceSpec, other: ServiceSpec) -> bool:
+    """Whether two releases differ at most in their routes, published ports and networks."""
+    if any(setting.of(one.labels) != setting.of(other.labels) for setting in _REPLACING):
+        return False
+    template = replace(other.task_template, networks=one.task_template.networks)
+    return is_same_release(one, replace(one, task_template=template))
+
+
 def is_same_spec(one: ServiceSpec, other: ServiceSpec) -> bool:
     """Whether two specs differ at most in registry credentials, stated defaults and the order of lists."""
     rest = replace(one, task_template=other.task_template, endpoint_spec=other.endpoint_spec)
