@@ -20,6 +20,7 @@ from shoal.core.data.volumes.sharing import asks_for_copies, memory_volumes, sha
 from shoal.core.services.constraint import may_run_on
 from shoal.core.services.data_sources import has_named_volumes, has_one_slot, runs_once, sources_of
 from shoal.core.services.label_proxies import is_label_proxy, is_site, proxies_and_sites
+from shoal.core.settings.service import HOME
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
 from shoal.model.deployments import DEPLOYMENT_HEADS, DeploymentHead
@@ -91,7 +92,7 @@ class Companions:
 
     def _has_single_copy(self, service: Service) -> bool:
         spec = service.spec
-        is_single = has_one_slot(spec) or bool(self.group_of(service))
+        is_single = has_one_slot(spec) or HOME.is_set(spec.labels) or bool(self.group_of(service))
         return is_single and not runs_once(spec) and not asks_for_copies(spec) and bool(sources_of(spec, service.id, 1))
 
     def _places(self, task: Task, group: list[Service]) -> Iterator[str]:
