@@ -142,7 +142,7 @@ def test_only_what_a_stack_has_for_itself_goes_with_it():
         list(stack_volumes(swarm.view, "shop", {}))
     coverage = Coverage(service_name="shop_db", current=Protection.NONE, best=Protection.SCHEDULED, is_volume=True)
     swarm.apply(COVERAGES.put(swarm.view, "shop_old", coverage))
-    with pytest.raises(Conflict, match="shop_old has backups"):
+    with pytest.raises(Conflict, match="shop_old was set up for backups"):
         list(stack_volumes(swarm.view, "shop", found))
 
 

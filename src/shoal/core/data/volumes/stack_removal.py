@@ -81,6 +81,6 @@ def _check_is_expendable(view: SwarmView, name: str, place: str) -> None:
     refuse_conflicting_move(view, (name,), ())
     if COVERAGES.get(view, name) is not None:
         raise Conflict(
-            f"volume {name} has backups, so its data seems to matter: leave out --volumes, "
+            f"volume {name} was set up for backups, so its data seems to matter: leave out --volumes, "
             f"and then run `shoal volume rm {name}` on node {place} if you are sure"
         )
