@@ -2,6 +2,8 @@
 
 import pytest
 
+from shoal.lib.units import SECOND_NS
+from shoal.model.backups import BACKUPS
 from tests.sim.decisions.test_deployments import deploy, service
 
 
@@ -81,19 +83,21 @@ def test_the_traps_of_swarm_cronjob_get_a_warning(swarm, mode, enable, warning):
     assert warning in deploy(swarm, report=service(1, deploy={"mode": mode, "labels": labels}))
 
 
-def nightly(swarm, job_seconds, **settings):
+def nightly(swarm, job_seconds, minutes="15", **settings):
     """Deploy a job that is due together with the backup of its database, and wait for it to start."""
     swarm.shoal("secret create backups -", "RESTIC_REPOSITORY=/mnt/backups\nRESTIC_PASSWORD=p\n")
-    backed_up = {"shoal.backup.repository": "backups", "shoal.backup.schedule": "15 * * * *"}
+    backed_up = {"shoal.backup.repository": "backups", "shoal.backup.schedule": f"{minutes} * * * *"}
     database = service(1, volumes=["data:/data"], restart="always", deploy={"labels": backed_up})
     report = service(1, f"quit:{job_seconds}", deploy={"labels": {"shoal.schedule": "15 * * * *"}}, **settings)
-    deploy(swarm, db=database, report=report)
+    # no backup may take this for a job
+    worker = service(1, variables=["PORT=80", "LISTENS_IN=0.1"], restart="no")
+    deploy(swarm, db=database, report=report, worker=worker)
     swarm.journal.clear()
     swarm.until(lambda: starts(swarm), 120)
 
 
 def was_backed_up(swarm) -> bool:
-    return any(each.startswith("+shop_db") for each in swarm.journal)
+    return any(state.succeeded_at_ns for state in BACKUPS.all(swarm.store.view).values())
 
 
 def test_a_backup_stops_the_database_only_after_the_nightly_job_whoever_leads(swarm):
@@ -105,12 +109,13 @@ def test_a_backup_stops_the_database_only_after_the_nightly_job_whoever_leads(sw
     assert [each["Outcome"] for each in swarm.get("/shoal/services/shop_report/runs")["Runs"]] == ["succeeded"]
 
 
-@pytest.mark.parametrize("event", ["time is up", "by hand", "other network"])
+@pytest.mark.parametrize("event", ["time is up", "next is due", "by hand", "other network"])
 def test_a_job_that_hangs_does_not_prevent_backups(swarm, monkeypatch, event):
     if event == "time is up":
-        monkeypatch.setattr("shoal.manager.backups.loop.WAIT_BEFORE_COPY_SECONDS", 30)
-    nightly(swarm, 9999, **({"network_mode": "host"} if event == "other network" else {}))
+        monkeypatch.setattr("shoal.core.data.backups.client_jobs.MAX_WAIT_NS", 30 * SECOND_NS)
+    settings = {"network_mode": "host"} if event == "other network" else {}
+    nightly(swarm, 9999, minutes="15,16" if event == "next is due" else "15", **settings)
     if event == "by hand":
         swarm.shoal("volume backup shop_data")
-    swarm.until(lambda: was_backed_up(swarm), 120)
+    swarm.until(lambda: was_backed_up(swarm), 80)
     assert swarm.places("shop_report")

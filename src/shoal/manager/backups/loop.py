@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections import defaultdict
-from collections.abc import AsyncIterator, Hashable, Mapping, Sequence
+from collections.abc import AsyncIterator, Hashable, Sequence
 from functools import partial
 from typing import NamedTuple
 
@@ -13,12 +13,7 @@ import structlog
 
 from shoal.core.confinement import Confinement
 from shoal.core.data.backups import schedule
-from shoal.core.data.backups.client_jobs import (
-    WAIT_BEFORE_COPY_SECONDS,
-    WAIT_BEFORE_STOP_SECONDS,
-    client_jobs,
-    is_at_work,
-)
+from shoal.core.data.backups.client_jobs import awaited_job
 from shoal.core.data.backups.known_repositories import address_key
 from shoal.core.data.backups.origins import saving_id
 from shoal.core.data.backups.readiness import (
@@ -127,10 +122,8 @@ class Backups:
 
     async def _attempt(self, key: str, state: BackupState) -> _Saved:
         """Raises ShoalError."""
-        awaited_jobs: dict[str, str] = {}
-        jobs_deadline = asyncio.get_running_loop().time() + WAIT_BEFORE_COPY_SECONDS
         while True:
-            await self._await_jobs(key, awaited_jobs, jobs_deadline)
+            await self._await_jobs(key)
             subject, ready = await self._await_readiness(key)
             node_id, settings = ready.node_id, subject.settings
             repository = find_repository(self._store.view, settings.repository)
@@ -145,8 +138,8 @@ class Backups:
                 subject, ready = self._readiness(key)
                 if (ready.node_id, subject.settings, subject.names) != (node_id, settings, names):
                     continue
-                # By now, a job that was due at the same time has begun. The wait must hold no lock.
-                if not awaited_jobs and (awaited_jobs := client_jobs(self._store.view, subject, state, node_id)):
+                # a job that was due at the same time may have begun only now
+                if self._awaited_job(key):
                     continue
                 try:
                     await self._store.update(partial(pausing_for_backup, subject=subject, node_id=node_id, state=state))
@@ -166,7 +159,7 @@ class Backups:
                     is_open=opened is not None,
                     unchecked=sources_with_accepted_damage(self._store.view, names, node_id),
                 )
-                snapshots = await self._save(subject, state, node_id, call)
+                snapshots = await self._save(subject, node_id, call)
                 if opened is None:
                     await self._repositories.remember(repository, node_id, "")
             warning = await self._apply_retention(subject, node_id, call)
@@ -187,18 +180,33 @@ class Backups:
             self._report(subject.key, "opening the repository")
             yield
 
-    def _readiness(self, key: str) -> tuple[Subject, Readiness]:
-        view, source = self._store.view, self._work.state_source
+    def _subject_and_state(self, key: str) -> tuple[Subject, BackupState]:
+        view = self._store.view
         # the plan reports the errors of other services
         subject = next((each for each in subjects(view, Confinement()) if each.key == key), None)
         state: BackupState | None = BACKUPS.get(view, key)
         if subject is None or state is None:
             raise Conflict("it is no longer backed up")
+        return subject, state
+
+    def _readiness(self, key: str) -> tuple[Subject, Readiness]:
+        view, source = self._store.view, self._work.state_source
+        subject, state = self._subject_and_state(key)
         if subject.service is not None:
             return subject, readiness(view, subject, subject.service, state)
         if source is None or self._work.dispatcher.session_of(source.node_id) is None:
             return subject, Readiness(waits_for="the leader's own node is not connected")
         return subject, Readiness(node_id=source.node_id)
+
+    def _awaited_job(self, key: str) -> str:
+        subject, state = self._subject_and_state(key)
+        return awaited_job(self._store.view, subject, state, self._work.clock.now_ns())
+
+    async def _await_jobs(self, key: str) -> None:
+        follower = self._store.follow("task", "record")
+        while name := self._awaited_job(key):
+            self._report(key, f"waiting: job {name} is running")
+            await follower.wait(RETRY_SECONDS)
 
     async def _await_readiness(self, key: str) -> tuple[Subject, Readiness]:
         follower, reason = self._store.follow("task", "node", "service", "record"), ""
@@ -215,23 +223,7 @@ class Backups:
         except TimeoutError:
             raise Conflict(f"after {MAX_WAIT_SECONDS / 60:g} minutes, {reason}") from None
 
-    async def _await_jobs(self, key: str, jobs: Mapping[str, str], deadline: float) -> None:
-        """Wait for the result of `client_jobs` to end. `deadline`: by the event loop's clock."""
-        follower = self._store.follow("task", "node")
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout_at(deadline):
-                for task_id, name in jobs.items():
-                    while is_at_work(view := self._store.view, view.get(Task, task_id)):
-                        state = BACKUPS.get(view, key)
-                        if state is not None and (state.is_queued or state.is_by_hand):
-                            # a person has asked for a backup meanwhile
-                            return
-                        self._report(key, f"waiting: job {name} is running")
-                        await follower.wait(RETRY_SECONDS)
-
-    async def _save(
-        self, subject: Subject, state: BackupState, node_id: str, call: calls.SaveSnapshots
-    ) -> tuple[Snapshot, ...]:
+    async def _save(self, subject: Subject, node_id: str, call: calls.SaveSnapshots) -> tuple[Snapshot, ...]:
         work = self._work
         if not call.is_open:
             self._report(subject.key, "saving")
@@ -244,8 +236,6 @@ class Backups:
                 if isinstance(frame, calls.Working):
                     work.progress[subject.key] = frame.progress
                     continue
-                jobs = client_jobs(self._store.view, subject, state, node_id)
-                await self._await_jobs(subject.key, jobs, asyncio.get_running_loop().time() + WAIT_BEFORE_STOP_SECONDS)
                 await self._store.update_with_retries(
                     lambda view: Planned(
                         stopping_for_backup(view, subject, node_id, work.ids.new, self._store.clock.now_ns()), None

@@ -1,4 +1,4 @@
-"""Finds the jobs that would fail if a backup stopped their database now. Pure.
+"""Finds a job that would fail if a backup stopped its database now. Pure.
 
 A nightly job and the nightly backup are often due in the same minute, and a run that fails isn't repeated. So a
 scheduled backup lets the job finish. The wait has a limit, since a job that hangs must not prevent backups.
@@ -7,45 +7,54 @@ scheduled backup lets the job finish. The wait has a limit, since a job that han
 from __future__ import annotations
 
 from shoal.core.data.backups.subjects import Subject
-from shoal.core.data.volumes.moves.groups import tasks_using
 from shoal.core.orchestrate.slots import has_no_place
-from shoal.core.services.kinds import is_meant_to_end
+from shoal.core.services.cron import due_runs
+from shoal.core.services.defaults import is_job
+from shoal.core.services.scheduled_runs import has_scheduled_runs
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
+from shoal.lib.units import SECOND_NS
 from shoal.model.backups import STOP, BackupState
-from shoal.model.objects import Task
+from shoal.model.objects import Service, Task
 
 # shorter than the two hours after which a backup counts as late
-WAIT_BEFORE_COPY_SECONDS = 3600.0
-# For jobs that begin during the first copy. Meanwhile, the node starts no container on the volumes.
-WAIT_BEFORE_STOP_SECONDS = 60.0
+MAX_WAIT_NS = 3600 * SECOND_NS
 
 
-def client_jobs(view: SwarmView, subject: Subject, state: BackupState, node_id: str) -> dict[str, str]:
-    """Return the services of the unfinished tasks that share a network with what a backup stops, by the tasks' ids."""
+def awaited_job(view: SwarmView, subject: Subject, state: BackupState, now_ns: int) -> str:
+    """Return the name of an unfinished job on a network of the service that a backup stops; empty if it can begin."""
     stops_tasks = subject.settings.consistency == STOP and not subject.settings.command
-    # a person has chosen the time, and waits for the result
-    if state.is_by_hand or not stops_tasks:
-        return {}
-    network_ids = set()
-    for task in tasks_using(view, subject.volumes, node_id):
-        network_ids |= _network_ids(view, task)
-    found = {}
-    for service in filter(is_meant_to_end, view.services()):
-        for task in view.tasks_of_service(service.id):
-            if is_at_work(view, task) and network_ids & _network_ids(view, task):
-                found[task.id] = service.spec.name
-    return found
+    if subject.service is None or not stops_tasks or not _may_wait(subject, state, now_ns):
+        return ""
+    network_ids = _network_ids(subject.service)
+    for job in filter(_is_declared_job, view.services()):
+        is_neighbour = bool(network_ids & _network_ids(job))
+        if is_neighbour and any(_is_at_work(view, task) for task in view.tasks_of_service(job.id)):
+            return job.spec.name
+    return ""
 
 
-def is_at_work(view: SwarmView, task: Task | None) -> bool:
+def _may_wait(subject: Subject, state: BackupState, now_ns: int) -> bool:
+    """A person who asks for a backup has chosen its time."""
+    schedule = subject.settings.schedule
+    if schedule is None or state.is_by_hand or state.is_queued:
+        return False
+    is_next_due = due_runs(schedule, state.last_due_ns, now_ns).latest_ns is not None
+    return not is_next_due and now_ns < state.last_due_ns + MAX_WAIT_NS
+
+
+def _is_declared_job(service: Service) -> bool:
+    """A service that merely isn't restarted may be a server, and never end."""
+    is_migration = service.deployed is not None and service.deployed.declaration.is_awaited
+    return is_migration or is_job(service.spec) or has_scheduled_runs(service.spec)
+
+
+def _is_at_work(view: SwarmView, task: Task) -> bool:
     """Whether a task runs, or is about to."""
-    if task is None or not task.is_wanted or task.status.state.is_terminal:
-        return False
-    if task.node_id and is_down(view.node(task.node_id)):
-        return False
-    return not has_no_place(task)
+    is_unfinished = task.is_wanted and not task.status.state.is_terminal
+    has_lost_its_node = bool(task.node_id) and is_down(view.node(task.node_id))
+    return is_unfinished and not has_lost_its_node and not has_no_place(task)
 
 
-def _network_ids(view: SwarmView, task: Task) -> set[str]:
-    return {network.target for network in view.revision_of(task).spec.task_template.networks}
+def _network_ids(service: Service) -> set[str]:
+    return {network.target for network in service.spec.task_template.networks}
