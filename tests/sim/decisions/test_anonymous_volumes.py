@@ -4,6 +4,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.sim.decisions import shared_storage as storage
 from tests.sim.decisions.project import deploy, releases_of, service, write
 
 ON_H1, ON_H2 = ({"placement": {"constraints": [f"node.hostname=={host}"]}} for host in ("h1", "h2"))
@@ -160,3 +161,11 @@ def test_a_task_that_leaves_its_files_on_another_node_says_so(swarm, cause, is_n
     notice = f"without the files of its anonymous volume at /data, which were on node {host.name}"
     assert (notice in swarm.shoal("service ps --no-trunc shop_app")) == is_needed
     assert (notice in swarm.shoal("status", fails=None)) == is_needed
+
+
+def test_a_database_on_shared_storage_has_lost_no_data_with_its_cache(swarm):
+    storage.deploy(swarm, volume=storage.NFS, db=storage.database(volumes=["/cache", "data:/data"]))
+    (host,) = swarm.places("shop_db")
+    swarm.shoal(f"node update --availability drain {host.name}")
+    swarm.until(lambda: set(swarm.places("shop_db")) - {host})
+    assert "started without" not in swarm.shoal("service ps --no-trunc shop_db")

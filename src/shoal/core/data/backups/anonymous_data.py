@@ -11,7 +11,7 @@ from collections.abc import Iterator
 
 from shoal.core.data.volumes.inheritance import anonymous_targets, may_hand_over
 from shoal.core.orchestrate.slots import is_dirty
-from shoal.core.services.data_sources import keeps_data
+from shoal.core.services.data_sources import all_mounts, keeps_data, may_hold_data
 from shoal.core.services.kinds import is_meant_to_end
 from shoal.core.services.stack import follows_compose
 from shoal.core.settings.service import BACKUP_SKIP
@@ -43,11 +43,13 @@ def abandoned_data(view: SwarmView, after: Service) -> list[str]:
 def notice_of_left_files(view: SwarmView, task: Task, node_id: str) -> str:
     """Return what is said about a task that would have inherited files on another node; empty for other tasks.
 
-    A notice suspends backups. So a service with named data gets none here: that data has its own.
+    A notice suspends backups. So a service with named data gets none here, wherever that data is stored.
     """
     spec = view.revision_of(task).spec
     before = previous_task_with_volumes(view, task)
-    if before is None or before.node_id == node_id or task.inherited_volumes or keeps_data(spec):
+    if before is None or before.node_id == node_id or task.inherited_volumes:
+        return ""
+    if any(map(may_hold_data, all_mounts(spec))) or keeps_data(spec):
         return ""
     targets = [target for target in anonymous_targets(before, spec) if target in still_anonymous(view, before, spec)]
     if not targets:
