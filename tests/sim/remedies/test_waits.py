@@ -284,7 +284,8 @@ def test_writer_node(swarm, reader):
     deploy(swarm, "stack deploy shop", volume=NFS, db=database(2, pre_start=[step()]))
     reader.waits("writer-node")
     assert swarm.places("shop_db") == [host]
-    reader.follow("service scale")
+    assert "service scale shop_db=1" in swarm.shoal("status", fails=True)
+    reader.follow("service scale shop_db=0")
     reader.ends()
     assert "+shop_db-pre-start-1.1" in swarm.journal
 

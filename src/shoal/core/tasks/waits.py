@@ -118,6 +118,7 @@ _MEANINGS: dict[str, _Meaning] = {
                 "to let it run elsewhere, stop that service until this step has ended:",
                 "shoal service scale {subject}=0",
             ),
+            RemedyStep("it stays off until you start it again:", "shoal service scale {subject}=1"),
         ),
         needs_person=True,
     ),
