@@ -9,7 +9,7 @@ Shoal's laptop has a token. Docker's laptop has its own engine with a warm cache
 takes the slow link. Docker's nodes pull at the same time, just before the deployment.
 
 For the time until the verdict, the web server has one or three replicas behind the routing mesh instead. The commands
-are `shoal deploy`, an earlier Shoal's `stack deploy --build --wait`, and `docker stack deploy --detach=false`.
+are `shoal deploy` and `docker stack deploy --detach=false`.
 """
 
 from __future__ import annotations
@@ -145,8 +145,7 @@ def with_shoal(programs: Path, folder: Path, rate: str, rounds: int) -> Iterator
 
         def until_verdict(replicas: int) -> float:
             check_out(folder, str(time.time_ns()), {"build": "."}, replicas)
-            words = ["deploy"] if programs == versions()["Shoal"] else ["stack", "deploy", "--build", "--wait"]
-            command, begun = [*on_laptop, programs / "shoal", *words, "--prune", "shop"], time.monotonic()
+            command, begun = [*on_laptop, programs / "shoal", "deploy", "--prune", "shop"], time.monotonic()
             subprocess.run(command, cwd=folder, env=variables, check=True, stdout=subprocess.DEVNULL)
             return time.monotonic() - begun
 

@@ -22,6 +22,7 @@ from urllib.parse import quote
 
 from engines import Connection
 from tables import print_table, spread
+from versions import EARLIER, versions
 
 MANAGERS, WORKERS, REPLICAS = 3, 2, 6
 ETCD_MEMBERS = 3
@@ -212,6 +213,10 @@ def swarms(uses_etcd: bool) -> Iterator[list[Swarm]]:
 
     with contextlib.ExitStack() as stack:
         found: list[Swarm] = [Shoal(stack.enter_context(running_lab(MANAGERS, WORKERS)), "Shoal")]
+        if programs := versions().get(EARLIER):
+            # a node that is started again must get that version too
+            of_earlier = {"PYTHONPATH": str(programs.parents[1] / "src")}
+            found.append(Shoal(stack.enter_context(running_lab(MANAGERS, WORKERS, of_earlier)), EARLIER))
         if uses_etcd:
             lab = stack.enter_context(running_lab(MANAGERS, WORKERS, etcd=LabEtcd(ETCD_MEMBERS)))
             found.append(Shoal(lab, "Shoal (etcd)"))
