@@ -372,7 +372,8 @@ def test_a_new_service_that_was_removed_again(swarm, reader):
 
 def test_a_worker_that_an_undo_has_left_with_the_failed_release(swarm, reader):
     deploy(swarm, worker=service(1, volumes=["data:/data"]), web=service(1))
-    deploy(swarm, worker=service(2, volumes=["data:/data"]), web=service(2, "crash:3"), fails=True)
+    for release in (2, 3):
+        deploy(swarm, worker=service(2, volumes=["data:/data"]), web=service(release, "crash:3"), fails=True)
     swarm.shoal("rollback", fails=True)
     reader.finds("kept-release")
     reader.follow("rollback --to")

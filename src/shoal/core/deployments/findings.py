@@ -6,12 +6,11 @@ that the stack is a mix of two releases.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
-from shoal.core.deployments.history import has_services, last_deployments
-from shoal.core.deployments.manual_changes import has_other_release_since
+from shoal.core.deployments.history import has_services, heads_of, last_deployments, with_specs
 from shoal.core.deployments.undoing import KEEPS_DATA, KEEPS_DATA_WITH_EARLIER_FILES
-from shoal.core.orchestrate.phase import is_rollback
+from shoal.core.orchestrate.comparison import is_same_but_restarted
 from shoal.core.view import SwarmView
 from shoal.model.base import replace
 from shoal.model.deployments import DeploymentHead, DeploymentPhase
@@ -40,20 +39,25 @@ def deployment_findings(view: SwarmView) -> Iterator[Finding]:
                 stack, state.phase_since_ns, number=deployment.number, why=why, occurrence=deployment.at_ns
             )
         if state.phase == DeploymentPhase.UNDONE:
-            yield from _kept_releases(view, deployment)
+            yield from _kept_releases(view, stack)
 
 
-def _kept_releases(view: SwarmView, deployment: DeploymentHead) -> Iterator[Finding]:
+def _kept_releases(view: SwarmView, stack: str) -> Iterable[Finding]:
     """A plain rollback ends the finding about the failure, but leaves these services as they are."""
-    state = deployment.state
-    for name, reason in state.kept.items():
-        service = view.service_named(name)
-        if service is None or reason not in (KEEPS_DATA, KEEPS_DATA_WITH_EARLIER_FILES):
-            continue
-        if not is_rollback(service) and not has_other_release_since(service, deployment.at_ns):
-            yield causes.KEPT_RELEASE.about(
-                service, state.phase_since_ns, number=deployment.number, to=state.returns_to, stack=deployment.stack
-            )
+    found = {}
+    for head in reversed(heads_of(view, stack)):
+        state = head.state
+        if state.phase != DeploymentPhase.UNDONE:
+            break
+        names = [name for name, reason in state.kept.items() if reason in (KEEPS_DATA, KEEPS_DATA_WITH_EARLIER_FILES)]
+        for service in filter(None, map(view.service_named, names)):
+            change = with_specs(view, head).changes.get(service.spec.name)
+            earlier_spec = change.before if change is not None else None
+            if earlier_spec is None or not is_same_but_restarted(service.spec, earlier_spec):
+                found[service.id] = causes.KEPT_RELEASE.about(
+                    service, state.phase_since_ns, number=head.number, to=state.returns_to, stack=stack
+                )
+    return found.values()
 
 
 def with_accepted_runs(view: SwarmView, findings: list[Finding]) -> list[Finding]:

@@ -262,7 +262,7 @@ UNDONE_DEPLOYMENT = Cause("undone-deployment", kinds.RELEASE, "deployment {numbe
     meaning="A deployment was undone, and no service is left to show that: only new ones had changed.",
     steps=(RemedyStep("deploy a fix, or accept the earlier release with", "shoal stack rollback {name}"),),
     over="stack {name} has no undone deployment any more", key="stack/{name}")
-KEPT_RELEASE = Cause("kept-release", kinds.RELEASE, "service {name} still runs deployment {number}, which was undone",
+KEPT_RELEASE = Cause("kept-release", kinds.RELEASE, "service {name} hasn't gone back with deployment {number}",
     meaning="An undo has left a service with the failed deployment's release, which may have changed its data.",
     steps=(RemedyStep("deploy a fix, or if the earlier release can read its data:",
         "shoal rollback --to {to} {stack}"),),
