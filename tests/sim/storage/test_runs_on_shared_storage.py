@@ -2,6 +2,7 @@
 
 import pytest
 
+from tests.sim.decisions.project import service
 from tests.sim.decisions.shared_storage import EXTERNAL, NFS, PLUGIN, database, define_on, deploy, writers
 from tests.sim.decisions.test_pre_start import step
 
@@ -35,3 +36,11 @@ def test_a_step_waits_for_the_lease_of_a_host_that_is_cut_off(swarm):
 def test_servers_that_share_an_export_are_still_spread(swarm):
     deploy(swarm, volume=NFS, web=database(), worker=database())
     assert len(set(writers(swarm))) == 2
+
+
+def test_an_updated_server_stays_with_the_job_that_writes_to_its_files(swarm):
+    report = service(1, "quit:100", volumes=["data:/data"], deploy={"labels": {"shoal.schedule": "@every 20s"}})
+    deploy(swarm, volume=NFS, db=database(), report=report)
+    (host,) = swarm.until(lambda: swarm.places("shop_report"))
+    deploy(swarm, volume=NFS, db=database(2), report=report)
+    assert swarm.places("shop_db") == swarm.places("shop_report") == [host]

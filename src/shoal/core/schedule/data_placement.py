@@ -33,6 +33,7 @@ from shoal.core.data.volumes.ordering import awaited_slot, has_ordered_slots
 from shoal.core.data.volumes.records import bind_task, update_bindings, update_waits
 from shoal.core.data.volumes.shared.attached_disks import (
     disks_of,
+    jobs_with_same_files,
     required_node_of_step,
     servers_with_same_files,
     tasks_on_same_disks,
@@ -280,11 +281,13 @@ class DataPlacement:
         if not has_named_volumes(spec):
             return False
         view = self._view
-        return bool(disks_of(view, spec) or drivers_of_shared(view, spec) or servers_with_same_files(view, task))
+        shares_files = servers_with_same_files(view, task) or jobs_with_same_files(view, task)
+        return bool(shares_files or disks_of(view, spec) or drivers_of_shared(view, spec))
 
     def _nodes_with_disks(self, task: Task) -> list[str]:
-        """Return the nodes to which a task's volumes of plugins are attached, or are about to be."""
-        attached = [other.node_id for other in tasks_on_same_disks(self._view, task)]
+        """Return the nodes that use a task's volumes on shared storage, or are about to."""
+        users = [*tasks_on_same_disks(self._view, task), *jobs_with_same_files(self._view, task)]
+        attached = [other.node_id for other in users]
         placed = [self._placed_disks.get(name, "") for name in disks_of(self._view, self._view.revision_of(task).spec)]
         return [*attached, *placed]
 

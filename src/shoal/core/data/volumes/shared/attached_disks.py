@@ -55,6 +55,21 @@ def servers_with_same_files(view: SwarmView, task: Task) -> list[Task]:
     return [other for other in running if written.intersection(_exclusive_volumes(view, other))]
 
 
+def jobs_with_same_files(view: SwarmView, task: Task) -> list[Task]:
+    """For the task of a server, return the jobs that may be writing to its shared volumes. It joins them if it can."""
+    service = view.service(task.service_id)
+    if service is None or is_meant_to_end(service):
+        return []
+    own = set(_exclusive_volumes(view, task))
+    if not own:
+        return []
+    found: list[Task] = []
+    for job in filter(is_meant_to_end, view.services()):
+        if own.intersection(shared_volumes(mounted_spec(view, job.spec))):
+            found += filter(may_be_running, view.tasks_of_service(job.id))
+    return found
+
+
 def _exclusive_volumes(view: SwarmView, task: Task) -> list[str]:
     spec = view.revision_of(task).spec
     return exclusive_shared_volumes(mounted_spec(view, spec)) if has_named_volumes(spec) else []
