@@ -24,6 +24,7 @@ MEASURED_TESTS = (
     "tests/sim/decisions/test_bad_paths",
     "tests/sim/decisions/test_silent_hosts",
     "tests/sim/remedies/test_findings.py::test_link",
+    "tests/sim/remedies/test_findings.py::test_a_worker_that_an_undo",
     "tests/sim/decisions/test_deployments",
     "tests/sim/decisions/test_safe_updates",
     "tests/sim/decisions/test_identity",

@@ -38,21 +38,29 @@ def deployment_findings(view: SwarmView) -> Iterator[Finding]:
             yield causes.UNDONE_DEPLOYMENT.about(
                 stack, state.phase_since_ns, number=deployment.number, why=why, occurrence=deployment.at_ns
             )
-        if state.phase == DeploymentPhase.UNDONE:
+        if state.returns_to:
             yield from _kept_releases(view, stack)
 
 
 def _kept_releases(view: SwarmView, stack: str) -> Iterable[Finding]:
     """A plain rollback ends the finding about the failure, but leaves these services as they are."""
-    found = {}
+    found: dict[str, Finding] = {}
+    restored: set[str] = set()
     for head in reversed(heads_of(view, stack)):
         state = head.state
-        if state.phase != DeploymentPhase.UNDONE:
+        # a rollback has a note, and doesn't write the services that an undo has kept
+        if state.phase != DeploymentPhase.UNDONE and not head.note:
             break
+        if head.note:
+            restored.update(state.watched)
         names = [name for name, reason in state.kept.items() if reason in (KEEPS_DATA, KEEPS_DATA_WITH_EARLIER_FILES)]
         for service in filter(None, map(view.service_named, names)):
+            if service.spec.name in restored:
+                continue
             change = with_specs(view, head).changes.get(service.spec.name)
             earlier_spec = change.before if change is not None else None
+            # the oldest failure decides, since only that one began from the release that was live
+            found.pop(service.id, None)
             if earlier_spec is None or not is_same_but_restarted(service.spec, earlier_spec):
                 found[service.id] = causes.KEPT_RELEASE.about(
                     service, state.phase_since_ns, number=head.number, to=state.returns_to, stack=stack
