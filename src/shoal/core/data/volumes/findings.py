@@ -191,6 +191,7 @@ def _without_anonymous_files(view: SwarmView, service: Service) -> Iterator[Find
             advice = [
                 RemedyStep("mount a named volume there, and fetch the files from the earlier task while it is listed"),
                 RemedyStep(f"if you don't need them, list that path in the label {BACKUP_SKIP}"),
+                RemedyStep("if the service has scheduled dumps, they go on after one by hand"),
             ]
             what, since_ns = f"task {spec.name}.{task.slot} {task.data_notice}", task.meta.created_at_ns
             yield causes.ABANDONED_DATA.about(
