@@ -17,7 +17,9 @@ from tests.system.search_path import path_without
 pytestmark = [pytest.mark.root, pytest.mark.long]
 
 # wrong results and former wordings that those tests expect: the file, what it says, and what is right
-CORRECTIONS: tuple[tuple[str, str, str], ...] = ()
+CORRECTIONS: tuple[tuple[str, str, str], ...] = (
+    ("services/test_stacks.py", "within 1s (task: non-zero exit (1))", "within 1s (exited with 1, on "),
+)
 
 
 def test_they_pass(tmp_path):
