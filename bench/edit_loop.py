@@ -204,13 +204,14 @@ def main() -> None:
     parser.add_argument("--earlier-rounds", type=int, default=1)
     parser.add_argument("--link", default="10mbit")
     given, columns = parser.parse_args(), {}
+    if "DOCKER_PEER" in os.environ:
+        require_buildx()
     with tempfile.TemporaryDirectory(prefix="shoal-bench-") as scratch:
         write_project(folder := Path(scratch) / "shop")
         for name, programs in versions().items():
             rounds = given.rounds if name == "Shoal" else given.earlier_rounds
             columns[name] = cells_of(with_shoal(programs, folder, given.link, rounds))
         if "DOCKER_PEER" in os.environ:
-            require_buildx()
             columns["Docker"] = cells_of(with_docker(folder, given.link, given.rounds))
     print_columns("one changed line", columns)
 
