@@ -92,7 +92,8 @@ _WAITS = {
     ),
     WaitKind.WRITER_NODE: (
         "waits for node {node}, where service {subject} writes to the same volume, but that node {obstacle}; to let "
-        "it run elsewhere, stop that service until this step has ended: shoal service scale {subject}=0"
+        "it run elsewhere, stop that service until this step has ended: shoal service scale {subject}=0; it stays "
+        "off until you start it again: shoal service scale {subject}=1"
     ),
     WaitKind.LOWER_SLOT: "waits for slot {slot} to start",
     WaitKind.UNREACHABLE_WRITER: (
