@@ -48,6 +48,12 @@ def is_meant_to_end(service: Service) -> bool:
     return kind_of(service) in (ServiceKind.ONE_SHOT, ServiceKind.SCHEDULED)
 
 
+def is_declared_job(service: Service) -> bool:
+    """A service that merely isn't restarted may be a server, and never end."""
+    is_migration = service.deployed is not None and service.deployed.declaration.is_awaited
+    return is_migration or is_job(service.spec) or has_scheduled_runs(service.spec)
+
+
 def decide_kind(spec: ServiceSpec, facts: DeployedService) -> ServiceKind:
     if has_scheduled_runs(spec):
         return ServiceKind.SCHEDULED

@@ -9,8 +9,7 @@ from __future__ import annotations
 from shoal.core.data.backups.subjects import Subject
 from shoal.core.orchestrate.slots import has_no_place
 from shoal.core.services.cron import due_runs
-from shoal.core.services.defaults import is_job
-from shoal.core.services.scheduled_runs import has_scheduled_runs
+from shoal.core.services.kinds import is_declared_job
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
 from shoal.lib.units import SECOND_NS
@@ -27,7 +26,7 @@ def awaited_job(view: SwarmView, subject: Subject, state: BackupState, now_ns: i
     if subject.service is None or not stops_tasks or not _may_wait(subject, state, now_ns):
         return ""
     network_ids = _network_ids(subject.service)
-    for job in filter(_is_declared_job, view.services()):
+    for job in filter(is_declared_job, view.services()):
         is_neighbour = bool(network_ids & _network_ids(job))
         if is_neighbour and any(_is_at_work(view, task) for task in view.tasks_of_service(job.id)):
             return job.spec.name
@@ -41,12 +40,6 @@ def _may_wait(subject: Subject, state: BackupState, now_ns: int) -> bool:
         return False
     is_next_due = due_runs(schedule, state.last_due_ns, now_ns).latest_ns is not None
     return not is_next_due and now_ns < state.last_due_ns + MAX_WAIT_NS
-
-
-def _is_declared_job(service: Service) -> bool:
-    """A service that merely isn't restarted may be a server, and never end."""
-    is_migration = service.deployed is not None and service.deployed.declaration.is_awaited
-    return is_migration or is_job(service.spec) or has_scheduled_runs(service.spec)
 
 
 def _is_at_work(view: SwarmView, task: Task) -> bool:
