@@ -66,7 +66,8 @@ def plan_placement(
         if successors:
             found = _place_on_connected_nodes(request, len(successors), infos, avoided, cut_off_ids)
             patches += _assignments(successors, found, now_ns)
-        others = [task for task in members if task not in successors]
+        successor_ids = {task.id for task in successors}
+        others = [task for task in members if task.id not in successor_ids]
         patches += _assignments(others, place(request, len(others), infos, unwanted_ids), now_ns)
     return [patch for patch in patches if patch is not None]
 
