@@ -63,14 +63,16 @@ class Story:
         pages = sorted(self.project(name).glob("site/page*"))
         if pages and self.chance.random() < 0.4:
             self.chance.choice(pages).unlink()
-        commit(self.project(name), {f"site/{self.new_name('page')}": "text"})
+        # git takes a page with the text of a removed one for a renaming, and two of those conflict
+        page = self.new_name("page")
+        commit(self.project(name), {f"site/{page}": page})
         self.note_commits(name)
         if self.chance.random() < 0.7:
             self.pull(name)
             git(self.project(name), "push", "-q")
 
     def pull(self, name):
-        git(self.project(name), "pull", "-q", "--no-rebase", "--no-edit", "-Xno-renames")
+        git(self.project(name), "pull", "-q", "--no-rebase", "--no-edit")
         self.note_commits(name)
 
     def add_settings(self, name):
