@@ -38,6 +38,7 @@ def test_losses_and_lasting_failures(tmp_path: Path) -> None:
 
 
 @pytest.mark.long
+@pytest.mark.logs_errors(*OF_SICK_DISKS)
 @pytest.mark.parametrize(("kind", "etcd_members"), [(FAULTS, 0), pytest.param("etcd", 3, marks=needs_etcd)])
 def test_faults_on_five_nodes(tmp_path: Path, kind: str, etcd_members: int) -> None:
     result = passed_drill(Setup(workers=2, etcd_members=etcd_members), [kind] * 8, tmp_path)
