@@ -47,6 +47,11 @@ def entry(name: str, size_bytes: int) -> bytes:
     return member.tobuf() + bytes(size_bytes)
 
 
+def error_of_incomplete_import(manager: LabNode) -> bytes:
+    with begin_import(manager) as client:
+        return client.communicate(entry("a", 1024))[1]
+
+
 def test_files_go_in_and_out_with_owners_modes_and_links(lab: Lab, tmp_path: Path) -> None:
     m2, w1, source = lab.node("m2"), lab.node("w1"), tmp_path / "source"
     plant(source)
@@ -68,8 +73,7 @@ def test_files_go_in_and_out_with_owners_modes_and_links(lab: Lab, tmp_path: Pat
 def test_an_import_that_breaks_off_changes_nothing(lab: Lab) -> None:
     m2, w1 = lab.node("m2"), lab.node("w1")
     before = task_of(m2)["ID"], describe(files_of(w1), without="")
-    with begin_import(m2) as client:
-        assert b"not a complete tar archive" in client.communicate(entry("a", 1024))[1]
+    assert b"not a complete tar archive" in error_of_incomplete_import(m2)
     with begin_import(m2) as client:
         client.stdin.write(entry("a", 8 << 20))
         client.send_signal(signal.SIGTERM)
@@ -102,6 +106,8 @@ def test_an_import_whose_client_node_or_leader_is_killed_changes_nothing(lab: La
         "the import has ended",
         120,
     )
+    # an export doesn't wait until the node has removed the unfinished copy, but the next import does
+    wait_for(lambda: b"not a complete tar archive" in error_of_incomplete_import(m2), "imports are taken again", 120)
     assert describe(files_of(w1), without="") == before
 
 
