@@ -101,7 +101,7 @@ def test_a_forward_carries_a_pool_of_connections(laptop):
 @pytest.mark.long
 def test_a_failure_shows_its_log_which_outlives_its_tasks(laptop):
     broken = "sed -i 's/exec httpd/exit 3; httpd/' compose.yaml; echo second >www/index.html"
-    assert "shop_web | second" in laptop.run(f"{broken}; {DEPLOY}", code=1)
+    assert "  web | second" in laptop.run(f"{broken}; {DEPLOY}", code=1)
     worker = laptop.lab.node("w1")
     laptop.lab.node("m1").docker("service", "scale", "-d", "shop_web=0")
     wait_for(lambda: not worker.docker("ps", "-aq").stdout.strip(), "the containers are removed")
