@@ -514,7 +514,14 @@ class LocalImages(SwarmExchange):
 
     def _is_used_elsewhere(self, image_id: str) -> bool:
         leases = (lease for lease in self._lease.parent.glob("*.json") if lease != self._lease)
-        return any(image_id in json.loads(lease.read_bytes()) for lease in leases)
+        for lease in leases:
+            try:
+                image_ids = json.loads(lease.read_bytes())
+            except FileNotFoundError:
+                continue  # its daemon has just removed it, and so uses no image
+            if image_id in image_ids:
+                return True
+        return False
 
     async def delete_retired(self) -> None:
         """Delete what was kept of removed images for containers that are gone by now."""
