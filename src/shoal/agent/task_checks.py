@@ -10,9 +10,10 @@ from typing import Any
 from shoal.agent.backups.external import ask_saved_time
 from shoal.agent.node_parts import NodeParts
 from shoal.agent.volumes.unused import watch_unused
+from shoal.core.containers.health import check_of, is_confirmed
 from shoal.core.containers.volume import accompanying_volumes, data_of, uncovering_volumes
 from shoal.core.data.backups import external
-from shoal.core.settings.service import PRIMARY, READY
+from shoal.core.settings.service import PRIMARY, PROGRESS_DEADLINE, READY
 from shoal.core.tasks import checks
 from shoal.core.tasks.as_in_compose import start_patience_ns, trusts_early_check
 from shoal.core.tasks.waits import new_wait, wait_message
@@ -73,7 +74,7 @@ class TaskChecks:
             (self.ready_command, self._check_readiness),
             (self._primary_command, self._check_primary),
             (self._saving_command, self._check_saving),
-            (self._status().is_provisional, self._await_regular_check),
+            (self._status().is_provisional, self._await_confirmation),
             (config.mounts and (accompanying_volumes(config) or uncovering_volumes(config)), self._check_volumes),
         )
         return [asyncio.create_task(watch(container.id), name="task check") for reason, watch in watches if reason]
@@ -86,10 +87,12 @@ class TaskChecks:
             # managers of earlier versions must see a change too, or they would count versions differently
             self._set_status(replace(status, timestamp_ns=status.timestamp_ns + 1))
 
-    async def _await_regular_check(self, container_id: str) -> None:
+    async def _await_confirmation(self, container_id: str) -> None:
         with contextlib.suppress(NotFound):
-            while (health := self._parts.engine.get(container_id).state.health) is not None:
-                if health.status == HealthStatus.HEALTHY and not health.is_provisional:
+            engine, deadline_ns = self._parts.engine, PROGRESS_DEADLINE.of(self._spec.labels)
+            check = check_of(engine.get(container_id).config.healthcheck)
+            while check is not None and (health := engine.get(container_id).state.health) is not None:
+                if is_confirmed(check, health, deadline_ns):
                     self._note(is_provisional=False)
                     return
                 await asyncio.sleep(checks.PERIOD_SECONDS)

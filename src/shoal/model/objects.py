@@ -339,7 +339,7 @@ class TaskStatus(Struct):
     # the names of its volumes that the spec doesn't name, such as a VOLUME of its image, by mount point
     anonymous_volumes: dict[str, str] = {}
     unused_volumes: tuple[str, ...] = ()  # the mount points of those that accompany another mount, and are untouched
-    is_provisional: bool = False  # only an early health check has succeeded; an update awaits a regular one
+    is_provisional: bool = False  # only an early health check has succeeded; an update awaits its confirmation
     # why the check in `shoal.ready` keeps it out of the traffic
     unready_because: str = ""
     # while the check in `shoal.primary` passes: a value that differs from those of its earlier claims

@@ -136,8 +136,7 @@ def test_a_new_folder_is_its_users_and_an_anonymous_volume_is_a_risk_once_it_has
 ) -> None:
     m2, file = lab.node("m2"), tmp_path / "compose.yaml"
     settings = "image: busybox, init: true, command: sleep 9999, user: '1000', volumes: [/pg, './rows:/pg/18/docker']"
-    check = "test: 'true', interval: 1h, start_period: 1m"
-    file.write_text(f"services: {{db: {{{settings}, healthcheck: {{{check}}}}}}}")
+    file.write_text(f"services: {{db: {{{settings}, healthcheck: {{test: 'true', interval: 1h}}}}}}")
     m2.shoal("stack", "deploy", "-c", str(file), "--resolve-image", "never", "--wait", "--timeout", "1m", "kit")
     m2.shoal("exec", "kit_db", "touch", "/pg/18/docker/row")
     assert "anonymous" not in m2.shoal("status").stdout

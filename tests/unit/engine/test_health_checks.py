@@ -17,6 +17,8 @@ from shoal.lib.clock import SystemClock
 from shoal.lib.ids import Ids
 from shoal.model.containers.container import Container, ContainerConfig, ContainerState, HealthStatus
 from shoal.model.containers.spec import HealthConfig
+from tests.unit.manager.test_background_work import LoopClock, pass_seconds
+from tests.unit.manager.test_nothing_forgotten import run
 
 HOUR_NS = 3600 * 10**9
 
@@ -84,3 +86,45 @@ def test_a_timeout_for_lack_of_memory_does_not_count(is_explained: bool, counted
 
     asyncio.run(asyncio.wait_for(scenario(), 20))
     assert [each.exit_code for each in live.container.state.health.log] == counted
+
+
+@pytest.mark.parametrize(
+    ("interval_seconds", "is_adopted", "codes", "ages_seconds", "is_rechecked"),
+    [
+        (3600, False, [1, 0, 0], [2, 4, 34], True),
+        (3600, False, [0, 1, 0, 0], [2, 32, 62, 92], True),
+        (3600, False, [0, 1, 0, 1], [2, 32, 62, 92], False),
+        (60, False, [0, 1, 1], [2, 32, 60], False),
+        (30, False, [0, 1], [2, 30], False),
+        (3600, True, [1, 0, 0], [30, 60, 90], True),
+        (30, True, [0], [30], False),
+    ],
+)
+def test_an_early_success_is_rechecked_unless_a_regular_check_comes_first(
+    interval_seconds, codes, ages_seconds, is_rechecked, is_adopted, monkeypatch
+):
+    monkeypatch.setattr("shoal.engine.health.checks.age_seconds", lambda _: 1.0)
+    monkeypatch.setattr("random.Random.random", lambda _: 0.999)
+    clock, times = LoopClock(), []
+
+    class ScriptedProbes(FailingProbes):
+        async def run(self, *_):
+            times.append(clock.monotonic())
+            return SimpleNamespace(code=codes[len(times) - 1], output=b"")
+
+    healthcheck = HealthConfig(test=("x",), interval=interval_seconds * 10**9, retries=1)
+    config = ContainerConfig(name="c", image="busybox", healthcheck=healthcheck)
+    state = ContainerState(status="running", pid=os.getpid())
+    live = ContainerEntry(Container(id="c", config=config, image_id="", created_at_ns=0, state=state))
+
+    async def scenario():
+        checks = HealthChecks(ScriptedProbes(), clock, Ids(), asyncio.to_thread, NodeEvents(clock), lambda _: False)
+        begun = clock.monotonic()
+        checks.begin(live, is_adopted)
+        await pass_seconds(min(100, 1.9 * interval_seconds))
+        await checks.close()
+        assert [round(each - begun) for each in times] == ages_seconds
+
+    run(scenario)
+    assert live.container.state.health.is_rechecked == is_rechecked
+    assert live.container.state.health.log[-1].exit_code == codes[-1]

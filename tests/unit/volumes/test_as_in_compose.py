@@ -115,8 +115,8 @@ def test_the_labels_of_containers_become_routes_only_on_request() -> None:
 
 def test_early_checks_neither_fail_nor_delay_a_regular_one() -> None:
     check = check_of(HealthConfig(test=("CMD", "true"), retries=2))
-    assert [early_timeout_ns(check, 0, left) / SECOND_NS for left in (60, 10, 2.5)] == [30, 8, 0]
-    assert not early_timeout_ns(replace(check, start_period_ns=1), 0, 60)
+    assert [early_timeout_ns(check, 0, left, 2) / SECOND_NS for left in (60, 10, 2.5)] == [30, 8, 0]
+    assert not early_timeout_ns(replace(check, start_period_ns=1), 0, 60, 2)
     good, bad = (HealthResult(started_at_ns=0, ended_at_ns=0, exit_code=code, output="") for code in (0, 1))
     assert after_early_result(Health(), bad) == Health()
     early = after_early_result(after_result(check, Health(), bad, 0), good)

@@ -13,6 +13,8 @@ DEFAULT_START_INTERVAL_NS = 5 * SECOND_NS
 DEFAULT_RETRIES = 3
 # A task gets no traffic before its first success, so until then it is also checked between its regular checks.
 EARLY_INTERVAL_SECONDS = 2.0
+# With a long interval, a second early check shows as much as the first regular one does by default.
+RECHECK_INTERVAL_SECONDS = DEFAULT_INTERVAL_NS / SECOND_NS
 RESULTS_KEPT = 5
 MAX_OUTPUT_BYTES = 4096
 # Later checks vary by up to this fraction of the interval, so that thousands started together spread out.
@@ -90,18 +92,39 @@ def next_delay_seconds(check: Check, health: Health, age_ns: int, chance: float,
     return interval_ns * (1 + spread) / SECOND_NS
 
 
-def early_timeout_ns(check: Check, age_ns: int, seconds_to_regular: float) -> int:
+def awaits_recheck(health: Health) -> bool:
+    """Whether a container counts as healthy without two good early checks in a row."""
+    return health.status == HealthStatus.HEALTHY and health.is_provisional and not health.is_rechecked
+
+
+def is_confirmed(check: Check, health: Health, progress_deadline_ns: int) -> bool:
+    """Whether a regular check has succeeded, or a second early one where the deadline leaves no time for that."""
+    if health.status != HealthStatus.HEALTHY:
+        return False
+    is_interval_too_long = check.interval_ns >= progress_deadline_ns
+    return not health.is_provisional or (health.is_rechecked and is_interval_too_long)
+
+
+def early_delay_seconds(health: Health, is_adopted: bool) -> float:
+    """Only a task that waits for its traffic is checked often."""
+    return RECHECK_INTERVAL_SECONDS if health.is_provisional or is_adopted else EARLY_INTERVAL_SECONDS
+
+
+def early_timeout_ns(check: Check, age_ns: int, seconds_to_regular: float, delay_seconds: float) -> int:
     """Return how long the next early check may take without delaying the regular one; 0 if there is no such check."""
-    left_ns = round((seconds_to_regular - EARLY_INTERVAL_SECONDS) * SECOND_NS)
+    left_ns = round((seconds_to_regular - delay_seconds) * SECOND_NS)
     # a start period has its own interval
     return min(check.timeout_ns, left_ns) if left_ns >= SECOND_NS and age_ns >= check.start_period_ns else 0
 
 
 def after_early_result(health: Health, result: HealthResult) -> Health:
     """Only a success counts. The streak stays, so that regular checks find a bad task as early as they would have."""
+    log = (*health.log, result)[-RESULTS_KEPT:]
     if result.exit_code != 0:
-        return health
-    return replace(health, status=HealthStatus.HEALTHY, log=(*health.log, result)[-RESULTS_KEPT:], is_provisional=True)
+        # a failed recheck shows why the task stays on trial
+        return replace(health, log=log) if health.is_provisional else health
+    follows_success = health.is_provisional and health.log[-1].exit_code == 0
+    return replace(health, status=HealthStatus.HEALTHY, log=log, is_provisional=True, is_rechecked=follows_success)
 
 
 def after_result(check: Check, health: Health, result: HealthResult, age_ns: int) -> Health:

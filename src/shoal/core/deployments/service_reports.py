@@ -328,6 +328,8 @@ class ServiceReporter:
                 return obstacle
         if self._must_complete and any(task.is_ready for task in behind):
             return "running"
+        if any(task.is_ready and task.status.is_provisional for task in self._current):
+            return f"{self._count_text()}, on trial until it passes another health check"
         if len(behind) < len(self._current):
             return f"{self._count_text()}, on trial"
         return self._draining_text() or "starting"

@@ -13,12 +13,13 @@ from typing import Any
 import structlog
 
 from shoal.core.containers.health import (
-    EARLY_INTERVAL_SECONDS,
     NO_RESULT_CODE,
     Check,
     after_early_result,
     after_result,
+    awaits_recheck,
     check_of,
+    early_delay_seconds,
     early_timeout_ns,
     next_delay_seconds,
     shown_output,
@@ -134,10 +135,14 @@ class HealthChecks:
                 if due_at is None:
                     due_at = now + next_delay_seconds(check, health, age_ns, self._random.random(), is_adopted)
                 awaits_success = awaits_success and health.status != HealthStatus.HEALTHY
-                early_ns = early_timeout_ns(check, age_ns, due_at - now) if awaits_success and not is_adopted else 0
-                await asyncio.sleep(EARLY_INTERVAL_SECONDS if early_ns else due_at - now)
-                due_at = due_at if early_ns else None
-                is_adopted = False
+                # an adopted task that has had no regular check yet may still be on trial
+                was_checked_before = is_adopted and age_ns >= check.interval_ns
+                wants_early_check = (awaits_success and not was_checked_before) or awaits_recheck(health)
+                delay_seconds = early_delay_seconds(health, is_adopted)
+                early_ns = early_timeout_ns(check, age_ns, due_at - now, delay_seconds) if wants_early_check else 0
+                await asyncio.sleep(delay_seconds if early_ns else due_at - now)
+                if not early_ns:
+                    due_at, is_adopted = None, False
                 if live.container.state.status != RunStatus.RUNNING or live.container.state.paused:
                     continue
                 is_prepared = is_prepared or await self._prepare(live.container, check)

@@ -324,6 +324,8 @@ class Health(Struct):
     log: tuple[HealthResult, ...] = ()
     # so far, only an early check has succeeded
     is_provisional: bool = False
+    # two early checks in a row have succeeded, a default interval apart
+    is_rechecked: bool = False
 
 
 class RunStatus(StrEnum):

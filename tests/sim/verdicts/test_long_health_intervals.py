@@ -1,0 +1,45 @@
+"""Two early health checks stand for a regular one, but only if that would miss the progress deadline."""
+
+import pytest
+
+from shoal.model.containers.container import Health, HealthStatus
+from tests.sim.cluster.engine import SimulatedEngine
+from tests.sim.decisions.project import DATA, deploy, outcomes, releases_of, service
+
+HOURLY = {"healthcheck": {"test": "true", "interval": "1h"}}
+OWN_UPDATES = {"deploy": {"update_config": {"parallelism": 1}}}
+
+
+def pass_early_checks(monkeypatch, *, twice):
+    health = Health(status=HealthStatus.HEALTHY, is_provisional=True, is_rechecked=twice)
+    monkeypatch.setattr(
+        SimulatedEngine, "_check_health", lambda engine, run, **_: engine.set_health(run.container_id, health)
+    )
+
+
+@pytest.mark.parametrize("settings", [DATA, OWN_UPDATES], ids=["new data", "update_config"])
+def test_two_early_checks_are_enough_also_for_the_next_deployment(swarm, monkeypatch, settings):
+    pass_early_checks(monkeypatch, twice=True)
+    for release in (1, 2):
+        deploy(swarm, "--timeout 1m", db=service(1, **settings, **HOURLY), app=service(release))
+    assert outcomes(swarm) == ["live", "live"]
+
+
+def test_one_early_check_is_not_enough(swarm, monkeypatch):
+    pass_early_checks(monkeypatch, twice=False)
+    said = deploy(swarm, "--timeout 1m", db=service(1, **DATA, **HOURLY), fails=True)
+    assert "until it passes another health check" in said
+
+
+def test_a_regular_check_is_awaited_if_there_is_time_for_it(swarm, monkeypatch):
+    pass_early_checks(monkeypatch, twice=True)
+    db = service(1, **DATA, healthcheck={"test": "true", "interval": "9m"})
+    assert "until it passes another health check" in deploy(swarm, "--timeout 1m", db=db, fails=True)
+
+
+def test_updates_and_dependent_services_go_on(swarm, monkeypatch):
+    pass_early_checks(monkeypatch, twice=True)
+    for release in (1, 2):
+        app = service(release, depends_on={"db": {"condition": "service_healthy"}})
+        deploy(swarm, "--timeout 1m", db=service(release, **OWN_UPDATES, **HOURLY), app=app)
+    assert (releases_of(swarm, "db"), releases_of(swarm, "app")) == ([2], [2])
