@@ -43,3 +43,10 @@ def test_updates_and_dependent_services_go_on(swarm, monkeypatch):
         app = service(release, depends_on={"db": {"condition": "service_healthy"}})
         deploy(swarm, "--timeout 1m", db=service(release, **OWN_UPDATES, **HOURLY), app=app)
     assert (releases_of(swarm, "db"), releases_of(swarm, "app")) == ([2], [2])
+
+
+def test_an_update_that_misses_its_deadline_names_the_health_check(swarm, monkeypatch):
+    settings = {"deploy": OWN_UPDATES["deploy"] | {"labels": {"shoal.update.progress-deadline": "1m"}}}
+    deploy(swarm, app=service(1, **settings))
+    pass_early_checks(monkeypatch, twice=False)
+    assert "no later check has confirmed" in deploy(swarm, app=service(2, **settings, **HOURLY), fails=True)

@@ -76,6 +76,8 @@ def _cause(context: UpdateContext, slot: SlotProgress) -> str:
         return "its node is down"
     if awaits_port(status):
         return f"it {status.message}: let it listen on 0.0.0.0, or stop publishing the port, or add a health check"
+    if slot.task.is_ready and status.is_provisional:
+        return "it has passed an early health check, but no later check has confirmed that"
     if slot.task.is_ready:
         return f"no task passes the check in {PRIMARY}"
     return f"it is {status.unready_because or status.state.word}"
