@@ -94,10 +94,11 @@ def test_a_timeout_for_lack_of_memory_does_not_count(is_explained: bool, counted
         (3600, False, [1, 0, 0], [2, 4, 34], True),
         (3600, False, [0, 1, 0, 0], [2, 32, 62, 92], True),
         (3600, False, [0, 1, 0, 1], [2, 32, 62, 92], False),
-        (60, False, [0, 1, 1], [2, 32, 60], False),
+        (60, False, [0, 1], [2, 60], False),
+        (70, False, [0, 0, 1], [2, 32, 70], False),
         (30, False, [0, 1], [2, 30], False),
         (3600, True, [1, 0, 0], [30, 60, 90], True),
-        (30, True, [0], [30], False),
+        (30, True, [0], [29], False),
     ],
 )
 def test_an_early_success_is_rechecked_unless_a_regular_check_comes_first(

@@ -86,7 +86,9 @@ def next_delay_seconds(check: Check, health: Health, age_ns: int, chance: float,
     starting = health.status == HealthStatus.STARTING and age_ns < check.start_period_ns
     interval_ns = min(check.start_interval_ns, check.interval_ns) if starting else check.interval_ns
     if is_adopted:
-        return interval_ns * chance / SECOND_NS
+        # an update may be waiting for the first check, so a restart doesn't postpone that one
+        latest_ns = interval_ns - age_ns if age_ns < interval_ns else interval_ns
+        return min(interval_ns * chance, latest_ns) / SECOND_NS
     # never more often than requested, as in Docker
     spread = JITTER * chance if health.log else 0.0
     return interval_ns * (1 + spread) / SECOND_NS
@@ -106,15 +108,17 @@ def is_confirmed(check: Check, health: Health, progress_deadline_ns: int) -> boo
 
 
 def early_delay_seconds(health: Health, is_adopted: bool) -> float:
-    """Only a task that waits for its traffic is checked often."""
+    """A new task is checked often until it gets its traffic. An adopted task usually has its traffic already."""
     return RECHECK_INTERVAL_SECONDS if health.is_provisional or is_adopted else EARLY_INTERVAL_SECONDS
 
 
 def early_timeout_ns(check: Check, age_ns: int, seconds_to_regular: float, delay_seconds: float) -> int:
     """Return how long the next early check may take without delaying the regular one; 0 if there is no such check."""
     left_ns = round((seconds_to_regular - delay_seconds) * SECOND_NS)
+    # killing a check may leave its lock behind, which only the wait for traffic is worth
+    needed_ns = SECOND_NS if delay_seconds == EARLY_INTERVAL_SECONDS else check.timeout_ns
     # a start period has its own interval
-    return min(check.timeout_ns, left_ns) if left_ns >= SECOND_NS and age_ns >= check.start_period_ns else 0
+    return min(check.timeout_ns, left_ns) if left_ns >= needed_ns and age_ns >= check.start_period_ns else 0
 
 
 def after_early_result(health: Health, result: HealthResult) -> Health:
@@ -143,7 +147,7 @@ def after_result(check: Check, health: Health, result: HealthResult, age_ns: int
         return replace(health, log=log)
     streak = health.failing_streak + 1
     status = HealthStatus.UNHEALTHY if streak >= check.retries else health.status
-    return replace(health, status=status, failing_streak=streak, log=log)
+    return replace(health, status=status, failing_streak=streak, log=log, is_rechecked=False)
 
 
 def shown_output(data: bytes) -> str:
