@@ -462,6 +462,7 @@ def squeezed(megabytes):
     return buffer.getvalue()
 
 
+@pytest.mark.logs_errors("images is full")
 def test_a_full_disk_leaves_nothing_half_there(world, tmp_path):
     before, stored = world.things(), world.stored()
     large = squeezed(64)

@@ -168,6 +168,7 @@ def small_disk(tmp_path: Path):
     subprocess.run(["umount", path], check=True)
 
 
+@pytest.mark.logs_errors("small.* is full")
 def test_a_restore_that_fails_halfway_changes_nothing(tmp_path: Path, small_disk: Path) -> None:
     (repository := tmp_path / "repository").mkdir()
     # they are swapped in the order of their names
