@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from shoal.core.status.explanations import explained
 from shoal.core.status.floating_address import choose_holder
 from shoal.core.status.planned import has_planned_work
 from shoal.core.status.releases import _with_cause
+from shoal.core.status.summaries.explanations import explained
 from shoal.model.base import replace
 from shoal.model.findings import causes
 from shoal.model.floating_address import AddressResponse

@@ -7,7 +7,7 @@ After that they are a risk, until they are a day old.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
 from shoal.core.cluster.shutdown import shutdown_stage
 from shoal.core.orchestrate.phase import is_halted, is_under_way
@@ -19,7 +19,7 @@ from shoal.core.services.kinds import with_present_kind
 from shoal.core.status.failed_tasks import cause_of, down_node_of, is_out_of_memory, last_changed, remedy_for
 from shoal.core.status.jobs import is_batch, job_finding
 from shoal.core.status.notifications.waits import MAX_STABLE_NS, Waits
-from shoal.core.status.planned import is_maintained, is_on_its_way
+from shoal.core.status.planned import is_on_its_way
 from shoal.core.status.releases import release_finding, update_finding
 from shoal.core.tasks.identity import STOPPED_SERVER_NS
 from shoal.core.tasks.reachability import all_as_reachable, is_down
@@ -38,7 +38,9 @@ MIN_CRASHES = 3
 CRASH_WINDOW_NS = 15 * 60 * SECOND_NS
 
 
-def service_findings(view: SwarmView, service: Service, waits: Waits, now_ns: int) -> Iterator[Finding]:
+def service_findings(
+    view: SwarmView, service: Service, waits: Waits, now_ns: int, has_maintenance: Callable[[], bool]
+) -> Iterator[Finding]:
     """Yield the findings of a service. One cause gives one failure: crashes explain missing replicas."""
     service = with_present_kind(view, service, now_ns)
     tasks = all_as_reachable(view.tasks_of_service(service.id), view)
@@ -53,7 +55,7 @@ def service_findings(view: SwarmView, service: Service, waits: Waits, now_ns: in
         for task in tasks
         if has_failed(task, service) and not is_dirty(task, service, view.revision_of, view.node(task.node_id))
     ]
-    replicas = _replicas(view, service, tasks, failed, waits)
+    replicas = _replicas(view, service, tasks, failed, waits, has_maintenance)
     is_unstable = _is_unstable(tasks, failed, replicas is not None, waits, now_ns)
     crashes = _crashes(view, service, failed, is_unstable, now_ns)
     if is_updating:
@@ -140,7 +142,14 @@ def _crashes(view: SwarmView, service: Service, failed: list[Task], is_unstable:
     )
 
 
-def _replicas(view: SwarmView, service: Service, tasks: list[Task], failed: list[Task], waits: Waits) -> Finding | None:
+def _replicas(
+    view: SwarmView,
+    service: Service,
+    tasks: list[Task],
+    failed: list[Task],
+    waits: Waits,
+    has_maintenance: Callable[[], bool],
+) -> Finding | None:
     """Report a service that has fewer ready tasks than it should."""
     # a task's place is its slot, or its node if the service is global
     running = {task.slot or task.node_id for task in tasks if task.is_wanted and task.is_ready}
@@ -165,7 +174,7 @@ def _replicas(view: SwarmView, service: Service, tasks: list[Task], failed: list
     why = f": {reason}" if reason else ""
     if routing is not None and not running:
         why += f"; nothing answers at {listed([str(address) for address in routing.ports])}"
-    is_planned = crashed is None and (all(is_on_its_way(slot.latest) for slot in missing) or is_maintained(view))
+    is_planned = crashed is None and (all(is_on_its_way(slot.latest) for slot in missing) or has_maintenance())
     lost_on = [down_node_of(view, slot) for slot in missing]
     times = (slot.latest.trying_since_ns or slot.latest.status.applied_at_ns for slot in missing)
     return (causes.FEW_TASKS if running else causes.NO_TASKS).about(

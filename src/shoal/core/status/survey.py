@@ -8,6 +8,7 @@ one.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from functools import cache, partial
 
 from shoal.core.cluster.clones import clone_findings
 from shoal.core.confinement import UNCONFINED, Confinement, public_reason
@@ -24,7 +25,6 @@ from shoal.core.routes.findings import CertificateStatus
 from shoal.core.services.public_ports import exposure_findings
 from shoal.core.settings.service import ONE_OFF
 from shoal.core.status.auto_update import tag_findings
-from shoal.core.status.explanations import explained
 from shoal.core.status.floating_address import address_findings
 from shoal.core.status.hidden_sites import hidden_site_findings
 from shoal.core.status.loops import MAX_OBJECTS_PER_LOOP, loop_finding, loop_findings
@@ -34,11 +34,13 @@ from shoal.core.status.notifications.heartbeat import heartbeat_findings
 from shoal.core.status.notifications.ledger import delivery_finding, noticed_at_ns, told_findings
 from shoal.core.status.notifications.waits import waits_of
 from shoal.core.status.paths import intermediary_findings, link_findings
+from shoal.core.status.planned import is_maintained
 from shoal.core.status.reports import report_findings
 from shoal.core.status.routes import route_findings
 from shoal.core.status.services import service_findings
 from shoal.core.status.silences import lowered_for_previews, with_silence
 from shoal.core.status.subnets import subnet_findings
+from shoal.core.status.summaries.explanations import explained
 from shoal.core.status.tokens import token_findings
 from shoal.core.view import SwarmView
 from shoal.model.base import replace
@@ -92,11 +94,13 @@ def survey(
     for topic, examine in topics.items():
         with confinement.to(topic):
             found += filter(None, examine())
+    # it reads the state of every backup, and each service that lacks a task asks for it
+    has_maintenance = cache(partial(is_maintained, view))
     for service in view.services():
         with confinement.to(service.id):
             # whoever is attached to a one-off task sees its failure
             if ONE_OFF.of(service.spec.labels) != "attached":
-                found += service_findings(view, service, waits, now_ns)
+                found += service_findings(view, service, waits, now_ns, has_maintenance)
                 found += member_findings(view, service, waits)
                 found += exposure_findings(service)
                 found += repository_findings(view, service)

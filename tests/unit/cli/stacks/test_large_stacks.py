@@ -4,21 +4,27 @@ import cProfile
 import json
 import pkgutil
 import threading
+from unittest import mock
 
 import pytest
 
 from shoal.client.connection import Client
 from shoal.core.placement.nodes import survey
 from shoal.core.schedule.data_placement import DataPlacement
+from shoal.core.settings.setting import Setting
+from shoal.core.status.survey import survey as survey_findings
 from shoal.manager.control.dry_run import forecast, obstacles
 from shoal.model.objects import Task
+from shoal.model.records import RecordKind
 from shoal.model.requests import DeploymentRequest, StackCheckRequest
 from shoal.store import view as views
 
 
-def stack_of(count):
+def stack_of(count, is_routed):
     def service(place):
-        labels = {"shoal.backup.repository": "backups", "shoal.https": f"s{place}.localhost", "shoal.https.port": "80"}
+        labels = {"shoal.backup.repository": "backups"}
+        if is_routed:
+            labels |= {"shoal.https": f"s{place}.localhost", "shoal.https.port": "80"}
         deploy = {"labels": labels, "placement": {"constraints": ["node.labels.absent==1"]}}
         return {"image": "good", "volumes": [f"v{place}:/data"], "deploy": deploy}
 
@@ -26,10 +32,10 @@ def stack_of(count):
     return json.dumps({"services": {f"s{n}": service(n) for n in places}, "volumes": {f"v{n}": {} for n in places}})
 
 
-def deploy(swarm, count):
+def deploy(swarm, count, is_routed=True):
     (secret := swarm.directory / "secret").write_text("RESTIC_REPOSITORY=/backups\nRESTIC_PASSWORD=phrase\n")
     swarm.shoal("secret", "create", "backups", str(secret))
-    assert swarm.stack("deploy", stack_of(count), "--resolve-image", "never", "--detach").code == 0
+    assert swarm.stack("deploy", stack_of(count, is_routed), "--resolve-image", "never", "--detach").code == 0
     swarm.pass_seconds(1)
 
 
@@ -53,6 +59,19 @@ def test_ten_times_the_services_take_ten_times_the_calls(swarm):
 
     growth = [many / few for few, many in zip(count(5), count(50), strict=True)]
     assert max(growth) < 11, growth
+
+
+@pytest.mark.parametrize(("owner", "method", "max_growth"), [(Setting, "of", 10), (RecordKind, "all", 1)])
+def test_the_status_does_not_read_all_labels_or_records_for_each_failing_service(swarm, owner, method, max_growth):
+    def reads(services):
+        deploy(swarm, services, is_routed=False)
+        with mock.patch.object(owner, method, autospec=True, side_effect=getattr(owner, method)) as read:
+            found = survey_findings(swarm.view, swarm.now_ns)
+        assert [finding.kind for finding in found].count("replicas") == services
+        return read.call_count
+
+    few, many = reads(4), reads(40)
+    assert 0 < many <= max_growth * few
 
 
 @pytest.mark.parametrize(

@@ -10,14 +10,12 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping
 
-from shoal.core.routes.labels import routing_of
 from shoal.core.settings.service import DEPENDS_ON
+from shoal.core.status.summaries.visitors import Visitors
 from shoal.core.view import SwarmView
-from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.model.base import replace
 from shoal.model.findings import causes
 from shoal.model.findings.cause import CAUSES
-from shoal.model.objects import Service
 from shoal.model.status import kinds
 from shoal.model.status.finding import FAILURE, FOREVER_NS, Finding, Summary, listed
 from shoal.model.status.remedies import RemedyStep
@@ -34,13 +32,14 @@ def explained(view: SwarmView, findings: Collection[Finding]) -> Iterator[Findin
     for failure in sorted(failures, key=lambda failure: (len(_chain(failure, direct)), failure.kind, failure.subject)):
         root = _chain(failure, direct)[-1]
         groups[root.key].append(failure)
+    visitors = Visitors(view)
     for finding in findings:
         if finding.key in direct:
             root = _chain(finding, direct)[-1]
             until_ns = finding.silenced_until_ns or root.silenced_until_ns
             yield replace(finding, explained_by=root.key, silenced_until_ns=until_ns)
         elif finding.key in groups:
-            yield _with_summary(view, *groups[finding.key])
+            yield _with_summary(visitors, *groups[finding.key])
         else:
             yield finding
 
@@ -96,7 +95,7 @@ def _causes(view: SwarmView, finding: Finding, by_owner: Mapping[str, list[Findi
             )
 
 
-def _with_summary(view: SwarmView, root: Finding, *followers: Finding) -> Finding:
+def _with_summary(visitors: Visitors, root: Finding, *followers: Finding) -> Finding:
     """Return a cause with what visitors notice, its other effects, and the steps that end them all."""
     # the first finding about a service is nearest to the cause
     nearest: dict[str, Finding] = {}
@@ -106,7 +105,7 @@ def _with_summary(view: SwarmView, root: Finding, *followers: Finding) -> Findin
     effects = [follower.effect for follower in nearest.values()]
     if len(effects) > MAX_LISTED:
         effects[MAX_LISTED:] = [f"and {len(effects) - MAX_LISTED} more"]
-    sentences = _for_visitors(view, (root, *followers))
+    sentences = visitors.notice((root, *followers))
     summary = Summary(
         visitors=listed(list(dict.fromkeys(filter(None, sentences.values()))), MAX_LISTED),
         effects=tuple(effects),
@@ -133,38 +132,3 @@ def _steps_for_group(root: Finding, followers: Collection[Finding]) -> tuple[Rem
         least_loss_first = sorted(dict.fromkeys(data_steps), key=lambda step: step.loss)
         return (root.steps[0], *least_loss_first)
     return (*root.steps, *update_steps)
-
-
-def _for_visitors(view: SwarmView, findings: Collection[Finding]) -> dict[str, str]:
-    """Return what visitors notice, by the services that fail or depend on one that does."""
-    noticed = sorted(((CAUSES[finding.cause].visitors, finding.subject) for finding in findings), key=_is_partial)
-    sentences: dict[str, str] = {}
-    for what, name in noticed:
-        if what and (service := view.service_named(name)) is not None:
-            sentences.setdefault(name, _about_site(service, what))
-    # a service without a site of its own, such as a database, is noticed at the sites that need it
-    down = (name for what, name in noticed if what == causes.NO_ANSWER and not sentences.get(name))
-    for lost in filter(None, map(view.service_named, list(down))):
-        stack = lost.spec.labels.get(NAMESPACE_LABEL)
-        what = f"may fail without {lost.spec.name}"
-        for other in view.services():
-            labels = other.spec.labels
-            is_dependent = lost.spec.name in dict(DEPENDS_ON.of(labels))
-            is_in_same_stack = bool(stack) and labels.get(NAMESPACE_LABEL) == stack
-            if is_dependent or is_in_same_stack:
-                sentences.setdefault(other.spec.name, _about_site(other, what))
-    return sentences
-
-
-def _is_partial(noticed: tuple[str, str]) -> bool:
-    return noticed[0] != causes.NO_ANSWER
-
-
-def _about_site(service: Service, what: str) -> str:
-    """Return a sentence about a service's first route or published port; empty if it has neither."""
-    routing = routing_of(service.spec.labels)
-    endpoint = service.spec.endpoint_spec
-    sites = [str(address) for address in routing.ports] if routing is not None else []
-    if endpoint is not None:
-        sites += [f"port {port.published_port}" for port in endpoint.ports if port.published_port]
-    return f"{sites[0]} {what}" if sites else ""
