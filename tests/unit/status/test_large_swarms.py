@@ -4,8 +4,11 @@ from unittest import mock
 
 import pytest
 
+from shoal.core.dispatch.cut_off_tasks import CutOffs
+from shoal.core.paths.reports import PATH_REPORTS, failing_paths
 from shoal.core.status.survey import survey
 from shoal.model.states import NodeState
+from shoal.model.status.paths import MeasuredPath, PathReport, PathState
 from shoal.store.view import View
 from tests.doubles.swarm import PureSwarm, service_spec
 from tests.unit.cli.stacks.test_large_stacks import calls_of
@@ -38,3 +41,17 @@ def test_the_scheduler_does_not_read_all_tasks_for_each_stranded_one():
         return read.call_count
 
     assert 0 < reads(4) == reads(40)
+
+
+def test_a_broken_path_does_not_make_the_leader_examine_the_tasks_of_all_other_nodes():
+    def calls(node_count):
+        swarm = PureSwarm(node_count)
+        for name in ("web", "api"):
+            swarm.create(service_spec(name, 2 * node_count))
+        swarm.settle()
+        broken = MeasuredPath(node_number=swarm.node("n2").number, state=PathState.BROKEN)
+        swarm.apply(PATH_REPORTS.put(swarm.view, "n1", PathReport(paths=(broken,))))
+        assert failing_paths(swarm.view)
+        return calls_of(CutOffs, swarm.view)
+
+    assert calls(80) < 2 * calls(10)

@@ -12,7 +12,7 @@ from collections import defaultdict
 from shoal.core.allocate.plan import ingress_ports
 from shoal.core.cluster.feature_levels import has_level
 from shoal.core.dispatch.ingress import is_serving
-from shoal.core.dispatch.traffic import tasks_for_traffic
+from shoal.core.dispatch.traffic import surely_serves_outside, tasks_for_traffic
 from shoal.core.networks.kinds import OVERLAY_DRIVER
 from shoal.core.paths.reports import ReportedPath, failing_paths, nodes_that_still_reach
 from shoal.core.services.stateful import has_no_data, has_own_heartbeat
@@ -45,17 +45,18 @@ class CutOffs:
             self._unreachable_ids[start.id, path.is_encrypted].add(end.id)
             self._unreachable_ids[end.id, path.is_encrypted].add(start.id)
         self._node_ids = {node_id for node_id, _ in self._unreachable_ids}
-        # the services with a task at either end of a failing path, with all their serving tasks
-        self._serving: list[tuple[Service, list[Task]]] = []
         service_ids = {task.service_id for node_id in self._node_ids for task in view.tasks_of_node(node_id)}
-        for service in filter(None, map(view.service, service_ids)):
-            tasks = tasks_for_traffic(view, service.id, is_internal=True)
-            self._serving.append((service, list(filter(is_serving, tasks))))
+        services = list(filter(None, map(view.service, service_ids)))
+        # Every node reaches a task that is at no end of a failing path, so nobody is cut off from its service. That
+        # rules out the large services, which matters because the leader asks after every change.
+        self._at_risk = [
+            (service, _serving_tasks(view, service))
+            for service in services
+            if not surely_serves_outside(view, service, self._node_ids)
+        ]
         self.of_tasks: dict[str, int] = {}
-        for _ in range(MAX_HOPS):
-            before, self.of_tasks = self.of_tasks, self._one_hop_further()
-            if self.of_tasks == before:
-                break
+        if self._at_risk or self._dead_ids:
+            self._find_cut_off_tasks(services)
 
     def worst_nodes_for(self, spec: ServiceSpec) -> set[str]:
         """Return the nodes on which a new task would be cut off most badly."""
@@ -66,7 +67,7 @@ class CutOffs:
     def unserved_sites(self, node_id: str) -> int:
         """Count the services with a route or a published port that have no working task in a node's reach."""
         count = 0
-        for service, tasks in self._serving:
+        for service, tasks in self._at_risk:
             is_site = is_routed(service.spec.labels) or bool(ingress_ports(service.endpoint.ports))
             if not is_site or not tasks:
                 continue
@@ -75,23 +76,28 @@ class CutOffs:
                 count += 1
         return count
 
-    def _one_hop_further(self) -> dict[str, int]:
+    def _find_cut_off_tasks(self, services: list[Service]) -> None:
+        serving = (task for service in services for task in _serving_tasks(self._view, service))
+        at_ends = [task for task in serving if task.node_id in self._node_ids]
+        for _ in range(MAX_HOPS):
+            before, self.of_tasks = self.of_tasks, self._one_hop_further(at_ends)
+            if self.of_tasks == before:
+                break
+
+    def _one_hop_further(self, tasks: list[Task]) -> dict[str, int]:
         found = dict(self.of_tasks)
-        for _, tasks in self._serving:
-            for task in tasks:
-                cut_off = self._of_spec(self._view.revision_of(task).spec, task.node_id)
-                if cut_off > found.get(task.id, 0):
-                    found[task.id] = cut_off
+        for task in tasks:
+            cut_off = self._of_spec(self._view.revision_of(task).spec, task.node_id)
+            if cut_off > found.get(task.id, 0):
+                found[task.id] = cut_off
         return found
 
     def _of_spec(self, spec: ServiceSpec, node_id: str) -> int:
-        if node_id not in self._node_ids:
-            return 0
         if node_id in self._dead_ids:
             return FROM_EVERYTHING
         network_ids = {network.target for network in spec.task_template.networks}
         worst = 0
-        for service, tasks in self._serving:
+        for service, tasks in self._at_risk:
             attachments = (attachment for task in tasks for attachment in task.attachments)
             shared = next(
                 (one for one in attachments if one.network_id in network_ids and one.driver == OVERLAY_DRIVER), None
@@ -112,6 +118,10 @@ class CutOffs:
 
     def _least(self, tasks: list[Task]) -> int:
         return min(self.of_tasks.get(task.id, 0) for task in tasks)
+
+
+def _serving_tasks(view: SwarmView, service: Service) -> list[Task]:
+    return list(filter(is_serving, tasks_for_traffic(view, service.id, is_internal=True)))
 
 
 def _need_for(service: Service, client: ServiceSpec) -> int:

@@ -38,7 +38,7 @@ def tasks_for_traffic(view: SwarmView, service_id: str, *, is_internal: bool = F
     primary = primary_of(view, service_id)
     for task in _with_one_primary(view, service, primary) if service else view.tasks_of_service(service_id):
         node = view.node(task.node_id)
-        if node is not None and (is_down(node) or shutdown_stage(node) >= ShutdownStage.DRAINING):
+        if node is not None and _is_away(node):
             away.append((task, node))
         else:
             tasks.append(task)
@@ -61,6 +61,22 @@ def tasks_for_traffic(view: SwarmView, service_id: str, *, is_internal: bool = F
         else:
             tasks.append(replace(task, desired_state=TaskState.SHUTDOWN))
     return tasks
+
+
+def surely_serves_outside(view: SwarmView, service: Service, node_ids: set[str]) -> bool:
+    """Whether `tasks_for_traffic` is certain to have a serving task on another node. This stops at the first one."""
+    if PRIMARY.is_set(service.spec.labels):
+        return False
+    excluded_ids = node_ids | stalled_node_ids(view)
+    for task in filter(is_serving, view.tasks_of_service(service.id)):
+        node = view.node(task.node_id)
+        if node is not None and node.id not in excluded_ids and not _is_away(node):
+            return True
+    return False
+
+
+def _is_away(node: Node) -> bool:
+    return is_down(node) or shutdown_stage(node) >= ShutdownStage.DRAINING
 
 
 def _is_cut_off_from(view: SwarmView, node: Node, tasks: list[Task]) -> bool:
