@@ -80,6 +80,8 @@ def main() -> None:
         with running_dashboard(os.environ | {"DOCKER_HOST": manager.host}) as address, open_browser() as driver:
             driver.get(address)
             page = Page(driver)
+            page.wait_until_loaded()
+            page.open("overview")
             page.wait(lambda: len(page.all(".task")) >= options.tasks, "all tasks are drawn")
             drawn = []
             for _ in range(ROUNDS):
