@@ -185,6 +185,9 @@ class FakeImages:
         del repository, digest
         return None
 
+    async def inherit_tag(self, image: SharedImage) -> None:
+        """Have no copies."""
+
     async def obtain(self, reference: str, registry: SwarmRegistry) -> str:
         """Receive no images."""
         del registry

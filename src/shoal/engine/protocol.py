@@ -190,6 +190,9 @@ class Images(Protocol):
         Returns the image's id, or None if this node doesn't have it.
         """
 
+    async def inherit_tag(self, image: SharedImage) -> None:
+        """Give this node's copy of an image the tag that it had elsewhere, unless that tag was set here later."""
+
     async def obtain(self, reference: str, registry: SwarmRegistry) -> str:
         """Fetch an image from the swarm unless this node has it; return its id. Raises NotFound, ShoalError."""
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import io
+import json
 import os
 import subprocess
 import tarfile
@@ -65,6 +66,46 @@ def marks(lab, manager, service):
 
 def node_id(node):
     return get(node, "/info")["Swarm"]["NodeID"]
+
+
+@pytest.mark.parametrize("has_older_image", [False, True])
+def test_a_stack_keeps_its_image_after_the_node_with_the_tag_is_gone(tmp_path, has_older_image):
+    def deploy(*names):
+        placement = {"constraints": ["node.role==manager"]}
+        service = {
+            "image": "app",
+            "command": "sleep 1000",
+            "stop_grace_period": "0s",
+            "deploy": {"placement": placement},
+        }
+        (file := tmp_path / "compose.yaml").write_text(json.dumps({"services": dict.fromkeys(names, service)}))
+        m1.shoal("stack", "deploy", "--detach", "-c", str(file), "shop")
+
+    def await_mark(name, mark):
+        service = get(m1, f"/services/shop_{name}")["ID"]
+        wait_for(lambda: marks(lab, m1, service) == {"m1": mark}, f"{name} runs the image {mark}", 60)
+
+    with running_lab(managers=1, workers=1) as lab:
+        m1, w1 = lab.node("m1"), lab.node("w1")
+        if has_older_image:
+            import_image(m1.client, "app", archive(mark="older"))
+        import_image(w1.client, "app", archive())
+        image_id = get(w1, "/images/app/json")["Id"]
+        w1.docker("tag", "app", "only-on-w1")
+        wait_for(lambda: get(m1, "/shoal/distribution/only-on-w1/sources")["Loaded"], "the swarm knows the image")
+        deploy("web")
+        await_mark("web", "one")
+        before = get(m1, "/services/shop_web")["Spec"]
+
+        m1.docker("node", "rm", "--force", "w1")
+        wait_for(lambda: m1.request("GET", "/images/app/json")[1].get("Id") == image_id, "the copy has the tag")
+        deploy("web", "worker")
+        assert get(m1, "/services/shop_web")["Spec"] == before
+        await_mark("worker", "one")
+
+        import_image(m1.client, "app", archive(mark="two"))
+        deploy("web", "worker")
+        await_mark("web", "two")
 
 
 def test_an_image_of_one_node_runs_on_all_and_outlives_it():

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import hashlib
 import json
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Container, Iterable, Iterator, Mapping
 
 from shoal.core.cluster.shutdown import shutdown_stage
 from shoal.errors import InvalidArgument
@@ -127,6 +127,13 @@ def copies_to_fetch(nodes: Iterable[Node], needed: Mapping[str, str], node_id: s
         if node_id not in have and any(node.id == node_id for node in keepers):
             wanted.append(f"{repository}@{digest}")
     return tuple(wanted)
+
+
+def tags_to_inherit(removed: Node, remaining: Iterable[Node], needed: Container[str]) -> list[SharedImage]:
+    """Return the images that services need, and whose tags would mean nothing or an older image without a node."""
+    known = (*removed.description.images, *known_images(remaining))
+    tagged = (image for image in removed.description.images if image.tag and image.digest in needed)
+    return [image for image in tagged if image in find_images(known, f"{image.repository}:{image.tag}")]
 
 
 def file_images(spec: ServiceSpec) -> dict[str, str]:

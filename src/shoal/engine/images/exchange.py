@@ -96,6 +96,22 @@ class SwarmExchange(RegistryTransfers):
             await self._write(lambda: self.content.index.set_digest(name, image_id, is_from_swarm=True))
         return image_id
 
+    async def inherit_tag(self, image: SharedImage) -> None:
+        """Give this node's copy of an image the tag that it had elsewhere, unless that tag was set here later."""
+        index, name = self.content.index, f"{image.repository}:{image.tag}"
+
+        def set_tag() -> None:
+            copy_id, tagged_id = self._image_of_manifest(image.digest), index.find_name(name)
+            is_set_later = tagged_id is not None and index.records()[tagged_id].tagged_at_ns >= image.tagged_at_ns
+            if copy_id is None or is_set_later:
+                return
+            with index.tagging_for_deployment([name] if image.is_of_deployment else []):
+                # with its original time, so that a later build on any node comes first
+                index.set_tag(name, copy_id, image.tagged_at_ns)
+            _log.info("took over the tag of a removed node's image", image=name)
+
+        await self._write(set_tag)
+
     async def obtain(self, reference: str, registry: SwarmRegistry) -> str:
         """Fetch an image from the swarm unless this node has it; return its id.
 

@@ -10,6 +10,7 @@ from shoal.core.images.shared import (
     digests_for,
     find_images,
     needed_images,
+    tags_to_inherit,
 )
 from shoal.language.image_reference import has_registry
 from shoal.model.containers.spec import ContainerSpec, PlatformImage, PullOptions
@@ -115,3 +116,19 @@ def test_an_image_is_found_by_the_digest_that_it_has_lost_for_each_platform() ->
     ]
     assert find_images(known, f"app:1@{lost}") == tuple(known)
     assert find_images(known, f"other@{lost}") == find_images(known, "app") == ()
+
+
+@pytest.mark.parametrize(
+    ("elsewhere", "is_inherited"),
+    [
+        (image(1, tag=""), True),
+        (image(2, at=4), True),
+        (image(2, at=6), False),
+        (image(2, at=6, architecture="arm64"), True),
+    ],
+    ids=["a copy", "an older image", "a newer image", "another platform"],
+)
+def test_a_removed_node_leaves_the_current_tags_of_needed_images(elsewhere, is_inherited):
+    used, unused, untagged = image(1, at=5), image(3, tag="unused"), image(4, tag="")
+    inherited = tags_to_inherit(node(1, used, unused, untagged), [node(2, elsewhere)], {digest(1), digest(4)})
+    assert inherited == ([used] if is_inherited else [])
