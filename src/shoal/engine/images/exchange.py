@@ -46,11 +46,11 @@ class SwarmExchange(RegistryTransfers):
         index = self.content.index
         records = index.records()
         if self._listed is None or self._listed[0] is not records:
-            swarm_digests = index.swarm_digests()
+            swarm_digests, tag_times_ns = index.swarm_digests(), index.tag_times_ns()
             found = [
                 image
                 for digest, record in index.records_by_manifest()
-                for image in _shared_names(record, digest, swarm_digests)
+                for image in _shared_names(record, digest, swarm_digests, tag_times_ns)
             ]
             found.sort(key=lambda image: (-image.tagged_at_ns, image.repository, image.tag, image.digest))
             self._listed = records, tuple(found[:MAX_SHARED])
@@ -101,8 +101,8 @@ class SwarmExchange(RegistryTransfers):
         index, name = self.content.index, f"{image.repository}:{image.tag}"
 
         def set_tag() -> None:
-            copy_id, tagged_id = self._image_of_manifest(image.digest), index.find_name(name)
-            is_set_later = tagged_id is not None and index.records()[tagged_id].tagged_at_ns >= image.tagged_at_ns
+            copy_id = self._image_of_manifest(image.digest)
+            is_set_later = index.tag_times_ns().get(name, 0) > image.tagged_at_ns
             if copy_id is None or is_set_later:
                 return
             with index.tagging_for_deployment([name] if image.is_of_deployment else []):
@@ -174,7 +174,9 @@ class SwarmExchange(RegistryTransfers):
             raise NotFound(f"{parse_reference(name).familiar} was built for {its.text}, and this node is {ours.text}")
 
 
-def _shared_names(record: ImageRecord, digest: str, swarm_digests: frozenset[str]) -> list[SharedImage]:
+def _shared_names(
+    record: ImageRecord, digest: str, swarm_digests: frozenset[str], tag_times_ns: dict[str, int]
+) -> list[SharedImage]:
     in_registries = {name.partition("@")[0] for name in record.digests if name not in swarm_digests}
     tags = [parse_reference(tag) for tag in record.tags]
     names = [(tag.name, tag.tag, "") for tag in tags if tag.name not in in_registries]
@@ -184,6 +186,7 @@ def _shared_names(record: ImageRecord, digest: str, swarm_digests: frozenset[str
         for name, _, its_digest in (each.partition("@") for each in record.digests if each in swarm_digests)
         if its_digest != digest or name not in tagged
     ]
+    created_at_ns = min(max(record.created_at_ns, 0), _LATEST_NS)
     return [
         SharedImage(
             repository=name,
@@ -192,7 +195,7 @@ def _shared_names(record: ImageRecord, digest: str, swarm_digests: frozenset[str
             architecture=record.architecture,
             os=record.os,
             variant=record.variant,
-            tagged_at_ns=record.tagged_at_ns if tag else min(max(record.created_at_ns, 0), _LATEST_NS),
+            tagged_at_ns=tag_times_ns.get(f"{name}:{tag}", 0) if tag else created_at_ns,
             former_digest=former_digest,
             is_of_deployment=f"{name}:{tag}" in record.deployment_tags,
         )

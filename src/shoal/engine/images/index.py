@@ -282,6 +282,11 @@ class Index:
         with self._lock:
             return frozenset(image_id for (image_id,) in self._connection.execute("SELECT image_id FROM copies"))
 
+    def tag_times_ns(self) -> dict[str, int]:
+        """Return when each tag was set. A record has only the latest time of all its tags."""
+        with self._lock:
+            return dict(self._connection.execute("SELECT reference, tagged_at_ns FROM tags"))
+
     def retire(self, image_id: str) -> None:
         """Remove an image and its names, but keep what its containers need."""
         with self._write() as connection:
