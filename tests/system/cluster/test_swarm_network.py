@@ -204,6 +204,12 @@ def test_a_dead_node_and_a_partition_leave_no_wrong_name(lab: Lab, swarm: tuple[
     wait_for(lambda: len(web.tasks()) == 2 and right(4), "the others know", 40)
     lab.heal()
     wait_for(lambda: len(clients.tasks()) == 5 and right(5), "all is right again", 40)
+
+    def link_states() -> set[str]:
+        return {link["State"] for link in get(lab.node("m1"), "/shoal/nodes/links")}
+
+    # until then, balancers avoid the victim's tasks, also in the next tests
+    wait_for(lambda: link_states().isdisjoint({"broken", "recovering"}), "the nodes trust the healed paths", 60)
     with web.served() as served:
         for entry in lab.nodes:
             assert names(from_host(entry, "tcp", "127.0.0.1", 8080, 8)) == set(served), entry.name
