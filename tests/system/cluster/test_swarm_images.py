@@ -90,12 +90,12 @@ def test_a_stack_keeps_its_image_after_the_node_with_the_tag_is_gone(tmp_path, h
         if has_older_image:
             import_image(m1.client, "app", archive(mark="older"))
         import_image(w1.client, "app", archive())
-        if has_older_image:
-            # a further tag doesn't make the older image the newest `app`
-            m1.docker("tag", "app", "app:backup")
         image_id = get(w1, "/images/app/json")["Id"]
         w1.docker("tag", "app", "only-on-w1")
         wait_for(lambda: get(m1, "/shoal/distribution/only-on-w1/sources")["Loaded"], "the swarm knows the image")
+        if has_older_image:
+            # a further tag doesn't make the older image the newest `app`
+            m1.docker("tag", "app", "app:backup")
         deploy("web")
         await_mark("web", "one")
         before = get(m1, "/services/shop_web")["Spec"]
