@@ -93,6 +93,7 @@ class CutOffs:
         return found
 
     def _of_spec(self, spec: ServiceSpec, node_id: str) -> int:
+        """`node_id` must be at an end of a failing path."""
         if node_id in self._dead_ids:
             return FROM_EVERYTHING
         network_ids = {network.target for network in spec.task_template.networks}

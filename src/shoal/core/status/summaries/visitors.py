@@ -6,10 +6,10 @@ from collections.abc import Collection
 from functools import cached_property
 from typing import NamedTuple
 
+from shoal.core.data.volumes.sharing import stack_label
 from shoal.core.routes.labels import routing_of
 from shoal.core.settings.service import DEPENDS_ON
 from shoal.core.view import SwarmView
-from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.model.findings import causes
 from shoal.model.findings.cause import CAUSES
 from shoal.model.objects import Service
@@ -61,9 +61,9 @@ def _is_partial(noticed: tuple[str, str]) -> bool:
 
 
 def _facts_of(service: Service) -> _ServiceFacts:
-    labels = service.spec.labels
-    dependencies = frozenset(dependency.service for dependency in DEPENDS_ON.of(labels))
-    return _ServiceFacts(service.spec.name, labels.get(NAMESPACE_LABEL, ""), dependencies, _first_site(service))
+    spec = service.spec
+    dependencies = frozenset(dependency.service for dependency in DEPENDS_ON.of(spec.labels))
+    return _ServiceFacts(spec.name, stack_label(spec), dependencies, _first_site(service))
 
 
 def _first_site(service: Service) -> str:
