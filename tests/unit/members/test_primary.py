@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from shoal.api.container_lookup import first_running_task
 from shoal.core.dispatch.ingress import is_serving
-from shoal.core.dispatch.traffic import tasks_for_traffic
+from shoal.core.dispatch.traffic import surely_serves_outside, tasks_for_traffic
 from shoal.core.orchestrate.slots import age_key
 from shoal.core.tasks.checks import after_primary_check, after_ready_check
 from shoal.model.base import replace
@@ -71,3 +71,10 @@ def test_commands_that_name_the_service_reach_its_primary():
     assert first_running_task(swarm.view, swarm.service(DB)).slot == 1
     swarm.report(2, primary_claim=1)
     assert first_running_task(swarm.view, swarm.service(DB)).slot == 2
+
+
+def test_standbys_do_not_serve_outside_the_primarys_node():
+    swarm = MemberSwarm(primary="true")
+    swarm.report(1, primary_claim=9)
+    assert served(swarm) == [1]
+    assert not surely_serves_outside(swarm.view, swarm.view.service(DB), {"n1"})

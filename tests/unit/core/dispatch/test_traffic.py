@@ -5,7 +5,7 @@ import pytest
 from shoal.core.cluster.shutdown import connected_status
 from shoal.core.cluster.sick_nodes import DISK_FAULTS
 from shoal.core.dispatch.ingress import is_serving
-from shoal.core.dispatch.traffic import tasks_for_traffic
+from shoal.core.dispatch.traffic import surely_serves_outside, tasks_for_traffic
 from shoal.core.tasks.silent_nodes import NODE_SILENCES, NodeSilence
 from shoal.model.actions import PatchNode
 from shoal.model.base import replace
@@ -79,3 +79,16 @@ def test_a_node_whose_own_disk_hangs_gets_traffic_only_as_the_last_resort(stalls
     for task in tasks[:sick_count]:
         swarm.apply(DISK_FAULTS.put(swarm.view, task.node_id, DiskFault(text="", stalls_node=stalls_node)))
     assert (fate(swarm, tasks[0]), fate(swarm, tasks[1])) == (expected, "serves")
+
+
+@pytest.mark.parametrize("is_stalled", [False, True])
+@pytest.mark.parametrize(
+    "status", [NodeStatus(state=NodeState.READY), CRASHED, MISSING, LOST, HANDING_OVER, DRAINING, STOPPED]
+)
+def test_only_a_task_that_gets_traffic_surely_serves(status, is_stalled):
+    swarm, task = with_first_node(status, service_spec(replicas=2))
+    if is_stalled:
+        swarm.apply(DISK_FAULTS.put(swarm.view, task.node_id, DiskFault(text="", stalls_node=True)))
+    other_node_ids = {node.id for node in swarm.view.nodes()} - {task.node_id}
+    is_sure = surely_serves_outside(swarm.view, swarm.view.service(task.service_id), other_node_ids)
+    assert is_sure == (fate(swarm, task, is_internal=True) == "serves")
