@@ -193,6 +193,12 @@ class Images(Protocol):
     async def inherit_tag(self, image: SharedImage) -> None:
         """Give this node's copy of an image the tag that it had elsewhere, unless that tag was set here later."""
 
+    def inherited(self) -> tuple[SharedImage, ...]:
+        """Return the images that have their tags from `inherit_tag`."""
+
+    async def drop_inherited_tag(self, image: SharedImage) -> None:
+        """Undo `inherit_tag`, unless the tag has been set again. The image stays, for a rollback."""
+
     async def obtain(self, reference: str, registry: SwarmRegistry) -> str:
         """Fetch an image from the swarm unless this node has it; return its id. Raises NotFound, ShoalError."""
 

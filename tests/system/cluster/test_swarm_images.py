@@ -111,6 +111,38 @@ def test_a_stack_keeps_its_image_after_the_node_with_the_tag_is_gone(tmp_path, h
         await_mark("web", "two")
 
 
+def test_an_inherited_tag_ends_when_a_newer_image_has_it():
+    def load(node, mark):
+        import_image(node.client, "app", archive(mark=mark))
+        node.docker("tag", "app", mark)
+        wait_for(lambda: get(m1, f"/shoal/distribution/{mark}/sources")["Loaded"], "the swarm knows the image")
+
+    def await_mark(mark):
+        service = get(m1, "/services/web")["ID"]
+        wait_for(lambda: marks(lab, m1, service) == {"m1": mark}, f"the task runs the image {mark}", 60)
+
+    def has_tag():
+        return m1.request("GET", "/images/app/json")[0] == 200
+
+    with running_lab(managers=1, workers=2) as lab:
+        m1, w1, w2 = (lab.node(name) for name in ("m1", "w1", "w2"))
+        load(w1, "one")
+        options = ("--detach", "--constraint=node.role==manager", "--stop-grace-period=0s")
+        m1.docker("service", "create", "--name=web", *options, "app", "sleep", "1000")
+        await_mark("one")
+        m1.docker("node", "rm", "--force", "w1")
+        wait_for(has_tag, "the copy has the tag")
+
+        load(w2, "two")
+        wait_for(lambda: not has_tag(), "the copy has lost the tag")
+        m1.docker("service", "update", "--detach", "--force", "web")
+        await_mark("two")
+        w2.docker("rmi", "app")
+        wait_for(lambda: not get(m1, "/shoal/distribution/app/sources")["Loaded"], "the tag means no older image")
+        m1.docker("service", "rollback", "--detach", "web")
+        await_mark("one")
+
+
 def test_an_image_of_one_node_runs_on_all_and_outlives_it():
     with running_lab(managers=3, workers=2, **ASKING_REGISTRIES) as lab:
         m1, m2, w1 = (lab.node(name) for name in ("m1", "m2", "w1"))

@@ -1,4 +1,4 @@
-"""Managers copy the swarm's own images when services begin to use them."""
+"""Managers copy the swarm's own images when services begin to use them, and inherit their tags."""
 
 from __future__ import annotations
 
@@ -7,12 +7,16 @@ from types import SimpleNamespace
 from typing import Any, cast
 from unittest.mock import AsyncMock
 
+import pytest
+
 from shoal.errors import Unavailable
 from shoal.lib.supervise import cancel_and_wait
 from shoal.manager.images.copies import ImageCopies
-from shoal.model.actions import Create
+from shoal.manager.images.inherited_tags import InheritedTags
+from shoal.model.actions import Create, Remove
+from shoal.model.base import replace
 from shoal.model.containers.spec import ContainerSpec, PlatformImage, PullOptions
-from shoal.model.objects import ManagerStatus, Node, NodeStatus, Service
+from shoal.model.objects import ManagerStatus, Node, NodeDescription, NodeStatus, Service, SharedImage
 from shoal.model.specs import ServiceSpec, TaskSpec
 from shoal.model.states import NodeState
 from shoal.store.store import Store
@@ -79,5 +83,39 @@ def test_other_changes_do_not_postpone_the_retry_of_a_failed_copy(monkeypatch) -
                 await create_service(store, f"s{store.view.count(Service)}", 1)
                 await asyncio.sleep(0)
         await cancel_and_wait(running)
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize("has_other_heir", [False, True])
+def test_a_tag_waits_for_a_copy_until_it_has_an_heir(has_other_heir) -> None:
+    image = SharedImage(repository="docker.io/library/app", tag="latest", digest=digest(1), tagged_at_ns=5)
+
+    async def main() -> None:
+        store, own, has_looked = make_store(), [], asyncio.Event()
+        images = SimpleNamespace(shared=lambda: own, inherited=lambda: has_looked.set() or (), inherit_tag=AsyncMock())
+
+        async def apply(action) -> None:
+            has_looked.clear()
+            await store.update(lambda _view: [action])
+            await has_looked.wait()
+
+        async def add_node(number: int, listed: SharedImage) -> None:
+            description = NodeDescription(images=(listed,))
+            await apply(Create(object=Node(id=f"n{number}", number=number, description=description)))
+
+        await create_service(store, "web", 1)
+        running = asyncio.create_task(InheritedTags(store, images).run())
+        async with asyncio.timeout(WAIT_SECONDS):
+            await has_looked.wait()
+            await add_node(1, image)
+            await apply(Remove(kind="node", id="n1"))
+            if has_other_heir:
+                await add_node(2, image)
+            images.inherit_tag.assert_not_awaited()
+            own.append(replace(image, tag=""))
+            await add_node(3, *own)
+        await cancel_and_wait(running)
+        assert images.inherit_tag.await_count == (0 if has_other_heir else 1)
 
     asyncio.run(main())

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import hashlib
 import json
-from collections.abc import Container, Iterable, Iterator, Mapping
+from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 
 from shoal.core.cluster.shutdown import shutdown_stage
 from shoal.errors import InvalidArgument
@@ -129,11 +129,16 @@ def copies_to_fetch(nodes: Iterable[Node], needed: Mapping[str, str], node_id: s
     return tuple(wanted)
 
 
-def tags_to_inherit(removed: Node, remaining: Iterable[Node], needed: Container[str]) -> list[SharedImage]:
-    """Return the images that services need, and whose tags would mean nothing or an older image without a node."""
-    known = (*removed.description.images, *known_images(remaining))
-    tagged = (image for image in removed.description.images if image.tag and image.digest in needed)
-    return [image for image in tagged if image in find_images(known, f"{image.repository}:{image.tag}")]
+def is_outdated(image: SharedImage, known: Iterable[SharedImage]) -> bool:
+    """Whether another image for the same platform got an image's tag later."""
+    current = find_images((image, *known), f"{image.repository}:{image.tag}")
+    return all(each.digest != image.digest for each in current)
+
+
+def tags_to_inherit(left: Sequence[SharedImage], nodes: Iterable[Node], needed: Container[str]) -> list[SharedImage]:
+    """Return those images `left` by removed nodes that services need, and that their tags still mean."""
+    known = (*left, *known_images(nodes))
+    return [image for image in left if image.tag and image.digest in needed and not is_outdated(image, known)]
 
 
 def file_images(spec: ServiceSpec) -> dict[str, str]:

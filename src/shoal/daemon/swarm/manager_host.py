@@ -24,6 +24,7 @@ from shoal.lib.backoff import Backoff
 from shoal.lib.supervise import cancel_and_wait, shielded, supervise
 from shoal.manager.group.consensus import ConsensusEngine
 from shoal.manager.images.copies import ImageCopies
+from shoal.manager.images.inherited_tags import InheritedTags
 from shoal.manager.manager import Manager
 from shoal.manager.volumes.work import StateSource
 from shoal.model.actions import HIGHEST_FEATURE_LEVEL
@@ -151,6 +152,7 @@ class ManagerHost:
         copies = ImageCopies(manager.store, images, node_id, self._links.obtain_image)
         loops: dict[str, Callable[[], Awaitable[None]]] = {
             "image copies": copies.run,
+            "inherited tags": InheritedTags(manager.store, images).run,
             "autolock": partial(self._follow_unlock_key, manager),
             "port for tokens": partial(self._serve_tokens, manager),
         }

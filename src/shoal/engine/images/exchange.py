@@ -98,19 +98,37 @@ class SwarmExchange(RegistryTransfers):
 
     async def inherit_tag(self, image: SharedImage) -> None:
         """Give this node's copy of an image the tag that it had elsewhere, unless that tag was set here later."""
-        index, name = self.content.index, f"{image.repository}:{image.tag}"
+        index, name = self.content.index, _tagged_name(image)
 
         def set_tag() -> None:
             copy_id = self._image_of_manifest(image.digest)
-            is_set_later = index.tag_times_ns().get(name, 0) > image.tagged_at_ns
-            if copy_id is None or is_set_later:
+            # a pulled image doesn't count, since the swarm's own images come before it
+            times_ns = (own.tagged_at_ns for own in self.shared() if _tagged_name(own) == name)
+            if copy_id is None or max(times_ns, default=0) > image.tagged_at_ns:
                 return
+            index.mark_inherited(name, image.tagged_at_ns)
             with index.tagging_for_deployment([name] if image.is_of_deployment else []):
                 # with its original time, so that a later build on any node comes first
                 index.set_tag(name, copy_id, image.tagged_at_ns)
             _log.info("took over the tag of a removed node's image", image=name)
 
         await self._write(set_tag)
+
+    def inherited(self) -> tuple[SharedImage, ...]:
+        """Return the images that have their tags from `inherit_tag`."""
+        names = self.content.index.inherited_tags()
+        return tuple(image for image in self.shared() if _tagged_name(image) in names)
+
+    async def drop_inherited_tag(self, image: SharedImage) -> None:
+        """Undo `inherit_tag`, unless the tag has been set again. The image stays, for a rollback."""
+
+        def remove_tag() -> None:
+            if image in self.inherited():
+                self.content.index.remove_name(_tagged_name(image))
+                _log.info("dropped an inherited tag, since a newer image has it", image=_tagged_name(image))
+
+        await self.keep(image.repository, image.digest)
+        await self._write(remove_tag)
 
     async def obtain(self, reference: str, registry: SwarmRegistry) -> str:
         """Fetch an image from the swarm unless this node has it; return its id.
@@ -172,6 +190,10 @@ class SwarmExchange(RegistryTransfers):
         ours = platform_of(self._machine)
         if its.architecture != ANY_ARCHITECTURE and unsuitability(its, ours) is None:
             raise NotFound(f"{parse_reference(name).familiar} was built for {its.text}, and this node is {ours.text}")
+
+
+def _tagged_name(image: SharedImage) -> str:
+    return f"{image.repository}:{image.tag}"
 
 
 def _shared_names(

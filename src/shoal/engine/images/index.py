@@ -1,9 +1,9 @@
 """The index of a node's images: an SQLite database under the image root, which several daemons may share.
 
 Tables: images (config, manifest), layers (diff id → directory), names, which tags a deployment's build has set, which
-digests came from other nodes rather than from a registry, which images are copies of theirs, which were removed while
-stopped containers still need their layers, which were only pulled for tasks, and the plain tars that blobs of those
-stand for.
+were inherited from removed nodes, which digests came from other nodes rather than from a registry, which images are
+copies of theirs, which were removed while stopped containers still need their layers, which were only pulled for tasks,
+and the plain tars that blobs of those stand for.
 
 SQLite's data version reveals changes made by other daemons. All methods are quick, but those that write wait for the
 disk.
@@ -33,6 +33,7 @@ CREATE TABLE IF NOT EXISTS layers (number INTEGER PRIMARY KEY AUTOINCREMENT, dif
     size INTEGER NOT NULL);
 CREATE TABLE IF NOT EXISTS tags (reference TEXT PRIMARY KEY, image_id TEXT NOT NULL, tagged_at_ns INTEGER NOT NULL);
 CREATE TABLE IF NOT EXISTS deployment_tags (reference TEXT PRIMARY KEY, tagged_at_ns INTEGER NOT NULL);
+CREATE TABLE IF NOT EXISTS inherited_tags (reference TEXT PRIMARY KEY, tagged_at_ns INTEGER NOT NULL);
 CREATE TABLE IF NOT EXISTS digests (reference TEXT PRIMARY KEY, image_id TEXT NOT NULL);
 CREATE TABLE IF NOT EXISTS swarm_digests (reference TEXT PRIMARY KEY);
 CREATE TABLE IF NOT EXISTS retired (image_id TEXT PRIMARY KEY);
@@ -286,6 +287,17 @@ class Index:
         """Return when each tag was set. A record has only the latest time of all its tags."""
         with self._lock:
             return dict(self._connection.execute("SELECT reference, tagged_at_ns FROM tags"))
+
+    def mark_inherited(self, canonical: str, tagged_at_ns: int) -> None:
+        """Record that a tag comes from a removed node. That holds only while the tag has this time."""
+        with self._write() as connection:
+            connection.execute("INSERT OR REPLACE INTO inherited_tags VALUES (?, ?)", (canonical, tagged_at_ns))
+
+    def inherited_tags(self) -> frozenset[str]:
+        """Return the tags that were marked as inherited, and haven't been set again."""
+        with self._lock:
+            query = "SELECT reference FROM inherited_tags JOIN tags USING (reference, tagged_at_ns)"
+            return frozenset(reference for (reference,) in self._connection.execute(query))
 
     def retire(self, image_id: str) -> None:
         """Remove an image and its names, but keep what its containers need."""

@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable, Iterator
 
 import structlog
 
-from shoal.core.images.shared import copies_to_fetch, needed_images, tags_to_inherit
+from shoal.core.images.shared import copies_to_fetch, needed_images
 from shoal.engine.protocol import Images
 from shoal.errors import ShoalError
 from shoal.manager.control.service_plans import previous_spec
@@ -44,16 +44,7 @@ class ImageCopies:
         while True:
             needed = needed_images(specs_in_use(self._store.view))
             has_failed = not await self._fetch_missing(needed)
-            batch = await follower.wait(RETRY_SECONDS if has_failed else None)
-            for change in batch.changes:
-                if isinstance(change.old, Node) and change.new is None:
-                    await self._inherit_tags(change.old)
-
-    async def _inherit_tags(self, removed: Node) -> None:
-        """Copies have no tags, and the next deployment looks its images up by their tags."""
-        view = self._store.view
-        for image in tags_to_inherit(removed, view.nodes(), needed_images(specs_in_use(view))):
-            await self._images.inherit_tag(image)
+            await follower.wait(RETRY_SECONDS if has_failed else None)
 
     async def _fetch_missing(self, needed: dict[str, str]) -> bool:
         view = self._store.view

@@ -130,5 +130,5 @@ def test_an_image_is_found_by_the_digest_that_it_has_lost_for_each_platform() ->
 )
 def test_a_removed_node_leaves_the_current_tags_of_needed_images(elsewhere, is_inherited):
     used, unused, untagged = image(1, at=5), image(3, tag="unused"), image(4, tag="")
-    inherited = tags_to_inherit(node(1, used, unused, untagged), [node(2, elsewhere)], {digest(1), digest(4)})
+    inherited = tags_to_inherit([used, unused, untagged], [node(2, elsewhere)], {digest(1), digest(4)})
     assert inherited == ([used] if is_inherited else [])
