@@ -10,6 +10,7 @@ from unittest.mock import AsyncMock
 import pytest
 
 from shoal.errors import Unavailable
+from shoal.lib.clock import ManualClock
 from shoal.lib.supervise import cancel_and_wait
 from shoal.manager.images.copies import ImageCopies
 from shoal.manager.images.inherited_tags import InheritedTags
@@ -87,9 +88,13 @@ def test_other_changes_do_not_postpone_the_retry_of_a_failed_copy(monkeypatch) -
     asyncio.run(main())
 
 
-@pytest.mark.parametrize("has_other_heir", [False, True])
-def test_a_tag_waits_for_a_copy_until_it_has_an_heir(has_other_heir) -> None:
-    image = SharedImage(repository="docker.io/library/app", tag="latest", digest=digest(1), tagged_at_ns=5)
+@pytest.mark.parametrize(
+    ("has_other_heir", "age_ns", "is_inherited"), [(False, 5, True), (True, 5, False), (False, -5, False)]
+)
+def test_a_tag_waits_for_a_copy_unless_it_has_an_heir_or_a_future_date(has_other_heir, age_ns, is_inherited) -> None:
+    clock = ManualClock()
+    tagged_at_ns = clock.now_ns() - age_ns
+    image = SharedImage(repository="docker.io/library/app", tag="latest", digest=digest(1), tagged_at_ns=tagged_at_ns)
 
     async def main() -> None:
         store, own, has_looked = make_store(), [], asyncio.Event()
@@ -105,7 +110,7 @@ def test_a_tag_waits_for_a_copy_until_it_has_an_heir(has_other_heir) -> None:
             await apply(Create(object=Node(id=f"n{number}", number=number, description=description)))
 
         await create_service(store, "web", 1)
-        running = asyncio.create_task(InheritedTags(store, images).run())
+        running = asyncio.create_task(InheritedTags(store, images, clock).run())
         async with asyncio.timeout(WAIT_SECONDS):
             await has_looked.wait()
             await add_node(1, image)
@@ -116,6 +121,6 @@ def test_a_tag_waits_for_a_copy_until_it_has_an_heir(has_other_heir) -> None:
             own.append(replace(image, tag=""))
             await add_node(3, *own)
         await cancel_and_wait(running)
-        assert images.inherit_tag.await_count == (0 if has_other_heir else 1)
+        assert images.inherit_tag.await_count == (1 if is_inherited else 0)
 
     asyncio.run(main())

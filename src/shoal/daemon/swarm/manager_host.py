@@ -152,7 +152,7 @@ class ManagerHost:
         copies = ImageCopies(manager.store, images, node_id, self._links.obtain_image)
         loops: dict[str, Callable[[], Awaitable[None]]] = {
             "image copies": copies.run,
-            "inherited tags": InheritedTags(manager.store, images).run,
+            "inherited tags": InheritedTags(manager.store, images, self._state.runtime.clock).run,
             "autolock": partial(self._follow_unlock_key, manager),
             "port for tokens": partial(self._serve_tokens, manager),
         }

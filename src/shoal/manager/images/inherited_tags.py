@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from shoal.core.images.shared import is_outdated, known_images, needed_images, tags_to_inherit
 from shoal.engine.protocol import Images
+from shoal.lib.clock import Clock
 from shoal.manager.images.copies import specs_in_use
 from shoal.model.objects import Node, SharedImage
 from shoal.store.apply import Change
@@ -17,9 +18,10 @@ from shoal.store.store import Store
 class InheritedTags:
     """Sets and drops the inherited tags among this manager's `images`."""
 
-    def __init__(self, store: Store, images: Images) -> None:
+    def __init__(self, store: Store, images: Images, clock: Clock) -> None:
         self._store = store
         self._images = images
+        self._clock = clock
         self._images_by_node: dict[str, tuple[SharedImage, ...]] = {}
         # images of removed nodes whose tags wait for a copy
         self._waiting: list[SharedImage] = []
@@ -37,8 +39,10 @@ class InheritedTags:
     def _note_removed_nodes(self) -> None:
         """Compare states, since a manager that catches up from a snapshot doesn't see each change."""
         present = {node.id: node.description.images for node in self._store.view.nodes()}
+        now_ns = self._clock.now_ns()
         for node_id in self._images_by_node.keys() - present.keys():
-            self._waiting += self._images_by_node[node_id]
+            # a tag from a clock that ran ahead would come before every new image, until its time has come
+            self._waiting += (image for image in self._images_by_node[node_id] if image.tagged_at_ns <= now_ns)
         self._images_by_node = present
 
     async def _drop_outdated(self) -> None:
