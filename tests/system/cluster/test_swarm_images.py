@@ -143,6 +143,35 @@ def test_an_inherited_tag_ends_when_a_newer_image_has_it():
         await_mark("one")
 
 
+def test_a_deployment_says_that_a_pruned_tag_takes_it_to_an_older_image(tmp_path):
+    def load(node, mark):
+        import_image(node.client, "app", archive(mark=mark))
+        node.docker("tag", "app", f"known-{mark}")
+        wait_for(lambda: is_loaded(f"known-{mark}"), "the swarm knows the image")
+
+    def is_loaded(name):
+        return get(m1, f"/shoal/distribution/{name}/sources")["Loaded"]
+
+    def deploy(mark):
+        service = {"image": "app", "command": ["sleep", "1000"], "stop_grace_period": "0s", "environment": {"A": mark}}
+        service["deploy"] = {"placement": {"constraints": ["node.role==manager"]}}
+        (tmp_path / "compose.yaml").write_text(json.dumps({"name": "shop", "services": {"web": service}}))
+        done = m1.shoal("deploy", cwd=tmp_path, timeout=120)
+        assert marks(lab, m1, get(m1, "/services/shop_web")["ID"]) == {"m1": mark}
+        return done.stdout + done.stderr
+
+    with running_lab(managers=1, workers=1) as lab:
+        m1, w1 = lab.node("m1"), lab.node("w1")
+        load(m1, "one")
+        load(w1, "two")
+        assert "older image" not in deploy("two")
+        w1.docker("image", "prune", "--all", "--force")
+        wait_for(lambda: not is_loaded("known-two"), "the worker's tags are gone")
+        assert "shop_web goes back to an older image" in deploy("one")
+        load(w1, "three")
+        assert "older image" not in deploy("three")
+
+
 def test_an_image_of_one_node_runs_on_all_and_outlives_it():
     with running_lab(managers=3, workers=2, **ASKING_REGISTRIES) as lab:
         m1, m2, w1 = (lab.node(name) for name in ("m1", "m2", "w1"))

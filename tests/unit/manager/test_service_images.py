@@ -73,6 +73,50 @@ def test_other_changes_neither_replace_tasks_nor_mix_versions(change: Change) ->
     assert [task.id for task in swarm.running(id_)][:2] == before
 
 
+def listed(swarm: ReleasingSwarm, node_id: str, digest: str, tag: str, at_ns: int) -> None:
+    image = SharedImage(repository="docker.io/library/app", tag=tag, digest=digest, tagged_at_ns=at_ns)
+    swarm.apply(PatchNode(id=node_id, description=replace(swarm.node(node_id).description, images=(image,))))
+
+
+def with_lost_tag(name: str, *, claimed_delay_ns: int = 0) -> tuple[ReleasingSwarm, str]:
+    """A service runs TWO, which has lost its tag on n2, while ONE still has it on n1."""
+    swarm = ReleasingSwarm(2)
+    listed(swarm, "n1", ONE, "latest", swarm.now_ns)
+    swarm.pass_seconds(60)
+    made_at_ns = swarm.now_ns
+    listed(swarm, "n2", TWO, "latest", made_at_ns)
+    id_ = swarm.launch(service_spec("web", 2, name))
+    listed(swarm, "n2", TWO, "", made_at_ns + claimed_delay_ns)
+    swarm.pass_seconds(60)
+    return swarm, id_
+
+
+@pytest.mark.parametrize(
+    ("name", "change"),
+    [
+        ("app", forced),
+        ("app:latest", container(env=("A=1",))),
+        (f"app:latest@{TWO}", forced),
+        (f"app:latest@{TWO}", container(image=f"app:latest@{ONE}")),
+    ],
+)
+def test_an_update_warns_if_a_lost_tag_takes_it_to_an_older_image(name: str, change: Change) -> None:
+    swarm, id_ = with_lost_tag(name)
+    assert not swarm.send(id_, scaled(3))
+    (warning,) = swarm.send(id_, change)
+    assert "goes back to an older image" in warning
+    assert "app:latest" in warning
+    assert digests(swarm, id_) == {ONE}
+
+
+@pytest.mark.parametrize("claimed_delay_ns", [0, 10**18])
+def test_an_older_image_that_was_tagged_again_is_no_surprise(claimed_delay_ns: int) -> None:
+    swarm, id_ = with_lost_tag("app:latest", claimed_delay_ns=claimed_delay_ns)
+    listed(swarm, "n1", ONE, "latest", swarm.now_ns)
+    assert not swarm.send(id_, forced)
+    assert digests(swarm, id_) == {ONE}
+
+
 def test_every_run_of_a_job_takes_the_current_image() -> None:
     swarm, id_ = rebuilt("app:latest", is_job=True)
     swarm.send(id_, unchanged)

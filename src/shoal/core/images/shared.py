@@ -135,6 +135,11 @@ def is_outdated(image: SharedImage, known: Iterable[SharedImage]) -> bool:
     return all(each.digest != image.digest for each in current)
 
 
+def made_at_ns(known: Iterable[SharedImage], digests: Container[str]) -> int:
+    """Return when the newest of some images was made, or 0. Only nodes that have an image without a tag list that."""
+    return max((image.tagged_at_ns for image in known if image.digest in digests and not image.tag), default=0)
+
+
 def tags_to_inherit(left: Sequence[SharedImage], nodes: Iterable[Node], needed: Container[str]) -> list[SharedImage]:
     """Return those images `left` by removed nodes that services need, and that their tags still mean."""
     known = (*left, *known_images(nodes))

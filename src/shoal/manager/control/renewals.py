@@ -8,13 +8,14 @@ deployment, nor what an undo or a rollback has withdrawn.
 from __future__ import annotations
 
 from shoal.core.images.pins import pins_of, with_pins
-from shoal.core.images.shared import images_of
+from shoal.core.images.shared import images_of, known_images, made_at_ns
 from shoal.core.orchestrate.comparison import replaces_all_tasks
 from shoal.core.orchestrate.phase import awaits_promotion, is_halted
 from shoal.core.services.defaults import is_job
+from shoal.language.image_reference import parse_reference
 from shoal.manager.control.service_images import as_built, has_same_image, is_built, tagged_images, with_renewed_images
 from shoal.manager.control.service_payloads import current_versions, outdated_uses, versions_of, with_versions
-from shoal.model.objects import Service
+from shoal.model.objects import Service, SharedImage
 from shoal.model.specs import ServiceSpec
 from shoal.model.stacks.deployed_services import Withdrawn
 from shoal.store.view import View
@@ -80,11 +81,37 @@ def unreached_build(view: View, spec: ServiceSpec) -> str:
     newer = [image for image in tagged_images(view, spec) if image.digest not in own]
     if not own or not newer:
         return ""
-    tag = f"{newer[0].repository.removeprefix('docker.io/').removeprefix('library/')}:{newer[0].tag}"
+    tag = _familiar_tag(newer[0])
     return (
         f"service {spec.name} keeps the image of its release, although {tag} is another one now; "
         f"`shoal service update --image {tag} {spec.name}` gives it that one"
     )
+
+
+def older_image_warnings(view: View, service: Service, spec: ServiceSpec) -> list[str]:
+    """Return a warning if an update follows its tag back to an older image, because the newer one has lost that tag.
+
+    Whoever wants an earlier image gives it the tag again, so such a tag is newer than the image that it replaces.
+    """
+    before = {image.digest for image in images_of(service.spec)}
+    after = {image.digest for image in images_of(spec)}
+    if after <= before:
+        return []
+    # an image may claim any date, but it was there when the service got it
+    made_ns = min(made_at_ns(known_images(view.nodes()), before - after), service.meta.updated_at_ns)
+    followed = [image for image in tagged_images(view, service.spec) if image.digest in after - before]
+    older = [image for image in followed if image.tagged_at_ns < made_ns]
+    if not older:
+        return []
+    warning = (
+        f"service {spec.name} goes back to an older image, because the one that it runs has lost the tag "
+        f"{_familiar_tag(older[0])}; to get the newer image, build or load it again and repeat this command"
+    )
+    return [warning]
+
+
+def _familiar_tag(image: SharedImage) -> str:
+    return parse_reference(f"{image.repository}:{image.tag}").familiar
 
 
 def withdrawal(view: View, spec: ServiceSpec) -> Withdrawn:

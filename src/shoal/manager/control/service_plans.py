@@ -42,7 +42,7 @@ from shoal.core.tasks.container_config import check_placeholders
 from shoal.core.validation.service import check_replicas, prepare_service
 from shoal.errors import InvalidArgument, Unimplemented
 from shoal.language.stack_labels import CHECKED_DEPLOYMENT, STEP_LABEL
-from shoal.manager.control.renewals import is_deployment, resolved, unreached_build, withdrawal
+from shoal.manager.control.renewals import is_deployment, older_image_warnings, resolved, unreached_build, withdrawal
 from shoal.manager.control.runnable import check_runnable
 from shoal.manager.control.service_images import (
     as_built,
@@ -277,6 +277,7 @@ def warnings_of_update(view: View, service: Service, changed: Service, *, is_dep
         kept += filter(None, [unreached_build(view, changed.spec)])
     kept += dropped_auth_warnings(service.spec, changed.spec)
     surprises = _undone_by_restart(view, service, changed) + ended_protections(view, service, changed)
+    surprises += older_image_warnings(view, service, changed.spec)
     # a deployment's board shows the next run
     if changed.kept_run is not None and not is_deployed and not is_same_release(service.spec, changed.spec):
         kept.append(
