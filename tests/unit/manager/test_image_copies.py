@@ -88,10 +88,9 @@ def test_other_changes_do_not_postpone_the_retry_of_a_failed_copy(monkeypatch) -
     asyncio.run(main())
 
 
-@pytest.mark.parametrize(
-    ("has_other_heir", "age_ns", "is_inherited"), [(False, 5, True), (True, 5, False), (False, -5, False)]
-)
-def test_a_tag_waits_for_a_copy_unless_it_has_an_heir_or_a_future_date(has_other_heir, age_ns, is_inherited) -> None:
+@pytest.mark.parametrize(("age_ns", "inherited_age_ns"), [(5, 5), (-5, 0)], ids=["past", "future"])
+@pytest.mark.parametrize("has_other_heir", [False, True])
+def test_a_tag_waits_for_a_copy_until_it_has_an_heir(has_other_heir, age_ns, inherited_age_ns) -> None:
     clock = ManualClock()
     tagged_at_ns = clock.now_ns() - age_ns
     image = SharedImage(repository="docker.io/library/app", tag="latest", digest=digest(1), tagged_at_ns=tagged_at_ns)
@@ -121,6 +120,7 @@ def test_a_tag_waits_for_a_copy_unless_it_has_an_heir_or_a_future_date(has_other
             own.append(replace(image, tag=""))
             await add_node(3, *own)
         await cancel_and_wait(running)
-        assert images.inherit_tag.await_count == (1 if is_inherited else 0)
+        ages_ns = [clock.now_ns() - call.args[0].tagged_at_ns for call in images.inherit_tag.await_args_list]
+        assert ages_ns == ([] if has_other_heir else [inherited_age_ns])
 
     asyncio.run(main())

@@ -10,6 +10,7 @@ from shoal.core.images.shared import is_outdated, known_images, needed_images, t
 from shoal.engine.protocol import Images
 from shoal.lib.clock import Clock
 from shoal.manager.images.copies import specs_in_use
+from shoal.model.base import replace
 from shoal.model.objects import Node, SharedImage
 from shoal.store.apply import Change
 from shoal.store.store import Store
@@ -41,8 +42,9 @@ class InheritedTags:
         present = {node.id: node.description.images for node in self._store.view.nodes()}
         now_ns = self._clock.now_ns()
         for node_id in self._images_by_node.keys() - present.keys():
-            # a tag from a clock that ran ahead would come before every new image, until its time has come
-            self._waiting += (image for image in self._images_by_node[node_id] if image.tagged_at_ns <= now_ns)
+            for image in self._images_by_node[node_id]:
+                # a date from a clock that ran ahead would come before every new image
+                self._waiting.append(replace(image, tagged_at_ns=min(image.tagged_at_ns, now_ns)))
         self._images_by_node = present
 
     async def _drop_outdated(self) -> None:
@@ -58,8 +60,14 @@ class InheritedTags:
             if image.digest in own_digests:
                 await self._images.inherit_tag(image)
         # a tag that has found an heir must not come back after a user has removed it there
-        listed = tuple(known_images(self._store.view.nodes()))
-        self._waiting = [image for image in current if image.digest not in own_digests and image not in listed]
+        listed = {_without_date(image) for image in known_images(self._store.view.nodes())}
+        without_copy = (image for image in current if image.digest not in own_digests)
+        self._waiting = [image for image in without_copy if _without_date(image) not in listed]
+
+
+def _without_date(image: SharedImage) -> tuple[str, str, str]:
+    """Each heir limits a tag's date by its own clock."""
+    return image.repository, image.tag, image.digest
 
 
 def _changes_images(change: Change) -> bool:
