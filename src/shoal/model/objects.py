@@ -56,8 +56,7 @@ class SharedImage(Struct):
 
     `repository` includes the registry. `tag` is empty if the node has the image by digest only. `digest` is that of the
     manifest. `former_digest`: it had this in a registry, and has lost it on its way here. `is_of_deployment`: a stack's
-    build has given it the tag, so it reaches tasks only through a deployment. Without a tag, `tagged_at_ns` is when the
-    image was made.
+    build has given it the tag, so it reaches tasks only through a deployment.
     """
 
     repository: str

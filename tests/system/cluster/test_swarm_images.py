@@ -167,7 +167,7 @@ def test_a_deployment_says_that_a_pruned_tag_takes_it_to_an_older_image(tmp_path
         assert "older image" not in deploy("two")
         w1.docker("image", "prune", "--all", "--force")
         wait_for(lambda: not is_loaded("known-two"), "the worker's tags are gone")
-        assert "shop_web goes back to an older image" in deploy("one")
+        assert "shop_web probably goes back to an older image" in deploy("one")
         load(w1, "three")
         assert "older image" not in deploy("three")
 

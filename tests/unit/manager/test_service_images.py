@@ -5,6 +5,8 @@ from __future__ import annotations
 import pytest
 
 from shoal.core.images.shared import images_of
+from shoal.manager.control.renewals import older_image_warnings
+from shoal.manager.control.service_images import as_built, with_current_images
 from shoal.model.actions import PatchNode
 from shoal.model.base import replace
 from shoal.model.containers.spec import Driver, Mount, VolumeOptions
@@ -73,21 +75,21 @@ def test_other_changes_neither_replace_tasks_nor_mix_versions(change: Change) ->
     assert [task.id for task in swarm.running(id_)][:2] == before
 
 
-def listed(swarm: ReleasingSwarm, node_id: str, digest: str, tag: str, at_ns: int) -> None:
-    image = SharedImage(repository="docker.io/library/app", tag=tag, digest=digest, tagged_at_ns=at_ns)
+def listed(swarm: ReleasingSwarm, node_id: str, digest: str, tag: str, architecture: str = "") -> None:
+    image = SharedImage(
+        repository="docker.io/library/app", tag=tag, digest=digest, architecture=architecture, tagged_at_ns=swarm.now_ns
+    )
     swarm.apply(PatchNode(id=node_id, description=replace(swarm.node(node_id).description, images=(image,))))
+    swarm.pass_seconds(60)
 
 
-def with_lost_tag(name: str, *, claimed_delay_ns: int = 0) -> tuple[ReleasingSwarm, str]:
-    """A service runs TWO, which has lost its tag on n2, while ONE still has it on n1."""
+def with_lost_tag(name: str) -> tuple[ReleasingSwarm, str]:
+    """A service runs TWO, which has lost the tag `latest` on n2, while ONE still has it on n1."""
     swarm = ReleasingSwarm(2)
-    listed(swarm, "n1", ONE, "latest", swarm.now_ns)
-    swarm.pass_seconds(60)
-    made_at_ns = swarm.now_ns
-    listed(swarm, "n2", TWO, "latest", made_at_ns)
+    listed(swarm, "n1", ONE, "latest")
+    listed(swarm, "n2", TWO, "latest")
     id_ = swarm.launch(service_spec("web", 2, name))
-    listed(swarm, "n2", TWO, "", made_at_ns + claimed_delay_ns)
-    swarm.pass_seconds(60)
+    listed(swarm, "n2", TWO, "v2")
     return swarm, id_
 
 
@@ -107,14 +109,50 @@ def test_an_update_warns_if_a_lost_tag_takes_it_to_an_older_image(name: str, cha
     assert "goes back to an older image" in warning
     assert "app:latest" in warning
     assert digests(swarm, id_) == {ONE}
+    listed(swarm, "n2", TWO, "latest")
+    assert not swarm.send(id_, forced)
+    assert digests(swarm, id_) == {TWO}
 
 
-@pytest.mark.parametrize("claimed_delay_ns", [0, 10**18])
-def test_an_older_image_that_was_tagged_again_is_no_surprise(claimed_delay_ns: int) -> None:
-    swarm, id_ = with_lost_tag("app:latest", claimed_delay_ns=claimed_delay_ns)
-    listed(swarm, "n1", ONE, "latest", swarm.now_ns)
+def test_an_older_image_that_was_tagged_again_is_no_surprise() -> None:
+    swarm, id_ = with_lost_tag("app:latest")
+    listed(swarm, "n1", ONE, "latest")
     assert not swarm.send(id_, forced)
     assert digests(swarm, id_) == {ONE}
+
+
+def test_a_service_that_has_named_no_tag_gets_no_warning() -> None:
+    swarm, id_ = with_lost_tag(f"app@{TWO}")
+    assert not swarm.send(id_, container(image="app:latest"))
+
+
+def test_the_plan_of_a_deployment_that_will_build_its_image_has_no_warning() -> None:
+    swarm, id_ = with_lost_tag("app:latest")
+    service = swarm.view.service(id_)
+    spec = with_current_images(swarm.view, service.spec, "")
+    assert older_image_warnings(swarm.view, service, spec)
+    assert not older_image_warnings(swarm.view, service, as_built(spec, is_its_build=True))
+
+
+def test_an_image_that_was_rolled_back_is_not_older() -> None:
+    swarm, id_ = rebuilt("app:latest")
+    swarm.pass_seconds(60)
+    swarm.send(id_, forced)
+    swarm.pass_seconds(60)
+    swarm.go_back(id_)
+    assert not swarm.send(id_, container(image=f"app:latest@{TWO}"))
+    assert digests(swarm, id_) == {TWO}
+
+
+def test_an_image_for_a_further_platform_is_not_older() -> None:
+    swarm = ReleasingSwarm(2)
+    listed(swarm, "n2", ONE, "latest", architecture="arm64")
+    arm_node = swarm.node("n2").description
+    listed(swarm, "n2", TWO, "latest")
+    id_ = swarm.launch(service_spec("web", 2, "app:latest"))
+    swarm.apply(PatchNode(id="n1", description=replace(swarm.node("n1").description, images=arm_node.images)))
+    assert not swarm.send(id_, forced)
+    assert {image.digest for image in images_of(swarm.view.service(id_).spec)} == {ONE, TWO}
 
 
 def test_every_run_of_a_job_takes_the_current_image() -> None:

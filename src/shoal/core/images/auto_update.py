@@ -5,7 +5,7 @@ from __future__ import annotations
 import zlib
 from collections.abc import Iterable, Mapping
 
-from shoal.core.images.shared import digest_of, find_images, images_of
+from shoal.core.images.shared import chosen_since_ns, digest_of, find_images, images_of
 from shoal.core.orchestrate.phase import is_halted, is_rollback, is_under_way
 from shoal.core.services import cron
 from shoal.core.services.data_sources import runs_once
@@ -166,7 +166,7 @@ def own_digest(service: Service, revisions: Iterable[Revision], known: Iterable[
     """
     chosen = images_of(service.spec)
     found = find_images(known, tag_of(service.spec))
-    since_ns = min((each.meta.created_at_ns for each in revisions if images_of(each.spec) == chosen), default=0)
+    since_ns = chosen_since_ns(service.spec, revisions)
     is_other = {each.digest for each in found} != {each.digest for each in chosen}
     is_newer = is_other and any(each.tagged_at_ns > since_ns for each in found)
     return digest_of(found) if is_newer else digest_in(service.spec)

@@ -18,7 +18,7 @@ from shoal.model.containers.project_files import (
     sent_files,
 )
 from shoal.model.containers.spec import PlatformImage
-from shoal.model.objects import Node, SharedImage
+from shoal.model.objects import Node, Revision, SharedImage
 from shoal.model.specs import ServiceSpec
 from shoal.model.states import NodeState, ShutdownStage
 
@@ -94,6 +94,12 @@ def images_of(spec: ServiceSpec) -> tuple[PlatformImage, ...]:
     return container.pull_options.images if container is not None and container.pull_options is not None else ()
 
 
+def chosen_since_ns(spec: ServiceSpec, revisions: Iterable[Revision]) -> int:
+    """Return when a service first got the images of `spec`, as far as its revisions go back, or 0."""
+    chosen = images_of(spec)
+    return min((each.meta.created_at_ns for each in revisions if images_of(each.spec) == chosen), default=0)
+
+
 def can_send_images(node: Node) -> bool:
     """Whether a node is ready, or still waits for its tasks' replacements before its host shuts down."""
     return node.status.state == NodeState.READY or shutdown_stage(node) == ShutdownStage.HANDING_OVER
@@ -133,11 +139,6 @@ def is_outdated(image: SharedImage, known: Iterable[SharedImage]) -> bool:
     """Whether another image for the same platform got an image's tag later."""
     current = find_images((image, *known), f"{image.repository}:{image.tag}")
     return all(each.digest != image.digest for each in current)
-
-
-def made_at_ns(known: Iterable[SharedImage], digests: Container[str]) -> int:
-    """Return when the newest of some images was made, or 0. Only nodes that have an image without a tag list that."""
-    return max((image.tagged_at_ns for image in known if image.digest in digests and not image.tag), default=0)
 
 
 def tags_to_inherit(left: Sequence[SharedImage], nodes: Iterable[Node], needed: Container[str]) -> list[SharedImage]:

@@ -8,12 +8,19 @@ deployment, nor what an undo or a rollback has withdrawn.
 from __future__ import annotations
 
 from shoal.core.images.pins import pins_of, with_pins
-from shoal.core.images.shared import images_of, known_images, made_at_ns
+from shoal.core.images.shared import chosen_since_ns, images_of
 from shoal.core.orchestrate.comparison import replaces_all_tasks
 from shoal.core.orchestrate.phase import awaits_promotion, is_halted
 from shoal.core.services.defaults import is_job
 from shoal.language.image_reference import parse_reference
-from shoal.manager.control.service_images import as_built, has_same_image, is_built, tagged_images, with_renewed_images
+from shoal.manager.control.service_images import (
+    as_built,
+    has_same_image,
+    is_built,
+    names_only_a_digest,
+    tagged_images,
+    with_renewed_images,
+)
 from shoal.manager.control.service_payloads import current_versions, outdated_uses, versions_of, with_versions
 from shoal.model.objects import Service, SharedImage
 from shoal.model.specs import ServiceSpec
@@ -89,23 +96,24 @@ def unreached_build(view: View, spec: ServiceSpec) -> str:
 
 
 def older_image_warnings(view: View, service: Service, spec: ServiceSpec) -> list[str]:
-    """Return a warning if an update follows its tag back to an older image, because the newer one has lost that tag.
+    """Return a warning if an update follows its tag to an image that had it before the service got its present one.
 
-    Whoever wants an earlier image gives it the tag again, so such a tag is newer than the image that it replaces.
+    That happens when the present image has lost the tag. Whoever wants an earlier image gives it the tag again.
     """
-    before = {image.digest for image in images_of(service.spec)}
-    after = {image.digest for image in images_of(spec)}
-    if after <= before:
+    before = {image.platform: image.digest for image in images_of(service.spec)}
+    # the first image for a further platform replaces nothing
+    replacements = {image.digest for image in images_of(spec) if before.get(image.platform) not in (None, image.digest)}
+    if not replacements or is_built(spec) or names_only_a_digest(service.spec):
         return []
-    # an image may claim any date, but it was there when the service got it
-    made_ns = min(made_at_ns(known_images(view.nodes()), before - after), service.meta.updated_at_ns)
-    followed = [image for image in tagged_images(view, service.spec) if image.digest in after - before]
-    older = [image for image in followed if image.tagged_at_ns < made_ns]
+    since_ns = chosen_since_ns(service.spec, view.revisions_of(service.id))
+    followed = [image for image in tagged_images(view, service.spec) if image.digest in replacements]
+    older = [image for image in followed if image.tagged_at_ns < since_ns]
     if not older:
         return []
     warning = (
-        f"service {spec.name} goes back to an older image, because the one that it runs has lost the tag "
-        f"{_familiar_tag(older[0])}; to get the newer image, build or load it again and repeat this command"
+        f"service {spec.name} probably goes back to an older image, which had the tag {_familiar_tag(older[0])} before "
+        f"the service got its present one; if the newer image has lost that tag, build or load it again, and run "
+        f"`shoal service update --force {spec.name}`"
     )
     return [warning]
 

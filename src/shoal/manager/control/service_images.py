@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from shoal.core.images.pins import images_that_ran, pins_of, with_pins
 from shoal.core.images.shared import as_chosen, digest_of, find_images, images_of, known_images
-from shoal.language.image_reference import has_registry
+from shoal.language.image_reference import has_registry, parse_reference
 from shoal.language.registry_auth import auth_for_image, registry_of
 from shoal.language.stack_labels import IMAGE_LABEL
 from shoal.model.base import replace
@@ -51,6 +51,11 @@ def with_renewed_images(view: View, spec: ServiceSpec, before: ServiceSpec) -> S
 def tagged_images(view: View, spec: ServiceSpec) -> tuple[SharedImage, ...]:
     """Return the swarm's own images that the tag in a spec means now, whichever digest follows it there."""
     return find_images(known_images(view.find(Node)), _name(spec).partition("@")[0])
+
+
+def names_only_a_digest(spec: ServiceSpec) -> bool:
+    reference = parse_reference(_name(spec))
+    return bool(reference.digest) and not reference.tag
 
 
 def has_same_image(one: ServiceSpec, other: ServiceSpec) -> bool:
