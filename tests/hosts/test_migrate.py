@@ -47,6 +47,11 @@ for each in $(docker ps -q); do
   docker inspect -f '{{.Name}} {{json .NetworkSettings.Networks}}' $each; docker logs --tail 20 $each
 done; true
 """
+# A dockerd that is killed while it sets up an overlay leaves the device on the host. Until somebody deletes that, no
+# task can join the network: https://github.com/moby/libnetwork/issues/1765
+DELETE_LEFT_VXLANS = """
+for device in $(ls /sys/class/net | grep ^vx-); do ip link delete $device; done
+"""
 SWITCH, BACK = ("switch", "-f", *PATIENTLY), ("back", *PATIENTLY)
 MOVED = "moved the volumes"
 Pair = tuple[Machine, Machine, Laptop]
@@ -131,6 +136,8 @@ def test_a_move_ends_without_the_laptop_although_daemons_are_killed_after_each_s
     one, two, laptop = pair
     # systemd restarts it, but not this often
     kill = f"systemctl reset-failed {unit}; systemctl start {unit}; systemctl kill --kill-whom main -s KILL {unit}"
+    if unit == "docker":
+        kill += DELETE_LEFT_VXLANS
     with ledger(one, two) as acknowledged:
         for words in (SWITCH, BACK):
             passed = []
