@@ -405,6 +405,24 @@ def test_a_group_that_docker_cannot_run_any_more_ends_up_in_shoal_as_it_was(host
     check_ledger(hosts, asked)
 
 
+def test_a_service_that_was_down_when_it_left_stays_in_shoal_if_docker_still_cannot_run_it(hosts: Hosts) -> None:
+    one, two = hosts["p1"], hosts["p2"]
+    start_ledger(hosts)
+    one.run("docker node update --availability pause p1")
+    two.run("docker tag busybox good; tar -cT /dev/null | docker import - busybox; docker kill $(docker ps -q)")
+    wait_in_docker(hosts, "ledger", "0/1")
+    # from the laptop, the switch would copy the broken image to Shoal
+    one.run("shoal migrate switch --here ledger", json.dumps({"timeout_seconds": 60}).encode())
+    one.run("docker node update --availability active p1")
+    with customer(hosts, "GET", "http://10.99.0.2:8082/cgi-bin/add?{}") as asked:
+        wait_for(lambda: one.client.get("/tasks")[-1]["Status"]["State"] == "running", "it runs in Shoal", 60)
+        assert "runs in Shoal again" in migrate(hosts, "back", "--timeout", "15s", "ledger", fails=True)
+        assert one.run("curl -sS -m 30 10.99.0.2:8082/cgi-bin/add?0") == "ok"
+        two.run("docker tag good busybox")
+        migrate(hosts, "back", "ledger")
+    check_ledger(hosts, asked)
+
+
 def test_a_switch_ends_without_the_laptop_and_returns_if_it_fails(hosts: Hosts) -> None:
     start_ledger(hosts)
     with customer(hosts, "GET", "http://10.99.0.2:8082/cgi-bin/add?{}") as asked:

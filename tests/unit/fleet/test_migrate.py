@@ -203,6 +203,15 @@ def test_a_slot_returns_to_where_its_data_is_by_now() -> None:
     assert with_later_place(member("db", volume("data"), on="ab"), place("c")).tied_slots == {1: "c"}
 
 
+@pytest.mark.parametrize("mode", ["Replicated", "Global"])
+@pytest.mark.parametrize(
+    ("in_docker", "in_shoal", "expected"), [(0, 0, 0), (0, 1, 1), (0, 2, 1), (1, 2, 1), (2, 1, 2), (2, 0, 2)]
+)
+def test_a_service_that_has_run_in_either_swarm_must_run_after_its_return(mode, in_docker, in_shoal, expected) -> None:
+    left = Member(id="web", spec=spec("web", mode=mode), place=Place(node_ids=("a", "b"), running_count=in_docker))
+    assert with_later_place(left, Place(node_ids=("a", "b"), running_count=in_shoal)).expected_count == expected
+
+
 @pytest.mark.parametrize(
     ("on", "text"), [("", ""), ("aaa", ""), ("cab", ""), ("a a", "number them anew"), ("aba", "each on another")]
 )

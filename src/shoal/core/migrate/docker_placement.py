@@ -21,12 +21,17 @@ class PlacementStep(Struct):
 
 
 def with_later_place(member: Member, place: Place) -> Member:
-    """Return a service whose tasks, and so its volumes, may have moved in Shoal. Slots that were dropped stay put."""
+    """Return a service whose tasks, and so its volumes, may have moved in Shoal. Slots that were dropped stay put.
+
+    A service that runs in Shoal must run in Docker too, even if it was down when it left. One task is enough then,
+    since Docker may never have had room for more.
+    """
     if not place.node_ids:
         return member
     slots = member.place.slots | place.slots if _has_data_by_slot(member) else place.slots
     node_ids = tuple(sorted({*place.node_ids, *slots.values()}))
-    return replace(member, place=replace(member.place, node_ids=node_ids, slots=slots))
+    running_count = member.place.running_count or min(place.running_count, 1)
+    return replace(member, place=Place(node_ids=node_ids, running_count=running_count, slots=slots))
 
 
 def reason_not_to_return(member: Member) -> str:
