@@ -81,8 +81,8 @@ class Member(Struct):
 
     @property
     def expected_count(self) -> int:
-        """How many of its tasks have to run after a move: no more than did before."""
-        count = self.place.running_count
+        """How many of its tasks have to run after a move: no more than did before, and no scheduled run."""
+        count = 0 if CRON_ENABLE.of(self.spec["Labels"]) else self.place.running_count
         return min(self.replicas, count) if "Replicated" in self.spec["Mode"] else count
 
     @property
