@@ -177,7 +177,12 @@ class Switch:
             self._each_node("both engines", self._engines)
             self._gate("Held")
             self._adopt(awaits_start=True)
-            self._take_over()
+            try:
+                self._take_over()
+            except ShoalError:
+                # those of its services that do run must be reached
+                self._gate("")
+                raise
             self._record(journal.SWITCHED)
             raise ShoalError(f"{error.message}\nThe group runs in Shoal again.") from error
 
