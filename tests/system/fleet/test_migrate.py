@@ -418,8 +418,11 @@ def test_a_service_that_was_down_when_it_left_stays_in_shoal_if_docker_still_can
         wait_for(lambda: one.client.get("/tasks")[-1]["Status"]["State"] == "running", "it runs in Shoal", 60)
         assert "runs in Shoal again" in migrate(hosts, "back", "--timeout", "15s", "ledger", fails=True)
         assert one.run("curl -sS -m 30 10.99.0.2:8082/cgi-bin/add?0") == "ok"
+        # it may return once it is stopped on purpose
+        one.run("docker node update --availability pause p1; shoal service scale ledger=0")
+        migrate(hosts, "back", "--timeout", "15s", "ledger")
         two.run("docker tag good busybox")
-        migrate(hosts, "back", "ledger")
+        wait_in_docker(hosts, "ledger", "1/1")
     check_ledger(hosts, asked)
 
 

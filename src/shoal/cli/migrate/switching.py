@@ -26,6 +26,7 @@ from shoal.model.base import Struct, replace
 HELD_DRAIN_SECONDS, OVERLAP_DRAIN_SECONDS = 0.5, 5.0
 NANOSECONDS = 1e9
 DEFAULT_GRACE_NS = 10_000_000_000
+RETURN_REMEDY = "Mend the service in Docker with docker service update --detach, and try again."
 
 Result = TypeVar("Result")
 
@@ -63,6 +64,7 @@ class Switch:
         self._stops_first = self._order.stops_first or (entry is not None and entry.stops_first)
         self._may_run_twice = not self._stops_first and not reason_to_stop_first(self._group)
         self._is_parked = any(member.is_parked for member in self._group.members)
+        self._counts_in_docker = {member.name: member.place.running_count for member in self._group.members}
 
     def forward(self) -> None:
         """Move the group to Shoal. If that fails, it returns to Docker. Raises ShoalError."""
@@ -158,8 +160,8 @@ class Switch:
                 self._stop_docker()
             finally:
                 self._gate("")
-            self._record(journal.SWITCHED)
-            raise ShoalError(f"{error.message}\nThe group still runs in Shoal.") from error
+            self._record_failed_return()
+            raise ShoalError(f"{error.message}\nThe group still runs in Shoal. {RETURN_REMEDY}") from error
         # Docker's nodes learn of tasks by gossip, and don't tell when their mesh leads to them
         self._drain(OVERLAP_DRAIN_SECONDS)
         self._gate("Withheld")
@@ -183,8 +185,8 @@ class Switch:
                 # those of its services that do run must be reached
                 self._gate("")
                 raise
-            self._record(journal.SWITCHED)
-            raise ShoalError(f"{error.message}\nThe group runs in Shoal again.") from error
+            self._record_failed_return()
+            raise ShoalError(f"{error.message}\nThe group runs in Shoal again. {RETURN_REMEDY}") from error
 
     def _back_with_pause(self) -> None:
         self._gate("Held" if self._is_parked else "Withheld")
@@ -217,6 +219,15 @@ class Switch:
         self._persist(
             "Docker's journal", lambda: journal.write_entry(self._docker, self._group, state, self._stops_first)
         )
+
+    def _record_failed_return(self) -> None:
+        """Forget which services ran only in Shoal: by the next try, they may have been stopped on purpose."""
+        members = tuple(
+            replace(member, place=replace(member.place, running_count=self._counts_in_docker[member.name]))
+            for member in self._group.members
+        )
+        self._group = replace(self._group, members=members)
+        self._record(journal.SWITCHED)
 
     def _gate(self, state: str) -> None:
         gates = {state: self._group.ports} if state else {}
