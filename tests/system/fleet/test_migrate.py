@@ -426,6 +426,26 @@ def test_a_service_that_was_down_when_it_left_stays_in_shoal_if_docker_still_can
     check_ledger(hosts, asked)
 
 
+@pytest.mark.parametrize("mount", ["", "--mount src=site,dst=/data"], ids=["stateless", "with_data"])
+def test_a_service_that_keeps_crashing_in_the_other_swarm_stays_where_it_works(hosts: Hosts, mount: str) -> None:
+    one = hosts["p1"]
+    script = """grep -q overlay2 /proc/self/mountinfo && engine=docker || engine=shoal
+    [ $CRASH = $engine ] || exec httpd -f -h /www; sleep 1; exit 1"""
+    flags = f"--name site {mount} -e CRASH=shoal --constraint node.role==worker -p mode=host,published=8082,target=80"
+    one.run(f'{CREATE} {flags} --restart-delay 1s busybox sh -c "$(cat)"', script.encode())
+    wait_in_docker(hosts, "site", "1/1")
+    migrate(hosts, "prepare", *hosts.package())
+    visit = "curl -sS -m 30 --retry 10 --retry-connrefused 10.99.0.2:8082"
+    assert "runs in Docker again" in migrate(hosts, "switch", "-f", "--timeout", "15s", "site", fails=True)
+    assert one.run(visit) == "hello\n"
+    one.run("docker service update -q --env-add CRASH=never site")
+    migrate(hosts, "switch", "-f", "site")
+    one.run("docker service update --detach --env-add CRASH=docker site")
+    assert "keep running in Docker" in migrate(hosts, "back", "--timeout", "15s", "site", fails=True)
+    assert "Group site: in Shoal" in migrate(hosts, "status")
+    assert one.run(visit) == "hello\n"
+
+
 def test_a_switch_ends_without_the_laptop_and_returns_if_it_fails(hosts: Hosts) -> None:
     start_ledger(hosts)
     with customer(hosts, "GET", "http://10.99.0.2:8082/cgi-bin/add?{}") as asked:

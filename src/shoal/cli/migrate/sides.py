@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable, Collection, Mapping
 from functools import partial
 
@@ -50,9 +51,9 @@ class DockerSide:
         """Remove the last traces of parking."""
         self._api.change(f"/services/{member.id}", lambda spec: unparked(spec)[0])
 
-    def wait_until_running(self, member: Member) -> None:
-        """Wait until as many tasks are healthy as were before."""
-        _wait_until_running(member, partial(self._tasks, member), "Docker", self._timeout_seconds)
+    def wait_until_running(self, member: Member, stable_seconds: float = 0.0) -> None:
+        """Wait until as many tasks are healthy as were before, and have stayed so for `stable_seconds`."""
+        _wait_until_running(member, partial(self._tasks, member), "Docker", self._timeout_seconds, stable_seconds)
 
     def _tasks(self, member: Member) -> list[Json]:
         return list(self._api.get("/tasks", {"filters": {"service": [member.id]}}))
@@ -104,10 +105,10 @@ class ShoalSide:
         """Let its tasks start."""
         self._api.post(f"/shoal/services/{self._id_of(member)}/start")
 
-    def wait_until_running(self, member: Member) -> None:
-        """Wait until as many tasks are healthy as were before."""
+    def wait_until_running(self, member: Member, stable_seconds: float = 0.0) -> None:
+        """Wait until as many tasks are healthy as were before, and have stayed so for `stable_seconds`."""
         member = self._remembered.get(member.name, member)
-        _wait_until_running(member, partial(self._tasks, member), "Shoal", self._timeout_seconds)
+        _wait_until_running(member, partial(self._tasks, member), "Shoal", self._timeout_seconds, stable_seconds)
 
     def place_of(self, member: Member) -> Place:
         """Return where its tasks are now."""
@@ -139,16 +140,25 @@ def _wanted_slots(tasks: list[Json]) -> dict[int, str]:
     return {task.get("Slot", 0): task.get("NodeID", "") for task in wanted}
 
 
-def _wait_until_running(member: Member, tasks_of: Callable[[], list[Json]], engine: str, seconds: float) -> None:
+def _wait_until_running(
+    member: Member, tasks_of: Callable[[], list[Json]], engine: str, seconds: float, stable_seconds: float
+) -> None:
     errors: set[str] = set()
+    # by task id, on this host's clock
+    first_seen_running: dict[str, float] = {}
 
     def runs() -> bool:
         tasks = tasks_of()
         errors.clear()
         errors.update(task["Status"]["Err"] for task in tasks if task["Status"].get("Err"))
-        return place_of(tasks).running_count >= member.expected_count
+        now = time.monotonic()
+        running_ids = [task["ID"] for task in tasks if place_of([task]).running_count]
+        ages = [now - first_seen_running.setdefault(task_id, now) for task_id in running_ids]
+        return sum(age >= stable_seconds for age in ages) >= member.expected_count
 
+    verb = "keep running" if stable_seconds else "run"
+    what = f"{member.expected_count} tasks of {member.name} to {verb} in {engine}"
     try:
-        wait_for(runs, f"{member.expected_count} tasks of {member.name} to run in {engine}", seconds)
+        wait_for(runs, what, seconds + stable_seconds)
     except ShoalError as error:
         raise ShoalError("; ".join([error.message, *sorted(errors)])) from error

@@ -24,6 +24,8 @@ from shoal.model.base import Struct, replace
 
 # how long open connections may go on: while new ones wait, and while both swarms run
 HELD_DRAIN_SECONDS, OVERLAP_DRAIN_SECONDS = 0.5, 5.0
+# Without a health check, a task counts as running until it crashes. This is Docker's default for `monitor`.
+STABLE_SECONDS = 5.0
 NANOSECONDS = 1e9
 DEFAULT_GRACE_NS = 10_000_000_000
 RETURN_REMEDY = "Mend the service in Docker with docker service update --detach, and try again."
@@ -97,6 +99,7 @@ class Switch:
             self._gate("Withheld")
         self._adopt(awaits_start=False)
         self._start_shoal()
+        self._wait_until_stable(self._ours)
         self._gate("")
         self._drain(OVERLAP_DRAIN_SECONDS)
         self._stop_docker()
@@ -114,6 +117,7 @@ class Switch:
             self._report("prepared Shoal's tasks")
             self._gate("Held")
         self._take_over()
+        self._wait_until_stable(self._ours)
 
     def _take_over(self) -> None:
         """Replace Docker's tasks by Shoal's, whose services await their start behind held ports."""
@@ -155,6 +159,7 @@ class Switch:
         self._gate("Shared")
         try:
             self._start_docker()
+            self._wait_until_stable(self._theirs)
         except ShoalError as error:
             try:
                 self._stop_docker()
@@ -174,6 +179,7 @@ class Switch:
         self._each_member("Shoal's service", self._ours.remember, self._group.members)
         try:
             self._back_with_pause()
+            self._wait_until_stable(self._theirs)
         except ShoalError as error:
             self._report(f"failed: {error.message}")
             self._each_node("both engines", self._engines)
@@ -258,6 +264,10 @@ class Switch:
         )
         on_each(self._theirs.wait_until_running, self._group.lasting)
         self._report("Docker's tasks run")
+
+    def _wait_until_stable(self, side: DockerSide | ShoalSide) -> None:
+        """Tell tasks that work from those that crash again and again. No port may be held meanwhile."""
+        on_each(lambda member: side.wait_until_running(member, STABLE_SECONDS), self._group.lasting)
 
     def _stop_docker(self) -> None:
         self._each_member("Docker's service", self._theirs.park, self._group.lasting)
