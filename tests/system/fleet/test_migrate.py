@@ -390,6 +390,28 @@ def test_what_would_fail_in_either_direction_is_refused_while_the_group_still_ru
     assert two.run("shoal ps -q") == task
 
 
+def test_a_return_does_not_end_a_job_or_a_service_that_only_shoal_has_started(hosts: Hosts) -> None:
+    one = hosts["p1"]
+    stack = "--label com.docker.stack.namespace=shop"
+    one.run(f"{CREATE} {stack} --name site --replicas 0 busybox sleep 9999")
+    one.run(f"{CREATE} {stack} --name import --mode replicated-job busybox true")
+    wait_in_docker(hosts, "import", "0/1 (1/1 completed)")
+    migrate(hosts, "prepare", *hosts.package())
+    migrate(hosts, "switch", "-f", "shop")
+    one.run("shoal service scale site=1; shoal service update --detach --args 'sleep 9999' import")
+
+    def states() -> list[str]:
+        return [task["Status"]["State"] for task in one.client.get("/tasks")]
+
+    wait_for(lambda: states().count("running") == 2, "both run in Shoal", 60)
+    said = migrate(hosts, "back", "shop", fails=True)
+    assert all(text in said for text in ("the job import is running", "site had no replicas in Docker"))
+    assert states().count("running") == 2
+    one.run("shoal service scale site=0; shoal service rm import")
+    wait_for(lambda: not any(host.run("shoal ps -q") for host in hosts.hosts.values()), "both have stopped", 60)
+    migrate(hosts, "back", "shop")
+
+
 def test_a_group_that_docker_cannot_run_any_more_ends_up_in_shoal_as_it_was(hosts: Hosts) -> None:
     start_ledger(hosts)
     with customer(hosts, "GET", "http://10.99.0.2:8082/cgi-bin/add?{}") as asked:

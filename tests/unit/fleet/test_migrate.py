@@ -25,6 +25,7 @@ from shoal.core.migrate.obstacles import (
     find_obstacles,
     find_obstacles_back,
     find_obstacles_to_finish,
+    find_work_that_a_return_ends,
 )
 from shoal.core.migrate.parking import NOWHERE, PARKED, parked, resumed, unparked
 from shoal.core.migrate.translation import (
@@ -348,6 +349,25 @@ ENDED = {**container("", "data"), "State": "exited"}
 def test_obstacles_on_the_way_back(changes: dict, staying: list, texts: list) -> None:
     found = find_obstacles_back(group(DB), [replace(MOVED, **changes)], staying)
     assert all(text in obstacle for text, obstacle in zip(texts, found, strict=True))
+
+
+@pytest.mark.parametrize(
+    ("more", "text"),
+    [
+        ({"mode": "ReplicatedJob"}, "wait until it has ended"),
+        ({"replicas": 0}, "scale it to 0 in Shoal"),
+        ({"replicas": 0, "labels": {"swarm.cronjob.enable": "true"}}, ""),
+        ({"mode": "Global"}, ""),
+        ({}, ""),
+    ],
+)
+def test_a_return_is_refused_while_shoal_runs_what_docker_would_not_start(more: dict, text: str) -> None:
+    def found(*containers: dict) -> list[str]:
+        hosts = [replace(HOST, shoal_containers=containers)]
+        return list(find_work_that_a_return_ends(group(member("app", **more)), hosts))
+
+    assert [text in each for each in found(container("app"))] == [True] * bool(text)
+    assert not found(container("other"), *({**container("app"), "State": state} for state in ("exited", "created")))
 
 
 def test_dockers_swarm_only_ends_when_nothing_depends_on_it() -> None:

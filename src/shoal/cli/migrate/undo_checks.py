@@ -10,7 +10,7 @@ from shoal.cli.migrate.preparing import pull_image
 from shoal.cli.migrate.swarms import Swarms
 from shoal.core.migrate.docker_placement import with_later_place
 from shoal.core.migrate.inventory import Group, Member, belong_together
-from shoal.core.migrate.obstacles import find_obstacles_back
+from shoal.core.migrate.obstacles import find_obstacles_back, find_work_that_a_return_ends
 from shoal.model.base import replace
 
 
@@ -31,7 +31,9 @@ def prepare_return(swarms: Swarms, group: Group) -> None:
         for each in staying
         if each.name in entry.places
     ]
-    refuse([*swarms.node_obstacles(), *removed, *find_obstacles_back(group, swarms.hosts(), staying)])
+    hosts = swarms.hosts()
+    ended = find_work_that_a_return_ends(group, hosts)
+    refuse([*swarms.node_obstacles(), *removed, *ended, *find_obstacles_back(group, hosts, staying)])
     refuse([text for member in group.lasting if member.expected_count for text in _restore_image(swarms, member)])
     for other in staying:
         if any(belong_together(other, member) for member in members):

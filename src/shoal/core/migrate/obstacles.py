@@ -16,6 +16,7 @@ from shoal.core.migrate.inventory import (
     uses_volume,
     volumes_to_move,
 )
+from shoal.core.settings.service import CRON_ENABLE
 from shoal.language.host_paths import is_within
 from shoal.lib.json_types import Json
 from shoal.model.base import Struct
@@ -146,6 +147,18 @@ def find_obstacles_back(group: Group, hosts: Sequence[DockerHost], staying: Sequ
                 others = (each for each in containers if service_of(each) not in services)
                 users += (f"{engine}'s container {each['Id'][:12]}" for each in others if _has_volume(each, name))
             yield from (f"{host.name}: {user} must be removed first, since it uses the volume {name}" for user in users)
+
+
+def find_work_that_a_return_ends(group: Group, hosts: Sequence[DockerHost]) -> Iterator[str]:
+    """Yield the services that run in Shoal, and that Docker wouldn't even try to start."""
+    containers = (each for host in hosts for each in host.shoal_containers)
+    running = {service_of(each) for each in containers if each["State"] not in (*ENDED_STATES, UNSTARTED_STATE)}
+    for member in (each for each in group.members if each.name in running):
+        is_scaled_to_zero = "Replicated" in member.spec["Mode"] and not member.replicas
+        if member.is_job:
+            yield f"the job {member.name} is running: wait until it has ended"
+        elif is_scaled_to_zero and not CRON_ENABLE.of(member.spec["Labels"]):
+            yield f"{member.name} had no replicas in Docker: scale it to 0 in Shoal, and up in Docker after the return"
 
 
 def _has_volume(container: Json, name: str) -> bool:
