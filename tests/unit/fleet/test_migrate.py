@@ -216,6 +216,8 @@ def test_a_service_that_has_run_in_either_swarm_must_run_after_its_return(mode, 
 @pytest.mark.parametrize(("in_docker", "in_shoal"), [("a", ""), ("", "a")])
 def test_no_move_waits_for_a_scheduled_run(in_docker: str, in_shoal: str) -> None:
     report = member("report", on=in_docker, labels={"swarm.cronjob.enable": "true"})
+    assert with_later_place(report, place(in_shoal)).expected_count == 1, "a server that the schedule restarts"
+    report.spec["TaskTemplate"]["RestartPolicy"] = {"Condition": "none"}
     assert with_later_place(report, place(in_shoal)).expected_count == 0
 
 

@@ -80,9 +80,16 @@ class Member(Struct):
         return int(self.spec["Mode"].get("Replicated", {}).get("Replicas", 0))
 
     @property
+    def always_restarts(self) -> bool:
+        """Whether even a task that has ended well is replaced."""
+        return bool((self.spec["TaskTemplate"].get("RestartPolicy") or {}).get("Condition", "any") == "any")
+
+    @property
     def expected_count(self) -> int:
         """How many of its tasks have to run after a move: no more than did before, and no scheduled run."""
-        count = 0 if CRON_ENABLE.of(self.spec["Labels"]) else self.place.running_count
+        # a schedule may also restart a server every night
+        runs_only_when_due = CRON_ENABLE.of(self.spec["Labels"]) and not self.always_restarts
+        count = 0 if runs_only_when_due else self.place.running_count
         return min(self.replicas, count) if "Replicated" in self.spec["Mode"] else count
 
     @property
