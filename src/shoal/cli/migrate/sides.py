@@ -154,7 +154,9 @@ def _wait_until_running(
         now = time.monotonic()
         running_ids = [task["ID"] for task in tasks if place_of([task]).running_count]
         ages = [now - first_seen_running.setdefault(task_id, now) for task_id in running_ids]
-        return sum(age >= stable_seconds for age in ages) >= member.expected_count
+        stable_count = sum(age >= stable_seconds for age in ages)
+        done_count = 0 if member.always_restarts else sum(task["Status"]["State"] == "complete" for task in tasks)
+        return stable_count + done_count >= member.expected_count
 
     verb = "keep running" if stable_seconds else "run"
     what = f"{member.expected_count} tasks of {member.name} to {verb} in {engine}"
