@@ -159,7 +159,9 @@ class Switch:
         self._gate("Shared")
         try:
             self._start_docker()
-            self._wait_until_stable(self._theirs)
+            # after a failed switch, Shoal is no place to stay
+            if self._state != journal.SWITCHING:
+                self._wait_until_stable(self._theirs)
         except ShoalError as error:
             try:
                 self._stop_docker()
@@ -266,7 +268,7 @@ class Switch:
         self._report("Docker's tasks run")
 
     def _wait_until_stable(self, side: DockerSide | ShoalSide) -> None:
-        """Tell tasks that work from those that crash again and again. No port may be held meanwhile."""
+        """Tell tasks that work from those that crash again and again. One of the swarms must serve meanwhile."""
         on_each(lambda member: side.wait_until_running(member, STABLE_SECONDS), self._group.lasting)
 
     def _stop_docker(self) -> None:
