@@ -185,14 +185,14 @@ class Switch:
         except ShoalError as error:
             self._report(f"failed: {error.message}")
             self._each_node("both engines", self._engines)
-            self._gate("Held")
-            self._adopt(awaits_start=True)
             try:
+                self._gate("Held")
+                self._adopt(awaits_start=True)
                 self._take_over()
-            except ShoalError:
+            except ShoalError as second:
                 # those of its services that do run must be reached
                 self._gate("")
-                raise
+                raise ShoalError(f"{second.message}\nThe group may be down: run switch or back again.") from second
             self._record_failed_return()
             raise ShoalError(f"{error.message}\nThe group runs in Shoal again. {RETURN_REMEDY}") from error
 
