@@ -28,7 +28,10 @@ HELD_DRAIN_SECONDS, OVERLAP_DRAIN_SECONDS = 0.5, 5.0
 STABLE_SECONDS = 5.0
 NANOSECONDS = 1e9
 DEFAULT_GRACE_NS = 10_000_000_000
-RETURN_REMEDY = "Mend the service in Docker with docker service update --detach, and try again."
+RETURN_REMEDY = (
+    "Mend the service with docker service update --detach, and try again. Its placement, replicas and ports can only "
+    "change after the return: scale it to 0 in Shoal first."
+)
 
 Result = TypeVar("Result")
 

@@ -156,7 +156,7 @@ def find_work_that_a_return_ends(group: Group, hosts: Sequence[DockerHost]) -> I
     for member in (each for each in group.members if each.name in running):
         is_scaled_to_zero = "Replicated" in member.spec["Mode"] and not member.replicas
         if member.is_job:
-            yield f"the job {member.name} is running: wait until it has ended"
+            yield f"the job {member.name} is running: wait until it has ended, or remove it from Shoal"
         elif is_scaled_to_zero and not CRON_ENABLE.of(member.spec["Labels"]):
             yield f"{member.name} had no replicas in Docker: scale it to 0 in Shoal, and up in Docker after the return"
 
