@@ -11,6 +11,7 @@ from shoal.client.waiting import wait_for
 from shoal.core.migrate.docker_placement import steps_back
 from shoal.core.migrate.inventory import Member, Place, place_of
 from shoal.core.migrate.parking import PARKED, parked, resumed, unparked
+from shoal.core.migrate.readiness import is_ready, is_working
 from shoal.core.migrate.translation import adoption_request
 from shoal.errors import ShoalError
 from shoal.lib.json_types import Json
@@ -22,6 +23,7 @@ class DockerSide:
 
     def __init__(self, api: Client, timeout_seconds: float) -> None:
         self._api, self._timeout_seconds = api, timeout_seconds
+        self._watch = _TaskWatch("Docker", timeout_seconds)
 
     def park(self, member: Member) -> None:
         """Take away its tasks, ports and schedule."""
@@ -53,7 +55,7 @@ class DockerSide:
 
     def wait_until_running(self, member: Member, stable_seconds: float = 0.0) -> None:
         """Wait until as many tasks are healthy as were before, and have stayed so for `stable_seconds`."""
-        _wait_until_running(member, partial(self._tasks, member), "Docker", self._timeout_seconds, stable_seconds)
+        self._watch.wait_until_ready(member, partial(self._tasks, member), stable_seconds)
 
     def _tasks(self, member: Member) -> list[Json]:
         return list(self._api.get("/tasks", {"filters": {"service": [member.id]}}))
@@ -67,6 +69,7 @@ class ShoalSide:
 
     def __init__(self, api: Client, timeout_seconds: float, logins: Mapping[str, Mapping[str, str]]) -> None:
         self._api, self._timeout_seconds, self._logins = api, timeout_seconds, logins
+        self._watch = _TaskWatch("Shoal", timeout_seconds)
         # by name: services as they last were in Shoal, where they may have changed since they left Docker
         self._remembered: dict[str, Member] = {}
 
@@ -108,7 +111,7 @@ class ShoalSide:
     def wait_until_running(self, member: Member, stable_seconds: float = 0.0) -> None:
         """Wait until as many tasks are healthy as were before, and have stayed so for `stable_seconds`."""
         member = self._remembered.get(member.name, member)
-        _wait_until_running(member, partial(self._tasks, member), "Shoal", self._timeout_seconds, stable_seconds)
+        self._watch.wait_until_ready(member, partial(self._tasks, member), stable_seconds)
 
     def place_of(self, member: Member) -> Place:
         """Return where its tasks are now."""
@@ -140,27 +143,29 @@ def _wanted_slots(tasks: list[Json]) -> dict[int, str]:
     return {task.get("Slot", 0): task.get("NodeID", "") for task in wanted}
 
 
-def _wait_until_running(
-    member: Member, tasks_of: Callable[[], list[Json]], engine: str, seconds: float, stable_seconds: float
-) -> None:
-    errors: set[str] = set()
-    # by task id, on this host's clock
-    first_seen_running: dict[str, float] = {}
+class _TaskWatch:
+    """Remembers since when the tasks of one swarm have worked, on this host's clock."""
 
-    def runs() -> bool:
-        tasks = tasks_of()
-        errors.clear()
-        errors.update(task["Status"]["Err"] for task in tasks if task["Status"].get("Err"))
-        now = time.monotonic()
-        running_ids = [task["ID"] for task in tasks if place_of([task]).running_count]
-        ages = [now - first_seen_running.setdefault(task_id, now) for task_id in running_ids]
-        stable_count = sum(age >= stable_seconds for age in ages)
-        done_count = 0 if member.always_restarts else sum(task["Status"]["State"] == "complete" for task in tasks)
-        return stable_count + done_count >= member.expected_count
+    def __init__(self, engine: str, timeout_seconds: float) -> None:
+        self._engine, self._timeout_seconds = engine, timeout_seconds
+        self._first_seen_working: dict[str, float] = {}
 
-    verb = "keep running" if stable_seconds else "run"
-    what = f"{member.expected_count} tasks of {member.name} to {verb} in {engine}"
-    try:
-        wait_for(runs, what, seconds + stable_seconds)
-    except ShoalError as error:
-        raise ShoalError("; ".join([error.message, *sorted(errors)])) from error
+    def wait_until_ready(self, member: Member, tasks_of: Callable[[], list[Json]], stable_seconds: float) -> None:
+        errors: set[str] = set()
+
+        def look() -> bool:
+            tasks = tasks_of()
+            errors.clear()
+            errors.update(task["Status"]["Err"] for task in tasks if task["Status"].get("Err"))
+            now = time.monotonic()
+            working_ids = [task["ID"] for task in tasks if is_working(task)]
+            since = {task_id: self._first_seen_working.setdefault(task_id, now) for task_id in working_ids}
+            stable_ids = {task_id for task_id, seen_at in since.items() if now - seen_at >= stable_seconds}
+            return is_ready(member, tasks, stable_ids)
+
+        verb = "keep running" if stable_seconds else "run"
+        what = f"{member.expected_count} tasks of {member.name} to {verb} in {self._engine}"
+        try:
+            wait_for(look, what, self._timeout_seconds + stable_seconds)
+        except ShoalError as error:
+            raise ShoalError("; ".join([error.message, *sorted(errors)])) from error

@@ -127,11 +127,16 @@ def service_of(container: ReadOnlyJson) -> str:
     return str((container["Labels"] or {}).get(SERVICE_NAME_LABEL, ""))
 
 
+def is_running(task: ReadOnlyJson) -> bool:
+    """Whether a task runs, and is meant to."""
+    return bool(task["Status"]["State"] == "running" == task["DesiredState"])
+
+
 def place_of(tasks: Iterable[ReadOnlyJson]) -> Place:
     """Return where the tasks of a service are; if it has no current ones, where the last one was."""
     kept = (task for task in tasks if task["DesiredState"] != "remove")
     started = [task for task in kept if (task["Status"].get("ContainerStatus") or {}).get("ContainerID")]
-    running = [task for task in started if task["Status"]["State"] == "running" == task["DesiredState"]]
+    running = [task for task in started if is_running(task)]
     # of a slot that is between two tasks, the one before counts
     latest = {task.get("Slot") or task["NodeID"]: task for task in sorted(started, key=lambda task: task["CreatedAt"])}
     latest |= {task.get("Slot") or task["NodeID"]: task for task in running}
