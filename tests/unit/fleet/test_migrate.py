@@ -358,7 +358,8 @@ def test_obstacles_on_the_way_back(changes: dict, staying: list, texts: list) ->
     [
         ({"mode": "ReplicatedJob"}, "wait until it has ended"),
         ({"replicas": 0}, "scale it to 0 in Shoal"),
-        ({"replicas": 0, "labels": {"swarm.cronjob.enable": "true"}}, ""),
+        ({"replicas": 0, "labels": {"swarm.cronjob.enable": "true"}}, "scale it to 0 in Shoal"),
+        ({"labels": {"swarm.cronjob.enable": "true"}}, ""),
         ({"mode": "Global"}, ""),
         ({}, ""),
     ],
@@ -370,6 +371,18 @@ def test_a_return_is_refused_while_shoal_runs_what_docker_would_not_start(more: 
 
     assert [text in each for each in found(container("app"))] == [True] * bool(text)
     assert not found(container("other"), *({**container("app"), "State": state} for state in ("exited", "created")))
+
+
+@pytest.mark.parametrize("more", [{"replicas": 0}, {"replicas": 1}, {"mode": "Global"}])
+@pytest.mark.parametrize("state", ["running", "exited"])
+def test_no_move_ends_a_scheduled_run(more: dict, state: str) -> None:
+    nightly = member("nightly", labels={"swarm.cronjob.enable": "true"}, **more)
+    nightly.spec["TaskTemplate"]["RestartPolicy"] = {"Condition": "none"}
+    containers = ({**container("nightly"), "State": state},)
+    forward = find_obstacles(group(nightly), [DockerHost(name="h", node_id="a", containers=containers)], [], False)
+    back = find_work_that_a_return_ends(group(nightly), [replace(HOST, shoal_containers=containers)])
+    for found in (forward, back):
+        assert ["a scheduled run of nightly" in each for each in found] == [True] * (state == "running")
 
 
 def test_dockers_swarm_only_ends_when_nothing_depends_on_it() -> None:

@@ -85,11 +85,14 @@ class Member(Struct):
         return bool((self.spec["TaskTemplate"].get("RestartPolicy") or {}).get("Condition", "any") == "any")
 
     @property
+    def runs_only_when_due(self) -> bool:
+        """Whether each task is a scheduled run. A schedule may also restart a server every night."""
+        return bool(CRON_ENABLE.of(self.spec["Labels"])) and not self.always_restarts
+
+    @property
     def expected_count(self) -> int:
         """How many of its tasks have to run after a move: no more than did before, and no scheduled run."""
-        # a schedule may also restart a server every night
-        runs_only_when_due = CRON_ENABLE.of(self.spec["Labels"]) and not self.always_restarts
-        count = 0 if runs_only_when_due else self.place.running_count
+        count = 0 if self.runs_only_when_due else self.place.running_count
         return min(self.replicas, count) if "Replicated" in self.spec["Mode"] else count
 
     @property

@@ -16,7 +16,6 @@ from shoal.core.migrate.inventory import (
     uses_volume,
     volumes_to_move,
 )
-from shoal.core.settings.service import CRON_ENABLE
 from shoal.language.host_paths import is_within
 from shoal.lib.json_types import Json
 from shoal.model.base import Struct
@@ -124,6 +123,8 @@ def _of_containers(group: Group, host: DockerHost, discards_anonymous: bool) -> 
             continue
         elif member.is_job:
             yield f"the job {member.name} is running: wait until it has ended"
+        elif member.runs_only_when_due:
+            yield _scheduled_run_text(member)
         elif not discards_anonymous:
             for mount in (each for each in mounts if not uses_volume(member, each["Name"])):
                 yield (
@@ -157,8 +158,14 @@ def find_work_that_a_return_ends(group: Group, hosts: Sequence[DockerHost]) -> I
         is_scaled_to_zero = "Replicated" in member.spec["Mode"] and not member.replicas
         if member.is_job:
             yield f"the job {member.name} is running: wait until it has ended, or remove it from Shoal"
-        elif is_scaled_to_zero and not CRON_ENABLE.of(member.spec["Labels"]):
+        elif member.runs_only_when_due:
+            yield _scheduled_run_text(member)
+        elif is_scaled_to_zero:
             yield f"{member.name} had no replicas in Docker: scale it to 0 in Shoal, and up in Docker after the return"
+
+
+def _scheduled_run_text(member: Member) -> str:
+    return f"a scheduled run of {member.name} is in progress: wait until it has ended, or stop its containers"
 
 
 def _has_volume(container: Json, name: str) -> bool:
