@@ -57,6 +57,10 @@ class DockerSide:
         """Wait until as many tasks are healthy as were before, and have stayed so for `stable_seconds`."""
         self._watch.wait_until_ready(member, partial(self._tasks, member), stable_seconds)
 
+    def place_of(self, member: Member) -> Place:
+        """Return where its tasks are now."""
+        return place_of(self._tasks(member))
+
     def _tasks(self, member: Member) -> list[Json]:
         return list(self._api.get("/tasks", {"filters": {"service": [member.id]}}))
 

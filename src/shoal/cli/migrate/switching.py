@@ -17,7 +17,7 @@ from shoal.cli.migrate.sides import DockerSide, ShoalSide
 from shoal.client.connection import Client
 from shoal.client.waiting import wait_for
 from shoal.core.migrate.docker_placement import reason_not_to_return, with_later_place
-from shoal.core.migrate.inventory import Group, Member, reason_to_stop_first, uses_volume, volumes_to_move
+from shoal.core.migrate.inventory import Group, Member, Place, reason_to_stop_first, uses_volume, volumes_to_move
 from shoal.errors import Conflict, ShoalError
 from shoal.lib.json_types import Json
 from shoal.model.base import Struct, replace
@@ -92,7 +92,7 @@ class Switch:
         except ShoalError as error:
             self._report(f"failed: {error.message}")
             self._read()
-            self.back()
+            self._return(self._places_in_shoal())
             raise ShoalError(f"{error.message}\nThe group runs in Docker again.") from error
         self._record(journal.SWITCHED)
         self._report("the group runs in Shoal")
@@ -136,9 +136,33 @@ class Switch:
         if not self._state:
             self._report("the group runs in Docker already")
             return
+        places = self._places_in_shoal()
+        self._return(places)
+        # This comes last, so that a service that works nowhere doesn't keep its group between the swarms.
+        try:
+            self._wait_until_stable(self._theirs)
+        except ShoalError as error:
+            raise ShoalError(f"{error.message}\nThe group is in Docker, but doesn't work: mend it there.") from error
+        self._warn_of_fewer_tasks(places)
+        self._report("the group runs in Docker")
+
+    def _places_in_shoal(self) -> list[Place]:
+        # before anything is changed: every node must answer
         self._each_node("both engines", self._engines)
+        return self._each_member("Shoal's tasks of", self._ours.place_of, self._group.members)
+
+    def _warn_of_fewer_tasks(self, places_in_shoal: Sequence[Place]) -> None:
+        """Docker doesn't know of the replicas and node labels that were changed in Shoal."""
         members = self._group.members
-        places = self._each_member("Shoal's tasks of", self._ours.place_of, members)
+        places_in_docker = self._each_member("Docker's tasks of", self._theirs.place_of, members)
+        for member, before, now in zip(members, places_in_shoal, places_in_docker, strict=True):
+            if now.running_count < before.running_count:
+                counts = f"{before.running_count} in Shoal, and {now.running_count} in Docker now"
+                self._report(f"warning: {member.name} has fewer running tasks ({counts}): see docker service ps")
+
+    def _return(self, places: Sequence[Place]) -> None:
+        """`places`: of the members' tasks in Shoal."""
+        members = self._group.members
         if self._state == journal.SWITCHED:
             members = tuple(map(with_later_place, members, places))
             reasons = ((member.name, reason_not_to_return(member)) for member in members)
@@ -156,7 +180,6 @@ class Switch:
             self._back_with_pause()
         self._each_member("Docker's service", self._theirs.unpark, self._group.lasting)
         self._persist("Docker's journal", lambda: journal.remove_entry(self._docker, self._group))
-        self._report("the group runs in Docker")
 
     def _back_with_overlap(self) -> None:
         self._gate("Shared")
@@ -271,7 +294,7 @@ class Switch:
         self._report("Docker's tasks run")
 
     def _wait_until_stable(self, side: DockerSide | ShoalSide) -> None:
-        """Tell tasks that work from those that crash again and again. One of the swarms must serve meanwhile."""
+        """Tell tasks that work from those that crash again and again. The ports must not be held meanwhile."""
         on_each(lambda member: side.wait_until_running(member, STABLE_SECONDS), self._group.lasting)
 
     def _stop_docker(self) -> None:
