@@ -33,7 +33,7 @@ _MASKS: tuple[tuple[str, str], ...] = (
     (r"(?m)^( Issuer (Public Key|Subject):\t| (Log|Network|Volume):\t\t|( CPUs:|\s*Memory:)\t+).*", r"\1VALUE"),
     (r"sha256:[0-9a-f]{64}", "DIGEST"),
     (r"\b[0-9a-f]{64}\b", "ID"),
-    (r"\b(?=[a-z]*[0-9])[a-z0-9]{25}\b", "ID"),
+    (r"\b[a-z0-9]{25}\b", "ID"),
     (r"\b(?=[a-z]*[0-9])[a-z0-9]{12}\b(?![\w./-])", "ID"),
     (r"(?m)^[a-z0-9]{12}(?=$|  | \*)", "ID"),
     (r"\d{4}-\d\d-\d\d[T ]\d\d:\d\d:\d\d[.0-9]*( \+0000 UTC|Z|\+00:00)?", "TIME"),
