@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import io
+import itertools
 import os
 import tarfile
 from pathlib import Path
@@ -90,3 +91,32 @@ def test_what_is_mounted_in_a_tree_is_not_removed(tmp_path: Path) -> None:
     finally:
         syscalls.unmount(tmp_path / "top/mounted")
     assert (tmp_path / "data" / "file").exists()
+
+
+def _write_after_each_listing(monkeypatch, directory, names):
+    """Let another program create the next of these files whenever the directory has just been listed."""
+    listdir, inode = os.listdir, directory.stat().st_ino
+
+    def list_and_write(descriptor):
+        listed = listdir(descriptor)
+        if os.fstat(descriptor).st_ino == inode and (name := next(names, None)):
+            (directory / name).touch()
+        return listed
+
+    monkeypatch.setattr(os, "listdir", list_and_write)
+
+
+def test_a_tree_is_removed_although_a_program_writes_its_last_files_meanwhile(tmp_path, monkeypatch):
+    directory = tmp_path / "probe" / "prober"
+    directory.mkdir(parents=True)
+    (directory / "process.json").touch()
+    _write_after_each_listing(monkeypatch, directory, iter(["runc.log", ".pid", "pid"]))
+    remove_tree(directory.parent)
+    assert not directory.parent.exists()
+
+
+def test_the_removal_of_a_tree_that_keeps_growing_fails(tmp_path, monkeypatch):
+    (tmp_path / "first").touch()
+    _write_after_each_listing(monkeypatch, tmp_path, map(str, itertools.count()))
+    with pytest.raises(OSError, match="not empty"):
+        remove_tree(tmp_path)

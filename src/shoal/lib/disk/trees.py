@@ -19,6 +19,10 @@ MAX_OPEN_DEPTH = 32
 _OWN_DIRECTORY = os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC
 _DIRECTORY = _OWN_DIRECTORY | os.O_NOFOLLOW
 _REPLACED = (errno.ENOENT, errno.ENOTDIR, errno.ELOOP)
+_NOT_EMPTY = (errno.ENOTEMPTY, errno.EEXIST)
+# A program may outlast its caller, and add files to a tree that is being removed. runc adds three: its log, and its pid
+# file under two names.
+MAX_REMOVAL_ATTEMPTS = 5
 
 
 class Entry(NamedTuple):
@@ -153,8 +157,20 @@ def remove_tree(path: Path) -> None:
     """Remove a directory tree if it exists. Symbolic links are removed, not followed.
 
     Raises:
-        OSError: with EBUSY if something is mounted in the tree; what is mounted stays untouched.
+        OSError: with EBUSY if something is mounted in the tree; what is mounted stays untouched. With ENOTEMPTY if
+            somebody keeps adding files.
     """
+    for attempt in range(1, MAX_REMOVAL_ATTEMPTS + 1):
+        try:
+            _remove_what_is_listed(path)
+        except OSError as error:
+            if error.errno not in _NOT_EMPTY or attempt == MAX_REMOVAL_ATTEMPTS:
+                raise
+        else:
+            return
+
+
+def _remove_what_is_listed(path: Path) -> None:
     if not os.path.lexists(path):
         return
     with contextlib.suppress(FileNotFoundError), walk_path(path.parent, (path.name,), _remove_if_empty) as entries:
@@ -172,7 +188,7 @@ def _remove_if_empty(entry: Entry) -> bool:
     try:
         os.rmdir(entry.name, dir_fd=entry.parent)
     except OSError as error:
-        if error.errno in (errno.ENOTEMPTY, errno.EEXIST) or not entry.depth:
+        if error.errno in _NOT_EMPTY or not entry.depth:
             return True
         raise
     return False
