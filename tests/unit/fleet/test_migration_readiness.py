@@ -4,69 +4,32 @@ from __future__ import annotations
 
 import pytest
 
-from shoal.core.migrate.readiness import is_ready
-from tests.unit.fleet.test_migrate import member
+from shoal.core.migrate.readiness import stable_slot_count, with_sightings
 
 
-def history(*slots: str) -> list[dict]:
-    """Each slot's states, oldest first. A task with `new-` hasn't worked for long enough."""
-    return [
-        {
-            "ID": f"{word}-{slot}-{age}",
-            "Slot": slot,
-            "NodeID": "" if word == "pending" else "a",
-            "CreatedAt": str(age),
-            "DesiredState": "running" if word in ("running", "new-running", "starting", "pending") else "shutdown",
-            "Status": {"State": word.removeprefix("new-")},
-        }
-        for slot, words in enumerate(slots, 1)
-        for age, word in enumerate(words.split())
-    ]
+def task_at(second: int, slot: int, life: str, is_global: bool) -> dict:
+    """`life`: a character for each second. A letter names the task that runs, and a dot is one that has ended well."""
+    state = "complete" if life[second] == "." else "running"
+    place = {"NodeID": f"node-{slot}"} if is_global else {"NodeID": "a", "Slot": slot}
+    return {"ID": f"{slot}{life[second]}", "DesiredState": "running", "Status": {"State": state}, **place}
 
 
-def ready(condition: str, count_before: int, tasks: list[dict]) -> bool:
-    service = member("app", on="a" * count_before)
-    service.spec["TaskTemplate"]["RestartPolicy"] = {"Condition": condition}
-    return is_ready(service, tasks, {task["ID"] for task in tasks if not task["ID"].startswith("new-")})
-
-
-@pytest.mark.parametrize("condition", ["any", "on-failure", "none"])
+@pytest.mark.parametrize("is_global", [False, True])
 @pytest.mark.parametrize(
-    ("count_before", "slots", "expected"),
+    ("lives", "expected"),
     [
-        (0, [], True),
-        (1, [], False),
-        (1, ["failed running"], True),
-        (1, ["failed new-running"], False),
-        (1, ["running", "failed"], True),
-        (2, ["running", "failed"], False),
-        (2, ["running", "pending"], False),
-        (2, ["complete complete"], False),
-        (1, ["complete failed"], False),
-        (1, ["complete starting"], False),
-        (1, ["complete new-running"], False),
-        (1, ["complete shutdown"], False),
-        (1, ["complete", "failed new-running"], False),
-        (1, ["new-complete"], False),
+        (["aaaaaa"], 1),
+        (["aaaaa."], 0),
+        (["............"], 0),
+        (["aaabbbcccddd"], 0),
+        (["aaaaaabbbbbb"], 1),
+        (["aaaaaabbbbbb", "aaabbbcccddd"], 1),
+        (["aaaaaa......", "......aaaaaa"], 2),
     ],
 )
-def test_only_current_tasks_that_last_count(condition: str, count_before: int, slots: list, expected: bool) -> None:
-    assert ready(condition, count_before, history(*slots)) == expected
-
-
-@pytest.mark.parametrize(
-    ("count_before", "slots"),
-    [
-        (1, ["failed complete"]),
-        (2, ["complete", "running"]),
-        (1, ["complete", "shutdown"]),
-        (1, ["complete", "pending"]),
-    ],
-)
-def test_a_task_may_end_well_unless_its_service_would_replace_it(count_before: int, slots: list) -> None:
-    assert ready("on-failure", count_before, history(*slots))
-    assert not ready("any", count_before, history(*slots))
-
-
-def test_the_task_of_a_removed_slot_counts_for_nothing() -> None:
-    assert not ready("none", 1, [{**task, "DesiredState": "remove"} for task in history("complete")])
+def test_a_slot_counts_once_one_of_its_tasks_has_lasted(lives: list[str], expected: int, is_global: bool) -> None:
+    sightings = {}
+    for second in range(len(lives[0])):
+        tasks = [task_at(second, slot, life, is_global) for slot, life in enumerate(lives, 1)]
+        sightings = with_sightings(sightings, tasks, second)
+    assert stable_slot_count(sightings, 5) == expected

@@ -11,7 +11,7 @@ from shoal.client.waiting import wait_for
 from shoal.core.migrate.docker_placement import steps_back
 from shoal.core.migrate.inventory import Member, Place, place_of
 from shoal.core.migrate.parking import PARKED, parked, resumed, unparked
-from shoal.core.migrate.readiness import is_ready, is_working
+from shoal.core.migrate.readiness import Sighting, stable_slot_count, with_sightings
 from shoal.core.migrate.translation import adoption_request
 from shoal.errors import ShoalError
 from shoal.lib.json_types import Json
@@ -148,11 +148,12 @@ def _wanted_slots(tasks: list[Json]) -> dict[int, str]:
 
 
 class _TaskWatch:
-    """Remembers since when the tasks of one swarm have worked, on this host's clock."""
+    """Remembers when the tasks of one swarm were running, on this host's clock."""
 
     def __init__(self, engine: str, timeout_seconds: float) -> None:
         self._engine, self._timeout_seconds = engine, timeout_seconds
-        self._first_seen_working: dict[str, float] = {}
+        # by service
+        self._sightings: dict[str, dict[str, Sighting]] = {}
 
     def wait_until_ready(self, member: Member, tasks_of: Callable[[], list[Json]], stable_seconds: float) -> None:
         errors: set[str] = set()
@@ -161,11 +162,9 @@ class _TaskWatch:
             tasks = tasks_of()
             errors.clear()
             errors.update(task["Status"]["Err"] for task in tasks if task["Status"].get("Err"))
-            now = time.monotonic()
-            working_ids = [task["ID"] for task in tasks if is_working(task)]
-            since = {task_id: self._first_seen_working.setdefault(task_id, now) for task_id in working_ids}
-            stable_ids = {task_id for task_id, seen_at in since.items() if now - seen_at >= stable_seconds}
-            return is_ready(member, tasks, stable_ids)
+            sightings = with_sightings(self._sightings.get(member.name, {}), tasks, time.monotonic())
+            self._sightings[member.name] = sightings
+            return stable_slot_count(sightings, stable_seconds) >= member.expected_count
 
         verb = "keep running" if stable_seconds else "run"
         what = f"{member.expected_count} tasks of {member.name} to {verb} in {self._engine}"

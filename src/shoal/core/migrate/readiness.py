@@ -1,35 +1,34 @@
-"""Whether a service that has moved works in the other swarm."""
+"""Whether a service that has moved works in the other swarm.
+
+A task that has ended never counts, not even with exit code 0: it may be a server that has given up.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Iterable, Mapping
 
-from shoal.core.migrate.inventory import Member, is_running
+from shoal.core.migrate.inventory import is_running
 from shoal.lib.json_types import ReadOnlyJson
+from shoal.model.base import Struct
 
 
-def is_working(task: ReadOnlyJson) -> bool:
-    """Whether a task runs, or has ended well."""
-    return is_running(task) or task["Status"]["State"] == "complete"
+class Sighting(Struct):
+    """When a task was first and last seen running. `slot`: its node's id if its service is global."""
+
+    slot: int | str
+    first_at: float
+    last_at: float
 
 
-def is_ready(member: Member, tasks: Sequence[ReadOnlyJson], stable_ids: Collection[str]) -> bool:
-    """Whether as many tasks work as did before the move. `stable_ids`: the tasks that have worked for long enough."""
-    running_count = sum(is_running(task) and task["ID"] in stable_ids for task in tasks)
-    if running_count >= member.expected_count:
-        return True
-    if member.always_restarts:
-        return False
-    # A task that has ended well counts too, but it can't stand in for a later one, nor for that of another slot.
-    current = _current_tasks(tasks)
-    return len(current) >= member.expected_count and all(
-        is_working(task) and task["ID"] in stable_ids for task in current
-    )
+def with_sightings(earlier: Mapping[str, Sighting], tasks: Iterable[ReadOnlyJson], now: float) -> dict[str, Sighting]:
+    """Return a service's sightings by task id, after another look at its tasks."""
+    sightings = dict(earlier)
+    for task in filter(is_running, tasks):
+        first_at = earlier[task["ID"]].first_at if task["ID"] in earlier else now
+        sightings[task["ID"]] = Sighting(slot=task.get("Slot") or task["NodeID"], first_at=first_at, last_at=now)
+    return sightings
 
 
-def _current_tasks(tasks: Sequence[ReadOnlyJson]) -> list[ReadOnlyJson]:
-    """Return each slot's latest task, unless the swarm has stopped it on purpose."""
-    placed = [task for task in tasks if task.get("NodeID") and task["DesiredState"] != "remove"]
-    oldest_first = sorted(placed, key=lambda task: task["CreatedAt"])
-    latest = {task.get("Slot") or task["NodeID"]: task for task in oldest_first}
-    return [task for task in latest.values() if task["Status"]["State"] != "shutdown"]
+def stable_slot_count(sightings: Mapping[str, Sighting], stable_seconds: float) -> int:
+    """Return how many slots have had a task that lasted. Workers that renew themselves may never all last at once."""
+    return len({each.slot for each in sightings.values() if each.last_at - each.first_at >= stable_seconds})
