@@ -22,6 +22,7 @@ from shoal.core.migrate.inventory import (
 from shoal.core.migrate.obstacles import (
     DockerHost,
     find_notes,
+    find_notes_back,
     find_obstacles,
     find_obstacles_back,
     find_obstacles_to_finish,
@@ -313,8 +314,9 @@ HOST = DockerHost(
         (member("x"), {"root": "/d", "containers": (binding("/d/volumes/data/"),)}, "backup mounts /d/volumes/data/"),
         (member("x"), {"shoal_volumes": ("data",)}, "Shoal has a volume data"),
         (member("x"), {"containers": (container("", "data"),)}, "uses data, and doesn't move"),
-        (member("x", mode="GlobalJob"), {"containers": (container("x"),)}, "the job x is running"),
-        (member("x"), {"containers": (container("x", "f" * 64),)}, "anonymous volume at /d"),
+        (replace(member("x", mode="GlobalJob"), is_busy=True), {}, "the job x is running"),
+        (member("x"), {"containers": (container("x"),)}, "no task of x is healthy"),
+        (member("x", on="a"), {"containers": (container("x", "f" * 64),)}, "anonymous volume at /d"),
     ],
 )
 def test_obstacles(other: Member, changes: dict, text: str) -> None:
@@ -365,24 +367,59 @@ def test_obstacles_on_the_way_back(changes: dict, staying: list, texts: list) ->
     ],
 )
 def test_a_return_is_refused_while_shoal_runs_what_docker_would_not_start(more: dict, text: str) -> None:
-    def found(*containers: dict) -> list[str]:
-        hosts = [replace(HOST, shoal_containers=containers)]
-        return list(find_work_that_a_return_ends(group(member("app", **more)), hosts))
+    app = member("app", **more)
+    found = find_work_that_a_return_ends(group(app), {"app": replace(app, is_busy=True)})
+    assert [text in each for each in found] == [True] * bool(text)
+    assert not list(find_work_that_a_return_ends(group(app), {"app": app, "other": replace(DB, is_busy=True)}))
 
-    assert [text in each for each in found(container("app"))] == [True] * bool(text)
-    assert not found(container("other"), *({**container("app"), "State": state} for state in ("exited", "created")))
+
+@pytest.mark.parametrize(
+    ("desired", "state", "is_busy"),
+    [
+        ("complete", "running", True),
+        ("ready", "ready", True),
+        ("running", "pending", True),
+        ("complete", "complete", False),
+        ("running", "failed", False),
+        ("shutdown", "running", False),
+    ],
+)
+def test_a_service_is_busy_also_between_two_attempts(desired: str, state: str, is_busy: bool) -> None:
+    tasks = [task("n", "failed", "1"), {**task("n", state, "2"), "DesiredState": desired}]
+    (found,) = read_members([{"ID": "a", "Spec": spec("app")}], tasks, {})
+    assert found.is_busy == is_busy
+
+
+def running_once(is_busy: bool, **more) -> Member:
+    app = replace(member("app", on="a", **more), is_busy=is_busy)
+    app.spec["TaskTemplate"]["RestartPolicy"] = {"Condition": "on-failure"}
+    return app
 
 
 @pytest.mark.parametrize("more", [{"replicas": 0}, {"replicas": 1}, {"mode": "Global"}])
-@pytest.mark.parametrize("state", ["running", "exited"])
-def test_no_move_ends_a_scheduled_run(more: dict, state: str) -> None:
-    nightly = member("nightly", labels={"swarm.cronjob.enable": "true"}, **more)
-    nightly.spec["TaskTemplate"]["RestartPolicy"] = {"Condition": "none"}
-    containers = ({**container("nightly"), "State": state},)
-    forward = find_obstacles(group(nightly), [DockerHost(name="h", node_id="a", containers=containers)], [], False)
-    back = find_work_that_a_return_ends(group(nightly), [replace(HOST, shoal_containers=containers)])
-    for found in (forward, back):
-        assert ["a scheduled run of nightly" in each for each in found] == [True] * (state == "running")
+@pytest.mark.parametrize("is_busy", [False, True])
+def test_no_move_ends_a_scheduled_run_or_starts_one_without_a_word(more: dict, is_busy: bool) -> None:
+    app = running_once(is_busy, labels={"swarm.cronjob.enable": "true"}, **more)
+    for found in (find_obstacles(group(app), [], [], False), find_work_that_a_return_ends(group(app), {"app": app})):
+        assert ["a scheduled run of app" in each for each in found] == [True] * is_busy
+    for notes in (find_notes(group(app), []), find_notes_back(group(app), {"app": app})):
+        assert ["runs once with each move" in each for each in notes] == [True] * (more != {"replicas": 0})
+
+
+@pytest.mark.parametrize(
+    ("more", "remedy"), [({"replicas": 1}, "scale it to 0"), ({"mode": "Global"}, "remove it"), ({"replicas": 0}, "")]
+)
+def test_no_move_repeats_a_service_that_has_ended_without_a_word(more: dict, remedy: str) -> None:
+    app = running_once(False, **more)
+    assert [remedy in each for each in find_obstacles(group(app), [], [], False)] == [True] * bool(remedy)
+    assert ["runs again" in each for each in find_notes_back(group(app), {"app": app})] == [True] * bool(remedy)
+
+
+def test_a_service_that_may_be_meant_to_end_moves_with_a_note() -> None:
+    app = running_once(True)
+    assert not list(find_obstacles(group(app), [], [], False))
+    (note,) = find_notes(group(app), [])
+    assert "started anew" in note
 
 
 def test_dockers_swarm_only_ends_when_nothing_depends_on_it() -> None:

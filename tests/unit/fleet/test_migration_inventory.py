@@ -4,6 +4,7 @@ import pytest
 
 from shoal.core.migrate import inventory, parking, translation
 from shoal.core.migrate.inventory import Group, Member, Place
+from shoal.model.base import replace
 
 VOLUME, FOLDER = {"Type": "volume", "Source": "data"}, {"Source": "/srv"}
 GLOBAL, TWO = {"Global": {}}, {"Replicated": {"Replicas": 2}}
@@ -65,7 +66,8 @@ def test_a_service_is_read_with_its_own_started_tasks_and_its_networks_from_the_
     ]
     spec = member(mode=GLOBAL).spec | {"Networks": [{"Target": "id"}]}
     (read,) = inventory.read_members([{"ID": "db", "Spec": spec}], tasks, {"id": "back"})
-    assert read == member(mode=GLOBAL, networks=["back"], place=Place(node_ids=("a",), running_count=1))
+    expected = member(mode=GLOBAL, networks=["back"], place=Place(node_ids=("a",), running_count=1))
+    assert read == replace(expected, is_busy=True)
     assert translation.translated(read, {}) == read.spec
 
 

@@ -10,7 +10,7 @@ from shoal.cli.migrate.preparing import pull_image
 from shoal.cli.migrate.swarms import Swarms
 from shoal.core.migrate.docker_placement import with_later_place
 from shoal.core.migrate.inventory import Group, Member, belong_together
-from shoal.core.migrate.obstacles import find_obstacles_back, find_work_that_a_return_ends
+from shoal.core.migrate.obstacles import find_notes_back, find_obstacles_back, find_work_that_a_return_ends
 from shoal.model.base import replace
 
 
@@ -32,9 +32,11 @@ def prepare_return(swarms: Swarms, group: Group) -> None:
         if each.name in entry.places
     ]
     hosts = swarms.hosts()
-    ended = find_work_that_a_return_ends(group, hosts)
+    ended = find_work_that_a_return_ends(group, ours)
     refuse([*swarms.node_obstacles(), *removed, *ended, *find_obstacles_back(group, hosts, staying)])
     refuse([text for member in group.lasting if member.expected_count for text in _restore_image(swarms, member)])
+    for note in find_notes_back(group, ours):
+        click.echo(f"Note: {note}")
     for other in staying:
         if any(belong_together(other, member) for member in members):
             click.echo(f"Note: {other.name} stays in Shoal, and will only reach the group at its published ports")

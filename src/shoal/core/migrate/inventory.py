@@ -17,6 +17,7 @@ SERVICE_NAME_LABEL = "com.docker.swarm.service.name"
 # of Docker's containers
 ENDED_STATES = ("exited", "dead", "removing")
 UNSTARTED_STATE = "created"
+_ENDED_TASK_STATES = ("complete", "shutdown", "failed", "rejected", "remove", "orphaned")
 # the service that reads secrets
 READER = "shoal-migrate-reader"
 _PLACEHOLDER = re.compile(r"(\{\{.*?\}\})")
@@ -34,13 +35,17 @@ class Place(Struct):
 
 
 class Member(Struct):
-    """A service of Docker. `spec`: as it is without parking, with networks by name. `ports`: as they were allocated."""
+    """A service of Docker. `spec`: as it is without parking, with networks by name. `ports`: as they were allocated.
+
+    `is_busy`: one of its tasks runs, or waits to start.
+    """
 
     id: str
     spec: Json
     ports: tuple[Json, ...] = ()
     is_parked: bool = False
     place: Place = Place()
+    is_busy: bool = False
 
     @property
     def name(self) -> str:
@@ -80,6 +85,11 @@ class Member(Struct):
         return int(self.spec["Mode"].get("Replicated", {}).get("Replicas", 0))
 
     @property
+    def has_slots(self) -> bool:
+        """Whether it gets tasks when it is created. A job that has moved gets none."""
+        return "Global" in self.spec["Mode"] or self.replicas > 0
+
+    @property
     def always_restarts(self) -> bool:
         """Whether even a task that has ended well is replaced."""
         return bool((self.spec["TaskTemplate"].get("RestartPolicy") or {}).get("Condition", "any") == "any")
@@ -88,6 +98,11 @@ class Member(Struct):
     def runs_only_when_due(self) -> bool:
         """Whether each task is a scheduled run. A schedule may also restart a server every night."""
         return bool(CRON_ENABLE.of(self.spec["Labels"])) and not self.always_restarts
+
+    @property
+    def has_ended(self) -> bool:
+        """Whether it has run once, and would run again if it were created anew."""
+        return self.has_slots and bool(self.place.node_ids) and not self.always_restarts and not self.is_busy
 
     @property
     def expected_count(self) -> int:
@@ -135,6 +150,11 @@ def is_running(task: ReadOnlyJson) -> bool:
     return bool(task["Status"]["State"] == "running" == task["DesiredState"])
 
 
+def _is_unfinished(task: ReadOnlyJson) -> bool:
+    is_wanted = task["DesiredState"] in ("ready", "running", "complete")
+    return is_wanted and task["Status"]["State"] not in _ENDED_TASK_STATES
+
+
 def place_of(tasks: Iterable[ReadOnlyJson]) -> Place:
     """Return where the tasks of a service are; if it has no current ones, where the last one was."""
     kept = (task for task in tasks if task["DesiredState"] != "remove")
@@ -161,12 +181,14 @@ def read_members(
         attached = spec["TaskTemplate"].get("Networks") or spec.get("Networks") or ()
         spec.pop("Networks", None)
         spec["TaskTemplate"]["Networks"] = [{**each, "Target": network_names[each["Target"]]} for each in attached]
+        own_tasks = [task for task in tasks if task.get("ServiceID") == service["ID"]]
         member = Member(
             id=service["ID"],
             spec=spec,
             ports=ports,
             is_parked=PARKED in (service["Spec"].get("Labels") or {}),
-            place=place_of(task for task in tasks if task.get("ServiceID") == service["ID"]),
+            place=place_of(own_tasks),
+            is_busy=any(map(_is_unfinished, own_tasks)),
         )
         if member.name != READER and not re.search(r"(^|/)swarm-cronjob([:@]|$)", member.container.get("Image", "")):
             members.append(member)

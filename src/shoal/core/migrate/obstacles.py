@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from shoal.core.migrate.docker_placement import reason_not_to_return
 from shoal.core.migrate.inventory import (
@@ -57,6 +57,7 @@ def find_obstacles(
     """Yield what keeps a group from moving, while it is wholly Docker's."""
     for member in group.members:
         yield from (f"{member.name}: {text}" for text in _of_member(member, shoal_services))
+        yield from _of_work(member)
     for host in hosts:
         if not host.is_active and any(host.node_id in member.tied_slots.values() for member in group.members):
             yield f"{host.name}: tasks must start there again, but the node takes none: make it active in both swarms"
@@ -73,6 +74,23 @@ def _of_member(member: Member, shoal_services: Collection[str]) -> Iterator[str]
             yield f"the volume {name} would get another name in Shoal, and be empty: give it a fixed name"
     if reason := reason_not_to_return(member):
         yield f"{reason}, so there would be no way back: move it by hand"
+
+
+def _of_work(member: Member) -> Iterator[str]:
+    """A move ends every task, and starts every slot anew."""
+    if member.is_job:
+        if member.is_busy:
+            yield f"the job {member.name} is running: wait until it has ended, or remove it"
+    elif member.runs_only_when_due:
+        if member.is_busy:
+            yield _scheduled_run_text(member)
+    elif member.has_ended:
+        remedy = f"{_how_to_stop(member)}, or start it if it is a server"
+        yield f"{member.name} has ended, and the move would run it again: {remedy}"
+
+
+def _how_to_stop(member: Member) -> str:
+    return "remove it" if "Global" in member.spec["Mode"] else "scale it to 0"
 
 
 def _of_volumes(group: Group, host: DockerHost) -> Iterator[str]:
@@ -121,10 +139,11 @@ def _of_containers(group: Group, host: DockerHost, discards_anonymous: bool) -> 
                 yield f"container {container['Id'][:12]} uses {', '.join(sorted(shared))}, and doesn't move: {verb} it"
         elif is_unstarted:
             continue
-        elif member.is_job:
-            yield f"the job {member.name} is running: wait until it has ended"
-        elif member.runs_only_when_due:
-            yield _scheduled_run_text(member)
+        elif not member.expected_count and not member.is_job and not member.runs_only_when_due:
+            yield (
+                f"no task of {member.name} is healthy, so nothing would show that it works in Shoal: wait until one "
+                f"is, or {_how_to_stop(member)}"
+            )
         elif not discards_anonymous:
             for mount in (each for each in mounts if not uses_volume(member, each["Name"])):
                 yield (
@@ -150,11 +169,10 @@ def find_obstacles_back(group: Group, hosts: Sequence[DockerHost], staying: Sequ
             yield from (f"{host.name}: {user} must be removed first, since it uses the volume {name}" for user in users)
 
 
-def find_work_that_a_return_ends(group: Group, hosts: Sequence[DockerHost]) -> Iterator[str]:
-    """Yield the services that run in Shoal, and that Docker wouldn't even try to start."""
-    containers = (each for host in hosts for each in host.shoal_containers)
-    running = {service_of(each) for each in containers if each["State"] not in (*ENDED_STATES, UNSTARTED_STATE)}
-    for member in (each for each in group.members if each.name in running):
+def find_work_that_a_return_ends(group: Group, in_shoal: Mapping[str, Member]) -> Iterator[str]:
+    """Yield the services that run in Shoal, and that Docker wouldn't even try to start. `in_shoal`: by name."""
+    busy_names = {name for name, service in in_shoal.items() if service.is_busy}
+    for member in (each for each in group.members if each.name in busy_names):
         is_scaled_to_zero = "Replicated" in member.spec["Mode"] and not member.replicas
         if member.is_job:
             yield f"the job {member.name} is running: wait until it has ended, or remove it from Shoal"
@@ -165,7 +183,10 @@ def find_work_that_a_return_ends(group: Group, hosts: Sequence[DockerHost]) -> I
 
 
 def _scheduled_run_text(member: Member) -> str:
-    return f"a scheduled run of {member.name} is in progress: wait until it has ended, or stop its containers"
+    return (
+        f"a scheduled run of {member.name} is in progress: wait until it has ended, or {_how_to_stop(member)}. If it "
+        "is a server that its schedule only restarts, give it the restart condition any in Docker"
+    )
 
 
 def _has_volume(container: Json, name: str) -> bool:
@@ -196,6 +217,10 @@ def find_notes(group: Group, hosts: Sequence[DockerHost]) -> Iterator[str]:
     for member in group.members:
         if member.is_job:
             yield f"{member.name} is a job, and doesn't run again until it is deployed"
+        elif member.runs_only_when_due:
+            yield from _note_of_extra_run(member)
+        elif member.is_busy and not member.always_restarts:
+            yield f"{member.name} is stopped and started anew: if it is meant to end, wait until it has"
         if re.search(r"\{\{[^}]*\.(Service|Task)\.ID", json.dumps(member.container)):
             yield f"{member.name} has a template with an id that changes"
         requested = (member.spec.get("EndpointSpec") or {}).get("Ports") or ()
@@ -210,3 +235,18 @@ def find_notes(group: Group, hosts: Sequence[DockerHost]) -> Iterator[str]:
             sees_all = is_within(f"{host.root}/volumes", path) and is_within(path, host.root)
             if sees_all and all(user != member.name for member in group.members):
                 yield f"{user} on {host.name} will no longer find {', '.join(moving)} in {path}: does it take backups?"
+
+
+def find_notes_back(group: Group, in_shoal: Mapping[str, Member]) -> Iterator[str]:
+    """Yield what the owner should know about a return. `in_shoal`: Shoal's services by name."""
+    for member in group.lasting:
+        if member.runs_only_when_due:
+            yield from _note_of_extra_run(member)
+        elif in_shoal.get(member.name, member).has_ended and member.has_slots:
+            yield f"{member.name} has ended in Shoal, and runs again in Docker"
+
+
+def _note_of_extra_run(member: Member) -> Iterator[str]:
+    if member.has_slots:
+        remedy = "" if "Global" in member.spec["Mode"] else ", unless it has 0 replicas at the switch"
+        yield f"{member.name} has a schedule, but also runs once with each move{remedy}"
