@@ -402,7 +402,7 @@ def test_no_move_ends_a_scheduled_run_or_starts_one_without_a_word(more: dict, i
     app = running_once(is_busy, labels={"swarm.cronjob.enable": "true"}, **more)
     for found in (find_obstacles(group(app), [], [], False), find_work_that_a_return_ends(group(app), {"app": app})):
         assert ["a scheduled run of app" in each for each in found] == [True] * is_busy
-    for notes in (find_notes(group(app), []), find_notes_back(group(app), {"app": app})):
+    for notes in (find_notes(group(app), []), find_notes_back(group(app), [], {"app": app})):
         assert ["runs once with each move" in each for each in notes] == [True] * (more != {"replicas": 0})
 
 
@@ -412,7 +412,7 @@ def test_no_move_ends_a_scheduled_run_or_starts_one_without_a_word(more: dict, i
 def test_no_move_repeats_a_service_that_has_ended_without_a_word(more: dict, remedy: str) -> None:
     app = running_once(False, **more)
     assert [remedy in each for each in find_obstacles(group(app), [], [], False)] == [True] * bool(remedy)
-    assert ["runs again" in each for each in find_notes_back(group(app), {"app": app})] == [True] * bool(remedy)
+    assert ["runs again" in each for each in find_notes_back(group(app), [], {"app": app})] == [True] * bool(remedy)
 
 
 def test_a_service_that_may_be_meant_to_end_moves_with_a_note() -> None:
@@ -420,6 +420,33 @@ def test_a_service_that_may_be_meant_to_end_moves_with_a_note() -> None:
     assert not list(find_obstacles(group(app), [], [], False))
     (note,) = find_notes(group(app), [])
     assert "started anew" in note
+
+
+def hosts_with_data_on(*node_ids: str) -> list[DockerHost]:
+    return [DockerHost(name=each, node_id=each, shoal_volumes=("data",) * (each in node_ids)) for each in "ab"]
+
+
+@pytest.mark.parametrize("mode", ["Replicated", "Global"])
+@pytest.mark.parametrize(("holders", "is_refused"), [("a", False), ("ab", False), ("", False), ("b", True)])
+def test_a_service_without_tasks_does_not_return_to_a_node_that_its_data_has_left(mode, holders, is_refused) -> None:
+    db = with_later_place(member("db", volume("data"), mode=mode, on="a"), Place())
+    found = find_obstacles_back(group(db), hosts_with_data_on(*holders), [])
+    assert ["would start on a, but its data is on b" in each for each in found] == [True] * is_refused
+
+
+def test_a_service_that_returns_without_replicas_is_told_where_its_data_is() -> None:
+    (note,) = find_notes_back(group(member("db", volume("data"), replicas=0)), hosts_with_data_on("b"), {})
+    assert "the data of db is on b" in note
+    assert not list(find_notes_back(group(DB), hosts_with_data_on("a"), {}))
+
+
+def test_a_global_service_with_data_returns_to_where_it_runs_by_now() -> None:
+    in_shoal = place_of([task("a", "shutdown", "1", slot=0), task("c", "running", "2", slot=0)])
+    db = with_later_place(member("db", volume("data"), mode="Global", on="ab"), in_shoal)
+    assert steps_back(db, "abc") == [PlacementStep(replicas=0, constraints=("node.id!=a", "node.id!=b"))]
+    assert db.expected_count == 1
+    # the fallback to Shoal takes the volumes of all these
+    assert db.place.node_ids == ("a", "c")
 
 
 def test_dockers_swarm_only_ends_when_nothing_depends_on_it() -> None:

@@ -66,7 +66,9 @@ def test_a_service_is_read_with_its_own_started_tasks_and_its_networks_from_the_
     ]
     spec = member(mode=GLOBAL).spec | {"Networks": [{"Target": "id"}]}
     (read,) = inventory.read_members([{"ID": "db", "Spec": spec}], tasks, {"id": "back"})
-    expected = member(mode=GLOBAL, networks=["back"], place=Place(node_ids=("a",), running_count=1))
+    expected = member(
+        mode=GLOBAL, networks=["back"], place=Place(node_ids=("a",), running_count=1, running_node_ids=("a",))
+    )
     assert read == replace(expected, is_busy=True)
     assert translation.translated(read, {}) == read.spec
 

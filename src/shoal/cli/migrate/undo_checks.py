@@ -35,7 +35,7 @@ def prepare_return(swarms: Swarms, group: Group) -> None:
     ended = find_work_that_a_return_ends(group, ours)
     refuse([*swarms.node_obstacles(), *removed, *ended, *find_obstacles_back(group, hosts, staying)])
     refuse([text for member in group.lasting if member.expected_count for text in _restore_image(swarms, member)])
-    for note in find_notes_back(group, ours):
+    for note in find_notes_back(group, hosts, ours):
         click.echo(f"Note: {note}")
     for other in staying:
         if any(belong_together(other, member) for member in members):

@@ -31,7 +31,7 @@ def with_later_place(member: Member, place: Place) -> Member:
     slots = member.place.slots | place.slots if _has_data_by_slot(member) else place.slots
     node_ids = tuple(sorted({*place.node_ids, *slots.values()}))
     running_count = member.place.running_count or min(place.running_count, 1)
-    return replace(member, place=Place(node_ids=node_ids, running_count=running_count, slots=slots))
+    return replace(member, place=replace(place, node_ids=node_ids, running_count=running_count, slots=slots))
 
 
 def reason_not_to_return(member: Member) -> str:
@@ -52,6 +52,9 @@ def steps_back(member: Member, node_ids: Collection[str]) -> list[PlacementStep]
     def only(allowed: Iterable[str]) -> tuple[str, ...]:
         return tuple(f"node.id!={node_id}" for node_id in sorted({*node_ids} - {*allowed}))
 
+    if "Global" in member.spec["Mode"] and (member.volumes or member.folders) and member.tied_node_ids:
+        # if Docker's labels lead elsewhere, no task starts, rather than one without its data
+        return [PlacementStep(replicas=0, constraints=only(member.tied_node_ids))]
     homes = list(member.tied_slots.values())
     last = PlacementStep(replicas=member.replicas, constraints=only(homes) if homes else ())
     if not _has_data_by_slot(member) or len(set(homes)) < 2:

@@ -27,11 +27,13 @@ class Place(Struct):
     """The nodes on which a service's tasks are, and how many of them run.
 
     `slots`: the node of each. Those that run come first: the others may be what is left of a larger number of replicas.
+    `running_node_ids`: only of a global service, whose `node_ids` include nodes that it has left.
     """
 
     node_ids: tuple[str, ...] = ()
     running_count: int = 0
     slots: dict[int, str] = {}
+    running_node_ids: tuple[str, ...] = ()
 
 
 class Member(Struct):
@@ -108,7 +110,9 @@ class Member(Struct):
     def expected_count(self) -> int:
         """How many of its tasks have to run after a move: no more than did before, and no scheduled run."""
         count = 0 if self.runs_only_when_due else self.place.running_count
-        return min(self.replicas, count) if "Replicated" in self.spec["Mode"] else count
+        if "Replicated" in self.spec["Mode"]:
+            return min(self.replicas, count)
+        return min(len(self.place.running_node_ids), count) if self.place.running_node_ids else count
 
     @property
     def tied_slots(self) -> dict[int, str]:
@@ -119,7 +123,9 @@ class Member(Struct):
     @property
     def tied_node_ids(self) -> set[str]:
         """The nodes whose tasks no other node can take."""
-        return set(self.place.node_ids if "Global" in self.spec["Mode"] else self.tied_slots.values())
+        if "Global" in self.spec["Mode"]:
+            return set(self.place.running_node_ids or self.place.node_ids)
+        return set(self.tied_slots.values())
 
 
 class Group(Struct):
@@ -168,6 +174,7 @@ def place_of(tasks: Iterable[ReadOnlyJson]) -> Place:
         node_ids=tuple(sorted({task["NodeID"] for task in latest.values()})),
         running_count=len(running),
         slots={slot: latest[slot]["NodeID"] for slot in slots if slot},
+        running_node_ids=tuple(sorted({task["NodeID"] for task in running if not task.get("Slot")})),
     )
 
 

@@ -154,6 +154,8 @@ def _of_containers(group: Group, host: DockerHost, discards_anonymous: bool) -> 
 
 def find_obstacles_back(group: Group, hosts: Sequence[DockerHost], staying: Sequence[Member]) -> Iterator[str]:
     """Yield what keeps a group from returning. Its places are those in Shoal; `staying`: Shoal's other services."""
+    for member in group.lasting:
+        yield from _of_data_elsewhere(member, hosts)
     services = {member.name for member in (*group.members, *staying)}
     for host in hosts:
         if not host.is_active and any(host.node_id in member.tied_node_ids for member in group.lasting):
@@ -167,6 +169,22 @@ def find_obstacles_back(group: Group, hosts: Sequence[DockerHost], staying: Sequ
                 others = (each for each in containers if service_of(each) not in services)
                 users += (f"{engine}'s container {each['Id'][:12]}" for each in others if _has_volume(each, name))
             yield from (f"{host.name}: {user} must be removed first, since it uses the volume {name}" for user in users)
+
+
+def _of_data_elsewhere(member: Member, hosts: Sequence[DockerHost]) -> Iterator[str]:
+    """Without a task in Shoal, a service's place is still that of the switch, although its volumes may have moved."""
+    holders = _hosts_with_data(member, hosts)
+    elsewhere = [host.name for host in holders if host.node_id not in member.tied_node_ids]
+    empty = [host.name for host in hosts if host.node_id in member.tied_node_ids and host not in holders]
+    if elsewhere and empty:
+        yield (
+            f"{member.name} would start on {', '.join(empty)}, but its data is on {', '.join(elsewhere)}: start it in "
+            "Shoal first, or use shoal volume move"
+        )
+
+
+def _hosts_with_data(member: Member, hosts: Sequence[DockerHost]) -> list[DockerHost]:
+    return [host for host in hosts if any(uses_volume(member, name) for name in host.shoal_volumes)]
 
 
 def find_work_that_a_return_ends(group: Group, in_shoal: Mapping[str, Member]) -> Iterator[str]:
@@ -237,13 +255,19 @@ def find_notes(group: Group, hosts: Sequence[DockerHost]) -> Iterator[str]:
                 yield f"{user} on {host.name} will no longer find {', '.join(moving)} in {path}: does it take backups?"
 
 
-def find_notes_back(group: Group, in_shoal: Mapping[str, Member]) -> Iterator[str]:
+def find_notes_back(group: Group, hosts: Sequence[DockerHost], in_shoal: Mapping[str, Member]) -> Iterator[str]:
     """Yield what the owner should know about a return. `in_shoal`: Shoal's services by name."""
     for member in group.lasting:
         if member.runs_only_when_due:
             yield from _note_of_extra_run(member)
         elif in_shoal.get(member.name, member).has_ended and member.has_slots:
             yield f"{member.name} has ended in Shoal, and runs again in Docker"
+        if not member.has_slots and (holders := _hosts_with_data(member, hosts)):
+            names = ", ".join(host.name for host in holders)
+            yield (
+                f"the data of {member.name} is on {names}. Give it a constraint before it starts in Docker, which may "
+                "otherwise choose another node, with an empty volume"
+            )
 
 
 def _note_of_extra_run(member: Member) -> Iterator[str]:
