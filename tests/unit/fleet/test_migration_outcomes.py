@@ -110,6 +110,16 @@ def test_a_return_that_fails_in_both_swarms_opens_the_ports_and_fails_again_when
     assert not shop.state()
 
 
+def test_a_group_whose_return_is_stuck_can_be_switched_again(shop: Shop) -> None:
+    shop.command().forward()
+    shop.shoal.scale("web", 0)
+    shop.docker.faults["web"] = "rejected"
+    with pytest.raises(ShoalError, match="Or run switch"):
+        shop.command().back()
+    shop.command().forward()
+    assert shop.is_only_in(shop.shoal)
+
+
 def test_a_return_warns_if_docker_runs_fewer_tasks(shop: Shop) -> None:
     shop.command().forward()
     shop.shoal.scale("worker", 3)

@@ -30,7 +30,7 @@ NANOSECONDS = 1e9
 DEFAULT_GRACE_NS = 10_000_000_000
 RETURN_REMEDY = (
     "Mend the service with docker service update --detach, and try again. Its placement, replicas and ports can only "
-    "change after the return: scale it to 0 in Shoal first."
+    "change after the return, so give Docker's nodes the labels that it needs, and keep its data on one of those."
 )
 
 Result = TypeVar("Result")
@@ -177,7 +177,7 @@ class Switch:
         elif self._state == journal.SWITCHED and serves:
             self._back_or_stay()
         else:
-            self._back_with_pause()
+            self._back_without_fallback()
         self._each_member("Docker's service", self._theirs.unpark, self._group.lasting)
         self._persist("Docker's journal", lambda: journal.remove_entry(self._docker, self._group))
 
@@ -221,6 +221,14 @@ class Switch:
                 raise ShoalError(f"{second.message}\nThe group may be down: run switch or back again.") from second
             self._record_failed_return()
             raise ShoalError(f"{error.message}\nThe group runs in Shoal again. {RETURN_REMEDY}") from error
+
+    def _back_without_fallback(self) -> None:
+        try:
+            self._back_with_pause()
+        except ShoalError as error:
+            raise ShoalError(
+                f"{error.message}\nThe group may be down. {RETURN_REMEDY} Or run switch, to move it to Shoal."
+            ) from error
 
     def _back_with_pause(self) -> None:
         self._gate("Held" if self._is_parked else "Withheld")
