@@ -468,6 +468,30 @@ def test_a_service_that_keeps_crashing_in_the_other_swarm_stays_where_it_works(h
     assert one.run(visit) == "hello\n"
 
 
+def test_a_global_database_does_not_return_to_a_node_that_its_data_has_left(hosts: Hosts) -> None:
+    one, two = hosts["p1"], hosts["p2"]
+    one.run("docker node update --label-add db=1 p2")
+    flags = (
+        "--mode global --constraint node.labels.db==1 --mount src=db,dst=/data -p mode=host,published=8082,target=80"
+    )
+    one.run(f"{CREATE} --name db {flags} busybox httpd -f -h /data")
+    wait_in_docker(hosts, "db", "1/1")
+    two.run("docker exec $(docker ps -q) sh -c 'echo orders >/data/index.html'")
+    migrate(hosts, "prepare", *hosts.package())
+    migrate(hosts, "switch", "-f", "db")
+    one.run("shoal node update --label-rm db p2")
+    wait_for(lambda: not two.run("shoal ps -q"), "it has stopped", 60)
+    one.run("shoal volume move db p1; shoal node update --label-add db=1 p1")
+    visit = "curl -sS -m 30 --retry 10 --retry-connrefused 10.99.0.1:8082"
+    assert one.run(visit) == "orders\n"
+    two.run("docker container prune -f; docker volume prune -af")
+    assert "runs in Shoal again" in migrate(hosts, "back", "--timeout", "15s", "db", fails=True)
+    assert one.run(visit) == "orders\n"
+    one.run("docker node update --label-rm db p2; docker node update --label-add db=1 p1")
+    migrate(hosts, "back", "db")
+    assert one.run(visit) == "orders\n"
+
+
 def test_a_switch_ends_without_the_laptop_and_returns_if_it_fails(hosts: Hosts) -> None:
     start_ledger(hosts)
     with customer(hosts, "GET", "http://10.99.0.2:8082/cgi-bin/add?{}") as asked:
