@@ -30,7 +30,7 @@ NANOSECONDS = 1e9
 DEFAULT_GRACE_NS = 10_000_000_000
 RETURN_REMEDY = (
     "Mend the service with docker service update --detach, and try again. Its placement, replicas and ports can only "
-    "change after the return, so give Docker's nodes the labels that it needs, and keep its data on one of those."
+    "change after the return, so give Docker's nodes the labels that it needs, and keep its data on such a node."
 )
 
 Result = TypeVar("Result")
