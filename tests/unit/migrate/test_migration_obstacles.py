@@ -4,7 +4,7 @@ import pytest
 
 from shoal.core.migrate.inventory import SERVICE_NAME_LABEL
 from shoal.core.migrate.obstacles import DockerHost, find_obstacles, find_obstacles_back, find_obstacles_to_finish
-from tests.unit.fleet.test_migration_inventory import FOLDER, VOLUME, group, member
+from tests.unit.migrate.test_migration_inventory import FOLDER, VOLUME, group, member
 
 DATA = {"Name": "data", "Driver": "local", "Options": None}
 PLAIN = {"Id": "c1", "State": "running", "Labels": None}

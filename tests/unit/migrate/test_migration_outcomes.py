@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from functools import partial
+from types import SimpleNamespace
 
 import pytest
 
@@ -10,8 +11,9 @@ from shoal.cli.fleet.remote import on_each
 from shoal.cli.migrate import journal, sides, switching
 from shoal.client import waiting
 from shoal.errors import ShoalError
-from tests.unit.fleet.test_migrate import spec, volume
-from tests.unit.fleet.two_swarms import Clock, Docker, Shoal
+from shoal.lib.clock import ManualClock
+from tests.unit.migrate.test_migrate import spec, volume
+from tests.unit.migrate.two_swarms import Docker, Shoal
 
 FAULTS = pytest.mark.parametrize("fault", ["crashes", "rejected"])
 
@@ -19,7 +21,7 @@ FAULTS = pytest.mark.parametrize("fault", ["crashes", "rejected"])
 class Shop:
     """A group of the services `web` and `worker`."""
 
-    def __init__(self, clock: Clock, has_data: bool) -> None:
+    def __init__(self, clock: ManualClock, has_data: bool) -> None:
         self.docker = Docker(clock)
         self.shoal = Shoal(clock, self.docker)
         self.said: list[str] = []
@@ -44,9 +46,10 @@ class Shop:
 
 @pytest.fixture(params=[False, True], ids=["stateless", "with_data"])
 def shop(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Shop:
-    clock = Clock()
+    clock = ManualClock(0)
+    time = SimpleNamespace(monotonic=clock.monotonic, sleep=clock.advance)
     for module in (sides, switching, waiting):
-        monkeypatch.setattr(module, "time", clock)
+        monkeypatch.setattr(module, "time", time)
     # parallel threads would each advance the clock
     monkeypatch.setattr(switching, "on_each", partial(on_each, at_once=1))
     return Shop(clock, request.param)

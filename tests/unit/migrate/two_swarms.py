@@ -5,27 +5,16 @@ from __future__ import annotations
 import copy
 import itertools
 
+from shoal.lib.clock import ManualClock
+
 NODE = "n"
 CRASH_SECONDS = 1.0
-
-
-class Clock:
-    """Stands in for the module `time`."""
-
-    def __init__(self) -> None:
-        self.now = 0.0
-
-    def monotonic(self) -> float:
-        return self.now
-
-    def sleep(self, seconds: float) -> None:
-        self.now += seconds
 
 
 class Swarm:
     """`faults`: by service, `crashes` or `rejected`. A service's id is its name."""
 
-    def __init__(self, clock: Clock) -> None:
+    def __init__(self, clock: ManualClock) -> None:
         self.specs: dict[str, dict] = {}
         self.faults: dict[str, str] = {}
         self.volumes: set[str] = set()
@@ -48,7 +37,7 @@ class Swarm:
 
     def tasks(self, name: str) -> list[dict]:
         fault = self.faults.get(name)
-        attempt = int(self._clock.now / CRASH_SECONDS) if fault == "crashes" else 0
+        attempt = int(self._clock.monotonic() / CRASH_SECONDS) if fault == "crashes" else 0
         running = {"State": "running", "ContainerStatus": {"ContainerID": "c"}}
         status = {"State": "rejected", "Err": "no such image"} if fault == "rejected" else running
         return [
@@ -110,7 +99,7 @@ class Docker(Swarm):
 class Shoal(Swarm):
     """`gate`: the state of the group's ports; empty while they are open."""
 
-    def __init__(self, clock: Clock, docker: Docker) -> None:
+    def __init__(self, clock: ManualClock, docker: Docker) -> None:
         super().__init__(clock)
         self.gate = ""
         self._docker = docker
