@@ -52,7 +52,7 @@ def steps_back(member: Member, node_ids: Collection[str]) -> list[PlacementStep]
     def only(allowed: Iterable[str]) -> tuple[str, ...]:
         return tuple(f"node.id!={node_id}" for node_id in sorted({*node_ids} - {*allowed}))
 
-    if "Global" in member.spec["Mode"] and (member.volumes or member.folders) and member.tied_node_ids:
+    if member.is_global and (member.volumes or member.folders) and member.tied_node_ids:
         # if Docker's labels lead elsewhere, no task starts, rather than one without its data
         return [PlacementStep(replicas=0, constraints=only(member.tied_node_ids))]
     homes = list(member.tied_slots.values())

@@ -12,12 +12,13 @@ from shoal.core.settings.service import CRON_ENABLE
 from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.lib.json_types import Json, ReadOnlyJson
 from shoal.model.base import Struct
+from shoal.model.states import TaskState
 
 SERVICE_NAME_LABEL = "com.docker.swarm.service.name"
 # of Docker's containers
 ENDED_STATES = ("exited", "dead", "removing")
 UNSTARTED_STATE = "created"
-_ENDED_TASK_STATES = ("complete", "shutdown", "failed", "rejected", "remove", "orphaned")
+_ENDED_TASK_STATES = {state.word for state in TaskState if state.is_terminal}
 # the service that reads secrets
 READER = "shoal-migrate-reader"
 _PLACEHOLDER = re.compile(r"(\{\{.*?\}\})")
@@ -65,6 +66,11 @@ class Member(Struct):
         return "ReplicatedJob" in self.spec["Mode"] or "GlobalJob" in self.spec["Mode"]
 
     @property
+    def is_global(self) -> bool:
+        """Whether it has a task on each node, and isn't a job."""
+        return "Global" in self.spec["Mode"]
+
+    @property
     def networks(self) -> list[str]:
         """The names of its networks."""
         return [each["Target"] for each in self.spec["TaskTemplate"]["Networks"]]
@@ -89,7 +95,7 @@ class Member(Struct):
     @property
     def has_slots(self) -> bool:
         """Whether it gets tasks when it is created. A job that has moved gets none."""
-        return "Global" in self.spec["Mode"] or self.replicas > 0
+        return self.is_global or self.replicas > 0
 
     @property
     def always_restarts(self) -> bool:
@@ -123,7 +129,7 @@ class Member(Struct):
     @property
     def tied_node_ids(self) -> set[str]:
         """The nodes whose tasks no other node can take."""
-        if "Global" in self.spec["Mode"]:
+        if self.is_global:
             return set(self.place.running_node_ids or self.place.node_ids)
         return set(self.tied_slots.values())
 

@@ -90,7 +90,7 @@ def _of_work(member: Member) -> Iterator[str]:
 
 
 def _how_to_stop(member: Member) -> str:
-    return "remove it" if "Global" in member.spec["Mode"] else "scale it to 0"
+    return "remove it" if member.is_global else "scale it to 0"
 
 
 def _of_volumes(group: Group, host: DockerHost) -> Iterator[str]:
@@ -272,5 +272,5 @@ def find_notes_back(group: Group, hosts: Sequence[DockerHost], in_shoal: Mapping
 
 def _note_of_extra_run(member: Member) -> Iterator[str]:
     if member.has_slots:
-        remedy = "" if "Global" in member.spec["Mode"] else ", unless it has 0 replicas at the switch"
+        remedy = "" if member.is_global else ", unless it has 0 replicas at the switch"
         yield f"{member.name} has a schedule, but also runs once with each move{remedy}"
