@@ -15,6 +15,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "src"))
 
 from shoal.core.placement.nodes import survey
 from shoal.core.schedule.plan import plan_placement
+from shoal.core.schedule.successors import Successors
 from shoal.model.containers.spec import ContainerSpec
 from shoal.model.objects import Node, NodeDescription, NodeStatus, Revision, Service, Task, TaskStatus, revision_id
 from shoal.model.specs import NodeSpec, Placement, Platform, Resources, ServiceSpec, TaskSpec
@@ -83,13 +84,14 @@ def run(count: int, constraints: tuple[str, ...], already: int) -> float:
     ]
     view: Any = SimpleNamespace(
         tasks_of_node=lambda node_id: running.get(node_id, ()),
+        tasks_of_service=lambda _id: tasks,
         revision_of=lambda _task: revision,
         service=lambda _id: service,
         records=lambda _topic: (),
     )
     begun = time.perf_counter()
     infos = survey(nodes, view, NOW_NS)
-    patches = plan_placement(tasks, infos, view, NOW_NS)
+    patches = plan_placement(tasks, infos, view, NOW_NS, Successors(tasks, infos, view, NOW_NS))
     taken = time.perf_counter() - begun
     placed = sum(patch.node_id is not None for patch in patches)
     if placed != count:

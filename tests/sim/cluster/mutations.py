@@ -42,6 +42,9 @@ class Mutation:
 
 MUTATIONS = {
     "homes_that_are_ignored": Mutation("returns-to-its-data", "core.data.volumes.homes:Homes.of_task", "return None"),
+    "leaving_tasks_that_count": Mutation(
+        "replicas-stay-apart", "core.schedule.successors:Successors._examine", "return"
+    ),
     "homes_that_are_not_recorded": Mutation(
         "returns-to-its-data",
         "core.data.copies.catalog:Catalog.plan",

@@ -38,6 +38,7 @@ RULES = {
     "paused-update-is-reported": "the operator repairs a paused update only after a finding has named the service",
     "first-batch-is-monitored": "an update stops a second batch only after a new task has outlived the monitoring time",
     # what serves keeps serving
+    "replicas-stay-apart": "after a release in a calm swarm, no node has two replicas more than another",
     "working-task-stays": "with start-first, a task that listens is stopped only for one that does",
     "drain-starts-first": "such a task leaves a drained node when its replacement listens, or has had its time",
     "requests-reach-the-open-port": "published ports and routes lead to the port on which each task listens",

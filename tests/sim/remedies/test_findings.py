@@ -458,3 +458,19 @@ def test_a_site_that_its_proxy_cannot_see(swarm, reader):
     reader.finds("hidden-site")
     swarm.shoal("service update --constraint-rm node.hostname==h3 --constraint-add node.hostname==h2 web")
     reader.ends()
+
+
+def test_replicas_on_one_node(swarm, reader):
+    for name in ("h2", "h3", "h4"):
+        swarm.shoal(f"node update --availability drain {name}")
+    swarm.create("web", "--replicas 2")
+    swarm.create("pinned", "--replicas 2 --constraint node.hostname==h1")
+    swarm.pass_seconds(20)
+    assert not [each for each in swarm.findings() if each.cause == "lopsided"]
+    swarm.shoal("node update --availability active h2")
+    reader.finds("lopsided", "web is unevenly spread: node h1 has all of its 2 replicas, and h2 could take one")
+    assert [each.subject for each in swarm.findings() if each.cause == "lopsided"] == ["web"]
+    assert "shoal service rebalance web" in swarm.shoal("status")
+    reader.follow("rebalance")
+    reader.ends()
+    assert len(set(swarm.places("web"))) == 2

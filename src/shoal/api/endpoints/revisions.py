@@ -27,6 +27,7 @@ from shoal.core.cluster.feature_levels import has_level
 from shoal.core.losses.live import changed_by_hand
 from shoal.core.placement.nodes import survey
 from shoal.core.schedule.fit import plan_fit
+from shoal.core.schedule.proposals import Proposals
 from shoal.core.tasks.reachability import is_down
 from shoal.errors import InvalidArgument
 from shoal.lib.json_types import Json
@@ -34,7 +35,7 @@ from shoal.lib.threads import PLANNING_THREADS
 from shoal.manager.control.dry_run.forecast import ServiceForecast, forecast_deployment, forecast_rollback
 from shoal.manager.control.dry_run.obstacles import StackCheck, check_stack
 from shoal.manager.lookup import find_service
-from shoal.manager.rebalance import check_replicated, propose
+from shoal.manager.rebalance import check_replicated
 from shoal.model.actions import SITES_LEVEL
 from shoal.model.requests import DeploymentRequest, FitRequest, StackCheckRequest
 from shoal.model.tokens import DEPLOY, READ, VIEW
@@ -100,14 +101,14 @@ async def preview_rebalancing(request: web.Request) -> web.Response:
     """Return the moves that would spread a service's tasks evenly."""
     view, service = await read_object(request, find_service)
     check_replicated(service)
-    return json_response(proposal_view(view, service, propose(view, service, time.time_ns())))
+    return json_response(proposal_view(view, service, Proposals(view, time.time_ns()).of(service)))
 
 
 async def rebalance(request: web.Request) -> web.Response:
     """Spread a service's tasks evenly; return the planned moves."""
     view, service = await read_object(request, find_service)
     check_replicated(service)
-    proposal = propose(view, service, time.time_ns())
+    proposal = Proposals(view, time.time_ns()).of(service)
     await require_manager(request).control.rebalance_service(service.id, actor_of(request))
     return json_response(proposal_view(view, service, proposal))
 

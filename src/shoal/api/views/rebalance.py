@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+from shoal.core.schedule.proposals import Proposal
 from shoal.lib.json_types import Json
-from shoal.manager.rebalance import Proposal
 from shoal.model.objects import Node, Service
 from shoal.store.view import View
 

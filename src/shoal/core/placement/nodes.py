@@ -19,9 +19,20 @@ from shoal.model.states import TaskState
 MAX_FAILURES = 5
 FAILURE_WINDOW_NS = 5 * 60 * SECOND_NS
 
+# what decides between nodes or branches that are equally good for the spread
+Drawbacks = tuple[bool, int]
+Load = tuple[int, Drawbacks, int, str]
+
 
 class NodeInfo:
-    """A node with its current load, to which the scheduler adds the tasks it places."""
+    """A node with its current load, to which the scheduler adds the tasks it places.
+
+    Attributes:
+        tasks_by_service: the tasks that should run, which a limit of replicas counts.
+        slots_by_service: the same without those that are being replaced, which the spread counts.
+        overlaps_by_service: those that are being replaced, but run until their successors work.
+        tasks_total: the slots and overlaps of all services.
+    """
 
     def __init__(self, node: Node) -> None:
         self.node = node
@@ -32,6 +43,8 @@ class NodeInfo:
         self.takes_writes = True
         self.tasks_total = 0
         self.tasks_by_service: Counter[str] = Counter()
+        self.slots_by_service: Counter[str] = Counter()
+        self.overlaps_by_service: Counter[str] = Counter()
         self.host_ports: Counter[tuple[str, int]] = Counter()
         self.failures: Counter[tuple[str, int]] = Counter()
 
@@ -82,8 +95,8 @@ class NodeInfo:
         for port in needs.host_ports:
             self.host_ports[port] += 1
         if wanted:
-            self.tasks_total += 1
             self.tasks_by_service[service_id] += 1
+            self.count_slots(service_id, 1)
 
     def release(self, service_id: str, needs: HostRequirements, claimed: tuple[GenericResource, ...] = ()) -> None:
         """Subtract a task that should run but leaves this node."""
@@ -97,22 +110,25 @@ class NodeInfo:
             self.generic[kind] += amount
         for port in needs.host_ports:
             self.host_ports[port] -= 1
-        self.tasks_total -= 1
         self.tasks_by_service[service_id] -= 1
+        self.count_slots(service_id, -1)
 
-    def load_for(self, service_id: str, spec_version: int) -> tuple[int, int, int, str]:
-        """Return a sort key; the node with the smallest is preferred.
+    def count_slots(self, service_id: str, change: int) -> None:
+        """Change the load that the spread goes by, and no resources."""
+        self.tasks_total += change
+        self.slots_by_service[service_id] += change
 
-        Nodes where this version failed repeatedly come last, then those with more tasks of the service, then with more
-        tasks.
-        """
-        failures = self.failures[(service_id, spec_version)]
-        return (
-            failures if failures >= MAX_FAILURES else 0,
-            self.tasks_by_service[service_id],
-            self.tasks_total,
-            self.node.id,
-        )
+    def vacate(self, service_id: str, *, overlaps: bool) -> None:
+        """Take a task that is being replaced out of the spread. Its resources stay in use."""
+        self.count_slots(service_id, -1)
+        if overlaps:
+            self.overlaps_by_service[service_id] += 1
+            self.tasks_total += 1
+
+    def load_for(self, service_id: str, is_doubted: bool = False) -> Load:
+        """Return a sort key; the node with the smallest is preferred. `is_doubted`: see `failing_nodes.py`."""
+        drawbacks = (is_doubted, self.overlaps_by_service[service_id])
+        return self.slots_by_service[service_id], drawbacks, self.tasks_total, self.node.id
 
 
 def _generic_totals(node: Node) -> dict[str, int]:

@@ -7,10 +7,11 @@ the node it went to. Placement preferences, which spread over labels, build a tr
 from __future__ import annotations
 
 import heapq
-from collections.abc import Collection, Iterable
+from collections.abc import Collection
+from itertools import islice
 
 from shoal.core.placement.filters import FILTERS, Request, first_failure, scarcest
-from shoal.core.placement.nodes import NodeInfo
+from shoal.core.placement.nodes import Drawbacks, Load, NodeInfo
 from shoal.core.services.constraint import ENGINE_LABEL_PREFIX, NODE_LABEL_PREFIX
 from shoal.model.base import Struct
 from shoal.model.objects import Node
@@ -31,14 +32,31 @@ class Placement(Struct):
 Choice = tuple[NodeInfo, tuple[GenericResource, ...]]
 
 
-class _Heap:
-    """The nodes of one branch, least loaded first."""
+class _Candidates(Struct):
+    """The nodes that may get a task, and those among them that lose a tie."""
 
-    def __init__(self, request: Request, infos: Iterable[NodeInfo]) -> None:
+    open_ids: Collection[str]
+    doubted_ids: Collection[str]
+
+
+class _Heap:
+    """The open nodes of one branch, least loaded first. The tasks of its other nodes count for the branch too."""
+
+    def __init__(self, request: Request, infos: list[NodeInfo], candidates: _Candidates) -> None:
         self._request = request
-        self._heap = [(info.load_for(request.service_id, request.spec_version), info) for info in infos]
+        self._doubted_ids = candidates.doubted_ids
+        self._heap = [self._entry(info) for info in infos if info.node.id in candidates.open_ids]
         heapq.heapify(self._heap)
-        self.task_count: int = sum(info.tasks_by_service[request.service_id] for _, info in self._heap)
+        self.task_count: int = sum(info.slots_by_service[request.service_id] for info in infos)
+
+    def _entry(self, info: NodeInfo) -> tuple[Load, NodeInfo]:
+        return info.load_for(self._request.service_id, info.node.id in self._doubted_ids), info
+
+    @property
+    def drawbacks(self) -> Drawbacks:
+        """Those of the node that the next task would get."""
+        (_, drawbacks, _, _), _ = self._heap[0]
+        return drawbacks
 
     def take(self) -> Choice | None:
         """Place a task on the best node that can still run one."""
@@ -48,7 +66,7 @@ class _Heap:
             if first_failure(request, info) is None:
                 claimed = info.claim(request.needs)
                 info.add(request.service_id, request.needs, claimed=claimed)
-                heapq.heappush(self._heap, (info.load_for(request.service_id, request.spec_version), info))
+                heapq.heappush(self._heap, self._entry(info))
                 self.task_count += 1
                 return info, claimed
         return None
@@ -57,19 +75,31 @@ class _Heap:
 class _Tree:
     """Branches by the value of a label, each subdivided by the remaining preferences, and filled evenly."""
 
-    def __init__(self, request: Request, infos: list[NodeInfo], preferences: tuple[str, ...]) -> None:
+    def __init__(
+        self, request: Request, infos: list[NodeInfo], candidates: _Candidates, preferences: tuple[str, ...]
+    ) -> None:
         groups: dict[str, list[NodeInfo]] = {}
         for info in infos:
             groups.setdefault(label_of(info.node, preferences[0]), []).append(info)
+        self.task_count: int = sum(info.slots_by_service[request.service_id] for info in infos)
         self._branches: dict[str, _Heap | _Tree] = {
-            value: _branch(request, members, preferences[1:]) for value, members in groups.items()
+            value: _branch(request, members, candidates, preferences[1:])
+            for value, members in groups.items()
+            if any(info.node.id in candidates.open_ids for info in members)
         }
-        self.task_count: int = sum(branch.task_count for branch in self._branches.values())
+
+    @property
+    def drawbacks(self) -> Drawbacks:
+        return self._branches[self._emptiest()].drawbacks
+
+    def _emptiest(self) -> str:
+        branches = self._branches
+        return min(branches, key=lambda value: (branches[value].task_count, branches[value].drawbacks, value))
 
     def take(self) -> Choice | None:
         """Place a task in the emptiest branch that can still run one."""
         while self._branches:
-            value = min(self._branches, key=lambda one: (self._branches[one].task_count, one))
+            value = self._emptiest()
             choice = self._branches[value].take()
             if choice is not None:
                 self.task_count += 1
@@ -78,8 +108,10 @@ class _Tree:
         return None
 
 
-def _branch(request: Request, infos: list[NodeInfo], preferences: tuple[str, ...]) -> _Heap | _Tree:
-    return _Tree(request, infos, preferences) if preferences else _Heap(request, infos)
+def _branch(
+    request: Request, infos: list[NodeInfo], candidates: _Candidates, preferences: tuple[str, ...]
+) -> _Heap | _Tree:
+    return _Tree(request, infos, candidates, preferences) if preferences else _Heap(request, infos, candidates)
 
 
 def label_of(node: Node, descriptor: str) -> str:
@@ -92,23 +124,26 @@ def label_of(node: Node, descriptor: str) -> str:
     return ""
 
 
-def place(request: Request, count: int, infos: dict[str, NodeInfo], avoided: Collection[str] = ()) -> Placement:
+def place(
+    request: Request,
+    count: int,
+    infos: dict[str, NodeInfo],
+    avoided: Collection[str] = (),
+    doubted: Collection[str] = (),
+) -> Placement:
     """Choose nodes for `count` identical tasks, and add these to the nodes' load.
 
-    `avoided` nodes are a last resort, and so are those whose disks take no writes.
+    `avoided` nodes are a last resort, and so are those whose disks take no writes. `doubted` nodes lose a tie.
     """
     avoided = {*avoided, *(node_id for node_id, info in infos.items() if not info.takes_writes)}
-    fitting = [info for info in infos.values() if first_failure(request, info) is None]
-    source = _branch(request, [info for info in fitting if info.node.id not in avoided], request.spread)
-    last_resort = _branch(request, [info for info in fitting if info.node.id in avoided], request.spread)
+    fitting_ids = {node_id for node_id, info in infos.items() if first_failure(request, info) is None}
     chosen: list[Choice] = []
-    explanation = ""
-    while len(chosen) < count and not explanation:
-        choice = source.take() or last_resort.take()
-        if choice is None:
-            explanation = explain(request, infos)
-        else:
-            chosen.append(choice)
+    for open_ids in (fitting_ids - avoided, fitting_ids & avoided):
+        if open_ids and len(chosen) < count:
+            candidates = _Candidates(open_ids=open_ids, doubted_ids=doubted)
+            source = _branch(request, list(infos.values()), candidates, request.spread)
+            chosen += islice(iter(source.take, None), count - len(chosen))
+    explanation = explain(request, infos) if len(chosen) < count else ""
     return Placement(
         node_ids=tuple(info.node.id for info, _ in chosen),
         claims=tuple(claimed for _, claimed in chosen),

@@ -11,7 +11,7 @@ from shoal.core.settings.service import BACKUP_EXTERNAL, FAILOVER, PRIMARY, READ
 from shoal.model.objects import Revision, Service, Task
 from shoal.model.specs import ServiceSpec
 
-# after this many early failures of a slot on a node, others come first
+# after this many early failures of a slot on a node, others that are as good for the spread come first
 FAILURES_TO_AVOID = 2
 
 _CHECKS = (READY, PRIMARY, BACKUP_EXTERNAL)

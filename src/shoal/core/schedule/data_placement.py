@@ -42,6 +42,7 @@ from shoal.core.data.volumes.shared.lost_writers import is_guarded, wait_for_los
 from shoal.core.data.volumes.sharing import is_spread
 from shoal.core.data.volumes.writers import Writers
 from shoal.core.members.quorum import has_members
+from shoal.core.placement.failing_nodes import FailingNodes
 from shoal.core.placement.filters import first_failure, fits_beside, takes_tasks
 from shoal.core.placement.nodes import NodeInfo
 from shoal.core.placement.place import explain, place
@@ -98,6 +99,7 @@ class DataPlacement:
         self._view = view
         self._infos = infos
         self._now_ns = now_ns
+        self._failing_nodes = FailingNodes(view, infos)
         self._homes = Homes(view)
         self._missing = MissingData(view, self._homes)
         self._companions = Companions(view, self._homes)
@@ -423,12 +425,14 @@ class DataPlacement:
             if not any(takes_tasks(info.node) and may_run_on(spec, info.node) for info in infos.values()):
                 self._hold(task, new_wait(WaitKind.UNDEFINED_VOLUME, name))
                 return ""
-        found = place(request_for(task, self._view.revision_of(task), service), 1, infos, avoided_nodes(task))
+        request = request_for(task, self._view.revision_of(task), service)
+        avoidance = self._failing_nodes.avoidance_of(task)
+        found = place(request, 1, infos, avoidance.blamed_ids, avoidance.doubted_ids)
         if not found.node_ids:
             self._hold(task, found.explanation)
             self.crowded.append(task)
             return ""
-        patch = placement_patch(task, found, 0, message, self._now_ns)
+        patch = placement_patch(task, found, message, self._now_ns)
         if patch is None or (patch := self._assigned(task, patch, message == REBUILD_MESSAGE)) is None:
             return ""
         node_id = patch.node_id or ""

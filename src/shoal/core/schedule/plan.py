@@ -9,11 +9,13 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable
 
 from shoal.core.dispatch.cut_off_tasks import CutOffs
+from shoal.core.placement.failing_nodes import Avoidance, FailingNodes
 from shoal.core.placement.filters import Request
 from shoal.core.placement.nodes import NodeInfo
 from shoal.core.placement.place import Placement, confirm, place
-from shoal.core.placement.requests import avoided_nodes, request_for
+from shoal.core.placement.requests import request_for
 from shoal.core.schedule.dependencies import health_wait, what_is_waited_for
+from shoal.core.schedule.successors import Successors
 from shoal.core.services.data_sources import has_named_volumes
 from shoal.core.tasks.reachability import is_down
 from shoal.core.tasks.waits import (
@@ -36,44 +38,44 @@ def plan_placement(
     infos: dict[str, NodeInfo],
     view: SwarmView,
     now_ns: int,
+    successors: Successors,
 ) -> list[PatchTask]:
     """Plan a round for the tasks that are PENDING, should run, and wait for nothing else. Modifies `infos`."""
-    groups: dict[tuple[str, int, frozenset[str]], list[Task]] = {}
+    groups: dict[tuple[str, int, Avoidance], list[Task]] = {}
     preassigned: list[Task] = []
+    failing_nodes = FailingNodes(view, infos)
     for task in tasks:
         if task.node_id:
             preassigned.append(task)
         else:
-            groups.setdefault((task.service_id, task.spec_version, avoided_nodes(task)), []).append(task)
+            groups.setdefault((task.service_id, task.spec_version, failing_nodes.avoidance_of(task)), []).append(task)
     patches: list[PatchTask | None] = []
     for task in preassigned:
         request = request_for(task, view.revision_of(task), view.service(task.service_id))
         found = confirm(request, task.node_id, infos)
-        patches.append(placement_patch(task, found, 0, CONFIRMED_MESSAGE, now_ns))
+        patches.append(placement_patch(task, found, CONFIRMED_MESSAGE, now_ns))
     cut_offs = CutOffs(view)
-    for (_, _, avoided), members in groups.items():
+    for (_, _, avoidance), members in groups.items():
         members.sort(key=lambda task: (task.slot, task.id))
         service = view.service(members[0].service_id)
         request = request_for(members[0], view.revision_of(members[0]), service)
-        # a request waits for a service that wakes, so it starts where its image is
-        unwanted_ids: Collection[str] = avoided
-        if not avoided and service is not None and service.scaling is not None and service.scaling.node_id in infos:
-            unwanted_ids = infos.keys() - {service.scaling.node_id}
         cut_off_ids = cut_offs.worst_nodes_for(view.revision_of(members[0]).spec)
-        if cut_off_ids:
-            unwanted_ids = avoided | cut_off_ids
-        successors = _successors_of_connected_tasks(members, cut_off_ids, view)
-        if successors:
-            found = _place_on_connected_nodes(request, len(successors), infos, avoided, cut_off_ids)
-            patches += _assignments(successors, found, now_ns)
-        successor_ids = {task.id for task in successors}
-        others = [task for task in members if task.id not in successor_ids]
-        patches += _assignments(others, place(request, len(others), infos, unwanted_ids), now_ns)
+        barred_ids = avoidance.blamed_ids | cut_off_ids
+        unwanted_ids: Collection[str] = barred_ids
+        # a request waits for a service that wakes, so it starts where its image is
+        last_node_id = service.scaling.node_id if service is not None and service.scaling is not None else ""
+        if last_node_id in infos and not cut_off_ids and not avoidance.doubted_ids:
+            unwanted_ids = infos.keys() - {last_node_id}
+        connected = _successors_of_connected_tasks(members, cut_off_ids, view)
+        placements: dict[str, Placement] = {}
+        if connected:
+            found = _place_on_connected_nodes(request, len(connected), infos, avoidance, cut_off_ids)
+            placements |= successors.distribute(connected, found, request, barred_ids)
+        others = [task for task in members if task.id not in placements]
+        found = place(request, len(others), infos, unwanted_ids, avoidance.doubted_ids)
+        placements |= successors.distribute(others, found, request, barred_ids)
+        patches += (placement_patch(task, placements[task.id], ASSIGNED_MESSAGE, now_ns) for task in members)
     return [patch for patch in patches if patch is not None]
-
-
-def _assignments(tasks: list[Task], found: Placement, now_ns: int) -> list[PatchTask | None]:
-    return [placement_patch(task, found, position, ASSIGNED_MESSAGE, now_ns) for position, task in enumerate(tasks)]
 
 
 def _successors_of_connected_tasks(members: list[Task], cut_off_ids: Collection[str], view: SwarmView) -> list[Task]:
@@ -93,11 +95,11 @@ def _successors_of_connected_tasks(members: list[Task], cut_off_ids: Collection[
 
 
 def _place_on_connected_nodes(
-    request: Request, count: int, infos: dict[str, NodeInfo], avoided: Collection[str], cut_off_ids: Collection[str]
+    request: Request, count: int, infos: dict[str, NodeInfo], avoidance: Avoidance, cut_off_ids: Collection[str]
 ) -> Placement:
     """A task that gets no node lacks room like any other, so its update may stop the old task and take that node."""
     connected = {node_id: info for node_id, info in infos.items() if node_id not in cut_off_ids}
-    found = place(request, count, connected, avoided)
+    found = place(request, count, connected, avoidance.blamed_ids, avoidance.doubted_ids)
     if not found.explanation:
         return found
     names = sorted(node_name(info.node, node_id) for node_id, info in infos.items() if node_id in cut_off_ids)
@@ -152,13 +154,13 @@ def keep_pending(task: Task, reason: Wait | str, now_ns: int, awaited_node_id: s
     return PatchTask(id=task.id, status=status, awaited_node_id=awaited_node_id)
 
 
-def placement_patch(task: Task, found: Placement, position: int, message: str, now_ns: int) -> PatchTask | None:
-    """Return the patch that gives a task the node at `position` of a placement, or says why there is none."""
-    if position >= len(found.node_ids):
+def placement_patch(task: Task, found: Placement, message: str, now_ns: int) -> PatchTask | None:
+    """Return the patch that gives a task the node of a placement, or says why there is none."""
+    if not found.node_ids:
         return keep_pending(task, found.explanation, now_ns)
     return PatchTask(
         id=task.id,
-        node_id=found.node_ids[position],
+        node_id=found.node_ids[0],
         status=TaskStatus(state=TaskState.ASSIGNED, timestamp_ns=now_ns, message=message),
-        generic_resources=found.claims[position] or None,
+        generic_resources=found.claims[0] or None,
     )

@@ -12,11 +12,9 @@ from collections.abc import Iterable
 from shoal.core.placement.filters import Request, first_failure, is_ready
 from shoal.core.placement.nodes import NodeInfo
 from shoal.core.placement.place import label_of
+from shoal.core.placement.spread import GAP_LEAST
 from shoal.model.base import Struct
 from shoal.model.objects import Task
-
-# a smaller difference can't be improved
-GAP_LEAST = 2
 
 
 class Move(Struct):
@@ -118,5 +116,5 @@ def _fullest(loads: list[_Load], preferences: tuple[str, ...]) -> _Load:
 def _emptiest(request: Request, loads: list[_Load], preferences: tuple[str, ...]) -> _Load:
     fitting = [load for load in loads if load.fits(request)]
     if not preferences:
-        return min(fitting, key=lambda load: load.info.load_for(request.service_id, request.spec_version))
+        return min(fitting, key=lambda load: load.info.load_for(request.service_id))
     return _emptiest(request, min(_branches(fitting, preferences), key=_count), preferences[1:])

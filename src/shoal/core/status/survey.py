@@ -22,6 +22,7 @@ from shoal.core.deployments.findings import deployment_findings, with_accepted_r
 from shoal.core.deployments.unreadable_schedules import schedule_findings, swarm_schedule_findings
 from shoal.core.project_files.findings import repository_findings
 from shoal.core.routes.findings import CertificateStatus
+from shoal.core.schedule.proposals import Proposals
 from shoal.core.services.public_ports import exposure_findings
 from shoal.core.settings.service import ONE_OFF
 from shoal.core.status.auto_update import tag_findings
@@ -39,6 +40,7 @@ from shoal.core.status.reports import report_findings
 from shoal.core.status.routes import route_findings
 from shoal.core.status.services import service_findings
 from shoal.core.status.silences import lowered_for_previews, with_silence
+from shoal.core.status.spread import spread_findings
 from shoal.core.status.subnets import subnet_findings
 from shoal.core.status.summaries.explanations import explained
 from shoal.core.status.tokens import token_findings
@@ -96,12 +98,14 @@ def survey(
             found += filter(None, examine())
     # it reads the state of every backup, and each service that lacks a task asks for it
     has_maintenance = cache(partial(is_maintained, view))
+    proposals = Proposals(view, now_ns)
     for service in view.services():
         with confinement.to(service.id):
             # whoever is attached to a one-off task sees its failure
             if ONE_OFF.of(service.spec.labels) != "attached":
                 found += service_findings(view, service, waits, now_ns, has_maintenance)
                 found += member_findings(view, service, waits)
+                found += spread_findings(view, service, proposals)
                 found += exposure_findings(service)
                 found += repository_findings(view, service)
                 found += schedule_findings(service)

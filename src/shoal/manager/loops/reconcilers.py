@@ -48,6 +48,7 @@ from shoal.core.schedule.dependencies import health_wait, what_is_waited_for
 from shoal.core.schedule.handover import Handover, plan_handover
 from shoal.core.schedule.plan import ends_of_waits_ns, hold_back, plan_placement
 from shoal.core.schedule.predecessor_capacity import fits_instead, plan_takeovers
+from shoal.core.schedule.successors import Successors
 from shoal.core.services.data_sources import keeps_data
 from shoal.core.services.defaults import is_job, is_replicated, task_history_limit
 from shoal.lib.clock import Clock
@@ -457,9 +458,10 @@ def scheduler(store: Store, clock: Clock) -> Reconciler:
         confinement = Confinement()
         infos = survey(view.find(Node), view, now_ns, confinement=confinement)
         free, held = hold_back(pending, view, now_ns)
+        successors = Successors(pending, infos, view, now_ns)
         data_placement = DataPlacement(view, infos, now_ns)
         data_placement.decide(free)
-        patches = [*data_placement.patches, *plan_placement(data_placement.others, infos, view, now_ns)]
+        patches = [*data_placement.patches, *plan_placement(data_placement.others, infos, view, now_ns, successors)]
         patches = [*plan_takeovers([*data_placement.crowded, *data_placement.others], patches, view, now_ns), *held]
         why = [f"task {patch.id}: node {patch.node_id}" for patch in patches]
         wake_at_ns = min(
@@ -467,7 +469,8 @@ def scheduler(store: Store, clock: Clock) -> Reconciler:
         )
         # one key carries the plan, but the wait that ends may be that of any
         waking = ReconcileResult(wake_at_ns=wake_at_ns)
-        decided = replace(waking, actions=data_placement.with_bindings(patches), why=why, errors=confinement.errors)
+        actions = [*data_placement.with_bindings(patches), *successors.plan_rebalancing(free, patches)]
+        decided = replace(waking, actions=actions, why=why, errors=confinement.errors)
         return dict.fromkeys(results, waking) | {ALL if ALL in results else min(results): decided}
 
     return Reconciler(

@@ -289,6 +289,10 @@ STOPPED_SERVER = Cause("stopped-server", kinds.REPLICAS,
     meaning="A service without `restart` has ended after its deployment. A risk if it ran only briefly.",
     steps=(RemedyStep('in its file, set restart to always if it should keep running, or else to "no"'),),
     over="service {name} is no longer stopped by accident")
+LOPSIDED = Cause("lopsided", kinds.SPREAD,
+    "service {name} is unevenly spread: node {full} has {share} of its {total} replicas, and {free} could take one",
+    meaning="The failure of one node or zone would cost a service more replicas than it has to.",
+    steps=(RemedyStep("run", "shoal service rebalance {name}"),), severity=RISK)
 STALLED_UPDATE = Cause("stalled-update", kinds.UPDATE, UNHEALTHY_UPDATE.text,
     meaning="A new task has found no node for 3 minutes, or hasn't come up 4 minutes after its start period and stop "
     "grace period.",

@@ -13,6 +13,7 @@ def _kind(name: str, title: str) -> str:
 
 RELEASE = _kind("release", "A release has failed")
 REPLICAS = _kind("replicas", "Tasks are missing")
+SPREAD = _kind("spread", "Replicas are unevenly spread")
 CRASHES = _kind("crashes", "A service keeps crashing")
 UPDATE = _kind("update", "An update stands still")
 JOB = _kind("job", "A job has failed or is overdue")

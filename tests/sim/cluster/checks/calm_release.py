@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import math
 import random
+from collections import Counter
 from typing import TYPE_CHECKING
 
-from shoal.model.objects import Service
+from shoal.model.objects import Node, Service
+from shoal.model.states import Availability, NodeState
 from tests.sim.cluster.apps import App, Release, release_of
 from tests.sim.cluster.facts import state_of
 
@@ -42,6 +44,22 @@ async def judge_calm_release(world: World) -> None:
 
     world.judge.seen[f"calm releases: {app.strategy or app.order}"] += 1
     await world.settle(rule, wrong, RELEASE_SECONDS + MAX_STOPS * app.stop_seconds)
+    if not flaw and app.sizes and not app.source:
+        await world.settle("replicas-stay-apart", lambda: _uneven(world, app), RELEASE_SECONDS)
+
+
+def _uneven(world: World, app: App) -> str:
+    view = world.judge.store.view
+    service = view.by_name(Service, app.name)
+    counts = Counter(task.node_id for task in view.tasks_of_service(service.id) if task.is_wanted)
+    by_node = {node.id: counts[node.id] for node in view.nodes() if _could_run(node, app)}
+    is_even = not by_node or max(by_node.values()) - min(by_node.values()) <= 1
+    return "" if is_even else f"{app.name} has these numbers of replicas: {by_node}"
+
+
+def _could_run(node: Node, app: App) -> bool:
+    is_open = node.status.state == NodeState.READY and node.spec.availability == Availability.ACTIVE
+    return is_open and app.role in ("", "manager" if node.manager_status else "worker")
 
 
 def _serving(world: World, service: Service) -> set[Release | None]:

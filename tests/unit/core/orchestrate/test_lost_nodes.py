@@ -119,7 +119,7 @@ def test_stand_ins_that_keep_failing_use_up_the_attempts() -> None:
 def test_a_task_that_always_fails_on_one_node_is_tried_on_another(history_limit) -> None:
     swarm, id_ = started(service_spec(replicas=2))
     swarm.limit_history(history_limit)
-    for _ in range(2):
+    for _ in range(5):
         swarm.finish(next(task for task in swarm.running(id_) if task.node_id == "n2"))
         swarm.settle()
     assert [task.node_id for task in swarm.running(id_)] == ["n1", "n1"]

@@ -6,7 +6,7 @@ from collections import Counter
 
 import pytest
 
-from shoal.manager.rebalance import propose
+from shoal.core.schedule.proposals import Proposals
 from shoal.model.actions import PatchTask
 from shoal.model.base import replace
 from shoal.model.objects import Task
@@ -60,7 +60,7 @@ def test_without_the_label_nothing_moves_but_when_it_is_asked_for() -> None:
     swarm, id_ = uneven(service_spec("web", 4), labels={})
     swarm.pass_seconds(60)
     assert spread(swarm, id_) == [2, 2, 0]
-    moves = propose(swarm.view, swarm.service(id_), swarm.now_ns).moves
+    moves = Proposals(swarm.view, swarm.now_ns).of(swarm.service(id_)).moves
     assert [(move.from_node_id, move.to_node_id, move.why) for move in moves] == [
         ("n1", "n3", "2 tasks run there, 0 on the other")
     ]

@@ -7,6 +7,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from shoal.core.placement.failing_nodes import Avoidance, FailingNodes
 from shoal.core.placement.filters import Request
 from shoal.core.placement.nodes import FAILURE_WINDOW_NS, NodeInfo, survey
 from shoal.core.placement.place import confirm, explain, place
@@ -175,14 +176,33 @@ def test_fewer_tasks_of_the_service_come_before_fewer_tasks() -> None:
     assert place(request(), 1, dict(known)).node_ids == ("n2",), "n1 and n3 have one of the service"
 
 
-def test_a_node_where_it_failed_five_times_comes_last() -> None:
+@pytest.mark.parametrize("spread", [(), ("node.labels.zone",)])
+def test_a_doubted_node_loses_only_a_tie(spread) -> None:
+    known = infos(node("n1", zone="a"), node("n2", zone="b"))
+    assert place(request(spread=spread), 3, known, doubted={"n1"}).node_ids == ("n2", "n1", "n2")
+
+
+@pytest.mark.parametrize(
+    ("failures", "doubted", "blamed"),
+    [({"n2": 4}, set(), set()), ({"n2": 5}, {"n2"}, {"n2"}), ({"n1": 1, "n2": 5}, {"n2"}, set())],
+)
+def test_a_node_where_it_failed_five_times_comes_last_if_it_works_elsewhere(failures, doubted, blamed) -> None:
+    swarm = PureSwarm(1)
+    id_ = swarm.create(service_spec())
+    swarm.settle()
+    (task,) = swarm.running(id_)
     known = infos(node("n1"), node("n2"))
-    known["n1"].failures[("s", 1)] = 4
-    assert place(request(), 1, known).node_ids == ("n1",), "four are none"
-    known = infos(node("n1"), node("n2"))
-    known["n1"].failures[("s", 1)] = 5
-    assert chosen(request(), 3, known) == {"n2": 3}
-    assert chosen(replace(request(), spec_version=2), 1, known) == {"n1": 1}, "another version starts afresh"
+    for node_id, count in failures.items():
+        known[node_id].failures[(id_, task.spec_version)] = count
+    failing = FailingNodes(swarm.view, known)
+    assert failing.avoidance_of(task) == Avoidance(doubted_ids=doubted, blamed_ids=blamed)
+    assert failing.avoidance_of(replace(task, spec_version=99)) == Avoidance(), "another version starts afresh"
+
+
+def test_a_zone_counts_the_tasks_of_a_node_that_is_full() -> None:
+    known = infos(node("n1", zone="a"), node("n2", zone="a"), node("n3", zone="b"))
+    known["n1"].add("s", HostRequirements())
+    assert chosen(request(spread=("node.labels.zone",), max_replicas=1), 1, known) == {"n3": 1}
 
 
 def test_spread_preferences_fill_branches_evenly() -> None:
