@@ -316,6 +316,9 @@ class TaskRunner:
         has_check = container.state.health is not None
         if has_check and not await self._checks.wait_until_healthy(self.task, container):
             return False
+        # the leader may send traffic to a task whose ports are reported (`core/dispatch/open_ports.py`)
+        if self.task.awaited_ports and not await self._checks.wait_until_ready(container.id):
+            return False
         await self._ports.wait(self._is_running, is_healthy=has_check)
         return self._is_running() and await self._checks.wait_until_ready(container.id)
 

@@ -201,7 +201,9 @@ class Kernel(FakeNetwork):
         return ()
 
     async def listening_ports(self, task_id: str, has_routes: bool = False) -> frozenset[int] | None:
-        return frozenset(run.port for run in self._engine.runs.values() if run.task_id == task_id and run.port)
+        runs = [run for run in self._engine.runs.values() if run.task_id == task_id and run.port]
+        second_ports = (int(variables(run.config.env).get("SECOND_PORT", run.port)) for run in runs)
+        return frozenset((*(run.port for run in runs), *second_ports))
 
     @property
     def routed_task_ids(self) -> set[str]:

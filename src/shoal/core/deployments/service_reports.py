@@ -34,6 +34,7 @@ from shoal.core.services.scheduled_runs import has_scheduled_runs
 from shoal.core.settings.service import DEPENDS_ON, DRAIN, HTTPS_PORT, PRIMARY, PROMOTE_AFTER, drain_time_ns
 from shoal.core.tasks.listening import (
     IMAGE_PORT,
+    missing_ports,
     ports_text,
     resolved,
     unopened_ports,
@@ -354,7 +355,7 @@ class ServiceReporter:
         is_not_listening = awaits_port(status) or (task.is_ready and not self._must_complete)
         if status.err or status.unready_because or not is_not_listening:
             return status.err or status.unready_because
-        ports = (closed or resolved(task.awaited_ports, task)) - {IMAGE_PORT}
+        ports = (closed or missing_ports(task) or resolved(task.awaited_ports, task)) - {IMAGE_PORT}
         return f"not listening yet on port {ports_text(ports)}" if ports else "not listening yet"
 
     def _end_text(self, task: Task) -> str:

@@ -9,6 +9,7 @@ from collections.abc import Iterator, Sequence
 
 from shoal.core.deployments.history import services_of
 from shoal.core.dispatch.ingress import is_serving
+from shoal.core.dispatch.open_ports import with_last_resorts
 from shoal.core.orchestrate.comparison import is_same_but_restarted
 from shoal.core.orchestrate.ports.route_ports import routed_revisions
 from shoal.core.routes.labels import routing_of
@@ -55,7 +56,7 @@ def _service_name(site: Site) -> str:
 def _answering_tasks(view: SwarmView, service: Service) -> list[Task]:
     revision_of = routed_revisions(view, service)
     answering = []
-    for task in view.tasks_of_service(service.id):
+    for task in with_last_resorts(view, view.tasks_of_service(service.id)):
         is_reachable = is_serving(task) and not is_down(view.node(task.node_id))
         if is_reachable and not unopened_ports(task, revision_of(task).spec):
             answering.append(task)

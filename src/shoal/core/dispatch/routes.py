@@ -6,7 +6,7 @@ import base64
 import contextlib
 from collections.abc import Mapping, Sequence
 
-from shoal.core.dispatch.ingress import is_serving, prefers_near
+from shoal.core.dispatch.ingress import awaits_health, is_serving, prefers_near
 from shoal.core.dispatch.traffic import tasks_for_traffic
 from shoal.core.orchestrate.comparison import replaces_all_tasks
 from shoal.core.orchestrate.phase import is_canary_phase
@@ -54,13 +54,20 @@ def routes_of(view: RouteView, service: Service) -> tuple[HttpRoute, ...]:
             task_id=task.id, address=_mesh_address(task), port=port, weight=weights[task.id], protocol=own.protocol
         )
 
+    # only the open ports of these get traffic, and other requests wait as if the task weren't there
+    starting = {task.id: task.status.listening_ports or () for task in stored if awaits_health(task)}
+
+    def targets(address: Address) -> tuple[RouteTarget, ...]:
+        found = (target(task, address) for task in serving)
+        return tuple(each for each in found if each.task_id not in starting or each.port in starting[each.task_id])
+
     return tuple(
         HttpRoute(
             host=address.host,
             path=address.path,
             service_id=service.id,
             service_name=service.spec.name,
-            targets=tuple(target(task, address) for task in serving),
+            targets=targets(address),
             wait_ms=wait_ns // MILLISECOND_NS,
             allowed=options.allowed,
             logins=logins if Login() in options.steps else None,

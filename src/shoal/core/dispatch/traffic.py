@@ -7,6 +7,7 @@ from collections.abc import Iterable
 from shoal.core.cluster.shutdown import has_said_goodbye, shutdown_stage
 from shoal.core.cluster.sick_nodes import stalled_node_ids
 from shoal.core.dispatch.ingress import is_serving
+from shoal.core.dispatch.open_ports import with_last_resorts
 from shoal.core.members.primary import primary_of
 from shoal.core.members.quorum import has_members
 from shoal.core.paths.reports import nodes_that_still_reach
@@ -42,9 +43,12 @@ def tasks_for_traffic(view: SwarmView, service_id: str, *, is_internal: bool = F
             away.append((task, node))
         else:
             tasks.append(task)
+    tasks = with_last_resorts(view, tasks)
     if len(tasks) > 1 and (stalled := stalled_node_ids(view)):
         tasks = _avoiding(stalled, tasks)
     has_others = bool(away) and any(map(is_serving, tasks))
+    if away and not has_others:
+        away = list(zip(with_last_resorts(view, (task for task, _ in away)), (node for _, node in away), strict=True))
     for task, node in away:
         if _is_given_up(view, task, node, has_others):
             continue

@@ -27,6 +27,7 @@ from shoal.core.orchestrate.update import capacity, plan_replacements
 from shoal.core.orchestrate.update_context import UpdateContext
 from shoal.core.orchestrate.update_progress import Standing, UpdateProgress, measure, watch_ns
 from shoal.core.settings.service import CANARY, PROMOTE_AFTER
+from shoal.core.tasks.listening import CLOSED_PORT_REMEDY, OPENING_NS, is_partly_open, missing_ports, ports_text
 from shoal.lib.units import SECOND_NS
 from shoal.model.base import replace
 from shoal.model.rollouts import Rollout
@@ -108,7 +109,7 @@ def _wait_for_dependency(plan: Plan, context: UpdateContext) -> Rollout:
 
 
 def _step(plan: Plan, context: UpdateContext, progress: UpdateProgress, new_id: NewId) -> Rollout:
-    notice = plan_replacements(plan, context, progress, new_id)
+    notice = plan_replacements(plan, context, progress, new_id) or _closed_port_notice(plan, context, progress)
     rollout = spares.start(plan, context, progress, new_id)
     # what this plan does to tasks doesn't show in the progress yet, and causes the next plan
     is_settled = not plan.actions and not progress.among(Standing.BUSY, Standing.QUEUED, Standing.WATCHED)
@@ -122,6 +123,18 @@ def _step(plan: Plan, context: UpdateContext, progress: UpdateProgress, new_id: 
     if is_settled and not context.leaving and not capacity(context, progress):
         return _conclude(plan, context, progress)
     return replace(rollout, message=f"{context.word} in progress: {notice}") if notice else rollout
+
+
+def _closed_port_notice(plan: Plan, context: UpdateContext, progress: UpdateProgress) -> str:
+    """Name a port that a new task leaves closed although it has opened others. That is no slow start."""
+    for task in (slot.task for slot in progress.among(Standing.BUSY)):
+        closed = missing_ports(task)
+        if not closed or not is_partly_open(task, context.revision_of(task).spec):
+            continue
+        if plan.wait_until(task.status.applied_at_ns + OPENING_NS, context.now_ns):
+            what = f"did not open port {ports_text(closed)} within {OPENING_NS // SECOND_NS} seconds"
+            return f"task {task.id} {what}; if that port stays closed, {CLOSED_PORT_REMEDY}"
+    return ""
 
 
 def _conclude(plan: Plan, context: UpdateContext, progress: UpdateProgress) -> Rollout:

@@ -7,7 +7,7 @@ from shoal.core.orchestrate.trial import has_failed
 from shoal.core.orchestrate.update_context import RollbackTarget, UpdateContext
 from shoal.core.orchestrate.update_progress import MAX_SETBACKS, SlotProgress, Standing, UpdateProgress, places_of
 from shoal.core.settings.service import PRIMARY, PROGRESS_DEADLINE
-from shoal.core.tasks.listening import is_at_former_port, resolved, waiting_message
+from shoal.core.tasks.listening import CLOSED_PORT_REMEDY, is_at_former_port, resolved, waiting_message
 from shoal.core.tasks.reachability import is_down
 from shoal.core.tasks.status_causes import awaits_port
 from shoal.model.actions import Action, Replace
@@ -75,7 +75,7 @@ def _cause(context: UpdateContext, slot: SlotProgress) -> str:
     if is_down(context.nodes.get(slot.task.node_id)):
         return "its node is down"
     if awaits_port(status):
-        return f"it {status.message}: let it listen on 0.0.0.0, or stop publishing the port, or add a health check"
+        return f"it {status.message}: {CLOSED_PORT_REMEDY}"
     if slot.task.is_ready and status.is_provisional:
         return "it has passed an early health check, but no later check has confirmed that"
     if slot.task.is_ready:

@@ -19,6 +19,7 @@ from shoal.model.states import TaskState
 IMAGE_PORT = 0
 # limits the size of a task's status
 MAX_PORTS_REPORTED = 32
+CLOSED_PORT_REMEDY = "let it listen on 0.0.0.0, or stop publishing the port, or add a health check"
 # a server that opens several ports is given this long between them
 OPENING_NS = 10 * SECOND_NS
 
@@ -90,6 +91,24 @@ def unopened_ports(task: Task, spec: ServiceSpec) -> frozenset[int]:
     # a node of an earlier version doesn't say which port the image exposes
     has_none = listening == () if IMAGE_PORT in ports else listening is not None and ports.isdisjoint(listening)
     return ports if has_none else frozenset()
+
+
+def missing_ports(task: Task) -> frozenset[int]:
+    """Return the ports that a starting task still waits for, once its node has looked."""
+    listening = task.status.listening_ports
+    if task.status.state != TaskState.STARTING or listening is None:
+        return frozenset()
+    return resolved(task.awaited_ports, task).difference(listening)
+
+
+def is_partly_open(task: Task, spec: ServiceSpec) -> bool:
+    """Whether a starting task can answer some clients. A node reports its ports only after its checks have passed."""
+    listening = task.status.listening_ports
+    if task.status.state != TaskState.STARTING or listening is None or task.status.unready_because:
+        return False
+    published = spec.endpoint_spec.ports if spec.endpoint_spec is not None else ()
+    # nobody watches the ports of other protocols
+    return bool(listening) or any(port.protocol not in ("", "tcp") for port in published)
 
 
 def is_at_former_port(task: Task) -> bool:
