@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import socket
 from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import TypeVar
 
@@ -246,7 +247,7 @@ class TaskRunner:
             if wanted and (conflict := port_conflict(wanted, parts.engine.list())):
                 raise Conflict(conflict)
             request, sandbox = await self._attach(host_ports)
-            task = replace(self.task, hostname="" if request.host_network else self.status.hostname)
+            task = replace(self.task, hostname=socket.gethostname() if request.host_network else self.status.hostname)
             config = container_config(task, self.revision, parts.node_id, parts.description, image_id, payloads)
             config = replace(config, fillings=fillings)
             host_address = "127.0.0.1" if request.host_network else parts.network.host_address()

@@ -1,0 +1,27 @@
+"""What people who come from Docker expect, or are told."""
+
+import socket
+
+import pytest
+
+from tests.sim.decisions.project import deploy, service
+
+
+def host_names(swarm, name):
+    hosts = swarm.until(lambda: swarm.places(name))
+    return {run.config.hostname for host in hosts for run in host.engine.runs.values()}
+
+
+@pytest.mark.parametrize(
+    ("flags", "expected"),
+    [("", socket.gethostname()), ("--mode global-job", socket.gethostname()), ("--hostname {{.Service.Name}}", "a")],
+    ids=["service", "job", "template"],
+)
+def test_a_task_in_the_hosts_network_has_its_name_unless_it_has_its_own(swarm, flags, expected):
+    swarm.create("a", f"--network host {flags}")
+    assert host_names(swarm, "a") == {expected}
+
+
+def test_a_project_in_the_hosts_network_has_its_name(swarm):
+    deploy(swarm, a=service(1, network_mode="host"))
+    assert host_names(swarm, "shop_a") == {socket.gethostname()}
