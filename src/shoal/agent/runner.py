@@ -257,7 +257,7 @@ class TaskRunner:
                 network_namespace=sandbox.path,
                 # containers on the routing mesh alone have no service names to resolve and use the host's name servers
                 networks=(*mesh_of(self.task), *sandbox.networks),
-                resolver_address=RESOLVER_ADDRESS if request.overlays else "",
+                resolver_address=RESOLVER_ADDRESS if request.overlays and not request.host_network else "",
                 addresses=sandbox.addresses,
                 host_ports=request.host_ports,
             )

@@ -25,3 +25,10 @@ def test_a_task_in_the_hosts_network_has_its_name_unless_it_has_its_own(swarm, f
 def test_a_project_in_the_hosts_network_has_its_name(swarm):
     deploy(swarm, a=service(1, network_mode="host"))
     assert host_names(swarm, "shop_a") == {socket.gethostname()}
+
+
+def test_the_hosts_network_keeps_its_name_servers_beside_another_network(swarm):
+    swarm.shoal("network create -d overlay net")
+    swarm.create("a", "--network host --network net")
+    (host,) = swarm.until(lambda: swarm.places("a"))
+    assert [run.config.resolver_address for run in host.engine.runs.values()] == [""]
