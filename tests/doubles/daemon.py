@@ -25,7 +25,7 @@ from shoal.model.actions import HIGHEST_FEATURE_LEVEL, Create
 from shoal.model.base import replace
 from shoal.model.containers.container import LogLine, LogOptions, RemoteManifest
 from shoal.model.containers.standalone import BRIDGE, HOST, NONE
-from shoal.model.netstate import JoinedNetwork, Overlay, Sandbox, SandboxRequest
+from shoal.model.netstate import JoinedNetwork, Overlay, Peer, Sandbox, SandboxRequest
 from shoal.model.node_port import AttachCall, AttachResponse, JoinTokens
 from shoal.model.objects import (
     Cluster,
@@ -202,6 +202,9 @@ class MemoryDaemon:
 
     def swarm_networks(self) -> tuple[Overlay, ...]:
         return self.overlays
+
+    def network_peers(self, network_id: str | None) -> tuple[Peer, ...]:
+        return ()
 
     def local_state(self) -> LocalNodeState:
         return self.state

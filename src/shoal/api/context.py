@@ -21,7 +21,7 @@ from shoal.model.base import Struct
 from shoal.model.containers.container import LogLine, LogOptions, RemoteManifest
 from shoal.model.containers.runtimes import Runtimes
 from shoal.model.monitoring import DiskFault
-from shoal.model.netstate import Overlay
+from shoal.model.netstate import Overlay, Peer
 from shoal.model.objects import Network, NodeDescription, Task
 from shoal.model.requests import AddressesRequest, JoinRequest, RestoreRequest
 from shoal.model.routes import RouteTraffic
@@ -261,6 +261,9 @@ class ApiContext(Protocol):
 
     def swarm_networks(self) -> tuple[Overlay, ...]:
         """Return the swarm's networks that containers of this node are connected to."""
+
+    def network_peers(self, network_id: str | None) -> tuple[Peer, ...]:
+        """Return the nodes with tasks on a network that this node is on. None: all nodes of the routing mesh."""
 
     def manager(self) -> ManagerView | None:
         """Return the manager on this node; None on a worker or outside a swarm."""

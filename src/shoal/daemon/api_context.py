@@ -25,7 +25,7 @@ from shoal.errors import NotFound, ShoalError, Unavailable
 from shoal.language.image_reference import has_registry
 from shoal.manager.manager import Manager
 from shoal.model.containers.container import TASK_ID_LABEL, LogLine, LogOptions, RemoteManifest, RemotePlatform
-from shoal.model.netstate import Overlay
+from shoal.model.netstate import Overlay, Peer
 from shoal.model.node_port import NeededVolumes
 from shoal.model.objects import Node, Task
 from shoal.network.node import NodeNetwork
@@ -73,6 +73,10 @@ class NodeContext:
     def swarm_networks(self) -> tuple[Overlay, ...]:
         """Return the swarm's networks that containers of this node are connected to."""
         return self._network.swarm_networks()
+
+    def network_peers(self, network_id: str | None) -> tuple[Peer, ...]:
+        """Return the nodes with tasks on a network that this node is on. None: all nodes of the routing mesh."""
+        return self._network.network_peers(network_id)
 
     def node_tasks(self) -> NodeTasks:
         """Return the tasks of this node, including those that have ended."""

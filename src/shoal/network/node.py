@@ -27,6 +27,7 @@ from shoal.model.netstate import (
     NetworkChange,
     Overlay,
     OverlayUpdate,
+    Peer,
     Sandbox,
     SandboxRequest,
 )
@@ -275,6 +276,10 @@ class NodeNetwork:
     def swarm_networks(self) -> tuple[Overlay, ...]:
         """Return the swarm's networks that are set up on this node."""
         return self._state.overlays.swarm_networks()
+
+    def network_peers(self, network_id: str | None) -> tuple[Peer, ...]:
+        """Return the nodes with tasks on a network that this node is on. None: all nodes of the routing mesh."""
+        return self._state.overlays.peers(network_id)
 
     async def wait_for_attachment(self, network_id: str, task_id: str) -> None:
         """Wait until a change has brought a standalone container's attachment to an overlay network.

@@ -13,7 +13,7 @@ from collections.abc import Collection, Iterable, Mapping
 
 from shoal.core.paths.backends import ALL_GOOD, NodePaths, choose_backends
 from shoal.model.base import Struct, replace
-from shoal.model.netstate import DataPath, NetworkChange, Overlay, OverlayEndpoint, OverlayService, OverlayUpdate
+from shoal.model.netstate import DataPath, NetworkChange, Overlay, OverlayEndpoint, OverlayService, OverlayUpdate, Peer
 from shoal.network.kernel.rtnetlink import mac_of
 
 SOURCE = "source"
@@ -115,6 +115,14 @@ class RemoteTask(Struct):
 def peer_addresses(data_path: DataPath, node_number: int) -> dict[int, str]:
     """Return the addresses of the other nodes, by number."""
     return {peer.node_number: peer.address for peer in data_path.peers if peer.node_number != node_number}
+
+
+def peers_on(state: OverlayState, network_id: str | None) -> tuple[Peer, ...]:
+    """Return the nodes that have tasks on a network, by number. None: all nodes."""
+    network = state.networks.get(network_id or "")
+    numbers = {endpoint.node_number for endpoint in network.endpoints()} if network is not None else set()
+    peers = (peer for peer in state.data_path.peers if network_id is None or peer.node_number in numbers)
+    return tuple(sorted(peers, key=lambda peer: peer.node_number))
 
 
 def own_address(data_path: DataPath, node_number: int) -> str | None:

@@ -121,6 +121,7 @@ def test_services_reach_each_other_by_name_within_their_networks(docker):
     assert [task["Name"] for task in front["Services"]["web"]["Tasks"]] == [f"web.1.{task}"]
     assert set(front["Containers"]) == {web, client}
     assert len(front["Peers"]) == 1
+    assert json.loads(docker("network", "inspect", "front"))[0]["Peers"] == front["Peers"]
     for address in addresses.values():
         assert fetch(docker, stranger, address) == ""
     assert ask(docker, stranger, "ports") == ports[:12]

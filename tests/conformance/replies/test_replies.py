@@ -63,7 +63,7 @@ EXTRA_KEYS = re.compile(
     # the recording is of API 1.45; these came until 1.50
     r"\.(EnableIPv4|Descriptor|DefaultRuntime|FirewallBackend|DiscoveredDevices): not in Docker's reply$"
 )
-IN_USE = ((r"\.Containers: null expected", "recorded before a task came to the network"),)
+IN_USE = ((r"\.Containers: null expected|\.Peers: not in", "recorded before a task came to the network"),)
 ALLOWED: dict[str, tuple[tuple[str, str], ...]] = {
     "info": (
         (r"\.(KernelMemoryTCP|Expected): missing$", "gone in API 1.50"),
@@ -83,12 +83,12 @@ ALLOWED: dict[str, tuple[tuple[str, str], ...]] = {
     ),
     "network-inspect-overlay-byname-verbose": (
         *IN_USE,
-        (r"\.(Peers|Services): not in", "any manager tells them, not only one that takes part"),
+        (r"\.Services: not in", "any manager tells them, not only one that takes part"),
     ),
     "network-inspect-overlay-in-use-verbose": ((r"\.Containers\.lb-ov1: missing", "no address a node for balancing"),),
     "network-inspect-ingress": (
         *IN_USE,
-        (r"\.Peers: missing", "told with verbose, as for other networks"),
+        (r"\.Peers: 2 items expected", "recorded before the other nodes joined"),
         (r"\.Containers\.", "recorded before its service; there is no container for balancing"),
         (r"\.Labels", "null, as Docker has it for networks without labels elsewhere"),
     ),

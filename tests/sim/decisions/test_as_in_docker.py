@@ -32,3 +32,17 @@ def test_the_hosts_network_keeps_its_name_servers_beside_another_network(swarm):
     swarm.create("a", "--network host --network net")
     (host,) = swarm.until(lambda: swarm.places("a"))
     assert [run.config.resolver_address for run in host.engine.runs.values()] == [""]
+
+
+def test_peers_are_the_living_nodes_on_a_network(swarm):
+    def peers(network):
+        return [peer["IP"] for peer in swarm.get(f"/networks/{network}")["Peers"]]
+
+    swarm.shoal("network create -d overlay net")
+    assert "Peers" not in swarm.get("/networks/net")
+    swarm.start("a", "--network net", replicas=2)
+    lost, left = swarm.places("a")
+    assert peers("net") == [lost.address, left.address]
+    lost.power_off()
+    swarm.pass_seconds(10)
+    assert lost.address not in peers("net")

@@ -18,6 +18,7 @@ from shoal.network.overlay_state import (
     mac_of_addresses,
     own_address,
     peer_addresses,
+    peers_on,
     remote_tasks,
     stale_vip_flows,
     vip_backends,
@@ -132,3 +133,11 @@ def test_flows_are_cut_by_what_became_of_the_backend():
     assert stale_vip_flows(
         new_services, old_services, vip_backends(new_services, 1), vip_backends(old_services, 1)
     ).is_empty
+
+
+def test_the_peers_of_a_network_are_the_nodes_with_its_tasks():
+    blue = OverlayUpdate(overlay=BLUE, services=(service("a", endpoint(5, node_number=2)),))
+    state = apply_change(OverlayState(), change(1, blue, data_path=PATH))
+    assert peers_on(state, "blue") == PATH.peers[1:]
+    assert peers_on(state, "green") == ()
+    assert peers_on(state, None) == PATH.peers

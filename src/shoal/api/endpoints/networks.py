@@ -34,11 +34,13 @@ from shoal.api.routing import Route, api_version
 from shoal.api.views.network import (
     addresses_in_use,
     addresses_on,
+    joined_peers_view,
     joined_view,
     local_network_views,
     local_view,
     mesh_views,
     network_view,
+    peers_view,
     status_view,
     verbose_view,
     with_containers,
@@ -162,10 +164,11 @@ async def inspect(request: web.Request) -> web.Response:
 
 
 async def _with_usage(request: web.Request, network: Json, verbose: bool) -> Json:
-    """Add the network's containers on this node, and with `verbose` its services and peers."""
+    """Add the network's peers and its containers on this node, and with `verbose` its services."""
     context = request.app[CONTEXT]
     if context.manager() is None:
-        return network
+        peers = context.network_peers(None if network["Ingress"] else network["Id"])
+        return _with_peers(network, joined_peers_view(peers))
     view = await read_view(request)
     stored = view.get(Network, network["Id"])
     if stored is None:
@@ -175,7 +178,13 @@ async def _with_usage(request: web.Request, network: Json, verbose: bool) -> Jso
     if copy is not None:
         # this node's own copy of the network shows its subnets and containers here
         network = local_view(copy, context.engine.list())
+    network = _with_peers(network, peers_view(stored, view))
     return {**network, **verbose_view(stored, view)} if verbose else network
+
+
+def _with_peers(network: Json, peers: list[Json]) -> Json:
+    """Docker omits the field where there are none, and networks of other drivers have none."""
+    return {**network, "Peers": peers} if peers and network["Driver"] == OVERLAY_DRIVER else network
 
 
 async def _find(request: web.Request, reference: str, scope: str) -> Json:

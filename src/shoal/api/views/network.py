@@ -21,12 +21,12 @@ from shoal.core.networks.kinds import (
 from shoal.core.networks.subnet_usage import subnet_usage
 from shoal.core.standalone.network import endpoint_on, shown_networks
 from shoal.core.tasks.container_config import task_name
-from shoal.core.tasks.reachability import all_as_reachable
+from shoal.core.tasks.reachability import all_as_reachable, is_down
 from shoal.lib.ids import SHORT_ID_LENGTH
 from shoal.lib.json_types import Json
 from shoal.model.containers.container import Container, ContainerKind, RunStatus
 from shoal.model.containers.standalone import INGRESS_NAME
-from shoal.model.netstate import JoinedNetwork, Overlay
+from shoal.model.netstate import JoinedNetwork, Overlay, Peer
 from shoal.model.objects import Network, Node, Service, Task
 from shoal.model.specs import NetworkSpec
 from shoal.store.view import View
@@ -210,7 +210,7 @@ def with_containers(network: Json, view: View, node_id: str) -> Json:
 
 
 def verbose_view(network: Network, view: View) -> Json:
-    """Return the extra fields of `docker network inspect --verbose`: services with their tasks, and nodes."""
+    """Return the extra fields of `docker network inspect --verbose`: services with their tasks."""
     hosts = {node.number: peer.address for node in view.find(Node) if (peer := peer_of(node)) is not None}
     tasks = [task for task in all_as_reachable(view.tasks_on(network.id), view) if is_placed(task)]
     nodes = {node.id: node for node in view.find(Node)}
@@ -236,13 +236,22 @@ def verbose_view(network: Network, view: View) -> Json:
                 for task in mine
             ],
         }
-    there = {task.node_id for task in tasks}
-    peers = [
-        {"Name": node.id[:SHORT_ID_LENGTH], "IP": hosts.get(node.number, "")}
-        for node in sorted(nodes.values(), key=lambda each: each.number)
-        if node.id in there or network.spec.ingress
+    return {"Services": services}
+
+
+def peers_view(network: Network, view: View) -> list[Json]:
+    """Return the nodes that take part in an overlay network: those with tasks on it, and all for the ingress."""
+    there = {task.node_id for task in view.tasks_on(network.id) if is_placed(task)}
+    return [
+        {"Name": node.id[:SHORT_ID_LENGTH], "IP": peer.address}
+        for node in sorted(view.find(Node), key=lambda each: each.number)
+        if (node.id in there or network.spec.ingress) and not is_down(node) and (peer := peer_of(node)) is not None
     ]
-    return {"Peers": peers, "Services": services}
+
+
+def joined_peers_view(peers: Iterable[Peer]) -> list[Json]:
+    """Return the peers of a network as a worker knows them, which is by number."""
+    return [{"Name": f"node-{peer.node_number}", "IP": peer.address} for peer in peers]
 
 
 def _addresses(task: Task, network_id: str) -> tuple[str, str]:

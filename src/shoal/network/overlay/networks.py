@@ -36,6 +36,7 @@ from shoal.model.netstate import (
     Overlay,
     OverlayService,
     OverlayUpdate,
+    Peer,
     SandboxRequest,
 )
 from shoal.network.ingress.mesh_state import MeshState, encrypted_mesh
@@ -52,6 +53,7 @@ from shoal.network.overlay_state import (
     changed_services,
     own_address,
     peer_addresses,
+    peers_on,
     remote_tasks,
 )
 from shoal.network.records import NetworkRecords
@@ -196,6 +198,10 @@ class OverlayNetworks:
     def swarm_networks(self) -> tuple[Overlay, ...]:
         """Return the known networks that span nodes. For any thread."""
         return tuple(network.overlay for network in self._state.networks.values() if network.overlay.vni)
+
+    def peers(self, network_id: str | None) -> tuple[Peer, ...]:
+        """Return `peers_on` for the current state. For any thread."""
+        return peers_on(self._state, network_id)
 
     def lower_version(self, version: int) -> None:
         """Accept changes from this version on, if it is lower than the current one."""
