@@ -39,7 +39,7 @@ class NetworkSettings(Struct):
         remembered_gateway: the subnet for egress that this node had before, which it keeps if it is free.
         link_ranges: /30 subnets for the link between the host and the ingress sandbox.
         sandbox_gateway: the sandbox's own address on `gw0`, through which all tasks reach the outside.
-        task_mtu_bytes: of the tasks' links: 50 less than between the nodes, as VXLAN adds so much.
+        task_mtu_bytes: the largest of the tasks' links: 50 less than Ethernet's, as VXLAN adds so much.
         link_mtu_bytes: of the link between the host and the sandbox.
         mesh_network: has an address for each node in the routing mesh, by node number. The same on all nodes.
         wireguard_network: has an address for each node in the WireGuard mesh, by node number. The same on all

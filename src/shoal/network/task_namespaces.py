@@ -351,7 +351,8 @@ class TaskNamespaces:
         """Link a namespace to the ingress sandbox; return the messages that configure its end."""
         ingress, address = self._ingress, record.address
         name = veth_name_of(record.request.task_id)
-        interface, mtu_bytes = record.names[EGRESS], ingress.settings.task_mtu_bytes
+        interface = record.names[EGRESS]
+        mtu_bytes = ingress.gateway_options.mtu_bytes or ingress.fitted_mtu_bytes(ingress.settings.task_mtu_bytes)
         options = record.request.outside_options
         mac, bridge_index = requested_mac(options) or rtnetlink.mac_of(address), ingress.sandbox_bridge_index
         ingress.sandbox_links.execute(

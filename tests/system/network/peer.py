@@ -4,6 +4,7 @@ serve NAME TCP_PORT UDP_PORT   answers `NAME CLIENT_ADDRESS` to every line (TCP)
 tcp|udp ADDRESS PORT COUNT     COUNT exchanges, a fresh socket each; prints one answer a line, or the error's name
 hold tcp|udp ADDRESS PORT      one socket; an exchange for every line of stdin
 whole ADDRESS PORT BYTES       one IPv4 packet of this length, not to be cut up; prints how much data it carried
+segment ADDRESS PORT           prints the size of the largest TCP packet that a connection would send
 accept ADDRESS PORT            accepts connections and closes them
 knock ADDRESS PORT             connects again and again; for a line of stdin a line: JSON of how often each outcome came
 listen6 PORT                   holds a TCP port on every IPv6 address
@@ -90,6 +91,12 @@ def whole(address, port, packet_bytes):
             print(type(error).__name__, flush=True)
 
 
+def segment(address, port):
+    header_bytes, timestamp_bytes = 60 if ":" in address else 40, 12
+    with connect("tcp", address, port) as made:
+        print(made.getsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG) + header_bytes + timestamp_bytes, flush=True)
+
+
 def collide(kind, own_port, port, *addresses):
     opened = [connect(kind, address, port, int(own_port)) for address in addresses]
     for made in opened:
@@ -160,5 +167,5 @@ if __name__ == "__main__":
     if command in ("tcp", "udp"):
         ask(command, *arguments)
     else:
-        commands = (serve, hold, collide, accept, knock, listen6, whole, capture)
+        commands = (serve, hold, collide, accept, knock, listen6, whole, segment, capture)
         {each.__name__: each for each in commands}[command](*arguments)

@@ -16,11 +16,11 @@ NAMES = kernel_names_of("daemon")
 
 
 def test_rulesets_replace_their_table_and_know_the_nodes():
-    text = render_mesh(NAMES, ADDRESSES, [3, 258])
+    text = render_mesh(NAMES, ADDRESSES, [3, 258], 1450)
     assert text.startswith(f"table ip {NAMES.table}_mesh {{\n}}\ndelete table ip {NAMES.table}_mesh\n")
     assert "elements = { 02:42:0a:ff:00:03 : 0x10003, 02:42:0a:ff:01:02 : 0x10102 }" in text
     assert "elements = { 02:42:0a:ff:00:03 : 3, 02:42:0a:ff:01:02 : 258 }" in text
-    assert "elements" not in render_mesh(NAMES, ADDRESSES, [])
+    assert "elements" not in render_mesh(NAMES, ADDRESSES, [], 1450)
     back = render_return_path(NAMES, [3])
     assert "elements = { 0x10003 : 02:42:0a:ff:00:03 }" in back
     assert 'hook egress device "ing0"' in back

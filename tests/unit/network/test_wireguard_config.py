@@ -57,7 +57,7 @@ def test_peers_whose_key_changed_are_greeted_all_after_the_own_has_and_none_that
 
 def test_packets_are_shorter_by_what_wireguard_adds():
     assert encrypted_mtu_bytes(1450) == 1370
-    assert encrypted_mtu_bytes(1300) == 1280
+    assert encrypted_mtu_bytes(1300) == 1220
 
 
 def test_without_programs_the_reason_says_what_to_install():

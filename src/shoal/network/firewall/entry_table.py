@@ -17,6 +17,10 @@ exceptions.
 VXLAN believes whoever sends to its port, so containers may not. That holds for every destination, as a node accepts
 VXLAN on all of its addresses and the others know only one, and for replies, as a client can choose its own port.
 
+TCP segments of containers are limited to what the host's route to the other end carries. The MTU of a container's link
+can't do that alone: routes differ, the host's MTU may change, and an earlier version may have made the link. Nor can
+ICMP errors, which many networks drop.
+
 Blocking: runs in the network's worker thread only.
 """
 
@@ -37,7 +41,7 @@ from shoal.network.ingress.sandbox import IngressSandbox
 from shoal.network.kernel import nft, rtnetlink
 from shoal.network.kernel.features import host_has_ipv6
 from shoal.network.kernel.nfnetlink import FAMILY_INET, Batch, commit, count_rules, element
-from shoal.network.kernel.nft import delete_table, nat_chains, replace_table
+from shoal.network.kernel.nft import HANDSHAKE, LIMIT_SEGMENTS, delete_table, nat_chains, replace_table
 from shoal.network.settings import KernelNames, NetworkSettings
 
 _log = structlog.get_logger(__name__)
@@ -86,8 +90,10 @@ def render_entry(
   chain outgoing {{
   }}
 {admin_rules}
-{_render_gateway(names, gateway_address, has_ipv6)}{_render_data_path(names, data_path_port)}{entries}  chain forward {{
+{_render_gateway(names, gateway_address, has_ipv6)}{_render_data_path(names, data_path_port)}{entries}\
+{_render_segments(names)}  chain forward {{
     type filter hook forward priority -10; policy accept;
+    {HANDSHAKE} jump fit_segments
     iifgroup {names.internal_group} drop
     oifgroup {names.internal_group} drop
 {direct_access.render_entry(access, names.open_group, accepted_mark)}\
@@ -120,6 +126,13 @@ def _render_gateway(names: KernelNames, address: str, has_ipv6: bool) -> str:
     ip daddr {address} {ports} ct direction original jump incoming
   }}
 """
+
+
+def _render_segments(names: KernelNames) -> str:
+    """Return the chain that limits the TCP segments of containers to the MTU of the host's routes."""
+    links = (f'name "{names.host_link}"', f"group {names.open_group}")
+    rules = "".join(f"    {side}{link} {LIMIT_SEGMENTS} rt mtu\n" for link in links for side in ("iif", "oif"))
+    return f"  chain fit_segments {{\n{rules}  }}\n"
 
 
 def _render_data_path(names: KernelNames, port: int) -> str:

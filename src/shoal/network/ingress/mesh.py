@@ -61,6 +61,7 @@ class IngressMesh:
         self._actual = MeshState()
         self._changes = MeshChanges()
         self._index = 0
+        self._mtu_bytes = 0
         self._is_loaded = False
         self._has_egress_hook = ingress.settings.has_egress_hook and not is_rootless()
         self._error = ""
@@ -177,7 +178,7 @@ class IngressMesh:
             found = mesh_link.read_link(ingress.sandbox_links, names.mesh_link)
             if found is None:
                 raise OSError(f"the link {names.mesh_link} disappeared right after it was made")
-        self._index = found.index
+        self._index, self._mtu_bytes = found.index, mtu_bytes
         self._execute([rtnetlink.add_address(found.index, address, 32), rtnetlink.set_up(found.index)])
         self._actual = mesh_link.read_state(ingress.sandbox_links, found.index, link, settings.mesh_network)
         range_start, _, bits = settings.mesh_network.partition("/")
@@ -197,7 +198,7 @@ class IngressMesh:
         if self._actual.link is not None:
             nft.load(command, mesh_rules.render_notrack(ingress.names, self._actual.link.port))
         with namespace.entered(ingress.netns, ingress.host_netns):
-            nft.load(command, mesh_rules.render_mesh(ingress.names, ingress.addresses, numbers))
+            nft.load(command, mesh_rules.render_mesh(ingress.names, ingress.addresses, numbers, self._mtu_bytes))
             if self._has_egress_hook:
                 try:
                     nft.load(command, mesh_rules.render_return_path(ingress.names, numbers))

@@ -11,7 +11,8 @@ from collections.abc import Iterable
 from shoal.network.ingress.mesh_state import DUMMY_NEXT_HOP_MAC, RETURN_BIT, mac_of_node, mark_of_node
 from shoal.network.ingress.port_rules import NodeAddresses
 from shoal.network.kernel.nfnetlink import FAMILY_NETDEV, Batch, element, value
-from shoal.network.kernel.nft import elements, nat_chains, replace_table
+from shoal.network.kernel.nft import HANDSHAKE, LIMIT_SEGMENTS, elements, nat_chains, replace_table
+from shoal.network.kernel.underlay import IPV4_TCP_BYTES
 from shoal.network.settings import KernelNames
 
 
@@ -19,11 +20,12 @@ def _mac(raw: bytes) -> str:
     return raw.hex(":")
 
 
-def render_mesh(names: KernelNames, addresses: NodeAddresses, numbers: Iterable[int]) -> str:
+def render_mesh(names: KernelNames, addresses: NodeAddresses, numbers: Iterable[int], mtu_bytes: int) -> str:
     """Return the sandbox's table, which stores the entry node of each flow and puts its mark on the replies.
 
     The chain `refusal` does the same for what the sandbox itself sends: the `reject` of a flow to a task that is gone.
-    Packets from an unknown MAC are dropped, as there would be no way back for the replies.
+    Packets from an unknown MAC are dropped, as there would be no way back for the replies. TCP segments are limited to
+    `mtu_bytes`, the MTU of the mesh's link, since a client may never get the error about a larger one.
     """
     numbers = sorted(numbers)
     marks = elements([f"{_mac(mac_of_node(number))} : {mark_of_node(number):#x}" for number in numbers])
@@ -59,6 +61,8 @@ def render_mesh(names: KernelNames, addresses: NodeAddresses, numbers: Iterable[
   }}
   chain forward {{
     type filter hook forward priority 0; policy accept;
+    {HANDSHAKE} iifname {mesh} {LIMIT_SEGMENTS} {mtu_bytes - IPV4_TCP_BYTES}
+    {HANDSHAKE} oifname {mesh} {LIMIT_SEGMENTS} {mtu_bytes - IPV4_TCP_BYTES}
     iifname {mesh} goto forward_from_node
   }}
 """

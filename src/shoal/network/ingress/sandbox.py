@@ -30,7 +30,7 @@ from shoal.model.base import replace
 from shoal.model.netstate import GatewayNetwork
 from shoal.network.ingress.port_rules import NodeAddresses
 from shoal.network.ingress.wireguard_sandbox import WireGuardSandbox
-from shoal.network.kernel import namespace, rtnetlink
+from shoal.network.kernel import namespace, rtnetlink, underlay
 from shoal.network.kernel.features import forwards_ipv6
 from shoal.network.kernel.netlink import NETFILTER, ROUTE, Message, Socket
 from shoal.network.records import NetworkRecords, NodeRecord
@@ -172,6 +172,14 @@ class IngressSandbox:
         named = {index for index, name in socket.if_nameindex() if name.startswith(prefixes)}
         groups = frozenset({self.names.open_group, self.names.internal_group})
         return named | rtnetlink.links_in_groups(self.host_links, groups)
+
+    def fitted_mtu_bytes(self, max_bytes: int) -> int:
+        """Return the MTU for a new link by which containers reach the outside: no larger than the host's way there."""
+        outside_bytes = underlay.outside_mtu_bytes(self.host_links, self._own_links)
+        return min(max_bytes, max(outside_bytes, underlay.MIN_MTU_BYTES))
+
+    def _own_links(self) -> set[int]:
+        return {self.host_link_index, *self.network_links()}
 
     def _set_addresses(self, gateway_network: str, former: tuple[str, ...] = ()) -> None:
         link = self.link_network

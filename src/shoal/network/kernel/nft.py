@@ -7,6 +7,10 @@ from collections.abc import Collection
 from shoal.network.kernel import programs
 
 NFT_TIMEOUT_SECONDS = 60.0
+# matches the packets in which the two ends of a TCP connection announce their largest segments
+HANDSHAKE = "tcp flags & (syn | rst) == syn"
+# followed by a size; the kernel never raises the announced one
+LIMIT_SEGMENTS = "tcp option maxseg size set"
 
 
 def load(command: str, ruleset: str, check_only: bool = False) -> None:

@@ -1,4 +1,4 @@
-"""What VXLAN travels over: the address that this host sends from, and the MTU that the path leaves for overlays.
+"""The host's links under those of containers: the address that VXLAN is sent from, and the MTUs that they leave.
 
 Changes nothing. Blocking: runs in the network's worker thread only.
 """
@@ -8,19 +8,33 @@ from __future__ import annotations
 import ipaddress
 import socket
 import struct
+from collections.abc import Callable
 
 from shoal.model.base import Struct
 from shoal.network.kernel.netlink import Socket, attribute, attributes
-from shoal.network.kernel.rtnetlink import GETADDR, GETLINK, GETROUTE, LINK_MTU, ROUTE_DESTINATION, ROUTE_DEVICE
+from shoal.network.kernel.rtnetlink import (
+    GETADDR,
+    GETLINK,
+    GETROUTE,
+    LINK_MTU,
+    LOOPBACK_INDEX,
+    ROUTE_DESTINATION,
+    ROUTE_DEVICE,
+    SCOPE_UNIVERSE,
+)
 
 ADDRESS_LOCAL, ADDRESS = 2, 1
 VXLAN_BYTES = {4: 50, 6: 70}
 DEFAULT_MTU_BYTES = 1500
+# of containers' links, which lose IPv6 below it
 MIN_MTU_BYTES = 1280
+IPV4_TCP_BYTES, IPV6_TCP_BYTES = 40, 60
+# only its route is looked up; it is reserved for documentation, so that is the default route
+OUTSIDE_ADDRESS = "192.0.2.1"
 
 
 class Underlay(Struct):
-    """`local`: the source address for VXLAN, None if no link has the known one. `mtu_bytes`: for overlay networks."""
+    """`local`: the source address for VXLAN, None if no link has the known one. `mtu_bytes`: what fits into VXLAN."""
 
     local: str | None
     mtu_bytes: int
@@ -42,7 +56,22 @@ def find(channel: Socket, own: str | None, peers: tuple[str, ...]) -> Underlay:
     mtu_bytes = mtu_of(channel, index) if index else DEFAULT_MTU_BYTES
     reference = own or next(iter(peers), "0.0.0.0")  # noqa: S104 - stands for its family
     overhead = VXLAN_BYTES[4 if ipaddress.ip_address(reference).version == 4 else 6]
-    return Underlay(local=local, mtu_bytes=max(mtu_bytes - overhead, MIN_MTU_BYTES))
+    return Underlay(local=local, mtu_bytes=mtu_bytes - overhead)
+
+
+def outside_mtu_bytes(channel: Socket, own_links: Callable[[], set[int]]) -> int:
+    """Return the MTU of the link to the outside, or without a default route the smallest of the links with addresses.
+
+    Args:
+        channel: a routing socket of the host's namespace.
+        own_links: returns the indexes of the links to containers, which don't count.
+    """
+    if index := _index_towards(channel, OUTSIDE_ADDRESS):
+        return mtu_of(channel, index)
+    request = struct.pack("=BBBBI", socket.AF_INET, 0, 0, 0, 0)
+    headers = [struct.unpack_from("=BBBBI", body) for body in channel.dump(GETADDR, request)]
+    indexes = {index for *_, scope, index in headers if scope == SCOPE_UNIVERSE} - {LOOPBACK_INDEX, *own_links()}
+    return min((mtu_of(channel, index) for index in indexes), default=DEFAULT_MTU_BYTES)
 
 
 def index_with_address(channel: Socket, address: str) -> int:

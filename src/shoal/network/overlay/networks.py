@@ -44,6 +44,7 @@ from shoal.network.ingress.sandbox import IngressSandbox
 from shoal.network.kernel import rtnetlink, underlay, vlan
 from shoal.network.kernel.netlink import Socket
 from shoal.network.names.name_server import NameServer
+from shoal.network.overlay import host_links
 from shoal.network.overlay.sandboxes import OverlaySandboxes, VxlanConfig
 from shoal.network.overlay.vip_clients import VipClients
 from shoal.network.overlay_state import (
@@ -60,7 +61,7 @@ from shoal.network.records import NetworkRecords
 from shoal.network.wireguard.config import encrypted_mtu_bytes
 from shoal.network.wireguard.mesh import WireGuardMesh
 
-# of networks that only this node has; a macvlan takes its parent's
+# the largest default of networks that only this node has
 LOCAL_MTU_BYTES = 1500
 _log = structlog.get_logger(__name__)
 
@@ -357,31 +358,40 @@ class OverlayNetworks:
     def _bring_up(self, network_id: str) -> None:
         """Create or rebuild a network's namespace, with the VXLAN entries of all tasks on other nodes."""
         network = self._state.networks[network_id]
-        self.sandboxes.create(network.overlay, self._vxlan_config(network))
+        config, path_bytes = self._vxlan_config(network)
+        sandbox = self.sandboxes.create(network.overlay, config)
+        if config.vni and path_bytes < sandbox.mtu_bytes:
+            self.sandboxes.limit_segments(network_id, path_bytes)
         wanted = remote_tasks(network.services.values(), self._vxlan_peers(network))
         self.sandboxes.set_remote_tasks(network_id, tuple(self.sandboxes[network_id].remote_tasks), wanted)
         self.clients.add_network(network_id, network.services.values(), self._node_number, self._paths_of(network))
 
-    def _vxlan_config(self, network: NetworkState) -> VxlanConfig:
+    def _vxlan_config(self, network: NetworkState) -> tuple[VxlanConfig, int]:
+        """Return how a network's links are made, and the largest packet that reaches other nodes in one piece."""
         overlay = network.overlay
         if not overlay.vni:
-            default = 0 if overlay.parent else LOCAL_MTU_BYTES
-            return VxlanConfig(vni=0, port=0, local=None, mtu_bytes=overlay.mtu_bytes or default)
+            return VxlanConfig(vni=0, port=0, local=None, mtu_bytes=overlay.mtu_bytes or self._local_mtu(overlay)), 0
         data_path = self._state.data_path
         peers: Iterable[str] = peer_addresses(data_path, self._node_number).values()
         path = underlay.find(self._ingress.host_links, own_address(data_path, self._node_number), tuple(peers))
-        local, mtu_bytes = path.local, path.mtu_bytes
-        if overlay.encrypted:
-            mtu_bytes = encrypted_mtu_bytes(mtu_bytes)
-            # raises if this node cannot encrypt: the network must not go out in the clear
-            local = self.wireguard.connect(data_path, self._node_number, overlay.mtu_bytes or mtu_bytes)
-        return VxlanConfig(
-            vni=overlay.vni,
-            port=data_path.port,
-            local=local,
-            mtu_bytes=overlay.mtu_bytes or mtu_bytes,
-            is_encrypted=overlay.encrypted,
+        path_bytes = encrypted_mtu_bytes(path.mtu_bytes) if overlay.encrypted else path.mtu_bytes
+        # also without IPv6: a smaller link would drop the datagrams of nodes whose links were made earlier
+        mtu_bytes = overlay.mtu_bytes or max(path_bytes, underlay.MIN_MTU_BYTES)
+        # raises if this node cannot encrypt: the network must not go out in the clear
+        local = self.wireguard.connect(data_path, self._node_number, mtu_bytes) if overlay.encrypted else path.local
+        config = VxlanConfig(
+            vni=overlay.vni, port=data_path.port, local=local, mtu_bytes=mtu_bytes, is_encrypted=overlay.encrypted
         )
+        return config, path_bytes
+
+    def _local_mtu(self, overlay: Overlay) -> int:
+        """Return the default MTU of a network that only this node has. 0: a macvlan takes its parent's."""
+        if overlay.parent:
+            return 0
+        if bridge_index := host_links.bridge_of(self._ingress, overlay):
+            # a smaller port would lower the MTU of the host's own bridge
+            return min(LOCAL_MTU_BYTES, underlay.mtu_of(self._ingress.host_links, bridge_index))
+        return LOCAL_MTU_BYTES if overlay.internal else self._ingress.fitted_mtu_bytes(LOCAL_MTU_BYTES)
 
     def _vxlan_peers(self, network: NetworkState | None) -> dict[int, str]:
         """Return the addresses, by node number, to which a network's VXLAN sends."""

@@ -20,11 +20,12 @@ from pathlib import Path
 
 import structlog
 
+from shoal.errors import Unavailable
 from shoal.lib.ids import SHORT_ID_LENGTH
 from shoal.model.base import Struct, replace
 from shoal.model.netstate import Overlay
 from shoal.network.ingress.sandbox import IngressSandbox
-from shoal.network.kernel import namespace, rtnetlink, vxlan
+from shoal.network.kernel import namespace, nft, rtnetlink, underlay, vxlan
 from shoal.network.kernel.netlink import ROUTE, Message, Socket, attributes
 from shoal.network.overlay import exits, host_links
 from shoal.network.overlay_state import RemoteTask, is_ipv4, mac_of_addresses
@@ -34,6 +35,7 @@ _log = structlog.get_logger(__name__)
 
 PREFIX = "network-"
 BRIDGE, VXLAN = "br0", "vxlan0"
+SEGMENTS_TABLE = "shoal_segments"
 MESSAGES_PER_SEND = 600
 SANDBOX_SYSCTLS = (
     ("net/ipv4/ip_forward", "0"),
@@ -69,6 +71,7 @@ class OverlaySandbox:
         self.links = links
         self.config: VxlanConfig | None = None
         self.overlay: Overlay | None = None
+        self.segments_limit_bytes = 0
         self.bridge_index = 0
         self.vxlan_index = 0
         # of the ingress sandbox's link to the network, 0 if it has none
@@ -159,6 +162,24 @@ class OverlaySandboxes:
                 self._ingress, overlay, sandbox.links, sandbox.netns, bridge, sandbox.mtu_bytes, has_gateway
             )
         return sandbox
+
+    def limit_segments(self, network_id: str, packet_bytes: int) -> None:
+        """Keep TCP packets to and from other nodes to a size below the network's MTU. A failure is only logged."""
+        sandbox = self._open[network_id]
+        if sandbox.segments_limit_bytes == packet_bytes:
+            return
+        sandbox.segments_limit_bytes = packet_bytes
+        rules = "".join(
+            f'    {side} "{VXLAN}" ether type {family} {nft.HANDSHAKE} {nft.LIMIT_SEGMENTS} {packet_bytes - headers}\n'
+            for side in ("iifname", "oifname")
+            for family, headers in (("ip", underlay.IPV4_TCP_BYTES), ("ip6", underlay.IPV6_TCP_BYTES))
+        )
+        chain = f"  chain forward {{\n    type filter hook forward priority 0; policy accept;\n{rules}  }}\n"
+        try:
+            with namespace.entered(sandbox.netns, self._ingress.host_netns):
+                nft.load(self._ingress.settings.nft_command, nft.replace_table("bridge", SEGMENTS_TABLE, chain))
+        except Unavailable as error:
+            _log.warning("large packets of a network may be sent in fragments", network=network_id, reason=str(error))
 
     def _open_sandbox(self, network_id: str, path: Path) -> OverlaySandbox:
         netns = os.open(path, os.O_RDONLY | os.O_CLOEXEC)

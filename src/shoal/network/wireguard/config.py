@@ -17,7 +17,6 @@ from shoal.network.settings import NetworkSettings
 # what WireGuard adds to a packet over IPv6, which is more than over IPv4: 40 + 8 + 32
 WIREGUARD_OVERHEAD_BYTES = 80
 VXLAN_OVERHEAD_BYTES = 50
-MIN_MTU_BYTES = 1280
 # routers forget a silent UDP flow after as little as 30 s
 KEEPALIVE_SECONDS = 25
 
@@ -143,7 +142,7 @@ def mesh_addresses(data_path: DataPath, node_number: int, settings: NetworkSetti
 
 def encrypted_mtu_bytes(plain_mtu_bytes: int) -> int:
     """Return the MTU of an encrypted network on a path where an unencrypted one has this MTU."""
-    return max(plain_mtu_bytes - WIREGUARD_OVERHEAD_BYTES, MIN_MTU_BYTES)
+    return plain_mtu_bytes - WIREGUARD_OVERHEAD_BYTES
 
 
 def render_configuration(config: WireGuardConfig, private_key: str) -> str:
