@@ -154,6 +154,9 @@ class MemoryManager:
     def reachability(self, node_id: str) -> str:
         return "reachable"
 
+    def hears_from(self, node_id: str) -> bool:
+        return node_id == self.leader_node_id
+
 
 class MemoryLocalNetworks:
     """Networks of one node that are only records."""

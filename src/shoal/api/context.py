@@ -120,6 +120,9 @@ class ManagerView(Protocol):
     def reachability(self, node_id: str) -> str:
         """Return `reachable`, `unreachable` or `unknown` for another manager."""
 
+    def hears_from(self, node_id: str) -> bool:
+        """Return whether this manager, while it has no leader, knows a node to be alive."""
+
     def consensus_status(self) -> ConsensusStatus:
         """Return this manager's status in the Raft group."""
 

@@ -28,6 +28,7 @@ from shoal.manager.group.raft_transport import RaftTransport, is_refused
 from shoal.manager.group.root_change import Signer, root_rotation
 from shoal.manager.leader import Leader
 from shoal.manager.sessions.remote_containers import RemoteContainers
+from shoal.manager.sessions.session import max_silence_seconds
 from shoal.manager.sessions.streams import NodeStreams
 from shoal.manager.status.majority import MajorityWatch
 from shoal.manager.status.own_disk import OwnDiskAlarm
@@ -125,6 +126,8 @@ class Manager:
         self._leading = asyncio.Event()
         self._tasks: list[asyncio.Task[None]] = []
         self._sessions: set[asyncio.Task[None]] = set()
+        # by node id: when it last called while there was no leader
+        self._called_at_seconds: dict[str, float] = {}
 
     # -- who leads
 
@@ -213,6 +216,25 @@ class Manager:
             return True
         lost = (node.manager_status for node in self.store.view.nodes() if is_down(node))
         return all(status.raft_id != raft_id for status in lost if status is not None)
+
+    def note_call(self, node_id: str) -> None:
+        """Note a node's request. Without a leader, nodes keep asking the managers for a session."""
+        if self.is_current:
+            self._called_at_seconds.clear()
+        elif self.store.view.node(node_id) is not None:
+            self._called_at_seconds[node_id] = self._clock.monotonic()
+
+    def hears_from(self, node_id: str) -> bool:
+        """Return whether this manager, while it has no leader, knows a node to be alive."""
+        if node_id == self._hello.node_id:
+            return True
+        node = self.store.view.node(node_id)
+        member = node.manager_status if node is not None else None
+        # Raft notices a dead manager sooner; an etcd that doesn't answer says nothing about managers
+        if member is not None and not self.uses_etcd and not self.raft.is_reachable(member.raft_id):
+            return False
+        called_at = self._called_at_seconds.get(node_id)
+        return called_at is not None and self._clock.monotonic() - called_at <= max_silence_seconds(self.store.view)
 
     def consensus_status(self) -> ConsensusStatus:
         """Return this manager's status in the Raft group."""

@@ -39,6 +39,11 @@ def is_stale(manager: LabNode) -> bool:
     return any(name.lower() == "x-shoal-stale" for name in answer.headers)
 
 
+def ready_names(manager: LabNode) -> set[str]:
+    lines = manager.docker("node", "ls", "--format", "{{.Hostname}} {{.Status}}").stdout.splitlines()
+    return {name for name, status in map(str.split, lines) if status == "Ready"}
+
+
 def scale(manager: LabNode, replicas: int) -> str:
     """Scale the service; return the error message, empty if it was done."""
     return manager.docker("service", "scale", "--detach", f"web={replicas}", check=False).stderr
@@ -54,6 +59,8 @@ def test_a_lost_majority_and_its_return() -> None:
         before = {node.name: get(node, "/containers/json") for node in (m1, w1)}
         restore = lose_majority(lab, etcd)
         wait_for(lambda: is_stale(m1), "reads are marked stale", RECOVERY_SECONDS)
+        alive = {"m1", "w1", *(("m2", "m3") if etcd is not None else ())}
+        wait_for(lambda: ready_names(m1) == alive, "only the living nodes are ready", RECOVERY_SECONDS)
         refused = scale(m1, 5)
         assert ("etcd (" if etcd is not None else "The swarm does not have a leader") in refused
         for node in (m1, w1):

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from aiohttp import web
 
-from shoal.api.context import ManagerView
 from shoal.api.filters import Filters, matches_prefix, matches_swarm_labels, parse_filters
 from shoal.api.requests import (
+    STALE,
     actor_of,
     flag,
     read_body,
@@ -19,6 +19,7 @@ from shoal.api.requests import (
 from shoal.api.responses import empty_response, json_response, list_response
 from shoal.api.routing import Route, Scope
 from shoal.api.views.node import node_view
+from shoal.core.cluster.without_leader import as_known_without_leader
 from shoal.errors import InvalidArgument
 from shoal.lib.json_types import Json
 from shoal.manager.lookup import find_node
@@ -36,9 +37,8 @@ async def list_nodes(request: web.Request) -> web.Response:
     filters = parse_filters(request.query.get("filters"), FILTERS)
     _check_values(filters)
     view = await read_view(request)
-    manager = require_manager(request)
     nodes = sorted((node for node in view.find(Node) if _passes(node, filters)), key=lambda node: node.id)
-    views = [_view(node, manager) for node in nodes]
+    views = [_view(request, node) for node in nodes]
     if flag(request, "shoal-version"):
         for node, shown in zip(nodes, views, strict=True):
             shown["Description"]["Engine"]["ShoalVersion"] = node.description.shoal_version
@@ -68,7 +68,10 @@ def _passes(node: Node, filters: Filters) -> bool:
     )
 
 
-def _view(node: Node, manager: ManagerView) -> Json:
+def _view(request: web.Request, node: Node) -> Json:
+    manager = require_manager(request)
+    if request.get(STALE):
+        node = as_known_without_leader(node, is_heard=manager.hears_from(node.id))
     if node.manager_status is None:
         return node_view(node)
     return node_view(node, is_leader=node.id == manager.leader_node_id, reachability=manager.reachability(node.id))
@@ -76,7 +79,7 @@ def _view(node: Node, manager: ManagerView) -> Json:
 
 async def inspect(request: web.Request) -> web.Response:
     _, node = await read_object(request, find_node)
-    return json_response(_view(node, require_manager(request)))
+    return json_response(_view(request, node))
 
 
 async def update(request: web.Request) -> web.Response:

@@ -105,6 +105,7 @@ async def check_member(manager: Manager, identity: Identity, admits: Admits) -> 
         Forbidden: the node was removed or demoted.
         Unavailable: the store could not catch up.
     """
+    manager.note_call(identity.node_id)
     if not manager.is_current or not _why_refused(manager, identity, admits):
         return
     if identity.node_id == manager.leader_node_id:
