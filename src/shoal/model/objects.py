@@ -237,6 +237,9 @@ class Service(Struct, tag="service"):
     last_due_ns: int = 0
     # set once later specs have come and gone without running: the previous one itself, as its revision may be dropped
     previous_spec: ServiceSpec | None = None
+    # the revision that Docker would roll back to, where the previous spec is an earlier one; 0: they agree, or a
+    # manager of Shoal 0.7 or earlier has written the service last
+    passed_over_version: int = 0
     # it was scaled to this while a release was on trial; an automatic rollback doesn't undo that
     scaled_replicas: int | None = None
     # a deployment has changed its secrets or configs: it takes the data with its next update, or at this time; 0: none

@@ -4,7 +4,10 @@ import socket
 
 import pytest
 
+from shoal.client.connection import Client
 from tests.sim.decisions.project import deploy, service
+
+FURTHER = "further than with Docker"
 
 
 def host_names(swarm, name):
@@ -46,3 +49,54 @@ def test_peers_are_the_living_nodes_on_a_network(swarm):
     lost.power_off()
     swarm.pass_seconds(10)
     assert lost.address not in peers("net")
+
+
+def update(swarm, flags, seconds=30):
+    swarm.shoal(f"service update -d --no-resolve-image {flags} a")
+    swarm.pass_seconds(seconds)
+
+
+def send_again(swarm):
+    """As `docker stack deploy` does."""
+    Client().change("/services/a", lambda spec: spec, always=True)
+
+
+@pytest.mark.parametrize("command", ["service rollback -d a", "service update -d --rollback a"])
+def test_a_rollback_over_an_unchanged_update_warns(swarm, command):
+    swarm.start("a")
+    update(swarm, "--env-add V=2")
+    journal = list(swarm.journal)
+    send_again(swarm)
+    swarm.change_leader()
+    swarm.pass_seconds(30)
+    assert swarm.journal == journal
+    printed = swarm.shoal(command)
+    assert f"revision 1, {FURTHER}, which would leave it as it is" in printed
+    swarm.pass_seconds(30)
+    assert FURTHER not in swarm.shoal(printed.split("`")[1].removeprefix("shoal "))
+    assert "V=2" in swarm.get("/services/a")["Spec"]["TaskTemplate"]["ContainerSpec"]["Env"]
+
+
+def test_a_rollback_like_dockers_does_not_warn(swarm):
+    swarm.start("a")
+    update(swarm, "--env-add V=2")
+    send_again(swarm)
+    update(swarm, "--env-add V=3")
+    for _ in range(2):
+        assert FURTHER not in swarm.shoal("service rollback a")
+        swarm.pass_seconds(30)
+
+
+def test_a_rollback_over_a_failed_release_warns(swarm):
+    swarm.start("a")
+    update(swarm, "--env-add FLAW=crash:1")
+    update(swarm, "--env-rm FLAW --env-add V=3")
+    assert f"revision 1, {FURTHER}, which would return to revision 2" in swarm.shoal("service rollback -d a")
+
+
+def test_a_rollback_of_what_the_last_deployment_left_alone_warns(swarm):
+    for db, web in ((1, 1), (2, 1), (2, 2)):
+        deploy(swarm, db=service(db), web=service(web))
+        swarm.pass_seconds(30)
+    assert FURTHER in swarm.shoal("service rollback -d shop_db")
+    assert FURTHER not in swarm.shoal("service rollback -d shop_web")

@@ -140,6 +140,7 @@ def _rolled_back(context: UpdateContext, target: RollbackTarget, failure: Failur
         spec_version=target.spec_version,
         previous_spec_version=0,
         previous_spec=None,
+        passed_over_version=0,
         scaled_replicas=None,
     )
     return with_rollout(restored, rollback)

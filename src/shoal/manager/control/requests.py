@@ -25,6 +25,7 @@ from shoal.core.data.volumes.unreported_storage import plan_volumes_of_removed_n
 from shoal.core.data.volumes.writers import as_deployed
 from shoal.core.deployments.folder_versions import shared_folder_warnings
 from shoal.core.deployments.manual_changes import as_changed_by_hand
+from shoal.core.deployments.rollback_reach import further_rollback_warnings
 from shoal.core.migrate.adoption import plan_adoption
 from shoal.core.networks.aliases import plan_late_aliases
 from shoal.core.networks.encryption import admit_setting
@@ -231,6 +232,7 @@ class Control:
                 changed = as_changed_by_hand(view, service, changed, self._clock.now_ns())
             if update.rollback == ROLLBACK_PREVIOUS:
                 warnings = warnings_of_rollback(service, changed) + ended_protections(view, service, changed)
+                warnings += further_rollback_warnings(view, service, changed.spec)
                 return changed, warnings + shared_folder_warnings(view, service.spec, changed.spec)
             warnings = warnings_of_update(view, service, changed, is_deployed=is_deployed)
             return changed, warnings + scaling_warnings(update.spec, service, changed)

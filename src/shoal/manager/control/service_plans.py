@@ -11,6 +11,7 @@ from shoal.core.data.volumes.changes import ignored_volume_options
 from shoal.core.data.volumes.shared.default_leases import with_kept_lease
 from shoal.core.data.volumes.shared.second_writer_risk import ended_lease, further_writers
 from shoal.core.deployments.deployed_services import after_deployment, after_other_change, of_new_service
+from shoal.core.deployments.rollback_reach import next_passed_over_version
 from shoal.core.deployments.safe_updates import is_always_guarded, safe_defaults, with_open_keys
 from shoal.core.images.auto_update import check_following
 from shoal.core.images.pins import pins_of, with_pins
@@ -249,6 +250,7 @@ def _with_revision(view: View, service: Service, spec: ServiceSpec, now_ns: int,
         spec_version=next_spec_version(view, service) if is_changed else service.spec_version,
         previous_spec_version=service.spec_version if previous is None else service.previous_spec_version,
         previous_spec=service.previous_spec if is_repeated and is_in_history else previous,
+        passed_over_version=next_passed_over_version(service, previous, is_run=is_run),
         images_by_revision=remembered_images(view, service) if is_changed else service.images_by_revision,
         scaled_replicas=scaled_replicas if is_on_trial else None,
         scaling=next_scaling(service, spec, is_release=replaces_all_tasks(service.spec, spec)),
