@@ -46,6 +46,7 @@ GUIDES = {
     "[A deployment hangs](../how-to/troubleshoot.md#a-deployment-hangs)": "replicas update",
     "[The site is down](../how-to/troubleshoot.md#the-site-is-down)": "route",
     "[What happened](../how-to/what-happened.md)": "slow",
+    "[Rebalancing](update-strategies.md#rebalancing)": "spread",
     "[Something is wrong](../how-to/troubleshoot.md#something-else)": "loop host unchecked",
     "[Scheduled services](schedules.md)": "job",
     "[Files of the project](stacks.md#files-of-the-project)": "git",

@@ -9,7 +9,7 @@ import pytest
 
 TIERS = ("default", "rest", "long", "search", "hosts")
 REAL_FOLDERS = ("tests/system/", "tests/conformance/", "tests/hosts/")
-QUICK_FOLDERS = ("unit/", "sim/decisions/", "sim/remedies/")
+QUICK_FOLDERS = ("unit/", "sim/decisions/", "sim/remedies/", "sim/updates/")
 _MODULES = pytest.StashKey[set[Path]]()
 
 # One test with real daemons and containers for each feature that the README names.

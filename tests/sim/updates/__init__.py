@@ -1,0 +1,1 @@
+"""What updates do to replicas, ports and protections, with the fixture `swarm`."""
