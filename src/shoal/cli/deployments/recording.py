@@ -67,7 +67,8 @@ class Recording:
     ) -> Iterator[None]:
         """Record what the block does to these services. `is_news`: it is recorded even if it writes none."""
         path = f"/shoal/stacks/{stack.name}/deployments"
-        if services or self._needs_verdict() or is_news:
+        gives_guard = self._undoes_failure and not stack.services.keys().isdisjoint(self._turn.unguarded)
+        if services or self._needs_verdict() or is_news or gives_guard:
             self._begin(path, project, stack, services, sources())
         self._client.write_headers[DEPLOYMENT_HEADER] = self._turn.client_id
         error = "it was interrupted before everything was written"

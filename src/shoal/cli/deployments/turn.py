@@ -38,6 +38,8 @@ class Turn(NamedTuple):
     can_undo: bool = False
     origin: ProjectOrigin = ProjectOrigin()
     can_prune: bool = False
+    # the services whose hotfixes have no guard yet
+    unguarded: tuple[str, ...] = ()
 
 
 @contextmanager
@@ -62,7 +64,8 @@ def turn_for(client: Client, stack: str, timeout_ns: int | None, *, takes_over: 
     try:
         origin = msgspec.convert(found.get("Origin", {}), ProjectOrigin)
         inputs, can_prune = tuple(found["Inputs"]), found.get("CanPrune", False)
-        yield Turn(client_id, found["Last"], found["Outcome"], inputs, found["CanUndo"], origin, can_prune)
+        unguarded = tuple(found.get("Unguarded", ()))
+        yield Turn(client_id, found["Last"], found["Outcome"], inputs, found["CanUndo"], origin, can_prune, unguarded)
     finally:
         is_over.set()
         with suppress(ShoalError):

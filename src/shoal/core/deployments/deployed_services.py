@@ -6,15 +6,18 @@ exits with 0 has failed. If `web` is renamed to `app`, which takes its route, `a
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 from shoal.core.data.volumes.sharing import stack_label
 from shoal.core.deployments.history import change_from, last_deployment, with_specs
-from shoal.core.deployments.safe_updates import has_always_started_first
+from shoal.core.deployments.safe_updates import has_always_started_first, is_always_guarded
 from shoal.core.orchestrate.comparison import is_same_but_restarted
 from shoal.core.services.declarations import new_declaration
 from shoal.core.services.kinds import as_observed, with_kind
 from shoal.core.services.stack import follows_compose
 from shoal.core.tasks.listening import target_ports
 from shoal.core.view import SwarmView
+from shoal.model.actions import Replace
 from shoal.model.base import replace
 from shoal.model.objects import Service
 from shoal.model.specs import ServiceSpec
@@ -52,7 +55,27 @@ def after_deployment(view: SwarmView, service: Service, spec: ServiceSpec, now_n
     """Return what is known about a service to which one of Shoal's deployments gives `spec`."""
     observed = as_observed(view, service, now_ns)
     declaration = new_declaration(view, spec) or observed.declaration
-    return _with_spec(replace(observed, declaration=declaration), service.spec, spec)
+    return _with_spec(with_kept_guard(replace(observed, declaration=declaration), observed), service.spec, spec)
+
+
+def with_kept_guard(deployed: DeployedService, present: DeployedService | None) -> DeployedService:
+    """Return what replaces the `present` facts. The guard of hotfixes belongs to the service, whoever writes it."""
+    return _guarded(deployed) if present is not None and present.declaration.is_always_guarded else deployed
+
+
+def plan_guards(view: SwarmView, names: Iterable[str], now_ns: int) -> list[Replace]:
+    """Guard the hotfixes of the services that `shoal deploy` leaves unwritten."""
+    actions = []
+    for service in filter(None, map(view.service_named, names)):
+        if not is_always_guarded(service):
+            deployed = service.deployed or as_observed(view, service, now_ns, is_replaced=False)
+            guarded = replace(service, deployed=_guarded(_with_spec(deployed, service.spec, service.spec)))
+            actions.append(Replace(object=guarded, expected_version=service.meta.version))
+    return actions
+
+
+def _guarded(deployed: DeployedService) -> DeployedService:
+    return replace(deployed, declaration=replace(deployed.declaration, is_always_guarded=True))
 
 
 def after_other_change(view: SwarmView, service: Service, spec: ServiceSpec, now_ns: int) -> DeployedService | None:

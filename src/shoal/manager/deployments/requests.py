@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from shoal.core.deployments import history
 from shoal.core.deployments.baseline import with_baseline
+from shoal.core.deployments.deployed_services import plan_guards
 from shoal.core.deployments.phases import Event, advance
 from shoal.core.deployments.transitions import MAX_TEXT_CHARACTERS, verdict_so_far
 from shoal.core.losses.live import with_known_repository
@@ -70,6 +71,8 @@ def plan_beginning(view: View, stack: str, start: DeploymentStart, actor: str, n
         sources=start.sources,
         members=(*start.services, *start.unchanged),
     )
+    if start.undoes_failure:
+        actions += plan_guards(view, start.unchanged, now_ns)
     return Planned([*actions, *history.plan_storing(view, record)], record.number)
 
 

@@ -8,6 +8,7 @@ from shoal.core.data.volumes.reused_data import returning_data
 from shoal.core.data.volumes.sharing import stack_label
 from shoal.core.data.volumes.writers import as_deployed
 from shoal.core.deployments import history
+from shoal.core.deployments.deployed_services import with_kept_guard
 from shoal.core.deployments.safe_updates import safe_defaults
 from shoal.core.deployments.undoing import would_run_again
 from shoal.core.images.pins import pins_of
@@ -224,7 +225,8 @@ def _undo(
         return RollbackStep(name=name, outcome="created", id=service.id), service
     if mode_word(spec.mode) != mode_word(service.spec.mode):
         raise InvalidArgument("it was created again in another mode: remove it first")
-    declared_as_before = replace(service, deployed=change.deployed or service.deployed)
+    deployed = service.deployed if change.deployed is None else with_kept_guard(change.deployed, service.deployed)
+    declared_as_before = replace(service, deployed=deployed)
     changed = replace(
         start_rollback(view, declared_as_before, spec, "rollback of its stack", now_ns),
         endpoint=_without_released_ports(service, spec),
