@@ -57,6 +57,8 @@ class Rollout(Struct):
     spares_a_slot: bool = False
     # see core/orchestrate/spares.py; an attempt starts them only once
     has_started_spares: bool = False
+    # after how long the tasks of the stable release exit with 0 and are restarted; 0: they keep running
+    usual_run_ns: int = 0
 
     trials: tuple[SlotTrial, ...] = ()
     # slots in which a task of the candidate has passed, or has failed; a slot can be in both

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from shoal.core.orchestrate.phase import UNDER_WAY, UNPROMOTED, Event, accepts, advance, storing, with_rollout
-from shoal.core.orchestrate.trial import has_failed
+from shoal.core.orchestrate.trial import has_done_its_work, has_failed
 from shoal.core.orchestrate.update_context import RollbackTarget, UpdateContext
 from shoal.core.orchestrate.update_progress import MAX_SETBACKS, SlotProgress, Standing, UpdateProgress, places_of
 from shoal.core.settings.service import PRIMARY, PROGRESS_DEADLINE
@@ -44,7 +44,7 @@ def _are_tolerated(context: UpdateContext, progress: UpdateProgress, culprits: l
 
 def _has_faltered(context: UpdateContext, canary: Task) -> bool:
     was_unready = bool(canary.status.unready_because) or canary.recovered_at_ns > context.rollout.completed_at_ns
-    return was_unready or has_failed(canary, context.service)
+    return was_unready or (has_failed(canary, context.service) and not has_done_its_work(canary, context.service))
 
 
 def _failure_of(context: UpdateContext, slot: SlotProgress) -> Failure:

@@ -14,8 +14,9 @@ from shoal.core.orchestrate.phase import (
     stored_rollout,
     storing,
 )
+from shoal.core.orchestrate.regular_exits import usual_run_ns
 from shoal.core.orchestrate.rollout_adoption import rollout_from_status, rollout_of
-from shoal.core.orchestrate.slots import RevisionOf, group, is_dirty
+from shoal.core.orchestrate.slots import RevisionOf, group, has_run, is_dirty
 from shoal.core.orchestrate.trial import has_succeeded, judge
 from shoal.core.services.data_sources import has_slots, writes_data
 from shoal.core.services.defaults import is_asleep, is_job, update_config
@@ -79,6 +80,24 @@ class CurrentRelease:
 
     def rollout_after(self, changed: Service, is_target: bool) -> Rollout:
         """Return the rollout for a spec that was sent. `is_target`: a rollback would return to this release."""
+        rollout = self._next_rollout(changed, is_target)
+        if rollout.phase in FINISHED:
+            # after an edit, a rollback still needs to know how the release before this one ended
+            return rollout
+        return replace(rollout, usual_run_ns=self._usual_run_ns())
+
+    def _usual_run_ns(self) -> int:
+        """Look at the tasks of the last release that nothing speaks against. Without any, keep what is known."""
+        rollout = self._rollout
+        if rollout.phase in (Phase.ACCEPTED, Phase.STABLE, *FINISHED):
+            tasks = list(filter(self._is_current, self._tasks))
+        else:
+            tasks = [task for task in self._tasks if task.spec_version == rollout.stable_version]
+        if not any(map(has_run, tasks)):
+            return rollout.usual_run_ns
+        return usual_run_ns(self._service, tasks, self._now_ns)
+
+    def _next_rollout(self, changed: Service, is_target: bool) -> Rollout:
         before, after = self._service.spec, changed.spec
         if not is_same_release(before, after):
             return self._rollout_of_release(changed, is_target)
@@ -141,15 +160,16 @@ def _limits(spec: ServiceSpec) -> tuple[object, ...]:
 
 
 def as_rollback(
-    rollout: Rollout, restored: Service, revisions: Iterable[Revision], message: str, now_ns: int
+    rollout: Rollout, left: Service, restored: Service, revisions: Iterable[Revision], message: str, now_ns: int
 ) -> Rollout:
-    """Return the rollout of a requested rollback, given the one that an update to the same spec would have."""
+    """Return the rollout of a requested rollback, given the one that an update from `left` would have."""
     versions = {each.spec_version for each in revisions if is_same_release(each.spec, restored.spec)}
     return Rollout(
         phase=Phase.ROLLING_BACK,
         first_version=restored.spec_version,
         stable_version=rollout.stable_version,
         unproven_versions=rollout.unproven_versions,
+        usual_run_ns=rollout.usual_run_ns or (left.rollout.usual_run_ns if left.rollout is not None else 0),
         # only the release that last ran is kept longer than its revisions
         is_trusted=not versions or not versions.issubset(rollout.unproven_versions),
         started_at_ns=now_ns,

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from shoal.core.orchestrate.regular_exits import has_ended_as_usual
 from shoal.core.orchestrate.slots import has_ended_by_itself
 from shoal.core.services.defaults import is_job, restart_policy
 from shoal.core.services.kinds import kind_of
@@ -15,7 +16,7 @@ def judge(task: Task, service: Service, node: Node | None, monitor_ns: int, now_
 
     A task that ended after the monitoring period neither fails nor passes: its report may only have been late.
     """
-    if has_succeeded(task, service):
+    if has_done_its_work(task, service):
         return Verdict.PASSED
     has_lasted = has_worked_for(task, monitor_ns, now_ns)
     if has_ended_by_itself(task) and not has_lasted:
@@ -40,6 +41,11 @@ def has_succeeded(task: Task, service: Service) -> bool:
         return False
     spec = service.spec
     return task.has_finished or is_job(spec) or restart_policy(spec.task_template).condition != "any"
+
+
+def has_done_its_work(task: Task, service: Service) -> bool:
+    """Whether a task's end speaks for its release in an update."""
+    return has_succeeded(task, service) or has_ended_as_usual(task, service)
 
 
 def has_failed(task: Task, service: Service) -> bool:

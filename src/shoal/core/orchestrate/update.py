@@ -16,7 +16,7 @@ from shoal.core.orchestrate.plan import NewId, Plan, task_label
 from shoal.core.orchestrate.rebalance import is_incoming
 from shoal.core.orchestrate.slot_release import has_stable, trial_size
 from shoal.core.orchestrate.slots import Slot, has_no_place
-from shoal.core.orchestrate.trial import has_succeeded
+from shoal.core.orchestrate.trial import has_done_its_work
 from shoal.core.orchestrate.update_context import UpdateContext
 from shoal.core.orchestrate.update_progress import Standing, UpdateProgress
 from shoal.core.services.data_sources import keeps_data
@@ -162,7 +162,7 @@ def _may_stop_first(context: UpdateContext, new: Task, leaving: Task) -> bool:
 
 def _keep_one_task(plan: Plan, context: UpdateContext, slot: Slot) -> None:
     """Stop the other tasks of a slot once it is decided which one keeps it: the best of those that run."""
-    if has_succeeded(slot.latest, context.service) and not context.is_dirty(slot.latest):
+    if has_done_its_work(slot.latest, context.service) and not context.is_dirty(slot.latest):
         plan.stop(filter(context.is_dirty, slot.active), "its successor has done its work")
     wanted = list(filter(plan.is_wanted, slot.active))
     if len(wanted) < 2:

@@ -1,6 +1,7 @@
 """Enters what the present tasks show into a rollout's trials, and says how each slot stands.
 
-A task that has failed stays wanted until the orchestrator has seen it, so nothing here reads a slot's history.
+A task that has failed stays wanted until the orchestrator has seen it. So a slot's history matters only
+for the task that has caused a restart, which is never deleted.
 """
 
 from __future__ import annotations
@@ -10,8 +11,9 @@ from enum import Enum, auto
 
 from shoal.core.members.primary import claims
 from shoal.core.members.quorum import has_members
+from shoal.core.orchestrate.regular_exits import has_ended_as_usual
 from shoal.core.orchestrate.slots import Slot, age_key, has_ended_by_itself, has_no_place
-from shoal.core.orchestrate.trial import has_started, has_succeeded
+from shoal.core.orchestrate.trial import has_done_its_work, has_started
 from shoal.core.orchestrate.update_context import UpdateContext
 from shoal.core.services.data_sources import keeps_data
 from shoal.core.services.update_order import stop_duration_ns
@@ -122,6 +124,10 @@ def _is_lost(context: UpdateContext, slot: Slot) -> bool:
 def _candidate_task(context: UpdateContext, slot: Slot, is_on_trial: bool) -> Task | None:
     """Return the task that speaks for the candidate in a slot, if there is one."""
     tasks = slot.present
+    last_ended = next(filter(has_ended_by_itself, reversed(slot.tasks)), None)
+    if last_ended is not None and has_ended_as_usual(last_ended, context.service) and not context.has_outdated(slot):
+        # its next run may be a day away
+        tasks = [*tasks, last_ended]
     if is_on_trial and has_ended_by_itself(slot.latest):
         # it wasn't restarted, and the outdated task may run on beside it
         tasks = [slot.latest, *tasks]
@@ -140,7 +146,8 @@ def _measure_slot(
     fresh = SlotTrial(place=slot.place, verdict=verdict)
     # a leader of Shoal 0.4 stores no trial for the tasks that it starts
     is_recent = task.ready_since_ns >= max(context.rollout.started_at_ns, context.now_ns - watch_ns(context.config))
-    if has_succeeded(task, context.service) or (before is None and verdict == Verdict.PASSED and not is_recent):
+    is_long_past = before is None and verdict == Verdict.PASSED and not is_recent
+    if is_long_past or has_done_its_work(task, context.service):
         return SlotProgress(task=task, trial=fresh, standing=Standing.DONE)
     if context.is_rollback and task.spec_version < context.rollout.first_version and not context.has_outdated(slot):
         return _measure_untouched(context, task, verdict, before or fresh)

@@ -9,6 +9,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from shoal.core.orchestrate.slots import Slot
+from shoal.core.services.kinds import has_clients
+from shoal.core.settings.service import SCHEDULE
 from shoal.core.tasks.reachability import is_down
 from shoal.core.tasks.status_causes import has_cause
 from shoal.core.view import SwarmView
@@ -61,8 +63,11 @@ def remedy_for(view: SwarmView, task: Task | None, service_name: str) -> list[Re
     """Return the command that shows why a task has ended, or that gives it more memory."""
     if task is None or task.status.state not in (TaskState.FAILED, TaskState.COMPLETE):
         return [RemedyStep("see", f"shoal service ps --no-trunc {service_name}")]
+    see_logs = RemedyStep("see", f"shoal service logs {service_name}")
+    if task.status.state == TaskState.COMPLETE and not has_clients(view.revision_of(task).spec):
+        return [see_logs, RemedyStep(f"if it is meant to run regularly, give it a schedule ({SCHEDULE.label})")]
     if not is_out_of_memory(task):
-        return [RemedyStep("see", f"shoal service logs {service_name}")]
+        return [see_logs]
     limit_bytes = _reached_limit_bytes(view, task)
     if limit_bytes:
         command = f"shoal service update --limit-memory {2 * limit_bytes // MEBIBYTE}m {service_name}"

@@ -376,7 +376,7 @@ def start_rollback(view: View, service: Service, spec: ServiceSpec, message: str
         # jobs start a new run instead of a rolling update, which would never complete
         return replace(restored, job_status=next_run(restored, now_ns))
     return with_rollout(
-        restored, as_rollback(restored.rollout, restored, view.revisions_of(service.id), message, now_ns)
+        restored, as_rollback(restored.rollout, service, restored, view.revisions_of(service.id), message, now_ns)
     )
 
 

@@ -1,0 +1,110 @@
+"""A service that works, exits with 0 and is restarted gets its updates. A worker that begins to exit doesn't."""
+
+import pytest
+
+from shoal.model.objects import Service
+from tests.sim.decisions.project import deploy, service, write
+
+GLOBAL = "--mode global"
+
+
+def start(swarm, flags, seconds=60):
+    swarm.create("tidy", f"-e RELEASE=1 {flags}")
+    swarm.pass_seconds(seconds)
+
+
+def update(swarm, flags, seconds=120):
+    swarm.shoal(f"service update -d --no-resolve-image {flags} tidy")
+    swarm.pass_seconds(seconds)
+
+
+def state(swarm, name="tidy"):
+    return swarm.store.view.by_name(Service, name).update_status.state
+
+
+def next_releases(swarm, name="tidy"):
+    """Return the releases of the tasks that run, or wait for their turn."""
+    view = swarm.store.view
+    wanted = (task for task in view.tasks_of_service(view.by_name(Service, name).id) if task.is_wanted)
+    variables = (view.revision_of(task).spec.task_template.container_spec.env for task in wanted)
+    return sorted(int(each.removeprefix("RELEASE=")) for env in variables for each in env if each.startswith("RELEASE"))
+
+
+@pytest.mark.parametrize("mode", [GLOBAL, "--replicas 4", "--replicas 4 --update-order start-first"])
+@pytest.mark.parametrize(("work_seconds", "delay"), [(0, "4s"), (1, "24h"), (8, "4s"), (8, "24h"), (30, "24h")])
+def test_every_slot_gets_each_release(swarm, mode, work_seconds, delay):
+    start(swarm, f"{mode} --restart-delay {delay} -e FLAW=quit:{work_seconds}")
+    for release in (2, 3):
+        update(swarm, f"--env-add RELEASE={release}")
+        assert (state(swarm), next_releases(swarm)) == ("completed", [release] * 4)
+    swarm.shoal("service rollback -d tidy")
+    swarm.pass_seconds(120)
+    assert (state(swarm), next_releases(swarm)) == ("rollback_completed", [2] * 4)
+
+
+def test_a_short_history_and_a_new_leader_change_nothing(swarm):
+    swarm.shoal("swarm update --task-history-limit 0")
+    start(swarm, f"{GLOBAL} --restart-delay 1h -e FLAW=quit:1")
+    update(swarm, "--env-add RELEASE=2", 3)
+    swarm.change_leader()
+    swarm.pass_seconds(60)
+    assert (state(swarm), next_releases(swarm)) == ("completed", [2] * 4)
+
+
+@pytest.mark.parametrize(("action", "ending"), [("pause", "paused"), ("rollback", "rollback_completed")])
+@pytest.mark.parametrize("delay", ["4s", "24h"])
+def test_a_release_that_fails_does_not_spread_and_its_repair_does(swarm, action, ending, delay):
+    start(swarm, f"{GLOBAL} --restart-delay {delay} --update-failure-action {action} -e FLAW=quit:1")
+    update(swarm, "--env-add RELEASE=2 --env-add FLAW=crash:1")
+    assert state(swarm) == ending
+    assert next_releases(swarm).count(1) == (3 if action == "pause" else 4)
+    update(swarm, "--env-add RELEASE=3 --env-add FLAW=quit:1")
+    assert (state(swarm), next_releases(swarm)) == ("completed", [3] * 4)
+
+
+def test_a_rollback_returns_to_a_release_that_exits(swarm):
+    start(swarm, f"{GLOBAL} -e FLAW=quit:1")
+    update(swarm, "--env-add RELEASE=2 --env-rm FLAW")
+    swarm.shoal("service rollback -d tidy")
+    swarm.pass_seconds(120)
+    assert (state(swarm), next_releases(swarm)) == ("rollback_completed", [1] * 4)
+
+
+def test_an_update_that_began_before_the_first_exit_can_be_resumed(swarm):
+    start(swarm, f"{GLOBAL} --restart-delay 1h -e FLAW=quit:30", 10)
+    update(swarm, "--env-add RELEASE=2 --env-add FLAW=quit:1")
+    assert state(swarm) == "paused"
+    update(swarm, "")
+    assert (state(swarm), next_releases(swarm)) == ("completed", [2] * 4)
+
+
+@pytest.mark.parametrize("replicas", [1, 4])
+@pytest.mark.parametrize("past", ["", "-e FLAW=quit:100", "one exit", "-e FLAW=quit:1 -p 8080:80"])
+def test_a_server_or_worker_that_exits_at_once_has_failed(swarm, replicas, past):
+    start(swarm, f"--replicas {replicas} {past.removeprefix('one exit')}", 8)
+    if past == "one exit":
+        engine = swarm.places("tidy")[0].engine
+        engine.exit(next(iter(engine.runs.values())), 0)
+    swarm.pass_seconds(140)
+    for release in (2, 3):
+        update(swarm, f"--env-add RELEASE={release} --env-add FLAW=quit:1")
+        assert state(swarm) == "paused"
+        assert next_releases(swarm).count(release) == 1
+
+
+@pytest.mark.parametrize("command", ["deploy", "stack deploy --wait shop"])
+def test_a_deployment_updates_it_beside_other_services(swarm, command):
+    policy = {"mode": "global", "restart_policy": {"condition": "any", "delay": "1m"}}
+    for release in (1, 2, 3):
+        write(web=service(release), tidy=service(release, "quit:1", deploy=policy))
+        swarm.shoal(f"{command} --resolve-image never", fails=None)
+        swarm.pass_seconds(90)
+        assert next_releases(swarm, "shop_tidy") == [release] * 4
+        assert next_releases(swarm, "shop_web") == [release]
+
+
+def test_a_worker_that_has_never_worked_is_not_called_live(swarm):
+    for release in (1, 2, 3):
+        deploy(swarm, worker=service(release, "quit:1", restart="always"), fails=True)
+        swarm.pass_seconds(60)
+    assert "give it a schedule" in swarm.shoal("status", fails=True)
