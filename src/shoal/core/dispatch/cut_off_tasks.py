@@ -27,6 +27,29 @@ from shoal.model.status.paths import FROM_DATA, FROM_DEPENDENCY, FROM_EVERYTHING
 MAX_HOPS = 3
 
 
+class _LostServices:
+    """The services of one network that don't work for the tasks of one node."""
+
+    def __init__(self) -> None:
+        self._unreachable_names: set[str] = set()
+        self._names_by_cut_off: dict[int, set[str]] = defaultdict(set)
+
+    def add(self, service: Service, cut_off: int) -> None:
+        self._names_by_cut_off[cut_off].add(service.spec.name)
+
+    def add_unreachable(self, service: Service) -> None:
+        """Without `depends_on`, a client more likely needs a service with data than any other, such as a worker."""
+        self._unreachable_names.add(service.spec.name)
+        self.add(service, FROM_SERVICE if has_no_data(service.spec) else FROM_DATA)
+
+    def cut_off_of(self, client: ServiceSpec) -> int:
+        """A service isn't its own client."""
+        found = [cut_off for cut_off, names in self._names_by_cut_off.items() if names != {client.name}]
+        if found and any(name in self._unreachable_names for name, _ in DEPENDS_ON.of(client.labels)):
+            found.append(FROM_DEPENDENCY)
+        return max(found, default=0)
+
+
 class CutOffs:
     """How badly tasks are cut off in one state of the swarm: 0 if they aren't, else see `model/status/paths.py`.
 
@@ -54,7 +77,10 @@ class CutOffs:
             for service in services
             if not surely_serves_outside(view, service, self._node_ids)
         ]
+        self._at_risk_by_network = _by_network(self._at_risk)
         self.of_tasks: dict[str, int] = {}
+        # by the ids of a node and a network; it depends on `of_tasks`
+        self._lost: dict[tuple[str, str], _LostServices] = {}
         if self._at_risk or self._dead_ids:
             self._find_cut_off_tasks(services)
 
@@ -83,6 +109,7 @@ class CutOffs:
             before, self.of_tasks = self.of_tasks, self._one_hop_further(at_ends)
             if self.of_tasks == before:
                 break
+            self._lost.clear()
 
     def _one_hop_further(self, tasks: list[Task]) -> dict[str, int]:
         found = dict(self.of_tasks)
@@ -96,22 +123,21 @@ class CutOffs:
         """`node_id` must be at an end of a failing path."""
         if node_id in self._dead_ids:
             return FROM_EVERYTHING
-        network_ids = {network.target for network in spec.task_template.networks}
-        worst = 0
-        for service, tasks in self._at_risk:
-            attachments = (attachment for task in tasks for attachment in task.attachments)
-            shared = next(
-                (one for one in attachments if one.network_id in network_ids and one.driver == OVERLAY_DRIVER), None
-            )
-            if shared is None or service.spec.name == spec.name:
-                continue
-            reachable = self._reachable(tasks, node_id, is_encrypted=shared.encrypted)
-            if not reachable:
-                worst = max(worst, _need_for(service, spec))
-            elif self._least(reachable) > self._least(tasks):
-                # the only tasks in reach are cut off themselves
-                worst = max(worst, self._least(reachable))
-        return worst
+        networks = spec.task_template.networks
+        return max((self._lost_on(node_id, network.target).cut_off_of(spec) for network in networks), default=0)
+
+    def _lost_on(self, node_id: str, network_id: str) -> _LostServices:
+        """All tasks of a node share the answer, which keeps the work linear."""
+        if (node_id, network_id) not in self._lost:
+            lost = self._lost[node_id, network_id] = _LostServices()
+            for service, tasks, is_encrypted in self._at_risk_by_network.get(network_id, ()):
+                reachable = self._reachable(tasks, node_id, is_encrypted=is_encrypted)
+                if not reachable:
+                    lost.add_unreachable(service)
+                elif self._least(reachable) > self._least(tasks):
+                    # the only tasks in reach are cut off themselves
+                    lost.add(service, self._least(reachable))
+        return self._lost[node_id, network_id]
 
     def _reachable(self, tasks: list[Task], node_id: str, *, is_encrypted: bool) -> list[Task]:
         unreachable_ids = self._unreachable_ids[node_id, is_encrypted]
@@ -125,11 +151,14 @@ def _serving_tasks(view: SwarmView, service: Service) -> list[Task]:
     return list(filter(is_serving, tasks_for_traffic(view, service.id, is_internal=True)))
 
 
-def _need_for(service: Service, client: ServiceSpec) -> int:
-    """Without `depends_on`, a client more likely needs a service with data than any other, which may be a worker."""
-    if service.spec.name in dict(DEPENDS_ON.of(client.labels)):
-        return FROM_DEPENDENCY
-    return FROM_SERVICE if has_no_data(service.spec) else FROM_DATA
+def _by_network(services: list[tuple[Service, list[Task]]]) -> dict[str, list[tuple[Service, list[Task], bool]]]:
+    """Group services with their tasks by overlay network. The flag says whether that network is encrypted."""
+    found = defaultdict(list)
+    for service, tasks in services:
+        attachments = (each for task in tasks for each in task.attachments if each.driver == OVERLAY_DRIVER)
+        for network_id, is_encrypted in {each.network_id: each.encrypted for each in attachments}.items():
+            found[network_id].append((service, tasks, is_encrypted))
+    return found
 
 
 def _probably_dead(view: SwarmView, failing: list[ReportedPath]) -> set[str]:

@@ -61,17 +61,18 @@ def plan_path_reports(view: SwarmView, received: Mapping[str, PathReport]) -> li
     return actions
 
 
+def _reporting_nodes(view: SwarmView) -> list[Node]:
+    """Return the nodes that report trouble. What a node has reported before it went down is outdated."""
+    nodes = (view.node(PATH_REPORTS.key_of(record)) for record in view.records(PATH_REPORTS.topic))
+    return [node for node in nodes if node is not None and not is_down(node)]
+
+
 def reported_paths(view: SwarmView) -> Iterator[ReportedPath]:
-    """Yield the paths that are in trouble. What a node has reported before it went down is outdated."""
-    reports = PATH_REPORTS.all(view)
-    if not reports:
-        return
-    by_number = {node.number: node for node in view.nodes()}
-    for node_id, report in reports.items():
-        start = view.node(node_id)
-        if start is None or is_down(start):
-            continue
-        for path in report.paths:
+    """Yield the paths that are in trouble."""
+    starts = _reporting_nodes(view)
+    by_number = {node.number: node for node in view.nodes()} if starts else {}
+    for start in starts:
+        for path in (PATH_REPORTS.get(view, start.id) or PathReport()).paths:
             if path.node_number in by_number:
                 yield ReportedPath(start, by_number[path.node_number], path)
 

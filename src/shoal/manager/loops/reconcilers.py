@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable
-from functools import partial
+from functools import cache, partial
 
 from shoal.core.allocate.attachments import is_attachment
 from shoal.core.allocate.plan import (
@@ -96,6 +96,7 @@ def orchestrator(
         crowded_out = _find_crowded_out(view, nodes.values(), known_to_fit, confinement)
         drained = [node for node in nodes.values() if node.spec.availability == Availability.DRAIN]
         leaving = [node for node in nodes.values() if shutdown_stage(node) and not is_node_gone(node)]
+        shared = Lookups(gets_traffic=gets_traffic, cut_off_tasks=cache(lambda: CutOffs(view).of_tasks))
         results: dict[str, ReconcileResult] = {}
         for key in keys:
             service = view.service(key)
@@ -103,7 +104,7 @@ def orchestrator(
             handover = plan_handover(view, service, leaving, now_ns) if service and leaving else Handover()
             seen = nodes | lingering | handover.drained if lingering or handover.drained else nodes
             evicted = crowded_out | handover.evicted_ids
-            results[key], depends_on_progress = _orchestrate(view, key, seen, now_ns, new_id, evicted, gets_traffic)
+            results[key], depends_on_progress = _orchestrate(view, key, seen, now_ns, new_id, evicted, shared)
             (ignores_progress.discard if depends_on_progress else ignores_progress.add)(key)
             waiting.pop(key, None)
             if lingering or leaving or _is_waiting(view, key, now_ns):
@@ -258,7 +259,7 @@ def _orchestrate(
     now_ns: int,
     new_id: NewId,
     crowded_out: Collection[str],
-    gets_traffic: Callable[[str], bool],
+    shared: Lookups,
 ) -> tuple[ReconcileResult, bool]:
     """Plan the tasks of a service; also return whether the next plan depends on the progress of its tasks."""
     service = view.get(Service, service_id)
@@ -273,12 +274,10 @@ def _orchestrate(
     if service.run_node_ids is not None:
         nodes = nodes_for_run(service, nodes)
     if service.kept_run is None:
-        return _plan_tasks(view, service, nodes, now_ns, new_id, crowded_out, gets_traffic)
+        return _plan_tasks(view, service, nodes, now_ns, new_id, crowded_out, shared)
     if view.revision(service.id, service.kept_run.spec_version) is None:
         return ReconcileResult(), True  # the run had no tasks, or they would have kept its revision
-    result, depends_on_progress = _plan_tasks(
-        view, service.as_running, nodes, now_ns, new_id, crowded_out, gets_traffic
-    )
+    result, depends_on_progress = _plan_tasks(view, service.as_running, nodes, now_ns, new_id, crowded_out, shared)
     return replace(result, actions=for_stored_service(result.actions, service)), depends_on_progress
 
 
@@ -289,7 +288,7 @@ def _plan_tasks(
     now_ns: int,
     new_id: NewId,
     crowded_out: Collection[str],
-    gets_traffic: Callable[[str], bool],
+    shared: Lookups,
 ) -> tuple[ReconcileResult, bool]:
     tasks = view.tasks_of_service(service.id)
     guard = MajorityGuard(view, service) if has_members(service) or any(task.kept_because for task in tasks) else None
@@ -312,13 +311,12 @@ def _plan_tasks(
             node = nodes.get(leaving.node_id)
             return fits_instead(task, leaving, node, view, now_ns)
 
-        lookups = Lookups(
+        lookups = replace(
+            shared,
             rollback_target=partial(rollback_target, view, service, now_ns),
             revision=partial(view.revision, service.id),
             fits_instead=has_capacity,
-            gets_traffic=gets_traffic,
             waits_for_lost_node=partial(waits_for_lost_node, view),
-            cut_off_tasks=lambda: CutOffs(view).of_tasks,
         )
         result = plan(service, tasks, nodes, view.revision_of, now_ns, new_id, lookups, crowded_out, waits)
         if result.actions:

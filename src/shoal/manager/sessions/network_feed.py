@@ -24,7 +24,7 @@ from shoal.core.dispatch.overlay import (
 from shoal.core.dispatch.traffic import tasks_for_traffic
 from shoal.core.networks.keys import is_encrypted
 from shoal.core.networks.kinds import OVERLAY_DRIVER, is_overlay
-from shoal.core.paths.reports import PATH_REPORTS
+from shoal.core.paths.reports import PATH_REPORTS, failing_paths
 from shoal.core.settings.service import is_routed
 from shoal.core.tasks.reachability import is_down
 from shoal.core.tasks.silent_nodes import NODE_SILENCES
@@ -36,6 +36,7 @@ from shoal.model.members import PRIMARIES
 from shoal.model.netstate import DataPath, DataPathChange, IngressState, OverlayService, OverlayUpdate, Peer
 from shoal.model.objects import Network, Node, Record, Service, Task
 from shoal.model.specs import ServiceSpec
+from shoal.store.apply import Change
 from shoal.store.feed import ChangeBatch
 from shoal.store.store import Store
 from shoal.store.view import View
@@ -68,6 +69,7 @@ class NetworkFeed:
         self.left_out: tuple[str, ...] = ()
         self.version = 0
         self.mesh = IngressState()
+        self._has_failing_paths = False
         self.routes = RouteFeed()
         # that of the last change of the routes
         self.routes_version = 0
@@ -171,7 +173,7 @@ class NetworkFeed:
                     differing.setdefault(network_id, set()).add(service_id)
         cut_off = self.mesh.cut_off_tasks
         with confinement.to("broken paths"):
-            cut_off = CutOffs(view).of_tasks if view.records(PATH_REPORTS.topic) else {}
+            cut_off = self._find_cut_off_tasks(view, batch)
         mesh_differs |= cut_off != self.mesh.cut_off_tasks
         had_routes = bool(self.routes.state.routes)
         routes_differ = self.routes.update(view, batch, affected, confinement)
@@ -192,6 +194,12 @@ class NetworkFeed:
             moved=moved,
             services={network_id: frozenset(ids) for network_id, ids in differing.items()},
         )
+
+    def _find_cut_off_tasks(self, view: View, batch: ChangeBatch) -> dict[str, int]:
+        """A dead node leaves reports behind, its own and its peers'. Changes of tasks don't pay for reading them."""
+        if batch.gap or any(change.kind == "node" or _is_path_report(change) for change in batch.changes):
+            self._has_failing_paths = bool(failing_paths(view))
+        return CutOffs(view).of_tasks if self._has_failing_paths else {}
 
     def renew_mesh(self) -> None:
         """Give the mesh the current version, so that sessions send it again."""
@@ -291,7 +299,6 @@ def _specs(view: View, service_id: str) -> Iterator[ServiceSpec]:
 
 def _services_of(view: View, batch: ChangeBatch) -> Iterator[str]:
     """Yield the services whose network state may be affected by a batch of changes."""
-    may_change_reach = False
     for change in batch.changes:
         value = change.new or change.old
         if isinstance(value, Task):
@@ -306,13 +313,16 @@ def _services_of(view: View, batch: ChangeBatch) -> Iterator[str]:
             yield from (task.service_id for task in view.tasks_of_node(NODE_SILENCES.key_of(value)))
         elif isinstance(value, Node) and _seen_by_tasks(change.old) != _seen_by_tasks(change.new):
             yield from (task.service_id for task in view.tasks_of_node(value.id))
-        is_path_report = isinstance(value, Record) and value.topic == PATH_REPORTS.topic
-        if is_path_report or (isinstance(value, Node) and view.records(PATH_REPORTS.topic)):
-            may_change_reach = True
-    if may_change_reach:
+    has_node_change = any(change.kind == "node" for change in batch.changes)
+    if any(map(_is_path_report, batch.changes)) or (has_node_change and view.records(PATH_REPORTS.topic)):
         # their tasks keep their connections while any node still reaches them
         for node in filter(is_down, view.nodes()):
             yield from (task.service_id for task in view.tasks_of_node(node.id))
+
+
+def _is_path_report(change: Change) -> bool:
+    value = change.new or change.old
+    return isinstance(value, Record) and value.topic == PATH_REPORTS.topic
 
 
 def _seen_by_tasks(node: object) -> tuple[object, ...] | None:
