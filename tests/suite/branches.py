@@ -36,6 +36,7 @@ MEASURED_TESTS = (
     "tests/sim/decisions/test_anonymous_volumes.py::test_a_task_that_leaves",
     "tests/sim/remedies/test_waits.py::test_writer_node",
     "tests/sim/storage/",
+    "tests/sim/updates/",
     "tests/sim/verdicts/",
 )
 # Measuring makes these slow tests two to three times slower, and other tests take their branches too.

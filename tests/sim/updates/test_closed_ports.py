@@ -54,6 +54,13 @@ def test_an_older_task_has_the_traffic_until_it_is_lost(swarm, flags, replicas, 
     swarm.until(lambda: 2 in releases_behind(swarm, 8080), 30)
 
 
+def test_an_older_task_on_another_node_is_no_help_if_ports_stay_on_their_node(swarm):
+    swarm.create("web", f"{BOTH} --mode global --ingress-policy local")
+    swarm.pass_seconds(20)
+    close_a_port(swarm)
+    assert releases_behind(swarm, 8080) == [1, 1, 1, 2]
+
+
 def test_a_task_that_is_not_ready_gets_nothing(swarm):
     swarm.start("web", f"{BOTH} -l shoal.ready=check")
     for host in swarm.hosts.values():

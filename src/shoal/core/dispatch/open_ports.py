@@ -24,6 +24,14 @@ def with_last_resorts(view: SwarmView, tasks: Iterable[Task]) -> list[Task]:
     return [_as_running(task) if _may_serve(view, task) else task for task in tasks]
 
 
+def with_last_resorts_by_node(view: SwarmView, tasks: Iterable[Task]) -> list[Task]:
+    """Like `with_last_resorts`, for ports that only the tasks of the visitor's node answer."""
+    by_node: dict[str, list[Task]] = {}
+    for task in tasks:
+        by_node.setdefault(task.node_id, []).append(task)
+    return [task for own in by_node.values() for task in with_last_resorts(view, own)]
+
+
 def _may_serve(view: SwarmView, task: Task) -> bool:
     return bool(task.awaited_ports) and task.is_wanted and is_partly_open(task, view.revision_of(task).spec)
 

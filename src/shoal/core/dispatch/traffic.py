@@ -7,12 +7,12 @@ from collections.abc import Iterable
 from shoal.core.cluster.shutdown import has_said_goodbye, shutdown_stage
 from shoal.core.cluster.sick_nodes import stalled_node_ids
 from shoal.core.dispatch.ingress import is_serving
-from shoal.core.dispatch.open_ports import with_last_resorts
+from shoal.core.dispatch.open_ports import with_last_resorts, with_last_resorts_by_node
 from shoal.core.members.primary import primary_of
 from shoal.core.members.quorum import has_members
 from shoal.core.paths.reports import nodes_that_still_reach
 from shoal.core.services.stateful import has_no_data
-from shoal.core.settings.service import PRIMARY
+from shoal.core.settings.service import INGRESS_POLICY, PRIMARY
 from shoal.core.tasks.reachability import is_down
 from shoal.core.tasks.silent_nodes import is_lost, is_silent
 from shoal.core.view import SwarmView
@@ -43,7 +43,8 @@ def tasks_for_traffic(view: SwarmView, service_id: str, *, is_internal: bool = F
             away.append((task, node))
         else:
             tasks.append(task)
-    tasks = with_last_resorts(view, tasks)
+    stays_on_node = not is_internal and service is not None and INGRESS_POLICY.of(service.spec.labels) == "local"
+    tasks = with_last_resorts_by_node(view, tasks) if stays_on_node else with_last_resorts(view, tasks)
     if len(tasks) > 1 and (stalled := stalled_node_ids(view)):
         tasks = _avoiding(stalled, tasks)
     has_others = bool(away) and any(map(is_serving, tasks))
