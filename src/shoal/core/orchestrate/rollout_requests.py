@@ -14,7 +14,6 @@ from shoal.core.orchestrate.phase import (
     stored_rollout,
     storing,
 )
-from shoal.core.orchestrate.regular_exits import usual_run_ns
 from shoal.core.orchestrate.rollout_adoption import rollout_from_status, rollout_of
 from shoal.core.orchestrate.slots import RevisionOf, group, has_run, is_dirty
 from shoal.core.orchestrate.trial import has_succeeded, judge
@@ -23,6 +22,7 @@ from shoal.core.services.defaults import is_asleep, is_job, update_config
 from shoal.core.services.kinds import is_meant_to_end
 from shoal.core.settings.service import CANARY, PROGRESS_DEADLINE, STRATEGY
 from shoal.core.tasks.reachability import is_down
+from shoal.core.tasks.regular_exits import usual_run_ns
 from shoal.model.actions import PatchService
 from shoal.model.base import replace
 from shoal.model.objects import Node, Revision, Service, Task

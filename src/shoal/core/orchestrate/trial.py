@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from shoal.core.orchestrate.regular_exits import has_ended_as_usual
 from shoal.core.orchestrate.slots import has_ended_by_itself
 from shoal.core.services.defaults import is_job, restart_policy
 from shoal.core.services.kinds import kind_of
+from shoal.core.tasks.regular_exits import has_ended_as_usual
 from shoal.model.objects import Node, Service, Task
 from shoal.model.stacks.deployed_services import ServiceKind
 from shoal.model.states import NodeState, TaskState, Verdict

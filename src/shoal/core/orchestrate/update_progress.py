@@ -11,7 +11,6 @@ from enum import Enum, auto
 
 from shoal.core.members.primary import claims
 from shoal.core.members.quorum import has_members
-from shoal.core.orchestrate.regular_exits import has_ended_as_usual
 from shoal.core.orchestrate.slots import Slot, age_key, has_ended_by_itself, has_no_place
 from shoal.core.orchestrate.trial import has_done_its_work, has_started
 from shoal.core.orchestrate.update_context import UpdateContext
@@ -20,6 +19,7 @@ from shoal.core.services.update_order import stop_duration_ns
 from shoal.core.settings.service import PRIMARY
 from shoal.core.tasks.listening import OPENING_NS, is_at_former_port
 from shoal.core.tasks.reachability import is_down
+from shoal.core.tasks.regular_exits import has_ended_as_usual
 from shoal.lib.units import SECOND_NS
 from shoal.model.base import Struct, replace
 from shoal.model.objects import Task

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from shoal.core.orchestrate.slots import has_ended_by_itself
 from shoal.core.services.defaults import restart_policy, update_config
 from shoal.core.services.kinds import has_clients
 from shoal.model.objects import Service, Task
@@ -40,7 +39,7 @@ def has_ended_as_usual(task: Task, service: Service) -> bool:
 
 
 def _has_exited_cleanly(task: Task) -> bool:
-    return task.status.state == TaskState.COMPLETE and has_ended_by_itself(task) and not task.has_finished
+    return task.status.state == TaskState.COMPLETE and not task.status.interrupted and not task.has_finished
 
 
 def _run_ns(task: Task, now_ns: int) -> int:
