@@ -192,7 +192,8 @@ def findings_page() -> str:
 
 
 def placeholder(field: re.Match[str]) -> str:
-    return {"reference": "NODE", "stopped": "NAME", "ordered": "HOST"}.get(field[1], field[1].upper())
+    words = {"reference": "NODE", "stopped": "NAME", "acceptable": "NAME", "ordered": "HOST"}
+    return words.get(field[1], field[1].upper())
 
 
 def labels_page() -> str:

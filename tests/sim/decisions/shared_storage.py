@@ -4,12 +4,15 @@ import json
 from pathlib import Path
 
 from shoal.core.containers.volume import data_of
+from shoal.core.settings.service import waits_for_host
 from shoal.model.containers.volume import VolumeRequest
 from tests.sim.decisions.project import service
 
 PLUGIN = {"driver": "disk"}
 NFS = {"driver_opts": {"type": "nfs", "o": "addr=10.0.0.9", "device": ":/data"}}
 EXTERNAL = {"external": True, "name": "shop_data"}
+# what `shoal deploy` of Shoal 0.7 gave a database on a file server
+EARLIER_LEASE = {"shoal.stateful.failover": "60s", "io.shoal.default-lease": "60s"}
 ON_WORKERS = {"constraints": ["node.role==worker"]}
 
 
@@ -33,6 +36,10 @@ def define_on(swarm, *hosts):
 
 def lease_of(swarm, name="shop_db"):
     return swarm.get(f"/services/{name}")["Spec"]["Labels"].get("shoal.stateful.failover")
+
+
+def waits(swarm, name="shop_db"):
+    return waits_for_host(swarm.get(f"/services/{name}")["Spec"]["Labels"])
 
 
 def writers(swarm):

@@ -17,6 +17,7 @@ from tests.sim.decisions.shared_storage import (
     define_on,
     deploy,
     lease_of,
+    waits,
     writers,
 )
 
@@ -38,13 +39,10 @@ def until_replaced(swarm, lost):
     swarm.until(lambda: [host for host in writers(swarm) if host is not lost])
 
 
-@pytest.mark.parametrize("volume", [PLUGIN, NFS, EXTERNAL])
-def test_a_new_database_fails_over_without_a_second_writer(swarm, volume):
+def test_a_new_database_fails_over_without_a_second_writer(swarm):
     witness = Witness(swarm)
-    if volume is EXTERNAL:
-        define_on(swarm)
-    assert "no majority" in deploy(swarm, volume=volume, db=database())
-    assert "warning" not in deploy(swarm, volume=volume, db=database(2))
+    assert "no majority" in deploy(swarm, db=database())
+    assert "warning" not in deploy(swarm, db=database(2))
     assert not risks(swarm)
     assert "shop_db is not protected by a backup: volume shop_data" in swarm.shoal("status", fails=None)
     until_replaced(swarm, cut_off_writer(swarm))
@@ -156,7 +154,7 @@ def test_an_earlier_service_keeps_its_settings_and_waits_as_long_as_with_docker(
 def test_a_volume_that_the_file_only_names_is_known_from_the_nodes(swarm):
     witness = Witness(swarm)
     define_on(swarm)
-    deploy(swarm, STACK_DEPLOY, volume=EXTERNAL, db=database())
+    swarm.start("shop_db", "--mount src=shop_data,dst=/data")
     assert risks(swarm) == ["shop_db"]
     assert "waits for its data" not in swarm.shoal("status --what-if", fails=None)
     cut_at = swarm.world.loop.now
@@ -236,7 +234,7 @@ def test_tasks_go_only_to_nodes_that_have_the_definition_of_their_volume(swarm):
     (first,) = writers(swarm)
     swarm.shoal(f"node drain --wait {first.name}")
     until_replaced(swarm, first)
-    assert ({first, *writers(swarm)}, lease_of(swarm)) == (set(defined), "60s")
+    assert {first, *writers(swarm)} == set(defined)
 
 
 def test_a_service_keeps_its_local_volume_if_another_node_has_shared_storage_of_that_name(swarm):
@@ -273,6 +271,7 @@ def test_a_volume_that_only_one_node_defines_gets_no_lease_and_stops_with_that_n
     define_on(swarm, swarm.hosts["h3"])
     deploy(swarm, volume=EXTERNAL, db=database())
     assert lease_of(swarm) is None
+    swarm.shoal("service update --stateful=false shop_db")
     assert "no other node can run it" in swarm.shoal("status --what-if", fails=None)
 
 
@@ -354,8 +353,8 @@ def test_an_existing_service_is_not_changed_to_the_export_of_another_stack(swarm
 
 def test_separate_subpaths_of_an_export_are_separate_data(swarm):
     deploy_project(swarm, "shop", {"db": in_subpath("db"), "queue": in_subpath("queue")}, {"data": NFS})
-    assert lease_of(swarm)
-    assert lease_of(swarm, "shop_queue")
+    assert waits(swarm)
+    assert waits(swarm, "shop_queue")
     assert "two writers" in deploy_project(swarm, "blog", {"db": in_subpath("db/blog")}, {"data": NFS})
     deploy_project(swarm, "blog", {"db": in_subpath("blog")}, {"data": NFS})
     assert swarm.places("blog_db")

@@ -12,6 +12,7 @@ from shoal.errors import Conflict
 from shoal.lib.units import SECOND_NS
 from shoal.model.backups import RECOVERIES, Recovery
 from tests.sim.cluster.light.volumes import Daemon
+from tests.sim.decisions.shared_storage import EARLIER_LEASE, NFS, database, deploy, lease_of, waits, writers
 from tests.sim.remedies.test_waits import WITH_SOCKET, give_volume, lose_volume, other_worker
 from tests.sim.swarm.swarm import DATA, ROWS
 
@@ -65,6 +66,63 @@ def test_second_writer(swarm, reader, way):
     swarm.cut_off(lost)
     swarm.pass_seconds(40)
     assert swarm.places("db") == [lost]
+
+
+def test_second_writer_on_a_file_server(swarm, reader):
+    swarm.start("db", f"{DATA},volume-opt=type=nfs,volume-opt=device=:/data,volume-opt=o=addr=10.0.0.9")
+    reader.finds("second-writer")
+    assert "--failover" not in reader.remedy
+    reader.follow("--stateful")
+    reader.ends()
+
+
+def test_awaited_writer(swarm, reader):
+    deploy(swarm, volume=NFS, db=database())
+    (dead,) = writers(swarm)
+    dead.power_off()
+    reader.finds("awaited-writer")
+    assert "switch that host off" in swarm.shoal("status", fails=True)
+    reader.follow("--stateful=false")
+    reader.ends()
+    reader.follow("--stateful shop_db")
+    # the dead host's task has never reported its end, but is no reason to wait again
+    deploy(swarm, volume=NFS, db=database(2))
+    swarm.shoal(f"node rm {dead.name}")
+    (lost,) = writers(swarm)
+    swarm.cut_off(lost)
+    reader.finds("awaited-writer")
+
+
+@pytest.mark.parametrize("labels", [EARLIER_LEASE, {"shoal.stateful.failover": "30s"}])
+def test_late_writes(swarm, reader, labels):
+    deploy(swarm, volume=NFS, db=database(labels=labels))
+    reader.finds("late-writes", "volume shop_data")
+    reader.follow("--failover never")
+    reader.ends()
+    swarm.shoal("service rollback shop_db")
+    deploy(swarm, volume=NFS, db=database(2))
+    assert waits(swarm)
+    (lost,) = writers(swarm)
+    swarm.cut_off(lost)
+    swarm.pass_seconds(150)
+    assert writers(swarm) == [lost]
+
+
+def test_late_writes_that_are_accepted(swarm, reader):
+    deploy(swarm, volume=NFS, db=database(labels=EARLIER_LEASE))
+    reader.finds("late-writes")
+    reader.follow("--stateful=false")
+    reader.ends()
+    assert (lease_of(swarm), swarm.journal.count("+shop_db.1")) == ("60s", 1)
+
+
+def test_late_writes_to_a_folder(swarm, reader):
+    swarm.start("db", f"{DATA} --mount type=bind,src=/mnt/nfs,dst=/uploads --failover 60s")
+    reader.finds("late-writes", "directory /mnt/nfs")
+    # it would then start without its local volume
+    assert "--stateful=false" not in reader.remedy
+    reader.follow("--failover never")
+    reader.ends()
 
 
 def test_move(swarm, reader):

@@ -3,7 +3,16 @@
 import pytest
 
 from tests.sim.decisions.project import service
-from tests.sim.decisions.shared_storage import EXTERNAL, NFS, PLUGIN, database, define_on, deploy, writers
+from tests.sim.decisions.shared_storage import (
+    EARLIER_LEASE,
+    EXTERNAL,
+    NFS,
+    PLUGIN,
+    database,
+    define_on,
+    deploy,
+    writers,
+)
 from tests.sim.decisions.test_pre_start import step
 
 
@@ -24,7 +33,7 @@ def test_steps_and_migrations_run_on_the_host_of_the_old_task(swarm, volume):
 
 
 def test_a_step_waits_for_the_lease_of_a_host_that_is_cut_off(swarm):
-    deploy(swarm, volume=NFS, db=database())
+    deploy(swarm, volume=NFS, db=database(labels=EARLIER_LEASE))
     (lost,) = writers(swarm)
     swarm.cut_off(lost)
     swarm.pass_seconds(20)

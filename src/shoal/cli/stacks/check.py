@@ -16,7 +16,7 @@ from shoal.cli.session import STATUS_NOT_FOUND
 from shoal.client.connection import Client, RemoteError
 from shoal.compose.converting.folders import with_created_folders
 from shoal.compose.stack import Stack
-from shoal.core.settings.service import DEPENDS_ON
+from shoal.core.settings.service import DEPENDS_ON, FAILOVER
 from shoal.lib.json_types import Json
 from shoal.model.base import replace
 from shoal.model.deployments import Remark
@@ -73,11 +73,12 @@ def check_with_swarm(
         where = f"node {planned['Node']}" if "Node" in planned else f"each node of service {planned['Name']}"
         folders |= {(path, where): None for path in planned.get("New", ())}
     notices = []
-    if gives_leases:
-        for lease in response.get("DefaultLeases", ()):
-            spec = services[lease["Name"]]
-            services[lease["Name"]] = spec | {"Labels": spec["Labels"] | lease["Labels"]}
-            notices.append(lease["Notice"])
+    for protection in response.get("DefaultLeases", ()):
+        # a lease also stops a task whose host is well, so only `shoal deploy` gives one unasked
+        if gives_leases or not FAILOVER.of(protection["Labels"]):
+            spec = services[protection["Name"]]
+            services[protection["Name"]] = spec | {"Labels": spec["Labels"] | protection["Labels"]}
+            notices.append(protection["Notice"])
     obstacles = msgspec.convert(response["Obstacles"], list[Remark])
     obstacles += _empty_data_obstacles(stack, response)
     stack = replace(stack, services=services)

@@ -74,8 +74,10 @@ ON_DRAIN = Setting(SERVICE, "shoal.stateful.on-drain", choice("move", "wait"), "
 FAILOVER = Setting(SERVICE, "shoal.stateful.failover", duration_ns("5s"), "never", "--failover duration",
     "On shared storage: replace a lost task after this time", unset=0, stores_default=True, level=3,
     replaces_tasks=True)
-# beside `FAILOVER`, with the same value, if nobody has asked for the lease (core/data/volumes/shared/default_leases.py)
+# beside `FAILOVER`, with the same value, if nobody has asked for the lease (core/data/volumes/shared/)
 DEFAULT_LEASE_LABEL = "io.shoal.default-lease"
+# the service has `STATEFUL` whenever its spec says nothing else, because it writes to a file server
+DEFAULT_WAIT_LABEL = "io.shoal.default-wait"
 SHARED_DATA = Setting(SERVICE, "shoal.shared-data", switch, "false", "--shared-data",
     "Let a similar service write to the same volumes", level=2)
 REPLACEABLE = Setting(SERVICE, "shoal.replaceable", values.mounts, "none", "",
@@ -226,6 +228,11 @@ def drain_time_ns(labels: Labels) -> int:
 
 def has_default_lease(labels: Labels) -> bool:
     return FAILOVER.is_set(labels) and labels.get(DEFAULT_LEASE_LABEL) == FAILOVER.text(labels)
+
+
+def waits_for_host(labels: Labels) -> bool:
+    """Whether the labels keep a task on shared storage from failing over. A lease goes before that."""
+    return STATEFUL.of(labels) is True and not FAILOVER.of(labels)
 
 
 def has_shared_folders(labels: Labels) -> bool:

@@ -9,7 +9,7 @@ import structlog
 
 from shoal.core.allocate.attachments import is_attachment
 from shoal.core.allocate.subnets import allocate_network
-from shoal.core.data.volumes.shared.lost_writers import possible_writing_ns
+from shoal.core.data.volumes.shared.lost_writers import is_awaited_writer, possible_writing_ns
 from shoal.core.networks.encryption import with_encryption
 from shoal.core.networks.keys import is_encrypted
 from shoal.core.networks.kinds import PREDEFINED, is_overlay
@@ -24,7 +24,7 @@ from shoal.manager.control.rollback_target import check_no_update_needs
 from shoal.manager.lookup import find_network, require_cluster
 from shoal.model.actions import Action, Create, PatchTask, Remove
 from shoal.model.node_port import Subnets
-from shoal.model.objects import Network, Node, TaskStatus
+from shoal.model.objects import Network, Node, TaskStatus, node_name
 from shoal.model.specs import NetworkSpec
 from shoal.model.states import TaskState
 from shoal.store.apply import StalePlan
@@ -181,6 +181,12 @@ def _plan_removal(view: View, network: Network, now_ns: int) -> list[Action]:
         raise remaining
     for task in tasks:
         # forgetting such a task would let the next deployment start a second writer at once
+        if not is_attachment(task) and is_awaited_writer(view, task):
+            node = node_name(view.node(task.node_id), task.node_id)
+            raise InvalidArgument(
+                f"network {name} is in use by task {task.id}, which may still write to its volume: bring node {node} "
+                f"back, or switch its host off and run: shoal node rm --force {node}"
+            )
         if not is_attachment(task) and (writing_ns := possible_writing_ns(view, task, now_ns)):
             remaining = TasksRemain(f"network {name} is in use by task {task.id}, which may still write to its volume")
             remaining.stop_seconds = writing_ns / SECOND_NS

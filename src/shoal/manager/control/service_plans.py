@@ -8,7 +8,7 @@ from shoal.core.data.backups.anonymous_data import abandoned_data
 from shoal.core.data.backups.coverage import ended_backups
 from shoal.core.data.backups.subjects import check_service_backups
 from shoal.core.data.volumes.changes import ignored_volume_options
-from shoal.core.data.volumes.shared.default_leases import with_kept_lease
+from shoal.core.data.volumes.shared.default_protection import with_kept_protection, with_present_wait
 from shoal.core.data.volumes.shared.second_writer_risk import ended_lease, further_writers
 from shoal.core.deployments.deployed_services import after_deployment, after_other_change, of_new_service
 from shoal.core.deployments.rollback_reach import next_passed_over_version
@@ -132,7 +132,7 @@ def updated_service(view: View, service: Service, update: ServiceUpdate, now_ns:
     if update.rollback not in ("", "none"):
         raise InvalidArgument(f'unrecognized rollback option {update.rollback}: use "previous" or "none"')
     auth = update.registry_auth or auth_to_keep(_auth_source(view, service, update.registry_auth_from), update.spec)
-    requested = with_kept_lease(view, service, update.spec)
+    requested = with_kept_protection(view, service, update.spec)
     spec = _prepare(view, with_kept_images(view, requested, auth, service.spec))
     if spec.name != service.spec.name:
         raise Unimplemented("renaming services is not supported")
@@ -381,11 +381,12 @@ def start_rollback(view: View, service: Service, spec: ServiceSpec, message: str
 
 
 def as_restored(view: View, service: Service, earlier: ServiceSpec) -> ServiceSpec:
-    """Return an earlier spec with what is no part of a release: credentials, and whether Traefik's labels are routes.
+    """Return an earlier spec with what is no part of a release: credentials, routes from Traefik's labels, the wait.
 
     Raises:
         InvalidArgument: its labels are for another Traefik than those of the other services.
     """
+    earlier = with_present_wait(view, service, earlier)
     spec = without_withdrawn_routes(with_newest_auth(earlier, service.spec), service.spec, view.cluster())
     if updates_start_first(service.spec) and file_images(spec) != file_images(service.spec):
         # the old tasks may still be running, and only a start brings their files back

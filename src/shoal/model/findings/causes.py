@@ -138,6 +138,15 @@ AWAITED_DATA = Cause("awaited-data", kinds.DATA, "data of {name}.{slot}: {why}",
     explained_by=(NODE_DOWN,), effect="{name}.{slot} waits for its data there",
     over="task {name}.{slot} no longer waits for its data",
     check="data of {name}.{slot}", key="{id}/{slot}/waiting", may_pass=True)
+AWAITED_WRITER = Cause("awaited-writer", kinds.DATA, "data of {name}.{slot}: {why}",
+    meaning="A task on shared storage waits for a host that may only be cut off, and could still write there.",
+    steps=(RemedyStep("bring that node back"),
+           RemedyStep("to start elsewhere, switch that host off (pausing or disconnecting it isn't enough), then:",
+                      "shoal service update --stateful=false {writer}"),
+           RemedyStep("when it runs again, to wait next time too:", "shoal service update --stateful {writer}")),
+    explained_by=(NODE_DOWN,), effect="{name}.{slot} waits, because that host may still write to its data",
+    over="task {name}.{slot} no longer waits for a host that may still write",
+    check="data of {name}.{slot}", key="{id}/{slot}/writer", may_pass=True)
 BLOCKED_DATA = Cause("blocked-data", kinds.DATA, "service {name} {why}",
     meaning="A task waits for a missing volume, for another writer, or for a choice between two copies.",
     over="service {name} no longer waits for its data", check="data of {name}", key="{id}/blocked", may_pass=True)
@@ -184,15 +193,25 @@ UNBOUND_DATA = Cause("unbound-data", kinds.DATA_RISK,
     severity=RISK, check="data of {name}", key="{id}/failover")
 SECOND_WRITER = Cause("second-writer", kinds.DATA_RISK,
     "data of {name}: if its node is cut off, a second task starts while the first still writes to volume {volume}",
-    meaning="A service without a lease writes to a plugin's volume or a file server. Two servers can ruin that data.",
-    steps=(RemedyStep("to fail over safely, give it the label shoal.stateful.failover=60s, "
-                      "which stops the task while the "
-                      "managers have no majority:", "shoal service update --failover 60s {leasable}"),
-           RemedyStep("to wait for its node instead, give it the label shoal.stateful=true:",
+    meaning="An unprotected service writes to a plugin's volume or a file server. Two servers can ruin that data.",
+    steps=(RemedyStep("if its plugin takes the volume away from a lost host, give it the label "
+                      "shoal.stateful.failover=60s, which stops the task while the managers have no majority:",
+                      "shoal service update --failover 60s {leasable}"),
+           RemedyStep("to wait for its node, give it the label shoal.stateful=true:",
                       "shoal service update --stateful {name}"),
            RemedyStep("shoal.stateful=false accepts the risk"),
            RemedyStep("put the label into the file of stack {stack} too, or the next deployment removes it")),
     severity=RISK, check="data of {name}", key="{id}/second-writer")
+LATE_WRITES = Cause("late-writes", kinds.DATA_RISK,
+    "data of {name}: a host that was cut off can overwrite newer data in {data} when it returns, despite the lease",
+    meaning="A service with a lease writes to a file server. The lease kills the task, but its host still sends what "
+    "the task has written.",
+    steps=(RemedyStep("to wait for its host instead, which restarts it once:",
+                      "shoal service update --failover never --stateful {name}"),
+           RemedyStep("or keep the lease, if a lost host is always switched off before its network returns:",
+                      "shoal service update --failover {lease} --stateful=false {acceptable}"),
+           RemedyStep("give it the same labels in the file of stack {stack}, or the next deployment may undo that")),
+    severity=RISK, check="data of {name}", key="{id}/late-writes")
 FAILED_MOVE = Cause("failed-move", kinds.MOVE, "move of volume {name}: it is still on the drained node {node}: {why}",
     meaning="A drain has failed to move a volume.",
     steps=(RemedyStep("remove the cause, then:", "shoal node drain --wait {reference}"),
@@ -275,7 +294,7 @@ CRASHES = Cause("crashes", kinds.CRASHES, "service {name} {what}: {why}",
 UNHEALTHY_UPDATE = Cause("unhealthy-update", kinds.UPDATE, "the update of service {name} stands still: {why}",
     meaning="A new task keeps failing its health check.", steps=(_GIVE_UP,),
     over="the update of service {name} no longer stands still")
-_STOPS_TASKS = (AWAITED_DATA, NODE_DOWN, BLOCKED_DATA, DAMAGED_DATA, PAUSED_RELEASE, UNHEALTHY_UPDATE)
+_STOPS_TASKS = (AWAITED_DATA, AWAITED_WRITER, NODE_DOWN, BLOCKED_DATA, DAMAGED_DATA, PAUSED_RELEASE, UNHEALTHY_UPDATE)
 FEW_TASKS = Cause("few-tasks", kinds.REPLICAS, "service {name} runs {running} of {wanted} tasks{why}",
     meaning="A service runs fewer tasks than it should.",
     steps=(RemedyStep("start it again with", "shoal service update --force {stopped}"),),

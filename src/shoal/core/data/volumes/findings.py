@@ -18,7 +18,7 @@ from shoal.core.data.volumes.homes import Homes
 from shoal.core.data.volumes.inheritance import anonymous_targets
 from shoal.core.data.volumes.missing import MissingData, missing_wait
 from shoal.core.data.volumes.remedies import last_snapshot, restore_elsewhere, with_backup
-from shoal.core.data.volumes.shared.second_writer_risk import second_writer_findings
+from shoal.core.data.volumes.shared.second_writer_risk import late_write_findings, second_writer_findings
 from shoal.core.data.volumes.sharing import is_spread, local_volumes
 from shoal.core.members.quorum import has_members
 from shoal.core.services.data_sources import (
@@ -64,7 +64,9 @@ def data_findings(view: SwarmView, wall_ns: int = 0) -> tuple[Finding, ...]:
         found += islice(_reading_elsewhere(view, homes, service), 1)
         found += _overlapping(service)
         found += second_writer_findings(view, homes, service)
+        found += late_write_findings(view, service)
         if not sources_of(service.spec, service.id, 1):
+            found += _awaiting_writer(view, service)
             continue
         found += _unbound(homes, service)
         lost: list[Finding] = []
@@ -131,6 +133,20 @@ def _unbound(homes: Homes, service: Service) -> Iterator[Finding]:
         data = source_text(sources[0].name)
         similar = "such services" if owns_volume(spec, sources) else ""
         yield causes.UNBOUND_DATA.about(service, service.meta.created_at_ns, data=data, similar=similar)
+
+
+def _awaiting_writer(view: SwarmView, service: Service) -> Iterator[Finding]:
+    """Like `_waiting`, for a service that has no data on its node, and so loses none by starting elsewhere."""
+    for task in view.tasks_of_service(service.id):
+        if wait := wait_of(task, WaitKind.UNREACHABLE_WRITER):
+            yield causes.AWAITED_WRITER.about(
+                service,
+                task.meta.created_at_ns,
+                slot=task.slot,
+                why=wait_text(wait),
+                writer=wait.subject,
+                down_node_id=task.awaited_node_id,
+            )
 
 
 def _waiting(view: SwarmView, service: Service, slot: int, tasks: list[Task], wall_ns: int) -> Iterator[Finding]:

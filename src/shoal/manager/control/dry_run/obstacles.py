@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from shoal.core.containers.volume import LOCAL_DRIVER
 from shoal.core.data.volumes.changes import new_volumes, replaced_volumes, volume_conflicts
 from shoal.core.data.volumes.folders import Folders, PathSurvey, ServiceFolders
-from shoal.core.data.volumes.shared.default_leases import DefaultLease, default_leases
+from shoal.core.data.volumes.shared.default_protection import DefaultProtection, default_protections
 from shoal.core.data.volumes.shared.second_writer_risk import writers_of_other_stacks
 from shoal.core.data.volumes.sharing import bound_paths
 from shoal.core.data.volumes.writers import second_writers
@@ -65,7 +65,8 @@ class StackCheck(Spec):
     earlier_manager: str = ""
     # the volumes that no node has, and no service mounts so far
     new_volumes: tuple[str, ...] = ()
-    default_leases: tuple[DefaultLease, ...] = ()
+    # also the waits: earlier clients know only this name, and apply whatever labels it has
+    default_leases: tuple[DefaultProtection, ...] = ()
     # the services that have done their work, each with the reason to do it again, if there is one
     completed_runs: dict[str, str] = {}
     # a folder has other files than its services name, so even an unchanged deployment must be recorded
@@ -89,9 +90,9 @@ async def check_stack(
     check = replace(check, new_volumes=await PLANNING_THREADS.run(new_volumes, view, valid, volumes))
     existing = [volume for of_node in volumes.values() for volume in of_node]
     of_plugins = {volume.name for volume in existing if volume.driver != LOCAL_DRIVER}
-    leases = await PLANNING_THREADS.run(default_leases, view, valid, request.removed, of_plugins)
+    protections = await PLANNING_THREADS.run(default_protections, view, valid, request.removed, of_plugins)
     completed = await PLANNING_THREADS.run(completed_runs, view, valid)
-    check = replace(check, default_leases=tuple(leases), completed_runs=completed)
+    check = replace(check, default_leases=tuple(protections), completed_runs=completed)
     return replace(check, obstacles=(*invalid, *obstacles, *check.obstacles), warnings=(*check.warnings, *warnings))
 
 
