@@ -1,5 +1,7 @@
 """A host that was cut off can write to a file server after its task has ended, so a sole writer waits for its host."""
 
+import asyncio
+
 import pytest
 
 from tests.sim.decisions.shared_storage import (
@@ -219,3 +221,31 @@ LEASES = {
 def test_which_leases_are_reported(swarm, flags, expected):
     swarm.start("db", flags)
     assert risks(swarm) == expected
+
+
+@pytest.mark.parametrize("ending", ["it stops", "its host dies"])
+def test_a_writer_that_can_not_stop_is_waited_for(swarm, monkeypatch, ending):
+    """Its host reaches the managers, but not the file server."""
+    witness = Witness(swarm)
+    deploy(swarm, volume=NFS, db=database())
+    (host,) = writers(swarm)
+    stop, is_reached = host.engine.stop, asyncio.Event()
+
+    async def stop_later(*arguments):
+        await is_reached.wait()
+        await stop(*arguments)
+
+    monkeypatch.setattr(host.engine, "stop", stop_later)
+    swarm.shoal(f"node update --availability drain {host.name}")
+    swarm.pass_seconds(2 * LONG_SECONDS)
+    assert writers(swarm) == [host]
+    assert f"is still stopping on node {host.name}" in swarm.shoal("status", fails=True)
+    if ending == "it stops":
+        swarm.world.loop.call_soon(is_reached.set)
+    else:
+        host.power_off()
+        swarm.pass_seconds(LONG_SECONDS)
+        assert writers(swarm) == []
+        swarm.shoal("service update -d --stateful=false shop_db")
+    swarm.until(lambda: writers(swarm) not in ([], [host]))
+    assert witness.overlaps == []

@@ -29,10 +29,10 @@ from shoal.core.orchestrate.slots import (
 )
 from shoal.core.orchestrate.update_context import UpdateContext
 from shoal.core.services.defaults import restart_policy
-from shoal.core.services.shared_storage import as_mounted
+from shoal.core.services.shared_storage import as_mounted, exclusive_shared_volumes
 from shoal.core.services.stateful import is_sole_writer_elsewhere
 from shoal.core.services.update_order import stop_duration_ns
-from shoal.core.settings.service import BACKOFF, FAILOVER
+from shoal.core.settings.service import BACKOFF, FAILOVER, waits_for_host
 from shoal.core.tasks.reachability import is_down
 from shoal.lib.units import SECOND_NS
 from shoal.model.actions import PatchTask
@@ -45,7 +45,7 @@ NEVER_ASSIGNED_MESSAGE = "no longer needed before it got a node"
 # enough for any limit that fits in a time value, and small enough to compute with
 MAX_DOUBLINGS = 40
 # A task that is still there this long after its grace period is stuck, and no longer holds up its successor on another
-# node. Its own node keeps waiting for it.
+# node. Its own node keeps waiting for it, and so does a sole writer on shared storage.
 STUCK_STOP_NS = 60 * SECOND_NS
 # a task that fails sooner may have failed because of its node; this many such nodes are remembered
 EARLY_FAILURE_NS = 300 * SECOND_NS
@@ -322,6 +322,9 @@ def plan_starts(
         is_kept = plan.guard is not None and any(other.id in plan.guard.kept for other in before)
         if is_kept or (runs_on and not starts_beside(service)):
             continue
+        elsewhere = (other for other in before if other.node_id != task.node_id)
+        if any(_may_still_write(other, service, nodes, revision_of) for other in elsewhere):
+            continue
         waits_until_ns = stop_deadline(plan, before, nodes, revision_of, now_ns)
         if waits_until_ns is not None:
             plan.wake(waits_until_ns)
@@ -331,6 +334,16 @@ def plan_starts(
             plan.desire(task, goal_of(service), "its turn has come")
         else:
             plan.wake(start_at_ns)
+
+
+def _may_still_write(task: Task, service: Service, nodes: Mapping[str, Node], revision_of: RevisionOf) -> bool:
+    """Whether a task is stopping on shared storage. It may be stuck because it has writes for a lost file server."""
+    node = nodes.get(task.node_id)
+    is_stopping = not task.is_wanted and task.status.state in (TaskState.STARTING, TaskState.RUNNING)
+    if node is None or is_down(node) or not is_stopping:
+        return False
+    mounted = as_mounted(revision_of(task).spec, node.description.shared_volumes or ())
+    return waits_for_host(service.spec.labels) and bool(exclusive_shared_volumes(mounted))
 
 
 def stop_deadline(

@@ -28,7 +28,7 @@ from shoal.core.tasks.waits import wait_of, wait_steps, wait_text
 from shoal.core.view import SwarmView
 from shoal.lib.units import DAY_NS, SECOND_NS
 from shoal.model.findings import causes
-from shoal.model.objects import Node, Service, Task
+from shoal.model.objects import Node, Service, Task, node_name
 from shoal.model.states import Availability, TaskState
 from shoal.model.status.finding import FAILURE, Finding, listed, undecided
 from shoal.model.status.kinds import CRASHES, REPLICAS
@@ -205,6 +205,9 @@ def _first_reason(view: SwarmView, missing: list[Slot], crashed: Task | None) ->
             return reason, steps
     if crashed is not None:
         return cause_of(view, crashed), []
+    for task in (task for slot in missing for task in slot.tasks[:-1]):
+        if task.status.state == TaskState.RUNNING and not task.is_wanted:
+            return f"its last task is still stopping on node {node_name(view.node(task.node_id), task.node_id)}", []
     return "", []
 
 
