@@ -39,6 +39,14 @@ class BlamedTask(Struct):
     text: str = ""
 
 
+class EarlierRuns(Struct):
+    """How the tasks before a rollout's candidate have behaved; see core/tasks/regular_exits.py."""
+
+    longest_ns: int = 0
+    # they end by themselves, instead of running until they are stopped
+    end_regularly: bool = False
+
+
 class Rollout(Struct):
     """The way of one release into the slots of a service. Versions are those of the service's revisions."""
 
@@ -57,8 +65,7 @@ class Rollout(Struct):
     spares_a_slot: bool = False
     # see core/orchestrate/spares.py; an attempt starts them only once
     has_started_spares: bool = False
-    # after how long the tasks of the stable release exit with 0 and are restarted; 0: they keep running
-    usual_run_ns: int = 0
+    earlier_runs: EarlierRuns = EarlierRuns()
 
     trials: tuple[SlotTrial, ...] = ()
     # slots in which a task of the candidate has passed, or has failed; a slot can be in both

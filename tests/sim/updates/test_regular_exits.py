@@ -2,7 +2,11 @@
 
 import pytest
 
+from shoal.core.orchestrate.phase import with_rollout
+from shoal.model.actions import Replace
 from shoal.model.objects import Service
+from shoal.model.rollouts import Rollout
+from shoal.model.states import Phase
 from tests.sim.decisions.project import deploy, service, write
 
 GLOBAL = "--mode global"
@@ -58,6 +62,32 @@ def test_a_release_that_fails_does_not_spread_and_its_repair_does(swarm, action,
     update(swarm, "--env-add RELEASE=2 --env-add FLAW=crash:1")
     assert state(swarm) == ending
     assert next_releases(swarm).count(1) == (3 if action == "pause" else 4)
+    update(swarm, "--env-add RELEASE=3 --env-add FLAW=quit:1")
+    assert (state(swarm), next_releases(swarm)) == ("completed", [3] * 4)
+
+
+@pytest.mark.parametrize("action", ["pause", "rollback"])
+@pytest.mark.parametrize("fault", ["-e FLAW=crash:1", "-e FLAW=crash:0 --restart-delay 1h"])
+def test_a_repair_reaches_a_service_that_has_only_failed(swarm, action, fault):
+    start(swarm, f"{GLOBAL} --update-failure-action {action} {fault}")
+    update(swarm, "--env-add RELEASE=2 --env-add FLAW=quit:1")
+    assert (state(swarm), next_releases(swarm)) == ("completed", [2] * 4)
+
+
+def test_a_deployment_repairs_it(swarm):
+    policy = {"mode": "global", "restart_policy": {"condition": "any", "delay": "10s"}}
+    for release, flaw in enumerate(["crash:1", "quit:1"]):
+        deploy(swarm, tidy=service(release, flaw, deploy=policy), fails=True)
+        swarm.pass_seconds(60)
+    assert next_releases(swarm, "shop_tidy") == [1] * 4
+
+
+@pytest.mark.parametrize("phase", [Phase.PAUSED, Phase.ROLLBACK_PAUSED])
+def test_an_update_that_an_earlier_version_has_paused_goes_on(swarm, phase):
+    start(swarm, f"{GLOBAL} -e FLAW=quit:1")
+    update(swarm, "--env-add RELEASE=2 --env-add FLAW=crash:1")
+    stored = swarm.store.view.by_name(Service, "tidy")
+    swarm.apply(Replace(object=with_rollout(stored, Rollout(phase=phase, first_version=stored.spec_version))))
     update(swarm, "--env-add RELEASE=3 --env-add FLAW=quit:1")
     assert (state(swarm), next_releases(swarm)) == ("completed", [3] * 4)
 

@@ -15,18 +15,18 @@ from shoal.core.orchestrate.phase import (
     storing,
 )
 from shoal.core.orchestrate.rollout_adoption import rollout_from_status, rollout_of
-from shoal.core.orchestrate.slots import RevisionOf, group, has_run, is_dirty
+from shoal.core.orchestrate.slots import RevisionOf, group, is_dirty
 from shoal.core.orchestrate.trial import has_succeeded, judge
 from shoal.core.services.data_sources import has_slots, writes_data
 from shoal.core.services.defaults import is_asleep, is_job, update_config
 from shoal.core.services.kinds import is_meant_to_end
 from shoal.core.settings.service import CANARY, PROGRESS_DEADLINE, STRATEGY
 from shoal.core.tasks.reachability import is_down
-from shoal.core.tasks.regular_exits import usual_run_ns
+from shoal.core.tasks.regular_exits import observe_runs
 from shoal.model.actions import PatchService
 from shoal.model.base import replace
 from shoal.model.objects import Node, Revision, Service, Task
-from shoal.model.rollouts import Rollout
+from shoal.model.rollouts import EarlierRuns, Rollout
 from shoal.model.specs import ServiceSpec
 from shoal.model.states import Availability, Phase, Verdict
 
@@ -84,18 +84,13 @@ class CurrentRelease:
         if rollout.phase in FINISHED:
             # after an edit, a rollback still needs to know how the release before this one ended
             return rollout
-        return replace(rollout, usual_run_ns=self._usual_run_ns())
+        return replace(rollout, earlier_runs=self._observe_runs())
 
-    def _usual_run_ns(self) -> int:
-        """Look at the tasks of the last release that nothing speaks against. Without any, keep what is known."""
-        rollout = self._rollout
-        if rollout.phase in (Phase.ACCEPTED, Phase.STABLE, *FINISHED):
-            tasks = list(filter(self._is_current, self._tasks))
-        else:
-            tasks = [task for task in self._tasks if task.spec_version == rollout.stable_version]
-        if not any(map(has_run, tasks)):
-            return rollout.usual_run_ns
-        return usual_run_ns(self._service, tasks, self._now_ns)
+    def _observe_runs(self) -> EarlierRuns:
+        """Until an update has finished, its own tasks may push those of a server out of the history."""
+        if self._rollout.phase in FINISHED:
+            return observe_runs(self._service, list(filter(self._is_current, self._tasks)), 0, self._now_ns)
+        return observe_runs(self._service, self._tasks, self._rollout.earlier_runs.longest_ns, self._now_ns)
 
     def _next_rollout(self, changed: Service, is_target: bool) -> Rollout:
         before, after = self._service.spec, changed.spec
@@ -164,12 +159,13 @@ def as_rollback(
 ) -> Rollout:
     """Return the rollout of a requested rollback, given the one that an update from `left` would have."""
     versions = {each.spec_version for each in revisions if is_same_release(each.spec, restored.spec)}
+    before_left = left.rollout.earlier_runs if left.rollout is not None else EarlierRuns()
     return Rollout(
         phase=Phase.ROLLING_BACK,
         first_version=restored.spec_version,
         stable_version=rollout.stable_version,
         unproven_versions=rollout.unproven_versions,
-        usual_run_ns=rollout.usual_run_ns or (left.rollout.usual_run_ns if left.rollout is not None else 0),
+        earlier_runs=before_left if before_left.end_regularly else rollout.earlier_runs,
         # only the release that last ran is kept longer than its revisions
         is_trusted=not versions or not versions.issubset(rollout.unproven_versions),
         started_at_ns=now_ns,
