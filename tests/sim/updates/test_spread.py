@@ -5,6 +5,7 @@ from collections import Counter
 
 import pytest
 
+from shoal.core.schedule.proposals import Proposals
 from shoal.model.objects import Service
 from tests.sim.cluster.engine import slot_of
 from tests.sim.decisions.project import deploy, service
@@ -181,3 +182,28 @@ def test_replicas_that_fail_everywhere_stay_apart(swarm, host_count):
         settle(swarm, 2)
         assert on_hosts(swarm) == [1, 1]
         crash(swarm, chance.choice(["", "", swarm.places("web")[0].name]))
+
+
+def test_a_host_that_returns_after_a_power_cut_can_have_its_replica_back(swarm):
+    swarm.create("web", "--replicas 4")
+    settle(swarm, 4)
+    swarm.hosts["h3"].power_off()
+    swarm.pass_seconds(40)
+    swarm.switch_on(swarm.hosts["h3"])
+    swarm.pass_seconds(15)
+    assert lopsided(swarm)
+    swarm.shoal("service rebalance web")
+    settle(swarm, 4)
+    assert on_hosts(swarm) == [1, 1, 1, 1]
+
+
+def test_rebalancing_says_why_an_uneven_service_stays(swarm):
+    keep_hosts(swarm, 2)
+    swarm.create("web", "--replicas 2 -e FLAW=node:h2")
+    swarm.create("logs", "--replicas 2 --mount type=bind,src=/srv,dst=/logs")
+    swarm.until(lambda: on_hosts(swarm) == [2])
+    swarm.pass_seconds(5)
+    view = swarm.store.view
+    proposal = Proposals(view, swarm.store.clock.now_ns()).of(view.by_name(Service, "web"))
+    assert proposal.obstacle.endswith("have failed on other nodes in the last five minutes")
+    assert swarm.shoal("service rebalance logs").endswith("stay with their volumes and bind mounts\n")

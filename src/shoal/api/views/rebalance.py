@@ -13,6 +13,7 @@ def proposal_view(view: View, service: Service, proposal: Proposal) -> Json:
     return {
         "Rebalancing": service.rebalancing,
         "Hindrance": proposal.obstacle,
+        "WaitsForHindrance": proposal.is_for_now,
         "Moves": [
             {
                 "Task": move.task_id,

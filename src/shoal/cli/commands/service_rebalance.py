@@ -28,7 +28,8 @@ def rebalance(name: str, detach: bool | None, dry_run: bool | None) -> None:
     for move in response["Moves"]:
         click.echo(f"{name}.{move['Slot']}: {_node(move['From'])} -> {_node(move['To'])} ({move['Why']})")
     if response["Hindrance"]:
-        later = "" if dry_run else "; the tasks move once that is over"
+        waits = not dry_run and response.get("WaitsForHindrance", True)
+        later = "; the tasks move once that is over" if waits else ""
         click.echo(f"nothing moves now: {response['Hindrance']}{later}")
     elif not response["Moves"]:
         click.echo("nothing moves: the tasks are already spread as evenly as possible")

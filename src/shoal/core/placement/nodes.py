@@ -172,7 +172,7 @@ def survey(
                 continue  # assigned in advance but not confirmed yet (global services), or nothing that runs
             if state > TaskState.RUNNING:
                 recent = task.status.applied_at_ns > now_ns - FAILURE_WINDOW_NS
-                if state in (TaskState.FAILED, TaskState.REJECTED) and recent:
+                if state in (TaskState.FAILED, TaskState.REJECTED) and recent and not task.status.interrupted:
                     info.failures[(task.service_id, task.spec_version)] += 1
                 continue
             key = (task.service_id, task.spec_version)

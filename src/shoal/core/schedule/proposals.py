@@ -29,7 +29,7 @@ MAX_MOVES_SHOWN = 1_000
 
 
 class Proposal(Struct):
-    """The planned moves in order, or the reason why nothing can move now. `is_for_now`: that reason will pass."""
+    """The planned moves in order, or the reason why nothing can move now. `is_for_now`: a request waits for its end."""
 
     moves: tuple[Move, ...] = ()
     obstacle: str = ""
@@ -65,6 +65,10 @@ class Proposals:
         moves = plan_moves(tasks, request, {node_id: self._infos[node_id] for node_id in open_ids}, limit)
         if not moves and any(map(self._is_stopping, all_tasks)):
             return Proposal(obstacle="a task is still stopping", is_for_now=True)
+        revision = (service.id, request.spec_version)
+        emptier_ids = (node_id for node_id in open_ids if counts[node_id] <= max(counts.values()) - GAP_LEAST)
+        if not moves and any(self._infos[node_id].failures[revision] for node_id in emptier_ids):
+            return Proposal(obstacle="its tasks have failed on other nodes in the last five minutes")
         return Proposal(moves=tuple(moves))
 
     def _stays_with_data(self, service: Service) -> bool:
