@@ -88,3 +88,4 @@ def test_a_route_leads_only_to_a_port_that_is_open(swarm, port, routed):
     swarm.pass_seconds(30)
     assert answers(swarm) == routed
     assert releases_behind(swarm, 8443) == [2]
+    assert any(each.cause == "route-without-tasks" for each in swarm.findings()) is (not routed)

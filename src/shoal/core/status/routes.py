@@ -27,6 +27,7 @@ from shoal.core.status.reports import stored_problems
 from shoal.core.status.requests import FAILING_ROUTES, SLOW_ROUTES, FailingRoute, culprit_text
 from shoal.core.tasks.listening import (
     IMAGE_PORT,
+    answers_while_starting,
     listens_elsewhere,
     resolved,
     target_ports,
@@ -97,6 +98,7 @@ def _of_service(
     running = [task for task in tasks if task.is_wanted and task.status.state == TaskState.RUNNING]
     never_listening = _never_listening(view, service, running) if addresses else {}
     closed = {**never_listening, **_still_closed(view, service, running, closed)}
+    is_answered = bool(running) or any(answers_while_starting(task, view.revision_of(task).spec) for task in tasks)
     route = _route_text(addresses)
     refusing = [task for task in running if task.id in closed]
     if addresses and (broken := next(broken_references(view, service.spec), None)):
@@ -122,7 +124,7 @@ def _of_service(
             # without a health check, a first task counts as running while its server is still starting
             patience_ns=0 if has_listened else waits.planned_ns,
         )
-    elif addresses and not running and not is_asleep(service):
+    elif addresses and not is_answered and not is_asleep(service):
         is_off = is_replicated(service.spec) and not wanted_replicas(service)
         patience_ns = waits.planned_ns if not is_off or is_maintained(view) else 0
         yield causes.ROUTE_WITHOUT_TASKS.about(

@@ -22,7 +22,7 @@ from shoal.core.status.notifications.waits import MAX_STABLE_NS, Waits
 from shoal.core.status.planned import is_on_its_way
 from shoal.core.status.releases import release_finding, update_finding
 from shoal.core.tasks.identity import STOPPED_SERVER_NS
-from shoal.core.tasks.listening import is_partly_open, missing_ports, unopened_ports, waiting_message
+from shoal.core.tasks.listening import answers_while_starting, missing_ports, waiting_message
 from shoal.core.tasks.reachability import all_as_reachable, is_down
 from shoal.core.tasks.waits import wait_of, wait_steps, wait_text
 from shoal.core.view import SwarmView
@@ -173,9 +173,7 @@ def _replicas(
     crashed = last_changed(task for slot in missing for task in slot.tasks[-2:] if task in failed)
     reason, ways_out = _first_reason(view, missing, crashed)
     why = f": {reason}" if reason else ""
-    # such a task gets the traffic of its open ports
-    partly_open = [task for task in tasks if task.is_wanted and is_partly_open(task, view.revision_of(task).spec)]
-    is_answered = bool(running) or any(not unopened_ports(task, view.revision_of(task).spec) for task in partly_open)
+    is_answered = bool(running) or any(answers_while_starting(task, view.revision_of(task).spec) for task in tasks)
     if routing is not None and not is_answered:
         why += f"; nothing answers at {listed([str(address) for address in routing.ports])}"
     is_planned = crashed is None and (all(is_on_its_way(slot.latest) for slot in missing) or has_maintenance())

@@ -111,6 +111,11 @@ def is_partly_open(task: Task, spec: ServiceSpec) -> bool:
     return bool(listening) or any(port.protocol not in ("", "tcp") for port in published)
 
 
+def answers_while_starting(task: Task, spec: ServiceSpec) -> bool:
+    """Whether a task that waits for one port can answer the visitors of another, and those of its routes."""
+    return task.is_wanted and is_partly_open(task, spec) and not unopened_ports(task, spec)
+
+
 def is_at_former_port(task: Task) -> bool:
     """Whether a starting task has opened a port that its routes have left, but not the one that they lead to now."""
     listening, awaited = frozenset(task.status.listening_ports or ()), resolved(task.awaited_ports, task)
