@@ -47,6 +47,14 @@ def test_a_deployment_guards_the_services_that_it_leaves_unchanged(swarm):
     assert survives_a_bad_hotfix(swarm)
 
 
+def test_a_service_of_an_earlier_version_keeps_its_guard(swarm):
+    with pytest.MonkeyPatch.context() as patches:
+        patches.setattr("shoal.manager.control.service_plans.CHECKED_DEPLOYMENT", "Shoal 0.6")
+        deploy(swarm, web=site(1))
+    stack_deploy(swarm, site(2))
+    assert survives_a_bad_hotfix(swarm)
+
+
 def test_a_failure_action_ends_the_guard(swarm):
     deploy(swarm, web=site(1))
     stack_deploy(swarm, site(2, deploy={"update_config": {"failure_action": "pause"}}))

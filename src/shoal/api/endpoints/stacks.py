@@ -16,9 +16,9 @@ from shoal.core.data.volumes.relative_folders import folder_paths, plan_folder_r
 from shoal.core.deployments import history
 from shoal.core.deployments.earlier_versions import with_state
 from shoal.core.deployments.phases import OUTCOMES
-from shoal.core.deployments.safe_updates import is_always_guarded
 from shoal.core.deployments.transitions import plan_end_of_writes
 from shoal.core.losses.live import live_release
+from shoal.core.services.declarations import declaration_of
 from shoal.errors import Conflict, InvalidArgument, NotFound
 from shoal.lib.threads import PLANNING_THREADS
 from shoal.manager.deployments.requests import plan_beginning
@@ -72,6 +72,7 @@ async def take_turn(request: web.Request) -> web.Response:
         return json_response({"WaitsFor": other.author, "CanTakeOver": True})
     heads = history.heads_of(view, stack)
     own = heads if history.has_services(view, stack) else []
+    services = history.services_of(view, stack)
     standing = [each for each in own if each.state.phase != DeploymentPhase.UNDONE]
     return json_response(
         {
@@ -81,7 +82,7 @@ async def take_turn(request: web.Request) -> web.Response:
             "Origin": standing[-1].origin if standing else {},
             "CanUndo": manager_below_level(view.cluster(), view.managers(), DEPLOYMENTS_LEVEL) is None,
             "CanPrune": manager_below_level(view.cluster(), view.managers(), VERDICTS_LEVEL) is None,
-            "Unguarded": [each.spec.name for each in history.services_of(view, stack) if not is_always_guarded(each)],
+            "Unguarded": [each.spec.name for each in services if not declaration_of(view, each).is_always_guarded],
         }
     )
 

@@ -8,6 +8,7 @@ from shoal.core.settings.service import DEPENDS_ON
 from shoal.core.settings.values import COMPLETED
 from shoal.core.view import SwarmView
 from shoal.language.stack_labels import NAMESPACE_LABEL
+from shoal.model.base import replace
 from shoal.model.deployments import DEPLOYMENT_HEADS, DEPLOYMENTS, DeploymentHead, DeploymentPhase
 from shoal.model.objects import Service
 from shoal.model.specs import ServiceSpec
@@ -32,11 +33,11 @@ def new_declaration(view: SwarmView, spec: ServiceSpec) -> Declaration | None:
 
 def earlier_declaration(view: SwarmView, spec: ServiceSpec) -> Declaration:
     """Return the declaration of a service that Shoal 0.6 has written, and so has stored without one."""
-    for deployment in _newest_first(view, spec):
-        is_member = not deployment.members or spec.name in deployment.members
-        if is_member and deployment.state.phase not in _TAKEN_BACK:
-            return _declared_by(view, deployment, spec.name)
-    return Declaration(is_awaited=is_awaited(view, spec.name))
+    having = [each for each in _newest_first(view, spec) if not each.members or spec.name in each.members]
+    standing = next((each for each in having if each.state.phase not in _TAKEN_BACK), None)
+    if standing is None:
+        return Declaration(is_awaited=is_awaited(view, spec.name))
+    return replace(_declared_by(view, standing, spec.name), is_always_guarded=any(map(_guards_updates, having)))
 
 
 def is_awaited(view: SwarmView, name: str) -> bool:
@@ -49,8 +50,12 @@ def _declared_by(view: SwarmView, deployment: DeploymentHead, name: str) -> Decl
         may_finish=name in deployment.may_finish,
         is_awaited=is_awaited(view, name) if deployment.awaited is None else name in deployment.awaited,
         exposed_ports=deployment.exposed_ports.get(name, ()),
-        is_always_guarded=deployment.guards_updates or deployment.state.undoes_failure,
+        is_always_guarded=_guards_updates(deployment),
     )
+
+
+def _guards_updates(deployment: DeploymentHead) -> bool:
+    return deployment.guards_updates or deployment.state.undoes_failure
 
 
 def _newest_first(view: SwarmView, spec: ServiceSpec) -> Iterator[DeploymentHead]:
