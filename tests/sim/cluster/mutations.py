@@ -195,7 +195,7 @@ MUTATIONS = {
         "only-failures-count", "core.orchestrate.slots:counted_failures", "return list(history)"
     ),
     "retries_on_the_same_node": Mutation(
-        "failing-node-is-avoided", "core.schedule.plan:avoided_nodes", "return frozenset()"
+        "failing-node-is-avoided", "core.placement.failing_nodes:FailingNodes.avoidance_of", "return Avoidance()"
     ),
     "success_that_counts_as_failure": Mutation(
         "run-once-succeeds", "core.orchestrate.trial:has_succeeded", "return False"

@@ -30,7 +30,9 @@ def manager_that_lags(store: Store, *late: Action) -> Manager:
         return store.consensus.applied_index + 1
 
     cast("Any", store.consensus).read_barrier = read_barrier
-    return cast("Manager", SimpleNamespace(is_current=True, leader_node_id="leader", store=store))
+    return cast(
+        "Manager", SimpleNamespace(is_current=True, leader_node_id="leader", store=store, note_call=lambda _id: None)
+    )
 
 
 def worker(id_: str, role: Role = Role.WORKER) -> Node:
