@@ -108,6 +108,28 @@ def test_late_writes(swarm, reader, labels):
     assert writers(swarm) == [lost]
 
 
+def test_late_writes_are_prevented_while_the_host_is_already_cut_off(swarm, reader):
+    deploy(swarm, volume=NFS, db=database(labels=EARLIER_LEASE))
+    (lost,) = writers(swarm)
+    swarm.cut_off(lost)
+    swarm.pass_seconds(8)
+    swarm.shoal("service update -d --failover never --stateful shop_db")
+    swarm.pass_seconds(150)
+    assert writers(swarm) == []
+    reader.finds("awaited-writer")
+    reader.follow("--stateful=false")
+    swarm.until(lambda: writers(swarm))
+
+
+def test_an_ended_wait(swarm, reader):
+    deploy(swarm, volume=NFS, db=database())
+    swarm.shoal("service update --label-add shoal.stateful=false shop_db")
+    reader.finds("ended-wait", "volume shop_data")
+    reader.follow("--stateful shop_db")
+    reader.ends()
+    assert waits(swarm)
+
+
 def test_late_writes_that_are_accepted(swarm, reader):
     deploy(swarm, volume=NFS, db=database(labels=EARLIER_LEASE))
     reader.finds("late-writes")

@@ -11,9 +11,8 @@ from collections.abc import Hashable
 from functools import partial
 
 from shoal.core.confinement import Confinement
-from shoal.core.data.volumes.leases import certain_end_ns, expiry, lease_holders, renewal_period_ns
+from shoal.core.data.volumes.leases import certain_end_ns, ends_with_its_lease, expiry, lease_holders, renewal_period_ns
 from shoal.core.settings.service import FAILOVER
-from shoal.core.tasks.reachability import is_down
 from shoal.errors import ShoalError
 from shoal.lib.units import SECOND_NS
 from shoal.manager.background_work import BackgroundWork, Work
@@ -90,7 +89,7 @@ class Leases:
         self._forget_ended()
         actions, waits_seconds, confinement = [], [], Confinement()
         for task, duration_ns in self._holders():
-            if is_down(view.node(task.node_id)) or task.id in self._given_up:
+            if ends_with_its_lease(view, task) or task.id in self._given_up:
                 dead_at = self._granted_at.get(task.id, self._started_at) + certain_end_ns(duration_ns) / SECOND_NS
                 if (left_seconds := dead_at - self._work.clock.boot_seconds()) > 0:
                     waits_seconds.append(left_seconds)

@@ -202,6 +202,12 @@ SECOND_WRITER = Cause("second-writer", kinds.DATA_RISK,
            RemedyStep("shoal.stateful=false accepts the risk"),
            RemedyStep("put the label into the file of stack {stack} too, or the next deployment removes it")),
     severity=RISK, check="data of {name}", key="{id}/second-writer")
+ENDED_WAIT = Cause("ended-wait", kinds.DATA_RISK,
+    "data of {name}: it no longer waits for a lost host, so a second task can write to volume {volume}",
+    meaning="A service on a file server has been given `shoal.stateful=false`, as after the loss of a host.",
+    steps=(RemedyStep("once it runs, to wait again:", "shoal service update --stateful {name}"),
+           RemedyStep("if it is meant to fail over:", "shoal finding accept data-risk {name}")),
+    severity=RISK, check="data of {name}", key="{id}/ended-wait")
 LATE_WRITES = Cause("late-writes", kinds.DATA_RISK,
     "data of {name}: a host that was cut off can overwrite newer data in {data} when it returns, despite the lease",
     meaning="A service with a lease writes to a file server. The lease kills the task, but its host still sends what "

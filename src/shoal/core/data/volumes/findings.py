@@ -18,7 +18,11 @@ from shoal.core.data.volumes.homes import Homes
 from shoal.core.data.volumes.inheritance import anonymous_targets
 from shoal.core.data.volumes.missing import MissingData, missing_wait
 from shoal.core.data.volumes.remedies import last_snapshot, restore_elsewhere, with_backup
-from shoal.core.data.volumes.shared.second_writer_risk import late_write_findings, second_writer_findings
+from shoal.core.data.volumes.shared.second_writer_risk import (
+    ended_wait_findings,
+    late_write_findings,
+    second_writer_findings,
+)
 from shoal.core.data.volumes.sharing import is_spread, local_volumes
 from shoal.core.members.quorum import has_members
 from shoal.core.services.data_sources import (
@@ -64,6 +68,7 @@ def data_findings(view: SwarmView, wall_ns: int = 0) -> tuple[Finding, ...]:
         found += islice(_reading_elsewhere(view, homes, service), 1)
         found += _overlapping(service)
         found += second_writer_findings(view, homes, service)
+        found += ended_wait_findings(view, service)
         found += late_write_findings(view, service)
         if not sources_of(service.spec, service.id, 1):
             found += _awaiting_writer(view, service)

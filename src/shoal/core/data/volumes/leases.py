@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from shoal.core.orchestrate.slots import age_key
-from shoal.core.settings.service import FAILOVER
+from shoal.core.settings.service import FAILOVER, waits_for_host
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
 from shoal.lib.units import SECOND_NS
@@ -50,6 +50,12 @@ def renewal_period_ns(duration_ns: int) -> int:
 def certain_end_ns(duration_ns: int) -> int:
     """Return how long after its last lease a task is dead for certain."""
     return duration_ns + duration_ns // 20 + MARGIN_NS
+
+
+def ends_with_its_lease(view: SwarmView, task: Task) -> bool:
+    """Whether a task on a node that is down may count as ended. Its service may have begun to wait for its host."""
+    service = view.service(task.service_id)
+    return is_down(view.node(task.node_id)) and (service is None or not waits_for_host(service.spec.labels))
 
 
 def expiry(view: SwarmView, task: Task, now_ns: int) -> PatchTask:

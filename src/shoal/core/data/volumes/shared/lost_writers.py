@@ -52,7 +52,7 @@ def wait_for_lost_writer(view: SwarmView, task: Task, service: Service, other: T
     own_spec = view.revision_of(task).spec
     lost_spec = as_mounted(view.revision_of(other).spec, node.description.shared_volumes or ())
     name, host = service.spec.name, node_name(node, node.id)
-    if FAILOVER.of(lost_spec.labels):
+    if FAILOVER.of(lost_spec.labels) and not waits_for_host(service.spec.labels):
         has_same_slot = (own_spec.name, task.slot) == (lost_spec.name, other.slot)
         if has_same_slot and FAILOVER.of(own_spec.labels):
             return None  # it is prepared meanwhile, and starts when it gets the slot's lease

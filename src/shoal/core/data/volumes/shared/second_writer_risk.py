@@ -23,7 +23,14 @@ from shoal.core.services.shared_storage import (
     writable_mounts,
 )
 from shoal.core.services.update_order import may_overlap
-from shoal.core.settings.service import FAILOVER, SHARED_DATA, STATEFUL, has_shared_folders, waits_for_host
+from shoal.core.settings.service import (
+    DEFAULT_WAIT_LABEL,
+    FAILOVER,
+    SHARED_DATA,
+    STATEFUL,
+    has_shared_folders,
+    waits_for_host,
+)
 from shoal.core.tasks.data_texts import source_text
 from shoal.core.view import SwarmView
 from shoal.model.base import replace
@@ -69,6 +76,14 @@ def late_write_findings(view: SwarmView, service: Service) -> Iterator[Finding]:
             lease=FAILOVER.text(spec.labels),
             stack=stack_label(spec),
         )
+
+
+def ended_wait_findings(view: SwarmView, service: Service) -> Iterator[Finding]:
+    """The label that ends one wait for a dead host would end all later ones in silence."""
+    labels = service.spec.labels
+    if DEFAULT_WAIT_LABEL in labels and not _is_protected(service.spec):
+        for volume in exclusive_shared_volumes(mounted_spec(view, service.spec))[:1]:
+            yield causes.ENDED_WAIT.about(service, service.meta.updated_at_ns, volume=volume)
 
 
 def ended_lease(view: SwarmView, service: Service, changed: Service) -> list[str]:
