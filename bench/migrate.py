@@ -1,6 +1,6 @@
 """Measures the pause of a database that moves between a real Docker Swarm and Shoal, on two hosts in namespaces.
 
-Needs root, and DOCKER_PEER as in bench/README.md. The pause is the longest time in which it admits no login at
+Needs root, and unpacks the distribution's Docker. The pause is the longest time in which it admits no login at
 the published port. The database's own stop and start are measured the same way, in a container that starts it again.
 """
 
@@ -40,11 +40,11 @@ CREATE = """docker service create --detach --no-resolve-image --name db --constr
 --mount src=db,dst=/data -p mode=host,published=5432,target=5432 --entrypoint sh postgres:17 -c "$(cat)" """
 
 
-def is_ready() -> bool:
+def is_ready(netns: str) -> bool:
     """Whether the server admits a login. No attempt waits long, so the result doesn't depend on TCP's retries."""
     with contextlib.ExitStack() as stack:
         stack.callback(os.close, home := namespace.open_current())
-        stack.callback(os.close, there := os.open("/run/netns/p1", os.O_RDONLY))
+        stack.callback(os.close, there := os.open(f"/run/netns/{netns}", os.O_RDONLY))
         with namespace.entered(there, home):
             connection = socket.socket()
     with contextlib.suppress(OSError), connection:
@@ -55,14 +55,14 @@ def is_ready() -> bool:
     return False
 
 
-def pause_of(action: Callable[[], object]) -> float:
+def pause_of(action: Callable[[], object], netns: str) -> float:
     """Return the longest time without an answer while an action runs."""
     moments, ended = [], threading.Event()
     with ThreadPoolExecutor(16) as pool:
 
         def ask() -> None:
             while not ended.wait(PERIOD_SECONDS):
-                pool.submit(lambda: is_ready() and moments.append(time.monotonic()))
+                pool.submit(lambda: is_ready(netns) and moments.append(time.monotonic()))
 
         asker = threading.Thread(target=ask)
         asker.start()
@@ -93,7 +93,8 @@ def main() -> None:
             "switch": lambda: hosts.laptop.shoal("migrate", "switch", "-f", "--discard-anonymous-volumes", "db"),
             "back": lambda: hosts.laptop.shoal("migrate", "back", "db"),
         }
-        rounds = [{name: pause_of(action) for name, action in actions.items()} for _ in range(runs)]
+        netns = hosts.namespaces["p1"]
+        rounds = [{name: pause_of(action, netns) for name, action in actions.items()} for _ in range(runs)]
     pauses = {name: [each[name] for each in rounds] for name in actions}
     pauses["switch, beyond its own stop and start"] = [
         each["switch"] - each["its own stop and start"] for each in rounds

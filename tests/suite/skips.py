@@ -14,8 +14,6 @@ import pytest
 EXPECTED_REASONS = (
     # other projects' files, which aren't in the repository
     "SHOAL_VECTORS",
-    # a Docker Engine, which must not be installed on the machine that runs the tests
-    "DOCKER_PEER",
     # Traefik, which Debian doesn't package
     "TRAEFIK",
     # nor does it package BuildKit

@@ -1,4 +1,4 @@
-"""Hosts in namespaces that run a real Docker Swarm, by the script that DOCKER_PEER names (see bench/README.md).
+"""Hosts in namespaces that run a real Docker Swarm. Host pN has the address 10.99.0.N, and no way out.
 
 Docker's routing mesh and virtual IPs need IPVS, which not every kernel has. So ports are in host mode here, and
 tests/hosts tries the mesh.
@@ -8,62 +8,85 @@ from __future__ import annotations
 
 import contextlib
 import json
-import os
+import secrets
 import subprocess
 import sys
 from collections.abc import Iterator
 from pathlib import Path
 
-import pytest
 import yaml
 
 from tests.system.debian_images import SEARCH_PATH, SETTINGS, root_filesystem
+from tests.system.fleet.docker_engine import DockerEngine
 from tests.system.fleet.hosts import Hosts, running_hosts
 from tests.system.services.test_shop import copy_example
 from tests.waiting import wait_for
 
-PEER = Path("/var/tmp/docker-peer")
 SHOP_IMAGES = ("nginx:1.28", "python:3.13", "postgres:17")
-# links, as a rename doesn't cross mounts
-BOOT = """
-ln -s {peer}/sock/{name}.sock /run/docker.sock; touch /run/docker.pid
-mount -t tmpfs tmpfs /var/lib; ln -s {peer}/data/{name} /var/lib/docker; ln -s /var/tmp /var/lib/shoal
-"""
 
 
-def peer(*words: str) -> None:
-    if not os.environ.get("DOCKER_PEER"):
-        pytest.skip("DOCKER_PEER names no script that manages Docker hosts")
-    subprocess.run(["bash", os.environ["DOCKER_PEER"], *words], check=True, stdout=subprocess.DEVNULL)
+class DockerHosts(Hosts):
+    """`engines`, `namespaces`: by the names of the hosts."""
+
+    def __init__(self, running: Hosts, namespaces: dict[str, str]) -> None:
+        self.directory, self.hosts, self.laptop = running.directory, running.hosts, running.laptop
+        self.engines = {name: DockerEngine(host) for name, host in running.hosts.items()}
+        self.namespaces = namespaces
 
 
 @contextlib.contextmanager
-def docker_hosts(count: int = 2) -> Iterator[Hosts]:
-    """Run the manager p1 and the worker p2, or three managers, without Shoal."""
-    names = [f"p{number}" for number in range(1, count + 1)]
-    peer("up", str(count))
+def _on_one_switch(names: list[str]) -> Iterator[dict[str, str]]:
+    switch = f"fleet-{secrets.token_hex(3)}"
+    namespaces = {name: f"{switch}-{name}" for name in names}
+    script = f"""
+        ip netns add {switch}; ip -n {switch} link add switch up type bridge
+        ip -n {switch} address add 10.99.0.254/24 dev switch
+    """
+    for number, (name, netns) in enumerate(namespaces.items(), start=1):
+        script += f"""
+            ip netns add {netns}; ip -n {switch} link add to-{name} up master switch type veth peer eth0 netns {netns}
+            ip -n {netns} address add 10.99.0.{number}/24 dev eth0; ip -n {netns} link set eth0 up
+            ip -n {netns} link set lo up; ip -n {netns} route add default via 10.99.0.254
+        """
     try:
-        boots = {name: BOOT.format(peer=PEER, name=name) for name in names}
-        with running_hosts({name: name for name in names}, more=boots) as hosts:
-            wait_for(lambda: hosts["p1"].run("docker node ls").count("Reachable") == count - 1, "all have joined", 60)
-            if count == 2:
-                hosts["p1"].run("docker node demote p2")
-                wait_for(lambda: "Reachable" not in hosts["p1"].run("docker node ls"), "p2 is a worker", 60)
-                wait_for(
-                    lambda: "false" in hosts["p2"].run("docker info -f {{.Swarm.ControlAvailable}}"), "it knows", 60
-                )
-            hosts.laptop.environment["SHOAL_FLEET"] = " ".join(names)
-            yield hosts
+        subprocess.run(["sh", "-ec", script], check=True)
+        yield namespaces
     finally:
-        peer("down")
+        for netns in (switch, *namespaces.values()):
+            subprocess.run(["ip", "netns", "delete", netns], check=False)
+
+
+@contextlib.contextmanager
+def docker_hosts(count: int = 2) -> Iterator[DockerHosts]:
+    """Run the manager p1 alone or with the worker p2, or three managers, without Shoal."""
+    names = [f"p{number}" for number in range(1, count + 1)]
+    with (
+        contextlib.ExitStack() as afterwards,
+        _on_one_switch(names) as namespaces,
+        running_hosts(namespaces) as running,
+    ):
+        hosts = DockerHosts(running, namespaces)
+        for engine in hosts.engines.values():
+            afterwards.callback(engine.remove_cgroups)
+            engine.install()
+        hosts["p1"].run("docker swarm init --advertise-addr 10.99.0.1")
+        token = hosts["p1"].run(f"docker swarm join-token -q {'worker' if count == 2 else 'manager'}").strip()
+        for name in names[1:]:
+            hosts[name].run(f"docker swarm join --token {token} 10.99.0.1:2377")
+        wait_for(lambda: hosts["p1"].run("docker node ls").count("Ready") == count, "all have joined", 60)
+        hosts.laptop.environment["SHOAL_FLEET"] = " ".join(names)
+        yield hosts
 
 
 def import_commands(archive: Path | str) -> str:
     """Return the commands that give Docker the stand-ins for the shop's images, which share their files."""
     script = f"docker import --change '{SEARCH_PATH}' {archive} stand-in\n"
     for name in SHOP_IMAGES:
-        changes = " ".join(f"--change '{setting}'" for setting in SETTINGS[name])
-        script += f"id=$(docker create stand-in sh); docker commit {changes} $id {name}; docker rm $id\n"
+        # Docker 20.10 takes the stop signal only from the container
+        signals = [setting for setting in SETTINGS[name] if setting.startswith("STOPSIGNAL")]
+        flags = " ".join(setting.replace("STOPSIGNAL", "--stop-signal") for setting in signals)
+        changes = " ".join(f"--change '{setting}'" for setting in SETTINGS[name] if setting not in signals)
+        script += f"id=$(docker create {flags} stand-in sh); docker commit {changes} $id {name}; docker rm $id\n"
     return script
 
 
@@ -77,6 +100,8 @@ def shop_for_docker(directory: Path, has_mesh: bool) -> Path:
         service.setdefault("deploy", {}).pop("labels", None)
         if not has_mesh:
             service["deploy"]["endpoint_mode"] = "dnsrr"
+            # Debian 12's Docker would drop it, and deploying the same file to Shoal would then be a change
+            service.get("healthcheck", {}).pop("start_interval", None)
     proxy = stack["services"]["proxy"]
     proxy["ports"] = [{"target": 80, "published": 8080, "mode": "ingress" if has_mesh else "host"}]
     if not has_mesh:

@@ -13,7 +13,7 @@ from functools import partial
 import pytest
 
 from shoal.cli.commands.migrate import FINISHED
-from tests.system.fleet.docker_hosts import PEER, customer, deploy_shop, docker_hosts, peer
+from tests.system.fleet.docker_hosts import customer, deploy_shop, docker_hosts
 from tests.system.fleet.hosts import Hosts
 from tests.waiting import wait_for
 
@@ -106,7 +106,7 @@ def test_the_plan_finds_obstacles_and_a_stateless_service_moves_without_a_failed
     assert hosts["p2"].run("docker info -f {{.Swarm.LocalNodeState}}") == "inactive\n"
     one.run("shoal swarm listen 2377")
     assert one.client.get("/nodes/p1")["ManagerStatus"]["Addr"] == "10.99.0.1:2377"
-    assert one.run(f"grep -rlF s3cr3t- {hosts.directory} {PEER}/data/*/containers {PEER}/log || true") == ""
+    assert one.run(f"grep -rlF s3cr3t- {hosts.directory} || true") == ""
 
 
 def test_the_shop_moves_returns_and_moves_again_with_every_order(hosts: Hosts) -> None:
@@ -116,7 +116,7 @@ def test_the_shop_moves_returns_and_moves_again_with_every_order(hosts: Hosts) -
     before = json.loads(one.run("docker service inspect shop_db shop_app shop_proxy"))
     with customer(hosts, "PUT", "http://10.99.0.2:8080/orders/{}") as asked:
         migrate(hosts, "switch", "-f", "shop")
-        assert not (PEER / "data/p2/volumes/shop_data/_data").exists()
+        assert not (hosts.engines["p2"].data_root / "volumes/shop_data/_data").exists()
         migrate(hosts, "back", "shop")
         after = json.loads(one.run("docker service inspect shop_db shop_app shop_proxy"))
         assert [each["Spec"] for each in after] == [each["Spec"] for each in before]
@@ -270,10 +270,10 @@ def interrupt(hosts: Hosts, verb: str, step: str, fault: Callable[[int], object]
 
 def check_ledger(hosts: Hosts, asked: dict) -> None:
     migrate(hosts, "back", "ledger")
-    written = (PEER / "data/p2/volumes/ledger/_data/ledger").read_text().split()
+    written = (hosts.engines["p2"].data_root / "volumes/ledger/_data/ledger").read_text().split()
     assert len(asked["acknowledged"]) > 20
     assert set(map(str, asked["acknowledged"])) <= set(written)
-    assert (PEER / "data/p1/volumes/ledger/_data/ledger").read_text() == "stale\n"
+    assert (hosts.engines["p1"].data_root / "volumes/ledger/_data/ledger").read_text() == "stale\n"
     assert (
         hosts["p1"].run(
             "docker service inspect -f '{{.Spec.Labels}} {{.Spec.TaskTemplate.Placement.Constraints}}' ledger"
@@ -330,9 +330,9 @@ def test_a_switch_ends_although_daemons_are_killed_at_any_step(hosts: Hosts, dae
                 host.run("restart-shoald KILL")
             return
         # the worker's only while its task is parked: Docker itself would start the next one on the stale volume
-        number = "2" if step in ("parked", "moved the volumes") and verb == "switch" else "1"
-        peer("kill", number)
-        peer("start", number)
+        name = "p2" if step in ("parked", "moved the volumes") and verb == "switch" else "p1"
+        hosts.engines[name].kill()
+        hosts.engines[name].start()
 
     start_ledger(hosts)
     with customer(hosts, "GET", "http://10.99.0.2:8082/cgi-bin/add?{}") as asked:
@@ -484,7 +484,7 @@ def test_a_global_database_does_not_return_to_a_node_that_its_data_has_left(host
     one.run("shoal volume move db p1; shoal node update --label-add db=1 p1")
     visit = "curl -sS -m 30 --retry 10 --retry-connrefused 10.99.0.1:8082"
     assert one.run(visit) == "orders\n"
-    two.run("docker container prune -f; docker volume prune -af")
+    two.run("docker container prune -f; docker volume rm -f db")
     assert "runs in Shoal again" in migrate(hosts, "back", "--timeout", "15s", "db", fails=True)
     assert one.run(visit) == "orders\n"
     one.run("docker node update --label-rm db p2; docker node update --label-add db=1 p1")
