@@ -47,3 +47,16 @@ def test_nothing_counts_that_has_passed_while_files_changed(tmp_path, run_pytest
     for _ in range(2):
         assert " 1 passed" in run_pytest("results", "--results=parts")
         (tmp_path / "edited").unlink()
+
+
+def test_an_edited_page_voids_only_the_tests_that_read_pages(tmp_path, run_pytest):
+    folder = tmp_path / "tests" / "unit"
+    folder.mkdir(parents=True)
+    (folder / "manual.py").write_text("PAGE = 'README.md'")
+    (folder / "test_direct.py").write_text("def test_it(): open('README.md').close()")
+    (folder / "test_indirect.py").write_text("def test_it(): ...\ndef page():\n    from tests.unit import manual")
+    (folder / "test_other.py").write_text("def test_it(): ...  # see README.md")
+    (tmp_path / "README.md").write_text("first")
+    assert " 3 passed" in run_pytest("results", "--results=parts")
+    (tmp_path / "README.md").write_text("second")
+    assert " 2 passed, 1 deselected" in run_pytest("results", "--results=parts")

@@ -107,7 +107,7 @@ def main() -> int:
     parser.add_argument("--results", type=Path)
     given = parser.parse_args()
     passed = given.results.read_text().splitlines() if given.results and given.results.exists() else []
-    tree = f"{tree_id(without=given.results)} " if given.results else ""
+    tree = f"{tree_id(without=given.results, with_pages=False)} " if given.results else ""
     state_count = broken_count = 0
     for configuration in all_configurations():
         disturbances = configuration.max_disturbances if given.disturbances is None else given.disturbances
