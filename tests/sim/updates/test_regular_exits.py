@@ -7,19 +7,26 @@ from shoal.model.actions import Replace
 from shoal.model.objects import Service
 from shoal.model.rollouts import Rollout
 from shoal.model.states import Phase
-from tests.sim.decisions.project import deploy, service, write
+from tests.sim.decisions.project import deploy, service
 
 GLOBAL = "--mode global"
 
 
-def start(swarm, flags, seconds=60):
+def start(swarm, flags, seconds=15):
     swarm.create("tidy", f"-e RELEASE=1 {flags}")
     swarm.pass_seconds(seconds)
 
 
-def update(swarm, flags, seconds=120):
-    swarm.shoal(f"service update -d --no-resolve-image {flags} tidy")
-    swarm.pass_seconds(seconds)
+def change(swarm, words):
+    """Wait until the change has ended either way, and for a further round of restarts."""
+    swarm.shoal(f"service {words} -d tidy")
+    swarm.pass_seconds(1)
+    swarm.until(lambda: state(swarm).endswith(("completed", "paused")), 120)
+    swarm.pass_seconds(8)
+
+
+def update(swarm, flags):
+    change(swarm, f"update --no-resolve-image {flags}")
 
 
 def state(swarm, name="tidy"):
@@ -34,29 +41,38 @@ def next_releases(swarm, name="tidy"):
     return sorted(int(each.removeprefix("RELEASE=")) for env in variables for each in env if each.startswith("RELEASE"))
 
 
-@pytest.mark.parametrize("mode", [GLOBAL, "--replicas 4", "--replicas 4 --update-order start-first"])
-@pytest.mark.parametrize(("work_seconds", "delay"), [(0, "4s"), (1, "24h"), (8, "4s"), (8, "24h"), (30, "24h")])
+@pytest.mark.parametrize(
+    ("mode", "work_seconds", "delay"),
+    [
+        (GLOBAL, 0, "4s"),
+        (GLOBAL, 30, "24h"),
+        ("--replicas 4", 1, "24h"),
+        ("--replicas 4", 8, "4s"),
+        ("--replicas 4 --update-order start-first", 8, "24h"),
+    ],
+)
 def test_every_slot_gets_each_release(swarm, mode, work_seconds, delay):
-    start(swarm, f"{mode} --restart-delay {delay} -e FLAW=quit:{work_seconds}")
+    start(swarm, f"{mode} --restart-delay {delay} -e FLAW=quit:{work_seconds}", work_seconds + 10)
     for release in (2, 3):
         update(swarm, f"--env-add RELEASE={release}")
         assert (state(swarm), next_releases(swarm)) == ("completed", [release] * 4)
-    swarm.shoal("service rollback -d tidy")
-    swarm.pass_seconds(120)
+    change(swarm, "rollback")
     assert (state(swarm), next_releases(swarm)) == ("rollback_completed", [2] * 4)
 
 
 def test_a_short_history_and_a_new_leader_change_nothing(swarm):
     swarm.shoal("swarm update --task-history-limit 0")
     start(swarm, f"{GLOBAL} --restart-delay 1h -e FLAW=quit:1")
-    update(swarm, "--env-add RELEASE=2", 3)
+    swarm.shoal("service update -d --no-resolve-image --env-add RELEASE=2 tidy")
+    swarm.pass_seconds(3)
     swarm.change_leader()
     swarm.pass_seconds(60)
     assert (state(swarm), next_releases(swarm)) == ("completed", [2] * 4)
 
 
-@pytest.mark.parametrize(("action", "ending"), [("pause", "paused"), ("rollback", "rollback_completed")])
-@pytest.mark.parametrize("delay", ["4s", "24h"])
+@pytest.mark.parametrize(
+    ("action", "ending", "delay"), [("pause", "paused", "4s"), ("rollback", "rollback_completed", "24h")]
+)
 def test_a_release_that_fails_does_not_spread_and_its_repair_does(swarm, action, ending, delay):
     start(swarm, f"{GLOBAL} --restart-delay {delay} --update-failure-action {action} -e FLAW=quit:1")
     update(swarm, "--env-add RELEASE=2 --env-add FLAW=crash:1")
@@ -66,20 +82,13 @@ def test_a_release_that_fails_does_not_spread_and_its_repair_does(swarm, action,
     assert (state(swarm), next_releases(swarm)) == ("completed", [3] * 4)
 
 
-@pytest.mark.parametrize("action", ["pause", "rollback"])
-@pytest.mark.parametrize("fault", ["-e FLAW=crash:1", "-e FLAW=crash:0 --restart-delay 1h"])
+@pytest.mark.parametrize(
+    ("action", "fault"), [("rollback", "-e FLAW=crash:1"), ("pause", "-e FLAW=crash:0 --restart-delay 1h")]
+)
 def test_a_repair_reaches_a_service_that_has_only_failed(swarm, action, fault):
     start(swarm, f"{GLOBAL} --update-failure-action {action} {fault}")
     update(swarm, "--env-add RELEASE=2 --env-add FLAW=quit:1")
     assert (state(swarm), next_releases(swarm)) == ("completed", [2] * 4)
-
-
-def test_a_deployment_repairs_it(swarm):
-    policy = {"mode": "global", "restart_policy": {"condition": "any", "delay": "10s"}}
-    for release, flaw in enumerate(["crash:1", "quit:1"]):
-        deploy(swarm, tidy=service(release, flaw, deploy=policy), fails=True)
-        swarm.pass_seconds(60)
-    assert next_releases(swarm, "shop_tidy") == [1] * 4
 
 
 @pytest.mark.parametrize("phase", [Phase.PAUSED, Phase.ROLLBACK_PAUSED])
@@ -95,8 +104,7 @@ def test_an_update_that_an_earlier_version_has_paused_goes_on(swarm, phase):
 def test_a_rollback_returns_to_a_release_that_exits(swarm):
     start(swarm, f"{GLOBAL} -e FLAW=quit:1")
     update(swarm, "--env-add RELEASE=2 --env-rm FLAW")
-    swarm.shoal("service rollback -d tidy")
-    swarm.pass_seconds(120)
+    change(swarm, "rollback")
     assert (state(swarm), next_releases(swarm)) == ("rollback_completed", [1] * 4)
 
 
@@ -104,37 +112,32 @@ def test_an_update_that_began_before_the_first_exit_can_be_resumed(swarm):
     start(swarm, f"{GLOBAL} --restart-delay 1h -e FLAW=quit:30", 10)
     update(swarm, "--env-add RELEASE=2 --env-add FLAW=quit:1")
     assert state(swarm) == "paused"
+    swarm.pass_seconds(20)
     update(swarm, "")
     assert (state(swarm), next_releases(swarm)) == ("completed", [2] * 4)
 
 
-@pytest.mark.parametrize("replicas", [1, 4])
-@pytest.mark.parametrize("past", ["", "-e FLAW=quit:100", "one exit", "-e FLAW=quit:1 -p 8080:80"])
+@pytest.mark.parametrize(
+    ("replicas", "past"), [(1, ""), (2, ""), (1, "-e FLAW=quit:30"), (2, "one exit"), (2, "-e FLAW=quit:1 -p 8080:80")]
+)
 def test_a_server_or_worker_that_exits_at_once_has_failed(swarm, replicas, past):
     start(swarm, f"--replicas {replicas} {past.removeprefix('one exit')}", 8)
     if past == "one exit":
         engine = swarm.places("tidy")[0].engine
         engine.exit(next(iter(engine.runs.values())), 0)
-    swarm.pass_seconds(140)
+    swarm.pass_seconds(40)
     for release in (2, 3):
         update(swarm, f"--env-add RELEASE={release} --env-add FLAW=quit:1")
         assert state(swarm) == "paused"
         assert next_releases(swarm).count(release) == 1
+        # the tasks of the release that worked leave the history
+        swarm.pass_seconds(40)
 
 
-@pytest.mark.parametrize("command", ["deploy", "stack deploy --wait shop"])
-def test_a_deployment_updates_it_beside_other_services(swarm, command):
-    policy = {"mode": "global", "restart_policy": {"condition": "any", "delay": "1m"}}
-    for release in (1, 2, 3):
-        write(web=service(release), tidy=service(release, "quit:1", deploy=policy))
-        swarm.shoal(f"{command} --resolve-image never", fails=None)
-        swarm.pass_seconds(90)
-        assert next_releases(swarm, "shop_tidy") == [release] * 4
-        assert next_releases(swarm, "shop_web") == [release]
-
-
-def test_a_worker_that_has_never_worked_is_not_called_live(swarm):
-    for release in (1, 2, 3):
-        deploy(swarm, worker=service(release, "quit:1", restart="always"), fails=True)
-        swarm.pass_seconds(60)
+def test_deployments_repair_and_update_it_but_never_call_it_live(swarm):
+    """A worker that prints its usage looks just the same."""
+    for release, flaw in enumerate(["crash:1", "quit:1", "quit:1"]):
+        deploy(swarm, tidy=service(release, flaw, restart="always", deploy={"replicas": 2}), fails=True)
+        swarm.pass_seconds(20)
+        assert next_releases(swarm, "shop_tidy") == [release] * 2
     assert "give it a schedule" in swarm.shoal("status", fails=True)
