@@ -121,7 +121,6 @@ def test_a_new_secret_runs_no_migration_that_was_taken_back(swarm, flaw):
     assert starts(swarm) == ["migrate", "web-pre-start-1", "web"]
 
 
-@pytest.mark.long
 def test_the_deadline_of_a_service_holds_for_all_its_steps(swarm):
     patient = {"deploy": {"labels": {"shoal.update.progress-deadline": "30m"}}}
     deploy(swarm, web=web(1, step(), step(command="seed"), **patient))

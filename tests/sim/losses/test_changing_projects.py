@@ -23,7 +23,7 @@ def copy_without_git(team, folder, *left_out):
     return shutil.copytree(folder, team.root / "copy", ignore=shutil.ignore_patterns(".git", *left_out))
 
 
-@pytest.mark.parametrize("is_undone", [True, pytest.param(False, marks=pytest.mark.long)])
+@pytest.mark.parametrize("is_undone", [True, False])
 def test_the_way_back_does_not_settle_a_conflict_again(images, team, is_undone):
     web = {"volumes": ["./app:/srv"]}
     ann = team.begin({"compose.yaml": compose(web), "app/index.php": "1", "app/state": "1"})
@@ -50,7 +50,6 @@ def test_a_committed_env_file_can_be_forgotten_or_left_behind(team):
     assert team.variables()["MODE"] == "live"
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("web", [{"env_file": ".env"}, {"environment": ["KEY=$KEY"]}])
 def test_a_template_that_was_not_filled_in_is_named_once(team, web):
     ann = team.begin(IGNORED | {"compose.yaml": compose(web)})
@@ -62,7 +61,6 @@ def test_a_template_that_was_not_filled_in_is_named_once(team, web):
     assert is_quiet(team.deploy(bob))
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     "file", [compose({"env_file": "app.env", "volumes": []}), building({"context": ".", "args": ["KEY"]})]
 )
@@ -74,7 +72,6 @@ def test_a_variable_that_is_passed_by_its_name_counts(images, team, monkeypatch,
     assert "the value of KEY" in team.deploy(ann, fails=True)
 
 
-@pytest.mark.long
 def test_a_commit_may_make_the_live_value_the_default(team):
     ann = team.begin(IGNORED | {"compose.yaml": with_variables("WORKERS=${WORKERS:-1}")})
     write(ann, {".env": "WORKERS=4"})
@@ -119,7 +116,7 @@ def test_after_a_rollback_the_files_are_still_those_of_their_sender(team):
     assert "./site/local.php, which ann@" in team.deploy(bob, fails=True)
 
 
-@pytest.mark.parametrize("source", ["./public", pytest.param(".", marks=pytest.mark.long)])
+@pytest.mark.parametrize("source", ["./public", "."])
 def test_a_mount_keeps_its_files_under_another_name(team, source):
     ann = deployed_with_settings(team)
     if source == "./public":
@@ -129,7 +126,6 @@ def test_a_mount_keeps_its_files_under_another_name(team, source):
     assert is_quiet(team.deploy(ann))
 
 
-@pytest.mark.long
 def test_a_service_that_is_left_alone_keeps_its_guard(team):
     ann = team.begin(IGNORED)
     bob = team.clone("bob")
@@ -141,7 +137,6 @@ def test_a_service_that_is_left_alone_keeps_its_guard(team):
     assert "./jobs/local.php" in team.deploy(bob, fails=True)
 
 
-@pytest.mark.long
 def test_a_single_file_is_not_left_to_the_node_in_silence(team):
     ann = team.begin(IGNORED | {"compose.yaml": compose({"volumes": ["./local.php:/etc/local.php:ro"]})})
     write(ann, {"local.php": "key"})
@@ -149,7 +144,6 @@ def test_a_single_file_is_not_left_to_the_node_in_silence(team):
     assert "./local.php, which is missing here" in team.deploy(team.clone("bob"), fails=True)
 
 
-@pytest.mark.long
 def test_a_secret_does_not_become_its_placeholder_again(team):
     file = compose({"secrets": ["key"]}, {"secrets": {"key": {"file": "key"}}})
     ann = team.begin({"compose.yaml": file, "key": "CHANGE ME"})
@@ -158,7 +152,6 @@ def test_a_secret_does_not_become_its_placeholder_again(team):
     assert "has deployed in ./key" in team.deploy(team.clone("bob"), fails=True)
 
 
-@pytest.mark.long
 def test_a_submodule_counts_when_it_is_ahead_or_has_moved(team):
     ann = team.begin()
     team.add_submodule(ann, "site/theme")
@@ -175,7 +168,6 @@ def test_a_submodule_counts_when_it_is_ahead_or_has_moved(team):
     assert "submodule ./site/skin" in team.deploy(team.clone("ci"), fails=True)
 
 
-@pytest.mark.long
 def test_a_config_from_an_outdated_submodule_is_a_loss(team):
     file = compose({"configs": ["style"]}, {"configs": {"style": {"file": "theme/style.css"}}})
     ann = team.begin({"compose.yaml": file})
@@ -189,7 +181,6 @@ def test_a_config_from_an_outdated_submodule_is_a_loss(team):
     assert "which is outdated" in team.deploy(bob, fails=True)
 
 
-@pytest.mark.long
 def test_a_copy_without_git_passes_the_guards_on_and_names_what_it_removes(team):
     ann = team.begin({"site/config": "CHANGE ME"})
     write(ann, {"site/config": "key"})
@@ -203,7 +194,6 @@ def test_a_copy_without_git_passes_the_guards_on_and_names_what_it_removes(team)
     assert (is_quiet(output), "Removing ./site/new" in output) == (True, True)
 
 
-@pytest.mark.long
 def test_a_release_of_shoal_0_6_gets_its_guards_without_a_change(team):
     ann = deployed_with_settings(team)
     view = team.swarm.store.view
@@ -217,7 +207,6 @@ def test_a_release_of_shoal_0_6_gets_its_guards_without_a_change(team):
     assert "./site/local.php" in team.deploy(bob, fails=True)
 
 
-@pytest.mark.long
 def test_a_commit_may_move_the_project_but_a_copy_is_another_one(team):
     ann = team.begin()
     team.deploy(ann)
@@ -227,7 +216,6 @@ def test_a_commit_may_move_the_project_but_a_copy_is_another_one(team):
     assert is_quiet(team.deploy(ann / "shop"))
 
 
-@pytest.mark.long
 def test_a_shallow_clone_knows_a_squashed_branch(team):
     ann = team.begin()
     git(ann, "switch", "-qc", "fix")

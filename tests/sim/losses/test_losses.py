@@ -103,7 +103,6 @@ def test_a_submodule_counts_in_a_context(images, team, path, context):
 
 
 @pytest.mark.parametrize("is_ignored", [False, True])
-@pytest.mark.long
 def test_pointers_count_in_a_context_unless_the_build_ignores_them(images, team, is_ignored):
     files = {"compose.yaml": building("./api"), "api/Dockerfile": "FROM busybox"}
     files |= {"api/docs/a.png": POINTER, ".gitattributes": "*.png filter=lfs", "api/.dockerignore": "docs" * is_ignored}
@@ -136,7 +135,6 @@ def test_a_script_that_never_had_the_submodule_goes_on(team):
         assert is_quiet(team.deploy(team.clone(f"ci{number}", "--depth=1")))
 
 
-@pytest.mark.long
 def test_a_sparse_checkout_and_an_archive_lack_files_too(team):
     ann = team.begin({"site/docs/a": ""})
     team.add_submodule(ann, "site/theme")
@@ -200,7 +198,6 @@ def test_variables_that_a_commit_removes_or_that_equal_their_default_are_no_loss
     assert is_quiet(team.deploy(team.clone("ci", "--depth=1")))
 
 
-@pytest.mark.long
 def test_a_hotfix_is_named_with_its_author_until_the_files_have_it(team):
     ann = team.begin({"compose.yaml": compose(worker=WORKER)})
     bob = team.clone("bob")
@@ -220,7 +217,6 @@ def test_a_hotfix_is_named_with_its_author_until_the_files_have_it(team):
         assert is_quiet(team.deploy(ann))
 
 
-@pytest.mark.long
 def test_scheduled_runs_and_restarts_are_no_changes_by_hand(team):
     job = WORKER | {
         "environment": ["EXITS=yes"],
@@ -236,7 +232,6 @@ def test_scheduled_runs_and_restarts_are_no_changes_by_hand(team):
 
 
 @pytest.mark.parametrize("way", [("merge", "--squash"), ("cherry-pick",)])
-@pytest.mark.long
 def test_a_branch_that_was_squashed_or_rebased_is_not_lost(team, way):
     ann = team.begin()
     git(ann, "switch", "-qc", "fix")
@@ -270,7 +265,6 @@ def test_in_a_monorepo_only_what_the_project_names_counts(team):
     assert ("uncommitted files" in output, is_quiet(output)) == (True, True)
 
 
-@pytest.mark.long
 def test_a_project_in_a_folder_may_be_built_from_the_top(images, team):
     ann = team.begin({"ops/compose.yaml": building(".."), "Dockerfile": "FROM a"})
     assert "uncommitted" not in team.deploy(ann / "ops")

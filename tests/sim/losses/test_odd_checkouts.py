@@ -37,10 +37,9 @@ def test_a_fault_of_the_comparison_stops_nothing_and_keeps_the_guards(team, monk
     [
         "git config i18n.logOutputEncoding UTF-16",
         "echo junk > .git/index",
-        pytest.param(
+        (
             "git update-ref HEAD $(git cat-file commit HEAD | sed '/^committer/s/> /> 99999999999999/'"
-            " | git hash-object -t commit -w --literally --stdin)",
-            marks=pytest.mark.long,
+            " | git hash-object -t commit -w --literally --stdin)"
         ),
     ],
 )
@@ -54,7 +53,6 @@ def test_an_odd_repository_deploys_and_hides_no_hotfix(team, damage):
     assert "uncommitted changes that ann@" in team.deploy(bob, fails=True)
 
 
-@pytest.mark.long
 def test_a_git_that_hangs_is_named_once_and_stops_nothing(team, monkeypatch):
     ann = team.begin({".gitattributes": "*.html filter=slow"})
     os.mkfifo(team.root / "pipe")

@@ -44,7 +44,7 @@ def test_a_branch_may_be_squashed_into_one_that_has_moved_on(team):
     ("flags", "text"),
     [
         ("--env-file", "KEY=live"),
-        pytest.param("-c compose.yaml -c", "services: {web: {environment: [KEY=live]}}", marks=pytest.mark.long),
+        ("-c compose.yaml -c", "services: {web: {environment: [KEY=live]}}"),
     ],
 )
 def test_a_file_that_a_commit_renames_must_still_be_named(team, flags, text):
@@ -55,7 +55,6 @@ def test_a_file_that_a_commit_renames_must_still_be_named(team, flags, text):
     assert team.variables()["KEY"] == "live"
 
 
-@pytest.mark.long
 def test_an_env_file_may_be_temporary_or_behind_a_link(team):
     ann = deployed(team, {"compose.yaml": with_variables("KEY=${KEY:-dev}")}, {"live": "KEY=1"}, "--env-file live")
     commit(ann, {"site/new": ""})
@@ -67,7 +66,6 @@ def test_an_env_file_may_be_temporary_or_behind_a_link(team):
     assert is_quiet(team.deploy(link, f"--env-file {link}/live"))
 
 
-@pytest.mark.long
 def test_a_service_whose_profile_is_renamed_is_named_once(team):
     ann = deployed(team, {"compose.yaml": compose(worker=WORKER | {"profiles": ["old"]})}, flags="--profile old")
     commit(ann, {"compose.yaml": compose(worker=WORKER | {"profiles": ["new"]})})
@@ -88,7 +86,6 @@ def test_only_variables_that_reach_the_stack_count(team):
     assert is_quiet(team.deploy(job, flags))
 
 
-@pytest.mark.long
 def test_a_variable_may_lack_a_value_where_it_never_had_one(team):
     def including(memory):
         return compose({"environment": [f"OPTIONS=-Xmx{memory} ${{MORE:-}}"]}, {"include": ["a/c.yaml", "b/c.yaml"]})
@@ -101,7 +98,6 @@ def test_a_variable_may_lack_a_value_where_it_never_had_one(team):
     assert "LEVEL" in team.deploy(team.clone("bob"), fails=True)
 
 
-@pytest.mark.long
 def test_a_renamed_variable_does_not_get_its_default_in_silence(team):
     ann = deployed(team, {"compose.yaml": with_variables("KEY=${OLD:-dev}")}, {".env": "OLD=live"})
     commit(ann, {"compose.yaml": with_variables("KEY=${NEW:-dev}")})
@@ -124,7 +120,6 @@ def test_a_commit_removes_a_variable_through_the_template(team):
     assert (is_quiet(output), "Removing B" in output, "B" in team.variables()) == (True, True, False)
 
 
-@pytest.mark.long
 def test_a_job_without_git_passes_on_what_was_committed(team, monkeypatch):
     ann = deployed(team, {"compose.yaml": with_variables("WORKERS=${WORKERS:-1}"), ".env": "WORKERS=2"})
     commit(ann, {"site/new": ""})

@@ -10,10 +10,10 @@ import shutil
 
 import pytest
 
+from tests.seeds import further_seeds
 from tests.sim.losses.team import PICTURE, POINTER, WEB, commit, compose, git, is_quiet, write
 
 STEPS = 16
-IN_CI, IN_SEARCH = range(2), range(2, 300)
 PEOPLE = ("ann", "bob")
 
 
@@ -162,9 +162,7 @@ def is_named(word, output):
     return word in output or (word.startswith(("KEY", "settings")) and " more" in output)
 
 
-@pytest.mark.parametrize(
-    "seed", [*IN_CI, *(pytest.param(seed, marks=pytest.mark.search) for seed in IN_SEARCH)], ids="seed_{}".format
-)
+@pytest.mark.parametrize("seed", [*range(2), *further_seeds(2, 300)], ids="seed_{}".format)
 def test_nothing_is_lost_in_silence_and_nobody_is_bothered_in_vain(team, seed):
     story = Story(team, seed)
     weights = {
