@@ -43,12 +43,14 @@ class Swarm:
 
     def __init__(self, world: World) -> None:
         self.world, self.journal, self.webhooks = world, world.witness.lines, world.webhooks
+        self._command_began_at = world.loop.now
 
     # -- commands
 
     def shoal(self, line: str, content: str = "", *, fails: bool | None = False) -> str:
         """Run a command that has to succeed, or with `fails` to fail (None: either), and return all that it prints."""
         print(f"{self.world.loop.now:.0f} s: shoal {line}")
+        self._command_began_at = self.world.loop.now
         given = io.TextIOWrapper(io.BytesIO(content.encode()), encoding="utf-8")
         screen = io.TextIOWrapper(io.BytesIO(), encoding="utf-8", write_through=True)
         try:
@@ -75,6 +77,11 @@ class Swarm:
 
     def pass_seconds(self, seconds: float) -> None:
         self.world.pass_seconds(seconds)
+
+    def sleep_in_command(self, seconds: float) -> None:
+        """Stands in for `time.sleep`. A command that waits for minutes polls ever more rarely, which saves CPU time."""
+        waited_seconds = self.world.loop.now - self._command_began_at
+        self.pass_seconds(max(seconds, waited_seconds / 25))
 
     def until(self, look: Callable[[], Any], seconds: float = WAIT_SECONDS) -> Any:
         """Let time pass until `look` returns something true, and return that."""
@@ -234,7 +241,7 @@ def running_swarm() -> Iterator[Swarm]:
         swarm.pass_seconds(3)
         with pytest.MonkeyPatch.context() as patches:
             patches.setattr(Client, "_send", Api(world).send)
-            patches.setattr(time, "sleep", world.pass_seconds)
+            patches.setattr(time, "sleep", swarm.sleep_in_command)
             patches.setattr(time, "monotonic", world.loop.time)
             # its thread follows the real clock
             patches.setattr("shoal.cli.deployments.turn.RENEW_SECONDS", None)
