@@ -1,6 +1,6 @@
 """For all tests: property tests draw the same examples each time, so that a run twice is the same run.
 
-`scripts/test --long` sets SHOAL_RANDOM_EXAMPLES, and they draw new ones. With SHOAL_FUZZ_MINUTES, each
+The gate sets SHOAL_SEED, and they draw new ones. With SHOAL_FUZZ_MINUTES, each
 property test goes on drawing new ones for that long.
 """
 
@@ -14,6 +14,8 @@ import pytest
 import structlog
 from hypothesis import HealthCheck, is_hypothesis_test, settings
 
+from tests.seeds import NEW_SEED
+
 pytest_plugins = [
     f"tests.suite.{name}" for name in ("tiers", "durations", "order", "branches", "evidence", "results", "skips")
 ]
@@ -26,7 +28,7 @@ settings.register_profile("fixed", deadline=None, derandomize=True, database=Non
 settings.register_profile("random", deadline=None, print_blob=True)
 FUZZ_MINUTES = float(os.environ.get("SHOAL_FUZZ_MINUTES", "0"))
 settings.register_profile("fuzz", settings.get_profile("random"), max_examples=2000, suppress_health_check=HealthCheck)
-settings.load_profile("fuzz" if FUZZ_MINUTES else "random" if os.environ.get("SHOAL_RANDOM_EXAMPLES") else "fixed")
+settings.load_profile("fuzz" if FUZZ_MINUTES else "random" if NEW_SEED else "fixed")
 
 # the default draws every local variable, which blocks a test's event loop for seconds
 structlog.dev.ConsoleRenderer.get_active().exception_formatter = structlog.dev.plain_traceback

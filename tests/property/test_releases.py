@@ -15,6 +15,7 @@ from shoal.model.specs import RestartPolicy, UpdateConfig
 from shoal.model.states import Availability, NodeState
 from tests.doubles.releasing import ReleasingSwarm, container, container_of, forced, labelled, scaled, unchanged
 from tests.doubles.swarm import BAD_IMAGE, SECOND, service_spec
+from tests.seeds import NEW_SEED
 
 CRASHING = "crashing"
 STRATEGIES = [{}, {}, {"shoal.update.canary": "1"}, {"shoal.update.strategy": "blue-green"}]
@@ -41,9 +42,12 @@ def act(swarm: ReleasingSwarm, id_: str, chance: random.Random) -> None:
 
 # these have found faults
 SHORT = (69, 317, 355, 588, 709, 1124, 2316)
+FURTHER = pytest.param(
+    range(NEW_SEED, NEW_SEED + 100) if NEW_SEED else range(500), marks=(pytest.mark.search, pytest.mark.seeded)
+)
 
 
-@pytest.mark.parametrize("histories", [SHORT, pytest.param(range(500), marks=pytest.mark.long)], ids=["short", "long"])
+@pytest.mark.parametrize("histories", [SHORT, FURTHER], ids=["short", "further"])
 def test_what_never_ran_is_never_the_target_and_updates_end(histories: Iterable[int]) -> None:
     for history in histories:
         chance = random.Random(history)

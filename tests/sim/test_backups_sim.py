@@ -6,6 +6,7 @@ import pytest
 
 from shoal.core.data.backups import known_repositories, schedule
 from shoal.manager.backups.repositories import Repositories
+from tests.seeds import further_seeds
 from tests.sim.cluster.backups import RULES, run
 
 LONG_SEEDS = 20
@@ -18,14 +19,18 @@ MUTATIONS = {
 }
 
 
-@pytest.mark.parametrize("seed", [0, *(pytest.param(each, marks=pytest.mark.search) for each in range(1, LONG_SEEDS))])
-def test_histories_obey_the_rules(seed: int) -> None:
-    world = run(seed)
-    assert not world.broken, f"python -m tests.sim.cluster.backups {seed}"
+def test_a_history_obeys_the_rules() -> None:
+    world = run(0)
+    assert not world.broken, "python -m tests.sim.cluster.backups 0"
     assert set(world.judged) >= set(RULES)
 
 
-@pytest.mark.long
+@pytest.mark.parametrize("seed", further_seeds(1, LONG_SEEDS, new_count=1))
+def test_more_histories(seed: int) -> None:
+    assert not run(seed).broken, f"python -m tests.sim.cluster.backups {seed}"
+
+
+@pytest.mark.search
 @pytest.mark.parametrize("rule", sorted(RULES))
 def test_mutation_is_caught(rule: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(*MUTATIONS[rule])

@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from shoal.core.dispatch import session_pace
+from tests.seeds import NEW_SEED, further_seeds
 from tests.sim.cluster.mutations import MUTATIONS
 from tests.sim.cluster.rules import RULES
 from tests.sim.cluster.seeds import COMMAND, Outcome, run_many, run_seed
@@ -53,7 +54,7 @@ def test_every_rule_has_a_mutation_that_fits_the_code() -> None:
         assert mutation.compile().co_freevars == mutation.function.__code__.co_freevars
 
 
-@pytest.mark.long
+@pytest.mark.search
 @pytest.mark.parametrize("name", sorted(MUTATIONS))
 def test_mutation_is_caught(name: str) -> None:
     done = subprocess.run([*COMMAND, "--mutation", name], capture_output=True, text=True, check=False)
@@ -68,8 +69,14 @@ def test_more_seeds(block: int) -> None:
     assert {rule for outcome in outcomes for rule in outcome.judged} == set(RULES), "no rule is vacuous"
 
 
-@pytest.mark.long
-@pytest.mark.parametrize("seed", range(5))
+@pytest.mark.search
+@pytest.mark.seeded
+def test_new_seeds() -> None:
+    run_seeds(NEW_SEED, CI_FULL_SEEDS, is_light=False)
+    run_seeds(NEW_SEED, CI_LIGHT_SEEDS, is_light=True)
+
+
+@pytest.mark.parametrize("seed", [0, *further_seeds(1, 5, new_count=1)])
 def test_the_rules_hold_at_the_pace_of_a_large_swarm(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(session_pace, "SIGNS_PER_SECOND", 1)
     outcome = run_seed(seed, is_light=False)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from tests.seeds import further_seeds
 from tests.sim.cluster.members import RULES, run
 
 SEEDS, LONG_SEEDS, MUTATION_SEEDS = 1, 100, 25
@@ -21,12 +22,11 @@ MUTATIONS = {
 }
 
 
-@pytest.mark.parametrize("seeds", [range(SEEDS), pytest.param(range(SEEDS, LONG_SEEDS), marks=pytest.mark.search)])
-def test_histories_obey_the_rules(seeds) -> None:
+def test_histories_obey_the_rules() -> None:
     judged = set()
     # any change of the product can change what a seed brings about, so further seeds run until each rule was judged
-    for seed in range(seeds.start, seeds.stop + MUTATION_SEEDS):
-        if seed not in seeds and judged >= set(RULES):
+    for seed in range(SEEDS + MUTATION_SEEDS):
+        if seed >= SEEDS and judged >= set(RULES):
             break
         world = run(seed)
         assert not world.broken, f"python -m tests.sim.cluster.members {seed}"
@@ -34,7 +34,12 @@ def test_histories_obey_the_rules(seeds) -> None:
     assert judged >= set(RULES), "no rule is vacuous"
 
 
-@pytest.mark.long
+@pytest.mark.parametrize("seed", further_seeds(SEEDS, LONG_SEEDS, new_count=1))
+def test_more_histories(seed: int) -> None:
+    assert not run(seed).broken, f"python -m tests.sim.cluster.members {seed}"
+
+
+@pytest.mark.search
 @pytest.mark.parametrize("rule", sorted(RULES))
 def test_a_mutation_breaks_its_rule(rule: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(*MUTATIONS[rule])

@@ -17,6 +17,7 @@ from shoal.manager.images import auto_update as tag_loop
 from shoal.manager.images import pruning as images
 from shoal.manager.status import heartbeat, node_checks, notifier
 from shoal.model.base import replace
+from tests.seeds import further_seeds
 from tests.sim.cluster.monitoring import RULES, digest, run
 
 SEEDS, LONG_SEEDS, MUTATION_SEEDS = 4, 150, 25
@@ -35,9 +36,9 @@ def test_histories_obey_the_rules() -> None:
     assert check_seeds(range(SEEDS)) == set(RULES), "no rule is vacuous"
 
 
-@pytest.mark.search
-def test_more_histories() -> None:
-    check_seeds(range(SEEDS, LONG_SEEDS))
+@pytest.mark.parametrize("seed", further_seeds(SEEDS, LONG_SEEDS))
+def test_more_histories(seed: int) -> None:
+    check_seeds(range(seed, seed + 1))
 
 
 async def nothing(*_: object) -> None:
@@ -90,7 +91,7 @@ def test_every_rule_has_a_mutation() -> None:
     assert set(MUTATIONS) == set(RULES)
 
 
-@pytest.mark.long
+@pytest.mark.search
 @pytest.mark.parametrize("rule", sorted(MUTATIONS))
 def test_a_mutation_breaks_its_rule(rule: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(*MUTATIONS[rule])

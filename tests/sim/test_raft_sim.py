@@ -14,6 +14,7 @@ from collections import Counter
 
 import pytest
 
+from tests.seeds import NEW_SEED
 from tests.sim.raft.calm import run
 from tests.sim.raft.mutations import MUTATIONS
 from tests.sim.raft.seeds import first_seed_to_catch, run_many, run_seed
@@ -61,7 +62,7 @@ def test_mutation_is_caught(name: str) -> None:
     assert first_seed_to_catch(name, MUTATIONS[name].max_seeds), f"{name} was not caught"
 
 
-@pytest.mark.long
+@pytest.mark.search
 @pytest.mark.parametrize("name", sorted(RARE))
 def test_mutation_is_caught_in_time(name: str) -> None:
     assert first_seed_to_catch(name, MUTATIONS[name].max_seeds), f"{name} was not caught"
@@ -73,3 +74,10 @@ def test_more_seeds(block: int) -> None:
     count = LONG_SEEDS // LONG_BLOCKS
     broken = list(run_many(100 + block * count, count, os.cpu_count() or 1))
     assert not broken, "\n".join(broken)
+
+
+@pytest.mark.search
+@pytest.mark.seeded
+def test_new_seeds() -> None:
+    for seed in range(NEW_SEED, NEW_SEED + 100):
+        run_seed(seed)

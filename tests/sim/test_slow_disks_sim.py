@@ -6,10 +6,11 @@ import random
 import pytest
 
 from shoal.errors import NotLeader, Unavailable
+from tests.seeds import further_seeds
 from tests.sim.raft.slow_disks import SlowGroup, simulate
 from tests.unit.manager.test_background_work import pass_seconds
 
-SEEDS = [*range(2), *(pytest.param(seed, marks=pytest.mark.long) for seed in range(2, 40))]
+SEEDS = [*range(2), *further_seeds(2, 40, new_count=1)]
 SLOW_MEMBERS = [(3, "2"), (3, "12"), (3, "23"), (3, "123"), (5, "345"), (5, "12345")]
 
 

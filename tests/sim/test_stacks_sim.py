@@ -8,6 +8,7 @@ from shoal.core.data.copies import generations
 from shoal.core.data.copies.care import Care
 from shoal.core.data.copies.catalog import Catalog
 from shoal.model.volumes.stamps import Damage
+from tests.seeds import further_seeds
 from tests.sim.stacks import RULES, run
 
 SEEDS, LONG_SEEDS, MUTATION_SEEDS = 6, 300, 25
@@ -20,17 +21,21 @@ MUTATIONS = {
 }
 
 
-@pytest.mark.parametrize("seeds", [range(SEEDS), pytest.param(range(SEEDS, LONG_SEEDS), marks=pytest.mark.search)])
-def test_histories_obey_the_rules(seeds: range) -> None:
+def test_histories_obey_the_rules() -> None:
     judged: set[str] = set()
-    for seed in seeds:
+    for seed in range(SEEDS):
         world = run(seed)
         assert not world.broken, f"python -m tests.sim.stacks {seed}"
         judged |= set(world.judged)
     assert judged >= set(RULES), "no rule is vacuous"
 
 
-@pytest.mark.long
+@pytest.mark.parametrize("seed", further_seeds(SEEDS, LONG_SEEDS, new_count=6))
+def test_more_histories(seed: int) -> None:
+    assert not run(seed).broken, f"python -m tests.sim.stacks {seed}"
+
+
+@pytest.mark.search
 @pytest.mark.parametrize("rule", sorted(RULES))
 def test_mutation_is_caught(rule: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(*MUTATIONS[rule])

@@ -16,6 +16,7 @@ from shoal.core.data.volumes.writers import Writers
 from shoal.core.schedule import plan
 from shoal.manager.volumes import leases, moves
 from shoal.manager.volumes.move_driver import MoveDriver
+from tests.seeds import further_seeds
 from tests.sim.cluster.volumes import RULES, run
 
 SEEDS, LONG_SEEDS, MUTATION_SEEDS = 3, 200, 25
@@ -34,9 +35,9 @@ def test_histories_obey_the_rules() -> None:
     assert check_seeds(range(SEEDS)) == set(RULES), "no rule is vacuous"
 
 
-@pytest.mark.search
-def test_more_histories() -> None:
-    check_seeds(range(SEEDS, LONG_SEEDS))
+@pytest.mark.parametrize("seed", further_seeds(SEEDS, LONG_SEEDS))
+def test_more_histories(seed: int) -> None:
+    check_seeds(range(seed, seed + 1))
 
 
 async def skip_the_last_pass(self: MoveDriver, move, is_last: bool, make_pass=MoveDriver._make_pass) -> str:
@@ -70,7 +71,7 @@ def test_every_rule_has_a_mutation() -> None:
     assert set(MUTATIONS) == set(RULES)
 
 
-@pytest.mark.long
+@pytest.mark.search
 @pytest.mark.parametrize("rule", sorted(MUTATIONS))
 def test_mutation_is_caught(rule: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(*MUTATIONS[rule])

@@ -12,6 +12,7 @@ from tests.property.real_compose.comparison import COMPOSE, Difference, Judge, c
 from tests.property.real_compose.generator import generate
 from tests.property.real_compose.on_purpose import TABLE, reason_for
 from tests.property.real_compose.projects import Sample, Tagged, shrunk
+from tests.seeds import NEW_SEED
 from tests.vectors.datadriven import vectors_folder
 
 MANUAL = Path(__file__).parents[3] / "docs/reference/compose-files.md"
@@ -55,9 +56,11 @@ def test_a_sample_of_generated_projects(judge):
     check_seeds(judge, range(30))
 
 
-@pytest.mark.long
+@pytest.mark.search
+@pytest.mark.seeded
 def test_many_generated_projects(judge):
-    first, end = os.environ.get("COMPOSE_SEEDS", "30-1000").split("-")
+    usual = f"{NEW_SEED}-{NEW_SEED + 100}" if NEW_SEED else "30-1000"
+    first, end = os.environ.get("COMPOSE_SEEDS", usual).split("-")
     check_seeds(judge, range(int(first), int(end)))
 
 

@@ -9,6 +9,7 @@ import random
 import pytest
 
 from shoal.client.connection import DaemonUnreachable
+from tests.seeds import further_seeds
 from tests.sim.decisions.project import DATA, answers, at_request, deploy, outcomes, releases_of, service, site, write
 
 FLAWS = ("crash:0.2", "crash:2", "crash:4.5")
@@ -73,7 +74,7 @@ class History:
             assert any(each.needs_person for each in swarm.findings()) is bool(later)
 
 
-@pytest.mark.parametrize("seed", [1, 2, *(pytest.param(each, marks=pytest.mark.long) for each in range(3, 41))])
+@pytest.mark.parametrize("seed", [1, 2, *further_seeds(3, 41, new_count=4)])
 def test_what_was_live_serves_after_a_failed_deployment(swarm, seed):
     swarm.promote("h2", "h3")
     history = History(swarm, seed)

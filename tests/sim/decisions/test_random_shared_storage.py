@@ -4,6 +4,7 @@ import random
 
 import pytest
 
+from tests.seeds import further_seeds
 from tests.sim.decisions.shared_storage import Witness, database, deploy, writers
 
 STEPS = 14
@@ -75,7 +76,7 @@ class History:
         self.swarm.pass_seconds(self.chance.choice((0, 1, 4, 25, 58, 64, 80)))
 
 
-@pytest.mark.parametrize("seed", [1, 2, 3, *(pytest.param(each, marks=pytest.mark.long) for each in range(4, 101))])
+@pytest.mark.parametrize("seed", [1, 2, 3, *further_seeds(4, 101, new_count=4)])
 def test_a_volume_with_a_lease_never_has_two_writers(swarm, seed):
     swarm.promote("h2", "h3")
     witness, history = Witness(swarm), History(swarm, seed)

@@ -8,6 +8,7 @@ import pytest
 from shoal.recipes.postgres import primary, volume
 from shoal.recipes.postgres.records import DAY_SECONDS, Failure
 from shoal.recipes.postgres.storage.chain import BACKUP_SECONDS
+from tests.seeds import further_seeds
 from tests.unit.recipes.fake_storage import change, commits_in
 
 EVENTS_PER_HISTORY = 25
@@ -92,7 +93,7 @@ EVENTS += [Life.take_snapshot, Life.go_back, Life.write_without_archive, Life.re
 EVENTS += [Life.toggle_backups, Life.toggle_damage]
 
 
-@pytest.mark.parametrize("seed", [*range(8), *(pytest.param(each, marks=pytest.mark.long) for each in range(8, 60))])
+@pytest.mark.parametrize("seed", [*range(8), *further_seeds(8, 60, new_count=4)])
 def test_whatever_was_called_safe_can_be_restored(database, seed):
     life = Life(database, seed)
     for event in life.random.choices(EVENTS, k=EVENTS_PER_HISTORY):

@@ -11,6 +11,7 @@ from shoal.model.actions import PatchNode
 from shoal.model.base import replace
 from shoal.model.containers.container import RemoteManifest
 from shoal.model.objects import Node, Service, SharedImage
+from tests.seeds import further_seeds
 
 MODES = {"web": "replicated", "api": "replicated", "agent": "global", "migrate": "replicated-job"}
 # the values of each setting; None leaves it out
@@ -92,9 +93,7 @@ def named(verb, plan):
     return {name for line in re.findall(rf"^ +{verb} (.*)", plan, re.MULTILINE) for name in line.split(", ")}
 
 
-@pytest.mark.parametrize(
-    "seed", [pytest.param(seed, marks=() if seed in (0, 1, 34) else pytest.mark.long) for seed in range(40)]
-)
+@pytest.mark.parametrize("seed", [0, 1, 34, *further_seeds(2, 34)])
 def test_the_plan_names_the_tasks_that_are_replaced_and_the_jobs_that_run(swarm, seed):
     chance = random.Random(seed)
     files = Files(chance)
