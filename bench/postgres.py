@@ -1,6 +1,6 @@
 """Measure the PostgreSQL recipe: pgbench beside a plain service, a restore, an upgrade, and the members' memory.
 
-Run as root, after scripts/setup --long: python bench/postgres.py [SCALE]. The default scale gives 2 GB of data. Both
+Run as root, after scripts/setup --gate: python bench/postgres.py [SCALE]. The default scale gives 2 GB of data. Both
 databases have the same programs and settings, and take turns. All nodes, the client and S3 share this machine.
 With --idle, it measures only the traffic of three idle members.
 """

@@ -16,9 +16,8 @@ from hypothesis import HealthCheck, is_hypothesis_test, settings
 
 from tests.seeds import NEW_SEED
 
-pytest_plugins = [
-    f"tests.suite.{name}" for name in ("tiers", "durations", "order", "branches", "evidence", "results", "skips")
-]
+PLUGINS = ("tiers", "durations", "order", "branches", "evidence", "results", "skips", "gate.outcomes")
+pytest_plugins = [f"tests.suite.{name}" for name in PLUGINS]
 
 # as in the daemon, and before the tests are collected
 gc.set_threshold(50_000, 20, 50)

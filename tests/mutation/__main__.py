@@ -17,7 +17,7 @@ from concurrent.futures import ThreadPoolExecutor
 from tests.mutation import reach
 from tests.mutation.mutants import Mutant, mutants_of, sample
 from tests.mutation.trial import catcher_of
-from tests.suite.run import CORES, NO_TESTS, run_pytest
+from tests.suite.programs import CORES, NO_TESTS, run_pytest
 from tests.suite.source_tree import REPOSITORY
 
 

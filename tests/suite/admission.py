@@ -1,7 +1,8 @@
 """Admits labs and daemons by their number of nodes, across all test processes of the machine.
 
 A daemon that gets too little of the processor misses real deadlines, and its node then counts as down. Each node takes
-one place, which is a lock on a file, so the kernel frees the places of a test that is killed.
+one place, which is a lock on a file, so the kernel frees the places of a test that is killed. A fast
+machine has spare places too, which are only given out while its processor has time left.
 """
 
 from __future__ import annotations
@@ -16,15 +17,17 @@ from typing import IO
 
 from tests.waiting import wait_for
 
-NODES_PER_CORE = 5
+NODES_PER_CORE, SPARE_NODES_PER_CORE = 5, 4
+MIN_SPARE_SHARE, SAMPLE_SECONDS = 0.1, 1.0
 MAX_WAIT_SECONDS = 4 * 3600
 
 
 class Admission:
     """`waited_seconds`: how long this process has stood in line."""
 
-    def __init__(self, directory: Path, places: int) -> None:
-        self.places, self.waited_seconds = places, 0.0
+    def __init__(self, directory: Path, places: int, spare_places: int = 0) -> None:
+        self.places, self.waited_seconds = places + spare_places, 0.0
+        self._certain_places = places
         self._directory = directory
         self._admissions = 0
 
@@ -37,7 +40,7 @@ class Admission:
         try:
             if self._admissions > 1:
                 # two processes that have places and wait for more would wait for each other
-                self._take_free(held, nodes)
+                self._take_free(held, nodes, self.places)
             else:
                 self._stand_in_line(held, min(nodes, self.places))
             yield
@@ -51,11 +54,17 @@ class Admission:
         # only the first in line collects places, so small labs can't keep a large one out
         with (self._directory / "line").open("w") as line:
             fcntl.flock(line, fcntl.LOCK_EX)
-            wait_for(lambda: self._take_free(held, count), f"places for {count} nodes", MAX_WAIT_SECONDS)
+            wait_for(lambda: self._take_turn(held, count), f"places for {count} nodes", MAX_WAIT_SECONDS)
         self.waited_seconds += time.monotonic() - began
 
-    def _take_free(self, held: list[IO[str]], count: int) -> bool:
-        for number in range(self.places):
+    def _take_turn(self, held: list[IO[str]], count: int) -> bool:
+        if self._take_free(held, count, self._certain_places):
+            return True
+        may_take_spare = count > self._certain_places or (self.places > self._certain_places and has_spare_time())
+        return may_take_spare and self._take_free(held, count, self.places)
+
+    def _take_free(self, held: list[IO[str]], count: int, places: int) -> bool:
+        for number in range(places):
             if len(held) == count:
                 break
             place = (self._directory / f"place-{number}").open("w")
@@ -68,7 +77,28 @@ class Admission:
         return len(held) == count
 
 
-MACHINE = Admission(Path("/run/lock/shoal-tests"), NODES_PER_CORE * len(os.sched_getaffinity(0)))
+def has_spare_time() -> bool:
+    """Whether our cores spend some of a second idle, or on work of low priority."""
+    spare_before, all_before = _ticks()
+    time.sleep(SAMPLE_SECONDS)
+    spare_after, all_after = _ticks()
+    return spare_after - spare_before > MIN_SPARE_SHARE * (all_after - all_before)
+
+
+def _ticks() -> tuple[int, int]:
+    """Return the spare and all ticks of our cores, from the columns that proc_stat(5) describes."""
+    spare = total = 0
+    cores = {f"cpu{number}" for number in os.sched_getaffinity(0)}
+    for name, *columns in map(str.split, Path("/proc/stat").read_text().splitlines()):
+        if name in cores:
+            user, nice, system, idle, waiting_for_disks, *interrupts_and_stolen = map(int, columns[:8])
+            spare += nice + idle + waiting_for_disks
+            total += user + nice + system + idle + waiting_for_disks + sum(interrupts_and_stolen)
+    return spare, total
+
+
+_CORES = len(os.sched_getaffinity(0))
+MACHINE = Admission(Path("/run/lock/shoal-tests"), NODES_PER_CORE * _CORES, SPARE_NODES_PER_CORE * _CORES)
 
 
 def admitted(nodes: int) -> contextlib.AbstractContextManager[None]:

@@ -1,6 +1,6 @@
 """Measures which branches of the pure decisions their own tests take, and enforces the level.
 
-As a plugin of pytest it records into the directory SHOAL_BRANCHES; `python -m tests.suite.branches` judges them.
+As a plugin of pytest it records into the directory SHOAL_BRANCHES; `scripts/test --branches` judges them.
 Other tests aren't measured: a branch that only a daemon or a random simulation happens to take has no test of its own.
 """
 
@@ -132,4 +132,4 @@ def main(directory: str) -> int:
 
 
 if __name__ == "__main__":
-    sys.exit(main(os.environ["SHOAL_BRANCHES"]))
+    sys.exit(main(sys.argv[1]))

@@ -63,17 +63,18 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--record-durations", action="store_true", help=f"add each test's duration to {LATEST}")
 
 
-def _clocks() -> tuple[float, float]:
+def clocks() -> tuple[float, float]:
+    """Return the time and the CPU time, in seconds."""
     times = os.times()
     return time.monotonic() - MACHINE.waited_seconds, time.process_time() + times.children_user + times.children_system
 
 
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_protocol(item: pytest.Item):
-    before = _clocks()
+    before = clocks()
     result = yield
     if item.config.getoption("record_durations"):
-        seconds, cpu_seconds = (now - then for now, then in zip(_clocks(), before, strict=True))
+        seconds, cpu_seconds = (now - then for now, then in zip(clocks(), before, strict=True))
         path = item.config.rootpath / LATEST
         path.parent.mkdir(exist_ok=True)
         with path.open("a") as file:

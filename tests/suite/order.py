@@ -14,7 +14,7 @@ from tests.suite.durations import saved
 from tests.suite.tiers import tier_of
 
 # for a test whose module has no recorded duration
-GUESSED_SECONDS = {"default": 0.1, "rest": 1.0, "long": 60.0, "search": 600.0, "hosts": 600.0}
+GUESSED_SECONDS = {"default": 0.1, "rest": 1.0, "gate": 30.0, "search": 600.0, "hosts": 600.0}
 # These only compute, and have no deadline in real time. So they can take what daemons leave of the processor.
 PATIENT = ("tests/sim/", "tests/property/", "tests/vectors/", "tests/unit/core/", "tests/unit/compose/")
 LOWEST_PRIORITY = 19

@@ -18,20 +18,25 @@ from pathlib import Path
 from typing import NamedTuple
 
 from shoal.lib.host_privileges import missing_privileges
-from tests.sim.hash_seed import HASH_SEED
 from tests.suite.changes import Dependencies, changed_files
+from tests.suite.gate.parts import Gate
 from tests.suite.order import shard
+from tests.suite.programs import (
+    CORES,
+    NO_TESTS,
+    QUICK_CHECKS,
+    SLOW_CHECKS,
+    branch_check,
+    failed_checks,
+    has_failed,
+    run_pytest,
+    variables_for_haproxy,
+)
 from tests.suite.source_tree import REPOSITORY
-from tests.suite.tiers import REAL_FOLDERS, is_quick, may_be_default
+from tests.suite.tiers import IN_CI, IN_GATE, REAL_FOLDERS, is_quick, may_be_default, may_be_in_ci
 
-CORES = len(os.sched_getaffinity(0))
 # real tests mostly wait; `admission.py` keeps their daemons from starving
 REAL_PROCESSES = 2 * CORES
-NO_TESTS = 5
-FOLDERS = ("src", "tests", "docs", "examples", "bench")
-QUICK_CHECKS = {"format": ("ruff", "format", "--check", *FOLDERS), "lint": ("ruff", "check", *FOLDERS)}
-SLOW_CHECKS = {"types": ("mypy",), "layers": ("lint-imports",), "documentation": ("scripts/docs", "{scratch}")}
-IN_CI = "feature or not (long or search or hosts)"
 
 
 class Run(NamedTuple):
@@ -46,15 +51,23 @@ class Run(NamedTuple):
 
 RUNS = {
     "default": Run("", "feature or quick", has_slow_checks=True),
+    "changed": Run("", "feature or not (long or search or hosts)", has_slow_checks=True),
+    "named": Run("", IN_GATE, has_slow_checks=True),
     "quick": Run("formatting, lint, most unit tests and the simulated swarm; needs no root", "quick", "--quick"),
-    "ci": Run("also conformance, faults, properties and simulations", IN_CI, has_slow_checks=True),
-    "rest": Run("only what --ci adds", f"({IN_CI}) and not (feature or quick)"),
-    "long": Run("--ci, the tests that take minutes, and --haproxy", "not (search or hosts)", "--long", "tests/", True),
-    "search": Run(
-        "only thousands of further seeds, and the whole checker of releases", "search", "--quick", "tests/sim/"
-    ),
-    "haproxy": Run("only the tests of routes, on Debian 13's HAProxy", "not hosts", "--long", "tests/system/routes/"),
+    "ci": Run("also all simulations and properties, and some more real tests", IN_CI, has_slow_checks=True),
+    "gate": Run("all that a release needs", IN_GATE, "--gate"),
+    "branches": Run("only the gate's check that tests take the branches of core and compose", IN_CI, "--quick"),
+    "search": Run("only thousands of further seeds, and the tests of the checkers", "search", "--quick"),
+    "haproxy": Run("only the tests of routes, on Debian 13's HAProxy", "not hosts", "--gate", "tests/system/routes/"),
     "hosts": Run("only virtual machines; SHOAL_TEST_ACCELERATOR=kvm is faster", "not quick", "--hosts", "tests/hosts/"),
+}
+# each process takes seconds to collect all modules
+MAY_HAVE_TESTS = {
+    "quick": is_quick,
+    "default": may_be_default,
+    "ci": may_be_in_ci,
+    "branches": lambda module: not module.startswith(REAL_FOLDERS),
+    "search": lambda module: not module.startswith(REAL_FOLDERS),
 }
 
 
@@ -66,104 +79,97 @@ def parse_arguments() -> tuple[argparse.Namespace, list[str]]:
     for name, run in RUNS.items():
         if run.help:
             choice.add_argument(f"--{name}", dest="run", action="store_const", const=name, help=run.help)
-    parser.add_argument("--changed", action="store_true", help="only what your changes need, of --ci or another run")
+    parser.add_argument("--changed", action="store_true", help="only what your changes need; alone, no long tests")
     parser.add_argument("--since", default="", metavar="COMMIT", help="like --changed, instead of since origin/main")
     parser.add_argument("--shard", type=shard, default=(1, 1), metavar="2/4", help="the second of four equal parts")
     parser.add_argument("--list", action="store_true", help="print the modules to look for tests in, and run nothing")
     given, further = parser.parse_known_args()
     given.changed |= bool(given.since)
-    # a test that is named runs, whichever tier of CI it belongs to
-    given.run = given.run or ("ci" if further or given.changed else "default")
+    given.run = given.run or ("changed" if given.changed else "named" if further else "default")
     return given, further
 
 
-def modules_of(name: str, given: argparse.Namespace) -> list[str]:
-    """Return where to look for tests, since each process takes seconds to collect all."""
-    modules = {str(path) for path in Path(RUNS[name].folder).rglob("test_*.py")}
+def modules_of(given: argparse.Namespace) -> list[str]:
+    """Return where to look for tests."""
+    modules = {str(path) for path in Path(RUNS[given.run].folder).rglob("test_*.py")}
     if given.changed:
         modules &= Dependencies().needed_by(changed_files(given.since))
-    return sorted(filter({"quick": is_quick, "default": may_be_default}.get(name), modules))
+    return sorted(filter(MAY_HAVE_TESTS.get(given.run), modules))
 
 
-def passes_checks(checks: dict[str, tuple[str, ...]]) -> bool:
-    """Print a check's output only if it fails."""
-    failed = []
-    for name, words in checks.items():
-        with tempfile.TemporaryDirectory() as scratch:
-            command = ["nice", "-n19", *(word.format(scratch=scratch) for word in words)]
-            done = subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, check=False)
-        print(f"{done.stdout}\n{name}: failed" if done.returncode else f"{name}: good", flush=True)
-        if done.returncode:
-            failed.append(name)
-    return not failed
-
-
-def run_pytest(modules: list[str], processes: int, arguments: list[str], is_live: bool = True) -> int:
-    if not modules:
-        return NO_TESTS
-    # A module stays on one process, so that its tests can share a lab.
-    spread = ["-n", str(processes), "--dist", "loadfile", "--no-loadscope-reorder"]
-    environment = {**os.environ, "PYTHONHASHSEED": HASH_SEED, "SHOAL_TEST_MODULES": " ".join(modules)}
-    output = {} if is_live else {"stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}
-    done = subprocess.run(["pytest", *spread, *arguments], env=environment, text=True, check=False, **output)
-    if not is_live:
-        print(f"\nThe tests without daemons:\n{done.stdout}", flush=True)
-    return done.returncode
-
-
-def arguments_of(name: str, given: argparse.Namespace, has_root: bool) -> list[str]:
-    marks = RUNS[name].marks
-    arguments = ["-m", marks if has_root else f"({marks}) and not root", "--shard={}/{}".format(*given.shard)]
-    if name != "haproxy":
-        arguments.append("--record-durations")
-    if name == "search":
+def arguments_of(given: argparse.Namespace) -> list[str]:
+    arguments = ["--shard={}/{}".format(*given.shard)]
+    if given.run == "search":
         arguments += ["--dist", "load", "--maxschedchunk=1"]
     if results := os.environ.get("SHOAL_TEST_RESULTS"):
         # the same tests have passed with the other HAProxy
-        arguments.append(f"--results={Path(results, 'haproxy') if name == 'haproxy' else results}")
+        arguments.append(f"--results={Path(results, 'haproxy') if given.run == 'haproxy' else results}")
     return arguments
 
 
-def passes(name: str, given: argparse.Namespace, further: list[str], has_root: bool) -> bool:
+def passes(given: argparse.Namespace, further: list[str], has_root: bool) -> bool:
     """Run the real tests beside all others, which compute while those wait."""
-    modules, arguments = modules_of(name, given), [*arguments_of(name, given, has_root), *further]
-    if name == "haproxy" and modules:
-        unpacked = subprocess.run(["scripts/unpack-haproxy"], stdout=subprocess.PIPE, text=True, check=True)
-        os.environ["PATH"] = f"{unpacked.stdout.strip()}:{os.environ['PATH']}"
+    run, modules = RUNS[given.run], modules_of(given)
+    arguments = ["-m", run.marks if has_root else f"({run.marks}) and not root", *arguments_of(given), *further]
+    if given.run == "haproxy":
+        os.environ.update(variables_for_haproxy())
+    else:
+        arguments.append("--record-durations")
     names_files = any(word.partition("::")[0].endswith(".py") or Path(word).is_dir() for word in further)
     real = [] if names_files else [each for each in modules if each.startswith(REAL_FOLDERS)]
     others = [each for each in modules if each not in real]
     with ThreadPoolExecutor() as pool:
-        has_checks = RUNS[name].has_slow_checks and given.shard[0] == 1
-        checks = pool.submit(passes_checks, SLOW_CHECKS if has_checks else {})
-        is_serial = name == "hosts"
+        has_checks = run.has_slow_checks and given.shard[0] == 1
+        checks = pool.submit(failed_checks, SLOW_CHECKS if has_checks else {})
+        is_serial = given.run == "hosts"
         beside = pool.submit(run_pytest, others, 0 if is_serial else CORES, arguments, is_live=not real)
         real_code = run_pytest(real, 0 if is_serial else min(REAL_PROCESSES, len(real)), arguments)
-    codes = {"real tests": real_code, "other tests": beside.result(), "checks": 0 if checks.result() else 1}
-    failed = [part for part, code in codes.items() if code not in (0, NO_TESTS)]
+    codes = {"real tests": real_code, "other tests": beside.result()}
+    failed = [*(part for part, code in codes.items() if has_failed(code)), *checks.result()]
     if real_code == beside.result() == NO_TESTS and not (given.changed or given.shard[1] > 1):
         failed.append("no test was found")
     print(f"test: failed: {', '.join(failed)}" if failed else "test: good", flush=True)
     return not failed
 
 
+def passes_gate(given: argparse.Namespace, further: list[str]) -> bool:
+    limits = {
+        "tests that the changes don't need": given.changed,
+        "the other shards": given.shard[1] > 1,
+        f"tests that {' '.join(further)} leaves out": further,
+        "tests that SHOAL_TEST_RESULTS has a result of": os.environ.get("SHOAL_TEST_RESULTS"),
+    }
+    left_out = [text for text, applies in limits.items() if applies]
+    # a skip then fails, unless `skips.py` expects it
+    os.environ["CI"] = "true"
+    with tempfile.TemporaryDirectory() as scratch:
+        return Gate(modules_of(given), [*arguments_of(given), *further], left_out, Path(scratch)).passes()
+
+
+def takes_branches(given: argparse.Namespace) -> bool:
+    with tempfile.TemporaryDirectory() as records:
+        code = run_pytest(modules_of(given), CORES, ["-m", IN_CI], variables={"SHOAL_BRANCHES": records})
+        return not has_failed(code) and not failed_checks(branch_check(Path(records)))
+
+
 def main() -> int:
     os.chdir(REPOSITORY)
     given, further = parse_arguments()
     if given.list:
-        print(*modules_of(given.run, given), sep="\n")
+        print(*modules_of(given), sep="\n")
         return 0
     lacking = missing_privileges() if os.geteuid() == 0 else "they need root: run this with sudo"
+    if lacking and given.run == "gate":
+        print(f"test: the gate can't do without its real tests; {lacking}", file=sys.stderr)
+        return 1
     needs_root = RUNS[given.run].needs != "--quick"
     if needs_root and not lacking and subprocess.call(["scripts/setup", RUNS[given.run].needs]):
         return 1
-    if not passes_checks(QUICK_CHECKS):
+    if given.run == "gate":
+        return 0 if passes_gate(given, further) else 1
+    if failed_checks(QUICK_CHECKS):
         return 1
-    if given.run == "long":
-        os.environ["SHOAL_RANDOM_EXAMPLES"] = "1"
-    is_good = passes(given.run, given, further, has_root=not lacking)
-    if given.run == "long" and not further and not lacking:
-        is_good &= passes("haproxy", given, further, has_root=True)
+    is_good = takes_branches(given) if given.run == "branches" else passes(given, further, has_root=not lacking)
     if needs_root and lacking:
         skipped = "the tests marked root, with real daemons, containers and networks"
         print(f"test: skipped: {skipped}; {lacking}", file=sys.stderr)

@@ -1,4 +1,7 @@
-"""Sorts the tests into tiers. CI runs `default`, which is `scripts/test`, and `rest`; the others have marks."""
+"""Sorts the tests into tiers. CI runs `default`, which is `scripts/test`, and `rest`. The gate adds `gate`.
+
+A test without daemons belongs to CI unless it is marked. A real test belongs to the gate unless it is listed here.
+"""
 
 from __future__ import annotations
 
@@ -7,7 +10,10 @@ from pathlib import Path
 
 import pytest
 
-TIERS = ("default", "rest", "long", "search", "hosts")
+TIERS_OF_CI = ("default", "rest")
+TIERS = (*TIERS_OF_CI, "gate", "search", "hosts")
+IN_CI = "feature or not (gate or long or search or hosts)"
+IN_GATE = "not (search or hosts)"
 REAL_FOLDERS = ("tests/system/", "tests/conformance/", "tests/hosts/")
 QUICK_FOLDERS = ("unit/", "sim/decisions/", "sim/remedies/", "sim/updates/")
 _MODULES = pytest.StashKey[set[Path]]()
@@ -30,6 +36,41 @@ FEATURES = {
     "the docker command": "conformance/test_docker_command.py",
     "docker-py": "conformance/test_docker_py.py",
 }
+# The real tests of CI, apart from those marked `long`. Each shows what no simulation can. When CI grows, one goes.
+REAL_IN_CI = (
+    # the API, as its clients see it
+    "conformance/replies/",
+    "conformance/test_shapes",
+    "conformance/test_bad_input",
+    "conformance/services/test_stacks",
+    # runc, images and the kernel
+    "system/engine/test_containers",
+    "system/engine/test_host_mounts",
+    "system/engine/test_image",
+    "system/engine/test_registry_habits",
+    "system/engine/test_survival",
+    "conformance/images/test_build",
+    "system/network/test_network.py",
+    "system/network/test_subnets",
+    "system/network/test_vxlan",
+    "system/cluster/test_swarm_network",
+    "system/links/test_path_mtu",
+    "system/links/test_small_links",
+    # the programs that Shoal drives: HAProxy, rsync and PostgreSQL
+    "system/routes/test_options",
+    "system/routes/test_spellings",
+    "system/volumes/test_last_pass",
+    "system/volumes/test_passes",
+    "system/volumes/test_project_files",
+    "system/volumes/test_stamps",
+    "system/postgres/test_safe_means_restorable",
+    # the two promises
+    "system/test_upgrade.py",
+    # these need no daemon
+    "system/test_docs.py::test_links",
+    "system/test_docs.py::test_the_chinese",
+    "system/chaos/test_witness",
+)
 # tests in those folders that run many swarms in memory
 SLOW_UNITS = (
     "sim/decisions/test_anonymous_volumes",
@@ -63,11 +104,22 @@ def may_be_default(module: str) -> bool:
     return is_quick(module) or any(f"tests/{test}".startswith(module) for test in FEATURES.values())
 
 
+def may_be_in_ci(module: str) -> bool:
+    has_listed_test = any(f"tests/{test}".startswith(module) for test in REAL_IN_CI)
+    return has_listed_test or not _is_real_of_gate(module) or may_be_default(module)
+
+
+def _is_real_of_gate(test: str) -> bool:
+    return test.startswith(REAL_FOLDERS) and not test.removeprefix("tests/").startswith(REAL_IN_CI)
+
+
 def tier_of(item: pytest.Item) -> str:
     marks = {mark.name for mark in item.iter_markers()}
     if marks & {"feature", "quick"}:
         return "default"
-    return next((tier for tier in ("hosts", "search", "long") if tier in marks), "rest")
+    if "long" in marks:
+        marks.add("gate")
+    return next((tier for tier in ("hosts", "search", "gate") if tier in marks), "rest")
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -91,5 +143,7 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     for item in items:
         if item.nodeid.startswith(features):
             item.add_marker("feature")
+        elif _is_real_of_gate(item.nodeid):
+            item.add_marker("gate")
         elif is_quick(item.nodeid) and not any(mark.name in ("root", "long") for mark in item.iter_markers()):
             item.add_marker("quick")

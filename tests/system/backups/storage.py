@@ -26,7 +26,7 @@ START_SECONDS = 120
 _PLACES = f"{REPOSITORY}/.cache/rclone/bin:{REPOSITORY}/.cache/storage/bin:{os.environ['PATH']}"
 WEED, RCLONE = (shutil.which(name, path=_PLACES) for name in ("weed", "rclone"))
 needs_storage = pytest.mark.skipif(
-    not (WEED and RCLONE), reason="SeaweedFS or rclone is missing: run scripts/setup --long"
+    not (WEED and RCLONE), reason="SeaweedFS or rclone is missing: run scripts/setup --gate"
 )
 
 

@@ -17,7 +17,7 @@ pytestmark = [pytest.mark.root, pytest.mark.long]
 def test_a_task_serves_a_route_and_stops(version):
     python = REPOSITORY / ".cache" / f"python{version}" / "bin" / "python"
     if not python.exists():
-        pytest.skip(f"Python {version} is missing: run scripts/setup --long")
+        pytest.skip(f"Python {version} is missing: run scripts/setup --gate")
     lab, environment = ["unshare", "--net", python, "-m", "shoal.cli.main", "lab"], python_environment()
     with name_for_lab(nodes=1) as name:
         subprocess.run([*lab, "up", "--name", name, "--managers=1", "--workers=0"], env=environment, check=True)

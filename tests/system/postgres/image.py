@@ -34,7 +34,7 @@ BASE_SETTINGS = (
 )
 needs_recipe_image = pytest.mark.skipif(
     not (RCLONE and all(map(shutil.which, ("buildah", "debootstrap", "micromamba")))),
-    reason="Buildah, debootstrap, micromamba or rclone is missing: run scripts/setup --long",
+    reason="Buildah, debootstrap, micromamba or rclone is missing: run scripts/setup --gate",
 )
 
 

@@ -28,7 +28,7 @@ from tests.system.routes.loopback import (
 from tests.system.routes.test_options import login
 from tests.waiting import wait_for
 
-# where scripts/setup --long puts it
+# where scripts/setup --gate puts it
 CACHED = Path(__file__).parents[3] / ".cache" / "traefik" / "bin" / "traefik"
 TRAEFIK = os.environ.get("TRAEFIK") or shutil.which("traefik") or shutil.which(CACHED)
 pytestmark = [pytest.mark.root, pytest.mark.long, pytest.mark.skipif(not TRAEFIK, reason="TRAEFIK names no program")]

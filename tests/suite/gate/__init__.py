@@ -1,0 +1,1 @@
+"""`scripts/test --gate`: all that a release needs, on one tree."""

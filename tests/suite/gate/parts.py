@@ -1,0 +1,120 @@
+"""Runs the gate's parts. The real tests mostly wait, so all other parts take turns beside them."""
+
+from __future__ import annotations
+
+import random
+import subprocess
+import time
+from collections import defaultdict
+from collections.abc import Sequence
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+from tests.suite.gate import report
+from tests.suite.gate.outcomes import Outcome, read_outcomes
+from tests.suite.programs import (
+    CORES,
+    QUICK_CHECKS,
+    SLOW_CHECKS,
+    branch_check,
+    failed_checks,
+    has_failed,
+    run_pytest,
+    variables_for_haproxy,
+)
+from tests.suite.source_tree import REPOSITORY, tree_id
+from tests.suite.tiers import IN_GATE, REAL_FOLDERS
+
+# `admission.py` decides how many of them have a lab at a time
+REAL_PROCESSES = 4 * CORES
+NEW_SEEDS_SECONDS = 600
+MAX_SEED = 1_000_000_000
+ROUTES = "tests/system/routes/"
+FOR_OTHER_DAYS = "the other virtual machines (--hosts) and the long searches (--search)"
+
+
+class Gate:
+    """`modules`: where to look for tests. `arguments`: for each pytest. `left_out`: why some tests don't run."""
+
+    def __init__(self, modules: Sequence[str], arguments: Sequence[str], left_out: Sequence[str], scratch: Path):
+        self._real = [each for each in modules if each.startswith(REAL_FOLDERS)]
+        self._others = [each for each in modules if each not in self._real]
+        self._arguments, self._scratch = arguments, scratch
+        self._is_whole = not left_out
+        self._left_out = [FOR_OTHER_DAYS, *left_out]
+        self._parts: dict[str, list[Outcome]] = defaultdict(list)
+        self._faults: list[str] = []
+
+    def passes(self) -> bool:
+        began_at, tree, description = time.monotonic(), tree_id(), _describe_tree()
+        with ThreadPoolExecutor(1) as pool:
+            beside = pool.submit(self._run_other_parts)
+            self._run(self._real, REAL_PROCESSES, ["-m", IN_GATE, *self._arguments, "--record-durations"], is_live=True)
+            beside.result()
+        if tree_id() != tree:
+            self._faults.append("files have changed during the run")
+        minutes = (time.monotonic() - began_at) / 60
+        print(f"\n{report.report(description, minutes, self._parts, self._left_out, self._faults)}", flush=True)
+        results = {outcome.result for outcomes in self._parts.values() for outcome in outcomes}
+        return not self._faults and "failed" not in results
+
+    def _run_other_parts(self) -> None:
+        self._check(QUICK_CHECKS | SLOW_CHECKS)
+        arguments = ["-m", IN_GATE, *self._arguments]
+        if self._is_whole:
+            self._run(self._others, CORES, arguments, variables={"SHOAL_BRANCHES": str(self._scratch)})
+            self._check(branch_check(self._scratch))
+        else:
+            self._run(self._others, CORES, arguments)
+            self._left_out.append("the coverage of branches, which needs a whole run")
+        if routes := [each for each in self._real if each.startswith(ROUTES)]:
+            self._run(routes, 1, ["-m", "not long"], report.HAPROXY, variables_for_haproxy())
+        self._try_new_seeds()
+
+    def _check(self, checks: dict[str, tuple[str, ...]]) -> None:
+        for name, words in checks.items():
+            began_at = time.monotonic()
+            result = "failed" if failed_checks({name: words}) else "passed"
+            self._parts[report.CHECKS].append(Outcome(name, "", result, seconds=time.monotonic() - began_at))
+
+    def _try_new_seeds(self) -> None:
+        """Begin rounds until the time is up. Each round gives every random test a few seeds."""
+        modules = [each for each in self._others if _draws_at_random(each)]
+        deadline = time.monotonic() + NEW_SEEDS_SECONDS
+        while modules and time.monotonic() < deadline:
+            seed = random.SystemRandom().randrange(1, MAX_SEED)
+            variables = {"SHOAL_SEED": str(seed)}
+            if not self._run(modules, CORES, ["-m", "seeded or hypothesis"], report.NEW_SEEDS, variables):
+                self._faults.append(f"new seeds: repeat the test with SHOAL_SEED={seed}")
+                return
+
+    def _run(
+        self,
+        modules: list[str],
+        processes: int,
+        arguments: list[str],
+        part: str = "",
+        variables: dict[str, str] | None = None,
+        *,
+        is_live: bool = False,
+    ) -> bool:
+        """Run pytest once, and return whether it has passed. Without `part`, each test belongs to its own."""
+        path = self._scratch / ("real.outcomes" if is_live else "other.outcomes")
+        path.unlink(missing_ok=True)
+        code = run_pytest(modules, processes, [*arguments, f"--outcomes={path}"], is_live, variables)
+        outcomes = read_outcomes(path)
+        for outcome in outcomes:
+            self._parts[part or report.part_of(outcome)].append(outcome)
+        if has_failed(code) and not any(outcome.result == "failed" for outcome in outcomes):
+            self._faults.append(f"pytest has ended with {code}: see its output above")
+        return not has_failed(code)
+
+
+def _draws_at_random(module: str) -> bool:
+    text = (REPOSITORY / module).read_text()
+    return "from tests.seeds import" in text or "from hypothesis" in text
+
+
+def _describe_tree() -> str:
+    command = ["git", "describe", "--always", "--abbrev=8", "--dirty= with uncommitted changes"]
+    return subprocess.run(command, stdout=subprocess.PIPE, text=True, check=True).stdout.strip()
