@@ -38,7 +38,6 @@ EVERY_STORE: dict[str, bool] = {
     "test_many_nodes.py::test_what_is_refused": False,
     "test_many_nodes.py::test_the_root_is_rotated": False,
     "test_many_nodes.py::test_what_ran_on_a_dead_leader_is_replaced": False,
-    "test_network_survival.py::test_killed_while_networks_come_and_go": False,
     "test_new_addresses.py::test_managers_and_workers_move": False,
     "test_lab_experiments.py::test_joining_leaving_and_roles": False,
     "test_lab_experiments.py::test_availability_and_roles": False,

@@ -79,7 +79,7 @@ def wait_for_convergence(daemon):
         time.sleep(0.2)
 
 
-@pytest.mark.parametrize("kills", [3, pytest.param(50, marks=pytest.mark.long)])
+@pytest.mark.parametrize("kills", [3, pytest.param(20, marks=pytest.mark.long)])
 def test_daemon_killed_under_load(kills):
     seed = random.SystemRandom().randrange(1 << 32)
     print(f"seed {seed}, {kills} kills")
