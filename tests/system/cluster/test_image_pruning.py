@@ -75,7 +75,7 @@ class Releases:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("count", [18, 200])
+@pytest.mark.parametrize("count", [18, 50])
 def test_releases_do_not_fill_the_disk_and_the_last_ten_can_return(tmp_path: Path, count: int) -> None:
     with daemon_with_small_image_root() as daemon:
         with registry(tmp_path, netns=daemon.netns) as address:

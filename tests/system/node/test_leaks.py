@@ -77,10 +77,5 @@ def run_and_compare(count: int) -> None:
 
 
 @pytest.mark.long
-def test_forty_containers_leave_nothing() -> None:
-    run_and_compare(40)
-
-
-@pytest.mark.long
 def test_five_hundred_containers_leave_nothing() -> None:
     run_and_compare(500)

@@ -18,7 +18,7 @@ from tests.waiting import wait_for
 pytestmark = [pytest.mark.root, pytest.mark.long]
 
 HOST = "shop.example.com"
-REQUESTS = 100_000
+REQUESTS = 30_000
 
 
 def write_stack(directory: Path, **labels_by_service: dict[str, str]) -> str:

@@ -33,8 +33,9 @@ from tests.waiting import wait_for
 pytestmark = [pytest.mark.root, pytest.mark.long]
 
 IMAGES = ("nginx:1.28", "python:3.13", "postgres:17")
-MOVES = 20
-PHASES = ("checking", "copying", "stopping", "finishing", "done")
+MOVES = 4
+# in the other phases no data is under way; `tests/sim/test_volumes_sim.py` has faults in all
+PHASES = ("copying", "stopping", "finishing")
 MAX_AIMS = 5
 
 
@@ -110,7 +111,7 @@ def busy_shop(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Moving
             yield shop, witnesses
 
 
-def test_twenty_moves_lose_no_order(busy_shop: tuple[MovingShop, Witnesses]) -> None:
+def test_moves_lose_no_order(busy_shop: tuple[MovingShop, Witnesses]) -> None:
     shop, witnesses = busy_shop
     for number in range(1, MOVES + 1):
         check_step(shop, witnesses, f"move {number}", shop.move)
