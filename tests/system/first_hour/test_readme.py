@@ -25,6 +25,8 @@ pytestmark = [pytest.mark.root, pytest.mark.long]
 
 SUBNETS = {"a": "10.78.1", "b": "10.78.2", "c": "10.78.3", "laptop": "10.78.4"}
 COMMANDS = [text for language, text in blocks() if language in ("", "sh", "bash")]
+# `scripts/test` needn't repeat all that this run has tested
+SAMPLE_OF_TESTS = "test_example"
 LIKE_ROCKY = """
 rm /usr/bin/apt-get /usr/bin/dpkg*
 ln -s /bin/true /usr/bin/dnf
@@ -84,7 +86,8 @@ def user() -> Iterator[User]:
 @pytest.mark.parametrize("block", COMMANDS, ids=lambda block: Path(block.split()[0]).name)
 def test_a_block_runs_as_printed(user: User, block: str) -> None:
     # the user has another id in each run, so pytest would refuse the folder that it has named after them
-    variables = "PIP_NO_INDEX=1 PIP_FIND_LINKS=~/wheels PYTEST_ADDOPTS=--basetemp=$HOME/t"
+    options = f"--basetemp=$HOME/t -k {SAMPLE_OF_TESTS}"
+    variables = f'PIP_NO_INDEX=1 PIP_FIND_LINKS=~/wheels PYTEST_ADDOPTS="{options}"'
     said = user.run(f"export {variables}; cd shoal; {STOP_AT_FAILURE}\n{block}")
     print(said)
     assert set(re.findall(r": problem: ([^:]+):", said)) <= {"leftovers"}
