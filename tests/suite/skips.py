@@ -22,6 +22,7 @@ EXPECTED_REASONS = (
     "COMPOSE_PEER",
     # a shallow clone
     "the repository's history does not reach back",
+    "no conformance test has changed",
     # what the kernel was built with, and what the host is
     "this kernel has no ",
     "the kernel does not divide real-time",

@@ -1,15 +1,20 @@
-"""The conformance tests of the previous release, as they were, against today's `shoald` and `shoal`."""
+"""The conformance tests of the previous release, as they were, against today's `shoald` and `shoal`.
+
+Only those that have changed since are run: today's conformance tests have the others.
+"""
 
 from __future__ import annotations
 
 import os
 import subprocess
 import sys
+from pathlib import Path
 
 import pytest
 
 from shoal import __version__
 from tests.conformance.replies.vectors import find_replies
+from tests.suite.source_tree import git_paths
 from tests.system.daemon import REPOSITORY
 from tests.system.releases import PREVIOUS, extract
 from tests.system.search_path import path_without
@@ -22,8 +27,23 @@ CORRECTIONS: tuple[tuple[str, str, str], ...] = (
 )
 
 
+def changed_tests() -> set[str]:
+    """Return the modules that have changed, and the folders whose fixtures or recorded answers have."""
+    changed = git_paths(
+        REPOSITORY, "diff", "--name-only", "--no-renames", "--diff-filter=a", PREVIOUS, "tests/conformance"
+    )
+    paths = [Path(name) for name in changed if not name.endswith(".md")]
+    return {str(path if path.name.startswith("test_") else _folder_with_tests(path)) for path in paths}
+
+
+def _folder_with_tests(path: Path) -> Path:
+    return next(folder for folder in path.parents if any((REPOSITORY / folder).glob("test_*.py")))
+
+
 def test_they_pass(tmp_path):
     extract(PREVIOUS, tmp_path)
+    if not (changed := sorted(changed_tests())):
+        pytest.skip("no conformance test has changed since the previous release")
     # The tests import their own release's modules, which are internal; the programs that they start are found in src.
     (tmp_path / "src").rename(tmp_path / "imported")
     with (tmp_path / "imported" / "shoal" / "__init__.py").open("a") as package:
@@ -39,5 +59,5 @@ def test_they_pass(tmp_path):
     environment["PATH"] = path_without("buildkitd", tmp_path)
     if (replies := find_replies()) is not None:
         environment["SHOAL_VECTORS"] = str(replies.parent)
-    command = [sys.executable, "-m", "pytest", "-o", "pythonpath=. imported", "-m", "not long", "tests/conformance"]
+    command = [sys.executable, "-m", "pytest", "-o", "pythonpath=. imported", "-m", "not long", *changed]
     assert subprocess.run(command, cwd=tmp_path, env=environment, check=False).returncode == 0
