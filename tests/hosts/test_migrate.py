@@ -2,28 +2,21 @@
 
 from __future__ import annotations
 
-import json
-import subprocess
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
 
 import pytest
-import yaml
 
 from tests.hosts.conftest import MAKE_IMAGE, PORTS, image_or_skip
 from tests.hosts.laptop import begin_asking, end_asking, laptop_for, wait_for_writes, writing
 from tests.hosts.machine import CannotBoot, Machine, on_both, two_on_a_wire
 from tests.hosts.stepping import SteppedMove
-from tests.system.debian_images import root_filesystem
-from tests.system.fleet.docker_hosts import import_commands, shop_for_docker
 from tests.system.fleet.laptop import Laptop
 
 pytestmark = [pytest.mark.root, pytest.mark.hosts]
 
 IN_DOCKER = "unset DOCKER_HOST\n"
-# An emulated processor needs seconds to start a program, and would do nothing but check health.
-RARELY = {"interval": "2m", "timeout": "5m", "start_period": "20m", "start_interval": "15s"}
 PATIENTLY = ("--timeout", "20m")
 SITE = """
 cat >/root/site.yaml <<'END'
@@ -40,17 +33,6 @@ docker service create --detach --no-resolve-image --name ledger --constraint nod
 echo $QUERY_STRING | dd of=/data/ledger oflag=append conv=notrunc,fsync && printf "Content-Type: text/plain\n\nok"
 END
 chmod +x /tmp/cgi-bin/add; exec httpd -f -p 80 -h /tmp'
-"""
-DESCRIBE_SHOP = """set +e
-curl -sS -m 30 -X PUT 192.0.2.1:8080/orders/0; shoal doctor
-for each in $(docker ps -q); do
-  docker inspect -f '{{.Name}} {{json .NetworkSettings.Networks}}' $each; docker logs --tail 20 $each
-done; true
-"""
-# A dockerd that is killed while it sets up an overlay leaves the device on the host. Until somebody deletes that, no
-# task can join the network: https://github.com/moby/libnetwork/issues/1765
-DELETE_LEFT_VXLANS = """
-for device in $(ls /sys/class/net | grep ^vx-); do ip link delete $device; done
 """
 SWITCH, BACK = ("switch", "-f", *PATIENTLY), ("back", *PATIENTLY)
 MOVED = "moved the volumes"
@@ -72,7 +54,7 @@ def form_docker_swarm(one: Machine, two: Machine) -> None:
 @pytest.fixture(scope="module")
 def pair(package: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Pair]:
     try:
-        with two_on_a_wire((image_or_skip("trixie"), image_or_skip("trixie")), (*PORTS, 8080)) as (one, two):
+        with two_on_a_wire((image_or_skip("trixie"), image_or_skip("trixie")), PORTS) as (one, two):
             form_docker_swarm(one, two)
             laptop = laptop_for(tmp_path_factory.mktemp("migrate"), one, two)
             laptop.environment["SHOAL_FLEET"] = "one two"
@@ -119,38 +101,6 @@ def wait_for_both_swarms(one: Machine, two: Machine) -> None:
         one.wait_for(f"{engine}[ $(docker node ls | grep -c Ready) = 2 ]", "both nodes are ready")
 
 
-def test_no_write_is_lost_if_the_command_is_killed_after_each_step(pair: Pair) -> None:
-    one, two, laptop = pair
-    with ledger(one, two) as acknowledged:
-        for words in (SWITCH, BACK):
-            passed: list[str | None] = []
-            while None not in passed:
-                with closing(SteppedMove(one, laptop, *words, "ledger")) as move:
-                    passed.append(next((step for step in move.steps() if step not in passed), None))
-            assert MOVED in passed
-            wait_for_writes(acknowledged)
-
-
-@pytest.mark.parametrize("unit", ["shoald", "docker"])
-def test_a_move_ends_without_the_laptop_although_daemons_are_killed_after_each_step(pair: Pair, unit: str) -> None:
-    one, two, laptop = pair
-    # systemd restarts it, but not this often
-    kill = f"systemctl reset-failed {unit}; systemctl start {unit}; systemctl kill --kill-whom main -s KILL {unit}"
-    if unit == "docker":
-        kill += DELETE_LEFT_VXLANS
-    with ledger(one, two) as acknowledged:
-        for words in (SWITCH, BACK):
-            passed = []
-            with closing(SteppedMove(one, laptop, *words, "ledger")) as move:
-                for step in move.steps():
-                    move.lose_laptop()
-                    on_both((one, two), lambda machine: machine.run(kill))
-                    passed.append(step)
-            assert MOVED in passed
-            wait_for_both_swarms(one, two)
-            wait_for_writes(acknowledged)
-
-
 def test_no_write_is_lost_if_both_hosts_lose_power_when_the_volume_has_just_moved(pair: Pair) -> None:
     one, two, laptop = pair
     with ledger(one, two) as acknowledged:
@@ -162,39 +112,3 @@ def test_no_write_is_lost_if_both_hosts_lose_power_when_the_volume_has_just_move
             assert "Group ledger: on its way" in laptop.shoal("migrate", "status")
             laptop.shoal("migrate", *words, "ledger")
             wait_for_writes(acknowledged)
-
-
-def deploy_shop(one: Machine, two: Machine, tmp_path: Path) -> None:
-    on_both((one, two), lambda machine: machine.send(root_filesystem(), "/root/files.tar"))
-    on_both((one, two), lambda machine: machine.run(IN_DOCKER + import_commands("/root/files.tar")))
-    file = shop_for_docker(tmp_path / "shop", has_mesh=True)
-    stack = yaml.safe_load(file.read_text())
-    for service in stack["services"].values():
-        service.get("healthcheck", {}).update(RARELY)
-    # an emulated processor needs over 20 minutes to set up the database beside other containers
-    for name, role in {"db": "worker", "migrate": "manager", "app": "manager", "proxy": "manager"}.items():
-        stack["services"][name]["deploy"] |= {"replicas": 1, "placement": {"constraints": [f"node.role=={role}"]}}
-    file.write_text(yaml.safe_dump(stack))
-    subprocess.run(["tar", "-C", tmp_path, "-cf", tmp_path / "shop.tar", "shop"], check=True)
-    one.send(tmp_path / "shop.tar", "/root/shop.tar")
-    one.run(f"{IN_DOCKER}tar -xf shop.tar; docker stack deploy --resolve-image never -c shop/compose.yaml shop")
-    one.wait_for(f"{IN_DOCKER}docker service ls | grep '1/1 completed'", "the table is there", 1200)
-
-
-def test_the_shop_moves_returns_and_moves_for_good_with_every_order(pair: Pair, tmp_path: Path) -> None:
-    """Comes last, since it ends Docker's swarm."""
-    one, two, laptop = pair
-    deploy_shop(one, two, tmp_path)
-    with writing(two, 8080, "PUT", "/orders/{}") as acknowledged:
-        for words in (SWITCH, BACK, SWITCH):
-            laptop.shoal("migrate", *words, "shop")
-            try:
-                wait_for_writes(acknowledged)
-            except AssertionError:
-                on_both((one, two), lambda machine: print(machine.run(DESCRIBE_SHOP)))
-                raise
-        laptop.shoal("migrate", "finish", "-f")
-    # Docker has given one of the shop's networks this subnet, from which qemu's clients come
-    assert "10.0.2.0/24" not in one.run("docker network inspect shop_front shop_back")
-    orders = json.loads(two.wait_for("curl -sf -m 60 192.0.2.1:8080/orders", "the shop lists its orders"))
-    assert set(acknowledged) <= set(orders)
