@@ -60,11 +60,7 @@ def image_or_skip(suite: str, bare_for: str = "") -> Image:
         pytest.skip(f"no machine of {suite} can be made: {error}")
 
 
-@pytest.fixture(
-    scope="module",
-    params=[pytest.param("bookworm", marks=pytest.mark.long), pytest.param("trixie", marks=pytest.mark.hosts)],
-    ids=["debian12", "debian13"],
-)
+@pytest.fixture(scope="module", params=["bookworm", "trixie"], ids=["debian12", "debian13"])
 def host(request: pytest.FixtureRequest, package: Path) -> Iterator[Machine]:
     """Boot a machine, turn its firewall on, install the package."""
     with contextlib.closing(Machine(image_or_skip(request.param), ports=PORTS)) as machine:

@@ -11,12 +11,14 @@ import re
 import shutil
 import subprocess
 import threading
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
 
 from shoal.daemon.settings.values import Settings
+from tests.doubles import buildkit
 from tests.hosts.image import cloud_image
 from tests.hosts.laptop import laptop_for
 from tests.hosts.machine import Machine
@@ -25,27 +27,43 @@ from tests.system.status import webhook_receiver
 from tests.waiting import wait_for
 
 BUILDKITD = shutil.which("buildkitd")
-pytestmark = [pytest.mark.root, pytest.mark.hosts, pytest.mark.skipif(not BUILDKITD, reason="buildkitd is missing")]
+pytestmark = pytest.mark.root
 MAKE_BUILDKIT_IMAGE = f"""cd /srv/buildkit; chmod +x usr/bin/buildkitd; mkdir -p tmp run etc sbin
 cp --parents -L $(command -v runc) $(ldd $(command -v runc) | grep -o '/[^ ]*') .
 tar -c . | shoal image import --change 'ENTRYPOINT ["buildkitd"]' - {Settings().buildkit_image}"""
+USE_SMALL_BUILDKIT = """cat >/usr/local/bin/buildkitd <<'END'
+#!/bin/sh
+exec /opt/shoal/current/bin/python3 /srv/buildkit.py "$@"
+END
+chmod +x /usr/local/bin/buildkitd"""
 NIGHTS = (
     "netplan apply",
     "DEBIAN_FRONTEND=noninteractive apt-get install -y --reinstall libc6 libssl3t64 </dev/null",
     "sysctl --system; systemctl restart systemd-sysctl",
 )
 TASKS = "shoal stack ps -q shop | sort; shoal service ps -q plain"
+ERRORS = "journalctl -u shoald -p err --no-pager -q"
 DAEMON = "systemctl show -p MainPID shoald"
 
 
-def follow_the_tutorial(machine: Machine, laptop, folder: Path) -> None:
-    machine.run("mkdir -p /srv/bucket /srv/buildkit/usr/bin")
-    machine.send(Path(BUILDKITD), "/srv/buildkit/usr/bin/buildkitd")
+@pytest.fixture
+def machine() -> Iterator[Machine]:
+    with contextlib.closing(Machine(cloud_image(), "a", ports=(443, 8888))) as booted:
+        booted.boot()
+        assert "nocloud" in booted.run("cloud-init status --wait --long || true").lower()
+        yield booted
+
+
+def follow_the_tutorial(machine: Machine, folder: Path, prepare_builder: str) -> None:
+    """`prepare_builder`: runs on the host once it has Shoal."""
+    laptop = laptop_for(folder, machine)
+    assert 'as the user "ubuntu"' in laptop.shoal("fleet", "up", "--manager", "root@a", fails=True)
+    machine.run("mkdir -p /srv/bucket")
     machine.send(Path(webhook_receiver.__file__), "/srv/receiver.py")
     machine.run("systemd-run python3 /srv/receiver.py /srv")
-    (folder / "make-image").write_text(MAKE_BUILDKIT_IMAGE)
+    (folder / "prepare").write_text(prepare_builder)
     site = f"127.0.0.1:{machine.port_of(443)}"
-    script = tutorial_script("A=a LOGIN=ubuntu BUCKET=/srv/bucket", site, "ssh ubuntu@a sudo sh -e <make-image")
+    script = tutorial_script("A=a LOGIN=ubuntu BUCKET=/srv/bucket", site, "ssh ubuntu@a sudo sh -e <prepare")
     run_tutorial(re.sub(r"( --manager |,ssh://)\$LOGIN@\$[BC]", "", script), laptop, folder)
 
 
@@ -78,24 +96,28 @@ def pass_nights(machine: Machine) -> list[tuple[str, str]]:
     return answers
 
 
-def test_the_tutorial_and_the_hosts_own_updates(tmp_path: Path) -> None:
-    with contextlib.closing(Machine(cloud_image(), "a", ports=(443, 8888))) as machine:
-        machine.boot()
-        assert "nocloud" in machine.run("cloud-init status --wait --long || true").lower()
-        laptop = laptop_for(tmp_path, machine)
-        assert 'as the user "ubuntu"' in laptop.shoal("fleet", "up", "--manager", "root@a", fails=True)
-        follow_the_tutorial(machine, laptop, tmp_path)
+@pytest.mark.long
+def test_the_tutorial_the_firewall_and_a_reboot(machine: Machine, tmp_path: Path) -> None:
+    machine.send(Path(buildkit.__file__), "/srv/buildkit.py")
+    follow_the_tutorial(machine, tmp_path, USE_SMALL_BUILDKIT)
+    machine.reboot()
+    wait_for(lambda: ask_site(machine) == "Welcome\n", "the site is back", 900)
+    assert "policy drop" in machine.run("nft list table inet fleet")
+    assert machine.run(ERRORS) == ""
 
-        step = r"FROM busybox\nRUN grep shoal-default /proc/self/attr/current\n"
-        machine.run(f"mkdir /srv/step; cd /srv/step; printf '{step}' >Dockerfile")
-        machine.run("cd /srv/step; echo 'services: {step: {build: .}}' >compose.yaml; shoal stack build step")
-        machine.run("shoal service create -q --no-resolve-image --name plain -p 8888:80 busybox httpd -f -h /www")
-        tasks, daemon = machine.run(TASKS), machine.run(DAEMON)
-        assert set(pass_nights(machine)) == {("Welcome\n", "hello\n")}
-        assert machine.run(TASKS) == tasks
-        assert machine.run(DAEMON) != daemon, "needrestart has restarted it"
 
-        machine.reboot()
-        wait_for(lambda: ask_site(machine) == "Welcome\n", "the site is back", 900)
-        assert "policy drop" in machine.run("nft list table inet fleet")
-        assert machine.run("journalctl -u shoald -p err --no-pager -q") == ""
+@pytest.mark.hosts
+@pytest.mark.skipif(not BUILDKITD, reason="there is no BuildKit on the PATH")
+def test_a_real_buildkit_and_the_hosts_own_updates(machine: Machine, tmp_path: Path) -> None:
+    machine.run("mkdir -p /srv/buildkit/usr/bin")
+    machine.send(Path(BUILDKITD), "/srv/buildkit/usr/bin/buildkitd")
+    follow_the_tutorial(machine, tmp_path, MAKE_BUILDKIT_IMAGE)
+    step = r"FROM busybox\nRUN grep shoal-default /proc/self/attr/current\n"
+    machine.run(f"mkdir /srv/step; cd /srv/step; printf '{step}' >Dockerfile")
+    machine.run("cd /srv/step; echo 'services: {step: {build: .}}' >compose.yaml; shoal stack build step")
+    machine.run("shoal service create -q --no-resolve-image --name plain -p 8888:80 busybox httpd -f -h /www")
+    tasks, daemon = machine.run(TASKS), machine.run(DAEMON)
+    assert set(pass_nights(machine)) == {("Welcome\n", "hello\n")}
+    assert machine.run(TASKS) == tasks
+    assert machine.run(DAEMON) != daemon, "needrestart has restarted it"
+    assert machine.run(ERRORS) == ""

@@ -1,7 +1,4 @@
-"""What a person does first on a rented host: install, make a swarm, publish a service. And what the host does to it.
-
-Debian 12 with `scripts/test --long`, Debian 13 too with `--hosts`.
-"""
+"""What a person does first on a rented host: install, make a swarm, publish a service. And what the host does to it."""
 
 from __future__ import annotations
 
@@ -9,7 +6,7 @@ import pytest
 
 from tests.hosts.machine import OUTSIDE, OUTSIDE_SAYS, Machine
 
-pytestmark = pytest.mark.root
+pytestmark = [pytest.mark.root, pytest.mark.hosts]
 
 
 def test_the_package_gives_a_running_daemon(host: Machine) -> None:
@@ -65,7 +62,6 @@ def test_containers_have_links_on_the_hosts_own_interface(host: Machine, driver:
         host.run("docker network rm lan")
 
 
-@pytest.mark.long
 @pytest.mark.usefixtures("_web")
 def test_a_restarted_firewall_closes_nothing(host: Machine) -> None:
     # Debian's /etc/nftables.conf begins with `flush ruleset`
@@ -76,7 +72,6 @@ def test_a_restarted_firewall_closes_nothing(host: Machine) -> None:
     host.wait_for(f"docker run --rm box timeout 10 wget -qO- http://{OUTSIDE}", "containers reach the outside")
 
 
-@pytest.mark.long
 @pytest.mark.usefixtures("_web")
 def test_containers_come_back_after_a_reboot(host: Machine) -> None:
     host.run(
