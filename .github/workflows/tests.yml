@@ -25,6 +25,8 @@ jobs:
           # the tests of upgrades take earlier releases from the history
           fetch-depth: 0
           persist-credentials: false
+      # scripts/setup takes rclone and Compose from conda-forge
+      - uses: mamba-org/setup-micromamba@v2
       - run: .github/run-as-root .ci/run
       - uses: actions/upload-artifact@v6
         if: ${{ !cancelled() }}
@@ -33,27 +35,39 @@ jobs:
           path: .cache/test-*
           include-hidden-files: true
 
-  long:
+  gate:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
     runs-on: ubuntu-24.04
-    timeout-minutes: 300
-    strategy:
-      fail-fast: false
-      matrix:
-        tier: [long, search]
-        shard: [1, 2, 3, 4]
+    timeout-minutes: 180
     steps:
       - uses: actions/checkout@v5
         with:
           fetch-depth: 0
           persist-credentials: false
-      # scripts/setup takes storage servers and further Pythons from conda-forge
       - uses: mamba-org/setup-micromamba@v2
-        if: matrix.tier == 'long'
-      - run: .github/run-as-root scripts/test --${{ matrix.tier }} --shard ${{ matrix.shard }}/4
+      - name: Take BuildKit from its image, since no distribution packages it
+        run: |
+          container=$(docker create moby/buildkit:buildx-stable-1)
+          for program in buildkitd buildctl; do sudo docker cp "$container:/usr/bin/$program" /usr/local/bin/; done
+      - run: .github/run-as-root scripts/test --gate
       - uses: actions/upload-artifact@v6
         if: ${{ !cancelled() }}
         with:
-          name: ${{ matrix.tier }}-${{ matrix.shard }}
+          name: gate
           path: .cache/test-*
           include-hidden-files: true
+
+  search:
+    if: github.event_name == 'workflow_dispatch'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 300
+    strategy:
+      fail-fast: false
+      matrix:
+        shard: [1, 2, 3, 4]
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: mamba-org/setup-micromamba@v2
+      - run: .github/run-as-root scripts/test --search --shard ${{ matrix.shard }}/4

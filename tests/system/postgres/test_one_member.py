@@ -240,7 +240,7 @@ def test_lost_backups_are_made_again_while_the_application_holds_all_connections
     site.do("shoal service run full_db-rehearsal rehearsal")
 
 
-@pytest.mark.skipif(not shutil.which("buildkitd"), reason="buildkitd is not installed")
+@pytest.mark.skipif(not shutil.which("buildkitd"), reason="there is no BuildKit on the PATH")
 def test_an_installation_from_a_git_url_builds_the_image_and_deploys(site, tmp_path):
     places = {"PIPX_HOME": str(tmp_path / "pipx"), "PIPX_BIN_DIR": str(tmp_path), "PYTHONPATH": ""}
     subprocess.run(["pipx", "install", f"git+file://localhost{REPOSITORY}"], env=os.environ | places, check=True)

@@ -41,7 +41,7 @@ def renew(site):
         site.do(site.deployment("shop", {}) + " --renew-recipes")
 
 
-@pytest.mark.skipif(not shutil.which("buildkitd"), reason="buildkitd is not installed")
+@pytest.mark.skipif(not shutil.which("buildkitd"), reason="there is no BuildKit on the PATH")
 def test_a_renewed_database_is_restored_to_a_time_before_the_renewal(tmp_path, tmp_path_factory):
     source = source_of(FIRST_WITH_RECIPE, tmp_path_factory.mktemp("previous"))
     with running_site(tmp_path, 1) as site:
