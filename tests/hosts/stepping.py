@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import os
 import select
 import signal
 import time
@@ -47,10 +46,6 @@ class SteppedMove:
             self._manager.run(f"pkill -CONT {CARRIER} || true")
             if is_last:
                 return
-
-    def lose_laptop(self) -> None:
-        if self._command.poll() is None:
-            os.killpg(self._command.pid, signal.SIGKILL)
 
     def close(self) -> None:
         """Kill the carrier wherever it is."""

@@ -90,7 +90,7 @@ def import_commands(archive: Path | str) -> str:
     return script
 
 
-def shop_for_docker(directory: Path, has_mesh: bool) -> Path:
+def shop_for_docker(directory: Path) -> Path:
     """Copy the example, without what `docker stack deploy` doesn't take."""
     file = copy_example(directory)
     stack = yaml.safe_load(file.read_text())
@@ -98,14 +98,12 @@ def shop_for_docker(directory: Path, has_mesh: bool) -> Path:
     for service in stack["services"].values():
         service.pop("depends_on", None)
         service.setdefault("deploy", {}).pop("labels", None)
-        if not has_mesh:
-            service["deploy"]["endpoint_mode"] = "dnsrr"
-            # Debian 12's Docker would drop it, and deploying the same file to Shoal would then be a change
-            service.get("healthcheck", {}).pop("start_interval", None)
+        service["deploy"]["endpoint_mode"] = "dnsrr"
+        # Debian 12's Docker would drop it, and deploying the same file to Shoal would then be a change
+        service.get("healthcheck", {}).pop("start_interval", None)
     proxy = stack["services"]["proxy"]
-    proxy["ports"] = [{"target": 80, "published": 8080, "mode": "ingress" if has_mesh else "host"}]
-    if not has_mesh:
-        proxy["deploy"] = {"mode": "global", "endpoint_mode": "dnsrr"}
+    proxy["ports"] = [{"target": 80, "published": 8080, "mode": "host"}]
+    proxy["deploy"] = {"mode": "global", "endpoint_mode": "dnsrr"}
     file.write_text(yaml.safe_dump(stack))
     return file
 
@@ -114,7 +112,7 @@ def deploy_shop(hosts: Hosts) -> Path:
     """Deploy the shop in Docker, with its database on the worker."""
     for host in hosts.hosts.values():
         host.run(import_commands(root_filesystem()))
-    file = shop_for_docker(hosts.directory / "shop", has_mesh=False)
+    file = shop_for_docker(hosts.directory / "shop")
     stack = yaml.safe_load(file.read_text())
     worker = hosts["p2"].run("docker info -f {{.Swarm.NodeID}}").strip()
     stack["services"]["db"]["deploy"]["placement"] = {"constraints": [f"node.id == {worker}"]}
