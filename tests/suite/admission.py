@@ -18,7 +18,9 @@ from typing import IO
 from tests.waiting import wait_for
 
 NODES_PER_CORE, SPARE_NODES_PER_CORE = 5, 4
-MIN_SPARE_SHARE, SAMPLE_SECONDS = 0.1, 1.0
+MIN_SPARE_SHARE = 0.1
+# a second of two cores
+SAMPLE_TICKS = 200
 MAX_WAIT_SECONDS = 4 * 3600
 
 
@@ -54,13 +56,14 @@ class Admission:
         # only the first in line collects places, so small labs can't keep a large one out
         with (self._directory / "line").open("w") as line:
             fcntl.flock(line, fcntl.LOCK_EX)
-            wait_for(lambda: self._take_turn(held, count), f"places for {count} nodes", MAX_WAIT_SECONDS)
+            spare_time = SpareTime()
+            wait_for(lambda: self._take_turn(held, count, spare_time), f"places for {count} nodes", MAX_WAIT_SECONDS)
         self.waited_seconds += time.monotonic() - began
 
-    def _take_turn(self, held: list[IO[str]], count: int) -> bool:
+    def _take_turn(self, held: list[IO[str]], count: int, spare_time: SpareTime) -> bool:
         if self._take_free(held, count, self._certain_places):
             return True
-        may_take_spare = count > self._certain_places or (self.places > self._certain_places and has_spare_time())
+        may_take_spare = count > self._certain_places or spare_time.is_enough()
         return may_take_spare and self._take_free(held, count, self.places)
 
     def _take_free(self, held: list[IO[str]], count: int, places: int) -> bool:
@@ -77,12 +80,20 @@ class Admission:
         return len(held) == count
 
 
-def has_spare_time() -> bool:
-    """Whether our cores spend some of a second idle, or on work of low priority."""
-    spare_before, all_before = _ticks()
-    time.sleep(SAMPLE_SECONDS)
-    spare_after, all_after = _ticks()
-    return spare_after - spare_before > MIN_SPARE_SHARE * (all_after - all_before)
+class SpareTime:
+    """Watches whether our cores spend some of their time idle, or on work of low priority."""
+
+    def __init__(self) -> None:
+        self._before = _ticks()
+
+    def is_enough(self) -> bool:
+        """Judge the time since the last judgement. It is never enough before a whole sample has passed."""
+        now = _ticks()
+        spare, total = (after - before for after, before in zip(now, self._before, strict=True))
+        if total < SAMPLE_TICKS:
+            return False
+        self._before = now
+        return spare > MIN_SPARE_SHARE * total
 
 
 def _ticks() -> tuple[int, int]:
