@@ -197,3 +197,9 @@ def test_owners_that_were_set_on_purpose_reach_only_the_projects_files(node, mon
     assert not given
     start(3, {})
     assert given == {"cache": OWNER, "cache/b": OWNER}
+
+
+def test_a_first_fill_leaves_the_copying_to_cp(node, monkeypatch):
+    monkeypatch.setattr("shoal.engine.project_files.tree._copy_content", lambda *_: pytest.fail("Python has copied"))
+    node.start(node.release(1, {"a": "1", "b/c": "1"}))
+    assert node.files == {"a": "1", "b/c": "1"}
