@@ -36,7 +36,7 @@ from tests.suite.source_tree import REPOSITORY
 from tests.suite.tiers import IN_CI, IN_GATE, REAL_FOLDERS, is_quick, may_be_default, may_be_in_ci
 
 # real tests mostly wait; `admission.py` keeps their daemons from starving
-REAL_PROCESSES = 2 * CORES
+REAL_PROCESSES = 3 * CORES
 
 
 class Run(NamedTuple):
