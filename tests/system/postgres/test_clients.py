@@ -36,7 +36,9 @@ def fail_to_grow(site):
     """Patroni can't replace this folder by its file."""
     obstacle = "shoal exec shop_db.1 sh -c 'cd /run/postgresql; %s empty.conf'"
     site.do(obstacle % "install -d -o postgres")
-    assert "goes on alone" in site.refusal(site.deployment("shop", OPTIONS | {"members": 3}))
+    # the command would wait ten minutes for the further members
+    site.do(site.deployment("shop", OPTIONS | {"members": 3}).replace(" --wait", ""))
+    site.until("grep 'goes on alone' <(shoal status)")
     site.until(as_role("loader", "insert into later.t values (2)"))
     site.deploy("shop", OPTIONS)
     site.do(obstacle % "rm -rf")
