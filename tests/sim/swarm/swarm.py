@@ -10,6 +10,7 @@ import sys
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 from unittest import mock
 
@@ -241,6 +242,8 @@ def running_swarm() -> Iterator[Swarm]:
         swarm.pass_seconds(3)
         with pytest.MonkeyPatch.context() as patches:
             patches.setattr(Client, "_send", Api(world).send)
+            # how long git takes to exit must not decide how much simulated time passes
+            patches.setattr("subprocess.time", SimpleNamespace(sleep=time.sleep))
             patches.setattr(time, "sleep", swarm.sleep_in_command)
             patches.setattr(time, "monotonic", world.loop.time)
             # its thread follows the real clock
