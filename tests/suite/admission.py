@@ -81,7 +81,7 @@ class Admission:
 
 
 class SpareTime:
-    """Watches whether our cores spend some of their time idle, or on work of low priority."""
+    """Watches whether our cores are idle for some of their time."""
 
     def __init__(self) -> None:
         self._before = _ticks()
@@ -103,7 +103,7 @@ def _ticks() -> tuple[int, int]:
     for name, *columns in map(str.split, Path("/proc/stat").read_text().splitlines()):
         if name in cores:
             user, nice, system, idle, waiting_for_disks, *interrupts_and_stolen = map(int, columns[:8])
-            spare += nice + idle + waiting_for_disks
+            spare += idle + waiting_for_disks
             total += user + nice + system + idle + waiting_for_disks + sum(interrupts_and_stolen)
     return spare, total
 

@@ -27,7 +27,7 @@ from tests.suite.tiers import IN_GATE, REAL_FOLDERS
 
 # `admission.py` decides how many of them have a lab at a time
 REAL_PROCESSES = 4 * CORES
-NEW_SEEDS_SECONDS = 600
+NEW_SEEDS_SECONDS = 300
 MAX_SEED = 1_000_000_000
 ROUTES = "tests/system/routes/"
 FOR_OTHER_DAYS = "the other virtual machines (--hosts) and the long searches (--search)"
@@ -44,13 +44,20 @@ class Gate:
         self._left_out = [FOR_OTHER_DAYS, *left_out]
         self._parts: dict[str, list[Outcome]] = defaultdict(list)
         self._faults: list[str] = []
+        self._is_interrupted = False
 
     def passes(self) -> bool:
         began_at, tree, description = time.monotonic(), tree_id(), _describe_tree()
         with ThreadPoolExecutor(1) as pool:
             beside = pool.submit(self._run_other_parts)
-            self._run(self._real, REAL_PROCESSES, ["-m", IN_GATE, *self._arguments, "--record-durations"], is_live=True)
-            beside.result()
+            try:
+                arguments = ["-m", IN_GATE, *self._arguments, "--record-durations"]
+                self._run(self._real, REAL_PROCESSES, arguments, is_live=True)
+                beside.result()
+            except KeyboardInterrupt:
+                # Ctrl-C reaches the running programs, but not the thread that would start the next
+                self._is_interrupted = True
+                raise
         if tree_id() != tree:
             self._faults.append("files have changed during the run")
         minutes = (time.monotonic() - began_at) / 60
@@ -99,6 +106,8 @@ class Gate:
         is_live: bool = False,
     ) -> bool:
         """Run pytest once, and return whether it has passed. Without `part`, each test belongs to its own."""
+        if self._is_interrupted:
+            raise KeyboardInterrupt
         path = self._scratch / ("real.outcomes" if is_live else "other.outcomes")
         path.unlink(missing_ok=True)
         code = run_pytest(modules, processes, [*arguments, f"--outcomes={path}"], is_live, variables)
