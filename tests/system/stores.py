@@ -50,6 +50,8 @@ EVERY_STORE: dict[str, bool] = {
     "test_survival.py::test_daemon_killed_while_it_makes_or_leaves_a_swarm": False,
     "test_survival.py::test_swarm_comes_back_after_a_power_cut": False,
 }
+# How many members an etcd has matters when they fail, which `tests/system/etcd` and the drill are about.
+ALSO_WITH_THREE_MEMBERS = ("test_many_nodes.py::test_three_managers_and_a_worker",)
 
 _current = RAFT
 
@@ -74,8 +76,7 @@ def stores_for(test: str) -> list[object]:
     if test not in EVERY_STORE:
         return []
     marks = [needs_etcd] if EVERY_STORE[test] else [needs_etcd, pytest.mark.long]
-    return [
-        pytest.param(RAFT, id=RAFT.name),
-        pytest.param(ETCD, id=ETCD.name, marks=marks),
-        pytest.param(ETCD_OF_THREE, id=ETCD_OF_THREE.name, marks=[needs_etcd, pytest.mark.long]),
-    ]
+    stores = [pytest.param(RAFT, id=RAFT.name), pytest.param(ETCD, id=ETCD.name, marks=marks)]
+    if test in ALSO_WITH_THREE_MEMBERS:
+        stores.append(pytest.param(ETCD_OF_THREE, id=ETCD_OF_THREE.name, marks=[needs_etcd, pytest.mark.long]))
+    return stores
