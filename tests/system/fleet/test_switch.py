@@ -7,7 +7,7 @@ import shlex
 import pytest
 
 from tests.system.fleet.docker_hosts import customer, docker_hosts
-from tests.system.fleet.test_migrate import CREATE, LEDGER, migrate, wait_in_docker
+from tests.system.fleet.migrating import CREATE, LEDGER, migrate, wait_in_docker
 
 pytestmark = pytest.mark.root
 
