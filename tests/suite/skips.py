@@ -37,8 +37,17 @@ EXPECTED_REASONS = (
 )
 
 
+IS_IN_CI = bool(os.environ.get("CI"))
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    """Shoal's commands read the variable too, and a test must do the same everywhere."""
+    if not config.getoption("numprocesses", 0):
+        os.environ.pop("CI", None)
+
+
 def fail_if_unexpected(report: pytest.TestReport | pytest.CollectReport) -> None:
-    if not (os.environ.get("CI") and report.skipped) or hasattr(report, "wasxfail"):
+    if not (IS_IN_CI and report.skipped) or hasattr(report, "wasxfail"):
         return
     reason = report.longrepr[2]
     if not any(re.search(expected, reason) for expected in EXPECTED_REASONS):

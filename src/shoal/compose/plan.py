@@ -41,7 +41,7 @@ class PlannedChange(Struct):
 
     `replaces_tasks` tells whether tasks of a service are replaced, `keeps_tasks` whether others then stay, and `is_run`
     that it is a job which runs. `effects` and `warnings` are lines about that. `is_outside`: the service isn't in the
-    files, but uses one of their secrets or configs. `emptied_targets`: the paths of anonymous volumes that it loses.
+    files, but uses one of their secrets or configs.
     `has_new_data`: of a secret or config, None if unknown. `is_rolled_out`: services get data that they don't have.
     `by_hand`: people have changed the service since it was deployed.
     """
@@ -56,7 +56,6 @@ class PlannedChange(Struct):
     effects: tuple[str, ...] = ()
     warnings: tuple[str, ...] = ()
     is_outside: bool = False
-    emptied_targets: tuple[str, ...] = ()
     has_new_data: bool | None = None
     is_rolled_out: bool = False
     by_hand: ChangesByHand | None = None
@@ -118,7 +117,6 @@ def forecast_change(
         effects=tuple(effects),
         warnings=tuple(forecast["Warnings"]),
         is_outside=is_outside,
-        emptied_targets=tuple(forecast.get("EmptiedTargets", ())),
     )
 
 

@@ -55,7 +55,10 @@ ACTIONS: dict[str, Action] = {
     "promote": _planned("promote", "--detach", "{service}", program="shoal"),
     "run-now": Action(words=("service", "update", "--detach", "--force", "{service}"), asks=True),
     "return-to": Action(
-        words=("stack", "rollback", "--detach", "--to={deployment}", "{stack}"), program="shoal", asks=True
+        words=("stack", "rollback", "--detach", "--to={deployment}", "{stack}"),
+        program="shoal",
+        asks=True,
+        has_plan=True,
     ),
     "remove-service": _destructive("service", "rm", "{service}"),
     "remove-stack": _destructive("stack", "rm", "{stack}"),

@@ -4,13 +4,19 @@ from __future__ import annotations
 
 import copy
 from collections.abc import Mapping
+from urllib.parse import quote
+
+import msgspec
 
 from shoal.client.connection import Client
 from shoal.compose.wording import with_network_names
+from shoal.core.effects.harm import harmful
+from shoal.core.effects.wording import summary_lines, warning_text
 from shoal.dashboard.details import all_changes, network_names
 from shoal.errors import InvalidArgument
 from shoal.language.values import parse_uint
 from shoal.lib.json_types import Json
+from shoal.model.stacks.effects import Effect
 
 
 def forecast(client: Client, action: str, service_id: str, values: Mapping[str, str]) -> Json:
@@ -35,6 +41,17 @@ def forecast(client: Client, action: str, service_id: str, values: Mapping[str, 
         "canaries": found["Canaries"] if action != "promote" else 0,
         "warnings": found["Warnings"],
     }
+
+
+def stack_forecast(client: Client, stack: str, deployment: str) -> Json:
+    """Return the effects of a stack's rollback, in the form of `forecast`. Blocking."""
+    plan = client.post(
+        f"/shoal/stacks/{quote(stack, safe='')}/rollback", query={"to": deployment.strip(), "dryRun": True}
+    )
+    effects = msgspec.convert(plan.get("Effects", ()), list[Effect])
+    of_steps = [f"{step['Name']}: {text}" for step in plan["Services"] for text in step.get("Warnings", ())]
+    lines = [*summary_lines(stack, effects), *dict.fromkeys(map(warning_text, harmful(effects))), *of_steps]
+    return {"changes": [], "replaced": [], "stopped": [], "started": 0, "kept": 0, "canaries": 0, "warnings": lines}
 
 
 def changed_spec(spec: Json, action: str, values: Mapping[str, str]) -> Json:

@@ -19,7 +19,7 @@ from aiohttp import web
 from shoal.client.connection import Client, RemoteError
 from shoal.dashboard.actions import ACTIONS, LAB_ACTIONS, Action, fill
 from shoal.dashboard.details import service_details, service_tasks
-from shoal.dashboard.forecast import forecast
+from shoal.dashboard.forecast import forecast, stack_forecast
 from shoal.dashboard.log_stream import LogChoice, Send, follow_log, last_lines
 from shoal.dashboard.security import SECURITY_HEADERS, cookie_name, is_same, refusal
 from shoal.dashboard.swarm_feed import SwarmFeed
@@ -233,6 +233,8 @@ class Dashboard:
         action, values, _ = await self._read_action(request)
         if not action.has_plan:
             raise InvalidArgument(f"action {request.match_info['action']} has no plan")
+        if "stack" in values:
+            return await _respond(lambda: stack_forecast(self.feed.client, values["stack"], values["deployment"]))
         service_id = next((key for key, row in self.feed.services.items() if row["name"] == values["service"]), None)
         if service_id is None:
             raise InvalidArgument(f"service {values['service']} not found")

@@ -10,6 +10,7 @@ from shoal.model.containers.release_sources import ReleaseSources
 from shoal.model.records import RecordKind
 from shoal.model.specs import ServiceSpec
 from shoal.model.stacks.deployed_services import DeployedService
+from shoal.model.stacks.effects import ValueLedger, ValueOrigins
 
 
 class ServiceChange(Struct):
@@ -85,6 +86,8 @@ class DeploymentState(Struct):
     obstacle: str = ""
     # a person's rollback has left these as they are, since they run once
     accepted_runs: tuple[str, ...] = ()
+    # the lines that say what its undo has done
+    undo_effects: tuple[str, ...] = ()
 
 
 class ProjectOrigin(Spec):
@@ -125,6 +128,15 @@ class DeploymentHead(Struct):
     # the services of its files, and the files that it gives their folders; empty up to Shoal 0.6
     members: tuple[str, ...] = ()
     folders: dict[str, SentFiles] = {}
+    # of a rollback: the deployment whose release it has brought back; 0 up to Shoal 0.7
+    restored_number: int = 0
+    # its client has shown the effects, so the writes needn't warn of them
+    has_shown_effects: bool = False
+
+    @property
+    def release_number(self) -> int:
+        """A release keeps its number, however often it is brought back."""
+        return self.restored_number or self.number
 
     @property
     def key(self) -> str:
@@ -137,6 +149,8 @@ class StackDeployment(DeploymentHead):
     changes: dict[str, ServiceChange] = {}
     # None up to Shoal 0.6
     sources: ReleaseSources | None = None
+    # the lines that say what it does
+    effects: tuple[str, ...] = ()
 
 
 class LiveRelease(Spec):
@@ -173,7 +187,8 @@ class DeploymentStart(Spec):
     """Body of `POST /shoal/stacks/{name}/deployments`: who deploys, and the services that will be written.
 
     `unchanged`: the other services of its files. `after`: the last deployment when the client got its turn.
-    `to_prune`: the services that the leader removes once the deployment is live.
+    `to_prune`: the services that the leader removes once the deployment is live. `effects`: the lines that the client
+    has shown.
     """
 
     author: str = ""
@@ -193,6 +208,7 @@ class DeploymentStart(Spec):
     exposed_ports: dict[str, tuple[int, ...]] = {}
     origin: ProjectOrigin = ProjectOrigin()
     sources: ReleaseSources | None = None
+    effects: tuple[str, ...] | None = None
 
 
 class DeploymentEnd(Spec):
@@ -206,6 +222,7 @@ class DeploymentEnd(Spec):
     filled: tuple[str, ...] = ()
     error: str = ""
     awaits_verdict: bool = False
+    origins: ValueOrigins = ValueOrigins()
 
 
 class EndedWrites(Struct):
@@ -269,6 +286,7 @@ DEPLOYMENT_HEADS = RecordKind(DEPLOYMENTS.topic, DeploymentHead)
 ENDED_WRITES = RecordKind("ended-deployments", EndedWrites)
 FILLED_FOLDERS = RecordKind("filled-folders", FilledFolders)
 STACK_FOLDERS = RecordKind("stack-folders", StackFolders)
+VALUE_LEDGERS = RecordKind("stack-values", ValueLedger)
 
 
 class Remark(Spec):

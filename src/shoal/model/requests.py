@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from shoal.model.base import Spec
 from shoal.model.specs import ConfigSpec, NetworkSpec, SecretSpec, ServiceSpec
+from shoal.model.stacks.effects import ValueOrigins
 
 
 class JoinRequest(Spec):
@@ -77,6 +78,9 @@ class DeploymentRequest(Spec):
     removed: tuple[str, ...] = ()
     # the X-Registry-Auth header of each service that gets one
     registry_auths: dict[str, str] = {}
+    # with these, the answer has the deployment's effects, instead of a warning for each harmful one
+    stack: str = ""
+    origins: ValueOrigins = ValueOrigins()
 
 
 class StackCheckRequest(Spec):

@@ -1,6 +1,7 @@
 """The services of a small project, and what its visitors would be answered."""
 
 import contextlib
+import inspect
 import json
 import re
 from pathlib import Path
@@ -77,12 +78,13 @@ def at_request(pattern, happen, skip=0, *, lasts=False):
     """Let something happen before a request, such as `POST /services/create`; if it `lasts`, before all later ones."""
     send, matches = Client._send, []
 
-    def intercepted(_client, method, target, *rest):
+    def intercepted(client, method, target, *rest):
         is_match = re.match(pattern, f"{method} {target}")
         matches.extend([target] if is_match else [])
         if len(matches) > skip if lasts else is_match and len(matches) == skip + 1:
             happen()
-        return send(method, target, *rest)
+        # the swarm has put a bound method there, and another interception a function
+        return send(client, method, target, *rest) if inspect.isfunction(send) else send(method, target, *rest)
 
     with mock.patch.object(Client, "_send", intercepted):
         yield

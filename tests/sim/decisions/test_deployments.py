@@ -146,7 +146,7 @@ def test_a_fix_takes_over_from_a_deployment_that_hangs_and_is_undone_with_it(swa
 
 def test_a_rollback_skips_what_was_never_live_and_tries_it_if_asked(swarm):
     for release, flaw in ((1, ""), (2, "crash:3"), (3, "")):
-        write(worker=service(release, flaw, deploy={"replicas": 3}))
+        write(worker=service(release, flaw, deploy={"replicas": 3, "update_config": {"failure_action": "pause"}}))
         swarm.shoal("stack deploy --wait --resolve-image never", fails=bool(flaw))
     swarm.shoal("rollback")
     assert releases_of(swarm, "worker") == [1, 1, 1]

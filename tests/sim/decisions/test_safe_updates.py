@@ -38,12 +38,12 @@ def test_the_order_and_the_way_back(swarm, settings, first, returns):
     assert (answers(swarm) == [1]) is returns
 
 
-def test_a_release_by_another_client_has_the_defaults_of_docker(swarm):
+def test_a_service_that_stack_deploy_has_created_guards_its_hotfixes(swarm):
     release(swarm, site(1))
     release(swarm, site(2))
     swarm.journal.clear()
-    assert "paused" in swarm.shoal("service update --env-add FLAW=crash:1 shop_web", fails=True)
-    assert swarm.journal[0] == "-shop_web.1"
+    assert "rolled back" in swarm.shoal("service update --env-add FLAW=crash:1 shop_web", fails=True)
+    assert swarm.journal[0] == "+shop_web.1"
     assert "UpdateConfig" not in Client().get("/services/shop_web")["Spec"]
 
 

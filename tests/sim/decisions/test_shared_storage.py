@@ -25,6 +25,12 @@ STACK_DEPLOY = "stack deploy --wait shop"
 DOCKER_SECONDS = 20
 
 
+def deploy_without_lease(swarm, **services):
+    """As `stack deploy` of Shoal 0.7 has done."""
+    with mock.patch("shoal.manager.control.dry_run.obstacles.default_protections", return_value=[]):
+        deploy(swarm, STACK_DEPLOY, **services)
+
+
 def risks(swarm):
     return [each.subject for each in swarm.findings() if each.cause == "second-writer"]
 
@@ -143,7 +149,7 @@ def test_a_default_lease_does_not_take_a_later_folder_for_shared_storage(swarm):
 def test_an_earlier_service_keeps_its_settings_and_waits_as_long_as_with_docker(swarm, setting, seconds):
     swarm.shoal(f"swarm update {setting}")
     witness = Witness(swarm)
-    deploy(swarm, STACK_DEPLOY, db=database())
+    deploy_without_lease(swarm, db=database())
     deploy(swarm, db=database())
     assert (witness.starts, risks(swarm)) == (1, ["shop_db"])
     cut_at = swarm.world.loop.now
@@ -176,7 +182,7 @@ CHANGES = {
 @pytest.mark.parametrize("change", CHANGES.values(), ids=CHANGES)
 def test_no_change_during_a_cut_starts_a_writer_sooner(swarm, change, unnoticed_seconds, has_lease):
     witness = Witness(swarm)
-    deploy(swarm, "deploy" if has_lease else STACK_DEPLOY, db=database())
+    (deploy if has_lease else deploy_without_lease)(swarm, db=database())
     cut_at, lost = swarm.world.loop.now, cut_off_writer(swarm)
     swarm.pass_seconds(unnoticed_seconds)
     change(swarm, lost)
@@ -195,7 +201,7 @@ def test_a_stateful_service_waits_even_if_its_successor_was_prepared(swarm):
 
 
 def test_a_lease_can_be_added_while_an_earlier_host_is_still_dead(swarm):
-    deploy(swarm, STACK_DEPLOY, db=database())
+    deploy_without_lease(swarm, db=database())
     (dead,) = writers(swarm)
     dead.power_off()
     until_replaced(swarm, dead)

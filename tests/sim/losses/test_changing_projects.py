@@ -1,5 +1,6 @@
 """Losses that hide behind something else: a commit that moves things, an undo, a copy without git, an upgrade."""
 
+import re
 import shutil
 
 import pytest
@@ -57,7 +58,7 @@ def test_a_template_that_was_not_filled_in_is_named_once(team, web):
     write(ann, {".env": "KEY=live"})
     write(bob, {".env": "KEY="})
     team.deploy(ann)
-    assert "KEY, which is empty in an env file" in team.deploy(bob)
+    assert re.search("warning: production loses the (live )?value of KEY", team.deploy(bob))
     assert is_quiet(team.deploy(bob))
 
 
@@ -191,7 +192,7 @@ def test_a_copy_without_git_passes_the_guards_on_and_names_what_it_removes(team)
     assert "has deployed in ./site/config" in team.deploy(team.clone("bob"), fails=True)
     write(copy, {"site/new": None})
     output = team.deploy(copy)
-    assert (is_quiet(output), "Removing ./site/new" in output) == (True, True)
+    assert (is_quiet(output), "Removes ./site/new" in output) == (True, True)
 
 
 def test_a_release_of_shoal_0_6_gets_its_guards_without_a_change(team):

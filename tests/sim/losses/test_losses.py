@@ -59,7 +59,7 @@ def test_builds_leftovers_and_drafts_bother_nobody(team):
     team.deploy(ann)
     write(ann, {"site/x": None})
     output = team.deploy(ann)
-    assert (is_quiet(output), "Removing ./site/x" in output) == (True, True)
+    assert (is_quiet(output), "Removes ./site/x" in output) == (True, True)
     job = team.clone("ci", "--depth=1")
     assert "./site/dist/, which ann@" in team.deploy(job, fails=True)
     write(job, {"site/dist/app.90c1.js": ""})
@@ -147,10 +147,10 @@ def test_a_sparse_checkout_and_an_archive_lack_files_too(team):
     assert "submodule ./site/theme" in team.deploy(archive, fails=True)
 
 
-def test_a_forgotten_profile_is_refused_until_its_service_is_gone(team):
+def test_a_forgotten_profile_is_named_as_harmful(team):
     ann = team.begin({"compose.yaml": compose(worker=WORKER | {"profiles": ["jobs"]})})
     team.deploy(ann, "--profile jobs")
-    assert "add --profile jobs" in team.deploy(ann, fails=True)
+    assert "add --profile jobs" in team.deploy(ann)
     team.run(ann, "service rm shop_worker")
     assert is_quiet(team.deploy(ann))
 
@@ -177,7 +177,7 @@ def test_a_job_may_have_in_its_environment_what_people_have_in_a_file(team, monk
         assert is_quiet(team.deploy(job))
     assert "add --env-file production.env" in team.deploy(ann, fails=True)
     monkeypatch.setenv("KEY", "")
-    assert "KEY, which is empty in this environment" in team.deploy(job, "--accept-losses")
+    assert "KEY, which has none here" in team.deploy(job, "--accept-losses")
     assert is_quiet(team.deploy(job))
 
 
@@ -185,7 +185,7 @@ def test_an_empty_variable_of_the_environment_only_warns(team, monkeypatch):
     ann = team.begin({"compose.yaml": with_variables("KEY=${KEY}")})
     for value in ("live", ""):
         monkeypatch.setenv("KEY", value)
-        assert ("KEY, which is empty in this environment" in team.deploy(ann)) == (not value)
+        assert ("KEY, which has none here" in team.deploy(ann)) == (not value)
 
 
 def test_variables_that_a_commit_removes_or_that_equal_their_default_are_no_loss(team, monkeypatch):
@@ -288,7 +288,7 @@ def test_a_plan_lists_the_files(team):
     for line in ("deploy --dry-run", "stack plan"):
         lines = [text.strip() for text in team.run(ann, f"{line} --resolve-image never").splitlines() if "./" in text]
         expected = ["added ./site/new\\x1b", "changed ./site/index.html", "removed ./site/old"]
-        assert lines[-4:] == ["./site: new content", *expected]
+        assert lines[-6:] == ["./site: new content", *expected, "web: ./site changes.", "Removes ./site/old."]
 
 
 def test_the_flag_settles_conflicts_once(images, team):

@@ -79,12 +79,12 @@ def test_a_partial_clone_fetches_nothing(team):
     assert not (team.root / "fetched").exists()
 
 
-def test_a_file_that_no_commit_has_removed_is_named(team):
+def test_every_removed_file_is_named(team):
     ann = team.begin({"site/a": "", "site/b": ""})
     team.deploy(ann)
     commit(ann, {"site/a": None})
     write(ann, {"site/b": None})
-    assert "Removing ./site/b, which" in team.deploy(ann)
+    assert "Removes ./site/a, ./site/b." in team.deploy(ann)
 
 
 def test_the_list_fits_a_terminal(team, monkeypatch):
@@ -92,7 +92,7 @@ def test_the_list_fits_a_terminal(team, monkeypatch):
     bob = team.clone("bob")
     commit(ann, {"site/local\x1b[2J": "", "site/new": ""}, "Stop charging \x1b[31mtwice")
     team.deploy(ann)
-    monkeypatch.setattr("shoal.cli.stacks.losses.report.terminal_width", lambda: 80)
+    monkeypatch.setattr("shoal.cli.deployments.effects.output.terminal_width", lambda: 80)
     lines = team.deploy(bob, fails=True).partition("nothing was deployed:")[2].splitlines()
     assert "  -> get a copy, or build it" in lines
     assert all(len(line) < 80 and line.isprintable() for line in lines)

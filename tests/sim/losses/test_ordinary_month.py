@@ -101,23 +101,19 @@ def test_a_variable_may_lack_a_value_where_it_never_had_one(team):
 def test_a_renamed_variable_does_not_get_its_default_in_silence(team):
     ann = deployed(team, {"compose.yaml": with_variables("KEY=${OLD:-dev}")}, {".env": "OLD=live"})
     commit(ann, {"compose.yaml": with_variables("KEY=${NEW:-dev}")})
-    assert "the value of OLD: NEW is new" in team.deploy(ann, "--dry-run")
+    assert "warning: production loses the live value of KEY" in team.deploy(ann, "--dry-run")
     write(ann, {".env": "NEW=live"})
     assert is_quiet(team.deploy(ann))
 
 
-def test_a_commit_removes_a_variable_through_the_template(team):
-    ann = team.begin({".gitignore": ".env", "compose.yaml": compose({"env_file": ".env"}), ".env.example": "A="})
+def test_only_the_clone_that_has_sent_a_variable_removes_it_without_a_warning(team):
+    ann = deployed(team, {"compose.yaml": compose({"env_file": ".env"})}, {".env": "A=1\nB=2"})
     bob = team.clone("bob")
-    write(bob, {".env": "A=1"})
-    commit(ann, {".env.example": "A=\nB=", ".env": "A=1\nB=2"})
-    team.deploy(ann)
-    assert "would lose B, which" in team.deploy(bob, fails=True)
-    commit(ann, {".env.example": "A=", "site/new": ""})
-    team.deploy(ann)
-    git(bob, "pull", "-q")
-    output = team.deploy(bob)
-    assert (is_quiet(output), "Removing B" in output, "B" in team.variables()) == (True, True, False)
+    for clone in (ann, bob):
+        write(clone, {".env": "A=1"})
+    assert "warning: production loses the live value of B" in team.deploy(bob, "--dry-run")
+    output = team.deploy(ann)
+    assert (is_quiet(output), "B is removed" in output, "B" in team.variables()) == (True, True, False)
 
 
 def test_a_job_without_git_passes_on_what_was_committed(team, monkeypatch):

@@ -6,12 +6,15 @@ import pytest
 
 from shoal.core.data.backups.coverage import coverage_findings, ended_backups
 from shoal.core.data.backups.subjects import password_warnings
-from shoal.core.routes.guards import guards_left_behind
-from shoal.manager.control.service_plans import ended_protections
+from shoal.core.effects.comparison import Circumstances, compare
+from shoal.core.effects.harm import harmful
+from shoal.core.effects.release import Release
+from shoal.manager.control.service_plans import warnings_of_harm
 from shoal.model.actions import Remove, Replace
 from shoal.model.backups import COVERAGES
 from shoal.model.base import replace
 from shoal.model.specs import ClusterSpec, ServiceSpec
+from shoal.model.stacks.effects import Evidence
 from tests.unit.backups.test_backups import HOURLY, Scheduled
 from tests.unit.backups.test_recovery import add_secret, saving_its_state
 from tests.unit.volumes.swarm import REPOSITORY, DataSwarm, spec_of
@@ -25,7 +28,7 @@ def change(swarm: Scheduled, spec: ServiceSpec) -> list[str]:
     """Update the service db; return the warnings."""
     service = swarm.service("s-db")
     changed = replace(service, spec=spec, spec_version=service.spec_version + 1)
-    warnings = ended_protections(swarm.view, service, changed)
+    warnings = warnings_of_harm(swarm.view, service, changed, Evidence.NAMED)
     swarm.apply(Replace(object=changed))
     swarm.after(1)
     return warnings
@@ -76,12 +79,13 @@ def test_the_state_of_the_swarm_counts_as_data() -> None:
 def test_logins_and_allow_lists() -> None:
     swarm = Scheduled(labels=GUARDED)
     login, allow_list = change(swarm, spec_of(labels=ROUTED))
-    assert ("login is removed" in login, "allow list is removed" in allow_list) == (True, True)
+    assert ("asks for a password" in login, "open to all addresses" in allow_list) == (True, True)
     assert not change(swarm, spec_of(labels=GUARDED))
     assert not change(swarm, spec_of()), "without a route, nobody gets in"
-    guarded, routed = (spec_of(labels=each).labels for each in (GUARDED, ROUTED))
-    assert list(guards_left_behind({"old": guarded}, {"db": routed, "other": {}})) == [login, allow_list]
-    assert not list(guards_left_behind({"db": guarded}, {"db": routed})), "the manager has said that"
+    renamed = compare(
+        Release({"old": spec_of(labels=GUARDED)}), Release({"db": spec_of(labels=ROUTED)}), Circumstances()
+    )
+    assert [effect.kind for effect in harmful(renamed)] == ["login-goes", "protection-ends"]
 
 
 def test_an_ambiguous_password_is_pointed_out_before_the_first_backup() -> None:

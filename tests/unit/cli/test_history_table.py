@@ -12,12 +12,13 @@ ROW = {
     "Outcome": "undone",
     "Commit": "4f1c2d9+uncommitted",
     "Reason": "worker: exited with 1, on h2",
+    "Effects": "web: new image.",
 }
 COLUMNS = [Column(field, field.upper(), lambda row, field=field: row[field]) for field in ROW]
 
 
 def test_nothing_is_cut_off_and_no_column_is_empty():
-    for width, line_count in ((80, 4), (200, 2)):
+    for width, line_count in ((80, 5), (200, 2)):
         lines = history_lines(COLUMNS, [ROW], width)
         assert (len(lines), max(map(len, lines)) <= width, "NOTE" in lines[0]) == (line_count, True, False)
         assert all(str(value) in "\n".join(lines) for value in ROW.values())

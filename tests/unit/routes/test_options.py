@@ -153,7 +153,7 @@ def test_a_stack_defines_a_middleware_before_it_uses_it() -> None:
 
 def test_the_end_of_a_guard_gets_a_warning() -> None:
     for spec, said in ((ASKING, "its authentication service"), (BORROWER, "the middleware lan")):
-        assert said in next(ended_guards("web", spec.labels, {"shoal.https": "b.test"}))
+        assert said in next(ended_guards(spec.labels, {"shoal.https": "b.test"})).text
 
 
 def test_the_preview_has_every_router() -> None:

@@ -159,6 +159,7 @@ def _deployment_view(view: View, body: DeploymentRequest, now_ns: int) -> Json:
         "Unchanged": forecast.unchanged,
         "Time": time_text(now_ns),
         "ChangedByHand": changed_by_hand(view, [(each.before, each.after) for each in forecast.services]),
+        "Effects": forecast.effects,
     }
 
 

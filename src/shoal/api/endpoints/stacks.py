@@ -21,14 +21,16 @@ from shoal.core.losses.live import live_release
 from shoal.core.services.declarations import declaration_of
 from shoal.errors import Conflict, InvalidArgument, NotFound
 from shoal.lib.threads import PLANNING_THREADS
+from shoal.manager.control.effects import plan_ledger_after_writes, plan_ledger_before_writes
 from shoal.manager.deployments.requests import plan_beginning
 from shoal.manager.deployments.restoring import unused_project_files
-from shoal.manager.deployments.rollback import RollbackPlan, plan_rollback
+from shoal.manager.deployments.rollback import RollbackPlan, RollbackRequest, plan_rollback
 from shoal.model.actions import DEPLOYMENTS_LEVEL, VERDICTS_LEVEL, Action
 from shoal.model.base import replace
 from shoal.model.deployments import (
     DEPLOYMENT_HEADS,
     DEPLOYMENTS,
+    VALUE_LEDGERS,
     DeploymentEnd,
     DeploymentPhase,
     DeploymentStart,
@@ -107,7 +109,9 @@ async def begin(request: web.Request) -> web.Response:
     def plan(view: View) -> Planned[int]:
         if other := require_manager(request).leader.turns.take(view, stack, body.client_id, author):
             raise Conflict(f"{other.author} is deploying stack {stack}: deploy again afterwards")
-        return plan_beginning(view, stack, replace(body, author=author), actor_of(request), store.clock.now_ns())
+        begun = plan_beginning(view, stack, replace(body, author=author), actor_of(request), store.clock.now_ns())
+        of_ledger = plan_ledger_before_writes(view, stack, request.app[CONTEXT].ids.new_hex())
+        return Planned([*begun.actions, *of_ledger], begun.value)
 
     number = await store.update_with_retries(plan) if can_store_records(await read_view(request)) else 0
     return json_response({"Number": number}, status=201)
@@ -126,6 +130,7 @@ async def finish(request: web.Request) -> web.Response:
             *plan_end_of_writes(view, record, body.error, body.awaits_verdict, store.clock.now_ns()),
             *unused_project_files(view, stack),
             *plan_folder_record(view, stack, body.folders, body.filled),
+            *plan_ledger_after_writes(view, stack, body.origins, record.author),
         ]
 
     await read_view(request)
@@ -145,19 +150,32 @@ async def find_folders(request: web.Request) -> web.Response:
 async def forget(request: web.Request) -> web.Response:
     """Delete the history of a stack."""
     store, stack = require_manager(request).store, request.match_info["name"]
-    await store.update(lambda view: history.plan_forgetting(view, history.heads_of(view, stack)))
+
+    def plan(view: View) -> list[Action]:
+        return [*history.plan_forgetting(view, history.heads_of(view, stack)), VALUE_LEDGERS.remove(view, stack)]
+
+    await store.update(plan)
     return empty_response()
 
 
 async def roll_back(request: web.Request) -> web.Response:
-    """Return to the last deployment that was live, or to that in `to`. With `dryRun`, only say what that would do."""
+    """Return to the last deployment that was live, or to that in `to`. With `dryRun`, only say what that would do.
+
+    `leaveOut`: services and secrets that stay as they are.
+    `after`: the last deployment when the client has seen that plan.
+    """
     store, stack, text = require_manager(request).store, request.match_info["name"], request.query.get("to")
     if text is not None and not (text.isdecimal() and len(text) < 20):
         raise InvalidArgument(f"to: use a number from `shoal stack history {stack}`")
     author, ids = _author(request, request.query.get("author", "")), request.app[CONTEXT].ids
 
+    wish = RollbackRequest(int(text) if text else None, author, request.query.getall("leaveOut", ()))
+
     def plan(view: View) -> Planned[RollbackPlan]:
-        return plan_rollback(view, stack, int(text) if text else None, author, ids.new, store.clock.now_ns())
+        last = history.last_deployment(view, stack)
+        if last is not None and request.query.get("after", str(last.number)) != str(last.number):
+            raise Conflict(f"nothing was rolled back, because {last.author} has changed stack {stack} meanwhile")
+        return plan_rollback(view, stack, wish, ids.new, store.clock.now_ns())
 
     view = await read_view(request)
     if flag(request, "dryRun"):

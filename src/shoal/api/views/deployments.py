@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from shoal.api.views.shared import time_text
-from shoal.core.deployments.history import history_of
+from shoal.core.deployments.history import heads_of, history_of
 from shoal.core.deployments.phases import OUTCOMES, RUNNING
 from shoal.core.deployments.rollback_target import returns_to_failure
 from shoal.core.deployments.service_reports import ServiceReport
@@ -19,7 +19,8 @@ def deployment_view(deployment: StackDeployment) -> Json:
         name: "created" if not each.before else "updated" if each.after or not deployment.is_finished else "removed"
         for name, each in deployment.changes.items()
     }
-    return {**head_view(deployment), "Services": services}
+    effects = {"Effects": deployment.effects, "UndoEffects": deployment.state.undo_effects}
+    return {**head_view(deployment), "Services": services, **effects}
 
 
 def head_view(deployment: DeploymentHead) -> Json:
@@ -65,6 +66,9 @@ def progress_view(view: View, deployment: DeploymentHead, now_ns: int, *, with_a
             {"Address": site.address, "Service": site.service, "Deployments": site.deployments} for site in sites
         ],
     }
+    if state.phase != DeploymentPhase.WATCHING or state.returns_to:
+        rollbacks = (head for head in heads_of(view, stack) if head.restored_number)
+        shown["Releases"] = {str(head.number): head.release_number for head in rollbacks}
     if with_all_services:
         shown["AllServices"] = [_report_view(view, report) for report in present_reports(view, stack, now_ns)]
     return shown

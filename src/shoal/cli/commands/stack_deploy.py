@@ -29,6 +29,7 @@ def _files(function: Any) -> Any:
 
 _DEPLOYMENT_FLAGS = flags(
     _files,
+    flag("--accept-losses", text="Say yes to what production loses by this deployment"),
     flag("--dry-run", text="Show what would change, and change nothing"),
     flag("--prune", text="Remove services of the stack that the files do not have"),
     flag("--quiet", text="Show no progress while waiting", short="-q"),
@@ -41,16 +42,15 @@ _DEPLOYMENT_FLAGS = flags(
 
 @command("deploy", "[OPTIONS] [STACK]", "Build and deploy this project, and undo that if it fails")
 @_DEPLOYMENT_FLAGS
-@flag("--accept-losses", text="Deploy this once although production loses files or values")
 @flag("--build", text="Build all images first (default; =false: none)")
 @flag("--timeout", "duration", "Stop waiting after this time; the deployment goes on", parse=parse_positive_duration)
 @click.argument("name", metavar="STACK", required=False)
 def deploy_safely(name: str | None, **given: Any) -> None:
     """Deploy, and print the leader's verdict."""
     connect().dialer.prepare()
-    from shoal.cli.deployments.project import deploy_project
+    from shoal.cli.deployments import policy, workflow
 
-    deploy_project(given, name)
+    workflow.deploy(given, name, policy.DEPLOY)
 
 
 @command("deploy", "[OPTIONS] [STACK]", "Create or update a stack")
@@ -63,13 +63,15 @@ def deploy_safely(name: str | None, **given: Any) -> None:
 def deploy(name: str | None, **given: Any) -> None:
     """Deploy the stack that the files describe. If a write is refused, the earlier ones are undone."""
     connect().dialer.prepare()
-    from shoal.cli.deployments.stack import deploy_stack
+    from shoal.cli.deployments import policy, workflow
 
-    deploy_stack(given, stack_name(name, given))
+    waits = bool(given["wait"]) or given["detach"] is False
+    workflow.deploy(given, name, policy.STACK_DEPLOY._replace(waits=waits))
 
 
-@command("plan", "[OPTIONS] [STACK]", "Show what a deployment would change")
+@command("plan", "[OPTIONS] [STACK]", "Show what `shoal deploy` would change")
 @_files
+@flag("--accept-losses", text="Plan a deployment that has this flag")
 @flag("--build", text="Plan for images that --build would build")
 @flag("--prune", text="Include the removal of services that the files do not have")
 @flag("--resolve-image", "string", 'When to ask the registry for digests ("always", "changed", "never")')
@@ -78,11 +80,9 @@ def deploy(name: str | None, **given: Any) -> None:
 def plan(name: str | None, **given: Any) -> None:
     """Show a plan."""
     connect().dialer.prepare()
-    from shoal.cli.deployments.plan_output import show_plan
-    from shoal.cli.deployments.preparation import prepare_deployment
-    from shoal.cli.stacks.options import stack_options
+    from shoal.cli.deployments import policy, workflow
 
-    show_plan(prepare_deployment(stack_options(given), stack_name(name, given)))
+    workflow.plan(given, name, policy.DEPLOY)
 
 
 @command("config", "[OPTIONS]", "Show the files as one, with variables replaced")

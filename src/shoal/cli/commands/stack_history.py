@@ -38,6 +38,7 @@ def history(name: str | None, format: str | None) -> None:  # noqa: A002
         Column("Outcome", "OUTCOME", lambda row: row.get("Outcome", "")),
         Column("Commit", "COMMIT", lambda row: row.get("Commit", "")[:7] + "+uncommitted" * row.get("Uncommitted", 0)),
         Column("Reason", "REASON", lambda row: printable_line(row.get("Reason", "")).removeprefix(f"{name}_")),
+        Column("Effects", "EFFECTS", _effects_text),
     ]
     with needs_current_version():
         rows = connect().get(f"/shoal/stacks/{name}/deployments")
@@ -49,9 +50,16 @@ def history(name: str | None, format: str | None) -> None:  # noqa: A002
         click.echo(line)
 
 
+def _effects_text(row: Json) -> str:
+    of_undo = ["Its undo:", *row["UndoEffects"]] if row.get("UndoEffects") else []
+    return printable_line(" ".join((*row.get("Effects", ()), *of_undo)))
+
+
 @command("rollback", "[OPTIONS] [STACK]", "Return to the last deployment that was live")
+@flag("--accept-losses", text="Say yes to what production loses by this rollback")
 @flag("--detach", text="Don't wait for the services to converge", short="-d")
 @flag("--dry-run", text="Show what would change, and change nothing")
+@flag("--leave-out", "list", "Leave this service or secret as it is", many=True)
 @flag("--quiet", text="Show no progress while waiting", short="-q")
 @flag("--timeout", "duration", "How long to wait for the services", parse=parse_positive_duration, default="10m")
 @flag("--to", "uint", "Undo all deployments after this one, see `history`", parse=parse_uint)

@@ -12,7 +12,9 @@ from contextlib import redirect_stdout
 
 import click
 
-from shoal.cli.deployments.preparation import PreparedDeployment, prepare_deployment
+from shoal.cli.deployments.effects.consent import Consent
+from shoal.cli.deployments.policy import STACK_DEPLOY
+from shoal.cli.deployments.preparation import PreparedDeployment, Request, prepare_deployment
 from shoal.cli.deployments.writing import apply_changes, uses_payload, with_ids
 from shoal.cli.services.one_off import one_off_request, run_one_off
 from shoal.cli.session import connect
@@ -59,13 +61,15 @@ def run_from_files(given: Json, stack: str, service: str, words: tuple[str, ...]
     # as with `docker compose run`, naming a service activates its profile
     project = read_project(given)
     profiles = (*project.profiles, *project.inactive_services.get(service, ()))
-    options = stack_options({**given, "profile": profiles, "prune": False})
+    options = stack_options({**given, "profile": profiles, "prune": False}, STACK_DEPLOY.building)
     # standard output is the command's, which may be a dump
     with redirect_stdout(sys.stderr):
-        plan = prepare_deployment(options, stack, will_deploy=True)
+        # it changes no service, so it needs nobody's consent
+        consent = Consent(is_given=False, refuses=False, is_dry_run=True)
+        plan = prepare_deployment(Request(options, stack, consent, is_stack_named=True), will_deploy=True)
         if name not in plan.specs:
             raise InvalidArgument(f"the files have no service {service}: check its name")
-        if obstacles := plan.lines(plan.findings.obstacles):
+        if obstacles := plan.refusals():
             raise InvalidArgument("\n".join(["nothing was run, since the release would be refused:", *obstacles]))
         spec = plan.specs[name]
         _provide_objects(plan, spec)

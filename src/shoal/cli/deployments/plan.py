@@ -8,6 +8,7 @@ forecast.
 from __future__ import annotations
 
 from collections.abc import Mapping
+from typing import NamedTuple
 
 import msgspec
 
@@ -27,8 +28,17 @@ from shoal.lib.json_types import ReadOnlyJson
 from shoal.model.base import replace
 from shoal.model.deployments import ChangesByHand, Remark
 from shoal.model.specs import ServiceSpec
+from shoal.model.stacks.effects import Effect, ValueOrigins
 
 STATUS_TOO_LARGE = 413
+
+
+class Plan(NamedTuple):
+    """`changes`: in the order of their writes. `refusals`: the writes that the manager's dry run has refused."""
+
+    changes: list[PlannedChange]
+    refusals: list[Remark]
+    effects: list[Effect]
 
 
 def plan_deploy(
@@ -39,8 +49,9 @@ def plan_deploy(
     *,
     removed: list[str],
     files: Mapping[str, FileChanges],
-) -> tuple[list[PlannedChange], list[Remark]]:
-    """Return the changes in order, and the writes that the manager's dry run has refused.
+    origins: ValueOrigins,
+) -> Plan:
+    """Return what a deployment would do.
 
     Args:
         current: state of the stack in the swarm.
@@ -49,9 +60,10 @@ def plan_deploy(
         logins: the credentials that will be sent with them.
         removed: the services to prune.
         files: what changes in the project's mounts, by their names.
+        origins: of the values that no commit explains.
     """
     names = _in_order(current, stack)
-    forecast = _request_preview(current, stack, [specs[name] for name in names], removed, logins)
+    forecast = _request_preview(current, stack, [specs[name] for name in names], removed, logins, origins)
     current.unchanged_at = dict.fromkeys(forecast.get("Unchanged", ()), str(forecast.get("Time")))
     changes = [PlannedChange(kind="service", name=name, action=REMOVE) for name in removed]
     for name in stack.networks:
@@ -70,11 +82,22 @@ def plan_deploy(
     changes += [
         forecast_change(predicted, is_outside=True) for name, predicted in services.items() if name not in specs
     ]
-    return changes, msgspec.convert(forecast.get("Refusals", []), list[Remark])
+    if "Effects" in forecast:
+        effects = msgspec.convert(forecast["Effects"], list[Effect])
+    else:
+        from shoal.cli.deployments.effects.earlier_managers import effects_without_manager
+
+        effects = effects_without_manager(current, specs, changes, forecast)
+    return Plan(changes, msgspec.convert(forecast.get("Refusals", []), list[Remark]), effects)
 
 
 def _request_preview(
-    current: CurrentStack, stack: Stack, specs: list[ReadOnlyJson], removed: list[str], logins: Logins | None
+    current: CurrentStack,
+    stack: Stack,
+    specs: list[ReadOnlyJson],
+    removed: list[str],
+    logins: Logins | None,
+    origins: ValueOrigins,
 ) -> ReadOnlyJson:
     """Return the manager's forecast; an empty one if its version makes none, or the request is too large."""
     auths = {}
@@ -89,6 +112,8 @@ def _request_preview(
         "Networks": list(stack.networks),
         "Removed": removed,
         "RegistryAuths": auths,
+        "Stack": stack.name,
+        "Origins": msgspec.to_builtins(origins),
     }
     try:
         forecast: ReadOnlyJson = current.client.post("/shoal/stacks/plan", body)

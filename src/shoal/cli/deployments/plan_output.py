@@ -6,10 +6,11 @@ from collections import Counter
 
 import click
 
+from shoal.cli.deployments.effects.output import print_summary, print_warnings
 from shoal.cli.deployments.ports import opened_ports
 from shoal.cli.deployments.preparation import PreparedDeployment, fail_plan
-from shoal.cli.stacks.losses.report import print_losses
 from shoal.compose.plan import CREATE, KEEP, REMOVE, UPDATE, PlannedChange
+from shoal.core.effects.harm import harmful
 
 _MARKS = {CREATE: "+", UPDATE: "~", KEEP: " ", REMOVE: "-"}
 
@@ -21,6 +22,7 @@ def show_plan(plan: PreparedDeployment) -> None:
     for phrase in opened_ports(plan.current, plan.desired):
         click.echo(f"+ publishes {phrase}")
     _print_changes(plan.changes)
+    print_summary(plan.desired.name, plan.effects)
     for notice in plan.findings.notices:
         click.echo(notice)
     plan.warn(plan.findings.warnings)
@@ -29,7 +31,7 @@ def show_plan(plan: PreparedDeployment) -> None:
     shortages = plan.lines(shortage for shortage in plan.findings.shortages if shortage.name not in refused)
     if refusals := plan.refusals():
         fail_plan([*refusals, *shortages])
-    print_losses(plan.losses)
+    print_warnings(harmful(plan.effects))
     for line in shortages:
         click.echo(f"! {line}")
     if not shortages and any(change.kind == "service" and change.action in (CREATE, UPDATE) for change in plan.changes):

@@ -6,15 +6,16 @@ A plan takes the same steps as a deployment, except that it builds no images and
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from functools import cache, partial
 from pathlib import Path
 from typing import Any, NamedTuple, NoReturn
 
 import click
 
+from shoal.cli.deployments.effects.consent import Consent
+from shoal.cli.deployments.effects.output import print_summary
 from shoal.cli.deployments.plan import plan_deploy
 from shoal.cli.deployments.ports import opened_databases, opened_ports
-from shoal.cli.deployments.recording import Recording
+from shoal.cli.deployments.recording import Account, Recording
 from shoal.cli.deployments.writing import apply_changes
 from shoal.cli.registry_logins import Logins, read_logins
 from shoal.cli.session import connect
@@ -24,8 +25,7 @@ from shoal.cli.stacks.files import load_stack
 from shoal.cli.stacks.image_choices import ImageChoices, choose_images
 from shoal.cli.stacks.losses.comparison import ReleaseComparison, read_live_release
 from shoal.cli.stacks.losses.outcome import ComparisonOutcome, compare_release
-from shoal.cli.stacks.losses.report import is_refused, planned_losses, print_losses, refusal_lines
-from shoal.cli.stacks.options import ProjectSelection, StackOptions
+from shoal.cli.stacks.options import StackOptions
 from shoal.cli.stacks.project_files.deliveries import decide_deliveries
 from shoal.cli.stacks.project_files.read_only import with_project_files
 from shoal.cli.stacks.project_files.uploads import MountContent, Upload, send_files
@@ -45,18 +45,22 @@ from shoal.compose.plan import KEEP, UPDATE, PlannedChange
 from shoal.compose.problems import Problems, without_repeats
 from shoal.compose.pull_policies import Building
 from shoal.compose.stack import Stack
-from shoal.core.losses.loss import ACCEPT_FLAG, Loss
+from shoal.core.effects.wording import lines_to_store, summary_lines
 from shoal.errors import InvalidArgument, ShoalError
 from shoal.model.base import replace
 from shoal.model.deployments import LiveRelease, Remark
+from shoal.model.stacks.effects import Effect
 
 RESOLVES = ("always", "changed", "never")
+QUESTION, NOT_DEPLOYED = "Deploy anyway?", "nothing was deployed"
 
 
-class LossCheck(NamedTuple):
-    """Only `shoal deploy` checks what production would lose. `last`: what a manager of Shoal 0.6 tells about it."""
+class Request(NamedTuple):
+    """What a command asks for. `last`: what a manager of Shoal 0.6 tells about the live release."""
 
-    are_accepted: bool = False
+    options: StackOptions
+    stack: str
+    consent: Consent
     is_stack_named: bool = False
     last: LiveRelease = LiveRelease()
 
@@ -71,25 +75,21 @@ class PreparedDeployment(NamedTuple):
     findings: StackCheckResult
     logins: Logins | None
     project: Project
-    # it reads the checkout and asks the swarm, which a `stack deploy` without changes has no need of
-    compare: Callable[[], ComparisonOutcome]
-    losses: Sequence[Loss] = ()
-    check: LossCheck | None = None
+    comparison: ComparisonOutcome
+    effects: Sequence[Effect]
+    consent: Consent
 
     def refusals(self) -> list[str]:
         """Return the lines that say why nothing may be deployed."""
-        is_accepted = self.check is not None and self.check.are_accepted
-        lines = self.lines(self.findings.obstacles)
-        if is_refused(self.losses) and not is_accepted:
-            lines += refusal_lines(self.losses)
-        return lines
+        return [*self.lines(self.findings.obstacles), *self.consent.refusals(self.effects)]
 
     def announce(self) -> None:
-        """Print the warnings. Raises InvalidArgument if there are obstacles, or losses that aren't accepted."""
+        """Print the effects and the warnings. Raises InvalidArgument if there are obstacles, or there is no consent."""
         self.warn(self.findings.warnings)
         if refusals := self.refusals():
-            raise InvalidArgument("\n".join(["nothing was deployed:", *refusals]))
-        print_losses(self.losses)
+            raise InvalidArgument("\n".join([f"{NOT_DEPLOYED}:", *refusals]))
+        print_summary(self.desired.name, self.effects)
+        self.consent.obtain(self.effects, QUESTION, NOT_DEPLOYED)
         # nodes may be added or labelled later, so these tasks just wait
         self.warn(self.findings.shortages)
         for path, where in self.findings.folders:
@@ -102,12 +102,13 @@ class PreparedDeployment(NamedTuple):
         """Carry out the changes, and return the ids of the stack's services by their names."""
         services = (change.name for change in self.changes if change.kind == "service")
         written = [name for name in services if name not in self.current.unchanged_at]
-        is_news = self.findings.has_other_files
-        if self.check is not None:
-            # otherwise, the next deployment would be told of the same losses, or of a hotfix that the files have now
-            has_changes_by_hand = any(change.by_hand is not None for change in self.changes)
-            is_news = is_news or bool(self.losses) or has_changes_by_hand or self.compare().is_news
-        with recording.writing(self.project, self.desired, written, lambda: self.compare().sources, is_news=is_news):
+        # otherwise, the next deployment would be told of the same losses, or of a hotfix that the files have now
+        has_changes_by_hand = any(change.by_hand is not None for change in self.changes)
+        has_new_sources = self.findings.has_other_files or self.comparison.is_news
+        is_news = has_new_sources or has_changes_by_hand or any(not effect.service for effect in self.effects)
+        lines = lines_to_store(summary_lines(self.desired.name, self.effects))
+        account = Account(self.comparison.sources, self.comparison.origins, lines)
+        with recording.writing(self.project, self.desired, written, account, is_news=is_news):
             return apply_changes(self.current, self.desired, self.specs, self.changes, self.logins)
 
     def announce_ports(self) -> None:
@@ -124,48 +125,50 @@ class PreparedDeployment(NamedTuple):
 
 
 def prepare_deployment(
-    options: StackOptions,
-    name: str,
+    request: Request,
     *,
     will_deploy: bool = False,
-    check: LossCheck | None = None,
     build: Callable[[Client, Sequence[ImageBuild]], frozenset[str]] | None = None,
 ) -> PreparedDeployment:
-    """Compare the files with the swarm. Images are built and files are sent only if the caller `will_deploy`.
-
-    With `check`, also list what production would lose, and guard shared storage.
-    """
+    """Compare the files with the swarm. Images are built and files are sent only if the caller `will_deploy`."""
+    options, consent = request.options, request.consent
     _check_options(options)
-    draft = _read_draft(options, name, check, will_deploy=will_deploy)
-    desired, current = draft.desired, draft.current
-    if check is not None:
+    draft = _read_draft(request, will_deploy=will_deploy)
+    desired, current, mount_obstacles = draft.desired, draft.current, draft.writable.obstacles
+    if consent.refuses:
         _check_has_services(draft)
-    compare = cache(partial(_compare_with_live_release, draft, options.selection, check or LossCheck()))
+    # only somebody's consent overwrites a node's version of a file, whatever the command
+    consent.refuses |= bool(draft.writable.conflicts)
 
-    mount_obstacles = _mount_obstacles(draft, check)
-    losses = _losses_of_checkout(draft, check, compare)
-    is_stopped = check is not None and is_refused(losses) and not check.are_accepted
-
+    comparison = _compare_with_live_release(draft, request)
+    effects = [*dict.fromkeys(comparison.losses), *draft.writable.conflicts]
+    is_stopped = bool(consent.refusals(effects))
     if is_stopped:
         _assume_new_images(draft)
     elif will_deploy and not current.obstacles:
+        if draft.builds and consent.asks:
+            # a build takes long, and may fail for lack of these very files
+            consent.obtain(effects, QUESTION, NOT_DEPLOYED)
         current.renewed = (build or build_images)(current.client, draft.builds)
     may_send = will_deploy and not is_stopped and not mount_obstacles
     for upload in draft.uploads:
-        send_files(current, name, desired.services, upload, is_plan=not may_send)
+        send_files(current, request.stack, desired.services, upload, is_plan=not may_send)
 
     logins = read_logins() if options.sends_registry_logins else None
     specs = draft.images.specs(current, desired, options.resolve_image, logins, quiet=not will_deploy)
-    file_changes = {} if will_deploy else compare().file_changes
-    changes, refusals = plan_deploy(current, desired, specs, logins, removed=draft.removed, files=file_changes)
+    files = {} if will_deploy else comparison.file_changes
+    plan = plan_deploy(current, desired, specs, logins, removed=draft.removed, files=files, origins=comparison.origins)
+    effects = [*plan.effects, *effects]
+    if any(change.kind == "service" and change.action == UPDATE for change in plan.changes):
+        effects += comparison.possible_losses
 
-    findings = _findings_about_changes(draft, changes, mount_obstacles)
-    if check is not None:
-        losses += _losses_of_changes(changes, compare)
+    findings = _findings_about_changes(draft, plan.changes, mount_obstacles)
     # The manager's dry run would repeat these obstacles. A real deployment gets its errors from the writes.
     if not findings.obstacles and not will_deploy:
-        findings = findings._replace(obstacles=refusals)
-    return PreparedDeployment(desired, current, specs, changes, findings, logins, draft.project, compare, losses, check)
+        findings = findings._replace(obstacles=plan.refusals)
+    return PreparedDeployment(
+        desired, current, specs, plan.changes, findings, logins, draft.project, comparison, effects, consent
+    )
 
 
 def _check_options(options: StackOptions) -> None:
@@ -200,9 +203,9 @@ def _check_has_services(draft: _Draft) -> None:
     )
 
 
-def _read_draft(options: StackOptions, name: str, check: LossCheck | None, *, will_deploy: bool) -> _Draft:
+def _read_draft(request: Request, *, will_deploy: bool) -> _Draft:
     """Read the files, and adapt them to the swarm. Raises InvalidArgument with all their errors."""
-    problems = Problems()
+    options, name, consent, problems = request.options, request.stack, request.consent, Problems()
     builds_named_images = options.building in (Building.USUAL, Building.EVERYTHING)
     project, desired = load_stack(name, *options.selection, problems, builds=builds_named_images)
     if len(project.files) > len(options.selection.compose_files):
@@ -216,15 +219,16 @@ def _read_draft(options: StackOptions, name: str, check: LossCheck | None, *, wi
         removed = _services_to_prune(project, desired, current, options.prunes)
         removed += dropped_steps(current.by_kind["service"], desired.services)
         # relative mounts become copies, or get the paths that the stack has on its nodes
-        deliveries = decide_deliveries(project, desired, current, are_losses_checked=check is not None)
+        deliveries = decide_deliveries(
+            project, desired, current, needs_consent=consent.refuses or consent.asks or consent.is_given
+        )
         desired, uploads, copies = with_project_files(project, desired, current, deliveries)
         desired = with_stack_folders(current.client, project, desired, deliveries)
-        desired, findings = check_with_swarm(current.client, desired, removed, gives_leases=check is not None)
+        desired, findings = check_with_swarm(current.client, desired, removed)
         current.run_again = [name for name, reason in findings.completed_runs.items() if reason]
         # only now is it known which folders are new, and so may be filled without asking
         new_folders = [path for path, _ in findings.folders]
-        is_accepted = check is not None and check.are_accepted
-        writable = WritableMounts(project, desired, current, new_folders, settles_conflicts=is_accepted)
+        writable = WritableMounts(project, desired, current, new_folders)
         desired = replace(desired, filled_paths=tuple(writable.filled))
     except ShoalError:
         # an error in the files may be the cause, so it comes first
@@ -239,31 +243,16 @@ def _read_draft(options: StackOptions, name: str, check: LossCheck | None, *, wi
     return _Draft(project, desired, current, findings, images, builds, removed, writable, uploads, mounts)
 
 
-def _compare_with_live_release(draft: _Draft, selection: ProjectSelection, check: LossCheck) -> ComparisonOutcome:
+def _compare_with_live_release(draft: _Draft, request: Request) -> ComparisonOutcome:
+    selection = request.options.selection
+
     def compare_with(release: LiveRelease) -> ReleaseComparison:
         return ReleaseComparison(
             selection, draft.project, draft.desired, draft.current, release, draft.mounts, draft.builds, draft.removed
         )
 
-    live = read_live_release(draft.current.client, draft.desired.name) or check.last
-    return compare_release(live, compare_with, is_stack_named=check.is_stack_named)
-
-
-def _mount_obstacles(draft: _Draft, check: LossCheck | None) -> list[Remark]:
-    """Return the obstacles of writable mounts. Their conflicts are among them if the command can't accept losses."""
-    obstacles = list(draft.writable.obstacles)
-    if check is None:
-        for conflict in draft.writable.conflicts:
-            text = f"it would lose {conflict.text}; `shoal deploy {ACCEPT_FLAG}` overwrites it once"
-            obstacles.append(Remark(kind="stack", name=draft.desired.name, text=text))
-    return obstacles
-
-
-def _losses_of_checkout(draft: _Draft, check: LossCheck | None, compare: Callable[[], ComparisonOutcome]) -> list[Loss]:
-    """Return the losses that are known before anything is built."""
-    if check is None:
-        return []
-    return [*dict.fromkeys(compare().losses), *draft.writable.conflicts]
+    live = read_live_release(draft.current.client, draft.desired.name) or request.last
+    return compare_release(live, compare_with, is_stack_named=request.is_stack_named)
 
 
 def _assume_new_images(draft: _Draft) -> None:
@@ -280,14 +269,6 @@ def _findings_about_changes(
     findings = draft.findings.without(unchanged)
     warnings = [*findings.warnings, *draft.writable.warnings, *opened_databases(draft.current, draft.desired)]
     return findings._replace(obstacles=[*findings.obstacles, *mount_obstacles], warnings=warnings)
-
-
-def _losses_of_changes(changes: list[PlannedChange], compare: Callable[[], ComparisonOutcome]) -> list[Loss]:
-    """Return the losses that only show once the manager has said which services change."""
-    losses = list(planned_losses(changes))
-    if any(change.kind == "service" and change.action == UPDATE for change in changes):
-        losses += compare().possible_losses
-    return losses
 
 
 def _services_to_prune(project: Project, stack: Stack, current: CurrentStack, wanted: bool | None) -> list[str]:

@@ -1,7 +1,6 @@
-"""The steps of `shoal deploy`.
+"""How `shoal deploy` builds, writes and waits for the verdict.
 
-Unlike `stack deploy`, it builds by default, refuses a checkout from which production would lose something, and waits
-for the verdict. If a service fails, the leader undoes the deployment, even if this command has ended by then.
+If a service fails, the leader undoes the deployment, even if this command has ended by then.
 """
 
 from __future__ import annotations
@@ -18,68 +17,46 @@ import click
 from shoal.cli.deployments import wording
 from shoal.cli.deployments.board import DONE, FAILED, Board, LastLine, Row, say
 from shoal.cli.deployments.following import follow
-from shoal.cli.deployments.plan_output import show_plan
-from shoal.cli.deployments.preparation import LossCheck, PreparedDeployment, prepare_deployment
+from shoal.cli.deployments.preparation import PreparedDeployment, Request, prepare_deployment
 from shoal.cli.deployments.pruning import reason_to_go_first
 from shoal.cli.deployments.recording import Recording
 from shoal.cli.deployments.remarks import print_warnings, remarks_of_tasks
-from shoal.cli.deployments.turn import turn_for
-from shoal.cli.project_names import check_is_no_service, stack_name
+from shoal.cli.deployments.turn import Turn
 from shoal.cli.screen import terminal_width
 from shoal.cli.services.findings import findings_about, print_findings
 from shoal.cli.session import connect
 from shoal.cli.stacks.build_images import build_images
 from shoal.cli.stacks.checkout import Checkout, paths_of, read_checkout
 from shoal.cli.stacks.files import read_project
-from shoal.cli.stacks.options import stack_options
 from shoal.client.connection import Client
 from shoal.compose.builds import ImageBuild
 from shoal.compose.plan import REMOVE
-from shoal.compose.pull_policies import Building
 from shoal.core.settings.service import is_routed
 from shoal.errors import ShoalError
 from shoal.language.texts import ellipsis
 from shoal.lib.json_types import Json
-from shoal.model.deployments import LiveRelease
 from shoal.model.status.kinds import RELEASE
 
 MIN_SUBJECT_CHARACTERS, SUBJECT_CHARACTERS = 8, 40
 NOT_RUN_AGAIN = "completed earlier, not run again"
 
 
-def deploy_project(given: Json, name: str | None) -> None:
+def deploy(request: Request, turn: Turn, given: Json, began_at: float) -> None:
     """Exit with 1 unless the deployment is live and its stack works."""
-    options = stack_options(given, default_building=Building.USUAL)
-    client, began_at = connect(), time.monotonic()
-    stack, quiet = stack_name(name, given), bool(given["quiet"])
-    project = read_project(given)
-    if name is not None:
-        check_is_no_service(name, project)
-    check = LossCheck(are_accepted=bool(given["accept_losses"]), is_stack_named=name is not None)
-    if given["dry_run"]:
-        show_plan(prepare_deployment(options, stack, check=check))
-        return
-    names = ["build", *(project.values.get("services") or ())]
-    with turn_for(client, stack, given["timeout"], takes_over=bool(given["take_over"])) as turn:
-        if not turn.can_undo:
-            raise ShoalError(
-                "a manager runs a version that can't undo a deployment: upgrade it, "
-                f"or use `shoal stack deploy --build --wait {stack}`"
-            )
-        checkout = read_checkout(project.directory, paths_of(project))
-        check = check._replace(last=LiveRelease(inputs=turn.inputs, origin=turn.origin))
-        say(_opening_line(f"Deploying {stack} to {client.get('/info')['Name']}", checkout))
-        build = partial(_build, Board(names, quiet=quiet), quiet)
-        plan = prepare_deployment(options, stack, will_deploy=True, check=check, build=build)
-        plan.announce()
-        to_prune = _pruned_after_verdict(plan) if turn.can_prune else []
-        recording = Recording(client, turn, checkout, undoes_failure=True, to_prune=to_prune)
-        try:
-            deployment = _write_and_follow(plan, recording, turn.last_number or 0, given)
-        except (KeyboardInterrupt, ShoalError):
-            if recording.number:
-                say(f"This command has left deployment {recording.number}. {wording.goes_on(stack)}")
-            raise
+    client, stack, quiet, project = connect(), request.stack, bool(given["quiet"]), read_project(given)
+    checkout = read_checkout(project.directory, paths_of(project))
+    say(_opening_line(f"Deploying {stack} to {client.get('/info')['Name']}", checkout))
+    board = Board(["build", *(project.values.get("services") or ())], quiet=quiet)
+    plan = prepare_deployment(request, will_deploy=True, build=partial(_build, board, quiet))
+    to_prune = _pruned_after_verdict(plan) if turn.can_prune and not plan.refusals() else []
+    plan.announce()
+    recording = Recording(client, turn, checkout, undoes_failure=True, to_prune=to_prune)
+    try:
+        deployment = _write_and_follow(plan, recording, turn.last_number or 0, given)
+    except (KeyboardInterrupt, ShoalError):
+        if recording.number:
+            say(f"This command has left deployment {recording.number}. {wording.goes_on(stack)}")
+        raise
     with suppress(ShoalError):
         _print_remarks(plan, deployment)
     say(wording.verdict(stack, deployment, round(time.monotonic() - began_at), is_new=bool(recording.number)))

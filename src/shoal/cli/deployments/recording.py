@@ -7,9 +7,10 @@ changed, and what it had before.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from http import HTTPStatus
+from typing import NamedTuple
 
 import click
 import msgspec
@@ -29,6 +30,15 @@ from shoal.errors import ShoalError
 from shoal.language.stack_labels import DEPLOYMENT_HEADER
 from shoal.lib.json_types import Json
 from shoal.model.containers.release_sources import ReleaseSources
+from shoal.model.stacks.effects import ValueOrigins
+
+
+class Account(NamedTuple):
+    """What the history keeps of a deployment beside its specs. `effects`: the lines that name them."""
+
+    sources: ReleaseSources | None
+    origins: ValueOrigins
+    effects: Sequence[str]
 
 
 class Recording:
@@ -61,7 +71,7 @@ class Recording:
         project: Project,
         stack: Stack,
         services: Sequence[str],
-        sources: Callable[[], ReleaseSources | None],
+        account: Account,
         *,
         is_news: bool = False,
     ) -> Iterator[None]:
@@ -69,7 +79,7 @@ class Recording:
         path = f"/shoal/stacks/{stack.name}/deployments"
         gives_guard = self._undoes_failure and not stack.services.keys().isdisjoint(self._turn.unguarded)
         if services or self._needs_verdict() or is_news or gives_guard:
-            self._begin(path, project, stack, services, sources())
+            self._begin(path, project, stack, services, account)
         self._client.write_headers[DEPLOYMENT_HEADER] = self._turn.client_id
         error = "it was interrupted before everything was written"
         try:
@@ -85,6 +95,7 @@ class Recording:
                 "Filled": stack.filled_paths,
                 "Error": error,
                 "AwaitsVerdict": self._undoes_failure or self._awaits_verdict or is_news,
+                "Origins": msgspec.to_builtins(account.origins),
             }
             if self.number:
                 self._finish(f"{path}/{self.number}/finish", end)
@@ -107,9 +118,7 @@ class Recording:
             if not end["Error"]:
                 click.echo(f"warning: the swarm hasn't confirmed this deployment: {error.message}", err=True)
 
-    def _begin(
-        self, path: str, project: Project, stack: Stack, services: Sequence[str], sources: ReleaseSources | None
-    ) -> None:
+    def _begin(self, path: str, project: Project, stack: Stack, services: Sequence[str], account: Account) -> None:
         """Get a number. `stack deploy` goes on without one, unless somebody else has changed the stack meanwhile."""
         homes = (HOME.of(spec["Labels"]) for spec in stack.services.values() if HOME.is_set(spec["Labels"]))
         start = {
@@ -127,7 +136,8 @@ class Recording:
             **_declarations(project, stack),
             "Inputs": sorted(project.inputs.given),
             "Origin": msgspec.to_builtins(origin_of(project, self._checkout)),
-            "Sources": msgspec.to_builtins(sources),
+            "Sources": msgspec.to_builtins(account.sources),
+            "Effects": account.effects,
         }
         try:
             self.number = self._client.post(path, start)["Number"]

@@ -1,7 +1,8 @@
 """The steps of `shoal rollback`.
 
-It needs no files: one request has the leader choose the target and write the earlier specs. The answer has a step for
-each service. A step with a `Remedy` is one that was left out, such as the downgrade of a database.
+It needs no files: one request has the leader choose the target and say what would happen, and a second one has it
+write the earlier specs. The answer has a step for each service.
+A step with a `Remedy` is one that was left out, such as the downgrade of a database.
 """
 
 from __future__ import annotations
@@ -9,44 +10,120 @@ from __future__ import annotations
 import time
 
 import click
+import msgspec
 
 from shoal.cli.deployments import wording
 from shoal.cli.deployments.board import Board, say
+from shoal.cli.deployments.effects.consent import Consent, says_yes
+from shoal.cli.deployments.effects.output import print_summary
+from shoal.cli.deployments.effects.output import print_warnings as print_harm
 from shoal.cli.deployments.following import follow
 from shoal.cli.deployments.remarks import print_warnings
 from shoal.cli.deployments.waiting import print_left_waiting
 from shoal.cli.session import connect, needs_current_version
 from shoal.client.author import author
 from shoal.client.connection import Client
+from shoal.core.effects.harm import harmful
+from shoal.errors import InvalidArgument, ShoalError
+from shoal.language.texts import age_text, ellipsis
 from shoal.lib.json_types import Json
 from shoal.lib.safe_text import printable_line
+from shoal.model.base import replace
+from shoal.model.stacks.effects import Effect, Kind
 
 MARKS = {"created": "+", "updated": "~", "restored": "~", "removed": "-"}
+SUBJECT_CHARACTERS = 40
 
 
 def roll_back_stack(given: Json, stack: str) -> None:
     """Exit with 1 if a server or a scheduled job keeps a later release, or if the earlier one doesn't work."""
     client, began_at = connect(), time.monotonic()
-    query = {"to": given["to"], "dryRun": given["dry_run"], "author": author()}
-    with needs_current_version():
-        plan = client.post(f"/shoal/stacks/{stack}/rollback", query=query)
-    _print_plan(stack, plan, is_dry_run=bool(given["dry_run"]))
+    left_out = [_full_name(client, stack, name) for name in given["leave_out"]]
+
+    def request(**more: object) -> Json:
+        query = {"to": given["to"], "author": author(), "leaveOut": tuple(left_out), **more}
+        with needs_current_version():
+            return dict(client.post(f"/shoal/stacks/{stack}/rollback", query=query))
+
+    plan = request(dryRun=True)
+    if left_out and "Effects" not in plan:
+        raise ShoalError("--leave-out: the manager runs a version that can't do that: upgrade it")
+    consent = Consent(is_given=bool(given["accept_losses"]), refuses=True, is_dry_run=bool(given["dry_run"]))
+    click.echo(_opening_line(stack, plan, is_dry_run=bool(given["dry_run"])))
+    if consent.asks and (spared := _ask_what_to_leave_out(plan)):
+        left_out += spared
+        plan = request(dryRun=True)
+    _print_plan(stack, plan)
+    effects = _effects_of(plan)
+    print_summary(stack, effects)
+    if refusals := consent.refusals(effects):
+        raise InvalidArgument("\n".join(["nothing was rolled back:", *refusals]))
+    # a person has answered already for what can be left out
+    unasked = [effect for effect in effects if not (consent.asks and _names_to_leave_out(effect))]
+    consent.obtain(unasked, "Roll back anyway?", "nothing was rolled back")
+    if not given["dry_run"]:
+        plan = request(after=plan.get("After"))
     is_complete = not any(step.get("Remedy") for step in plan["Services"])
     if not given["detach"] and not given["dry_run"]:
         try:
-            is_complete &= _wait(client, stack, plan, given, began_at)
+            is_complete &= _wait(client, stack, plan, given, began_at, left_out)
         except KeyboardInterrupt:
             print_left_waiting(stack)
     if not is_complete:
         raise SystemExit(1)
 
 
-def _print_plan(stack: str, plan: Json, *, is_dry_run: bool) -> None:
-    click.echo(f"{'Would roll' if is_dry_run else 'Rolling'} back {stack} to deployment {plan['To']}")
+def _opening_line(stack: str, plan: Json, *, is_dry_run: bool) -> str:
+    opening = (
+        f"{'Would roll' if is_dry_run else 'Rolling'} back {stack} to deployment {plan.get('Release', plan['To'])}"
+    )
+    details = []
+    if plan.get("Commit"):
+        details.append(f'commit {plan["Commit"][:7]} "{ellipsis(plan.get("CommitSubject", ""), SUBJECT_CHARACTERS)}"')
+    if plan.get("AgeSeconds") is not None:
+        details.append(f"deployed {age_text(plan['AgeSeconds']).lower()} ago")
+    return printable_line(f"{opening} ({', '.join(details)})" if details else opening)
+
+
+def _full_name(client: Client, stack: str, name: str) -> str:
+    """An external secret lacks the stack's prefix."""
+    is_full = name.startswith(f"{stack}_") or any(each["Spec"]["Name"] == name for each in client.get("/secrets"))
+    return name if is_full else f"{stack}_{name}"
+
+
+def _effects_of(plan: Json) -> list[Effect]:
+    """A manager of Shoal 0.7 tells none."""
+    effects = []
+    for effect in msgspec.convert(plan.get("Effects", ()), list[Effect]):
+        flags = " ".join(f"--leave-out {name}" for name in _names_to_leave_out(effect))
+        effects.append(replace(effect, remedy=f"to keep that, add {flags}") if flags else effect)
+    return effects
+
+
+def _names_to_leave_out(effect: Effect) -> tuple[str, ...]:
+    if effect.kind == Kind.OTHER_PROGRAM_ON_DATA:
+        return (effect.service,)
+    return effect.names if effect.kind == Kind.SECRET_CHANGES else ()
+
+
+def _ask_what_to_leave_out(plan: Json) -> list[str]:
+    """Ask about each service with data, and each secret."""
+    answers: dict[str, bool] = {}
+    for effect in harmful(_effects_of(plan)):
+        if names := [name for name in _names_to_leave_out(effect) if name not in answers]:
+            print_harm([replace(effect, remedy="")], is_decided=False)
+            for name in names:
+                answers[name] = says_yes(f"Roll back {name} too? If not, it stays as it is.")
+    return [name for name, goes_back in answers.items() if not goes_back]
+
+
+def _print_plan(stack: str, plan: Json) -> None:
     for step in plan["Services"]:
         click.echo(f"{MARKS.get(step['Outcome'], ' ')} service {step['Name']} is {step['Outcome']}")
         for warning in step.get("Warnings", ()):
             click.echo(f"! {step['Name']}: {printable_line(warning)}")
+        for secret in step.get("RotatedSecrets", ()):
+            click.echo(f"  it keeps the present data of secret {secret}")
         if step.get("Remedy"):
             click.echo(f"! {step['Name']}: `{step['Remedy']}` returns it too")
         if step.get("IsTrial"):
@@ -61,7 +138,7 @@ def _changes_services(plan: Json) -> bool:
     return any(step["Outcome"] not in ("kept", "already gone") for step in plan["Services"])
 
 
-def _wait(client: Client, stack: str, plan: Json, given: Json, began_at: float) -> bool:
+def _wait(client: Client, stack: str, plan: Json, given: Json, began_at: float, left_out: list[str]) -> bool:
     """Print the verdict, and return whether the stack works."""
     quiet = bool(given["quiet"])
     number = plan["Number"] if "Number" in plan else _newest_with_verdict(client, stack)
@@ -78,7 +155,7 @@ def _wait(client: Client, stack: str, plan: Json, given: Json, began_at: float) 
         print_warnings(stack, deployment)
     if quiet and deployment["Outcome"] == "failed":
         say(deployment["Reason"])
-    say(wording.rollback_verdict(stack, deployment, round(time.monotonic() - began_at), plan))
+    say(wording.rollback_verdict(stack, deployment, round(time.monotonic() - began_at), plan, left_out))
     has_returned = deployment["Outcome"] == "live" or (deployment["Phase"] == "undone" and not is_recorded)
     return has_returned and not deployment["Down"]
 

@@ -50,8 +50,17 @@ def _rows_of_written(stack: str, deployment: Json) -> Iterator[Row]:
             yield Row(short, report["Text"], _MARKS.get(report["Condition"], WORKING))
 
 
+def _release(deployment: Json, number: int) -> int:
+    """A release that a rollback has brought back keeps its number."""
+    return int(deployment.get("Releases", {}).get(str(number), number))
+
+
 def _earlier(deployment: Json) -> str:
-    return f"deployment {deployment['ReturnsTo']}" if deployment["ReturnsTo"] else "the earlier release"
+    return (
+        f"deployment {_release(deployment, deployment['ReturnsTo'])}"
+        if deployment["ReturnsTo"]
+        else "the earlier release"
+    )
 
 
 def awaits_promotion(deployment: Json) -> bool:
@@ -78,7 +87,7 @@ def warnings_of(stack: str, deployment: Json, members: Collection[str] = ()) -> 
 
 def verdict(stack: str, deployment: Json, seconds: int, *, is_new: bool) -> str:
     """Return the last line of a command. Unless the deployment `is_new`, that command has changed nothing."""
-    subject, down = f"Deployment {deployment['Number']}", down_text(stack, deployment)
+    subject, down = f"Deployment {_release(deployment, deployment['Number'])}", down_text(stack, deployment)
     if deployment["Outcome"] == "live":
         opening = subject if is_new else f"Nothing has changed. {subject}"
         if down:
@@ -104,9 +113,11 @@ def verdict(stack: str, deployment: Json, seconds: int, *, is_new: bool) -> str:
     return outcome
 
 
-def rollback_verdict(stack: str, deployment: Json, seconds: int, plan: Json) -> str:
+def rollback_verdict(
+    stack: str, deployment: Json, seconds: int, plan: Json, left_out_on_purpose: Collection[str] = ()
+) -> str:
     """`deployment`: the rollback's own entry or, if it has changed nothing, the last one before it."""
-    subject, down = f"Deployment {plan['To']}", down_text(stack, deployment)
+    subject, down = f"Deployment {plan.get('Release', plan['To'])}", down_text(stack, deployment)
     if deployment["Outcome"] == "running":
         return f"The rollback has no verdict after {seconds} s. {goes_on(stack)}"
     if deployment["Phase"] == "replaced":
@@ -118,6 +129,8 @@ def rollback_verdict(stack: str, deployment: Json, seconds: int, plan: Json) -> 
     if left_out:
         names = listed([step["Name"].removeprefix(f"{stack}_") for step in left_out])
         return f"{subject} is back, except for {names}. `{left_out[0]['Remedy']}` returns that too."
+    if left_out_on_purpose:
+        subject += f", without {listed([name.removeprefix(f'{stack}_') for name in left_out_on_purpose])},"
     if down:
         return f"{subject} is back, but {down}"
     return f"{subject} is live again after {seconds} s{_addresses_text(deployment)}"
@@ -146,6 +159,8 @@ def _state_after_failure(stack: str, deployment: Json, down: str) -> str:
         return "The next deployment has taken over."
     if deployment["Phase"] != "undone":
         why = "That service didn't work before either"
+        if deployment["Number"] == 1:
+            why = "There is no earlier release"
         if deployment["Failure"].get("IsOfNode"):
             why = "It goes on when that node is back"
         return f"{why}, so nothing was undone. {_visitors_text(deployment)}".rstrip()
@@ -174,9 +189,9 @@ def _visitors_text(deployment: Json) -> str:
         elif numbers[0] == 0:
             sentences.append(f"An earlier release still serves {where}")
         elif numbers[0] < deployment["Number"]:
-            sentences.append(f"Deployment {numbers[0]} still serves {where}")
+            sentences.append(f"Deployment {_release(deployment, numbers[0])} still serves {where}")
         else:
-            sentences.append(f"Deployment {numbers[0]} serves {where}")
+            sentences.append(f"Deployment {_release(deployment, numbers[0])} serves {where}")
     return "; ".join(sentences)
 
 

@@ -20,7 +20,6 @@ from shoal.cli.stacks.state import CurrentStack
 from shoal.client.connection import Client, RemoteError
 from shoal.compose.plan import CREATE, REMOVE, UPDATE, PlannedChange
 from shoal.compose.stack import Stack
-from shoal.core.routes.guards import guards_left_behind
 from shoal.errors import ShoalError
 from shoal.language.stack_labels import IMAGE_LABEL
 from shoal.lib.json_types import ReadOnlyJson
@@ -87,10 +86,6 @@ def apply_changes(
         outcome = "the stack is as it was before" if is_undone else "the stack is incomplete"
         reason = error.text if isinstance(error, RemoteError) else error.message
         raise ShoalError(f"{reason}\n{outcome}") from error
-    # the manager sees one service at a time, and so can't tell that a route has gone from one to another
-    before = {name: spec.get("Labels") or {} for name, spec in present.items()}
-    after = {name: spec.get("Labels") or {} for name, spec in specs.items()}
-    print_warnings({"Warnings": list(guards_left_behind(before, after))})
     return touched
 
 

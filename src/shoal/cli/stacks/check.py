@@ -16,7 +16,7 @@ from shoal.cli.session import STATUS_NOT_FOUND
 from shoal.client.connection import Client, RemoteError
 from shoal.compose.converting.folders import with_created_folders
 from shoal.compose.stack import Stack
-from shoal.core.settings.service import DEPENDS_ON, FAILOVER
+from shoal.core.settings.service import DEPENDS_ON
 from shoal.lib.json_types import Json
 from shoal.model.base import replace
 from shoal.model.deployments import Remark
@@ -49,9 +49,7 @@ class StackCheckResult(NamedTuple):
         )
 
 
-def check_with_swarm(
-    client: Client, stack: Stack, removed: Sequence[str], *, gives_leases: bool = False
-) -> tuple[Stack, StackCheckResult]:
+def check_with_swarm(client: Client, stack: Stack, removed: Sequence[str]) -> tuple[Stack, StackCheckResult]:
     """Return the stack as it must be deployed on this swarm, and the findings. `removed`: services that go first."""
     body = {
         "Services": list(stack.services.values()),
@@ -74,11 +72,9 @@ def check_with_swarm(
         folders |= {(path, where): None for path in planned.get("New", ())}
     notices = []
     for protection in response.get("DefaultLeases", ()):
-        # a lease also stops a task whose host is well, so only `shoal deploy` gives one unasked
-        if gives_leases or not FAILOVER.of(protection["Labels"]):
-            spec = services[protection["Name"]]
-            services[protection["Name"]] = spec | {"Labels": spec["Labels"] | protection["Labels"]}
-            notices.append(protection["Notice"])
+        spec = services[protection["Name"]]
+        services[protection["Name"]] = spec | {"Labels": spec["Labels"] | protection["Labels"]}
+        notices.append(protection["Notice"])
     obstacles = msgspec.convert(response["Obstacles"], list[Remark])
     obstacles += _empty_data_obstacles(stack, response)
     stack = replace(stack, services=services)

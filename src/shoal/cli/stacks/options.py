@@ -32,7 +32,7 @@ def project_selection(flags: ReadOnlyJson) -> ProjectSelection:
     return ProjectSelection(flags["compose_file"], flags["env_file"], flags["profile"])
 
 
-def stack_options(flags: ReadOnlyJson, default_building: Building = Building.UNNAMED) -> StackOptions:
+def stack_options(flags: ReadOnlyJson, default_building: Building) -> StackOptions:
     """`default_building`: what the command builds without --build."""
     if flags["build"] is None:
         building = default_building

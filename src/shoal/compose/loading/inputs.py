@@ -18,6 +18,8 @@ class Inputs:
         given_as_default: those whose value is the one that the file has for them anyway.
         env_file_texts: the content of each `env_file` that was read.
         gaps: the missing variables of lines such as `KEY=value` in a service's environment, by those lines.
+        used_by_line: all variables of such lines.
+        used_by_image: the variables in the names of images, by those names.
     """
 
     def __init__(self) -> None:
@@ -29,6 +31,8 @@ class Inputs:
         self.given_as_default: set[str] = set()
         self.env_file_texts: dict[str, str] = {}
         self.gaps: dict[str, list[str]] = {}
+        self.used_by_line: dict[str, set[str]] = {}
+        self.used_by_image: dict[str, set[str]] = {}
 
     def note(self, name: str, value: str | None, default: str = "") -> None:
         if value:
@@ -49,11 +53,16 @@ class Inputs:
         if content is not None:
             self.env_file_texts[name] = content
 
-    def note_gap(self, path: str, text: str, names: list[str]) -> None:
-        """Remember that the value at a path of a file lacks these variables."""
+    def note_value(self, path: str, text: str, used: set[str], missing: list[str]) -> None:
+        """Remember of which variables the value at a path of a file is made, and which of them it lacks."""
         _, is_mapping, key = path.partition(".environment.")
-        if names and (is_mapping or ".environment[" in path):
-            self.gaps[f"{key}={text}" if is_mapping else text] = names
+        if is_mapping or ".environment[" in path:
+            line = f"{key}={text}" if is_mapping else text
+            self.used_by_line[line] = used
+            if missing:
+                self.gaps[line] = missing
+        elif path.endswith(".image"):
+            self.used_by_image[text] = used
 
     def shortened(self, environments: Iterable[tuple[list[str], list[str]]]) -> list[str]:
         """Return the missing variables that seem to have a value in the swarm, whoever has deployed it.

@@ -40,6 +40,8 @@ class Variables:
         # the sources of mounts, each with the variables that it was made of
         self.mount_sources: dict[str, set[str]] = {}
         self._used: set[str] = set()
+        # also those whose absence has chosen a default
+        self._consulted: set[str] = set()
 
     def interpolate(self, value: Any, path: str, position: Position) -> Any:
         """Return a value with the variables in all its strings replaced, but not those in keys.
@@ -62,6 +64,7 @@ class Variables:
         if not isinstance(value, str) or "$" not in value:
             return value
         known_count = len(self._inputs.missing)
+        consulted = self._consulted = set()
         try:
             text = self.text(value)
             if _MOUNT.fullmatch(path):
@@ -72,7 +75,7 @@ class Variables:
                 raise InvalidArgument(f"{line}: {path}: {error}") from None
             self._problems.add_unknown_value(line, f"{path}: {error}")
             return ""
-        self._inputs.note_gap(path, text, self._inputs.missing[known_count:])
+        self._inputs.note_value(path, text, consulted, self._inputs.missing[known_count:])
         return text
 
     def text(self, text: str, depth: int = 0) -> str:
@@ -117,6 +120,7 @@ class Variables:
 
     def _value(self, name: str) -> str:
         self._used.add(name)
+        self._consulted.add(name)
         if name not in self.values and name not in self._known_unset:
             self._known_unset.add(name)
             self.unset.append(name)
@@ -135,6 +139,7 @@ class Variables:
             raise ValueError(f'"${{{inner}}}": the name must be followed by }} or one of {" ".join(_OPERATORS)}')
         word = rest[len(operator) :]
         value = self.values.get(name[0])
+        self._consulted.add(name[0])
         self._inputs.note(name[0], value, default=word if operator.endswith("-") else "")
         is_set = value is not None and (value != "" or not operator.startswith(":"))
         if operator.endswith("+"):

@@ -71,6 +71,12 @@ def last_deployment(view: SwarmView, stack: str) -> DeploymentHead | None:
     return with_state(DEPLOYMENT_HEADS.decode(records[-1])) if records else None
 
 
+def has_shown_effects(view: SwarmView, spec: ServiceSpec) -> bool:
+    """Whether the deployment that is writing a service has shown its effects beforehand."""
+    last = last_deployment(view, spec.labels.get(NAMESPACE_LABEL, ""))
+    return last is not None and last.has_shown_effects and not last.is_finished
+
+
 def last_deployments(view: SwarmView) -> list[DeploymentHead]:
     oldest_first = sorted(view.records(DEPLOYMENTS.topic), key=_number_of)
     last_by_stack = {stack_of_record(record): record for record in oldest_first}

@@ -1,1 +1,1 @@
-"""Compares a new release with the live one, and lists what production would lose. Pure."""
+"""Finds the inputs of the live release that a checkout lacks, as effects with their evidence. Pure."""

@@ -9,13 +9,14 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
-from shoal.core.losses.loss import MAX_NAMES, Loss, Response, deployer_of
+from shoal.core.losses.loss import deployer_of, loss_of
 from shoal.model.containers.release_sources import ReleaseSources
 from shoal.model.deployments import LiveRelease
+from shoal.model.stacks.effects import Effect, Kind
 from shoal.model.status.finding import listed
 
 MAX_ANCESTORS, ID_CHARACTERS = 200, 12
-SHOWN_ID_CHARACTERS = 7
+SHOWN_ID_CHARACTERS, MAX_SHOWN_COMMITS = 7, 5
 
 
 class History(NamedTuple):
@@ -23,6 +24,7 @@ class History(NamedTuple):
 
     `ancestors`: short ids, newest first. `cut_at`: those of them that a shallow clone doesn't have. `lacking`: a line
     for each commit of the live release whose changes to the project aren't here; None if git can't tell.
+    `trees`: git's ids of the files of its commits, newest first.
     """
 
     commit: str = ""
@@ -31,7 +33,7 @@ class History(NamedTuple):
     ancestors: Sequence[str] = ()
     cut_at: Sequence[str] = ()
     lacking: Sequence[str] | None = None
-    tree: str = ""
+    trees: Sequence[str] = ()
 
 
 def short_id(commit: str) -> str:
@@ -46,8 +48,8 @@ def lacks_live_commit(live: LiveRelease, history: History) -> bool:
     if short_id(live.commit) in history.ancestors:
         return False
     sources = live.sources or ReleaseSources()
-    if history.tree and history.tree == sources.tree:
-        # the live branch was squashed into this commit
+    if sources.tree in history.trees:
+        # the live branch was squashed into one of these commits
         return False
     # all that this clone can't see comes before the live commit
     has_branched_off = set(history.cut_at) <= set(sources.ancestors)
@@ -55,13 +57,13 @@ def lacks_live_commit(live: LiveRelease, history: History) -> bool:
     return has_branched_off or is_earlier or history.committed_at_seconds < sources.committed_at_seconds
 
 
-def commit_losses(live: LiveRelease, history: History) -> Iterator[Loss]:
+def commit_losses(live: LiveRelease, history: History) -> Iterator[Effect]:
     if not lacks_live_commit(live, history):
         return
     deployed = f'{live.commit[:SHOWN_ID_CHARACTERS]} "{live.commit_subject}"'
-    commits = listed(history.lacking, MAX_NAMES) if history.lacking else deployed
+    commits = listed(history.lacking, MAX_SHOWN_COMMITS) if history.lacking else deployed
     what = f"commits that {deployer_of(live)} has deployed, and this checkout lacks: {commits}"
-    yield Loss(Response.WARN, what, "pull or merge them, and deploy again")
+    yield loss_of(what, "pull or merge them, and deploy again", kind=Kind.COMMITS_GO)
 
 
 def ancestors_to_store(live: LiveRelease, history: History) -> tuple[str, ...]:

@@ -12,8 +12,9 @@ from fnmatch import fnmatchcase
 
 from shoal.core.losses.files import Comparison, LocalFiles, lacking_files
 from shoal.core.losses.listings import folders_around
-from shoal.core.losses.loss import Loss, Response, deployer_of, listed_paths
+from shoal.core.losses.loss import NO_EVIDENCE, deployer_of, listed_paths, loss_of
 from shoal.model.containers.release_sources import SourceFiles
+from shoal.model.stacks.effects import Effect, Evidence
 
 _COPY = re.compile(r"^[ \t]*(?:COPY|ADD)[ \t]+(.*)", re.IGNORECASE | re.MULTILINE)
 # what a build makes by itself, and what running a program leaves behind
@@ -41,9 +42,9 @@ def may_be_setting(path: str, patterns: Iterable[str]) -> bool:
     return any(fnmatchcase(way, pattern) for pattern in patterns for way in ways)
 
 
-def context_losses(deployed: SourceFiles, here: LocalFiles, comparison: Comparison) -> Iterator[Loss]:
+def context_losses(deployed: SourceFiles, here: LocalFiles, comparison: Comparison) -> Iterator[Effect]:
     lacking = lacking_files(deployed, here, comparison)
-    if paths := [path for path in lacking if lacking[path] is not Response.MENTION]:
+    if paths := [path for path in lacking if lacking[path] in (NO_EVIDENCE, Evidence.MAY_BE_MEANT)]:
         deployer = deployer_of(comparison.live)
         what = f"{listed_paths(paths)}, which the build of {deployer} had from outside git, and this checkout lacks"
-        yield Loss(Response.WARN, what, "get a copy; if no image needs it, list it in .dockerignore")
+        yield loss_of(what, "get a copy; if no image needs it, list it in .dockerignore", Evidence.MAY_BE_MEANT)

@@ -13,9 +13,11 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import NamedTuple
 
 from shoal.core.losses.listings import entry_for, file_changes, with_folders
-from shoal.core.losses.loss import Loss, Response, deployer_of, listed_paths
+from shoal.core.losses.loss import NO_EVIDENCE, deployer_of, listed_paths, loss_of
+from shoal.model.base import replace
 from shoal.model.containers.release_sources import SourceFiles
 from shoal.model.deployments import LiveRelease
+from shoal.model.stacks.effects import Effect, Evidence, Kind
 
 SUBMODULE, OUTDATED_SUBMODULE, LFS, SPARSE = "submodule", "outdated submodule", "lfs", "sparse"
 _UNFETCHED = {
@@ -55,8 +57,8 @@ class Comparison(NamedTuple):
     live: LiveRelease
     is_same_checkout: bool = False
     is_same_commit: bool = True
+    is_same_sender: bool = False
     committed_since: Mapping[str, Collection[str]] = {}
-    was_from_git: bool = True
 
 
 def is_leftover(path: str) -> bool:
@@ -83,53 +85,50 @@ def unfetched_files(deployed: SourceFiles, here: LocalFiles) -> dict[str, str]:
     return found
 
 
-def unfetched_losses(unfetched: Mapping[str, str]) -> Iterator[Loss]:
+def unfetched_losses(unfetched: Mapping[str, str]) -> Iterator[Effect]:
     for reason, (what, command) in _UNFETCHED.items():
         if paths := [path.rstrip("/") for path in unfetched if unfetched[path] == reason]:
-            yield Loss(Response.REFUSE, what.format(listed_paths(paths)), f"run `{command}`, or let CI fetch that")
+            yield loss_of(what.format(listed_paths(paths)), f"run `{command}`, or let CI fetch that")
 
 
-def possible_unfetched_losses(unfetched: Mapping[str, str]) -> Iterator[Loss]:
+def possible_unfetched_losses(unfetched: Mapping[str, str]) -> Iterator[Effect]:
     """For a release of Shoal 0.6, which didn't store whether git had fetched everything."""
-    for loss in unfetched_losses(unfetched):
-        yield loss._replace(response=Response.WARN, what=f"{loss.what}, unless the last deployment lacked that too")
+    for effect in unfetched_losses(unfetched):
+        yield loss_of(
+            f"{effect.loss}, unless the last deployment lacked that too", effect.remedy, Evidence.MAY_BE_MEANT
+        )
 
 
-def mount_losses(name: str, deployed: SourceFiles, here: LocalFiles, comparison: Comparison) -> Iterator[Loss]:
-    """Yield the losses of a mount's files that didn't come from git."""
+def mount_losses(name: str, deployed: SourceFiles, here: LocalFiles, comparison: Comparison) -> Iterator[Effect]:
+    """Yield an effect for every file that a mount loses. Those that didn't come from git may be harmful."""
     deployer = deployer_of(comparison.live)
     lacking = lacking_files(deployed, here, comparison)
     yield from _thinned_folder_losses(deployed, here, comparison, lacking)
-    if unexplained := [
-        path for path in _removed_by_no_commit(deployed, here, comparison) if not entry_for(path, lacking)
-    ]:
-        yield Loss(Response.MENTION, f"{listed_paths(unexplained)}, which {deployer} had sent")
     is_emptied = here.is_missing and bool(deployed.digests)
-    if is_emptied and Response.REFUSE not in lacking.values() and not _may_commit_have_removed(here, comparison):
+    if is_emptied and NO_EVIDENCE not in lacking.values() and not _may_commit_have_removed(here, comparison):
         yield missing_mount_loss(name, comparison.live)
-    for response in Response:
-        paths = [path for path in lacking if lacking[path] is response]
-        if paths and response is Response.MENTION:
-            sender = "this checkout" if comparison.is_same_checkout else deployer
-            yield Loss(response, f"{listed_paths(paths)}, which {sender} had sent")
-        elif paths:
-            what = f"{listed_paths(paths)}, which {deployer} has deployed from outside git, and this checkout lacks"
-            yield Loss(response, what, "get a copy, or build it")
+    for evidence in sorted(set(lacking.values())):
+        paths = listed_paths(path for path in lacking if lacking[path] == evidence)
+        what = f"{paths}, which {deployer} has deployed from outside git, and this checkout lacks"
+        yield replace(loss_of(what, "get a copy, or build it", evidence), text=f"Removes {paths}")
+    changes = file_changes(deployed.digests, here.files.digests)
+    yield from _replaced_settings(set(changes.changed).intersection(here.files.ignored), comparison)
+    removed = set(changes.removed).difference(here.given_up)
+    named_already = {*lacking, *here.files.unfetched}
+    if others := [path for path in removed if not entry_for(path, named_already)]:
+        yield Effect(text=f"Removes {listed_paths(others)}")
 
 
-def _removed_by_no_commit(deployed: SourceFiles, here: LocalFiles, comparison: Comparison) -> set[str]:
-    """Nothing tells whether such a file was deleted on purpose."""
-    if here.is_missing:
-        return set()
-    removed = set(file_changes(deployed.digests, here.files.digests).removed).difference(here.given_up)
-    if not comparison.was_from_git:
-        return removed
-    if here.git_ids is None:
-        return set()
-    if not comparison.is_same_commit:
-        removed &= with_folders(here.git_ids)
-    judged_elsewhere = {*deployed.ignored, *deployed.untracked, *here.files.unfetched}
-    return {path for path in removed if not entry_for(path, judged_elsewhere)}
+def _replaced_settings(ignored: Collection[str], comparison: Comparison) -> Iterator[Effect]:
+    """An ignored file among committed ones, such as `.env`, is like a config. An ignored folder may be a build's."""
+    if paths := listed_paths(path for path in ignored if not path.endswith(("/", ".log", *_BUNDLE_ENDINGS))):
+        yield Effect(
+            kind=Kind.CONFIG_CHANGES,
+            text=f"Replaces {paths}",
+            loss=f"the live content of {paths}, which {deployer_of(comparison.live)} has deployed from elsewhere",
+            remedy="no commit explains that: check that your files outside git are up to date",
+            evidence=(Evidence.FROM_LOCAL_FILE, *(() if comparison.is_same_sender else (Evidence.SET_ELSEWHERE,))),
+        )
 
 
 def count_files(paths: Iterable[str], folders: Collection[str]) -> Counter[str]:
@@ -140,7 +139,7 @@ def count_files(paths: Iterable[str], folders: Collection[str]) -> Counter[str]:
 
 def _thinned_folder_losses(
     deployed: SourceFiles, here: LocalFiles, comparison: Comparison, lacking: Collection[str]
-) -> Iterator[Loss]:
+) -> Iterator[Effect]:
     """Of a large folder outside git, only the number of files is known."""
     counts = count_files(here.files.digests, deployed.file_counts)
     for folder, deployed_count in deployed.file_counts.items():
@@ -150,17 +149,17 @@ def _thinned_folder_losses(
             continue
         what = f"at least {lost_count} of the files in {listed_paths([folder])}"
         if comparison.is_same_checkout:
-            yield Loss(Response.MENTION, f"{what}, which this checkout had sent")
+            yield loss_of(what, evidence=Evidence.SET_HERE)
             continue
         # it may be the output of a build, from which a commit has removed something
         may_be_release = not comparison.is_same_commit and lost_count < counts[folder]
         what = f"{what}, which {deployer_of(comparison.live)} has deployed from outside git"
-        yield Loss(Response.WARN if may_be_release else Response.REFUSE, what, "get a copy, or build it")
+        yield loss_of(what, "get a copy, or build it", Evidence.MAY_BE_MEANT if may_be_release else NO_EVIDENCE)
 
 
-def missing_mount_loss(name: str, live: LiveRelease) -> Loss:
+def missing_mount_loss(name: str, live: LiveRelease) -> Effect:
     what = f"the files of {listed_paths([name])}, which is missing here"
-    return Loss(Response.REFUSE, what, f"build it, or get it from {deployer_of(live)}")
+    return loss_of(what, f"build it, or get it from {deployer_of(live)}")
 
 
 def _may_commit_have_removed(here: LocalFiles, comparison: Comparison) -> bool:
@@ -169,7 +168,8 @@ def _may_commit_have_removed(here: LocalFiles, comparison: Comparison) -> bool:
     return is_gone_from_commit or bool(here.files.unfetched)
 
 
-def lacking_files(deployed: SourceFiles, here: LocalFiles, comparison: Comparison) -> dict[str, Response]:
+def lacking_files(deployed: SourceFiles, here: LocalFiles, comparison: Comparison) -> dict[str, str]:
+    """Return the evidence about each path from outside git that this checkout lacks."""
     ignored, outside_git = set(deployed.ignored), {*deployed.ignored, *deployed.untracked}
     if not outside_git:
         return {}
@@ -184,7 +184,7 @@ def lacking_files(deployed: SourceFiles, here: LocalFiles, comparison: Compariso
     bundles = {_bundle_name(path) for path in here.files.digests if path in present_outside_git} - {""}
     logs = {path for path in deployed.digests if path.endswith(".log")}
     only_logs = with_folders(logs) - with_folders(deployed.digests.keys() - logs)
-    found = {}
+    found: dict[str, str] = {}
     # a shortened list may have only a folder around an entry
     for path in {*changes.removed, *outside_git} - present - accounted_for:
         entry = entry_for(path, outside_git)
@@ -193,18 +193,17 @@ def lacking_files(deployed: SourceFiles, here: LocalFiles, comparison: Compariso
             continue
         is_rebuilt = _build_folder(path, outside_git) in rebuilt
         # a build that doesn't empty its folder leaves the bundles of earlier builds there
-        if (is_rebuilt and path.endswith(_BUNDLE_ENDINGS)) or _bundle_name(path) in bundles:
-            continue
-        is_taken_back = comparison.is_same_checkout and (is_in_folder or entry not in ignored)
-        if is_taken_back or (is_rebuilt and is_in_folder) or path in only_logs:
-            response = Response.MENTION
+        is_old_bundle = (is_rebuilt and path.endswith(_BUNDLE_ENDINGS)) or _bundle_name(path) in bundles
+        if comparison.is_same_checkout and (is_in_folder or entry not in ignored):
+            found[path] = Evidence.SET_HERE
+        elif is_old_bundle or (is_rebuilt and is_in_folder) or path in only_logs:
+            found[path] = Evidence.SEEMS_GENERATED
         elif is_in_folder and entry in renewed and not comparison.is_same_commit:
             # it may be the output of a build, from which a commit has removed something
-            response = Response.WARN
+            found[path] = Evidence.MAY_BE_MEANT
         else:
-            response = Response.REFUSE
-        found[path] = response
-    return {path: response for path, response in found.items() if not _is_in_lacking_folder(path, found)}
+            found[path] = NO_EVIDENCE
+    return {path: evidence for path, evidence in found.items() if not _is_in_lacking_folder(path, found)}
 
 
 def _bundle_name(path: str) -> str:
@@ -224,11 +223,9 @@ def _is_in_lacking_folder(path: str, lacking: Collection[str]) -> bool:
     return entry_for(path, lacking) != path
 
 
-def undone_edits(
-    deployed: SourceFiles, here: LocalFiles, comparison: Comparison, *, is_mount: bool
-) -> dict[str, Response]:
+def undone_edits(deployed: SourceFiles, here: LocalFiles, comparison: Comparison, *, is_mount: bool) -> dict[str, str]:
     """Return the files that were deployed with an uncommitted change, which this checkout doesn't have."""
-    found = {}
+    found: dict[str, str] = {}
     for path, edit in deployed.edits.items():
         was_committed = edit.deployed in comparison.committed_since.get(path, ())
         # a job that edits a file before each deployment has its own change there
@@ -237,21 +234,18 @@ def undone_edits(
             continue
         if here.git_ids is None:
             if here.files.digests.get(path) != deployed.digests.get(path):
-                found[path] = Response.WARN
+                found[path] = Evidence.MAY_BE_MEANT
         elif here.git_ids.get(path) == edit.committed:
-            from_elsewhere = Response.REFUSE if is_mount else Response.WARN
-            found[path] = Response.MENTION if comparison.is_same_checkout else from_elsewhere
+            from_elsewhere = NO_EVIDENCE if is_mount else Evidence.MAY_BE_MEANT
+            found[path] = Evidence.SET_HERE if comparison.is_same_checkout else from_elsewhere
         elif here.git_ids.get(path, edit.deployed) != edit.deployed and not comparison.is_same_checkout:
             # a commit has changed the file since, and may have a later form of that change
-            found[path] = Response.WARN
+            found[path] = Evidence.MAY_BE_MEANT
     return found
 
 
-def edit_losses(undone: Mapping[str, Response], live: LiveRelease) -> Iterator[Loss]:
-    for response in Response:
-        paths = [path for path in undone if undone[path] is response]
-        if paths and response is Response.MENTION:
-            yield Loss(response, f"the uncommitted changes to {listed_paths(paths)}, which this checkout had sent")
-        elif paths:
-            what = f"the uncommitted changes that {deployer_of(live)} has deployed in {listed_paths(paths)}"
-            yield Loss(response, what, "have them committed, or get a copy")
+def edit_losses(undone: Mapping[str, str], live: LiveRelease) -> Iterator[Effect]:
+    for evidence in sorted(set(undone.values())):
+        paths = listed_paths(path for path in undone if undone[path] == evidence)
+        what = f"the uncommitted changes that {deployer_of(live)} has deployed in {paths}"
+        yield loss_of(what, "have them committed, or get a copy", evidence)

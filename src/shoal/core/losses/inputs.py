@@ -5,10 +5,12 @@ from __future__ import annotations
 import shlex
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 
-from shoal.core.losses.loss import Loss, Response, deployer_of, listed_names
+from shoal.core.effects.wording import listed_names
+from shoal.core.losses.loss import NO_EVIDENCE, deployer_of, loss_of
 from shoal.model.base import replace
 from shoal.model.containers.release_sources import ReleaseSources
 from shoal.model.deployments import LiveRelease, ProjectOrigin
+from shoal.model.stacks.effects import Effect, Evidence
 
 
 def is_other_project(live: LiveRelease, origin: ProjectOrigin) -> bool:
@@ -16,10 +18,10 @@ def is_other_project(live: LiveRelease, origin: ProjectOrigin) -> bool:
     return are_both_known and live.origin.repository != origin.repository
 
 
-def project_loss(stack: str, live: LiveRelease) -> Loss:
+def project_loss(stack: str, live: LiveRelease) -> Effect:
     what = f"the project that {deployer_of(live)} has deployed from another git repository, or another folder of it"
     remedy = f"give this project a `name:` of its own; to replace that stack, use `shoal deploy {stack}`"
-    return Loss(Response.REFUSE, what, remedy)
+    return loss_of(what, remedy)
 
 
 def with_renamed_files(live: LiveRelease, new_names: Mapping[str, str]) -> LiveRelease:
@@ -33,36 +35,41 @@ def with_renamed_files(live: LiveRelease, new_names: Mapping[str, str]) -> LiveR
     return replace(live, origin=origin, sources=sources)
 
 
-def order_losses(live: LiveRelease, origin: ProjectOrigin, env_files: Sequence[str]) -> Iterator[Loss]:
+def order_losses(live: LiveRelease, origin: ProjectOrigin, env_files: Sequence[str]) -> Iterator[Effect]:
     """Later files override earlier ones."""
     deployed_env_files = (live.sources or ReleaseSources()).env_files
     choices = (("-c", live.origin.files, origin.files), ("--env-file", deployed_env_files, env_files))
     for flag, deployed, chosen in choices:
         if [path for path in deployed if path in chosen] != [path for path in chosen if path in deployed]:
             what = f"its order of files, in which the last one wins: it was deployed with {_flags(flag, deployed)}"
-            yield Loss(Response.WARN, what, "unless you mean that, deploy again in that order")
+            yield loss_of(what, "unless you mean that, deploy again in that order", Evidence.MAY_BE_MEANT)
 
 
-def compose_file_losses(live: LiveRelease, origin: ProjectOrigin, on_disk: Collection[str]) -> Iterator[Loss]:
+def compose_file_losses(
+    live: LiveRelease, origin: ProjectOrigin, on_disk: Collection[str], *, is_same_sender: bool
+) -> Iterator[Effect]:
     """`on_disk`: those of the live release's files that this checkout has."""
     deployed = live.origin
     left_out = _left_out(live, deployed.files, origin.files, on_disk)
-    if any(path not in deployed.files for path in origin.files) and origin.are_files_named:
-        # a script may generate its file under another name each time
-        left_out = [path for path in left_out if path in on_disk]
+    missing = [path for path in left_out if path not in on_disk]
     gains_default = not origin.are_files_named and set(origin.files) > set(deployed.files)
-    if deployed.are_files_named and (left_out or gains_default):
+    names_other_file = origin.are_files_named and not set(origin.files) <= set(deployed.files)
+    lacked = f"the settings of {', '.join(missing)}, which {deployer_of(live)} has deployed, and this checkout lacks"
+    if names_other_file and missing and missing == left_out:
+        # a script may generate its file under another name each time
+        yield loss_of(lacked, "get a copy", Evidence.SEEMS_GENERATED if is_same_sender else Evidence.MAY_BE_MEANT)
+    elif deployed.are_files_named and (left_out or gains_default):
         what = (
             f"its choice of files: it was deployed with {_flags('-c', deployed.files)}, "
             f"but this command reads {', '.join(origin.files)}"
         )
-        yield Loss(Response.REFUSE, what, "name the same files with -c, or as COMPOSE_FILE in .env")
-    elif missing := [path for path in left_out if path not in on_disk]:
-        what = f"the settings of {', '.join(missing)}, which {deployer_of(live)} has deployed, and this checkout lacks"
+        yield loss_of(what, "name the same files with -c, or as COMPOSE_FILE in .env")
+    elif missing:
         # Shoal 0.6 didn't store whether git had the file
-        yield Loss(Response.WARN if live.sources is None else Response.REFUSE, what, "get a copy")
+        yield loss_of(lacked, "get a copy", Evidence.MAY_BE_MEANT if live.sources is None else NO_EVIDENCE)
     elif left_out:
-        yield Loss(Response.WARN, f"the settings of {', '.join(left_out)}, which the last deployment had")
+        what = f"the settings of {', '.join(left_out)}, which the last deployment had"
+        yield loss_of(what, evidence=Evidence.MAY_BE_MEANT)
 
 
 def left_out_env_files(live: LiveRelease, named: Sequence[str], on_disk: Collection[str]) -> list[str]:
@@ -81,13 +88,13 @@ def env_files_to_store(live: LiveRelease, named: Sequence[str], on_disk: Collect
     return named if all(map(_is_outside, replaced)) else deployed
 
 
-def env_file_loss(live: LiveRelease, left_out: Sequence[str]) -> Loss:
+def env_file_loss(live: LiveRelease, left_out: Sequence[str]) -> Effect:
     deployed = (live.sources or ReleaseSources()).env_files
     what = f"the values of {', '.join(left_out)}, which {deployer_of(live)} has named"
-    return Loss(Response.REFUSE, what, f"add {_flags('--env-file', deployed)}")
+    return loss_of(what, f"add {_flags('--env-file', deployed)}")
 
 
-def profile_losses(live: LiveRelease, inactive_services: Mapping[str, Sequence[str]]) -> Iterator[Loss]:
+def profile_losses(live: LiveRelease, inactive_services: Mapping[str, Sequence[str]]) -> Iterator[Effect]:
     """`inactive_services`: the profiles of those that the swarm has, by their full names."""
     deployed = set((live.sources or ReleaseSources()).profiles)
     forgotten = {
@@ -98,12 +105,12 @@ def profile_losses(live: LiveRelease, inactive_services: Mapping[str, Sequence[s
     if profiles := sorted(set().union(*forgotten.values())):
         services = listed_names(name for name in forgotten if forgotten[name])
         what = f"the profile {', '.join(profiles)}, so that {services} would stay at the earlier release"
-        yield Loss(Response.REFUSE, what, f"add {_flags('--profile', profiles)}")
+        yield loss_of(what, f"add {_flags('--profile', profiles)}", Evidence.MAY_BE_MEANT)
     # their profiles are new or renamed
     for name in sorted(name for name in forgotten if not forgotten[name]):
         what = f"the updates of {name}, which stays at the earlier release because its profile is now inactive"
         remedy = f"add {_flags('--profile', inactive_services[name][:1])}, or use `shoal service rm {name}`"
-        yield Loss(Response.WARN, what, remedy)
+        yield loss_of(what, remedy, Evidence.MAY_BE_MEANT)
 
 
 def _left_out(live: LiveRelease, deployed: Sequence[str], chosen: Sequence[str], on_disk: Collection[str]) -> list[str]:

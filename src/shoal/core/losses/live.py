@@ -6,7 +6,7 @@ from collections.abc import Iterable, Sequence
 
 from shoal.core.deployments import history
 from shoal.core.deployments.undoing import RUNS_ONCE_REASONS
-from shoal.core.losses.by_hand import changes_by_hand
+from shoal.core.effects.by_hand import changes_by_hand
 from shoal.core.view import SwarmView
 from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.model.base import replace

@@ -42,8 +42,8 @@ class Source(NamedTuple):
     may_be_created: bool = False
     looks_like_folder: bool = True
     is_copy_chosen: bool = False
-    # --- from the command: it lists what production would lose, and refuses that unless it is accepted
-    are_losses_checked: bool = False
+    # --- from the command: it empties a folder only with somebody's consent
+    needs_consent: bool = False
     # --- from the checkout
     is_here: bool = True
     can_fill_a_folder: bool = True
@@ -97,7 +97,7 @@ def _of_read_only(source: Source) -> Delivery:
     if source.is_here and source.is_in_project:
         return Delivery(Way.COPY, "it is a part of the project that is only read")
     # Compose creates a missing folder. But one that was sent before has only not been built in this checkout.
-    if not source.is_here and source.looks_like_folder and source.had_files and source.are_losses_checked:
+    if not source.is_here and source.looks_like_folder and source.had_files and source.needs_consent:
         return EMPTIED
     may_be_empty = source.looks_like_folder and not source.had_files
     if not source.is_here and not may_be_empty:

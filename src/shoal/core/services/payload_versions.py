@@ -41,25 +41,25 @@ def at_version(payload: Payload | None, version: int) -> Payload | None:
     """Return a secret or config with the data of one version, as sent to nodes; None if the version is gone."""
     if payload is None:
         return None
-    data = _data_by_version(payload)
+    data = data_by_version(payload)
     if version not in data:
         return None
     spec = replace(payload.spec, data=data[version])
     return replace(payload, id=id_on_node(payload.id, version), spec=spec, earlier=(), data_version=version)
 
 
-def _data_by_version(payload: Secret | Config) -> dict[int, bytes]:
+def data_by_version(payload: Secret | Config) -> dict[int, bytes]:
     return {payload.data_version: payload.spec.data} | {each.version: each.data for each in payload.earlier}
 
 
 def has_version(payload: Secret | Config, version: int) -> bool:
     """Whether a version of the data is still stored."""
-    return version in _data_by_version(payload)
+    return version in data_by_version(payload)
 
 
 def version_to_use(payload: Secret | Config, used: int | None) -> int:
     """Return a version with the current data: `used` if it has the same, since another would replace tasks."""
-    is_same = used is not None and _data_by_version(payload).get(used) == payload.spec.data
+    is_same = used is not None and data_by_version(payload).get(used) == payload.spec.data
     return used if used is not None and is_same else payload.data_version
 
 
@@ -77,7 +77,7 @@ def with_new_data(payload: Payload, data: bytes, used: Iterable[int]) -> Payload
 
 def stored_bytes(payload: Secret | Config) -> int:
     """Return the size of all its versions."""
-    return sum(map(len, _data_by_version(payload).values()))
+    return sum(map(len, data_by_version(payload).values()))
 
 
 def shrunk_to(payload: Payload, max_bytes: int, spare: Sequence[int]) -> Payload:

@@ -39,7 +39,8 @@ export function changeList(changes) {
   return make("ul", { class: "changes" }, changes.map((change) => make("li", {}, change.replace(" -> ", " → "))));
 }
 
-function planEffects(plan, action, service) {
+function planEffects(plan, action, values) {
+  const { service } = values;
   const named = (places) => ({ names: nameList(places.map((place) => `${service}.${place}`)) });
   const isJob = Object.values(swarm.services).some((each) => each.name === service && each.mode.endsWith("Job"));
   const effects = [
@@ -50,6 +51,7 @@ function planEffects(plan, action, service) {
     plan.kept > 0 && text("planKeeps", { n: plan.kept }),
     isJob && text("planRuns"),
     action === "image" && !plan.changes.length && text("planSameTag"),
+    action === "return-to" && text("returnEffect", { n: values.deployment }),
     ...plan.warnings,
   ].filter(Boolean);
   return effects.length ? effects : [text("planNothing")];
@@ -70,7 +72,7 @@ async function isConfirmed(action, label, values, effects) {
   show(hasPlan ? note(text("planning")) : effectList(effects), !hasPlan);
   if (hasPlan) {
     fetchJson(`/plans/${action}`, values).then(
-      (plan) => show([plan.changes.length > 0 && changeList(plan.changes), effectList(planEffects(plan, action, values.service))], true),
+      (plan) => show([plan.changes.length > 0 && changeList(plan.changes), effectList(planEffects(plan, action, values))], true),
       // the command itself has the last word
       (error) => show(make("p", { class: "refusal" }, error.isLacking ? text("planLacking") : text("planRefused", { reason: error.message })), true),
     );

@@ -84,7 +84,7 @@ function deployments(stack) {
   const item = (each) => make("li", { key: each.Number },
     make("header", {}, make("b", {}, text("deployment", { n: each.Number })), outcomeBadge(each.Outcome === "live" && each !== live ? "replaced" : each.Outcome),
       moment(each.CreatedAt), make("div", {}, each.Outcome === "live" && each !== all[0]
-        && actionForm("return-to", text("returnTo"), { stack, deployment: String(each.Number) }, { effects: () => [text("returnEffect", { n: each.Number })] }))),
+        && actionForm("return-to", text("returnTo"), { stack, deployment: String(each.Number) }))),
     make("p", {}, commit(each)), note([each.Author, each.Note, each.Reason].filter(Boolean).join(" · ")));
   return loaded(loadApplications(), () => (all.length ? make("ol", { class: "revision-list" }, all.map(item)) : note(text("noDeployments"))));
 }

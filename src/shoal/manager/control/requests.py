@@ -24,6 +24,7 @@ from shoal.core.data.volumes.shared.lost_writers import obstacle_to_removal
 from shoal.core.data.volumes.unreported_storage import plan_volumes_of_removed_node
 from shoal.core.data.volumes.writers import as_deployed
 from shoal.core.deployments.folder_versions import shared_folder_warnings
+from shoal.core.deployments.history import has_shown_effects
 from shoal.core.deployments.manual_changes import as_changed_by_hand
 from shoal.core.deployments.rollback_reach import further_rollback_warnings
 from shoal.core.migrate.adoption import plan_adoption
@@ -47,11 +48,12 @@ from shoal.manager.control.service_images import auth_to_keep
 from shoal.manager.control.service_plans import (
     ROLLBACK_PREVIOUS,
     ServiceUpdate,
-    ended_protections,
+    evidence_about,
     new_service,
     promotion_of,
     rolled_back_to,
     updated_service,
+    warnings_of_harm,
     warnings_of_rollback,
     warnings_of_update,
 )
@@ -67,6 +69,7 @@ from shoal.model.node_port import JoinTokens
 from shoal.model.objects import Cluster, ManagerStatus, Network, Node, RootCA, Service
 from shoal.model.requests import RunRequest, StackRunRequest
 from shoal.model.specs import ClusterSpec, NodeSpec, ServiceSpec
+from shoal.model.stacks.effects import Evidence
 from shoal.model.states import NodeState, Role
 from shoal.store.store import Planned, Store
 from shoal.store.view import View
@@ -231,10 +234,14 @@ class Control:
             if not is_deployed and not update.is_run:
                 changed = as_changed_by_hand(view, service, changed, self._clock.now_ns())
             if update.rollback == ROLLBACK_PREVIOUS:
-                warnings = warnings_of_rollback(service, changed) + ended_protections(view, service, changed)
+                warnings = warnings_of_rollback(service, changed) + warnings_of_harm(
+                    view, service, changed, Evidence.WAY_BACK
+                )
                 warnings += further_rollback_warnings(view, service, changed.spec)
                 return changed, warnings + shared_folder_warnings(view, service.spec, changed.spec)
             warnings = warnings_of_update(view, service, changed, is_deployed=is_deployed)
+            if not update.is_run and not (is_deployed and has_shown_effects(view, service.spec)):
+                warnings += warnings_of_harm(view, service, changed, *evidence_about(update.spec))
             return changed, warnings + scaling_warnings(update.spec, service, changed)
 
         service_id, warnings = await self._write_spec(reference, update.version, change, actor)
@@ -283,7 +290,7 @@ class Control:
         def change(view: View, service: Service) -> tuple[Service, list[str]]:
             changed = rolled_back_to(view, service, spec_version, self._clock.now_ns())
             changed = as_changed_by_hand(view, service, changed, self._clock.now_ns())
-            warnings = ended_protections(view, service, changed)
+            warnings = warnings_of_harm(view, service, changed, Evidence.WAY_BACK)
             return changed, warnings + shared_folder_warnings(view, service.spec, changed.spec)
 
         _, warnings = await self._write_spec(reference, version, change, actor)

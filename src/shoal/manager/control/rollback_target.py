@@ -14,9 +14,9 @@ from shoal.errors import InvalidArgument, ShoalError
 from shoal.manager.control.service_plans import (
     as_restored,
     check_restorable,
-    ended_protections,
     next_spec_version,
     previous_spec,
+    warnings_of_harm,
 )
 from shoal.model.base import replace
 from shoal.model.objects import Service
@@ -40,7 +40,7 @@ def rollback_target(view: View, service: Service, now_ns: int) -> RollbackTarget
     except ShoalError as error:
         obstacle = error.message
     restored = replace(service, spec=previous)
-    warnings = (*ended_protections(view, service, restored), *returning_data(view, restored, now_ns))
+    warnings = (*warnings_of_harm(view, service, restored), *returning_data(view, restored, now_ns))
     return RollbackTarget(
         spec=previous, spec_version=next_spec_version(view, service), obstacle=obstacle, warnings=warnings
     )

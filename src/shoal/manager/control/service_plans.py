@@ -27,7 +27,6 @@ from shoal.core.orchestrate.phase import (
 from shoal.core.orchestrate.ports.route_ports import with_port_on_trial
 from shoal.core.orchestrate.rollout_requests import CurrentRelease, as_rollback, promotion
 from shoal.core.routes.admission import with_route_labels, without_withdrawn_routes
-from shoal.core.routes.guards import ended_guards
 from shoal.core.routes.settings import settings_of
 from shoal.core.scaling.policy import check_scaling
 from shoal.core.scaling.specs import as_stored, first_scaling, next_scaling
@@ -36,6 +35,7 @@ from shoal.core.services.cron import check_missed
 from shoal.core.services.defaults import is_job, is_replicated, replicas_of, update_config
 from shoal.core.services.earlier_versions import check_managers_know
 from shoal.core.services.kinds import with_kind
+from shoal.core.services.payload_versions import data_by_version
 from shoal.core.services.privileges import check_allowed, parse_allowed, parse_privileges
 from shoal.core.services.update_order import updates_start_first
 from shoal.core.settings.service import AUTOSCALE, SCHEDULE, SERVICE, is_routed
@@ -43,6 +43,7 @@ from shoal.core.tasks.container_config import check_placeholders
 from shoal.core.validation.service import check_replicas, prepare_service
 from shoal.errors import InvalidArgument, Unimplemented
 from shoal.language.stack_labels import CHECKED_DEPLOYMENT, STEP_LABEL
+from shoal.manager.control.effects import warnings_of_effects
 from shoal.manager.control.renewals import is_deployment, older_image_warnings, resolved, unreached_build, withdrawal
 from shoal.manager.control.runnable import check_runnable
 from shoal.manager.control.service_images import (
@@ -56,6 +57,7 @@ from shoal.manager.control.service_images import (
     with_newest_auth,
 )
 from shoal.manager.control.service_payloads import (
+    PayloadUse,
     check_payloads,
     check_versions,
     current_versions,
@@ -70,6 +72,7 @@ from shoal.model.base import Struct, replace
 from shoal.model.objects import JobStatus, Network, Node, Revision, Service
 from shoal.model.rollouts import UpdateDefaults
 from shoal.model.specs import NetworkAttachmentConfig, ServiceMode, ServiceSpec
+from shoal.model.stacks.effects import Evidence
 from shoal.store.apply import KEPT_REVISIONS
 from shoal.store.view import View
 
@@ -278,7 +281,7 @@ def warnings_of_update(view: View, service: Service, changed: Service, *, is_dep
     if service.spec.task_template.force_update != changed.spec.task_template.force_update:
         kept += filter(None, [unreached_build(view, changed.spec)])
     kept += dropped_auth_warnings(service.spec, changed.spec)
-    surprises = _undone_by_restart(view, service, changed) + ended_protections(view, service, changed)
+    surprises = _undone_by_restart(view, service, changed, is_deployed=is_deployed)
     surprises += older_image_warnings(view, service, changed.spec)
     # a deployment's board shows the next run
     if changed.kept_run is not None and not is_deployed and not is_same_release(service.spec, changed.spec):
@@ -288,32 +291,47 @@ def warnings_of_update(view: View, service: Service, changed: Service, *, is_dep
     return ignored_volume_options(service.spec, changed.spec) + kept + surprises
 
 
+def warnings_of_harm(view: View, service: Service, changed: Service, *evidence: Evidence) -> list[str]:
+    """Return what a plan would have shown as harmful, for a client that has asked for none."""
+    return [*ended_protections(view, service, changed), *warnings_of_effects(view, service, changed, evidence)]
+
+
+def evidence_about(spec: ServiceSpec) -> tuple[Evidence, ...]:
+    """A client that has edited the stored spec has named each change, unlike one that sends a whole file."""
+    return () if is_deployment(spec, is_run=False) else (Evidence.NAMED,)
+
+
 def ended_protections(view: View, service: Service, changed: Service) -> list[str]:
-    """Return a warning for each backup, anonymous volume, lease, login and allow list that a change ends."""
-    guards = [
-        *ended_lease(view, service, changed),
-        *further_writers(view, service, changed),
-        *ended_guards(service.spec.name, service.spec.labels, changed.spec.labels),
-    ]
-    return [*ended_backups(view, service, changed), *abandoned_data(view, changed), *guards]
+    """Return a warning for each backup, anonymous volume and lease that a change ends."""
+    of_writers = [*ended_lease(view, service, changed), *further_writers(view, service, changed)]
+    return [*ended_backups(view, service, changed), *abandoned_data(view, changed), *of_writers]
 
 
-def _undone_by_restart(view: View, service: Service, changed: Service) -> list[str]:
+def _undone_by_restart(view: View, service: Service, changed: Service, *, is_deployed: bool) -> list[str]:
     """Return warnings if a restart by `--force`, or a hotfix, brings back what a service was rolled back from."""
     before, after = service.spec, changed.spec
     is_forced = before.task_template.force_update != after.task_template.force_update
-    if is_job(after) or service.payloads_due_ns:
-        return []
     change = "--force" if is_forced else "this update"
     used = versions_of(view, after)
     renewed = [use for use in outdated_uses(view, before) if used.get(use.id, use.version) != use.version]
+    if is_job(after) or service.payloads_due_ns:
+        # these have outdated data whenever new data arrives, without any rollback
+        renewed = [use for use in renewed if not is_deployed and _is_withdrawn(service, use, used[use.id])]
     parts = [f"data of {use.kind} {use.name}" for use in renewed]
-    parts += ["image of its tag"] if is_forced and pins_of(before) and not pins_of(after) else []
+    parts += ["image of its tag"] if is_forced and not is_job(after) and pins_of(before) and not pins_of(after) else []
     return [
         f"service {after.name} was rolled back, and {change} gives it the current {part} again; "
         f"`shoal service rollback {after.name}` undoes that"
         for part in parts
     ]
+
+
+def _is_withdrawn(service: Service, use: PayloadUse, version: int) -> bool:
+    """Whether a version has the data that an undo or a rollback has taken from a service."""
+    if service.withdrawn is None or use.payload is None or use.id not in service.withdrawn.payloads:
+        return False
+    data = data_by_version(use.payload)
+    return data.get(version) == data.get(service.withdrawn.payloads[use.id])
 
 
 def warnings_of_rollback(service: Service, changed: Service) -> list[str]:

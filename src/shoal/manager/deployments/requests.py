@@ -10,6 +10,7 @@ from shoal.core.deployments.baseline import with_baseline
 from shoal.core.deployments.deployed_services import plan_guards
 from shoal.core.deployments.phases import Event, advance
 from shoal.core.deployments.transitions import MAX_TEXT_CHARACTERS, verdict_so_far
+from shoal.core.effects.wording import lines_to_store
 from shoal.core.losses.live import with_known_repository
 from shoal.core.orchestrate.phase import is_rollback, is_unfinished
 from shoal.core.services.kinds import is_meant_to_end
@@ -70,6 +71,8 @@ def plan_beginning(view: View, stack: str, start: DeploymentStart, actor: str, n
         origin=with_known_repository(view, stack, start.origin),
         sources=start.sources,
         members=(*start.services, *start.unchanged),
+        effects=lines_to_store(start.effects or ()),
+        has_shown_effects=start.effects is not None,
     )
     if start.undoes_failure:
         actions += plan_guards(view, start.unchanged, now_ns)

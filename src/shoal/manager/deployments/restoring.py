@@ -32,6 +32,7 @@ from shoal.manager.control.service_plans import (
     start_rollback,
     with_spec,
 )
+from shoal.manager.deployments.rotated_secrets import with_rotated_secrets
 from shoal.model.actions import Action, Create, Remove, Replace
 from shoal.model.base import Spec, replace
 from shoal.model.deployments import DeploymentFailure, ServiceChange
@@ -54,6 +55,8 @@ class RollbackStep(Spec):
     is_trial: bool = False
     # if it is a server or a scheduled job that keeps a later release: the command that returns it
     remedy: str = ""
+    # it keeps their present data, which a person has set since
+    rotated_secrets: tuple[str, ...] = ()
 
     @property
     def is_refused(self) -> bool:
@@ -63,10 +66,14 @@ class RollbackStep(Spec):
 class Restoring:
     """Collects the actions of one log entry, and tries each on a copy of the store.
 
-    `actor`: whose rights limit them, if the leader writes that entry in its own name.
+    `actor`: whose rights limit them, if the leader writes that entry in its own name. `kept_secrets`: they keep their
+    present data.
     """
 
-    def __init__(self, view: View, new_id: Callable[[], str], now_ns: int, actor: str = "") -> None:
+    def __init__(
+        self, view: View, new_id: Callable[[], str], now_ns: int, actor: str = "", kept_secrets: Collection[str] = ()
+    ) -> None:
+        self._kept_secrets = kept_secrets
         self._stored, self._new_id, self._now_ns, self._actor = view, new_id, now_ns, actor
         self._left_at_ns = 0
         self._stage: Stage | None = None
@@ -99,6 +106,7 @@ class Restoring:
 
     def _restore(self, name: str, change: ServiceChange, deployment_id: str, *, is_trial: bool) -> RollbackStep:
         view, now_ns = self.view, self._now_ns
+        change, rotated = with_rotated_secrets(self._stored, name, change, self._kept_secrets)
         step, service = _undo(view, name, change, self._new_id, now_ns)
         if is_trial and service is not None and (present := view.service(service.id)) is not None:
             service = replace(with_spec(view, present, service.spec, now_ns), endpoint=service.endpoint)
@@ -109,16 +117,9 @@ class Restoring:
             check_write(view, token_name, planned, now_ns)
         self._add(planned)
         warnings = [*step.warnings, *(returning_data(self._stored, service, now_ns) if service else ())]
-        if planned and self._was_changed_by_hand(name, change):
-            warnings.append("it was changed after the deployment; that is undone too")
         starts_tasks = service is not None and not is_job(service.spec) and not has_scheduled_runs(service.spec)
+        step = replace(step, rotated_secrets=rotated)
         return replace(step, warnings=tuple(warnings), starts_tasks=starts_tasks, is_trial=is_trial and starts_tasks)
-
-    def _was_changed_by_hand(self, name: str, change: ServiceChange) -> bool:
-        stored = self._stored.service_named(name)
-        if stored is None:
-            return change.after is not None
-        return stored.manual_change is not None and not history.is_same(stored.spec, change.after)
 
     def _with_partners(self, service: Service) -> Service:
         """A pruned service that returns shares its data again with the services that ran beside it."""

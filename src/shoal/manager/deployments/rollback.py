@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
+from typing import NamedTuple
 
 from shoal.core.deployments import history
 from shoal.core.deployments.manual_changes import failed_hotfixes
@@ -11,67 +12,114 @@ from shoal.core.deployments.rollback_target import StackTarget, requested_target
 from shoal.core.deployments.service_reports import Condition
 from shoal.core.deployments.transitions import verdict_so_far
 from shoal.core.deployments.verdict import present_reports
-from shoal.core.losses.by_hand import changes_by_hand
+from shoal.core.effects.by_hand import changes_by_hand
+from shoal.core.effects.wording import lines_to_store, summary_lines
 from shoal.core.services.defaults import is_replicated, replicas_of
 from shoal.core.services.kinds import as_observed, has_clients
 from shoal.errors import InvalidArgument
+from shoal.lib.units import SECOND_NS
+from shoal.manager.control.effects import effects_of_way_back
 from shoal.manager.deployments.requests import new_record
 from shoal.manager.deployments.restoring import Restoring, RollbackStep
 from shoal.model.base import Spec, replace
 from shoal.model.deployments import DeploymentPhase, DeploymentState, StackDeployment
+from shoal.model.objects import Secret
 from shoal.model.specs import ServiceSpec
 from shoal.model.stacks.deployed_services import ServiceKind
+from shoal.model.stacks.effects import Effect
 from shoal.store.store import Planned
 from shoal.store.view import View
 
 
+class RollbackRequest(NamedTuple):
+    """`to`: None for the last deployment that was live. `left_out`: the services and secrets that stay as they are."""
+
+    to: int | None
+    author: str
+    left_out: Collection[str] = ()
+
+
 class RollbackPlan(Spec):
-    """`to`: the deployment to which it returns. `number`: its own if it `is_recorded`, and else the last one."""
+    """`to`: the deployment to which it returns. `number`: its own if it `is_recorded`, and else the last one.
+
+    `after`: the last deployment before it. `release`: the deployment that first had the release of `to`. Its commit and
+    age are empty if it has left the history.
+    """
 
     to: int
     number: int
     services: tuple[RollbackStep, ...]
     is_recorded: bool
     is_of_hotfixes: bool
+    after: int
+    release: int
+    effects: tuple[Effect, ...]
+    commit: str = ""
+    commit_subject: str = ""
+    age_seconds: int | None = None
 
 
 def plan_rollback(
-    view: View, stack: str, to: int | None, author: str, new_id: Callable[[], str], now_ns: int
+    view: View, stack: str, request: RollbackRequest, new_id: Callable[[], str], now_ns: int
 ) -> Planned[RollbackPlan]:
     """Return one log entry, with what it does. Raises InvalidArgument."""
-    target, restoring = requested_target(view, stack, to), Restoring(view, new_id, now_ns)
+    whole = requested_target(view, stack, request.to)
+    target, left_out = _without(view, whole, request.left_out), sorted(whole.changes.keys() & set(request.left_out))
+    restoring = Restoring(view, new_id, now_ns, kept_secrets=request.left_out)
     stored = history.history_of(view, stack)
-    last = stored[-1]
+    last, by_number = stored[-1], {deployment.number: deployment for deployment in stored}
     restoring.restore(target.changes, target.left_at_ns, target.unproven)
     if restoring.refusals:
         remedy = f"deploy the earlier files again, or choose another deployment from `shoal stack history {stack}`"
         raise InvalidArgument("\n".join(["nothing was rolled back:", *restoring.refusals, remedy]))
     runs = _single_runs(view, stack, now_ns)
     if not target.is_of_hotfixes:
-        _withdraw_later_releases(view, restoring, target, stored, runs)
+        _withdraw_later_releases(view, restoring, target, stored, runs, left_out)
     restoring.accept([*target.changes, *last.state.watched, *failed_hotfixes(view, last)])
-    record = history.with_actual_changes(restoring.view, new_record(view, stack, tuple(target.changes), author, now_ns))
+    effects = effects_of_way_back(view, restoring.view, stack, is_of_hotfixes=target.is_of_hotfixes)
+    record = new_record(view, stack, tuple(target.changes), request.author, now_ns)
+    record = history.with_actual_changes(restoring.view, record)
+    if request.left_out and not record.changes:
+        raise InvalidArgument(f"nothing was rolled back: without {', '.join(request.left_out)}, nothing would change")
     actions, state = restoring.actions, verdict_so_far(view, last, now_ns)
     if not target.is_of_hotfixes and (record.changes or not state.was_live):
         state = replace(
             advance(state, Event.ROLL_BACK, now_ns), returns_to=target.number, accepted_runs=runs, phase_since_ns=now_ns
         )
         actions += history.plan_state(view, last, replace(state, is_unreported=False))
-    number = record.number if record.changes else last.number
+    restored = by_number.get(target.number)
+    release = target.number if restored is None else restored.release_number
     if record.changes:
-        restored = next((deployment for deployment in stored if deployment.number == target.number), record)
-        actions += history.plan_storing(view, _as_rollback(view, record, restored, target, runs, now_ns))
-    steps = tuple(
-        _with_remarks(view, stored, [*_with_old_changes(restoring.steps, target), *_left_out_steps(stack, target)])
-    )
+        record = replace(record, restored_number=release, effects=lines_to_store(summary_lines(stack, effects)))
+        actions += history.plan_storing(view, _as_rollback(view, record, restored or record, target, runs, now_ns))
+    steps = [*_with_old_changes(restoring.steps, target), *_left_out_steps(stack, target)]
+    steps += [RollbackStep(name=name, outcome="kept") for name in left_out]
     plan = RollbackPlan(
         to=target.number,
-        number=number,
-        services=steps,
+        number=record.number if record.changes else last.number,
+        services=tuple(_with_remarks(view, stored, steps)),
         is_recorded=bool(record.changes),
         is_of_hotfixes=target.is_of_hotfixes,
+        after=last.number,
+        release=release,
+        effects=tuple(effects),
     )
-    return Planned(actions, plan)
+    return Planned(actions, _with_origin(plan, by_number.get(release, restored), now_ns))
+
+
+def _with_origin(plan: RollbackPlan, first: StackDeployment | None, now_ns: int) -> RollbackPlan:
+    if first is None:
+        return plan
+    age_seconds = max(now_ns - first.at_ns, 0) // SECOND_NS
+    return replace(plan, commit=first.commit, commit_subject=first.commit_subject, age_seconds=age_seconds)
+
+
+def _without(view: View, target: StackTarget, left_out: Collection[str]) -> StackTarget:
+    for name in left_out:
+        if name not in target.changes and view.by_name(Secret, name) is None:
+            choices = ", ".join(sorted(target.changes)) or "no service"
+            raise InvalidArgument(f"--leave-out {name}: that is no secret, and the rollback changes {choices}")
+    return replace(target, changes={name: change for name, change in target.changes.items() if name not in left_out})
 
 
 def _single_runs(view: View, stack: str, now_ns: int) -> tuple[str, ...]:
@@ -82,7 +130,12 @@ def _single_runs(view: View, stack: str, now_ns: int) -> tuple[str, ...]:
 
 
 def _withdraw_later_releases(
-    view: View, restoring: Restoring, target: StackTarget, stored: Sequence[StackDeployment], runs: Sequence[str]
+    view: View,
+    restoring: Restoring,
+    target: StackTarget,
+    stored: Sequence[StackDeployment],
+    runs: Sequence[str],
+    left_out: Collection[str],
 ) -> None:
     *earlier, last = stored
     restoring.withdraw_payloads(last.state.watched)
@@ -95,7 +148,7 @@ def _withdraw_later_releases(
     ]
     unreturned = [*withdrawn, *(step.name for step in restoring.steps if step.is_refused)]
     single_runs = [name for name in unreturned if name in runs or name in withdrawn]
-    restoring.withdraw(last.stack, unreturned, single_runs if not target.unproven else ())
+    restoring.withdraw(last.stack, [*unreturned, *left_out], single_runs if not target.unproven else ())
 
 
 def _as_rollback(
@@ -124,7 +177,9 @@ def _as_rollback(
         author=record.author,
         home_id="",
         is_finished=True,
-        note=f"rollback to {target.number}",
+        note=f"rollback to {record.restored_number}",
+        restored_number=record.restored_number,
+        effects=record.effects,
         state=replace(state, broken_before=_waiting_for_nodes(view, record.stack, now_ns)),
         # no later rollback may bring a hotfix back
         changes={} if target.is_of_hotfixes else record.changes,

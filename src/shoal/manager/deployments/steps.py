@@ -16,7 +16,9 @@ from shoal.core.deployments.undoing import RUNS_ONCE_REASONS, choose_what_to_und
 from shoal.core.deployments.verdict import (
     may_prune_despite_failure,
 )
+from shoal.core.effects.wording import lines_to_store, summary_lines
 from shoal.lib.units import SECOND_NS
+from shoal.manager.control.effects import effects_of_way_back
 from shoal.manager.deployments.restoring import Restoring
 from shoal.model.actions import Action
 from shoal.model.base import replace
@@ -71,6 +73,9 @@ def _undo(view: View, deployment: StackDeployment, new_id: Callable[[], str], no
     state = replace(
         state, returns_to=target.number, returned=(*state.returned, *returned), kept=state.kept | undoing.kept | refused
     )
+    if returned:
+        lines = summary_lines(deployment.stack, effects_of_way_back(view, restoring.view, deployment.stack))
+        state = replace(state, undo_effects=lines_to_store((*state.undo_effects, *lines)))
     unreturned = target.changes.keys() - state.returned
     has_been_live = any(head.state.was_live for head in history.heads_of(view, deployment.stack))
     single_runs = [name for name, reason in state.kept.items() if reason in RUNS_ONCE_REASONS and has_been_live]

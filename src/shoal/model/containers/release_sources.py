@@ -37,6 +37,8 @@ class ReleaseSources(Spec):
 
     # a digest that tells one clone from another; empty without git
     checkout_id: str = ""
+    # as in `ValueOrigins`; empty up to Shoal 0.7
+    sender: str = ""
     committed_at_seconds: int = 0
     # git's id of all the commit's files, which a squashed commit has too
     tree: str = ""
@@ -56,8 +58,10 @@ class ReleaseSources(Spec):
     variables_at_default: tuple[str, ...] = ()
     # those that the files asked for in some place, and didn't get there
     variables_without_value: tuple[str, ...] = ()
-    # those of `variables_by_file` that a committed template such as `.env.example` has, or once had
+    # only clients of Shoal 0.7 use it
     template_variables: tuple[str, ...] = ()
+    # those whose value came from an env file, and not from the environment
+    variables_from_files: tuple[str, ...] = ()
     # the variables that services got from each `env_file` that isn't in git
     variables_by_file: dict[str, tuple[str, ...]] = {}
 

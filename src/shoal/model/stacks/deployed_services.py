@@ -30,7 +30,7 @@ class Declaration(Struct):
     is_awaited: bool = False
     # the TCP ports of `expose`
     exposed_ports: tuple[int, ...] = ()
-    # `shoal deploy` has written it, so the safe defaults hold for every update
+    # Shoal has created it, or `shoal deploy` has written it, so the safe defaults hold for every update
     is_always_guarded: bool = False
 
 

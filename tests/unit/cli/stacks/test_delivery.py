@@ -32,7 +32,7 @@ PERSONAL = MISSING | {"is_relative": False}
         ({"is_in_project": False, "is_on_a_node": True}, Way.NODE_PATH),
         (MISSING | {"is_on_a_node": False}, Way.COPY),
         (MISSING | {"had_files": True}, Way.NODE_PATH),
-        (MISSING | {"had_files": True, "are_losses_checked": True}, Way.COPY),
+        (MISSING | {"had_files": True, "needs_consent": True}, Way.COPY),
         (MISSING_FILE, Way.NODE_PATH),
         (WRITABLE | {"is_deployed_as_copy": True}, Way.STACK_FOLDER),
         (WRITABLE | MISSING, Way.STACK_FOLDER),

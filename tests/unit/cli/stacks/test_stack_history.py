@@ -88,7 +88,7 @@ def test_a_rollback_is_complete_or_changes_nothing(swarm):
     swarm.shoal("service", "rm", "shop_x")
     swarm.shoal("service", "scale", "-d", "shop_b=2")
     done = roll_back(swarm, "--to", "1")
-    assert "shop_b: it was changed after the deployment" in done.out, done
+    assert "changed by hand in shop_b: Replicas" in done.err, done
     assert releases(swarm) == {"a": 1, "b": 1}
 
 

@@ -5,7 +5,7 @@ from types import SimpleNamespace
 import msgspec
 import pytest
 
-from shoal.core.losses.by_hand import changed_settings, changes_by_hand, hand_loss
+from shoal.core.effects.by_hand import changed_settings, changes_by_hand
 from shoal.core.losses.live import changed_by_hand, live_release
 from shoal.model.deployments import DEPLOYMENTS, DeploymentPhase, DeploymentState, ServiceChange, StackDeployment
 from shoal.model.objects import Meta, Record, Revision, Service
@@ -100,4 +100,4 @@ def test_what_is_read_from_the_store():
     )
     assert [live_release(view, stack).number for stack in ("shop", "other")] == [10, 0]
     found = changed_by_hand(view, [(spec(), spec()), (service.spec, spec())])
-    assert hand_loss("web", found["web"]).what == "what ann has changed by hand in web: Env.FIX"
+    assert (found["web"].authors, found["web"].lost) == (("ann",), ("Env.FIX",))

@@ -5,11 +5,11 @@ import random
 import msgspec
 import pytest
 
+from shoal.core.effects.harm import Harm, harm_of
 from shoal.core.losses import files
 from shoal.core.losses.contexts import context_losses, copied_patterns, may_be_setting
 from shoal.core.losses.files import Comparison, LocalFiles
 from shoal.core.losses.listings import file_changes, shortened
-from shoal.core.losses.loss import Response
 from shoal.core.losses.moved_mounts import files_before_move
 from shoal.core.losses.storing import is_worth_recording, within_limits
 from shoal.model.containers.release_sources import Edit, ReleaseSources, SourceFiles
@@ -18,7 +18,7 @@ from shoal.model.deployments import LiveRelease, ProjectOrigin
 LIVE = LiveRelease(author="ann")
 OTHER, OWN = Comparison(LIVE), Comparison(LIVE, is_same_checkout=True)
 LATER = Comparison(LIVE, is_same_commit=False)
-REFUSE, WARN, MENTION = Response
+MENTION, WARN, REFUSE = Harm
 
 
 def having(paths, **fields):
@@ -33,9 +33,7 @@ STALE = having("m/d/app-1f2e3d4c.js m/d/app-B_x9-kQa.js m/d/app.settings.js", ig
 @pytest.mark.parametrize(
     ("deployed", "here", "comparison", "expected"),
     [
-        (having("m/a"), LocalFiles(having("")), OTHER, []),
-        (having("m/a"), LocalFiles(having("")), Comparison(LIVE, was_from_git=False), [(MENTION, "./m/a")]),
-        (KEY, LocalFiles(having("")), Comparison(LIVE, was_from_git=False), [(REFUSE, "./m/key")]),
+        (having("m/a"), LocalFiles(having("")), OTHER, [(MENTION, "./m/a")]),
         (having("m/a m/b"), LocalFiles(having(""), {"m/a": "1"}), LATER, [(MENTION, "./m/a")]),
         (having("m/a"), LocalFiles(having(""), {}), OTHER, [(MENTION, "./m/a")]),
         (having("m/a"), LocalFiles(having("", unfetched={"m/a": files.SPARSE}), {"m/a": "1"}), OTHER, []),
@@ -45,28 +43,43 @@ STALE = having("m/d/app-1f2e3d4c.js m/d/app-B_x9-kQa.js m/d/app.settings.js", ig
         (KEY, LocalFiles(having("m/new.js")), LATER, [(REFUSE, "./m/key")]),
         (KEY, LocalFiles(having(""), given_up=["m/key"]), OTHER, []),
         (KEY, LocalFiles(having("", unfetched={"m/": files.SUBMODULE})), OTHER, []),
-        (having("m/ m2", ignored=("m/key",)), LocalFiles(having("m/a")), OTHER, [(REFUSE, "./m/key")]),
+        (having("m/ m2", ignored=("m/key",)), LocalFiles(having("m/a m2")), OTHER, [(REFUSE, "./m/key")]),
         (DRAFT, LocalFiles(having("")), OTHER, [(REFUSE, "./m/draft")]),
         (DRAFT, LocalFiles(having("")), OWN, [(MENTION, "./m/draft")]),
-        (DRAFT, LocalFiles(having("")), Comparison(LIVE, committed_since={"m/draft": {"0"}}), []),
+        (DRAFT, LocalFiles(having("")), Comparison(LIVE, committed_since={"m/draft": {"0"}}), [(MENTION, "./m/draft")]),
         (DIST, LocalFiles(having("")), OWN, [(REFUSE, "./m/d/")]),
-        (DIST, LocalFiles(having("m/d/b.js m/d/page m/d/index")), OTHER, []),
-        (DIST, LocalFiles(having("m/d/b.js m/d/index")), OTHER, [(MENTION, "./m/d/page")]),
-        (STALE, LocalFiles(having("m/d/app-B_x9-kQa.js m/d/app.settings.js")), OTHER, []),
-        (STALE, LocalFiles(having("m/d/app-B_x9-kQa.js")), OTHER, [(REFUSE, "./m/d/app.settings.js")]),
+        (DIST, LocalFiles(having("m/d/b.js m/d/page m/d/index")), OTHER, [(MENTION, "./m/d/a.js")]),
+        (DIST, LocalFiles(having("m/d/b.js m/d/index")), OTHER, [(MENTION, "./m/d/a.js")]),
+        (
+            STALE,
+            LocalFiles(having("m/d/app-B_x9-kQa.js m/d/app.settings.js")),
+            OTHER,
+            [(MENTION, "./m/d/app-1f2e3d4c.js")],
+        ),
+        (
+            STALE,
+            LocalFiles(having("m/d/app-B_x9-kQa.js")),
+            OTHER,
+            [(REFUSE, "./m/d/app.settings.js"), (MENTION, "./m/d/app-1f2e3d4c.js")],
+        ),
         (having("m/l/a.log", ignored=("m/l/",)), LocalFiles(having("")), OTHER, [(MENTION, "./m/l/")]),
         (having("m/l/a.log m/l/key", ignored=("m/l/",)), LocalFiles(having("")), OTHER, [(REFUSE, "./m/l/")]),
         (DIST, LocalFiles(having("m/d/a.js m/d/index")), LATER, [(REFUSE, "./m/d/page")]),
         (DIST, LocalFiles(having("m/d/a.js m/d/index m/d/new")), LATER, [(WARN, "./m/d/page")]),
         (DIST, LocalFiles(having("m/d/a.js m/d/index m/d/new")), OTHER, [(REFUSE, "./m/d/page")]),
         (DIST, LocalFiles(having("m/d/a.js m/d/index")), OWN, [(MENTION, "./m/d/page")]),
-        (having("m/a"), LocalFiles(having(""), is_missing=True), LATER, [(REFUSE, "the files of ./m")]),
-        (having("m/a"), LocalFiles(having(""), {}, is_missing=True), LATER, []),
+        (
+            having("m/a"),
+            LocalFiles(having(""), is_missing=True),
+            LATER,
+            [(REFUSE, "the files of ./m"), (MENTION, "./m/a")],
+        ),
+        (having("m/a"), LocalFiles(having(""), {}, is_missing=True), LATER, [(MENTION, "./m/a")]),
     ],
 )
 def test_files_of_a_mount(deployed, here, comparison, expected):
     losses = files.mount_losses("m", deployed, here, comparison)
-    assert [(loss.response, loss.text.partition(",")[0]) for loss in losses] == expected
+    assert [(harm_of(loss), loss.text.removeprefix("Removes ").partition(",")[0]) for loss in losses] == expected
 
 
 @pytest.mark.parametrize(
@@ -86,7 +99,7 @@ def test_files_of_a_mount(deployed, here, comparison, expected):
 def test_an_uncommitted_change(here, comparison, is_mount, expected):
     deployed = having("a", edits={"a": Edit(committed="old", deployed="key")})
     undone = files.undone_edits(deployed, here, comparison, is_mount=is_mount)
-    assert [loss.response for loss in files.edit_losses(undone, LIVE)] == expected
+    assert [harm_of(loss) for loss in files.edit_losses(undone, LIVE)] == expected
 
 
 @pytest.mark.parametrize(
@@ -119,7 +132,7 @@ def test_an_ignored_file_of_a_context_only_warns_if_it_is_copied():
     paths = ["app/local.py", "a.ini", "conf.d/key", "other/key", "app/node_modules/a", "etc"]
     assert [path for path in paths if may_be_setting(path, copied_patterns(dockerfile))] == paths[:3]
     assert may_be_setting("key", copied_patterns("COPY . ."))
-    assert [loss.response for loss in context_losses(KEY, LocalFiles(having("")), OTHER)] == [WARN]
+    assert [harm_of(loss) for loss in context_losses(KEY, LocalFiles(having("")), OTHER)] == [WARN]
     assert not list(context_losses(DRAFT, LocalFiles(having("")), OWN))
 
 
@@ -170,7 +183,7 @@ def test_a_deployment_without_changes_is_recorded_only_for_other_sources(deploye
 @pytest.mark.parametrize(("sources", "is_news"), [(ReleaseSources(), False), (ReleaseSources(mounts={"m": KEY}), True)])
 def test_a_release_of_shoal_0_6_is_recorded_anew_if_a_clone_would_lack_something(sources, is_news):
     assert is_worth_recording(LiveRelease(number=1), sources, ProjectOrigin()) == is_news
-    assert [loss.response for loss in files.possible_unfetched_losses({"a.png": files.LFS})] == [WARN]
+    assert [harm_of(loss) for loss in files.possible_unfetched_losses({"a.png": files.LFS})] == [WARN]
 
 
 @pytest.mark.parametrize(
@@ -183,7 +196,7 @@ def test_a_folder_that_is_too_large_to_be_listed_is_counted(count, comparison, e
     deployed = within_limits(within_limits(sources)).mounts["m"]
     assert list(deployed.digests) == ["m/media/"]
     losses = files.mount_losses("m", deployed, LocalFiles(having(" ".join(paths[:count]))), comparison)
-    assert [loss.response for loss in losses] == expected
+    assert [harm_of(loss) for loss in losses] == expected
 
 
 @pytest.mark.parametrize(

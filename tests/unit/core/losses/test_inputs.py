@@ -3,14 +3,14 @@
 import pytest
 
 from shoal.compose.loading.inputs import Inputs
+from shoal.core.effects.harm import Harm, harm_of
 from shoal.core.losses import inputs
 from shoal.core.losses.commits import History, ancestors_to_store, commit_losses
-from shoal.core.losses.loss import Response
-from shoal.core.losses.variables import LocalVariables, blank_value_losses, renamed_input_losses, variable_losses
+from shoal.core.losses.variables import LocalVariables, lacking_variables, variable_losses
 from shoal.model.containers.release_sources import ReleaseSources
 from shoal.model.deployments import LiveRelease, ProjectOrigin
 
-REFUSE, WARN, MENTION = Response
+MENTION, WARN, REFUSE = Harm
 OR_REMOVE = "a, or use `shoal service rm worker`"
 
 
@@ -28,14 +28,17 @@ def origin(text):
         ("-c a b", "-c a", "a b", [REFUSE]),
         ("-c a b", "-c a", "a", [REFUSE]),
         ("-c a committed", "a", "a", []),
-        ("-c generated1", "-c generated2", "", []),
+        ("-c a production", "-c a development", "a", [WARN]),
         ("a override", "a", "a", [REFUSE]),
         ("a override", "-c a", "a override", [WARN]),
     ],
 )
 def test_compose_files(deployed, chosen, on_disk, expected):
     live = LiveRelease(origin=origin(deployed), sources=ReleaseSources(committed_files=("committed",)))
-    assert [loss.response for loss in inputs.compose_file_losses(live, origin(chosen), on_disk.split())] == expected
+    assert [
+        harm_of(loss)
+        for loss in inputs.compose_file_losses(live, origin(chosen), on_disk.split(), is_same_sender=False)
+    ] == expected
 
 
 @pytest.mark.parametrize(
@@ -84,17 +87,13 @@ def test_another_project():
 @pytest.mark.parametrize(
     ("here", "expected"),
     [
-        (LocalVariables(unset=["NEVER", "COMMITTED"], defaulted=["NEVER", "PLAIN"], emptied=["NEVER"]), []),
+        (LocalVariables(unset=["NEVER", "COMMITTED"], defaulted=["NEVER", "PLAIN"], empty=["NEVER"]), []),
         (LocalVariables(unset=["KEY", "./optional"]), [REFUSE, REFUSE]),
         (LocalVariables(unset=["PLAIN"]), [REFUSE]),
         (LocalVariables(shortened=["UNRECORDED"]), [REFUSE]),
         (LocalVariables(defaulted=["KEY"]), [REFUSE]),
-        (LocalVariables(emptied=["KEY"]), [WARN]),
-        (LocalVariables(names_by_file={"./f": []}, environments=[({"A": "1"}, {})]), [REFUSE]),
-        (LocalVariables(names_by_file={"./f": []}, environments=[({"A": "1"}, {"A": "1"})]), []),
-        (LocalVariables(names_by_file={"./f": ["A"]}, environments=[({"A": "1"}, {"A": ""})]), []),
-        (LocalVariables(environments=[({"A": "1"}, {})]), []),
-        (LocalVariables(names_by_file={"./f": []}, environments=[({"A": "1"}, {})], retired=["A"]), [MENTION]),
+        (LocalVariables(empty=["KEY"]), [WARN]),
+        (LocalVariables(unset=["KEY"], own=["KEY"]), [MENTION]),
         (LocalVariables(shortened=["ALWAYS_UNSET"], defaulted=["KEY"], given=["KEY"]), []),
     ],
 )
@@ -103,57 +102,32 @@ def test_variables(here, expected):
         committed_variables=("COMMITTED",),
         variables_without_value=("ALWAYS_UNSET", "KEY"),
         variables_at_default=("PLAIN",),
-        variables_by_file={"./f": ("A",)},
     )
     live = LiveRelease(inputs=("KEY", "COMMITTED", "PLAIN", "./optional"), sources=sources)
-    assert [loss.response for loss in variable_losses(live, here)] == expected
+    assert [harm_of(loss) for loss in variable_losses(live, lacking_variables(live, here))] == expected
 
 
-@pytest.mark.parametrize(
-    ("here", "count"),
-    [
-        (LocalVariables(defaults={"NEW": ["dev"]}, environments=[({"K": "u:live"}, {"K": "u:dev"})]), 1),
-        (LocalVariables(defaults={"NEW": ["dev"]}, environments=[({"K": "live"}, {"OTHER": "dev"})]), 0),
-        (LocalVariables(defaults={"NEW": ["dev"]}, environments=[({"K": "live"}, {"K": "dev"})], given=["OLD"]), 0),
-        (LocalVariables(unset=["./new"], environments=[({"A": "1"}, {})]), 1),
-        (LocalVariables(unset=["./new"], environments=[({"A": "1"}, {"A": "1"})]), 0),
-        (LocalVariables(environments=[({"A": "1"}, {})]), 0),
-    ],
-)
-def test_an_input_that_a_commit_has_renamed(here, count):
-    live = LiveRelease(inputs=("OLD", "./old"), sources=ReleaseSources(variables_by_file={"./old": ("A",)}))
-    assert [loss.response for loss in renamed_input_losses(live, here)] == [WARN] * count
-    assert not list(renamed_input_losses(LiveRelease(inputs=live.inputs), here))
+def test_a_script_may_generate_its_file_under_another_name_each_time():
+    live = LiveRelease(origin=origin("-c generated1"), sources=ReleaseSources())
+    (loss,) = inputs.compose_file_losses(live, origin("-c generated2"), (), is_same_sender=True)
+    assert harm_of(loss) == MENTION
 
 
 def test_a_committed_variable_is_lost_if_its_file_is_not_read():
     live = LiveRelease(inputs=("MODE",), sources=ReleaseSources(committed_variables=("MODE",)))
-    losses = variable_losses(live, LocalVariables(defaulted=["MODE"]), reads_committed_files=False)
-    assert [loss.response for loss in losses] == [REFUSE]
-
-
-@pytest.mark.parametrize(
-    ("here", "expected"),
-    [
-        (LocalVariables(empty_in_files=["KEY"]), [WARN]),
-        (LocalVariables(empty_in_files=["COMMITTED", "NEVER"]), []),
-        (LocalVariables(environments=[({"A": "1"}, {"A": ""})]), [WARN]),
-        (LocalVariables(environments=[({"A": "1", "B": "1"}, {"A": "2", "B": ""})]), []),
-    ],
-)
-def test_values_that_a_file_leaves_blank(here, expected):
-    sources = ReleaseSources(committed_variables=("COMMITTED",), variables_by_file={"./f": ("A",)})
-    losses = blank_value_losses(LiveRelease(inputs=("KEY", "COMMITTED"), sources=sources), here)
-    assert [loss.response for loss in losses] == expected
+    losses = variable_losses(
+        live, lacking_variables(live, LocalVariables(defaulted=["MODE"]), reads_committed_files=False)
+    )
+    assert [harm_of(loss) for loss in losses] == [REFUSE]
 
 
 def test_what_shoal_0_6_has_recorded_refuses_no_more_than_it_did():
     live = LiveRelease(inputs=("KEY",), origin=origin("a override"))
     losses = [
-        *variable_losses(live, LocalVariables(defaulted=["KEY"])),
-        *inputs.compose_file_losses(live, origin("a"), ["a"]),
+        *variable_losses(live, lacking_variables(live, LocalVariables(defaulted=["KEY"]))),
+        *inputs.compose_file_losses(live, origin("a"), ["a"], is_same_sender=False),
     ]
-    assert [loss.response for loss in losses] == [WARN, WARN]
+    assert [harm_of(loss) for loss in losses] == [WARN, WARN]
 
 
 def test_the_loader_notes_how_a_variable_gets_its_value():
@@ -178,12 +152,12 @@ LIVE = LiveRelease(commit="c3", sources=ReleaseSources(ancestors=("c2", "c1"), c
         (History("c9", 90, ancestors=["c8"], cut_at=["c8"]), False),
         (History("c1", 30, ancestors=["c0"], cut_at=["c0"]), True),
         (History("b3", 40, ancestors=["c2"], cut_at=["c2"]), True),
-        (History("b3", 40, ancestors=["c2"], cut_at=["c2"], tree="t"), False),
+        (History("b3", 40, ancestors=["c2"], cut_at=["c2"], trees=["later", "t"]), False),
         (History("a1", 10, ancestors=["a0"], cut_at=["a0"]), True),
     ],
 )
 def test_commits(history, is_lost):
-    assert ["c3" in loss.what for loss in commit_losses(LIVE, history)] == [True] * is_lost
+    assert ["c3" in loss.loss for loss in commit_losses(LIVE, history)] == [True] * is_lost
 
 
 def test_shallow_clones_pass_the_list_of_commits_on():

@@ -22,6 +22,7 @@ from shoal.cli.stacks.losses.git_history import (
     has_project_moved,
     read_history,
     renamed_since,
+    sender_id,
 )
 from shoal.cli.stacks.losses.local_files import (
     files_of_contexts,
@@ -34,11 +35,11 @@ from shoal.cli.stacks.losses.local_variables import (
     committed_variables,
     payload_sources,
     read_variables,
-    template_variables,
     variables_by_file,
     variables_without_value,
 )
 from shoal.cli.stacks.losses.unused_variables import unused_variables
+from shoal.cli.stacks.losses.value_origins import CheckoutFacts, origins_by_key
 from shoal.cli.stacks.options import ProjectSelection
 from shoal.cli.stacks.project_files.read_only import deployed_secrets
 from shoal.cli.stacks.project_files.uploads import MountContent
@@ -51,17 +52,17 @@ from shoal.compose.converting.folders import bind_mounts
 from shoal.compose.loading.project import Project
 from shoal.compose.stack import Stack
 from shoal.core.losses import files, inputs
-from shoal.core.losses.commits import ancestors_to_store, commit_losses, lacks_live_commit
+from shoal.core.losses.commits import ancestors_to_store, commit_losses
 from shoal.core.losses.contexts import context_losses
 from shoal.core.losses.listings import FileChanges, file_changes
-from shoal.core.losses.loss import Loss, Response
 from shoal.core.losses.moved_mounts import files_before_move
 from shoal.core.losses.storing import is_worth_recording, within_limits
-from shoal.core.losses.variables import blank_value_losses, renamed_input_losses, variable_losses
+from shoal.core.losses.variables import lacking_variables, variable_losses
 from shoal.language.file_archive import PROJECT_FILE_LABEL
 from shoal.model.containers.project_files import sent_files
 from shoal.model.containers.release_sources import ReleaseSources, SourceFiles
 from shoal.model.deployments import LiveRelease
+from shoal.model.stacks.effects import Effect, ValueOrigins
 
 
 def read_live_release(client: Client, stack: str) -> LiveRelease | None:
@@ -107,13 +108,17 @@ class ReleaseComparison:
             builds,
             lambda names: unused_variables(selection, stack.name, names & set(live.inputs)),
         )
-        self._in_templates = template_variables(project)
-        self._variables = variables._replace(retired=self._retired_variables())
+        self._sender = sender_id(project)
+        self._is_same_sender = self._sender == (self._deployed.sender or self._deployed.checkout_id)
+        self._is_same_checkout = bool(self._checkout_id) and self._checkout_id == self._deployed.checkout_id
 
         named_files = selection.env_files or _split(os.environ.get("COMPOSE_ENV_FILES", ""))
         self._env_files = tuple(map(self._name_of, named_files))
         self._profiles = tuple(selection.profiles or _split(project.variables.get("COMPOSE_PROFILES", "")))
         self._read_files = [self._name_of(path) for path in project.files if path != "-"]
+        has_env_file = bool(self._env_files) or ".env" in self._read_files
+        is_own = self._is_same_checkout and has_env_file and self._sender == self._checkout_id
+        self._variables = variables._replace(own=self._deployed.variables_from_files if is_own else ())
         # from here on, the live release's files have the names that they have in this checkout
         self.live = inputs.with_renamed_files(live, self._new_names())
         self._deployed = self.live.sources or ReleaseSources()
@@ -131,13 +136,8 @@ class ReleaseComparison:
             if content.signatures is not None
         }
         self._emptied_mounts = [name for name, content in mounts.items() if content.is_emptied]
-        self._unsent_mounts = self._deployed.mounts.keys() - mounts.keys()
-
-    def _retired_variables(self) -> set[str]:
-        """The template of an earlier commit lacks variables that nobody has removed."""
-        if self._in_templates is None or lacks_live_commit(self.live, self._history):
-            return set()
-        return set(self._deployed.template_variables) - self._in_templates
+        with_files = {name for name, deployed in self._deployed.mounts.items() if deployed.digests}
+        self._unsent_mounts = with_files - mounts.keys()
 
     def _moved_mounts(self, mounts: Mapping[str, MountContent]) -> dict[str, SourceFiles]:
         """Return the deployed files of the mounts that have only got another name, by their new names."""
@@ -178,13 +178,14 @@ class ReleaseComparison:
         renamed = renamed_since(self._project, self.live.commit)
         return {old: new for old, new in renamed.items() if old in gone and new not in self._read_files}
 
-    def losses(self, *, is_stack_named: bool) -> list[Loss]:
+    def losses(self, *, is_stack_named: bool) -> list[Effect]:
         """Return the losses that need no plan of the manager."""
         live = self.live
         is_from_elsewhere = inputs.is_other_project(live, self._origin) and not is_stack_named
         if is_from_elsewhere and not has_project_moved(self._project, live):
             return [inputs.project_loss(self._stack.name, live)]
-        found = [*inputs.compose_file_losses(live, self._origin, self._on_disk(live.origin.files))]
+        present = self._on_disk(live.origin.files)
+        found = [*inputs.compose_file_losses(live, self._origin, present, is_same_sender=self._is_same_sender)]
         env_files = self._left_out_env_files()
         if env_files and not self._takes_all_from_environment():
             found.append(inputs.env_file_loss(live, env_files))
@@ -195,13 +196,37 @@ class ReleaseComparison:
             if name in self._current.by_kind["service"]:
                 inactive_but_deployed[name] = profiles
         found += inputs.profile_losses(live, inactive_but_deployed)
-        found += variable_losses(live, self._variables, reads_committed_files=not self._lacks_committed_settings())
-        found += renamed_input_losses(live, self._variables)
-        if self._checkout_id != self._deployed.checkout_id:
-            found += blank_value_losses(live, self._variables)
+        found += variable_losses(live, self._lacking_variables())
         found += self._file_losses()
         found += commit_losses(live, self._history)
         return found
+
+    def _lacking_variables(self) -> dict[str, str]:
+        return lacking_variables(self.live, self._variables, reads_committed_files=not self._lacks_committed_settings())
+
+    def origins(self) -> ValueOrigins:
+        project, deployed, committed = self._project, self._deployed, self._committed_settings()
+        has_git = self._settings.git_ids is not None
+        overrides = [name for name in project.chosen_files if has_git and name not in (self._settings.git_ids or ())]
+        facts = CheckoutFacts(
+            committed_variables=committed_variables(project, self._read_files, committed),
+            judged_variables={*deployed.variables_without_value, *self.live.inputs}.difference(project.inputs.given),
+            local_payloads=[path for path in payload_sources(project, "file") if self._name_of(path) not in committed],
+            local_env_files=self._local_env_files(),
+            local_compose_files=[
+                on_disk(project, name).read_text(errors="replace") for name in self._on_disk(overrides)
+            ],
+            deployed_from_files=deployed.variables_by_file,
+        )
+        is_clone = self._sender == self._checkout_id
+        return ValueOrigins(sender=self._sender, is_clone=is_clone, by_key=origins_by_key(project, self._stack, facts))
+
+    def _committed_settings(self) -> set[str]:
+        return set(self._settings.git_ids or ()) - self._settings.files.edits.keys()
+
+    def _local_env_files(self) -> dict[str, str]:
+        texts, committed = self._project.inputs.env_file_texts, self._committed_settings()
+        return {path: text for path, text in texts.items() if path.removeprefix("./") not in committed}
 
     def _on_disk(self, names: Iterable[str]) -> set[str]:
         return {name for name in names if on_disk(self._project, name).is_file()}
@@ -223,10 +248,10 @@ class ReleaseComparison:
     def _takes_all_from_environment(self) -> bool:
         """CI has its secrets in the environment, and so needs none of the files in which a person has them."""
         variables = {name for name in self._project.inputs.given if "/" not in name} - {"COMPOSE_PROJECT_NAME"}
-        lacks_none = not any(variable_losses(self.live, self._variables, reads_committed_files=False))
+        lacks_none = not lacking_variables(self.live, self._variables, reads_committed_files=False)
         return lacks_none and all(name in os.environ for name in variables)
 
-    def _file_losses(self) -> Iterator[Loss]:
+    def _file_losses(self) -> Iterator[Effect]:
         """Compare each mount, each build context and the settings: `before` is what is live, `here` this checkout."""
         deployed, live = self._deployed, self.live
         known = self._deployed_mounts
@@ -237,12 +262,12 @@ class ReleaseComparison:
         has_local_files = any(before.ignored or before.untracked or before.edits for before, _ in pairs)
         comparison = files.Comparison(
             live,
-            is_same_checkout=bool(self._checkout_id) and self._checkout_id == deployed.checkout_id,
+            is_same_checkout=self._is_same_checkout,
             is_same_commit=self._is_same_commit(),
+            is_same_sender=self._is_same_sender,
             committed_since=committed_since(self._project, live.commit) if has_local_files else {},
-            was_from_git=bool(live.commit),
         )
-        unfetched, edits = dict[str, str](), dict[str, Response]()
+        unfetched, edits = dict[str, str](), dict[str, str]()
         for before, here in pairs:
             unfetched |= files.unfetched_files(before, here)
         yield from files.unfetched_losses(unfetched)
@@ -254,12 +279,12 @@ class ReleaseComparison:
             yield from files.mount_losses(name, before, here, comparison)
         # tasks get the file of a secret or a config just as they get a mounted one
         settings_edits = files.undone_edits(deployed.settings, self._settings, comparison, is_mount=True)
-        edits |= {path: response for path, response in settings_edits.items() if path in self._payload_files}
+        edits |= {path: evidence for path, evidence in settings_edits.items() if path in self._payload_files}
         for name in self._missing_mounts():
             yield files.missing_mount_loss(name, live)
         yield from files.edit_losses(edits, live)
 
-    def possible_losses(self) -> list[Loss]:
+    def possible_losses(self) -> list[Effect]:
         """Return what a release of Shoal 0.6 may lose, if this deployment changes it."""
         if self.live.sources is not None or not self.live.number:
             return []
@@ -278,15 +303,13 @@ class ReleaseComparison:
     def sources(self) -> ReleaseSources:
         """Return what is stored with this deployment, for the comparison of the next one."""
         project, deployed = self._project, self._deployed
-        committed = set(self._settings.git_ids or ()) - self._settings.files.edits.keys()
+        committed = self._committed_settings()
         stands_in_for_files = bool(self._left_out_env_files()) and self._takes_all_from_environment()
         env_files = inputs.env_files_to_store(self.live, self._env_files, self._on_disk(deployed.env_files))
         # what isn't sent or built this time stays in production as it is
         kept_mounts = {name: deployed.mounts[name] for name in self._kept_mounts if name in deployed.mounts}
         named = names_in_project(project)
         kept_contexts = {name: before for name, before in deployed.contexts.items() if name in named}
-        by_file = variables_by_file(self._stack, self._variables, committed)
-        from_templates = {*(self._in_templates or ()), *self._variables.retired}
         committed_files = set(self._settings.git_ids or ())
         from_commit = committed_variables(project, self._read_files, committed)
         if self._settings.git_ids is None:
@@ -296,8 +319,9 @@ class ReleaseComparison:
             from_commit = tuple(name for name in in_those_files if name in deployed.committed_variables)
         sources = ReleaseSources(
             checkout_id=self._checkout_id,
+            sender=self._sender,
             committed_at_seconds=self._history.committed_at_seconds,
-            tree=self._history.tree,
+            tree=next(iter(self._history.trees), ""),
             project_commit=self._history.project_commit,
             ancestors=ancestors_to_store(self.live, self._history),
             env_files=deployed.env_files if stands_in_for_files else tuple(env_files),
@@ -306,8 +330,8 @@ class ReleaseComparison:
             committed_variables=from_commit,
             variables_at_default=tuple(sorted(project.inputs.given_as_default)),
             variables_without_value=variables_without_value(project, self._stack),
-            template_variables=tuple(sorted(from_templates & set().union(*by_file.values()))),
-            variables_by_file=by_file,
+            variables_from_files=tuple(sorted(project.inputs.given - os.environ.keys())),
+            variables_by_file=variables_by_file(self._stack, self._local_env_files()),
             mounts=kept_mounts | {name: here.files for name, here in self._mounts.items()},
             contexts=kept_contexts | {name: here.files for name, here in self._contexts.items()},
             settings=self._settings.files,

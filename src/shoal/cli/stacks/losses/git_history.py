@@ -7,6 +7,7 @@ Bob's needn't be lost: it may have been rebased, squashed or amended.
 from __future__ import annotations
 
 import hashlib
+import os
 import posixpath
 import re
 import socket
@@ -44,7 +45,7 @@ def read_history(project: Project, live: LiveRelease) -> History:
     history = History(
         project_commit=(ask_git(folder, "rev-list", "-1", "HEAD", "--", *only) or "").strip(),
         commit=headers[0][0],
-        tree=headers[0][1].removeprefix("tree "),
+        trees=[lines[1].removeprefix("tree ") for lines in headers],
         committed_at_seconds=int(committed_at[1]) if committed_at else 0,
         ancestors=list(dict.fromkeys(parents)),
         cut_at=sorted(set(parents) - set(commits)) if is_shallow else (),
@@ -165,5 +166,16 @@ def checkout_id(project: Project) -> str:
     # git writes this file only when it creates a repository
     marker = tree.repository.common / "description"
     created_at_ns = marker.stat().st_mtime_ns if marker.exists() else tree.repository.common.stat().st_ino
-    text = f"{socket.gethostname()}\0{tree.top}\0{created_at_ns}"
+    return _id_on_this_machine(f"{tree.top}\0{created_at_ns}")
+
+
+def sender_id(project: Project) -> str:
+    """Return what all deployments of one clone, of one folder without git, or of CI's changing clones have."""
+    if os.environ.get("CI"):
+        return "ci"
+    return checkout_id(project) or _id_on_this_machine(str(resolved(project.directory)))
+
+
+def _id_on_this_machine(place: str) -> str:
+    text = f"{socket.gethostname()}\0{place}"
     return hashlib.sha256(text.encode(errors="replace")).hexdigest()[:16]

@@ -12,7 +12,6 @@ import posixpath
 import re
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 
-from shoal.cli.stacks.checkout import ask_git
 from shoal.cli.stacks.losses.local_files import on_disk
 from shoal.cli.stacks.state import CurrentStack
 from shoal.compose.builds import ImageBuild
@@ -26,7 +25,6 @@ _NAME = re.compile(r"^[\ufeff \t]*(?:export[ \t]+)?([\w.\-\[\]]+)[ \t]*(?:[=:]|\
 _NAME_WITHOUT_VALUE = re.compile(r"^[ \t]*(?:export[ \t]+)?([\w.\-\[\]]+)[ \t]*\r?$", re.MULTILINE)
 # they describe the network of whoever builds, and no image keeps them
 _PROXY_ARGUMENTS = frozenset({"http_proxy", "https_proxy", "ftp_proxy", "no_proxy", "all_proxy"})
-_TEMPLATE_ENDINGS = (".example", ".sample", ".template", ".dist")
 
 
 def payload_sources(project: Project, key: str) -> Iterator[str]:
@@ -61,26 +59,20 @@ def read_variables(
         inputs.note(name, project.variables.get(name))
     without_value = {name for name in (*inputs.missing, *inputs.defaulted, *inputs.empty) if "/" not in name}
     unused = unused_among(without_value - passed_through)
-    empty = inputs.empty - unused
     defaults = {name: inputs.defaulted[name] for name in inputs.defaulted.keys() - unused}
     # for each service that exists: its environment as it is deployed, and as the files have it
     pairs, environments = [], []
     for name, spec in stack.services.items():
         if name in present:
-            deployed, desired = _lines(present[name]["Spec"]), _lines(spec)
+            deployed, desired = variable_lines(present[name]["Spec"]), variable_lines(spec)
             pairs.append((deployed, desired))
             environments.append((_values(deployed), _values(desired)))
     return LocalVariables(
         unset=set(inputs.missing) - unused,
         defaulted={name for name, values in defaults.items() if values != _live_values(name, environments)},
-        # GitHub Actions sets a missing secret to that
-        emptied={name for name in empty if os.environ.get(name) == ""},
+        empty={name for name in inputs.empty - unused if "/" not in name},
         shortened=inputs.shortened(pairs),
-        names_by_file={path: set(_NAME.findall(text)) for path, text in inputs.env_file_texts.items()},
-        environments=environments,
-        empty_in_files={name for name in empty if "/" not in name and os.environ.get(name) != ""},
         given=inputs.given,
-        defaults=defaults,
     )
 
 
@@ -89,14 +81,14 @@ def _live_values(name: str, environments: Iterable[tuple[Mapping[str, str], Mapp
     return {present[name] for present, _ in environments if name in present}
 
 
-def variables_by_file(stack: Stack, here: LocalVariables, committed: Collection[str]) -> dict[str, tuple[str, ...]]:
-    """Return the variables that services get from each `env_file` which isn't in git."""
-    used = {name for spec in stack.services.values() for name, value in _values(_lines(spec)).items() if value}
-    by_file = {}
-    for path, names in here.names_by_file.items():
-        if path.removeprefix("./") not in committed:
-            by_file[path] = tuple(sorted(used.intersection(names)))
-    return by_file
+def names_in_env_file(text: str) -> set[str]:
+    return set(_NAME.findall(text))
+
+
+def variables_by_file(stack: Stack, env_file_texts: Mapping[str, str]) -> dict[str, tuple[str, ...]]:
+    """Return the variables that services get from each of these files."""
+    used = {name for spec in stack.services.values() for name, value in _values(variable_lines(spec)).items() if value}
+    return {path: tuple(sorted(used & names_in_env_file(text))) for path, text in env_file_texts.items()}
 
 
 def variables_without_value(project: Project, stack: Stack) -> tuple[str, ...]:
@@ -105,28 +97,10 @@ def variables_without_value(project: Project, stack: Stack) -> tuple[str, ...]:
     Other names may be parts of values: what follows the dollar sign in `PASSWORD=ab$cd`, or a line of a private key.
     """
     inputs = project.inputs
-    in_environments = {line for spec in stack.services.values() for line in _lines(spec) if "=" not in line}
+    in_environments = {line for spec in stack.services.values() for line in variable_lines(spec) if "=" not in line}
     known = inputs.given.union(in_environments, *inputs.gaps.values())
     missing = [name for name in inputs.missing if name in known or "/" in name]
     return tuple(sorted({*missing, *inputs.defaulted}))
-
-
-def template_variables(project: Project) -> set[str] | None:
-    """Return the names in the committed templates beside the services' env files; None if there is no template."""
-    texts = []
-    folders = {on_disk(project, path).parent.resolve() for path in project.inputs.env_file_texts}
-    for folder in folders:
-        committed = (ask_git(folder, "ls-tree", "-z", "--name-only", "HEAD") or "").split("\0")
-        for name in committed:
-            if "env" in name and name.endswith(_TEMPLATE_ENDINGS):
-                texts.append(ask_git(folder, "cat-file", "blob", f"HEAD:./{name}") or "")
-    if not texts:
-        return None
-    names = set()
-    for line in "\n".join(texts).split("\n"):
-        # a line that has become a comment is still a setting
-        names.update(_NAME.findall(line.lstrip("# ")))
-    return names
 
 
 def committed_variables(project: Project, files: Collection[str], committed: Collection[str]) -> tuple[str, ...]:
@@ -148,7 +122,7 @@ def committed_variables(project: Project, files: Collection[str], committed: Col
     return tuple(sorted((project.inputs.given & in_git) - elsewhere))
 
 
-def _lines(spec: ReadOnlyJson) -> list[str]:
+def variable_lines(spec: ReadOnlyJson) -> list[str]:
     return list(spec["TaskTemplate"]["ContainerSpec"].get("Env") or ())
 
 

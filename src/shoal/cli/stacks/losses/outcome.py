@@ -9,11 +9,11 @@ import click
 
 from shoal.cli.stacks.losses.comparison import ReleaseComparison
 from shoal.core.losses.listings import FileChanges
-from shoal.core.losses.loss import Loss
 from shoal.lib.safe_text import printable_line
 from shoal.model.base import replace
 from shoal.model.containers.release_sources import ReleaseSources
 from shoal.model.deployments import LiveRelease
+from shoal.model.stacks.effects import Effect, ValueOrigins
 
 
 class ComparisonOutcome(NamedTuple):
@@ -21,9 +21,10 @@ class ComparisonOutcome(NamedTuple):
 
     sources: ReleaseSources | None
     is_news: bool = False
-    losses: Sequence[Loss] = ()
-    possible_losses: Sequence[Loss] = ()
+    losses: Sequence[Effect] = ()
+    possible_losses: Sequence[Effect] = ()
     file_changes: Mapping[str, FileChanges] = {}
+    origins: ValueOrigins = ValueOrigins()
 
 
 def compare_release(
@@ -37,7 +38,8 @@ def compare_release(
             losses += compare_with(release).losses(is_stack_named=is_stack_named)
         sources = comparison.sources()
         is_news = comparison.is_news(sources)
-        return ComparisonOutcome(sources, is_news, losses, comparison.possible_losses(), comparison.file_changes())
+        possible_losses, file_changes = comparison.possible_losses(), comparison.file_changes()
+        return ComparisonOutcome(sources, is_news, losses, possible_losses, file_changes, comparison.origins())
     except Exception as error:
         # the texts of other errors may quote a value
         reason = str(error) if isinstance(error, OSError) else type(error).__name__
@@ -48,4 +50,4 @@ def compare_release(
 
 def _without_checkout(sources: ReleaseSources) -> ReleaseSources:
     """The next deployment must still have the files and variables of the last one that is known."""
-    return replace(sources, checkout_id="", committed_at_seconds=0, tree="", project_commit="", ancestors=())
+    return replace(sources, checkout_id="", sender="", committed_at_seconds=0, tree="", project_commit="", ancestors=())

@@ -30,7 +30,7 @@ from shoal.lib.json_types import Json
 
 
 def decide_deliveries(
-    project: Project, stack: Stack, current: CurrentStack, *, are_losses_checked: bool
+    project: Project, stack: Stack, current: CurrentStack, *, needs_consent: bool
 ) -> dict[str, Delivery]:
     """Return the deliveries by the sources in this checkout. Raises InvalidArgument."""
     mounted = {mount["Source"] for spec in stack.services.values() for mount in bind_mounts(spec)}
@@ -39,7 +39,7 @@ def decide_deliveries(
     sources = {}
     for path, name in names.items():
         source = _source(project, stack, current, path, name, stored.get(name, {}))
-        sources[path] = source._replace(are_losses_checked=are_losses_checked)
+        sources[path] = source._replace(needs_consent=needs_consent)
     # what is written decides about the paths in and around it
     writable = _decide(stack, current, {path: source for path, source in sources.items() if source.is_writable})
     copies = {path for path, delivery in writable.items() if delivery.way is Way.COPY}

@@ -24,13 +24,14 @@ from shoal.compose.converting.folders import bind_mounts
 from shoal.compose.file_choices import KEY, SEND
 from shoal.compose.loading.project import Project
 from shoal.compose.stack import Stack
-from shoal.core.losses.loss import Loss, Response
+from shoal.core.losses.loss import loss_of
 from shoal.core.project_files.merging import winner_of
 from shoal.core.project_files.signatures import bucket_of, buckets_of, digest_of
 from shoal.language.host_paths import is_data_folder, is_within
 from shoal.model.base import replace
 from shoal.model.containers.project_files import NODE, PROJECT, MountAnswer, MountQuestion, SentFiles, Settlement
 from shoal.model.deployments import Remark
+from shoal.model.stacks.effects import Effect, Kind
 from shoal.model.status.finding import listed
 
 # of a checkout whose folder on the node isn't written to, and which may be a copy of all its data
@@ -43,7 +44,7 @@ MAX_SETTLED_CONFLICTS = 1000
 class WritableMounts:
     """Plans the relative mounts of a stack. `new`: the paths that this deployment creates on a node.
 
-    With `settles_conflicts`, the project's version replaces a file that both sides have changed.
+    The plan lets the project's version replace a file that both sides have changed, so that needs consent.
 
     Attributes:
         contents: what the mounts get, by their names in the project.
@@ -51,12 +52,9 @@ class WritableMounts:
         filled: the paths on the nodes that Shoal keeps up to date from now on.
     """
 
-    def __init__(
-        self, project: Project, stack: Stack, current: CurrentStack, new: Sequence[str], *, settles_conflicts: bool
-    ) -> None:
-        self._settles_conflicts = settles_conflicts
+    def __init__(self, project: Project, stack: Stack, current: CurrentStack, new: Sequence[str]) -> None:
         self.contents: dict[str, MountContent] = {}
-        self.conflicts: list[Loss] = []
+        self.conflicts: list[Effect] = []
         self._project, self._stack, self._current = project, stack, current
         self.uploads: list[Upload] = []
         self.filled: list[str] = []
@@ -149,7 +147,7 @@ class WritableMounts:
                 asked.append(answer)
         self._warn_if_emptied(question, asked, is_news=is_news)
         conflicts = self._conflicts(question, scan, asked)
-        if conflicts and self._settles_conflicts:
+        if conflicts:
             # The content stays the same, so that the next deployment restarts nothing when it drops these choices.
             # Only a node that has this content already needs another, or it would write nothing.
             winners = files.winners | dict.fromkeys(conflicts, PROJECT)
@@ -196,7 +194,7 @@ class WritableMounts:
             f"see the difference with `shoal cp {theirs} - | tar -xOf - | diff - {shlex.quote(names[0])}`; to keep one "
             f"side for good, add `{KEY}: {{{names[0]}: {PROJECT}}}` or `{{{names[0]}: {NODE}}}` to the file"
         )
-        self.conflicts.append(Loss(Response.REFUSE, what, remedy))
+        self.conflicts.append(loss_of(what, remedy, kind=Kind.FILES_ARE_DELETED))
         return paths
 
     def _sends_folders(self, question: MountQuestion, scan: Scan, files: SentFiles) -> bool:

@@ -12,10 +12,8 @@ from fnmatch import fnmatchcase
 from typing import NamedTuple
 
 from shoal.core.containers.volume import LOCAL_DRIVER, options_text
-from shoal.core.services.data_sources import all_mounts, may_hold_data
-from shoal.core.tasks.data_texts import source_text
+from shoal.core.services.data_sources import all_mounts
 from shoal.core.view import SwarmView
-from shoal.language.host_paths import mount_point
 from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.model.containers.spec import Driver, Mount, VolumeOptions
 from shoal.model.containers.volume import Volume
@@ -130,21 +128,6 @@ def _shown(value: Mapping[str, str] | str) -> str:
     if isinstance(value, str):
         return value
     return options_text(value) or "none"
-
-
-def replaced_volumes(before: ServiceSpec, after: ServiceSpec) -> list[str]:
-    """Return a warning for each path that gets another volume or folder, as after a change of `name` or `external`."""
-    was = _data_by_target(before)
-    return [
-        f"{target} gets {source_text(source)} instead of {was[target]}, whose data is kept but not copied"
-        for target, source in _data_by_target(after).items()
-        if was.get(target, source) != source
-    ]
-
-
-def _data_by_target(spec: ServiceSpec) -> dict[str, str]:
-    written = filter(may_hold_data, all_mounts(spec))
-    return {mount_point(mount.target): mount.source for mount in (*_named_mounts(spec), *written)}
 
 
 def ignored_volume_options(before: ServiceSpec, after: ServiceSpec) -> list[str]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from functools import partial
 
 from shoal.core.data.backups.anonymous_data import emptied_targets
+from shoal.core.effects.mounts import emptied_volume
 from shoal.core.orchestrate import global_, replicated
 from shoal.core.orchestrate.rollout_requests import present_tasks
 from shoal.core.orchestrate.slots import is_dirty
@@ -14,6 +15,7 @@ from shoal.core.services.defaults import is_job, is_replicated
 from shoal.core.services.scheduled_runs import has_scheduled_runs
 from shoal.core.settings.service import CANARY
 from shoal.manager.control.dry_run.stage import PayloadForecast, Stage
+from shoal.manager.control.effects import effects_of_deployment
 from shoal.manager.control.payloads import Deployment
 from shoal.manager.control.service_images import auth_of
 from shoal.manager.control.service_payloads import uses_of, versions_of
@@ -23,6 +25,7 @@ from shoal.manager.control.service_plans import (
     ended_protections,
     rolled_back_to,
     updated_service,
+    warnings_of_harm,
 )
 from shoal.model.actions import Create, PatchTask, Remove, Replace
 from shoal.model.base import Struct, replace
@@ -31,6 +34,7 @@ from shoal.model.objects import Network, Node, Service, Task
 from shoal.model.requests import DeploymentRequest
 from shoal.model.rollouts import SlotKey
 from shoal.model.specs import ConfigSpec, NetworkSpec, SecretSpec, ServiceSpec
+from shoal.model.stacks.effects import Effect, Evidence, Kind
 from shoal.model.states import TaskState, UpdateState
 from shoal.store.view import View
 
@@ -63,6 +67,7 @@ class Forecast(Struct):
     refusals: tuple[Remark, ...] = ()
     # services whose write would have no effect
     unchanged: tuple[str, ...] = ()
+    effects: tuple[Effect, ...] = ()
 
 
 def forecast_deployment(view: View, request: DeploymentRequest, now_ns: int) -> Forecast:
@@ -81,7 +86,7 @@ def forecast_deployment(view: View, request: DeploymentRequest, now_ns: int) -> 
             stage.write_payload(payload, deployment)
     for spec in request.services:
         with stage.refusable("service", spec.name):
-            stage.write_service(spec, request.registry_auths.get(spec.name, ""))
+            stage.write_service(spec, request.registry_auths.get(spec.name, ""), warns_of_harm=not request.stack)
     services = [
         _forecast(stage.view, before, after, now_ns, stage.warnings.get(before.id, ()))
         for before in view.find(Service)
@@ -93,7 +98,21 @@ def forecast_deployment(view: View, request: DeploymentRequest, now_ns: int) -> 
         services=tuple(services),
         refusals=tuple(stage.refusals),
         unchanged=_unchanged(view, request, services),
+        effects=tuple(_effects(view, stage.view, request, services)) if request.stack else (),
     )
+
+
+def _effects(before: View, after: View, request: DeploymentRequest, forecasts: list[ServiceForecast]) -> list[Effect]:
+    names = [forecast.after.name for forecast in forecasts]
+    effects = effects_of_deployment(before, after, request.stack, request.origins, names)
+    for forecast in forecasts:
+        name = forecast.after.name
+        effects += [emptied_volume(name, target) for target in forecast.emptied_targets]
+        service, changed = before.service_named(name), after.service_named(name)
+        if service is not None and changed is not None and forecast.before != forecast.after:
+            warnings = ended_protections(before, service, changed)
+            effects += [Effect(kind=Kind.PROTECTION_ENDS, text=warning) for warning in warnings]
+    return effects
 
 
 def _unchanged(view: View, request: DeploymentRequest, forecasts: list[ServiceForecast]) -> tuple[str, ...]:
@@ -130,7 +149,8 @@ def forecast_rollback(view: View, service: Service, spec_version: int | None, no
     else:
         changed = rolled_back_to(stage.view, service, spec_version, now_ns)
     stage.apply([Replace(object=changed)])
-    return _forecast(stage.view, service, changed, now_ns, tuple(ended_protections(view, service, changed)))
+    warnings = warnings_of_harm(view, service, changed, Evidence.WAY_BACK)
+    return _forecast(stage.view, service, changed, now_ns, tuple(warnings))
 
 
 def _forecast(view: View, before: Service, after: Service, now_ns: int, warnings: tuple[str, ...]) -> ServiceForecast:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 
 from shoal.core.containers.volume import LOCAL_DRIVER
-from shoal.core.data.volumes.changes import new_volumes, replaced_volumes, volume_conflicts
+from shoal.core.data.volumes.changes import new_volumes, volume_conflicts
 from shoal.core.data.volumes.folders import Folders, PathSurvey, ServiceFolders
 from shoal.core.data.volumes.shared.default_protection import DefaultProtection, default_protections
 from shoal.core.data.volumes.shared.second_writer_risk import writers_of_other_stacks
@@ -112,7 +112,7 @@ def _judge_changes(
 ) -> tuple[list[Remark], list[Remark]]:
     """Return the obstacles and the warnings about networks, volumes and sites that exist already."""
     obstacles: list[Remark] = []
-    warnings = [*_replaced_volumes(view, request.services), *proxy_remarks(view, request.services)]
+    warnings = list(proxy_remarks(view, request.services))
     for name, difference in _changed_networks(view, request):
         remark = Remark(kind="network", name=name, text=difference.text)
         (obstacles if difference.is_refused else warnings).append(remark)
@@ -146,14 +146,6 @@ def _check_replacement(view: View, spec: ServiceSpec) -> None:
         before, after = mode_word(present.spec.mode), mode_word(spec.mode)
         if before != after:
             raise ShoalError(f"the mode can't be changed from {before} to {after}: remove the service first")
-
-
-def _replaced_volumes(view: View, specs: Sequence[ServiceSpec]) -> Iterator[Remark]:
-    for spec in specs:
-        if (stored := view.by_name(Service, spec.name)) is not None:
-            yield from (
-                Remark(name=spec.name, text=text, topic="mount") for text in replaced_volumes(stored.spec, spec)
-            )
 
 
 def _changed_networks(view: View, request: StackCheckRequest) -> Iterator[tuple[str, Difference]]:

@@ -10,8 +10,10 @@ from shoal.language.stack_labels import CHECKED_DEPLOYMENT
 from shoal.manager.control.payloads import Deployment, kind_of, plan_payload_update
 from shoal.manager.control.service_plans import (
     ServiceUpdate,
+    evidence_about,
     new_service,
     updated_service,
+    warnings_of_harm,
     warnings_of_update,
 )
 from shoal.model.actions import Action, Create, LogEntry, Replace
@@ -82,7 +84,7 @@ class Stage:
             )
         )
 
-    def write_service(self, spec: ServiceSpec, registry_auth: str) -> None:
+    def write_service(self, spec: ServiceSpec, registry_auth: str, *, warns_of_harm: bool) -> None:
         spec, service = self._with_ids(spec), self.view.by_name(Service, spec.name)
         if service is None:
             created = new_service(self.view, f"service {spec.name}", spec, "", self._now_ns, CHECKED_DEPLOYMENT)
@@ -95,9 +97,10 @@ class Stage:
             deployment_id=CHECKED_DEPLOYMENT,
         )
         changed = updated_service(self.view, service, update, self._now_ns)
+        harm = warnings_of_harm(self.view, service, changed, *evidence_about(spec)) if warns_of_harm else []
         # the allocator gives up ports a moment later, and the next service of the deployment may claim them
         self.apply([Replace(object=replace(changed, endpoint=replace(changed.endpoint, ports=())))])
-        self.warnings[service.id] = tuple(warnings_of_update(self.view, service, changed))
+        self.warnings[service.id] = (*warnings_of_update(self.view, service, changed), *harm)
 
     def _with_ids(self, spec: ServiceSpec) -> ServiceSpec:
         """Fill in the ids of secrets and configs, which a client can't know before it has created them."""

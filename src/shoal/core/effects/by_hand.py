@@ -8,7 +8,6 @@ from typing import Any
 import msgspec
 
 from shoal.core.deployments.history import is_same
-from shoal.core.losses.loss import Loss, Response, listed_names
 from shoal.core.orchestrate.comparison import comparable_endpoint, comparable_template
 from shoal.core.services.scheduled_runs import has_scheduled_runs
 from shoal.language.stack_labels import STOPPED_LABEL
@@ -110,8 +109,3 @@ def _flattened(fields: dict[str, Any], prefix: str) -> Iterator[tuple[str, Any]]
             yield from _flattened(value, f"{prefix}{key}.")
         else:
             yield f"{prefix}{key}", value
-
-
-def hand_loss(service: str, changes: ChangesByHand) -> Loss:
-    what = f"what {', '.join(changes.authors)} has changed by hand in {service}: {listed_names(changes.lost)}"
-    return Loss(Response.WARN, what, f"to keep it, put it into the files; see `shoal service history {service}`")

@@ -1,0 +1,1 @@
+"""Compares the live release of a stack with the wanted one, and says which of the effects are harmful. Pure."""

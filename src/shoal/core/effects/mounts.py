@@ -1,0 +1,59 @@
+"""The effects on where services have their data. The data itself stays on its node."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+
+from shoal.core.effects.release import Release
+from shoal.core.services.data_sources import all_mounts, may_hold_data
+from shoal.core.settings.service import BACKUP_SKIP
+from shoal.core.tasks.data_texts import source_text
+from shoal.language.host_paths import mount_point
+from shoal.model.specs import ServiceSpec
+from shoal.model.stacks.effects import Effect, Kind
+
+
+def mount_effects(live: Release, wanted: Release) -> Iterator[Effect]:
+    sources = {name: _sources_by_target(spec) for name, spec in wanted.specs.items()}
+    # a renamed service is a new one that has the mounts of a removed one
+    of_new_services = {mount for name in sources.keys() - live.specs.keys() for mount in sources[name].items()}
+    for name, spec in live.specs.items():
+        remaining = sources[name].items() if name in sources else of_new_services
+        for mount in filter(may_hold_data, all_mounts(spec)):
+            target = mount_point(mount.target)
+            if (target, mount.source) not in remaining:
+                yield _effect(name, target, mount.source, sources.get(name, {}))
+        if name in sources:
+            for target in sorted(sources[name].keys() - _sources_by_target(spec).keys()):
+                yield Effect(service=name, text=f"mounts {source_text(sources[name][target])} at {target}")
+
+
+def _sources_by_target(spec: ServiceSpec) -> dict[str, str]:
+    return {mount_point(mount.target): mount.source for mount in all_mounts(spec) if mount.source}
+
+
+def _effect(service: str, target: str, source: str, new_sources: Mapping[str, str]) -> Effect:
+    new_targets = [other for other in new_sources if new_sources[other] == source]
+    if target in new_sources:
+        text = f"{target} gets {source_text(new_sources[target])} instead of {source_text(source)}"
+    elif new_targets:
+        text = f"{source_text(source)} moves from {target} to {new_targets[0]}"
+    else:
+        text = f"{target} no longer has {source_text(source)}"
+    return Effect(
+        kind=Kind.DATA_MOUNT_GOES,
+        service=service,
+        text=text,
+        loss=f"the data of {service}: {text}",
+        remedy="the files are kept, but not copied",
+    )
+
+
+def emptied_volume(service: str, target: str) -> Effect:
+    """Only the tasks show this effect, and no spec does."""
+    what = f"the files at {target} of {service}, in an anonymous volume"
+    remedy = (
+        "to keep them, mount a named volume there and deploy: a warning then says how to copy them. "
+        f"If you never need them, list {target} in the label {BACKUP_SKIP.label} under deploy.labels"
+    )
+    return Effect(kind=Kind.FILES_ARE_DELETED, text=f"Removes {what}", loss=what, remedy=remedy)

@@ -1,0 +1,120 @@
+"""The effects on variables, secrets, configs, the project's files, and the programs that work on data."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator, Mapping
+from typing import NamedTuple
+
+from shoal.core.effects.ledger import ValueEvidence
+from shoal.core.effects.release import CONFIG, FILES, PROGRAM, SECRET, VARIABLE, Release, ValueKey
+from shoal.core.effects.wording import listed_names, shown_path
+from shoal.model.stacks.effects import Effect, Evidence, Kind
+
+
+class _Verb(NamedTuple):
+    of_one: str
+    of_several: str
+
+
+_IS_NEW, _IS_REMOVED = _Verb("is new", "are new"), _Verb("is removed", "are removed")
+_CHANGES, _BECOMES_BLANK = _Verb("changes", "change"), _Verb("becomes blank", "become blank")
+_RETURNS = _Verb("returns to an earlier value", "return to earlier values")
+_KINDS_OF_CHANGES = {VARIABLE: Kind.VARIABLE_CHANGES, SECRET: Kind.SECRET_CHANGES, CONFIG: Kind.CONFIG_CHANGES}
+
+
+def value_effects(
+    live: Release, wanted: Release, known: Mapping[ValueKey, ValueEvidence], *, is_way_back: bool
+) -> Iterator[Effect]:
+    """Values of one service that fare alike share an effect."""
+    lasting_services = {"", *(live.specs.keys() & wanted.specs.keys())}
+    groups: dict[tuple[str, str, _Verb, ValueEvidence], list[str]] = defaultdict(list)
+    for key in {**wanted.values, **live.values}:
+        before, after = live.values.get(key), wanted.values.get(key)
+        if before == after or key.service not in lasting_services:
+            continue
+        about = known.get(key, ValueEvidence())
+        if is_way_back:
+            about = about._replace(evidence=(*about.evidence, Evidence.WAY_BACK, Evidence.EARLIER))
+        verb = _verb(before, after, about)
+        # a secret has only begun or ceased to be mounted, or a service to have data
+        is_only_bookkeeping = None in (before, after) and (not key.service or key.kind == PROGRAM)
+        if not is_only_bookkeeping:
+            groups[key.kind, key.service, verb, about].append(key.name)
+    for (kind, service, verb, about), names in groups.items():
+        if kind == PROGRAM:
+            yield _effect_on_data(service, about)
+        else:
+            yield _effect(kind, service, names, verb, about)
+
+
+def _verb(before: bytes | None, after: bytes | None, about: ValueEvidence) -> _Verb:
+    if before is None:
+        return _IS_NEW
+    if after is None:
+        return _IS_REMOVED
+    if not after:
+        return _BECOMES_BLANK
+    return _RETURNS if Evidence.EARLIER in about.evidence else _CHANGES
+
+
+def _effect(kind: str, service: str, names: list[str], verb: _Verb, about: ValueEvidence) -> Effect:
+    subject = listed_names(map(shown_path, names) if kind == FILES else names)
+    if kind in (SECRET, CONFIG):
+        subject = f"{kind}{'s' * (len(names) > 1)} {subject}"
+    if kind == FILES and verb == _RETURNS:
+        verb = _CHANGES
+    what_happens = verb.of_one if len(names) == 1 else verb.of_several
+    text = f"{subject} {what_happens}"
+    if kind == VARIABLE and verb in (_IS_REMOVED, _BECOMES_BLANK):
+        effect_kind = Kind.VARIABLE_GOES
+    elif kind != FILES and verb in (_CHANGES, _RETURNS):
+        effect_kind = _KINDS_OF_CHANGES[kind]
+    else:
+        return Effect(service=service, text=text)
+    loss = f"the live value of {subject}, which {what_happens}{_setter_text(about)}"
+    remedy = _remedy(about)
+    return Effect(
+        kind=effect_kind,
+        service=service,
+        text=text,
+        loss=loss,
+        remedy=remedy,
+        evidence=about.evidence,
+        names=tuple(names),
+    )
+
+
+def _setter_text(about: ValueEvidence) -> str:
+    if Evidence.OF_OTHER_STACK in about.evidence:
+        return " (it belongs to another stack)"
+    if Evidence.SET_BY_HAND in about.evidence:
+        return " (it was set by hand)"
+    if Evidence.SET_ELSEWHERE in about.evidence and about.author:
+        return f" ({about.author} has set it from elsewhere)"
+    return ""
+
+
+def _remedy(about: ValueEvidence) -> str:
+    if Evidence.OF_OTHER_STACK in about.evidence:
+        return "give it another `name:`, or declare it as external"
+    if Evidence.WAY_BACK in about.evidence:
+        return "check that the earlier value hasn't been revoked"
+    if Evidence.FROM_UNSET_VARIABLE in about.evidence:
+        return "the file asks for a variable that isn't set here: set it in .env"
+    if Evidence.FROM_LOCAL_FILE in about.evidence:
+        return "no commit explains that: check that your files outside git are up to date"
+    if Evidence.FROM_ENVIRONMENT in about.evidence:
+        return "no commit explains that: check that your environment is up to date"
+    return "check that the new value hasn't been revoked"
+
+
+def _effect_on_data(service: str, about: ValueEvidence) -> Effect:
+    return Effect(
+        kind=Kind.OTHER_PROGRAM_ON_DATA,
+        service=service,
+        text="keeps its data",
+        loss=f"the present image or command of {service}, whose data another one may not be able to read",
+        remedy="check that it can, and that your files are up to date",
+        evidence=about.evidence,
+    )

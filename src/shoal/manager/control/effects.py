@@ -1,0 +1,153 @@
+"""Reads releases from the store, and has `core/effects` compare them."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator
+
+from shoal.core.deployments import history
+from shoal.core.deployments.safe_updates import has_data
+from shoal.core.effects.comparison import Circumstances, compare
+from shoal.core.effects.harm import harmful
+from shoal.core.effects.ledger import (
+    UNKNOWN_SENDER,
+    Sender,
+    ValueEvidence,
+    as_deployed,
+    as_found,
+    evidence_about_values,
+    values_from_local_files,
+)
+from shoal.core.effects.release import CONFIG, FILES, SECRET, Release, ValueKey, values_in_spec
+from shoal.core.effects.wording import warning_text
+from shoal.core.losses.live import changed_by_hand, live_release
+from shoal.core.services.kinds import is_meant_to_end
+from shoal.core.services.payload_versions import data_by_version
+from shoal.language.file_archive import PROJECT_FILE_LABEL
+from shoal.language.stack_labels import NAMESPACE_LABEL
+from shoal.manager.control.service_payloads import uses_of
+from shoal.model.actions import Action
+from shoal.model.containers.project_files import sent_files
+from shoal.model.deployments import VALUE_LEDGERS
+from shoal.model.objects import Config, Secret, Service
+from shoal.model.specs import ServiceSpec
+from shoal.model.stacks.effects import Effect, Evidence, ValueLedger, ValueOrigins
+from shoal.store.view import View
+
+
+def effects_of_deployment(
+    before: View, after: View, stack: str, origins: ValueOrigins, outsiders: Collection[str]
+) -> list[Effect]:
+    """`outsiders`: the services of other stacks that get new data of a secret or config."""
+    live, wanted = _stack_release(before, stack, outsiders), _stack_release(after, stack, outsiders)
+    values = evidence_about_values(_ledger(before, stack), live, wanted, origins, _last_sender(before, stack))
+    foreign = {key: ValueEvidence((Evidence.OF_OTHER_STACK,)) for key in values if _is_foreign(before, key, stack)}
+    by_hand = changed_by_hand(before, _updates(live, wanted))
+    return compare(live, wanted, Circumstances(values | foreign, by_hand))
+
+
+def effects_of_way_back(before: View, after: View, stack: str, *, is_of_hotfixes: bool = False) -> list[Effect]:
+    live, wanted = _stack_release(before, stack), _stack_release(after, stack)
+    by_hand = {} if is_of_hotfixes else changed_by_hand(before, _updates(live, wanted))
+    values = values_from_local_files(_ledger(before, stack), live)
+    return compare(live, wanted, Circumstances(values, by_hand, (Evidence.WAY_BACK,)))
+
+
+def warnings_of_effects(view: View, service: Service, changed: Service, evidence: tuple[str, ...] = ()) -> list[str]:
+    """Return the harmful effects of a write to one service, for a client that has seen no plan."""
+    live, wanted = _release(view, [service]), _release(view, [changed])
+    earlier = {
+        key: ValueEvidence((Evidence.EARLIER,))
+        for key, data in _replaced_data(view, service.spec)
+        if wanted.values.get(key) == data
+    }
+    return [
+        warning_text(effect) for effect in harmful(compare(live, wanted, Circumstances(earlier, evidence=evidence)))
+    ]
+
+
+def _replaced_data(view: View, spec: ServiceSpec) -> Iterator[tuple[ValueKey, bytes]]:
+    """Yield the data that a service's secrets and configs had before the versions that it uses."""
+    for use in uses_of(view, spec):
+        for earlier in use.payload.earlier if use.payload is not None else ():
+            if earlier.version < use.version:
+                yield ValueKey(use.kind, spec.name, use.name), earlier.data
+
+
+def plan_ledger_before_writes(view: View, stack: str, digest_key: str) -> list[Action]:
+    """Note what has happened since the last deployment. `digest_key`: a random one, in case the stack is new."""
+    ledger = _ledger(view, stack)
+    if not ledger.digest_key:
+        ledger = ValueLedger(digest_key=digest_key)
+    return _plan_storing(view, stack, as_found(ledger, _stack_release(view, stack), _last_sender(view, stack)))
+
+
+def plan_ledger_after_writes(view: View, stack: str, origins: ValueOrigins, author: str) -> list[Action]:
+    ledger = _ledger(view, stack)
+    if not ledger.digest_key:
+        # a leader of an earlier version has begun this deployment
+        return []
+    return _plan_storing(view, stack, as_deployed(ledger, _stack_release(view, stack), origins, author))
+
+
+def _ledger(view: View, stack: str) -> ValueLedger:
+    return VALUE_LEDGERS.get(view, stack) or ValueLedger()
+
+
+def _plan_storing(view: View, stack: str, ledger: ValueLedger) -> list[Action]:
+    return [] if ledger == _ledger(view, stack) else [VALUE_LEDGERS.put(view, stack, ledger)]
+
+
+def _last_sender(view: View, stack: str) -> Sender:
+    live = live_release(view, stack)
+    sender = live.sources and (live.sources.sender or live.sources.checkout_id)
+    return Sender(sender or UNKNOWN_SENDER, live.author)
+
+
+def _updates(live: Release, wanted: Release) -> list[tuple[ServiceSpec, ServiceSpec]]:
+    return [(spec, wanted.specs[name]) for name, spec in live.specs.items() if wanted.specs.get(name, spec) != spec]
+
+
+def _is_foreign(view: View, key: ValueKey, stack: str) -> bool:
+    """Whether a deployment writes a secret or config that another stack has created."""
+    if key.kind not in (SECRET, CONFIG):
+        return False
+    payload = view.by_name(Secret, key.name) if key.kind == SECRET else view.by_name(Config, key.name)
+    return payload is not None and payload.spec.labels.get(NAMESPACE_LABEL, stack) != stack
+
+
+def _stack_release(view: View, stack: str, outsiders: Collection[str] = ()) -> Release:
+    release = _release(view, [*history.services_of(view, stack), *filter(None, map(view.service_named, outsiders))])
+    mounted = {(key.kind, key.name) for key in release.values}
+    values = dict(release.values)
+    payloads: list[Secret | Config] = [*view.find(Secret), *view.find(Config)]
+    for payload in payloads:
+        kind, spec = SECRET if isinstance(payload, Secret) else CONFIG, payload.spec
+        is_own = spec.labels.get(NAMESPACE_LABEL) == stack and PROJECT_FILE_LABEL not in spec.labels
+        if is_own and (kind, spec.name) not in mounted:
+            values[ValueKey(kind, "", spec.name)] = spec.data
+    return release._replace(values=values)
+
+
+def _release(view: View, services: Iterable[Service]) -> Release:
+    specs, values, runs = {}, dict[ValueKey, bytes](), {}
+    for service in services:
+        spec = specs[service.spec.name] = service.spec
+        values |= values_in_spec(spec, has_data=has_data(view, service) and not is_meant_to_end(service))
+        values.update(_mounted_values(view, spec))
+        if service.job_status is not None:
+            runs[spec.name] = service.job_status.iteration
+    return Release(specs, values, runs)
+
+
+def _mounted_values(view: View, spec: ServiceSpec) -> Iterator[tuple[ValueKey, bytes]]:
+    for use in uses_of(view, spec):
+        if use.payload is None:
+            continue
+        if name_in_project := use.payload.spec.labels.get(PROJECT_FILE_LABEL):
+            # its name has the digest of the files
+            yield ValueKey(FILES, spec.name, name_in_project), use.name.encode()
+        elif (data := data_by_version(use.payload).get(use.version)) is not None:
+            yield ValueKey(use.kind, spec.name, use.name), data
+    container = spec.task_template.container_spec
+    for files in sent_files(container.labels if container is not None else {}).values():
+        yield ValueKey(FILES, spec.name, files.name), files.content.encode()
