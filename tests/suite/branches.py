@@ -35,6 +35,7 @@ MEASURED_TESTS = (
     "tests/sim/releases/test_ways_back",
     "tests/sim/decisions/test_anonymous_volumes.py::test_a_task_that_leaves",
     "tests/sim/remedies/test_waits.py::test_writer_node",
+    "tests/sim/effects/test_questions",
     "tests/sim/storage/",
     "tests/sim/updates/",
     "tests/sim/verdicts/",

@@ -1,7 +1,8 @@
 """A team's project, what happens to it, and the rule.
 
 The rule: whenever the swarm is at rest, every task has exactly the release that Shoal's last verdict names for its
-service, plus the changes that a person has made since. The model has two more rules, about the verdicts themselves.
+service, plus the changes that a person has made since. The model has two more rules, about the verdicts themselves,
+and every deployment and rollback is held to the rule of `tests/sim/effects/witness.py`.
 """
 
 from __future__ import annotations
@@ -9,11 +10,13 @@ from __future__ import annotations
 import json
 import random
 import re
+from dataclasses import replace
 from pathlib import Path
 
 from shoal.client.connection import DaemonUnreachable
 from tests.sim.cluster.engine import slot_of
 from tests.sim.decisions.project import answers, at_request
+from tests.sim.effects.witness import facts_of, marking_the_first_write, unnamed_changes
 from tests.sim.releases.hosts import CODE_FILE, Images
 from tests.sim.releases.model import Release, Sight, Stack, faults_of_verdict
 
@@ -49,7 +52,7 @@ class History:
         self.shop = Stack((*SERVERS, JOB))
         self.number, self.volume, self.staged = 0, "data1", None
         self.image_by_hand, self.is_deployed_as_written, self.has_backups = "", False, False
-        self.runs, self._faults = [], []
+        self.runs, self._faults, self.slip = [], [], ""
         witness = swarm.world.witness
         witness.started, witness.ended = self.runs.append, self._note_end
 
@@ -61,8 +64,12 @@ class History:
         built = {"image": self.tag, "build": ".", "secrets": ["key"]}
         return {**built, "environment": environment, "volumes": volumes, **settings}
 
-    def write(self, flaws: dict[str, str]) -> None:
+    def _written_release(self) -> Release:
         release = Release.numbered(self.number)
+        return replace(release, secret=Release.numbered(1).secret) if self.slip == "key" else release
+
+    def write(self, flaws: dict[str, str]) -> None:
+        release = self._written_release()
         Path("app").mkdir(exist_ok=True)
         for path, text in {
             "Dockerfile": release.image,
@@ -73,14 +80,15 @@ class History:
         backed_up = {"labels": {"shoal.backup.repository": "backups"}, **QUICK}
         # a late crash comes before the verdict only if the other server takes longer
         of_web = {
-            "labels": self.labels_of_web | ROUTE | PATIENCE,
+            "labels": self.labels_of_web | ({} if self.slip == "route" else ROUTE) | PATIENCE,
             **(SLOW if flaws.get("worker") == "crash:6" else QUICK),
         }
         of_worker = {"labels": PATIENCE, **(SLOW if flaws.get("web") == "crash:6" else QUICK)}
         policy = self.restart_policy
         schedule = {"mode": self.job_mode, "labels": {"shoal.schedule": f"*/{JOB_PERIOD_SECONDS} * * * * *"}}
+        data = f"{self.volume}:{'/dat' if self.slip == 'mount' else '/data'}"
         services = {
-            "db": {"image": "busybox", "restart": "always", "volumes": [f"{self.volume}:/data"], "deploy": backed_up},
+            "db": {"image": "busybox", "restart": "always", "volumes": [data], "deploy": backed_up},
             "migrate": self._service("migrate", flaws, "EXITS=yes", depends_on=["db"]),
             "web": self._service("web", flaws, *LISTENING, restart=policy, depends_on=AFTER_MIGRATION, deploy=of_web),
             "worker": self._service("worker", flaws, *LISTENING, restart=policy, expose=[80], deploy=of_worker),
@@ -117,15 +125,15 @@ class History:
         """Deploy what is in the files, and tell the model the verdict."""
         swarm, known = self.swarm, {each["Number"] for each in self._deployments()}
         self.write(flaws or {})
-        before = self._sight()
+        before, facts = self._sight(), facts_of(swarm)
         skip = self.chance.randrange(8)
         with at_request(".*/(deployments|update)" if mishap else "$^", mishap, skip, lasts=mishap is _lose_client):
-            swarm.shoal("deploy", fails=None if flaws or mishap else False)
+            printed = self._run_marked("deploy", fails=None if flaws or mishap else False)
         self.image_by_hand, self.is_deployed_as_written = "", False
         path = "/shoal/stacks/shop/deployments"
         swarm.until(lambda: all(each["Outcome"] != "running" for each in swarm.get(path)))
         for number in sorted({each["Number"] for each in swarm.get(path)} - known):
-            verdict, release = swarm.get(f"{path}/{number}"), Release.numbered(self.number)
+            verdict, release = swarm.get(f"{path}/{number}"), self._written_release()
             kept = [name.removeprefix("shop_") for name in verdict["Kept"]]
             swarm.pass_seconds(0.5)
             if faults := faults_of_verdict(verdict["Outcome"], kept, before, self._sight()):
@@ -137,9 +145,18 @@ class History:
                 assert verdict["Outcome"] == "undone", verdict
                 self.shop.was_undone(number, release, kept)
         if not flaws and not mishap:
+            self._check_was_named(facts, printed)
             self.is_deployed_as_written = True
             if self.number not in swarm.until(self._databases)[0]:
                 raise Broken(f"migration: the database lacks that of release {self.number}")
+
+    def _run_marked(self, line: str, *, fails: bool | None = False) -> str:
+        with marking_the_first_write():
+            return self.swarm.shoal(line, fails=fails)
+
+    def _check_was_named(self, before: dict, printed: str) -> None:
+        if unnamed := unnamed_changes(before, facts_of(self.swarm), printed):
+            raise Broken("; ".join(unnamed))
 
     def _sight(self) -> Sight:
         runs = [run for host in self.swarm.hosts.values() for run in host.engine.runs.values() if run.port]
@@ -157,6 +174,14 @@ class History:
         mishap = self.chance.choice((None, None, self.swarm.change_leader))
         flaw = "crash:0.3" if culprit == "migrate" else self.chance.choice(FLAWS_OF_SERVERS)
         self.deploy({culprit: flaw}, mishap)
+
+    def slip_and_mend(self) -> None:
+        """The file loses its route or mounts the data elsewhere, or an outdated key returns."""
+        self.slip = self.chance.choice(("route", "mount", "key"))
+        self.release()
+        self.check()
+        self.slip = ""
+        self.release()
 
     def lose_client(self) -> None:
         self.number += 1
@@ -184,8 +209,10 @@ class History:
         known = self._deployments()[0]
         is_plain = known["Outcome"] == "live" and len(self.shop.live_numbers) == known["Number"]
         flag = "" if is_plain else f"--to {self.chance.choice(targets)}"
-        printed = self.swarm.shoal(f"rollback {flag}")
+        facts = facts_of(self.swarm)
+        printed = self._run_marked(f"rollback {flag}")
         self.swarm.until(lambda: self._deployments()[0]["Outcome"] != "running")
+        self._check_was_named(facts, printed)
         number = self._deployments()[0]["Number"]
         to = int(re.search(r"to deployment (\d+)", printed)[1])
         if "only those are undone" in printed:
@@ -321,7 +348,7 @@ class History:
         deployments = (self.release, self.fail, self.fail, self.lose_client, self.roll_back, self.roll_back)
         by_hand = (self.restart, self.restart, self.hotfix, self.scale, self.build_by_hand, self.run_one_off)
         of_data = (self.drain, self.back_up_or_restore, self.back_up_or_restore, self.change_volume)
-        others = (self.deploy_staging, self.lose_host, self.change_leader)
+        others = (self.slip_and_mend, self.deploy_staging, self.lose_host, self.change_leader)
         for _ in range(count):
             step = self.chance.choice((*deployments, *by_hand, *of_data, *others))
             print(f"== {step.__name__}")

@@ -1,0 +1,3 @@
+from tests.sim.losses.conftest import images, team
+
+__all__ = ["images", "team"]

@@ -1,0 +1,36 @@
+"""Every scenario through every command, after every command."""
+
+import pytest
+
+from tests.sim.effects.shop import CERTAIN, PLAIN, SCENARIOS, Shop
+
+DEPLOY, STACK_DEPLOY = "deploy", "stack deploy --wait"
+
+
+def warnings_in(printed: str) -> str:
+    return "\n".join(line for line in printed.splitlines() if "production" in line or line.startswith("warning"))
+
+
+def check_is_told(printed: str, word: str, harm: str) -> None:
+    if harm == PLAIN:
+        assert (word in printed, warnings_in(printed)) == (True, "")
+    else:
+        assert word in warnings_in(printed)
+
+
+@pytest.mark.parametrize("second", [DEPLOY, STACK_DEPLOY])
+@pytest.mark.parametrize("first", [DEPLOY, STACK_DEPLOY])
+@pytest.mark.parametrize("name", SCENARIOS)
+def test_a_change_is_told_in_the_same_way_by_all_commands(team, name, first, second):
+    shop, scenario = Shop(team, first), SCENARIOS[name]
+    clone, is_certain = scenario.prepare(shop), scenario.harm == CERTAIN
+    is_refused = is_certain and second == DEPLOY
+    plan = "stack plan" if second == DEPLOY else "stack deploy --dry-run"
+    check_is_told(shop.deploy(clone, plan, fails=is_refused), scenario.word, scenario.harm)
+    check_is_told(shop.deploy(clone, second, fails=is_refused), scenario.word, scenario.harm)
+    if is_refused:
+        shop.deploy(clone, "deploy --accept-losses")
+    assert warnings_in(shop.deploy(clone, first)) == "", "the same deployment again"
+    assert scenario.word in shop.run(clone, "stack history")
+    assert (warnings_in(shop.run(clone, "rollback")) == "") == (scenario.way_back == PLAIN)
+    shop.deploy(clone, second, fails=None)
