@@ -9,6 +9,7 @@ from shoal.core.services.data_sources import all_mounts, may_hold_data
 from shoal.core.settings.service import BACKUP_SKIP
 from shoal.core.tasks.data_texts import source_text
 from shoal.language.host_paths import mount_point
+from shoal.language.stack_labels import STEP_LABEL
 from shoal.model.specs import ServiceSpec
 from shoal.model.stacks.effects import Effect, Kind
 
@@ -18,6 +19,9 @@ def mount_effects(live: Release, wanted: Release) -> Iterator[Effect]:
     # a renamed service is a new one that has the mounts of a removed one
     of_new_services = {mount for name in sources.keys() - live.specs.keys() for mount in sources[name].items()}
     for name, spec in live.specs.items():
+        if STEP_LABEL in spec.labels:
+            # a step of `pre_start` only has the mounts of its service
+            continue
         remaining = sources[name].items() if name in sources else of_new_services
         for mount in filter(may_hold_data, all_mounts(spec)):
             target = mount_point(mount.target)
