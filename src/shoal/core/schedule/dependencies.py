@@ -16,14 +16,15 @@ from itertools import takewhile
 from shoal.core.containers.health import DEFAULT_INTERVAL_NS, DEFAULT_RETRIES
 from shoal.core.dispatch.ingress import awaits_health
 from shoal.core.orchestrate.comparison import is_same_release
-from shoal.core.orchestrate.phase import is_halted, is_rollback, is_under_way
+from shoal.core.orchestrate.phase import is_canary_phase, is_halted, is_rollback, is_under_way
 from shoal.core.orchestrate.slots import Slot, group, has_run, is_dirty
 from shoal.core.orchestrate.trial import has_succeeded
 from shoal.core.placement.filters import takes_tasks
-from shoal.core.services.data_sources import has_slots, runs_once
+from shoal.core.services.data_sources import has_slots, runs_once, written_mounts
 from shoal.core.services.defaults import is_asleep, is_replicated, replicas_of, restart_policy
 from shoal.core.services.dependency_graph import all_dependencies
-from shoal.core.settings.service import DEPENDS_ON, PROGRESS_DEADLINE
+from shoal.core.services.kinds import is_meant_to_end
+from shoal.core.settings.service import DEPENDS_ON, PROGRESS_DEADLINE, READY
 from shoal.core.settings.values import COMPLETED, RUNNING
 from shoal.core.tasks.reachability import is_down
 from shoal.core.tasks.waits import (
@@ -41,6 +42,8 @@ from shoal.model.status.waits import Wait, WaitKind
 MIN_HEALTH_WAIT_NS, MAX_HEALTH_WAIT_NS = 30 * SECOND_NS, 75 * SECOND_NS
 # added while the dependency is between two tasks, when nothing could connect to it
 RESTART_WAIT_NS = 30 * SECOND_NS
+# for a database without a health check, which counts as running as soon as its process does
+OPENING_DATA_NS = 10 * SECOND_NS
 
 
 class HealthWait(Struct):
@@ -95,28 +98,60 @@ def _wait_for(service: Service, other: Service, condition: str, view: SwarmView)
 
 
 def health_wait(service: Service, view: SwarmView) -> HealthWait:
-    """Return how long a service that can't afford to fail waits for dependencies that have only started.
+    """Return how long new tasks that can't afford to fail wait for dependencies that have only started.
 
-    A migration needs a database that answers. But a set-up task may be what makes its database healthy, and the two
-    look alike, so the wait has a limit.
+    A migration needs a database that answers, and so does a site whose deployment restarts that database. But a set-up
+    task may be what makes its database healthy, and the two look alike, so the wait has a limit.
     """
-    if (
-        not DEPENDS_ON.is_set(service.spec.labels)
-        or not _cannot_afford_failure(service)
-        or _is_established(service, view)
-    ):
+    if not DEPENDS_ON.is_set(service.spec.labels):
+        return HealthWait()
+    always_waits = _cannot_afford_failure(service) and not _is_established(service, view)
+    # one failed task undoes the release of a service that Shoal has deployed
+    is_on_trial = service.deployed is not None and is_under_way(service)
+    if not always_waits and not is_on_trial:
         return HealthWait()
     # the task must still have time to start before its update gives up
     longest_ns = PROGRESS_DEADLINE.of(service.spec.labels) * 3 // 4
     waits = [HealthWait()]
     # indirect ones too: a migration may reach its database through a connection pool
     for _, dependency, other in all_dependencies(service, view):
-        if dependency.condition != COMPLETED:
-            reason = new_wait(
-                WaitKind.DEPENDENCY, dependency.service, condition="to become healthy, for a limited time"
-            )
-            waits.append(HealthWait(reason=reason, until_ns=_healthy_by_ns(other, view, longest_ns)))
+        # a rollback waits only for what goes back with it
+        shares_release = is_on_trial and (is_rollback(other) or not is_rollback(service))
+        if dependency.condition == COMPLETED or not (always_waits or shares_release):
+            continue
+        ends_ns = {"to become healthy": _healthy_by_ns(other, view, longest_ns)}
+        if shares_release:
+            ends_ns["to open its data"] = _opened_by_ns(other, view, longest_ns)
+        if service.deployed is not None and is_meant_to_end(service):
+            ends_ns["to replace its old tasks"] = _replaced_by_ns(other, view, longest_ns)
+        for condition, until_ns in ends_ns.items():
+            reason = new_wait(WaitKind.DEPENDENCY, dependency.service, condition=f"{condition}, for a limited time")
+            waits.append(HealthWait(reason=reason, until_ns=until_ns))
     return max(waits, key=lambda wait: wait.until_ns)
+
+
+def _opened_by_ns(service: Service, view: SwarmView, longest_ns: int) -> int:
+    """Return when a service with data that has just started should answer, if nothing shows that; otherwise 0."""
+    container = service.spec.task_template.container_spec
+    has_check = (container is not None and container.healthcheck is not None) or READY.is_set(service.spec.labels)
+    is_server_with_data = bool(written_mounts(service.spec, "", 1)) and not is_meant_to_end(service)
+    if has_check or not is_server_with_data:
+        return 0
+    tasks = [task for task in view.tasks_of_service(service.id) if task.is_wanted and task.running_since_ns]
+    unwatched = [task for task in tasks if not task.awaited_ports and not _is_outdated(task, service, view)]
+    since_ns = min((task.running_since_ns for task in unwatched), default=0)
+    return since_ns and since_ns + min(OPENING_DATA_NS, longest_ns)
+
+
+def _replaced_by_ns(service: Service, view: SwarmView, longest_ns: int) -> int:
+    """Return until when a smoke test waits for an update that leaves old tasks serving; 0 if none does."""
+    if service.update_status is None or not is_under_way(service) or is_canary_phase(service):
+        return 0
+    reachable = (task for task in view.tasks_of_service(service.id) if not is_down(view.node(task.node_id)))
+    running = [task for task in reachable if task.status.state == TaskState.RUNNING]
+    are_old = [_is_outdated(task, service, view) for task in running]
+    # until a new task works, the shorter wait for its health applies
+    return service.update_status.started_at_ns + longest_ns if any(are_old) and not all(are_old) else 0
 
 
 def _cannot_afford_failure(service: Service) -> bool:
@@ -129,8 +164,10 @@ def _cannot_afford_failure(service: Service) -> bool:
 def _healthy_by_ns(service: Service, view: SwarmView, longest_ns: int) -> int:
     """Return when a service that is starting should be healthy; 0 if it is, or isn't starting."""
     tasks = [task for task in view.tasks_of_service(service.id) if task.is_wanted]
-    if is_under_way(service):
+    if service.update_status is not None and is_under_way(service):
         tasks = [task for task in tasks if not _is_outdated(task, service, view)]
+        if not tasks:
+            return service.update_status.started_at_ns + min(RESTART_WAIT_NS, longest_ns)
     if not tasks or any(_runs(task, service, view) for task in tasks):
         return 0
     container = service.spec.task_template.container_spec
