@@ -532,6 +532,10 @@ class FakeEngine:
         self.get(container)
         return ()
 
+    async def differing_file(self, old: Container, new: Container, directory: str) -> str:
+        """There are no files."""
+        return ""
+
     async def export(self, container: str) -> AsyncIterator[bytes]:
         """There are no files."""
         self.get(container)

@@ -20,6 +20,7 @@ from shoal.agent.stamps import Writer
 from shoal.agent.task_checks import TaskChecks
 from shoal.agent.task_sandbox import as_host_ports, mesh_of, sandbox_request, with_service_names
 from shoal.agent.volumes.expected import ExpectedData
+from shoal.agent.volumes.hidden_files import hidden_file_warnings
 from shoal.agent.volumes.project_files import filling_warnings, fillings_of
 from shoal.core.containers.hosts import with_host_gateway
 from shoal.core.containers.volume import accompanying_volumes, anonymous_volumes, data_of, with_inherited
@@ -268,7 +269,8 @@ class TaskRunner:
         if container.config.fillings:
             self._release_permit()
             await self._while_wanted(parts.engine.prepare_fillings(container.id))
-        self._set(replace(self.status, warning="; ".join(parts.engine.volumes.warnings(container.config))))
+        hidden = await hidden_file_warnings(parts.engine, container) if self.task.follows_compose else []
+        self._set(replace(self.status, warning="; ".join((*parts.engine.volumes.warnings(container.config), *hidden))))
         if anonymous := anonymous_volumes(container.config):
             unused = tuple(sorted(accompanying_volumes(container.config)))
             self._set(replace(self.status, anonymous_volumes=anonymous, unused_volumes=unused))

@@ -15,6 +15,7 @@ from shoal.engine.changes import ContainerChanges
 from shoal.engine.events import NodeEvents
 from shoal.engine.files import copying
 from shoal.engine.files.changes import changes_of
+from shoal.engine.files.differences import differing_file
 from shoal.engine.images.images import LocalImages
 from shoal.engine.images.receiving import receive
 from shoal.engine.live import ContainerEntry, LiveContainers
@@ -140,6 +141,14 @@ class ContainerFiles:
             for name in (*layer_directories(self._images, found.image_id), rootfs.MOUNTPOINTS)
         )
         return await in_own_thread(changes_of, self._layout.directory(found.id) / "upper", layers)
+
+    async def differing_file(self, old: Container, new: Container, directory: str) -> str:
+        """Return a path below a directory that the images of two containers don't have alike; empty if none."""
+
+        def layers_of(container: Container) -> tuple[Path, ...]:
+            return tuple(self._layout.layer_root / name for name in layer_directories(self._images, container.image_id))
+
+        return await in_own_thread(differing_file, layers_of(old), layers_of(new), directory)
 
     async def commit(self, container: str, request: CommitRequest) -> ImageRecord:
         """Create an image from a container. Raises InvalidArgument."""

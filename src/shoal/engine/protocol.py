@@ -344,6 +344,9 @@ class Files(Protocol):
     async def diff(self, container: str) -> tuple[FileChange, ...]:
         """Return the changes to the image's files, by path."""
 
+    async def differing_file(self, old: Container, new: Container, directory: str) -> str:
+        """Return a path below a directory that the images of two containers don't have alike; empty if none."""
+
     async def commit(self, container: str, request: CommitRequest) -> ImageRecord:
         """Create an image from a container. Raises InvalidArgument."""
 

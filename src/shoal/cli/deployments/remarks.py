@@ -32,7 +32,11 @@ def remarks_of_tasks(client: Client, stack: str, written: Mapping[str, ReadOnlyJ
         if name not in written:
             continue
         own = [task for task in tasks if task["ServiceID"] == service_id]
-        errors = {task["Status"].get("Err") for task in own if task["Status"]["State"] == "running"}
+        # a task that only fills a volume has completed by now
+        newest = sorted(own, key=lambda task: task["Version"]["Index"])[-1:]
+        completed = [task for task in newest if task["Status"]["State"] == "complete"]
+        running = [task for task in own if task["Status"]["State"] == "running"]
+        errors = {task["Status"].get("Err") for task in (*running, *completed)}
         for error in errors - {None, ""}:
             click.echo(f"warning: {name}: {printable_line(error)}", err=True)
         if own and role_of(written[name]) == APPLY and not deployment["Failure"]:

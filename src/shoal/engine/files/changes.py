@@ -44,7 +44,7 @@ def _changes(entries: Iterable[Entry], layers: tuple[Path, ...]) -> Iterator[Fil
             continue
         yield FileChange(path=path, kind=ChangeKind.MODIFIED if was_there else ChangeKind.ADDED)
         if entry.descriptor is not None:
-            above.append((path, _directories(merged, entry.name)))
+            above.append((path, merged_directories(merged, entry.name)))
             yield from _hidden(entry.descriptor, *above[-1])
 
 
@@ -67,7 +67,7 @@ def _is_in(layers: tuple[Path, ...], name: str) -> bool:
     return False
 
 
-def _directories(layers: tuple[Path, ...], name: str) -> tuple[Path, ...]:
+def merged_directories(layers: tuple[Path, ...], name: str) -> tuple[Path, ...]:
     """Return the directories that merge into an entry of merged directories, topmost first."""
     found = []
     for layer in layers:
