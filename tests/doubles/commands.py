@@ -21,6 +21,7 @@ from shoal.cli.main import main
 from shoal.cli.services import converge
 from shoal.core.deployments.history import last_deployments
 from shoal.lib.clock import ManualClock
+from shoal.manager.deployments.site_requests import SiteRequests
 from shoal.manager.deployments.steps import next_step
 from shoal.model.actions import Action, PatchNode
 from shoal.model.base import replace
@@ -86,7 +87,9 @@ class CommandedSwarm(ReleasingSwarm):
 
     def _judge_deployments(self) -> None:
         for last in last_deployments(self.view):
-            if actions := next_step(self.view, last, self.new_id, self.now_ns, has_client=True):
+            if actions := next_step(
+                self.view, last, SiteRequests(None, None, None), self.new_id, self.now_ns, has_client=True
+            ):
                 self.apply(*actions)
 
     def shoal(self, *words: str) -> Outcome:

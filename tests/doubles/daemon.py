@@ -18,6 +18,7 @@ from shoal.errors import Conflict, NotFound, Unavailable, Unimplemented
 from shoal.lib.clock import Clock, ManualClock, SystemClock
 from shoal.lib.ids import Ids
 from shoal.manager.control.requests import Control
+from shoal.manager.deployments.site_requests import SiteRequests
 from shoal.manager.deployments.turns import Turns
 from shoal.manager.group.root_change import Signer
 from shoal.manager.sessions.remote_containers import RemoteContainers
@@ -140,7 +141,7 @@ class MemoryManager:
         self.store = store
         self.control = control
         self.is_leader = True
-        self.leader = SimpleNamespace(turns=Turns(store.clock))
+        self.leader = SimpleNamespace(turns=Turns(store.clock), sites=SiteRequests(store.clock, None, None))
         self.has_quorum = True
         self.leader_node_id = node_id
         self.remote_containers = RemoteContainers(self.open_stream)

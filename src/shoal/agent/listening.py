@@ -15,6 +15,7 @@ from shoal.core.settings.service import PRIMARY, is_routed
 from shoal.core.tasks.listening import (
     IMAGE_PORT,
     MAX_PORTS_REPORTED,
+    OPENING_NS,
     found_port,
     reported_ports,
     resolved,
@@ -70,13 +71,16 @@ class PortWatch:
     async def wait(self, is_running: Callable[[], bool], is_healthy: bool = False) -> None:
         """Return when the task listens on its awaited ports, has had its time for that, or has exited."""
         task, loop = self._task(), asyncio.get_running_loop()
-        awaited, began_at = frozenset(task.awaited_ports), loop.time()
+        awaited, began_at, opened_at = frozenset(task.awaited_ports), loop.time(), math.inf
         if is_healthy:
             awaited &= self._required if task.ports_timeout_ns is None else frozenset()
         while awaited and is_running() and (ports := await self.poll()) is not None:
             missing, waited_seconds = resolved(awaited, self._task()) - ports, loop.time() - began_at
             is_late = task.ports_timeout_ns is not None and waited_seconds * SECOND_NS >= task.ports_timeout_ns
-            if not missing or is_late:
+            opened_at = min(opened_at, loop.time()) if ports else math.inf
+            # nobody has to keep a Dockerfile's EXPOSE up to date
+            has_moved = task.are_ports_of_image and (loop.time() - opened_at) * SECOND_NS >= OPENING_NS
+            if not missing or is_late or has_moved:
                 return
             others = ports - awaited
             cause = TaskCause.LISTENS_ELSEWHERE if others else TaskCause.NOT_LISTENING

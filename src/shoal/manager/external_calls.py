@@ -1,4 +1,4 @@
-"""The leader's calls to webhooks, registries and the logs of tasks."""
+"""The leader's calls to webhooks, registries, routes and the logs of tasks."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ from shoal.manager.status.heartbeat import Ping
 from shoal.manager.status.notifier import Post, ReadOutput
 from shoal.manager.status.webhook import ping, post
 from shoal.model.monitoring import DiskFault
+from shoal.model.routes import RequestPage
 
 
 @dataclass(frozen=True)
@@ -20,5 +21,6 @@ class ExternalCalls:
     registry: Registry | None = None
     ping: Ping = ping
     read_output: ReadOutput | None = None
-    # of the node that this manager runs on
+    # both of the node that this manager runs on
+    request_page: RequestPage | None = None
     disk_fault: Callable[[], DiskFault | None] = lambda: None

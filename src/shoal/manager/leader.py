@@ -20,6 +20,7 @@ from shoal.lib.ids import Ids
 from shoal.lib.supervise import cancel_and_wait, supervise
 from shoal.manager.control.payload_rollout import late_payloads
 from shoal.manager.deployments.loop import deployments
+from shoal.manager.deployments.site_requests import SiteRequests
 from shoal.manager.deployments.turns import Turns
 from shoal.manager.external_calls import ExternalCalls
 from shoal.manager.group.membership import MemberControl
@@ -121,6 +122,7 @@ class Leader:
         self.heartbeat = Heartbeat(store, self.notifier, outside.ping)
         self.one_offs = OneOffs(store)
         self.turns = Turns(store.clock)
+        self.sites = SiteRequests(store.clock, outside.request_page, self.dispatcher.wait_for_gateways)
         self.scaler = Scaler(store, links)
         checks, disks, paths = NodeChecks(store, links), DiskRecorder(store), PathRecorder(store)
         self.floating_address = FloatingAddress(store, links, ids)
@@ -137,7 +139,7 @@ class Leader:
             late_payloads(store, store.clock),
             cron(store, clock),
             self.one_offs.loop,
-            deployments(store, self.turns, ids.new),
+            deployments(store, self.turns, self.sites, ids.new),
             rebalancer(store, store.clock, ids.new),
             CertificateLoop(store, clock, orders).loop,
             disks.loop,

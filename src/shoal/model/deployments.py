@@ -46,6 +46,10 @@ class DeploymentFailure(Struct):
     task_id: str = ""
     # the service waits for a node that is away, which no undo brings back
     is_of_node: bool = False
+    # an address has failed since an earlier deployment, so no undo of this one would mend it
+    is_of_earlier_release: bool = False
+    # a person has ended the waiting
+    is_requested: bool = False
 
     @property
     def text(self) -> str:
@@ -75,6 +79,11 @@ class DeploymentState(Struct):
     # the ids of the services to remove once it is live, by their names
     to_prune: dict[str, str] = {}
     failure: DeploymentFailure | None = None
+    # See core/deployments/site_checks.py. By address, what has answered before it; by URL, what is wrong now.
+    statuses_before: dict[str, int] = {}
+    site_notes: dict[str, str] = {}
+    # the addresses that an earlier deployment has left failing
+    broken_sites: tuple[str, ...] = ()
 
     # the way back: its goal, the services that have taken it, and the reasons of those that stay
     returns_to: int = 0
@@ -123,6 +132,7 @@ class DeploymentHead(Struct):
     may_finish: tuple[str, ...] = ()
     awaited: tuple[str, ...] | None = None
     exposed_ports: dict[str, tuple[int, ...]] = {}
+    image_ports: dict[str, tuple[int, ...]] = {}
     guards_updates: bool = False
     origin: ProjectOrigin = ProjectOrigin()
     # the services of its files, and the files that it gives their folders; empty up to Shoal 0.6
@@ -206,6 +216,7 @@ class DeploymentStart(Spec):
     may_finish: tuple[str, ...] = ()
     awaited: tuple[str, ...] | None = None
     exposed_ports: dict[str, tuple[int, ...]] = {}
+    image_ports: dict[str, tuple[int, ...]] = {}
     origin: ProjectOrigin = ProjectOrigin()
     sources: ReleaseSources | None = None
     effects: tuple[str, ...] | None = None

@@ -450,8 +450,9 @@ class Task(Struct, tag="task"):
     # without a health check, it is STARTING until it listens on these ports, or for so long; None: without a limit
     awaited_ports: tuple[int, ...] = ()
     ports_timeout_ns: int | None = None
-    # the ports at which other services reach it, going by its file
+    # the ports at which other services reach it, going by its file or, less surely, by its image
     exposed_ports: tuple[int, ...] = ()
+    are_ports_of_image: bool = False
     # the ports on which routes have reached the task before it
     former_ports: tuple[int, ...] = ()
     # The images of its release's other tasks. It uses them if the registry fails or, if it is pinned, in any case.

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Awaitable, Callable
+
 from shoal.model.base import Call, Struct
 from shoal.model.route_steps import RouteStep
 
@@ -144,6 +146,17 @@ class RouteTraffic(Struct):
     tasks: dict[str, TaskTraffic] = {}
     timing: RouteTiming = RouteTiming()
     odd_requests: int = 0
+
+
+class SiteAnswer(Struct):
+    """What a visitor gets. `status`: 0 if there is no answer in time. `is_maintenance`: a 503 with `Retry-After`."""
+
+    status: int
+    is_maintenance: bool = False
+
+
+# Requests a host name and a path through the node's own gateway. None: that gateway doesn't work.
+RequestPage = Callable[[str, str], Awaitable[SiteAnswer | None]]
 
 
 class LoggedRequest(Struct):

@@ -22,6 +22,7 @@ from shoal.model.routes import (
     RouteLogRead,
     RouteTarget,
     RouteTraffic,
+    SiteAnswer,
 )
 from shoal.network.kernel_state import KernelState
 from shoal.network.routes.place import DIRECTORY, GatewayPlace
@@ -127,6 +128,12 @@ class GatewayOnDemand:
             return await asyncio.to_thread(read_route_log, self._access_log, call)
         except OSError as error:
             raise Unavailable(f"the log of requests can't be read: {error}") from error
+
+    async def request_page(self, host: str, path: str) -> SiteAnswer | None:
+        """Return None unless the port is the gateway's: another program's answer would say nothing about the route."""
+        from shoal.network.routes.visitor import request_page
+
+        return await request_page(host, path) if self.is_open else None
 
     async def traffic(self, service_ids: Collection[str] | None = None) -> list[RouteTraffic]:
         """Return this node's traffic of some services' routes; None: of all. Raises Unavailable."""

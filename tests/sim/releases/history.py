@@ -1,8 +1,9 @@
 """A team's project, what happens to it, and the rule.
 
 The rule: whenever the swarm is at rest, every task has exactly the release that Shoal's last verdict names for its
-service, plus the changes that a person has made since. The model has two more rules, about the verdicts themselves,
-and every deployment and rollback is held to the rule of `tests/sim/effects/witness.py`.
+service, plus the changes that a person has made since. The model has more rules about the verdicts themselves, no good
+release may be undone, and every deployment and rollback is held to the rule of
+`tests/sim/effects/witness.py`.
 """
 
 from __future__ import annotations
@@ -19,6 +20,7 @@ from tests.sim.decisions.project import answers, at_request
 from tests.sim.effects.witness import facts_of, marking_the_first_write, unnamed_changes
 from tests.sim.releases.hosts import CODE_FILE, Images
 from tests.sim.releases.model import Release, Sight, Stack, faults_of_verdict
+from tests.sim.swarm.visitor import answer_of
 
 SERVERS, JOB = ("web", "worker"), "report"
 JOB_PERIOD_SECONDS = 10
@@ -28,8 +30,14 @@ LISTENING = ("PORT=80", "LISTENS_IN=0.1")
 PATIENCE = {"shoal.update.progress-deadline": "30s"}
 ROUTE = {"shoal.https": "shop.localhost", "shoal.https.port": "80"}
 RESTART_POLICIES = ("always", "on-failure", "no", "unless-stopped")
-# it crashes at once, prints its usage, crashes after its trial, or hangs
-FLAWS_OF_SERVERS = ("crash:0.3", "quit:0.3", "crash:6", "deaf")
+# it crashes at once, prints its usage, crashes after its trial, hangs, or listens but answers with errors
+FLAWS_OF_SERVERS = ("crash:0.3", "quit:0.3", "crash:6", "deaf", "status:500", "status:500")
+# the worker is also the backend of a proxy, which no release changes
+PROXY = {
+    "image": "busybox",
+    "environment": [*LISTENING, "PROXIES=shop_worker"],
+    "deploy": {"labels": ROUTE | {"shoal.https": "api.localhost"}, **QUICK},
+}
 AFTER_MIGRATION = {"migrate": {"condition": "service_completed_successfully"}}
 
 
@@ -92,6 +100,7 @@ class History:
             "migrate": self._service("migrate", flaws, "EXITS=yes", depends_on=["db"]),
             "web": self._service("web", flaws, *LISTENING, restart=policy, depends_on=AFTER_MIGRATION, deploy=of_web),
             "worker": self._service("worker", flaws, *LISTENING, restart=policy, expose=[80], deploy=of_worker),
+            "proxy": PROXY,
             JOB: self._service(JOB, {}, "EXITS=yes", depends_on=AFTER_MIGRATION, deploy=schedule),
         }
         project = {
@@ -141,6 +150,8 @@ class History:
             if verdict["Outcome"] == "live":
                 self.shop.went_live(number, release)
                 self.is_deployed_as_written = True
+            elif not flaws and mishap is not _lose_client:
+                raise Broken(f"verdict: a good release has failed: {verdict['Reason']}")
             else:
                 assert verdict["Outcome"] == "undone", verdict
                 self.shop.was_undone(number, release, kept)
@@ -161,8 +172,13 @@ class History:
     def _sight(self) -> Sight:
         runs = [run for host in self.swarm.hosts.values() for run in host.engine.runs.values() if run.port]
         working = {name for name in SERVERS for run in runs if slot_of(run).startswith(f"shop_{name}.")}
-        has_routes = self.swarm.hosts["h1"].kernel.gateway is not None
-        return Sight(frozenset(working), frozenset(map(str, answers(self.swarm) if has_routes else ())))
+        world, host = self.swarm.world, self.swarm.hosts["h1"]
+        if host.kernel.gateway is None:
+            return Sight(frozenset(working), frozenset(), {})
+        statuses = {
+            route.host: answer_of(world, host, route.host).status for route in host.kernel.gateway.routes.values()
+        }
+        return Sight(frozenset(working), frozenset(map(str, answers(self.swarm))), statuses)
 
     def release(self) -> None:
         self.number += 1

@@ -86,12 +86,16 @@ class Sight:
 
     working: frozenset[str]
     served: frozenset[str]
+    # by host name
+    statuses: dict[str, int]
 
 
 def faults_of_verdict(outcome: str, kept: list[str], before: Sight, after: Sight) -> list[str]:
-    """The rules: "live" loses no server that worked, and after "undone" visitors get what they got before."""
+    """The rules: "live" loses no server or address that worked, and after "undone" visitors get what they did."""
     if outcome == "live":
-        return [f"verdict: live, but {name} has stopped working" for name in sorted(before.working - after.working)]
+        failing = {host for host, status in after.statuses.items() if status >= 500 > before.statuses.get(host, 500)}
+        lost = (before.working - after.working) | failing
+        return [f"verdict: live, but {name} has stopped working" for name in sorted(lost)]
     if "web" not in kept and after.served != before.served:
         return [f"verdict: undone, but visitors get {sorted(after.served)} instead of {sorted(before.served)}"]
     return []

@@ -146,9 +146,9 @@ def test_the_rollback_of_one_service_says_what_it_mixes_and_a_deployment_mends_t
 @pytest.mark.parametrize("flags", ["", "--prune"])
 def test_a_service_that_a_deployment_has_left_out_has_no_say_in_its_folder(begin, swarm, flags):
     history = begin(folder_users=("web", "worker"))
-    deploy_edited(history, lambda services: services.pop("worker"))
+    deploy_edited(history, lambda services: services.pop("worker") and services.pop("proxy"))
     if flags:
-        deploy_edited(history, lambda services: services.pop("worker"), flags)
+        deploy_edited(history, lambda services: services.pop("worker") and services.pop("proxy"), flags)
     else:
         history.release()
     swarm.shoal("rollback --timeout 100s")

@@ -6,6 +6,7 @@ import asyncio
 import random
 import threading
 from collections.abc import Coroutine
+from functools import partial
 from typing import Any
 
 from shoal.manager.external_calls import ExternalCalls
@@ -16,6 +17,7 @@ from tests.sim.cluster.light.volumes import Repository
 from tests.sim.cluster.network import Network
 from tests.sim.swarm.host import Host
 from tests.sim.swarm.internet import Registry, Webhooks
+from tests.sim.swarm.visitor import request_page
 from tests.sim.virtual_loop import VirtualLoop
 
 MAX_SECONDS = 3600
@@ -51,7 +53,13 @@ class World:
         self.repository, self.webhooks = Repository(), Webhooks()
         self.hosts: list[Host] = []
         self.leadership = Leadership(self.network, self.judge, self.hosts, random.Random(self.seed))
-        self.leadership.outside = ExternalCalls(post=self.webhooks.post, ping=self.webhooks.ping, registry=Registry())
+        self.leadership.outside = ExternalCalls(
+            post=self.webhooks.post,
+            ping=self.webhooks.ping,
+            registry=Registry(),
+            request_page=partial(request_page, self),
+        )
+        self.page_seconds, self.requested = 0.01, []
         self.loop.set_exception_handler(self.judge.note_unhandled)
         # some commands send their requests from several threads
         self.lock = threading.RLock()

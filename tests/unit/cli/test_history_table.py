@@ -1,7 +1,7 @@
 """A stack's history fits into a narrow terminal, and loses nothing."""
 
-from shoal.cli.deployments.history_table import history_lines
 from shoal.cli.session import Column
+from shoal.cli.stacks.history_table import history_lines
 
 ROW = {
     "Number": 12,

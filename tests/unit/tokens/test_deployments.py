@@ -4,6 +4,7 @@ import json
 
 from shoal.core.deployments.history import last_deployment
 from shoal.language.stack_labels import CHECKED_DEPLOYMENT, DEPLOYMENT_HEADER
+from shoal.manager.deployments.site_requests import SiteRequests
 from shoal.manager.deployments.steps import next_step
 from tests.unit.tokens.team import service, with_team
 
@@ -18,7 +19,8 @@ async def test_the_leader_restores_nothing_that_the_token_may_not_write(team):
     await team.root.call("POST", f"/services/{service_id}/update?version={version}", service(), **of_deployment)
     for _ in range(2):
         head = last_deployment(store.view, "shop")
-        actions = next_step(store.view, head, team.root.daemon.ids.new, store.clock.now_ns(), has_client=False)
+        sites = SiteRequests(store.clock, None, None)
+        actions = next_step(store.view, head, sites, team.root.daemon.ids.new, store.clock.now_ns(), has_client=False)
         await store.update(lambda _view, actions=actions: actions)
     assert "bind" in last_deployment(store.view, "shop").state.obstacle
     assert not store.view.service(service_id).spec.task_template.container_spec.mounts

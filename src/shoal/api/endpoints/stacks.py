@@ -16,7 +16,8 @@ from shoal.core.data.volumes.relative_folders import folder_paths, plan_folder_r
 from shoal.core.deployments import history
 from shoal.core.deployments.earlier_versions import with_state
 from shoal.core.deployments.phases import OUTCOMES
-from shoal.core.deployments.transitions import plan_end_of_writes
+from shoal.core.deployments.release_steps import running_steps
+from shoal.core.deployments.transitions import can_be_undone, plan_end_of_writes, state_after_request_to_undo
 from shoal.core.losses.live import live_release
 from shoal.core.services.declarations import declaration_of
 from shoal.errors import Conflict, InvalidArgument, NotFound
@@ -70,6 +71,11 @@ async def take_turn(request: web.Request) -> web.Response:
     body, stack = await read_body(request, TurnRequest), request.match_info["name"]
     view, author = await read_view(request), _author(request, body.author)
     turns = require_manager(request).leader.turns
+    holder, now_ns = turns.attending(view, stack), require_manager(request).store.clock.now_ns()
+    if holder is None and not body.takes_over and (steps := running_steps(view, stack, now_ns)):
+        last = history.last_deployment(view, stack)
+        if last is not None and last.state.client_id != body.client_id:
+            return json_response({"WaitsFor": last.author, "CanTakeOver": True, "Step": steps[0]})
     if other := turns.take(view, stack, body.client_id, author, takes_over=body.takes_over):
         return json_response({"WaitsFor": other.author, "CanTakeOver": True})
     heads = history.heads_of(view, stack)
@@ -105,11 +111,13 @@ async def begin(request: web.Request) -> web.Response:
     """Record the services that a deployment is about to write; return its number, or 0 if managers are too old."""
     body, store = await read_body(request, DeploymentStart), require_manager(request).store
     stack, author = request.match_info["name"], _author(request, body.author)
+    start = replace(body, author=author)
+    answers = await require_manager(request).leader.sites.ask_before(await read_view(request), stack)
 
     def plan(view: View) -> Planned[int]:
         if other := require_manager(request).leader.turns.take(view, stack, body.client_id, author):
             raise Conflict(f"{other.author} is deploying stack {stack}: deploy again afterwards")
-        begun = plan_beginning(view, stack, replace(body, author=author), actor_of(request), store.clock.now_ns())
+        begun = plan_beginning(view, stack, start, actor_of(request), answers, store.clock.now_ns())
         of_ledger = plan_ledger_before_writes(view, stack, request.app[CONTEXT].ids.new_hex())
         return Planned([*begun.actions, *of_ledger], begun.value)
 
@@ -132,6 +140,24 @@ async def finish(request: web.Request) -> web.Response:
             *plan_folder_record(view, stack, body.folders, body.filled),
             *plan_ledger_after_writes(view, stack, body.origins, record.author),
         ]
+
+    await read_view(request)
+    await store.update(plan, actor_of(request))
+    return empty_response()
+
+
+async def undo(request: web.Request) -> web.Response:
+    """Let a deployment of `shoal deploy` fail now, so that it is undone. Nothing happens if it has its verdict."""
+    store, stack = require_manager(request).store, request.match_info["name"]
+    author = _author(request, request.query.get("author", ""))
+
+    def plan(view: View) -> list[Action]:
+        record = DEPLOYMENTS.get(view, f"{stack}/{request.match_info['number']}")
+        if record is None:
+            raise NotFound(f"stack {stack} has no such deployment: see `shoal stack history {stack}`")
+        if not can_be_undone(record.state):
+            return []
+        return history.plan_state(view, record, state_after_request_to_undo(record.state, author, store.clock.now_ns()))
 
     await read_view(request)
     await store.update(plan, actor_of(request))
@@ -181,6 +207,7 @@ async def roll_back(request: web.Request) -> web.Response:
     if flag(request, "dryRun"):
         done = (await PLANNING_THREADS.run(plan, view.copy())).value
     else:
+        await require_manager(request).leader.sites.ask_before(view, stack)
         done = await store.update_many(plan, actor_of(request))
     # a manager of Shoal 0.5 that became the leader would never reach a verdict
     has_verdict = manager_below_level(view.cluster(), view.managers(), DEPLOYMENTS_LEVEL) is None
@@ -192,6 +219,7 @@ ROUTES = (
     Route("POST", "/shoal/stacks/{name}/deployments", begin, DEPLOY, Scope.LEADER),
     Route("DELETE", "/shoal/stacks/{name}/deployments", forget, DEPLOY, Scope.LEADER),
     Route("POST", "/shoal/stacks/{name}/deployments/{number}/finish", finish, DEPLOY, Scope.LEADER),
+    Route("POST", "/shoal/stacks/{name}/deployments/{number}/undo", undo, DEPLOY, Scope.LEADER),
     Route("GET", "/shoal/stacks/{name}/deployments/{number}", show_progress, VIEW),
     Route("GET", "/shoal/stacks/{name}/release", show_release, DEPLOY),
     Route("POST", "/shoal/stacks/{name}/turn", take_turn, DEPLOY, Scope.LEADER),

@@ -5,9 +5,11 @@ from __future__ import annotations
 from shoal.api.views.shared import time_text
 from shoal.core.deployments.history import heads_of, history_of
 from shoal.core.deployments.phases import OUTCOMES, RUNNING
+from shoal.core.deployments.release_steps import running_steps
 from shoal.core.deployments.rollback_target import returns_to_failure
 from shoal.core.deployments.service_reports import ServiceReport
 from shoal.core.deployments.sites import sites_of
+from shoal.core.deployments.transitions import can_be_undone
 from shoal.core.deployments.verdict import crashed_unwritten_servers, outages, present_reports, reports_on
 from shoal.lib.json_types import Json
 from shoal.model.deployments import DeploymentFailure, DeploymentHead, DeploymentPhase, StackDeployment
@@ -61,6 +63,9 @@ def progress_view(view: View, deployment: DeploymentHead, now_ns: int, *, with_a
         "ToPrune": sorted(state.to_prune),
         "Addresses": [site.address for site in sites],
         "Down": outages(view, stack, now_ns),
+        "SiteNotes": state.site_notes,
+        "RunningSteps": running_steps(view, stack, now_ns),
+        "CanUndo": can_be_undone(state),
         "ReturnsToFailure": returns_to_failure(view, deployment),
         "Sites": [
             {"Address": site.address, "Service": site.service, "Deployments": site.deployments} for site in sites

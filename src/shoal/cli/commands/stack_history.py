@@ -6,13 +6,13 @@ from typing import Any
 
 import click
 
-from shoal.cli.deployments.history_table import history_lines
 from shoal.cli.deployments.rollback import MARKS, roll_back_stack
 from shoal.cli.grammar import command, flag
 from shoal.cli.project_names import stack_name
 from shoal.cli.screen import terminal_width
 from shoal.cli.services.findings import time_text
 from shoal.cli.session import Column, connect, needs_current_version, print_list
+from shoal.cli.stacks.history_table import history_lines
 from shoal.language.values import parse_positive_duration, parse_uint
 from shoal.lib.json_types import Json
 from shoal.lib.safe_text import printable_line

@@ -14,6 +14,7 @@ from contextlib import suppress
 import click
 
 from shoal.cli.deployments.board import Board, Row
+from shoal.cli.deployments.early_end import Standstill
 from shoal.cli.deployments.outages import despite_outages
 from shoal.cli.deployments.task_logs import last_log_lines
 from shoal.cli.deployments.wording import ON_THEIR_WAY, awaits_promotion, rows_of
@@ -47,6 +48,7 @@ def follow(
     path = f"/shoal/stacks/{stack}/deployments/{number}"
     query = {"all": True} if awaited else None
     log: list[str] | None = None
+    standstill = Standstill(stack)
     while True:
         deployment: Json = despite_outages(lambda: client.poll(path, query))
         by_name = {row.name: row for row in (*rows_of(stack, deployment, awaited), *further_rows)}
@@ -62,7 +64,7 @@ def follow(
             deadline = min(deadline, time.monotonic() + RETURN_SECONDS)
         if time.monotonic() >= deadline:
             break
-        board.show(rows)
+        board.show([*rows, *standstill.advice(deployment, rows)])
         time.sleep(POLL_SECONDS)
     board.close(rows)
     for line in log or ():
@@ -83,7 +85,8 @@ def _is_moving(deployment: Json, awaited: Collection[str]) -> bool:
 def _recovers(deployment: Json) -> bool:
     """Whether the leader is about to call a failed deployment live, since a late service works now."""
     conditions = {report["Condition"] for report in deployment["Progress"]}
-    return deployment["Outcome"] == "failed" and not deployment["Obstacle"] and conditions == {"passed"}
+    is_hindered = deployment["Obstacle"] or deployment.get("SiteNotes")
+    return deployment["Outcome"] == "failed" and not is_hindered and conditions == {"passed"}
 
 
 def _is_on_its_way(report: Json) -> bool:

@@ -16,6 +16,7 @@ import click
 
 from shoal.cli.deployments import wording
 from shoal.cli.deployments.board import DONE, FAILED, Board, LastLine, Row, say
+from shoal.cli.deployments.early_end import undo_if_wanted
 from shoal.cli.deployments.following import follow
 from shoal.cli.deployments.preparation import PreparedDeployment, Request, prepare_deployment
 from shoal.cli.deployments.pruning import reason_to_go_first
@@ -133,8 +134,16 @@ def _write_and_follow(plan: PreparedDeployment, recording: Recording, last_numbe
         if name in plan.current.unchanged_at:
             further_rows.append(Row(name.removeprefix(f"{stack}_"), NOT_RUN_AGAIN, DONE))
     number = recording.number or last_number
-    deployment = follow(plan.current.client, stack, number, board, given["timeout"], further_rows)
+    follow_deployment = partial(follow, plan.current.client, stack, number, timeout_ns=given["timeout"])
+    try:
+        deployment = follow_deployment(board, further_rows=further_rows)
+    except KeyboardInterrupt:
+        if not recording.number or not undo_if_wanted(plan.current.client, stack, number):
+            raise
+        deployment = follow_deployment(Board(names, quiet=bool(given["quiet"])))
     for name in recording.to_prune:
+        if name in deployment["Returned"]:
+            continue
         if name not in deployment.get("ToPrune", recording.to_prune):
             click.echo(f"Removing service {name}")
         elif deployment["Outcome"] in ("running", "failed"):

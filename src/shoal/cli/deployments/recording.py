@@ -8,7 +8,8 @@ changed, and what it had before.
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
+from functools import cache
 from http import HTTPStatus
 from typing import NamedTuple
 
@@ -23,11 +24,11 @@ from shoal.client.connection import Client, RemoteError
 from shoal.compose.converting.aliases import scoped_name
 from shoal.compose.loading.project import Project
 from shoal.compose.stack import Stack
-from shoal.core.settings.service import DEPENDS_ON, HOME
+from shoal.core.settings.service import DEPENDS_ON, HOME, is_routed
 from shoal.core.settings.values import COMPLETED
 from shoal.core.tasks.listening import MAX_PORTS_REPORTED
 from shoal.errors import ShoalError
-from shoal.language.stack_labels import DEPLOYMENT_HEADER
+from shoal.language.stack_labels import DEPLOYMENT_HEADER, IMAGE_LABEL
 from shoal.lib.json_types import Json
 from shoal.model.containers.release_sources import ReleaseSources
 from shoal.model.stacks.effects import ValueOrigins
@@ -134,6 +135,7 @@ class Recording:
             "HasUncommittedFiles": self._checkout.has_uncommitted_files,
             "ToPrune": self.to_prune,
             **_declarations(project, stack),
+            "ImagePorts": _image_ports(self._client, project, stack, services),
             "Inputs": sorted(project.inputs.given),
             "Origin": msgspec.to_builtins(origin_of(project, self._checkout)),
             "Sources": msgspec.to_builtins(account.sources),
@@ -160,6 +162,27 @@ def _declarations(project: Project, stack: Stack) -> Json:
         if name in stack.services and (ports := _tcp_ports(service.get("expose"))):
             exposed[name] = ports
     return {"MayFinish": stack.may_finish, "Awaited": sorted(awaited), "ExposedPorts": exposed}
+
+
+def _image_ports(client: Client, project: Project, stack: Stack, written: Sequence[str]) -> dict[str, list[int]]:
+    """Return the ports that the project's own images expose, for the services whose files name no port at all."""
+
+    @cache
+    def ports_of(image: str) -> list[int]:
+        with suppress(RemoteError):
+            return _tcp_ports(list(client.get(f"/images/{image}/json")["Config"].get("ExposedPorts") or ()))
+        return []
+
+    found = {}
+    for key, service in (project.values.get("services") or {}).items():
+        name = scoped_name(stack.name, key)
+        if name not in written or name not in stack.services or not service.get("build") or service.get("expose"):
+            continue
+        spec = stack.services[name]
+        has_clients = is_routed(spec["Labels"]) or spec["EndpointSpec"].get("Ports")
+        if not has_clients and (ports := ports_of(spec["Labels"][IMAGE_LABEL])):
+            found[name] = ports
+    return found
 
 
 def _tcp_ports(entries: object) -> list[int]:

@@ -87,10 +87,14 @@ def _wait(client: Client, path: str, body: Json, stack: str, seconds: float) -> 
             return found
         other = printable_line(found["WaitsFor"])
         way_first = "add --take-over" if found.get("CanTakeOver") else f"end it with `shoal rollback {stack}`"
+        awaited, obstacle = f"the deployment of {stack} by {other}", f"{other} is still deploying {stack}"
+        if "Step" in found:
+            awaited, obstacle = f"the step {found['Step']} to finish", f"the step {found['Step']} still runs"
+            way_first += ", which may stop that step halfway"
         if time.monotonic() > deadline:
-            reason = f"nothing was deployed, because {other} is still deploying {stack}"
+            reason = f"nothing was deployed, because {obstacle}"
             raise ShoalError(f"{reason}: try again later, or {way_first}")
-        if other != announced:
-            click.echo(f"Waiting for the deployment of {stack} by {other}\nTo go first, {way_first}.", err=True)
-            announced = other
+        if awaited != announced:
+            click.echo(f"Waiting for {awaited}\nTo go first, {way_first}.", err=True)
+            announced = awaited
         time.sleep(POLL_SECONDS)

@@ -48,6 +48,9 @@ def _rows_of_written(stack: str, deployment: Json) -> Iterator[Row]:
                 yield Row(short, f"returning to {_earlier(deployment)}", WORKING)
         elif report["Condition"] != "failed" or failure:
             yield Row(short, report["Text"], _MARKS.get(report["Condition"], WORKING))
+    if deployment["Phase"] == "watching":
+        for url, note in deployment.get("SiteNotes", {}).items():
+            yield Row("", f"{url} {note}")
 
 
 def _release(deployment: Json, number: int) -> int:
@@ -76,6 +79,8 @@ def is_success(deployment: Json) -> bool:
 def warnings_of(stack: str, deployment: Json, members: Collection[str] = ()) -> list[str]:
     """Return what the verdict leaves out. `members`: the services of the files, if the command has read any."""
     warnings = [f"{report['Name']}: {report['Warning']}" for report in deployment["Progress"] if report.get("Warning")]
+    if deployment["Outcome"] == "live":
+        warnings += [f"{url} {note}" for url, note in deployment.get("SiteNotes", {}).items()]
     if members and deployment["Outcome"] == "live":
         for site in deployment.get("Sites", ()):
             if site["Service"] in members:
@@ -87,6 +92,18 @@ def warnings_of(stack: str, deployment: Json, members: Collection[str] = ()) -> 
 
 def verdict(stack: str, deployment: Json, seconds: int, *, is_new: bool) -> str:
     """Return the last line of a command. Unless the deployment `is_new`, that command has changed nothing."""
+    return _with_running_steps(_outcome_text(stack, deployment, seconds, is_new=is_new), stack, deployment)
+
+
+def _with_running_steps(text: str, stack: str, deployment: Json) -> str:
+    steps = [name.removeprefix(f"{stack}_") for name in deployment.get("RunningSteps", ())]
+    if not steps:
+        return text
+    still_run = f"The step {steps[0]} still runs" if len(steps) == 1 else f"The steps {listed(steps)} still run"
+    return f"{text.removesuffix('.')}. {still_run}, and the next deployment waits for that."
+
+
+def _outcome_text(stack: str, deployment: Json, seconds: int, *, is_new: bool) -> str:
     subject, down = f"Deployment {_release(deployment, deployment['Number'])}", down_text(stack, deployment)
     if deployment["Outcome"] == "live":
         opening = subject if is_new else f"Nothing has changed. {subject}"
@@ -117,6 +134,10 @@ def rollback_verdict(
     stack: str, deployment: Json, seconds: int, plan: Json, left_out_on_purpose: Collection[str] = ()
 ) -> str:
     """`deployment`: the rollback's own entry or, if it has changed nothing, the last one before it."""
+    return _with_running_steps(_rollback_text(stack, deployment, seconds, plan, left_out_on_purpose), stack, deployment)
+
+
+def _rollback_text(stack: str, deployment: Json, seconds: int, plan: Json, left_out_on_purpose: Collection[str]) -> str:
     subject, down = f"Deployment {plan.get('Release', plan['To'])}", down_text(stack, deployment)
     if deployment["Outcome"] == "running":
         return f"The rollback has no verdict after {seconds} s. {goes_on(stack)}"
@@ -124,7 +145,9 @@ def rollback_verdict(
         return f"The next deployment has replaced the rollback: see `shoal stack history {stack}`"
     if deployment["Outcome"] == "failed":
         others = f"`shoal stack history {stack}` lists other deployments for --to"
-        return " ".join(filter(None, (f"The rollback failed after {seconds} s; {others}.", _visitors_text(deployment))))
+        failure = deployment["Failure"] or {}
+        cause = f": {failure['Reason']}" if failure and not failure["Service"] else ""
+        return f"The rollback failed after {seconds} s{cause}; {others}. {_visitors_text(deployment)}".rstrip()
     left_out = [step for step in plan["Services"] if step.get("Remedy")]
     if left_out:
         names = listed([step["Name"].removeprefix(f"{stack}_") for step in left_out])
@@ -137,7 +160,10 @@ def rollback_verdict(
 
 
 def down_text(stack: str, deployment: Json) -> str:
-    return "; ".join(f"{name.removeprefix(f'{stack}_')} is down: {why}" for name, why in deployment["Down"].items())
+    down = [f"{name.removeprefix(f'{stack}_')} is down: {why}" for name, why in deployment["Down"].items()]
+    if deployment["Phase"] == "undone":
+        down += [f"{url} still {note}" for url, note in deployment.get("SiteNotes", {}).items()]
+    return "; ".join(down)
 
 
 def _sites(deployment: Json) -> list[Json]:
@@ -158,7 +184,7 @@ def _state_after_failure(stack: str, deployment: Json, down: str) -> str:
     if deployment["Phase"] == "replaced":
         return "The next deployment has taken over."
     if deployment["Phase"] != "undone":
-        why = "That service didn't work before either"
+        why = f"That {'service' if deployment['Failure']['Service'] else 'address'} didn't work before either"
         if deployment["Number"] == 1:
             why = "There is no earlier release"
         if deployment["Failure"].get("IsOfNode"):
@@ -166,6 +192,9 @@ def _state_after_failure(stack: str, deployment: Json, down: str) -> str:
         return f"{why}, so nothing was undone. {_visitors_text(deployment)}".rstrip()
     kept = listed([name.removeprefix(f"{stack}_") for name in deployment["Kept"]])
     undone = f"It was undone, except for {kept}. " if kept else ""
+    if kept and deployment.get("SiteNotes"):
+        remedy = f"`shoal rollback --to {deployment['ReturnsTo']} {stack}` also returns services with data"
+        return f"{undone}{down}; {remedy}."
     if down:
         return f"{undone}The stack has returned to {_earlier(deployment)}, but {down}"
     what_runs = _visitors_text(deployment) or f"{_earlier(deployment).capitalize()} still runs."

@@ -46,7 +46,8 @@ def with_baseline(
             else:
                 worked.append(name)
     if cut_short is not None:
-        state = replace(state, cut_short_at_ns=cut_short.state.cut_short_at_ns or cut_short.at_ns)
+        since_ns = cut_short.state.cut_short_at_ns or cut_short.at_ns
+        state = replace(state, cut_short_at_ns=since_ns, statuses_before=cut_short.state.statuses_before)
     return replace(state, worked_before=tuple(worked), broken_before=tuple(broken))
 
 

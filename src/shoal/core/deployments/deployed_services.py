@@ -27,6 +27,7 @@ from shoal.model.stacks.deployed_services import Declaration, DeployedService, S
 def of_new_service(view: SwarmView, spec: ServiceSpec, now_ns: int) -> DeployedService:
     declaration = new_declaration(view, spec) or Declaration()
     facts = _guarded(DeployedService(declaration=declaration, may_start_first=True))
+    facts = replace(facts, began_with_image_ports=declaration.are_ports_of_image)
     replaced = _replaced_server(view, spec, declaration, now_ns)
     if replaced is not None:
         facts = replace(facts, served_ns=replaced.served_ns, has_listened=replaced.has_listened, is_successor=True)

@@ -1,7 +1,7 @@
-"""Removes the services that a deployment's files no longer have, once that deployment is live. Pure.
+"""Removes the services that a deployment's files no longer have, once its other services work. Pure.
 
 Until then they keep serving. So if `web` is renamed to `app`, both have the same route for a while, and gateways give
-it to the older one. A failed deployment has nothing to bring back.
+it to the older one. A deployment has these to bring back only if a route fails without them.
 """
 
 from __future__ import annotations

@@ -48,7 +48,10 @@ def _gets_defaults(deployed: DeployedService, spec: ServiceSpec) -> bool:
 
 def _is_reached(deployed: DeployedService, spec: ServiceSpec) -> bool:
     """Whether a service has clients, if only the proxy of its own project."""
-    return has_clients(spec) or bool(deployed.declaration.exposed_ports)
+    if has_clients(spec) or not deployed.declaration.are_ports_of_image:
+        return has_clients(spec) or bool(deployed.declaration.exposed_ports)
+    # A scheduler may share the site's image without ever listening, and two of it must not run at once.
+    return deployed.began_with_image_ports and deployed.has_listened
 
 
 def has_always_started_first(spec: ServiceSpec) -> bool:

@@ -27,7 +27,7 @@ from shoal.core.orchestrate.ports.route_ports import routed_revisions
 from shoal.core.orchestrate.rollout_requests import present_tasks
 from shoal.core.orchestrate.slots import age_key, has_no_place, is_dirty, is_node_gone, suits, waits_for_lost_node
 from shoal.core.orchestrate.trial import has_failed, has_succeeded, judge
-from shoal.core.services.defaults import is_job, is_replicated, update_config, wanted_replicas
+from shoal.core.services.defaults import is_job, is_replicated, restart_policy, update_config, wanted_replicas
 from shoal.core.services.kinds import has_clients, is_meant_to_end, is_server_only_by_its_past, with_present_kind
 from shoal.core.services.run_history import RUNNING, runs_of, runs_text
 from shoal.core.services.scheduled_runs import has_scheduled_runs
@@ -40,6 +40,7 @@ from shoal.core.tasks.listening import (
     unopened_ports,
     waiting_message,
 )
+from shoal.core.tasks.reachability import is_down
 from shoal.core.tasks.status_causes import awaits_port, has_cause
 from shoal.core.tasks.waits import FOR_DAMAGED_DATA, FOR_DEPENDENCY, FOR_MISSING_DATA, wait_of
 from shoal.core.view import SwarmView
@@ -120,6 +121,9 @@ class ServiceReporter:
         service, status, phase = self._service, self._service.update_status, phase_of(self._service)
         if has_scheduled_runs(service.spec) or service.ran_elsewhere:
             return self._as(Condition.PASSED, runs_text(self._view, service, self._now_ns))
+        if lost := self._lost_run():
+            node = node_name(self._view.node(lost.node_id), lost.node_id)
+            return self._as(Condition.FAILED, f"its node {node} went down before it had completed")
         if waiting := self._wait_for_lost_node():
             return self._as(Condition.WAITING_FOR_NODE, waiting)
         is_own = status is not None and status.started_at_ns >= self._since_ns
@@ -210,6 +214,14 @@ class ServiceReporter:
     def _is_successor(self) -> bool:
         """Whether it is new, but takes the route or port of a pruned server."""
         return self._service.deployed is not None and self._service.deployed.is_successor
+
+    def _lost_run(self) -> Task | None:
+        """Return the task of a step that was on a node which is down now, if no other task will take its place."""
+        if not self._must_complete or restart_policy(self._service.spec.task_template).condition != "none":
+            return None
+        own = [task for task in self._tasks if task.meta.created_at_ns >= self._written_at_ns and task.node_id]
+        unfinished = [task for task in own[-1:] if not task.status.state.is_terminal and not self._is_outdated(task)]
+        return next((task for task in unfinished if is_down(self._view.node(task.node_id))), None)
 
     def _given_up(self) -> list[Task]:
         """Return the tasks that have crashed since the deployment began, and aren't restarted."""

@@ -11,6 +11,7 @@ from shoal.core.deployments import history
 from shoal.core.deployments.folder_versions import are_being_applied, files_of_members
 from shoal.core.deployments.phases import Event, advance
 from shoal.core.deployments.service_reports import Condition
+from shoal.core.deployments.site_checks import SiteVerdict, pages_of
 from shoal.core.deployments.verdict import (
     crashed_unwritten_servers,
     excused_services,
@@ -45,7 +46,11 @@ def plan_end_of_writes(
         is_news = state.undoes_failure
     else:
         # a release may have been rolled back already, and so is no change
-        state = verdict_so_far(view, replace(record, state=advance(record.state, Event.WRITTEN, now_ns)), now_ns)
+        written = advance(record.state, Event.WRITTEN, now_ns)
+        state = verdict_so_far(view, replace(record, state=written), now_ns)
+        if state.phase == DeploymentPhase.LIVE and pages_of(view, record.stack):
+            # only the leader's loop asks the routes
+            state = written
         is_news = awaits_verdict or state.follows_failure or state.failure is not None
     if record.changes or is_news:
         return history.plan_storing(view, replace(record, state=state))
@@ -53,9 +58,9 @@ def plan_end_of_writes(
 
 
 def verdict_so_far(view: SwarmView, deployment: DeploymentHead, now_ns: int) -> DeploymentState:
-    """Only the leader's loop prunes, so only it may call a deployment live that has something to prune."""
+    """Only the leader's loop may call a deployment live that has something to prune, or a route that has failed."""
     state = state_with_verdict(view, deployment, now_ns)
-    if state.to_prune and state.phase == DeploymentPhase.LIVE:
+    if (state.to_prune or state.site_notes) and state.phase == DeploymentPhase.LIVE:
         return deployment.state
     return state
 
@@ -94,6 +99,35 @@ def state_with_verdict(view: SwarmView, head: DeploymentHead, now_ns: int) -> De
         if failure is not None:
             return _failed(state, failure, now_ns)
     return state
+
+
+def state_with_sites(
+    state: DeploymentState, passed: DeploymentState, sites: SiteVerdict, now_ns: int
+) -> DeploymentState:
+    """Return the state that follows `state`. `passed`: what follows it if the routes have no objection."""
+    if not sites.is_decided:
+        # a new round has no answers yet, and must not erase the reason of a failure
+        return replace(state, site_notes={url: sites.notes[url] for url in sites.worse} or state.site_notes)
+    if state.phase == DeploymentPhase.UNDOING:
+        # an undo has nothing better to go to, so it only says what still fails
+        return replace(passed, site_notes={url: sites.notes[url] for url in sites.worse})
+    if not sites.worse:
+        return replace(passed, site_notes=sites.notes)
+    noted = replace(state, site_notes={url: sites.notes[url] for url in sites.worse})
+    if state.phase == DeploymentPhase.FAILED:
+        return noted
+    reason = f"{sites.worse[0]} {sites.notes[sites.worse[0]]}"
+    return _failed(noted, DeploymentFailure(reason=reason, is_of_earlier_release=not sites.is_news), now_ns)
+
+
+def state_after_request_to_undo(state: DeploymentState, author: str, now_ns: int) -> DeploymentState:
+    failure = DeploymentFailure(reason=f"{author[:MAX_TEXT_CHARACTERS]} has ended it", is_requested=True)
+    return _failed(state, failure, now_ns)
+
+
+def can_be_undone(state: DeploymentState) -> bool:
+    """Whether a person may have a deployment fail before its verdict, so that the leader undoes it."""
+    return state.phase == DeploymentPhase.WATCHING and state.undoes_failure
 
 
 def _has_its_releases(view: SwarmView, deployment: StackDeployment) -> bool:

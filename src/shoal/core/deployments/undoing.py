@@ -12,6 +12,7 @@ from collections.abc import Mapping
 from shoal.core.deployments.folder_versions import filled_sources
 from shoal.core.deployments.kept_services import held_by_kept
 from shoal.core.deployments.manual_changes import has_other_release_since
+from shoal.core.deployments.release_steps import has_yet_to_begin
 from shoal.core.deployments.safe_updates import has_data
 from shoal.core.deployments.service_reports import Condition
 from shoal.core.deployments.verdict import reports_on
@@ -34,8 +35,9 @@ from shoal.model.stacks.deployed_services import DeployedService, ServiceKind
 KEEPS_DATA = "keeps the new release, which may have changed its data"
 KEEPS_DATA_WITH_EARLIER_FILES = f"{KEEPS_DATA}, but a folder that it shares has the earlier files again"
 RUNS_ONCE = "isn't undone, because it runs once"
+CANCELLED = "is cancelled, and runs with the next deployment"
 # the reasons are stored, also by earlier versions
-RUNS_ONCE_REASONS = (RUNS_ONCE, EARLIER_RUNS_ONCE)
+RUNS_ONCE_REASONS = (RUNS_ONCE, CANCELLED, EARLIER_RUNS_ONCE)
 CHANGED_MEANWHILE = "isn't undone, because somebody has changed it meanwhile"
 WAS_BROKEN = "isn't undone, because it didn't work before either"
 
@@ -60,6 +62,9 @@ def choose_what_to_undo(
     for name, change in changes.items():
         service = view.service_named(name)
         has_failed = name == culprit or conditions.get(name) in (Condition.FAILED, Condition.CRASHING)
+        if state.failure is not None and state.failure.is_requested and service is not None:
+            # as at its progress deadline
+            has_failed |= not _has_working_task(view, service)
         if _was_changed_by_a_person(service, change, deployment):
             found.kept[name] = CHANGED_MEANWHILE
         elif service is None or has_scheduled_runs(service.spec):
@@ -67,7 +72,7 @@ def choose_what_to_undo(
         elif name in deployment.state.broken_before and conditions[name] != Condition.WAITING_FOR_NODE:
             found.kept[name] = WAS_BROKEN
         elif would_run_again(view, service, change, now_ns):
-            found.kept[name] = RUNS_ONCE
+            found.kept[name] = CANCELLED if has_yet_to_begin(view, service) else RUNS_ONCE
         elif _may_return(view, service, change, has_failed=has_failed):
             found.returning[name] = change
         elif conditions[name] == Condition.BUSY:
@@ -80,6 +85,11 @@ def choose_what_to_undo(
     found = _with_shared_folders(view, found, changes, earlier_folders)
     _keep_what_is_held(view, found, state, created, culprit)
     return found
+
+
+def _has_working_task(view: SwarmView, service: Service) -> bool:
+    tasks = view.tasks_of_service(service.id)
+    return any(task.is_ready and not is_dirty(task, service, view.revision_of, None) for task in tasks)
 
 
 def _keep_what_is_held(

@@ -164,4 +164,5 @@ def _failure_of(report: ServiceReport) -> DeploymentFailure:
 
 def is_reason_to_undo(failure: DeploymentFailure, state: DeploymentState) -> bool:
     """A service that was broken before, or a host that is away, must not keep every fix of the others out."""
-    return not failure.is_of_node and failure.service not in state.broken_before
+    was_broken_before = failure.is_of_earlier_release or failure.service in state.broken_before
+    return not failure.is_of_node and not was_broken_before

@@ -49,7 +49,8 @@ def _declared_by(view: SwarmView, deployment: DeploymentHead, name: str) -> Decl
     return Declaration(
         may_finish=name in deployment.may_finish,
         is_awaited=is_awaited(view, name) if deployment.awaited is None else name in deployment.awaited,
-        exposed_ports=deployment.exposed_ports.get(name, ()),
+        exposed_ports=deployment.exposed_ports.get(name) or deployment.image_ports.get(name, ()),
+        are_ports_of_image=name in deployment.image_ports,
         is_always_guarded=_guards_updates(deployment),
     )
 

@@ -204,6 +204,10 @@ HTTPS_RATE_LIMIT: Setting[tuple[int, int] | None] = Setting(SERVICE, "shoal.http
     "--https-rate-limit string", "Requests that one client may send to each node (100/10s)", unset=None, level=5)
 HTTPS_MAX_BODY = Setting(SERVICE, "shoal.https.max-body", parse_bytes, "none", "--https-max-body bytes",
     "Largest body of a request (10m)", unset=0, level=5)
+HTTPS_CHECK = Setting(SERVICE, "shoal.https.check",
+    matching(r"false|/[\w.~%!$&'()*+,;=:@/?-]{0,500}", "{} is invalid: use a path such as /up, or false"), "true",
+    "--https-check string", "Path that a deployment requests before its verdict (true: the route's own; false)",
+    unset="", level=5)
 HTTPS_MAINTENANCE = Setting(SERVICE, "shoal.https.maintenance",
     matching(r"true|config:[A-Za-z0-9][\w.-]{0,63}", "{} is invalid: use true, false or config:NAME"), "false",
     "--https-maintenance string", "Answer with a maintenance page (true, false, config:NAME)", unset="", level=5)

@@ -95,7 +95,7 @@ SETTINGS = (
         "swarm.cronjob.replicas cron.timezone cron.missed cron.history autoscale autoscale.cpu autoscale.memory "
         "autoscale.requests autoscale.down-after autoscale.ignore https https.port https.certificate https.wait "
         "https.canary-weight https.allow https.auth https.log https.traefik https.protocol https.redirect "
-        "https.error-share "
+        "https.error-share https.check "
         "https.strip-prefix https.request-header.NAME https.response-header.NAME https.hsts https.compress "
         "https.sticky https.forward-auth https.forward-auth.headers https.rate-limit https.max-body https.maintenance"
     ),

@@ -53,7 +53,11 @@ class NodeMonitoring:
         self._engine = engine
         self._data_root = settings.data_root
         self.leader = LeaderLink()
-        self.outside = ExternalCalls(registry=TagLookup(engine.local_images.registries), disk_fault=lambda: disks.fault)
+        self.outside = ExternalCalls(
+            registry=TagLookup(engine.local_images.registries),
+            disk_fault=lambda: disks.fault,
+            request_page=network.gateway.request_page,
+        )
         self._collector = ImageCollector(
             TaskImages(engine.local_images), lambda name: engine.images.get(name).id, clock, collection_policy(settings)
         )

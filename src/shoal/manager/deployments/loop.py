@@ -8,6 +8,8 @@ from shoal.core.data.volumes.sharing import stack_label
 from shoal.core.deployments.history import has_services, heads_of, last_deployment, last_deployments, plan_forgetting
 from shoal.core.deployments.phases import RUNNING
 from shoal.lib.units import SECOND_NS
+from shoal.manager.background_work import BackgroundWork
+from shoal.manager.deployments.site_requests import SiteRequests
 from shoal.manager.deployments.turns import Turns
 from shoal.manager.reconciler import Reconciler, ReconcileResult, each_key
 from shoal.model.deployments import DEPLOYMENTS, DeploymentHead, DeploymentPhase
@@ -21,12 +23,14 @@ MIN_POLL_NS, MAX_POLL_NS = SECOND_NS // 10, 30 * SECOND_NS
 _OPEN = (*RUNNING, DeploymentPhase.FAILED)
 
 
-def deployments(store: Store, turns: Turns, new_id: Callable[[], str]) -> Reconciler:
+def deployments(store: Store, turns: Turns, sites: SiteRequests, new_id: Callable[[], str]) -> Reconciler:
     def plan(view: View, stack: str, now_ns: int) -> ReconcileResult:
         # a swarm without stacks never needs this code
         from shoal.manager.deployments.steps import next_step
 
         last = last_deployment(view, stack)
+        if last is None or last.state.phase not in _OPEN or _is_abandoned(view, last):
+            sites.end_round(stack)
         if last is not None and _is_abandoned(view, last):
             # a stack of the same name from `docker stack deploy` would otherwise get Compose's rules
             return ReconcileResult(actions=plan_forgetting(view, heads_of(view, stack)), why=[f"{stack} was removed"])
@@ -34,13 +38,13 @@ def deployments(store: Store, turns: Turns, new_id: Callable[[], str]) -> Reconc
             return ReconcileResult()
         turn = turns.attending(view, stack)
         has_client = not last.state.client_id or (turn is not None and turn.client_id == last.state.client_id)
-        actions = next_step(view, last, new_id, now_ns, has_client=has_client)
+        actions = next_step(view, last, sites, new_id, now_ns, has_client=has_client)
         least_ns = MIN_POLL_NS if last.state.phase in RUNNING else SECOND_NS
         pause_ns = min(max((now_ns - last.state.phase_since_ns) // 100, least_ns), MAX_POLL_NS)
         why = [f"deployment {last.key} goes on from the phase {last.state.phase}"] if actions else []
         return ReconcileResult(actions=actions, wake_at_ns=now_ns + pause_ns, why=why)
 
-    return Reconciler(
+    loop = Reconciler(
         "deployments",
         store,
         store.clock,
@@ -50,7 +54,10 @@ def deployments(store: Store, turns: Turns, new_id: Callable[[], str]) -> Reconc
         all_keys=_stacks_to_plan,
         plan=each_key(plan),
         is_atomic=True,
+        background=BackgroundWork(sites.wanted),
     )
+    sites.on_answer = loop.wake
+    return loop
 
 
 def _is_abandoned(view: View, last: DeploymentHead) -> bool:

@@ -5,10 +5,13 @@ If deployment 5 has no verdict yet when 6 begins, 6 replaces it, and also answer
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+
 from shoal.core.deployments import history
 from shoal.core.deployments.baseline import with_baseline
 from shoal.core.deployments.deployed_services import plan_guards
 from shoal.core.deployments.phases import Event, advance
+from shoal.core.deployments.site_checks import sites_left_broken, with_statuses_before
 from shoal.core.deployments.transitions import MAX_TEXT_CHARACTERS, verdict_so_far
 from shoal.core.effects.wording import lines_to_store
 from shoal.core.losses.live import with_known_repository
@@ -21,13 +24,19 @@ from shoal.model.actions import Action
 from shoal.model.base import replace
 from shoal.model.deployments import DeploymentPhase, DeploymentStart, DeploymentState, StackDeployment
 from shoal.model.objects import Service
+from shoal.model.routes import SiteAnswer
 from shoal.model.specs import ServiceSpec
 from shoal.store.store import Planned
 from shoal.store.view import View
 
 
-def plan_beginning(view: View, stack: str, start: DeploymentStart, actor: str, now_ns: int) -> Planned[int]:
-    """Return the actions that record a deployment and end the one before it, with its number. Raises Conflict."""
+def plan_beginning(
+    view: View, stack: str, start: DeploymentStart, actor: str, answers: Mapping[str, SiteAnswer | None], now_ns: int
+) -> Planned[int]:
+    """Return the actions that record a deployment and end the one before it, with its number. Raises Conflict.
+
+    `answers`: of the stack's routes, by address.
+    """
     last = history.last_deployment(view, stack)
     if last is not None and start.after not in (None, last.number):
         raise Conflict(f"nothing was deployed, because {last.author} has changed stack {stack} meanwhile: deploy again")
@@ -54,11 +63,12 @@ def plan_beginning(view: View, stack: str, start: DeploymentStart, actor: str, n
             watched = (*start.services, *(name for name in start.unchanged if name in before.watched))
             never_worked = [name for name in watched if _has_never_worked(view, view.service_named(name), now_ns)]
             state = replace(state, watched=watched, follows_failure=before.failure is not None)
+        state = replace(state, broken_sites=sites_left_broken(before))
         cut_short = last if before.phase == DeploymentPhase.REPLACED else None
     state = with_baseline(view, stack, state, now_ns, never_worked=never_worked, cut_short=cut_short)
     record = replace(
         record,
-        state=state,
+        state=with_statuses_before(state, answers),
         home_id=start.home_id if view.node(start.home_id) else "",
         commit=start.commit[:MAX_TEXT_CHARACTERS],
         commit_subject=start.commit_subject[:MAX_TEXT_CHARACTERS],
@@ -67,6 +77,7 @@ def plan_beginning(view: View, stack: str, start: DeploymentStart, actor: str, n
         may_finish=start.may_finish,
         awaited=start.awaited,
         exposed_ports=start.exposed_ports,
+        image_ports=start.image_ports,
         guards_updates=start.undoes_failure,
         origin=with_known_repository(view, stack, start.origin),
         sources=start.sources,

@@ -9,8 +9,9 @@ from shoal.core.data.volumes.sharing import stack_label
 from shoal.core.data.volumes.writers import as_deployed
 from shoal.core.deployments import history
 from shoal.core.deployments.deployed_services import with_kept_guard
+from shoal.core.deployments.release_steps import has_yet_to_begin, running_steps
 from shoal.core.deployments.safe_updates import safe_defaults
-from shoal.core.deployments.undoing import would_run_again
+from shoal.core.deployments.undoing import CANCELLED, would_run_again
 from shoal.core.images.pins import pins_of
 from shoal.core.networks.aliases import plan_late_aliases
 from shoal.core.orchestrate.phase import is_rollback, stored_rollout, storing
@@ -33,12 +34,13 @@ from shoal.manager.control.service_plans import (
     with_spec,
 )
 from shoal.manager.deployments.rotated_secrets import with_rotated_secrets
-from shoal.model.actions import Action, Create, Remove, Replace
+from shoal.model.actions import Action, Create, PatchTask, Remove, Replace
 from shoal.model.base import Spec, replace
 from shoal.model.deployments import DeploymentFailure, ServiceChange
 from shoal.model.objects import Endpoint, JobStatus, Revision, Secret, Service
 from shoal.model.specs import ServiceSpec
 from shoal.model.stacks.deployed_services import Withdrawn
+from shoal.model.states import TaskState
 from shoal.model.tokens import token_name_of
 from shoal.store.view import View
 
@@ -106,9 +108,14 @@ class Restoring:
 
     def _restore(self, name: str, change: ServiceChange, deployment_id: str, *, is_trial: bool) -> RollbackStep:
         view, now_ns = self.view, self._now_ns
+        present = view.service_named(name)
+        is_step = present is not None and change.before is not None and would_run_again(view, present, change, now_ns)
+        if present is not None and is_step and has_yet_to_begin(view, present):
+            self.cancel([name])
+            return RollbackStep(name=name, outcome="kept", warnings=(f"it {CANCELLED}",))
         change, rotated = with_rotated_secrets(self._stored, name, change, self._kept_secrets)
         step, service = _undo(view, name, change, self._new_id, now_ns)
-        if is_trial and service is not None and (present := view.service(service.id)) is not None:
+        if is_trial and service is not None and present is not None:
             service = replace(with_spec(view, present, service.spec, now_ns), endpoint=service.endpoint)
         planned = _actions(view, step, service and self._with_partners(as_deployed(view, service, deployment_id)))
         if planned and (token_name := token_name_of(self._actor)):
@@ -129,6 +136,16 @@ class Restoring:
         of_stack = [other for other in others if stack_label(other.spec) == stack_label(service.spec)]
         partner_ids = {other.id for other in of_stack if other.meta.created_at_ns < self._left_at_ns}
         return replace(service, partner_ids=tuple(sorted(partner_ids.union(service.partner_ids))))
+
+    def cancel(self, names: Iterable[str]) -> None:
+        """Keep these services, which run once, from beginning. Each keeps its spec, but has no replica and no run."""
+        for service in filter(None, map(self.view.service_named, names)):
+            if is_job(service.spec):
+                waiting = [task for task in self.view.tasks_of_service(service.id) if task.is_wanted]
+                self._add([PatchTask(id=task.id, desired_state=TaskState.REMOVE) for task in waiting])
+                self._write(without_run(service))
+            else:
+                self._write(with_spec(self.view, service, without_run(service).spec, self._now_ns))
 
     def withdraw_payloads(self, names: Iterable[str]) -> None:
         """Keep new secrets and configs from the services that a deployment has never got to write."""
@@ -200,6 +217,8 @@ def _undo(
     if spec is None:
         if service is None:
             return replace(kept, outcome="already gone"), None
+        if service.spec.name in running_steps(view, stack_label(service.spec), now_ns):
+            return replace(kept, warnings=(f"it is left to finish; then `shoal service rm {name}` removes it",)), None
         if any(task.anonymous_volumes for task in view.tasks_of_service(service.id)):
             warning = f"removing it would delete its unnamed volumes; `shoal service rm {name}` does that"
             return replace(kept, warnings=(warning,)), None

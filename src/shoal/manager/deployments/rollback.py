@@ -10,6 +10,7 @@ from shoal.core.deployments.manual_changes import failed_hotfixes
 from shoal.core.deployments.phases import Event, advance
 from shoal.core.deployments.rollback_target import StackTarget, requested_target
 from shoal.core.deployments.service_reports import Condition
+from shoal.core.deployments.site_checks import sites_left_broken
 from shoal.core.deployments.transitions import verdict_so_far
 from shoal.core.deployments.verdict import present_reports
 from shoal.core.effects.by_hand import changes_by_hand
@@ -91,7 +92,9 @@ def plan_rollback(
     release = target.number if restored is None else restored.release_number
     if record.changes:
         record = replace(record, restored_number=release, effects=lines_to_store(summary_lines(stack, effects)))
-        actions += history.plan_storing(view, _as_rollback(view, record, restored or record, target, runs, now_ns))
+        own = _as_rollback(view, record, restored or record, target, runs, now_ns)
+        own_state = replace(own.state, broken_sites=sites_left_broken(last.state))
+        actions += history.plan_storing(view, replace(own, state=own_state))
     steps = [*_with_old_changes(restoring.steps, target), *_left_out_steps(stack, target)]
     steps += [RollbackStep(name=name, outcome="kept") for name in left_out]
     plan = RollbackPlan(

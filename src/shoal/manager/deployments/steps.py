@@ -11,8 +11,14 @@ from shoal.core.deployments.kept_services import lost_route_or_port
 from shoal.core.deployments.phases import Event, advance
 from shoal.core.deployments.pruning import plan_pruning
 from shoal.core.deployments.rollback_target import automatic_target
-from shoal.core.deployments.transitions import state_after_interruption, state_after_undoing, state_with_verdict
-from shoal.core.deployments.undoing import RUNS_ONCE_REASONS, choose_what_to_undo
+from shoal.core.deployments.site_checks import judge_sites, pages_of, with_statuses_before
+from shoal.core.deployments.transitions import (
+    state_after_interruption,
+    state_after_undoing,
+    state_with_sites,
+    state_with_verdict,
+)
+from shoal.core.deployments.undoing import CANCELLED, RUNS_ONCE_REASONS, choose_what_to_undo
 from shoal.core.deployments.verdict import (
     may_prune_despite_failure,
 )
@@ -20,9 +26,10 @@ from shoal.core.effects.wording import lines_to_store, summary_lines
 from shoal.lib.units import SECOND_NS
 from shoal.manager.control.effects import effects_of_way_back
 from shoal.manager.deployments.restoring import Restoring
+from shoal.manager.deployments.site_requests import SiteRequests
 from shoal.model.actions import Action
 from shoal.model.base import replace
-from shoal.model.deployments import DeploymentFailure, DeploymentHead, DeploymentPhase, StackDeployment
+from shoal.model.deployments import DeploymentFailure, DeploymentHead, DeploymentPhase, DeploymentState, StackDeployment
 from shoal.store.view import View
 
 LOST_CLIENT = "its client was lost before it had written everything"
@@ -33,18 +40,26 @@ MAX_RESTORED = 25
 
 
 def next_step(
-    view: View, head: DeploymentHead, new_id: Callable[[], str], now_ns: int, *, has_client: bool
+    view: View, head: DeploymentHead, sites: SiteRequests, new_id: Callable[[], str], now_ns: int, *, has_client: bool
 ) -> list[Action]:
+    # the answers before a rollback, and those of slow pages
+    state = with_statuses_before(head.state, sites.answers_before(head))
+    if state != head.state and state.phase != DeploymentPhase.WRITING:
+        return history.plan_state(view, history.with_specs(view, head), state)
     if head.state.phase == DeploymentPhase.UNDOING:
-        return _undo(view, history.with_specs(view, head), new_id, now_ns)
+        return _undo(view, history.with_specs(view, head), sites, new_id, now_ns)
     if head.state.phase == DeploymentPhase.WRITING and not has_client:
         state = state_after_interruption(head.state, LOST_CLIENT, now_ns)
     else:
-        state = state_with_verdict(view, head, now_ns)
+        state = _confirmed(view, head, state_with_verdict(view, head, now_ns), sites, now_ns)
     may_prune = state.phase == DeploymentPhase.LIVE or (
         state.phase == DeploymentPhase.FAILED and may_prune_despite_failure(view, replace(head, state=state), now_ns)
     )
     if may_prune and state.to_prune:
+        if state.phase == DeploymentPhase.LIVE and pages_of(view, head.stack):
+            # The routes are asked once more, since the answers may have come from these services.
+            sites.end_round(head.stack)
+            state = replace(head.state, site_notes={})
         pruned, removals = plan_pruning(view, history.with_specs(view, head), now_ns)
         return [*history.plan_state(view, pruned, replace(state, to_prune={})), *removals]
     if state == head.state:
@@ -52,7 +67,20 @@ def next_step(
     return history.plan_state(view, history.with_specs(view, head), state)
 
 
-def _undo(view: View, deployment: StackDeployment, new_id: Callable[[], str], now_ns: int) -> list[Action]:
+def _confirmed(
+    view: View, head: DeploymentHead, by_tasks: DeploymentState, sites: SiteRequests, now_ns: int
+) -> DeploymentState:
+    """Return the next state, given the one that the tasks allow. A good end needs the answers of the routes too."""
+    if by_tasks.phase not in (DeploymentPhase.LIVE, DeploymentPhase.UNDONE):
+        sites.end_round(head.stack)
+        return by_tasks
+    verdict = judge_sites(view, head, sites.answers_after(view, head, now_ns))
+    return state_with_sites(head.state, by_tasks, verdict, now_ns)
+
+
+def _undo(
+    view: View, deployment: StackDeployment, sites: SiteRequests, new_id: Callable[[], str], now_ns: int
+) -> list[Action]:
     """Plan one round of an undo. Rounds follow until all services have returned, and have a verdict."""
     state, target = deployment.state, automatic_target(view, deployment)
     if not history.has_services(view, deployment.stack) and any(change.after for change in target.changes.values()):
@@ -64,6 +92,8 @@ def _undo(view: View, deployment: StackDeployment, new_id: Callable[[], str], no
         return []
     undoing = choose_what_to_undo(view, deployment, target.changes, now_ns)
     restoring = Restoring(view, new_id, now_ns, state.actor)
+    # in the same entry that mends what these steps wait for
+    restoring.cancel(name for name, reason in undoing.kept.items() if reason == CANCELLED)
     # removals first, since they free ports and routes
     ordered = sorted(undoing.returning.items(), key=lambda item: item[1].before is not None)
     restoring.restore(dict(islice(ordered, MAX_RESTORED)), target.left_at_ns)
@@ -78,7 +108,8 @@ def _undo(view: View, deployment: StackDeployment, new_id: Callable[[], str], no
         state = replace(state, undo_effects=lines_to_store((*state.undo_effects, *lines)))
     unreturned = target.changes.keys() - state.returned
     has_been_live = any(head.state.was_live for head in history.heads_of(view, deployment.stack))
-    single_runs = [name for name, reason in state.kept.items() if reason in RUNS_ONCE_REASONS and has_been_live]
+    withdrawn_reasons = RUNS_ONCE_REASONS if has_been_live else (CANCELLED,)
+    single_runs = [name for name, reason in state.kept.items() if reason in withdrawn_reasons]
     # the migration of an earlier undo stays withdrawn if this deployment hasn't written it
     single_runs += [
         service.spec.name for service in history.services_of(view, deployment.stack) if service.is_withdrawn
@@ -91,7 +122,10 @@ def _undo(view: View, deployment: StackDeployment, new_id: Callable[[], str], no
         obstacles = list(restoring.refusals)
         if lost := lost_route_or_port(view, target.changes, state.kept):
             obstacles.append(f"{lost}; `shoal rollback --to {target.number} {deployment.stack}` returns it")
-        state = state_after_undoing(view, replace(deployment, state=state), "; ".join(obstacles), now_ns)
+        settled = replace(deployment, state=state)
+        state = _confirmed(
+            view, settled, state_after_undoing(view, settled, "; ".join(obstacles), now_ns), sites, now_ns
+        )
     if state == deployment.state:
         return restoring.actions
     return restoring.actions + history.plan_state(view, deployment, state)

@@ -28,8 +28,9 @@ class Declaration(Struct):
     may_finish: bool = False
     # another service waits for it to complete
     is_awaited: bool = False
-    # the TCP ports of `expose`
+    # the TCP ports of `expose`, or else those that the project's Dockerfile exposes
     exposed_ports: tuple[int, ...] = ()
+    are_ports_of_image: bool = False
     # Shoal has created it, or `shoal deploy` has written it, so the safe defaults hold for every update
     is_always_guarded: bool = False
 
@@ -47,6 +48,8 @@ class DeployedService(Struct):
     is_successor: bool = False
     # nothing relies on its stopping first
     may_start_first: bool = False
+    # its image has exposed ports since its first release, so these may decide the order of its updates
+    began_with_image_ports: bool = False
 
 
 class ManualChange(Struct):

@@ -30,10 +30,11 @@ def with_awaited_ports(
     slots = cache(lambda: group(tasks, by_node))
     peers = cache(lambda: _distinct(_predecessor(slot) for slot in slots().values()))
     exposed_ports = exposed_ports_of(service)
+    are_ports_of_image = service.deployed is not None and service.deployed.declaration.are_ports_of_image
 
     def completed(task: Task) -> Task:
         if exposed_ports:
-            task = replace(task, exposed_ports=exposed_ports)
+            task = replace(task, exposed_ports=exposed_ports, are_ports_of_image=are_ports_of_image)
         elif not target_ports(revision_of(task).spec):
             return task
         slot = slots().get(task.node_id if by_node else task.slot)

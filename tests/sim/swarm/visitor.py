@@ -1,0 +1,50 @@
+"""What a visitor gets from a simulated host's gateway. It imports none of Shoal's decisions."""
+
+from __future__ import annotations
+
+import asyncio
+
+from shoal.model.route_steps import Maintenance
+from shoal.model.routes import SiteAnswer
+from tests.sim.cluster.apps import variables
+from tests.sim.cluster.engine import slot_of
+
+
+def answer_of(world, host, name: str, path: str = "/") -> SiteAnswer | None:
+    gateway = host.kernel.gateway
+    if gateway is None:
+        return None
+    routes = [route for route in gateway.routes.values() if route.host == name and path.startswith(route.path)]
+    if not routes:
+        return SiteAnswer(status=404)
+    route = max(routes, key=lambda route: len(route.path))
+    if any(isinstance(step, Maintenance) for step in route.steps):
+        return SiteAnswer(status=503, is_maintenance=True)
+    targets = {(target.task_id, target.port) for target in route.targets}
+    return _answer_of_first(world, host, path, lambda run: (run.task_id, run.port) in targets, 503)
+
+
+def _answer_of_first(world, client, path, is_target, status_without: int) -> SiteAnswer:
+    for host in world.hosts:
+        is_reached = host is client or world.network.carries_both_ways(client.machine, host.machine)
+        for run in filter(is_target, host.engine.runs.values()) if is_reached else ():
+            return _answer_of_run(world, host, run, path)
+    return SiteAnswer(status=status_without)
+
+
+def _answer_of_run(world, host, run, path: str) -> SiteAnswer:
+    told = variables(run.config.env)
+    if backend := told.get("PROXIES"):
+        return _answer_of_first(world, host, path, lambda run: run.port and slot_of(run).startswith(f"{backend}."), 502)
+    flaw, _, status = told.get("FLAW", "").partition(":")
+    is_flawed = flaw == "status" and path != told.get("GOOD_PATH")
+    return SiteAnswer(status=int(status) if is_flawed else 200)
+
+
+async def request_page(world, name: str, path: str) -> SiteAnswer | None:
+    """`world.page_seconds`: how long the answer takes. `world.requested` gets each path."""
+    term = world.leadership.term
+    answer = term and answer_of(world, term.host, name, path)
+    world.requested.append(name + path)
+    await asyncio.sleep(world.page_seconds)
+    return answer
