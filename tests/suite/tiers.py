@@ -15,13 +15,13 @@ TIERS = (*TIERS_OF_CI, "gate", "search", "hosts")
 IN_CI = "feature or not (gate or long or search or hosts)"
 IN_GATE = "not (search or hosts)"
 REAL_FOLDERS = ("tests/system/", "tests/conformance/", "tests/hosts/")
-QUICK_FOLDERS = ("unit/", "sim/decisions/", "sim/remedies/", "sim/updates/")
+QUICK_FOLDERS = ("unit/", "sim/decisions/")
 _MODULES = pytest.StashKey[set[Path]]()
 
 # One test with real daemons and containers for each feature that the README names.
 FEATURES = {
     "no lost row in releases, rollbacks, drains and reboots": "system/chaos/test_drill.py::test_a_short_drill",
-    "HTTPS": "system/routes/test_routes.py",
+    "HTTPS": "system/routes/test_routes.py::test_one_label_makes_every_node_answer",
     "a primary and a floating address": "system/members/test_failover.py::test_clients_follow",
     "switching from Docker": "system/fleet/test_switch.py",
     "scaling": "system/scaling/test_sleeping.py::test_simultaneous_requests",
@@ -32,7 +32,7 @@ FEATURES = {
     "a lab without root": "system/first_hour/test_users_labs.py::test_the_lab_of_the_readme",
     "status and notifications": "system/status/test_notifications.py::test_a_rollback_is_told",
     "tokens": "system/tokens/test_deploy_from_ci.py::test_a_job",
-    "doctor": "system/cluster/test_doctor.py",
+    "doctor": "system/cluster/test_doctor.py::test_a_swarm_that_is_well",
     "the docker command": "conformance/test_docker_command.py",
     "docker-py": "conformance/test_docker_py.py",
 }
@@ -53,11 +53,13 @@ REAL_IN_CI = (
     "system/network/test_network.py",
     "system/network/test_subnets",
     "system/network/test_vxlan",
+    "system/cluster/test_doctor.py",
     "system/cluster/test_swarm_network",
     "system/links/test_path_mtu",
     "system/links/test_small_links",
     # the programs that Shoal drives: HAProxy, rsync and PostgreSQL
     "system/routes/test_options",
+    "system/routes/test_routes.py",
     "system/routes/test_spellings",
     "system/volumes/test_last_pass",
     "system/volumes/test_passes",
@@ -75,16 +77,19 @@ REAL_IN_CI = (
 SLOW_UNITS = (
     "sim/decisions/test_anonymous_volumes",
     "sim/decisions/test_bad_paths",
+    "sim/decisions/test_deployments",
     "sim/decisions/test_emptied_data",
     "sim/decisions/test_instructions",
+    "sim/decisions/test_mix_ups",
     "sim/decisions/test_pre_start",
     "sim/decisions/test_random_",
     "sim/decisions/test_safe_updates",
+    "sim/decisions/test_schedule_label",
     "sim/decisions/test_shared_storage",
-    "sim/remedies/test_data_findings",
     "unit/manager/",
     "unit/cli/stacks/",
     "unit/raft/test_driver",
+    "unit/recipes/test_histories",
     "unit/core/schedule/test_data",
     "unit/core/services/test_dependencies",
     "unit/core/orchestrate/test_bad_releases",
