@@ -56,9 +56,9 @@ def _is_repeated_element(text: str, difference: Difference) -> object:
         return "extends" in text or "include" in text
     has_identity = re.search("/(Mounts|Secrets|Configs|Ports|shoal.devices)", difference.path)
     repeated = r'("[^" ]*:[/\d][^"]*"|"(?:key|site|/dev/fuse)")[],].*\1[],]'
-    # one line is one document, but with what it includes, the entries may be in any file
+    # one line is one document, but with what it includes or extends, the entries may be in any file
     return has_identity and any(
-        re.search(repeated, text if "include:" in line else line, re.DOTALL)
+        re.search(repeated, text if "include:" in line or "{file:" in line else line, re.DOTALL)
         for line in text.splitlines()
         if "extends" in line
     )
