@@ -50,6 +50,7 @@ jobs:
           container=$(docker create moby/buildkit:buildx-stable-1)
           for program in buildkitd buildctl; do sudo docker cp "$container:/usr/bin/$program" /usr/local/bin/; done
       - run: .github/run-as-root scripts/test --gate
+      - run: .github/run-as-root scripts/test --branches
       - uses: actions/upload-artifact@v6
         if: ${{ !cancelled() }}
         with:

@@ -20,6 +20,7 @@ from typing import NamedTuple
 from shoal.lib.host_privileges import missing_privileges
 from tests.suite.changes import Dependencies, changed_files
 from tests.suite.gate.parts import Gate
+from tests.suite.gate.variants import has_variants
 from tests.suite.order import shard
 from tests.suite.programs import (
     CORES,
@@ -56,7 +57,8 @@ RUNS = {
     "quick": Run("formatting, lint, most unit tests and the simulated swarm; needs no root", "quick", "--quick"),
     "ci": Run("also all simulations and properties, and some more real tests", IN_CI, has_slow_checks=True),
     "gate": Run("all that a release needs", IN_GATE, "--gate"),
-    "branches": Run("only the gate's check that tests take the branches of core and compose", IN_CI, "--quick"),
+    "variants": Run("only the real tests that vary a test of the gate", "search", "--gate"),
+    "branches": Run("only the check that tests take the branches of core and compose", IN_CI, "--quick"),
     "search": Run("only thousands of further seeds, and the tests of the checkers", "search", "--quick"),
     "haproxy": Run("only the tests of routes, on Debian 13's HAProxy", "not hosts", "--gate", "tests/system/routes/"),
     "hosts": Run("only virtual machines; SHOAL_TEST_ACCELERATOR=kvm is faster", "not quick", "--hosts", "tests/hosts/"),
@@ -66,6 +68,7 @@ MAY_HAVE_TESTS = {
     "quick": is_quick,
     "default": may_be_default,
     "ci": may_be_in_ci,
+    "variants": has_variants,
     "branches": lambda module: not module.startswith(REAL_FOLDERS),
     "search": lambda module: not module.startswith(REAL_FOLDERS),
 }

@@ -10,6 +10,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.suite.gate.variants import is_variant
+
 TIERS_OF_CI = ("default", "rest")
 TIERS = (*TIERS_OF_CI, "gate", "search", "hosts")
 IN_CI = "feature or not (gate or long or search or hosts)"
@@ -148,6 +150,8 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     for item in items:
         if item.nodeid.startswith(features):
             item.add_marker("feature")
+        elif is_variant(item.nodeid):
+            item.add_marker("search")
         elif _is_real_of_gate(item.nodeid):
             item.add_marker("gate")
         elif is_quick(item.nodeid) and not any(mark.name in ("root", "long") for mark in item.iter_markers()):

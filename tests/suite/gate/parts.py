@@ -16,7 +16,6 @@ from tests.suite.programs import (
     CORES,
     QUICK_CHECKS,
     SLOW_CHECKS,
-    branch_check,
     failed_checks,
     has_failed,
     run_pytest,
@@ -27,10 +26,10 @@ from tests.suite.tiers import IN_GATE, REAL_FOLDERS
 
 # `admission.py` decides how many of them have a lab at a time
 REAL_PROCESSES = 4 * CORES
-NEW_SEEDS_SECONDS = 300
+NEW_SEEDS_SECONDS = 180
 MAX_SEED = 1_000_000_000
 ROUTES = "tests/system/routes/"
-FOR_OTHER_DAYS = "the other virtual machines (--hosts) and the long searches (--search)"
+FOR_OTHER_DAYS = "what --hosts, --search, --variants and --branches run"
 
 
 class Gate:
@@ -40,7 +39,6 @@ class Gate:
         self._real = [each for each in modules if each.startswith(REAL_FOLDERS)]
         self._others = [each for each in modules if each not in self._real]
         self._arguments, self._scratch = arguments, scratch
-        self._is_whole = not left_out
         self._left_out = [FOR_OTHER_DAYS, *left_out]
         self._parts: dict[str, list[Outcome]] = defaultdict(list)
         self._faults: list[str] = []
@@ -67,13 +65,7 @@ class Gate:
 
     def _run_other_parts(self) -> None:
         self._check(QUICK_CHECKS | SLOW_CHECKS)
-        arguments = ["-m", IN_GATE, *self._arguments]
-        if self._is_whole:
-            self._run(self._others, CORES, arguments, variables={"SHOAL_BRANCHES": str(self._scratch)})
-            self._check(branch_check(self._scratch))
-        else:
-            self._run(self._others, CORES, arguments)
-            self._left_out.append("the coverage of branches, which needs a whole run")
+        self._run(self._others, CORES, ["-m", IN_GATE, *self._arguments])
         if routes := [each for each in self._real if each.startswith(ROUTES)]:
             self._run(routes, 1, ["-m", "not long"], report.HAPROXY, variables_for_haproxy())
         self._try_new_seeds()
