@@ -64,6 +64,15 @@ def test_an_order_is_refused_while_another_member_may_have_the_data(three):
         take_step(three.task, three.serving, Wish(17, members=3))
 
 
+def test_an_order_that_follows_the_members_own_recovery_waits_for_the_server(database):
+    database.lose_volume()
+    database.member._care()
+    assert not database.serving.is_running
+    database.clock.meanwhile = database.reconcile
+    take_step(database.task, database.serving, Wish(17))
+    assert database.serving.passes("primary")
+
+
 def test_a_member_never_takes_over_from_a_database_that_it_has_seen_running(database):
     record = database.task.archive.latest()
     database.lose_volume()

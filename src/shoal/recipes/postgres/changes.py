@@ -8,7 +8,7 @@ import time
 from dataclasses import replace
 
 from shoal.recipes.postgres import accounts, drafts, importing, volume
-from shoal.recipes.postgres.programs import say
+from shoal.recipes.postgres.programs import comes_true, say
 from shoal.recipes.postgres.records import FROM_NOTHING, FROM_VOLUME, Failure, History, Wish, time_text
 from shoal.recipes.postgres.roles import set_roles
 from shoal.recipes.postgres.server import PORT
@@ -19,6 +19,7 @@ from shoal.recipes.postgres.storage.archive import RivalWriter, Source, find_sou
 from shoal.recipes.postgres.task import Task
 
 SERIAL_DIGITS = 5
+START_SECONDS = 120
 
 
 def take_step(task: Task, serving: Serving, wish: Wish) -> None:
@@ -31,6 +32,8 @@ def take_step(task: Task, serving: Serving, wish: Wish) -> None:
     step = next_step(current, served is not None, wish)
     say(step.value)
     if step == RecipeStep.FINISH:
+        # an order to restore the archive may arrive just after this member has done that by itself
+        comes_true(lambda: serving.passes("primary"), START_SECONDS)
         accounts.check_accounts(task, PORT)
         accounts.set_passwords(task, PORT)
         accounts.create_extensions(wish.extensions, task.settings.database, PORT)
