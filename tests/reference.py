@@ -48,6 +48,7 @@ GUIDES = {
     "[What happened](../how-to/what-happened.md)": "slow",
     "[Rebalancing](update-strategies.md#rebalancing)": "spread",
     "[Something is wrong](../how-to/troubleshoot.md#something-else)": "loop host unchecked",
+    "[Copies of images](builds.md#how-nodes-get-an-image)": "image",
     "[Scheduled services](schedules.md)": "job",
     "[Files of the project](stacks.md#files-of-the-project)": "git",
     "[Follow a tag](../how-to/follow-a-tag.md)": "registry",

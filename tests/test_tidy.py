@@ -35,6 +35,7 @@ SLEEPERS = (
     "tests/hosts/",
     "tests/waiting.py",
     "tests/sim/cluster/",
+    "tests/sim/images/hosts.py",
     "tests/sim/swarm/",
 )
 UNFINISHED = re.compile(r"\b(TO[D]O|FIX[M]E|XX[X])\b")

@@ -21,6 +21,7 @@ from shoal.manager.control.requests import Control
 from shoal.manager.deployments.site_requests import SiteRequests
 from shoal.manager.deployments.turns import Turns
 from shoal.manager.group.root_change import Signer
+from shoal.manager.images.needed import images_to_keep
 from shoal.manager.sessions.remote_containers import RemoteContainers
 from shoal.model.actions import HIGHEST_FEATURE_LEVEL, Create
 from shoal.model.base import replace
@@ -218,6 +219,10 @@ class MemoryDaemon:
 
     def manager(self) -> MemoryManager | None:
         return self.the_manager
+
+    async def needed_images(self) -> tuple[str, ...]:
+        manager = self.manager()
+        return images_to_keep(manager.store.view).references if manager is not None else ()
 
     async def needed_volumes(self) -> frozenset[str]:
         return frozenset()

@@ -76,6 +76,11 @@ class MemoryImages:
     def history(self, reference: str) -> tuple[HistoryStep, ...]:
         return (HistoryStep(comment=self.get(reference).comment),)
 
+    ended_tags = ()
+
+    def pulled(self) -> tuple:
+        return ()
+
     def shared(self) -> tuple:
         return ()
 

@@ -49,8 +49,8 @@ from shoal.model.containers.container import (
     WaitCondition,
 )
 from shoal.model.containers.streams import AttachOptions, ContainerStats, ExecConfig, ExecRecord, ProcessTable
+from shoal.model.containers.swarm_images import SharedImage
 from shoal.model.containers.volume import Volume, VolumeRequest, VolumeUsage
-from shoal.model.objects import SharedImage
 from tests.doubles.fake_streams import FakeStreams
 from tests.doubles.stamp_disk import FakeStampDisk
 
@@ -59,6 +59,8 @@ FIRST_FAKE_PID = 100_000
 
 class FakeImages:
     """Images that consist only of a name."""
+
+    ended_tags = ()
 
     def __init__(self, names: tuple[str, ...] = ()) -> None:
         self._records = {
@@ -133,8 +135,8 @@ class FakeImages:
         """Have no files."""
         return ImageParts()
 
-    def copies(self) -> tuple[ImageRecord, ...]:
-        """Receive no images."""
+    def pulled(self) -> tuple[str, ...]:
+        """No registry is available."""
         return ()
 
     async def prune(self, is_wanted: Callable[[ImageRecord], bool]) -> tuple[tuple[tuple[str, str], ...], int]:

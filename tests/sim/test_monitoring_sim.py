@@ -14,7 +14,7 @@ from shoal.core.scaling import decision
 from shoal.core.status.notifications import ledger
 from shoal.manager.control import service_plans
 from shoal.manager.images import auto_update as tag_loop
-from shoal.manager.images import pruning as images
+from shoal.manager.images import needed
 from shoal.manager.status import heartbeat, node_checks, notifier
 from shoal.model.base import replace
 from tests.seeds import further_seeds
@@ -71,7 +71,7 @@ MUTATIONS = {
     "scaling-is-no-release": (service_plans, "next_scaling", lambda *_, **__: None),
     "idle-service-sleeps": changed(decision, "_wish", lambda wish, *given, **_: wish(*given[:3], is_starting=True)),
     "requests-wake": (load.LoadMeter, "note_waiting", lambda *_: None),
-    "needed-images-stay": changed(images, "needed_references", lambda needed, specs: needed(specs)[:1]),
+    "needed-images-stay": changed(needed, "needed_references", lambda references, specs: references(specs)[:1]),
     "disks-have-space": (collector.ImageCollector, "collect_as_needed", nothing),
     "tags-are-followed": (following, "is_news", lambda *_: False),
     "bad-digest-is-tried-once": changed(following, "observed", lambda see, *given: replace(see(*given), refused=())),

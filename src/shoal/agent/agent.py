@@ -37,7 +37,7 @@ from shoal.model.messages import (
     StatusAcknowledged,
     StreamRefused,
 )
-from shoal.model.monitoring import CheckNode, CollectImages, NeededImages, WatchLoad
+from shoal.model.monitoring import CheckNode, CollectImages, KeepImage, NeededImages, WatchLoad
 from shoal.model.netstate import DataPath, NetworkChange
 from shoal.model.objects import NodeDescription
 from shoal.model.states import ShutdownStage
@@ -294,7 +294,7 @@ class Agent:
                     self._keeper.handle_node(message)
                 case PullImage():
                     self._begin(self._pull(link, message), "pull ahead")
-                case NeededImages() | CollectImages() | WatchLoad() | CheckNode() | AddressRequest():
+                case NeededImages() | KeepImage() | CollectImages() | WatchLoad() | CheckNode() | AddressRequest():
                     self._begin(self._monitoring.handle(message), "monitoring")
                 case OpenStream():
                     await self._begin_stream(link, message.stream_id)

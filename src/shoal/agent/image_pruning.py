@@ -64,8 +64,7 @@ class ImageCollector:
 
     async def collect_as_needed(self, request_needed: RequestNeeded) -> None:
         """Remove the images that have a `removal_reason`. Raises ShoalError if it is unknown what is needed."""
-        policy = self.policy
-        is_pressed = self.images.disk_use().percent > policy.high_percent
+        policy, is_pressed = self.policy, self.is_pressed
 
         def reason(image: FetchedImage) -> str:
             return removal_reason(image, self.images.disk_use(), is_pressed, policy, self._clock.now_ns())
@@ -73,6 +72,15 @@ class ImageCollector:
         # the leader is only asked if its answer can matter
         if not self.hindrance() and (self.images.has_own_images() or any(map(reason, self._spare(())))):
             await self._collect(request_needed, reason)
+
+    @property
+    def is_pressed(self) -> bool:
+        return self.images.disk_use().percent > self.policy.high_percent
+
+    async def drop_older_releases(self, request_essential: RequestNeeded) -> None:
+        """Remove their images, the oldest first, for as long as the disk is too full. Raises like `collect_all`."""
+        if self.is_pressed and not self.hindrance() and self._spare(()):
+            await self._collect(request_essential, lambda _image: "the disk is too full for it" * self.is_pressed)
 
     async def collect_all(self, request_needed: RequestNeeded, why: str, is_dry_run: bool = False) -> ImagesCollected:
         """Remove every spare image. Raises ShoalError if it is unknown what is needed."""
@@ -102,7 +110,7 @@ class ImageCollector:
                 why = reason(image)
                 if await self.images.remove(image.id):
                     removed.append(_name(image))
-                    _log.info("removed an image that no revision needs", image=_name(image), reason=why)
+                    _log.info("removed an image that nothing needs", image=_name(image), reason=why)
         return tuple(removed)
 
     def _spare(self, needed: Iterable[str]) -> list[FetchedImage]:

@@ -17,7 +17,7 @@ import structlog
 
 from shoal.agent.swarm_images import SwarmImages
 from shoal.core.images.pins import pin_for, pins_of, references_for
-from shoal.core.images.shared import images_of
+from shoal.core.images.shared import choose_image, images_of
 from shoal.engine.images.registry.credentials import decode_credentials
 from shoal.engine.protocol import Engine, PullProgress, RegistryCredentials
 from shoal.errors import NotFound, ShoalError, Unavailable
@@ -96,9 +96,11 @@ class ImageSource:
             try:
                 return await self._swarm.find(spec.image, chosen)
             except ShoalError as error:
-                # a registry may have the image by now
                 failure = error
                 _log.warning("could not get an image from the swarm", image=spec.image, reason=error.message)
+                # a registry may have this very image by now, but its tag may mean an older one, there and here
+                if "@" not in spec.image and (own := choose_image(chosen, self._machine)) is not None:
+                    spec = replace(spec, image=f"{spec.image}@{own.digest}")
         try:
             return await self._find_in_registry(revision.id, spec, references_for(spec.image, known, self._machine)[0])
         except ShoalError as error:

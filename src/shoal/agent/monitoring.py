@@ -64,8 +64,8 @@ class LeaderLink:
             with contextlib.suppress(LinkClosed):
                 await self._link.send(message)
 
-    async def request_needed(self) -> Callable[[], Iterable[str]]:
-        """See `collector.RequestNeeded`. Raises Unavailable."""
+    async def request_needed(self, only_essential: bool = False) -> Callable[[], Iterable[str]]:
+        """See `collector.RequestNeeded`. With `only_essential`, older releases are left out. Raises Unavailable."""
         if self._link is None:
             raise Unavailable("no leader says which images the swarm needs")
         request_id = next(self._request_ids)
@@ -73,9 +73,10 @@ class LeaderLink:
         try:
             async with asyncio.timeout(RESPONSE_SECONDS):
                 await self.send(RequestNeededImages(request_id=request_id))
-                references = (await awaited).references
+                answer = await awaited
         except TimeoutError:
             raise Unavailable("the leader did not say in time which images the swarm needs") from None
         finally:
             self._awaited.pop(request_id, None)
+        references = answer.essential if only_essential and answer.essential is not None else answer.references
         return lambda: (*references, *needed_references(revision.spec for revision in self.revisions()))

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Iterable
 from typing import Protocol
 
 from aiohttp import web
@@ -273,6 +273,9 @@ class ApiContext(Protocol):
 
     def node_tasks(self) -> NodeTasks:
         """Return the tasks of this node, including those that have ended."""
+
+    async def needed_images(self) -> Iterable[str]:
+        """Return the names of the images that a prune must keep. Raises ShoalError if no manager says."""
 
     async def needed_volumes(self) -> frozenset[str]:
         """Return the volumes of this node that services will use. Raises ShoalError if no manager says."""

@@ -38,6 +38,7 @@ MODULES = {
     "shoal": (
         "swarm",
         "build",
+        "build_inputs",
         "revisions",
         "doctor",
         "routes",

@@ -8,9 +8,8 @@ import contextlib
 import structlog
 
 from shoal.api.context import ApiContext
-from shoal.core.pruning.protected import image_references, specs_to_keep, volumes_of_tasks
+from shoal.core.pruning.protected import volumes_of_tasks
 from shoal.errors import InvalidArgument, NotFound, ShoalError
-from shoal.manager.images.copies import specs_in_use
 from shoal.model.states import LocalNodeState
 
 _log = structlog.get_logger(__name__)
@@ -18,15 +17,21 @@ _log = structlog.get_logger(__name__)
 ANSWER_SECONDS = 5.0
 
 
-def kept_images(context: ApiContext) -> frozenset[str]:
+async def kept_images(context: ApiContext) -> frozenset[str]:
     """Return the ids of the images of services' current versions, and of those that a rollback returns to."""
-    images, manager = context.engine.images, context.manager()
-    if context.swarm.local_state() == LocalNodeState.LOCKED:
-        # what the swarm needs is encrypted
-        return frozenset(image.id for image in images.list())
-    specs = specs_in_use(manager.store.view) if manager is not None else specs_to_keep(context.node_tasks())
+    images = context.engine.images
+    if context.swarm.local_state() == LocalNodeState.INACTIVE:
+        return frozenset()
+    try:
+        async with asyncio.timeout(ANSWER_SECONDS):
+            references = set(await context.needed_images())
+    except (ShoalError, TimeoutError) as error:
+        _log.warning(
+            "all named images count as used, since no manager says which are", reason=str(error) or "no answer"
+        )
+        return frozenset(image.id for image in images.list() if image.tags or image.digests)
     found = set()
-    for reference in {each for spec in specs for each in image_references(spec)}:
+    for reference in references:
         with contextlib.suppress(NotFound, InvalidArgument):
             found.add(images.get(reference).id)
     return frozenset(found)

@@ -30,6 +30,7 @@ from shoal.model.base import Struct
 if TYPE_CHECKING:
     from shoal.builder.links import BuilderLink
     from shoal.builder.running import RunningBuildkit
+    from shoal.builder.swarm_bases import SwarmBases
 
 _log = structlog.get_logger(__name__)
 
@@ -89,7 +90,8 @@ class Builder:
     ) -> None:
         self.images = images
         self.contexts = KeptContexts(cache_file.with_name("build-contexts"))
-        self._machine = machine
+        self.machine = machine
+        self.swarm: SwarmBases | None = None
         self._launcher = launcher
         self._cache_file = cache_file
         self._announce = announce
@@ -171,7 +173,7 @@ class Builder:
                 await self._launcher.stop()
             await self._forget()
             socket = await self._launcher.start()
-            endpoint = ImageEndpoint(self.images, self._machine, self._announce, await self._launcher.root())
+            endpoint = ImageEndpoint(self.images, self.machine, self._announce, await self._launcher.root(), self.swarm)
             buildkit = RunningBuildkit(socket, endpoint)
             await buildkit.start()
             self.buildkit = buildkit

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import secrets
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping
 from contextlib import asynccontextmanager, contextmanager, suppress
 from pathlib import Path
 
@@ -17,13 +17,17 @@ from aiohttp import web
 
 from shoal.builder.file_sending import send_file
 from shoal.builder.loopback import LOOPBACK, listen_beside
-from shoal.core.build.control import IMAGE_PATH, PORT_COLON, Endpoint, base_images, change_solve
+from shoal.builder.swarm_bases import SwarmBases
+from shoal.core.build.control import IMAGE_PATH, PORT_COLON, Endpoint, base_images, change_solve, swarm_bases
+from shoal.core.images.shared import image_for
 from shoal.engine.images.formats import candidates_for, is_index, parse_index, parse_json
 from shoal.engine.images.images import LocalImages
 from shoal.errors import InvalidArgument, NotFound, ShoalError
-from shoal.language.platform import platform_of
+from shoal.language.image_reference import parse_reference
+from shoal.language.platform import Platform, platform_of
 from shoal.lib.supervise import shielded
 from shoal.lib.threads import in_own_thread, uninterrupted
+from shoal.model.containers.swarm_images import SharedImage
 
 _log = structlog.get_logger(__name__)
 
@@ -51,6 +55,8 @@ class Build:
         self.failure = ""
         self.context: Path | None = None
         self.has_received = False
+        # None: the build is for several
+        self.platform: Platform | None = None
 
     @property
     def context_url(self) -> str:
@@ -66,11 +72,18 @@ class ImageEndpoint:
         machine: the kernel's name of this machine's architecture.
         announce: called after each new image, before its builder gets an answer.
         builder_root: the directory with the builder's data, if it is known. Blobs in it are linked instead of copied.
+        swarm: its tags go before those of this node.
     """
 
     def __init__(
-        self, images: LocalImages, machine: str, announce: Callable[[], Awaitable[None]], builder_root: Path | None
+        self,
+        images: LocalImages,
+        machine: str,
+        announce: Callable[[], Awaitable[None]],
+        builder_root: Path | None,
+        swarm: SwarmBases | None = None,
     ) -> None:
+        self._swarm = swarm
         self._builder_root = builder_root
         self._announce = announce
         self._images = images
@@ -133,14 +146,48 @@ class ImageEndpoint:
             for each in records
             if hides_image is None or not all(map(hides_image, (*each[1].tags, *each[1].digests)))
         )
-        changed = change_solve(request, build.endpoint, bases, platform_of(self._machine))
-        build.names = changed.names
+        tags = {name: each for name, each in self._swarm_tags().items() if hides_image is None or not hides_image(name)}
+        machine = platform_of(self._machine)
+        changed = change_solve(request, build.endpoint, (*bases, *swarm_bases(tags, machine)), machine)
+        build.names, build.platform = changed.names, changed.platform
         return changed.request
 
     def digests(self) -> dict[str, str]:
-        """Return the digests of the manifests of this node's images, by the images' tags."""
+        """Return the digests of the manifests that `FROM` takes, by their tags. That of a lost tag is empty."""
         records = self._images.content.index.records_by_manifest()
-        return {tag: digest for digest, record in records for tag in record.tags}
+        digests = {tag: digest for digest, record in records for tag in record.tags}
+        for name, images in self._swarm_tags().items():
+            if image := image_for(images, platform_of(self._machine)):
+                digests[name] = image.digest
+            elif not images:
+                digests[name] = ""
+        return digests
+
+    def _swarm_tags(self) -> Mapping[str, tuple[SharedImage, ...]]:
+        return self._swarm.tags() if self._swarm is not None else {}
+
+    async def _digest_of_tag(self, build: Build, name: str) -> str:
+        """Fetch the image that the swarm knows by this tag. Return its digest, if there is one. Raises ShoalError."""
+        images = self._swarm_tags().get(name)
+        if self._swarm is not None and images is not None:
+            if not images:
+                raise NotFound(self._swarm.why_lost(name))
+            if image := image_for(images, build.platform or platform_of(self._machine)):
+                await self._obtain(image)
+                return image.digest
+        index = self._images.content.index
+        image_id = index.find_name(name)
+        return index.manifest_digest(image_id) if image_id is not None else ""
+
+    async def _obtain(self, image: SharedImage) -> None:
+        assert self._swarm is not None, "it has named the image"
+        try:
+            await self._swarm.obtain(image)
+        except ShoalError as error:
+            # a base for another platform arrives with an error, since it can't run here
+            if image.digest not in dict(self._images.content.index.records_by_manifest()):
+                name = parse_reference(f"{image.repository}:{image.tag}").familiar
+                raise NotFound(f"the newest image {name} can't be fetched from its node: {error.message}") from None
 
     async def add_again(self, image_id: str, names: tuple[str, ...]) -> None:
         """Do what the arrival of an image does, for one that is here already. Raises NotFound if it isn't."""
@@ -195,15 +242,13 @@ class ImageEndpoint:
         return web.Response(status=201, headers={DIGEST_HEADER: digest, "Location": location})
 
     async def _send_manifest(self, request: web.Request) -> web.StreamResponse:
-        self._build(request)
-        name, reference = request.match_info["name"], request.match_info["reference"]
+        build, name, reference = self._build(request), request.match_info["name"], request.match_info["reference"]
         if reference.startswith("sha256:"):
             digest = reference
         else:
             registry, _, path = name.partition("/")
-            index = self._images.content.index
-            image_id = index.find_name(f"{registry.replace(PORT_COLON, ':')}/{path}:{reference}")
-            digest = index.manifest_digest(image_id) if image_id is not None else ""
+            with _noting_failure(build):
+                digest = await self._digest_of_tag(build, f"{registry.replace(PORT_COLON, ':')}/{path}:{reference}")
         if not digest or not self._images.content.blob_path(digest).exists():
             raise NotFound(f"manifest {name}:{reference} is not on this node")
         content = self._images.content.read_blob(digest)

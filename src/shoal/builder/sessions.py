@@ -17,6 +17,7 @@ from shoal.builder.links import BuilderLink, Streams
 from shoal.core.build.control import SERVICE
 from shoal.core.build.protobuf import Message
 from shoal.core.build.tunnel import ENDING, Tunnel, opening
+from shoal.engine.images.registry.credentials import credentials_for
 from shoal.engine.protocol import RegistryCredentials
 from shoal.errors import ShoalError
 from shoal.lib.supervise import cancel_and_wait
@@ -27,9 +28,6 @@ LAST_WORDS_SECONDS = 1.0
 _HEALTH = "/grpc.health.v1.Health/Check"
 _CREDENTIALS = "/moby.filesync.v1.Auth/Credentials"
 _SERVING = 1
-# what BuildKit calls Docker Hub, and what clients call it in their credentials
-_HUB_HOSTS = ("docker.io", "registry-1.docker.io")
-_HUB_KEYS = ("https://index.docker.io/v1/", "index.docker.io", "docker.io")
 
 
 def session_metadata(headers: Iterable[tuple[str, str]]) -> Headers:
@@ -108,7 +106,7 @@ async def credentials_session(
             if method == _HEALTH:
                 response = Message().having(1, _SERVING)
             else:
-                found = _credentials_for(Message.parse(request).text(1), credentials)
+                found = credentials_for(Message.parse(request).text(1), credentials)
                 # BuildKit takes a secret without a user for an identity token
                 user = "" if found.identity_token else found.username
                 response = Message().having(1, user).having(2, found.identity_token or found.password)
@@ -132,10 +130,3 @@ async def credentials_session(
         yield
     finally:
         await cancel_and_wait(serving, tunnel)
-
-
-def _credentials_for(host: str, credentials: Mapping[str, RegistryCredentials]) -> RegistryCredentials:
-    keys = _HUB_KEYS if host in _HUB_HOSTS else (host,)
-    # keys may be URLs, as old versions of `docker login` saved them
-    known = {key.rpartition("://")[2].partition("/")[0]: each for key, each in credentials.items()} | dict(credentials)
-    return next((known[key] for key in keys if key in known), RegistryCredentials())

@@ -36,7 +36,8 @@ class Sources(NamedTuple):
     `is_built`: a stack's build has given it the name. `is_loaded`: the swarm has it, and it came another way.
     `pulled_digest`: the connected node has it from a registry. `runs_published`: the stack runs it, and not from
     the swarm. `registry_digest` asks the registry; it returns an empty text if that fails. `knows_builds`: False if
-    the daemon is too old to tell a build from a published image.
+    the daemon is too old to tell a build from a published image. `digest_at_build`: what the registry had when the
+    image was built; None if that is unknown.
     """
 
     is_built: bool = False
@@ -45,6 +46,7 @@ class Sources(NamedTuple):
     runs_published: bool = False
     registry_digest: Callable[[], str] = str
     knows_builds: bool = True
+    digest_at_build: str | None = None
 
 
 class Choice(NamedTuple):
@@ -79,7 +81,7 @@ def _choice(image: str, policy: str, building: Building, sources: Sources) -> Ch
     if policy == ALWAYS:
         return _always_pulled(image, may_build, sources)
     if not policy:
-        return Choice()
+        return _newer_of_build_and_push(image, sources)
     if sources.runs_published:
         return Choice(resolve="changed")
     if policy == MISSING and may_build and sources.is_built and (digest := sources.registry_digest()):
@@ -95,6 +97,17 @@ def _choice(image: str, policy: str, building: Building, sources: Sources) -> Ch
     if may_build:
         return Choice(builds=True)
     return Choice(refusal=f"pull_policy is never, and this node lacks {image}: load or pull it, or change the policy")
+
+
+def _newer_of_build_and_push(image: str, sources: Sources) -> Choice:
+    """For a service that could be built, but isn't now. The registry counts if it has changed since the build."""
+    if not sources.is_built or sources.digest_at_build is None:
+        return Choice()
+    if digest := sources.registry_digest():
+        return Choice(is_local=digest == sources.digest_at_build)
+    if sources.runs_published:
+        return Choice(resolve="changed", warning=f"{image} can't be pulled, so the service keeps the image that it has")
+    return Choice(is_local=True)
 
 
 def _always_pulled(image: str, may_build: bool, sources: Sources) -> Choice:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterable
 from contextlib import aclosing
 from functools import partial
 
@@ -11,7 +11,8 @@ from aiohttp import ClientError, web
 from shoal import DOCKER_VERSION
 from shoal.api.context import ManagerView
 from shoal.builder.builder import Builder
-from shoal.core.images.shared import digest_of, find_images, known_images
+from shoal.core.images.shared import digest_of
+from shoal.core.images.tags import find_images, lost_tag
 from shoal.core.pruning.protected import NodeTasks
 from shoal.daemon.node_port.forwarding import OUTCOME_UNKNOWN, call_leader, forward, post_to_leader
 from shoal.daemon.node_port.routes import NEEDED_VOLUMES_PATH, find_needed_volumes
@@ -27,7 +28,7 @@ from shoal.manager.manager import Manager
 from shoal.model.containers.container import TASK_ID_LABEL, LogLine, LogOptions, RemoteManifest, RemotePlatform
 from shoal.model.netstate import Overlay, Peer
 from shoal.model.node_port import NeededVolumes
-from shoal.model.objects import Node, Task
+from shoal.model.objects import Task
 from shoal.network.node import NodeNetwork
 from shoal.rpc.dialer import Dialer
 from shoal.standalone.containers import StandaloneContainers
@@ -81,6 +82,12 @@ class NodeContext:
     def node_tasks(self) -> NodeTasks:
         """Return the tasks of this node, including those that have ended."""
         return self.swarm.member.tasks() if self.swarm.member is not None else {}
+
+    async def needed_images(self) -> Iterable[str]:
+        """Return the names of the images that a prune must keep. Raises ShoalError if no manager says."""
+        if self.swarm.member is None:
+            raise Unavailable(NOT_IN_SWARM)
+        return await self.swarm.member.needed_images()
 
     async def needed_volumes(self) -> frozenset[str]:
         """Return the volumes of this node that services will use. Raises ShoalError if no manager says."""
@@ -151,10 +158,10 @@ class NodeContext:
         manager = self.manager()
         if manager is None:
             return None
-        # what the store says about this node may be outdated
-        others = (node for node in manager.store.view.find(Node) if node.id != self.node_id)
-        found = find_images((*self.engine.images.shared(), *known_images(others)), reference)
+        found = find_images(manager.store.view, reference)
         if not found:
+            if not has_registry(reference) and (text := lost_tag(manager.store.view, reference)):
+                raise NotFound(text)
             return None
         platforms = (RemotePlatform(architecture=each.architecture, os=each.os, variant=each.variant) for each in found)
         return RemoteManifest(digest=digest_of(found), media_type=OCI_MANIFEST, platforms=tuple(platforms))

@@ -28,6 +28,7 @@ from shoal.daemon.settings.containers import container_defaults, find_init_progr
 from shoal.daemon.settings.reloading import RELOADABLE, shown_settings
 from shoal.daemon.settings.values import Settings
 from shoal.daemon.swarm.attachments import NodeAttachments
+from shoal.daemon.swarm.base_images import ManagerBases
 from shoal.daemon.swarm.lifecycle import SwarmLifecycle
 from shoal.daemon.swarm.monitoring import NodeMonitoring
 from shoal.daemon.swarm.node_runtime import NodeRuntime
@@ -110,6 +111,7 @@ class SwarmNode:
             settings.data_root / "build-cache.json",
             lambda: self.swarm.announce_images(),  # noqa: PLW0108 - it is made later
         )
+        self._builder.swarm = ManagerBases(self._engine.images, lambda: self.swarm.member)
         self._make_swarm(settings, layout)
 
     def _make_room(self) -> None:

@@ -34,8 +34,8 @@ from shoal.model.containers.container import (
 )
 from shoal.model.containers.project_files import Filling
 from shoal.model.containers.streams import AttachOptions, ContainerStats, ExecConfig, ExecRecord, Output, ProcessTable
+from shoal.model.containers.swarm_images import EndedTag, SharedImage
 from shoal.model.containers.volume import Volume, VolumeRequest, VolumeUsage
-from shoal.model.objects import SharedImage
 from shoal.model.volumes.stamps import Directory, LocalStamp
 
 if TYPE_CHECKING:
@@ -124,9 +124,6 @@ class Images(Protocol):
     async def parts(self) -> ImageParts:
         """Measure everything that images occupy on the disk."""
 
-    def copies(self) -> tuple[ImageRecord, ...]:
-        """Return the images that were fetched from the swarm, and have got no name since."""
-
     async def prune(self, is_wanted: Callable[[ImageRecord], bool]) -> tuple[tuple[tuple[str, str], ...], int]:
         """Remove the images that no container uses and for which `is_wanted` returns True.
 
@@ -190,14 +187,12 @@ class Images(Protocol):
         Returns the image's id, or None if this node doesn't have it.
         """
 
-    async def inherit_tag(self, image: SharedImage) -> None:
-        """Give this node's copy of an image the tag that it had elsewhere, unless that tag was set here later."""
+    def pulled(self) -> tuple[str, ...]:
+        """Return the names by digest that registries have confirmed."""
 
-    def inherited(self) -> tuple[SharedImage, ...]:
-        """Return the images that have their tags from `inherit_tag`."""
-
-    async def drop_inherited_tag(self, image: SharedImage) -> None:
-        """Undo `inherit_tag`, unless the tag has been set again. The image stays, for a rollback."""
+    @property
+    def ended_tags(self) -> tuple[EndedTag, ...]:
+        """The latest tags that users have removed, pulled or pushed."""
 
     async def obtain(self, reference: str, registry: SwarmRegistry) -> str:
         """Fetch an image from the swarm unless this node has it; return its id. Raises NotFound, ShoalError."""

@@ -25,6 +25,7 @@ from shoal.manager.deployments.turns import Turns
 from shoal.manager.external_calls import ExternalCalls
 from shoal.manager.group.membership import MemberControl
 from shoal.manager.images.auto_update import AutoUpdate
+from shoal.manager.images.copies import ImageCopies
 from shoal.manager.images.pruning import ImageNeeds
 from shoal.manager.loops import reconcilers as loops
 from shoal.manager.loops.cron import cron
@@ -117,7 +118,7 @@ class Leader:
         self.links = links = NodeLinks()
         self.dispatcher = Dispatcher(store, ids, is_host_up, links)
         self.data_work = DataWork(store, clock, ids, self.dispatcher)
-        self.images = ImageNeeds(store, links)
+        self.images, copies = ImageNeeds(store, links), ImageCopies(store, links)
         self.notifier = Notifier(store, outside.post, outside.read_output)
         self.heartbeat = Heartbeat(store, self.notifier, outside.ping)
         self.one_offs = OneOffs(store)
@@ -126,7 +127,7 @@ class Leader:
         self.scaler = Scaler(store, links)
         checks, disks, paths = NodeChecks(store, links), DiskRecorder(store), PathRecorder(store)
         self.floating_address = FloatingAddress(store, links, ids)
-        links.listeners += [self.floating_address, self.images, disks, paths, self.scaler, checks]
+        links.listeners += [self.floating_address, self.images, copies, disks, paths, self.scaler, checks]
         orders = AcmeOrders(store, clock, acme_server.request_from_acme_server, self.dispatcher.wait_for_gateways)
         # Schedules and certificates follow the wall clock, everything else the swarm's.
         table = (
@@ -142,6 +143,7 @@ class Leader:
             deployments(store, self.turns, self.sites, ids.new),
             rebalancer(store, store.clock, ids.new),
             CertificateLoop(store, clock, orders).loop,
+            copies.loop,
             disks.loop,
             paths.loop,
             self.dispatcher.silences.loop,

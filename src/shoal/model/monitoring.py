@@ -35,6 +35,13 @@ class ImagesCollected(Struct, tag="images-collected"):
     hindrance: str = ""
 
 
+class CopyFailed(Struct, tag="copy-failed"):
+    """Answers `KeepImage`. A success shows in the node's description."""
+
+    name: str
+    reason: str
+
+
 class DiskFault(Struct):
     """Why a filesystem takes no writes, with the remedy.
 
@@ -141,10 +148,19 @@ class CheckNode(Struct, tag="check-node"):
 
 
 class NeededImages(Struct, tag="needed-images"):
-    """The images of all stored revisions."""
+    """The images of all stored releases. `essential`: those that stay even on a full disk; None: all of them."""
 
     request_id: int
     references: tuple[str, ...]
+    essential: tuple[str, ...] | None = None
+
+
+class KeepImage(Struct, tag="keep-image"):
+    """Have the image `REPOSITORY@DIGEST` under that name. Only sent to nodes that list their pulled images."""
+
+    name: str
+    is_pulled: bool = False
+    registry_auth: str = ""
 
 
 class CollectImages(Struct, tag="collect-images"):
@@ -163,6 +179,7 @@ class WatchLoad(Struct, tag="watch-load"):
 FromNode = (
     RequestNeededImages
     | ImagesCollected
+    | CopyFailed
     | DiskReport
     | LoadReport
     | WakeServices
@@ -170,4 +187,4 @@ FromNode = (
     | AddressResponse
     | PathReport
 )
-FromLeader = NeededImages | CollectImages | WatchLoad | CheckNode | AddressRequest
+FromLeader = NeededImages | KeepImage | CollectImages | WatchLoad | CheckNode | AddressRequest

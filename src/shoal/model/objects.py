@@ -12,6 +12,7 @@ from msgspec import field
 from shoal.model.base import Struct, replace
 from shoal.model.containers.project_files import FolderVersion
 from shoal.model.containers.spec import ImagePin
+from shoal.model.containers.swarm_images import EndedTag, SharedImage
 from shoal.model.netstate import DEFAULT_FIRST_VNI, WIREGUARD_PORT
 from shoal.model.node_port import JoinTokens
 from shoal.model.rollouts import Rollout, UpdateDefaults
@@ -51,25 +52,6 @@ class Plugin(Struct):
     name: str
 
 
-class SharedImage(Struct):
-    """An image that a node has and no registry: built, loaded, imported or committed, or received from another node.
-
-    `repository` includes the registry. `tag` is empty if the node has the image by digest only. `digest` is that of the
-    manifest. `former_digest`: it had this in a registry, and has lost it on its way here. `is_of_deployment`: a stack's
-    build has given it the tag, so it reaches tasks only through a deployment.
-    """
-
-    repository: str
-    digest: str
-    tag: str = ""
-    architecture: str = ""
-    os: str = ""
-    variant: str = ""
-    tagged_at_ns: int = 0
-    former_digest: str = ""
-    is_of_deployment: bool = False
-
-
 class NodeDescription(Struct):
     """A node's description of itself when it opens a session."""
 
@@ -92,6 +74,10 @@ class NodeDescription(Struct):
     routed_networks: tuple[str, ...] = ()
     # the images that other nodes can get from this one, newest first
     images: tuple[SharedImage, ...] = ()
+    # `REPOSITORY@DIGEST` of those that registries have delivered; None: unknown, as up to Shoal 0.7
+    pulled_images: tuple[str, ...] | None = None
+    # the latest since the daemon's start
+    ended_tags: tuple[EndedTag, ...] = ()
     # the drivers of its volumes of plugins and file servers, by their names; None: unknown, as up to Shoal 0.6
     shared_volumes: dict[str, str] | None = None
     # empty: the node, or a manager that stored this, is older than 0.3.0

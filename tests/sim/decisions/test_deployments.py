@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from shoal.cli.services.sending import ResolvedImage
 from shoal.client.connection import Client, DaemonUnreachable
 from tests.sim.decisions.project import DATA, answers, at_request, deploy, outcomes, releases_of, service, site, write
 
@@ -261,3 +262,15 @@ def test_names_inside_a_project(swarm):
     assert "shop_web-run" in swarm.shoal("stack run --detach web true")
     swarm.shoal("service rm web", fails=True)
     assert "nothing was removed" in swarm.shoal("stack rm", fails=True)
+
+
+def test_a_failed_lookup_keeps_the_live_digest(swarm, monkeypatch):
+    def deploy_with(resolved, release):
+        monkeypatch.setattr("shoal.cli.stacks.resolved_specs.resolve_image", lambda *_, **__: resolved)
+        write(db=service(1, restart="always"), web=site(release))
+        return swarm.shoal("deploy")
+
+    deploy_with(ResolvedImage(f"busybox:latest@sha256:{'1' * 64}"), 1)
+    swarm.journal.clear()
+    assert "image busybox stays as it is" in deploy_with(ResolvedImage("busybox:latest", error="it is down"), 2)
+    assert swarm.journal == ["+shop_web.1", "-shop_web.1"]

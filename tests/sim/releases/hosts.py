@@ -18,7 +18,7 @@ from shoal.errors import NotFound
 from shoal.language.image_reference import has_registry, parse_reference
 from shoal.model.base import Done, replace
 from shoal.model.containers.container import ImageRecord
-from shoal.model.objects import SharedImage
+from shoal.model.containers.swarm_images import SharedImage
 from shoal.model.volumes import calls
 from shoal.rpc.relay import ManagerEnd
 from tests.sim.cluster.apps import variables
@@ -54,8 +54,7 @@ class Images:
     def _add(self, repository: str, key: str, content: str | Path, others: list, **fields: object) -> SharedImage:
         digest = f"sha256:{hashlib.sha256(key.encode()).hexdigest()}"
         self.contents[digest] = content
-        # so that these histories also run on a checkout of Shoal 0.6
-        fields = {name: value for name, value in fields.items() if name in SharedImage.__struct_fields__}
+        fields["tagged_at_ns"] = self.builder.clock.now_ns()
         image = SharedImage(repository=repository, digest=digest, os="linux", architecture="amd64", **fields)
         self.listed = [image, *(each for each in others if each.digest != digest)]
         self.builder.agent.report_description()
@@ -230,9 +229,9 @@ def release_hosts(directory: Path) -> Iterator[Images]:
     images = Images(directory)
     host_type = type("Host", (ReleaseHost,), {"directory": directory, "images": images})
 
-    def build(_client: object, build: object) -> None:
-        for tag in build.flags()["--tag"]:
-            images.build(tag, (Path(build.context) / "Dockerfile").read_text())
+    def build(_client: object, group: list) -> None:
+        for tag in (tag for each in group for tag in each.flags()["--tag"]):
+            images.build(tag, (Path(group[0].context) / "Dockerfile").read_text())
 
     async def open_stream(manager: object, node_id: str) -> ManagerEnd:
         session = manager.leader.dispatcher.session_of(node_id)
@@ -243,7 +242,7 @@ def release_hosts(directory: Path) -> Iterator[Images]:
     replacements = {
         "tests.sim.swarm.world.Host": host_type,
         "tests.sim.swarm.api._Manager.open_stream": open_stream,
-        "shoal.cli.stacks.build_images._build": build,
+        "shoal.cli.stacks.build_images._build_unless_known": build,
         "shoal.cli.stacks.build_images._image_id": lambda _client, tag: images.digest_of(tag),
         "shoal.cli.stacks.resolved_specs.resolve_image": images.resolve,
         "shoal.cli.stacks.project_files.uploads._upload": images.send,

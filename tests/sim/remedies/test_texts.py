@@ -23,7 +23,7 @@ def test_every_wait_has_a_test():
 
 
 def test_every_cause_has_a_test():
-    tests = "".join(path.read_text() for path in Path(__file__).parent.glob("test_*findings.py"))
+    tests = "".join(path.read_text() for path in Path(__file__).parents[1].glob("*/test_*findings.py"))
     assert [name for name in CAUSES if f'"{name}"' not in tests] == []
 
 

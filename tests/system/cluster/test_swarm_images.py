@@ -68,8 +68,7 @@ def node_id(node):
     return get(node, "/info")["Swarm"]["NodeID"]
 
 
-@pytest.mark.parametrize("has_older_image", [False, True])
-def test_a_stack_keeps_its_image_after_the_node_with_the_tag_is_gone(tmp_path, has_older_image):
+def test_a_stack_keeps_its_image_after_the_node_with_the_tag_is_gone(tmp_path):
     def deploy(*names):
         placement = {"constraints": ["node.role==manager"]}
         service = {
@@ -87,21 +86,17 @@ def test_a_stack_keeps_its_image_after_the_node_with_the_tag_is_gone(tmp_path, h
 
     with running_lab(managers=1, workers=1) as lab:
         m1, w1 = lab.node("m1"), lab.node("w1")
-        if has_older_image:
-            import_image(m1.client, "app", archive(mark="older"))
+        import_image(m1.client, "app", archive(mark="older"))
         import_image(w1.client, "app", archive())
-        image_id = get(w1, "/images/app/json")["Id"]
         w1.docker("tag", "app", "only-on-w1")
         wait_for(lambda: get(m1, "/shoal/distribution/only-on-w1/sources")["Loaded"], "the swarm knows the image")
-        if has_older_image:
-            # a further tag doesn't make the older image the newest `app`
-            m1.docker("tag", "app", "app:backup")
+        # a further tag doesn't make the older image the newest `app`
+        m1.docker("tag", "app", "app:backup")
         deploy("web")
         await_mark("web", "one")
         before = get(m1, "/services/shop_web")["Spec"]
 
         m1.docker("node", "rm", "--force", "w1")
-        wait_for(lambda: m1.request("GET", "/images/app/json")[1].get("Id") == image_id, "the copy has the tag")
         deploy("web", "worker")
         assert get(m1, "/services/shop_web")["Spec"] == before
         await_mark("worker", "one")
@@ -111,39 +106,7 @@ def test_a_stack_keeps_its_image_after_the_node_with_the_tag_is_gone(tmp_path, h
         await_mark("web", "two")
 
 
-def test_an_inherited_tag_ends_when_a_newer_image_has_it():
-    def load(node, mark):
-        import_image(node.client, "app", archive(mark=mark))
-        node.docker("tag", "app", mark)
-        wait_for(lambda: get(m1, f"/shoal/distribution/{mark}/sources")["Loaded"], "the swarm knows the image")
-
-    def await_mark(mark):
-        service = get(m1, "/services/web")["ID"]
-        wait_for(lambda: marks(lab, m1, service) == {"m1": mark}, f"the task runs the image {mark}", 60)
-
-    def has_tag():
-        return m1.request("GET", "/images/app/json")[0] == 200
-
-    with running_lab(managers=1, workers=2) as lab:
-        m1, w1, w2 = (lab.node(name) for name in ("m1", "w1", "w2"))
-        load(w1, "one")
-        options = ("--detach", "--constraint=node.role==manager", "--stop-grace-period=0s")
-        m1.docker("service", "create", "--name=web", *options, "app", "sleep", "1000")
-        await_mark("one")
-        m1.docker("node", "rm", "--force", "w1")
-        wait_for(has_tag, "the copy has the tag")
-
-        load(w2, "two")
-        wait_for(lambda: not has_tag(), "the copy has lost the tag")
-        m1.docker("service", "update", "--detach", "--force", "web")
-        await_mark("two")
-        w2.docker("rmi", "app")
-        wait_for(lambda: not get(m1, "/shoal/distribution/app/sources")["Loaded"], "the tag means no older image")
-        m1.docker("service", "rollback", "--detach", "web")
-        await_mark("one")
-
-
-def test_a_deployment_says_that_a_pruned_tag_takes_it_to_an_older_image(tmp_path):
+def test_a_prune_or_a_removal_never_takes_a_tag_back_to_an_older_image():
     def load(node, mark):
         import_image(node.client, "app", archive(mark=mark))
         node.docker("tag", "app", f"known-{mark}")
@@ -152,24 +115,18 @@ def test_a_deployment_says_that_a_pruned_tag_takes_it_to_an_older_image(tmp_path
     def is_loaded(name):
         return get(m1, f"/shoal/distribution/{name}/sources")["Loaded"]
 
-    def deploy(mark):
-        service = {"image": "app", "command": ["sleep", "1000"], "stop_grace_period": "0s", "environment": {"A": mark}}
-        service["deploy"] = {"placement": {"constraints": ["node.role==manager"]}}
-        (tmp_path / "compose.yaml").write_text(json.dumps({"name": "shop", "services": {"web": service}}))
-        done = m1.shoal("deploy", cwd=tmp_path, timeout=120)
-        assert marks(lab, m1, get(m1, "/services/shop_web")["ID"]) == {"m1": mark}
-        return done.stdout + done.stderr
-
     with running_lab(managers=1, workers=1) as lab:
         m1, w1 = lab.node("m1"), lab.node("w1")
         load(m1, "one")
-        load(w1, "two")
-        assert "older image" not in deploy("two")
-        w1.docker("image", "prune", "--all", "--force")
-        wait_for(lambda: not is_loaded("known-two"), "the worker's tags are gone")
-        assert "shop_web probably goes back to an older image" in deploy("one")
-        load(w1, "three")
-        assert "older image" not in deploy("three")
+        for mark, loss in (("two", "image prune --all --force"), ("three", "rmi app")):
+            load(w1, mark)
+            w1.docker(*loss.split())
+            wait_for(lambda: not is_loaded("app"), "the tag is lost")
+            refusal = m1.docker("service", "create", "--detach", "app", check=False).stderr
+            assert "no node has the newest image app:latest any more" in refusal
+        m1.docker("tag", "app", "app")
+        service = create(m1, 1, "w1")
+        wait_for(lambda: marks(lab, m1, service) == {"w1": "one"}, "the task runs the older image", 60)
 
 
 def test_an_image_of_one_node_runs_on_all_and_outlives_it():
@@ -208,7 +165,7 @@ def test_an_image_of_one_node_runs_on_all_and_outlives_it():
         import_image(m2.client, "app", archive(mark="three"))
         service = create(m1, 1, "m2")
         wait_for(lambda: len(running(m1, service)) == 1, "a task", 60)
-        others = [lab.node("m1"), lab.node("m3")]
+        others = [node for node in lab.nodes if node is not m2]
         wait_for(lambda: any("app" in node.docker("images").stdout for node in others), "a copy")
         for node in others:
             node.docker("image", "prune", "--all", "--force")

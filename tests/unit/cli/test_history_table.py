@@ -13,6 +13,7 @@ ROW = {
     "Commit": "4f1c2d9+uncommitted",
     "Reason": "worker: exited with 1, on h2",
     "Effects": "web: new image.",
+    "Obstacle": "",
 }
 COLUMNS = [Column(field, field.upper(), lambda row, field=field: row[field]) for field in ROW]
 

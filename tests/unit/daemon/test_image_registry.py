@@ -18,6 +18,7 @@ from shoal.language.image_reference import parse_reference
 from shoal.lib.clock import ManualClock
 from shoal.model.actions import Create
 from shoal.model.containers.spec import ContainerSpec, ImagePin, PullOptions
+from shoal.model.containers.swarm_images import SharedImage
 from shoal.model.node_port import Identity
 from shoal.model.objects import (
     ManagerStatus,
@@ -26,7 +27,6 @@ from shoal.model.objects import (
     NodeStatus,
     Platform,
     Revision,
-    SharedImage,
     Task,
     TaskStatus,
     revision_id,
@@ -138,7 +138,7 @@ async def ask(images, remote, nodes, chosen, requests, is_behind=False, **of_tas
 
 def test_a_worker_receives_only_what_its_tasks_need(tmp_path):
     images = Blobs(tmp_path)
-    nodes = (make_node("m1"), make_node("w1"), make_node("w2"))
+    nodes = (make_node("m1", images.image), make_node("w1"), make_node("w2"))
     paths = [f"/v2/{APP}/manifests/latest", f"/v2/{APP}/manifests/{images.digest}"]
     paths += [f"/v2/{images.digest}/blobs/{images.layer}"]
     requests = [(caller, path, 0) for caller in (MANAGER, RUNS_APP, RUNS_NOTHING) for path in paths]
@@ -166,7 +166,7 @@ def test_a_worker_receives_only_what_its_tasks_need(tmp_path):
 )
 def test_a_worker_receives_the_image_of_every_task_that_it_is_to_run(tmp_path, of_task, status):
     images = Blobs(tmp_path)
-    nodes = (make_node("m1"), make_node("w1"), make_node("w2"))
+    nodes = (make_node("m1", images.image), make_node("w1"), make_node("w2"))
     requests = [(RUNS_APP, f"/v2/{APP}/manifests/latest", 0)]
     assert asyncio.run(ask(images, None, nodes, (images.image,), requests, **of_task))[0][0] == status
 

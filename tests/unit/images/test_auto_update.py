@@ -9,7 +9,6 @@ import pytest
 
 from shoal.core.images import auto_update as rules
 from shoal.core.images.auto_update import FOLLOWING, Following
-from shoal.core.images.shared import known_images
 from shoal.core.settings.service import AUTO_UPDATE, CANARY, TIME_ZONE
 from shoal.core.status.auto_update import tag_findings
 from shoal.core.status.survey import survey
@@ -19,7 +18,7 @@ from shoal.language.stack_labels import IMAGE_LABEL
 from shoal.lib.units import parse_time_ns
 from shoal.model.actions import PatchNode
 from shoal.model.base import replace
-from shoal.model.objects import SharedImage
+from shoal.model.containers.swarm_images import SharedImage
 from shoal.model.specs import ServiceSpec, UpdateConfig
 from tests.doubles.registry import MemoryRegistry, Servers, open_images
 from tests.doubles.releasing import ReleasingSwarm, container, labelled
@@ -78,7 +77,7 @@ def test_a_waiting_canary_is_left_alone() -> None:
     assert rules.is_busy(swarm.service(id_))
 
 
-def test_an_image_without_a_registry_follows_the_nodes_but_never_backwards() -> None:
+def test_an_image_without_a_registry_follows_its_tag() -> None:
     swarm = ReleasingSwarm()
 
     def build(digest: str, at_ns: int) -> None:
@@ -89,13 +88,11 @@ def test_an_image_without_a_registry_follows_the_nodes_but_never_backwards() -> 
         swarm.apply(PatchNode(id="n1", description=replace(swarm.node("n1").description, images=(image,))))
 
     def digest() -> str:
-        return rules.own_digest(swarm.service(id_), swarm.view.revisions_of(id_), known_images(swarm.view.nodes()))
+        return rules.own_digest(swarm.view, swarm.service(id_))
 
     build(A, 5)
     id_ = swarm.launch(spec_with("app"))
     assert rules.is_own(swarm.service(id_).spec)
-    assert digest() == A
-    build(C, 4)
     assert digest() == A
     build(B, swarm.now_ns)
     assert digest() == B

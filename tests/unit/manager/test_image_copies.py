@@ -1,4 +1,4 @@
-"""Managers copy the swarm's own images when services begin to use them, and inherit their tags."""
+"""Beside a manager of an earlier version, managers copy the swarm's own images as that version does."""
 
 from __future__ import annotations
 
@@ -7,17 +7,12 @@ from types import SimpleNamespace
 from typing import Any, cast
 from unittest.mock import AsyncMock
 
-import pytest
-
 from shoal.errors import Unavailable
-from shoal.lib.clock import ManualClock
 from shoal.lib.supervise import cancel_and_wait
-from shoal.manager.images.copies import ImageCopies
-from shoal.manager.images.inherited_tags import InheritedTags
-from shoal.model.actions import Create, Remove
-from shoal.model.base import replace
+from shoal.manager.images.earlier_managers import CopiesOnManagers
+from shoal.model.actions import Create
 from shoal.model.containers.spec import ContainerSpec, PlatformImage, PullOptions
-from shoal.model.objects import ManagerStatus, Node, NodeDescription, NodeStatus, Service, SharedImage
+from shoal.model.objects import ManagerStatus, Node, NodeStatus, Service
 from shoal.model.specs import ServiceSpec, TaskSpec
 from shoal.model.states import NodeState
 from shoal.store.store import Store
@@ -56,7 +51,7 @@ def test_each_image_is_copied_when_the_first_service_uses_it() -> None:
             return "id"
 
         await create_manager(store)
-        copies = ImageCopies(store, cast("Any", SimpleNamespace(keep=keep)), "n", obtain)
+        copies = CopiesOnManagers(store, cast("Any", SimpleNamespace(keep=keep)), "n", obtain)
         running = asyncio.create_task(copies.run())
         async with asyncio.timeout(WAIT_SECONDS):
             await create_service(store, "one", 1)
@@ -72,55 +67,17 @@ def test_each_image_is_copied_when_the_first_service_uses_it() -> None:
 
 
 def test_other_changes_do_not_postpone_the_retry_of_a_failed_copy(monkeypatch) -> None:
-    monkeypatch.setattr("shoal.manager.images.copies.RETRY_SECONDS", 0.2)
+    monkeypatch.setattr("shoal.manager.images.earlier_managers.RETRY_SECONDS", 0.2)
 
     async def main() -> None:
         store, obtain = make_store(), AsyncMock(side_effect=[Unavailable("its node is busy"), "id"])
         await create_manager(store)
         await create_service(store, "first", 1)
-        running = asyncio.create_task(ImageCopies(store, AsyncMock(), "n", obtain).run())
+        running = asyncio.create_task(CopiesOnManagers(store, AsyncMock(), "n", obtain).run())
         async with asyncio.timeout(WAIT_SECONDS):
             while obtain.await_count < 2:
                 await create_service(store, f"s{store.view.count(Service)}", 1)
                 await asyncio.sleep(0)
         await cancel_and_wait(running)
-
-    asyncio.run(main())
-
-
-@pytest.mark.parametrize(("age_ns", "inherited_age_ns"), [(5, 5), (-5, 0)], ids=["past", "future"])
-@pytest.mark.parametrize("has_other_heir", [False, True])
-def test_a_tag_waits_for_a_copy_until_it_has_an_heir(has_other_heir, age_ns, inherited_age_ns) -> None:
-    clock = ManualClock()
-    tagged_at_ns = clock.now_ns() - age_ns
-    image = SharedImage(repository="docker.io/library/app", tag="latest", digest=digest(1), tagged_at_ns=tagged_at_ns)
-
-    async def main() -> None:
-        store, own, has_looked = make_store(), [], asyncio.Event()
-        images = SimpleNamespace(shared=lambda: own, inherited=lambda: has_looked.set() or (), inherit_tag=AsyncMock())
-
-        async def apply(action) -> None:
-            has_looked.clear()
-            await store.update(lambda _view: [action])
-            await has_looked.wait()
-
-        async def add_node(number: int, listed: SharedImage) -> None:
-            description = NodeDescription(images=(listed,))
-            await apply(Create(object=Node(id=f"n{number}", number=number, description=description)))
-
-        await create_service(store, "web", 1)
-        running = asyncio.create_task(InheritedTags(store, images, clock).run())
-        async with asyncio.timeout(WAIT_SECONDS):
-            await has_looked.wait()
-            await add_node(1, image)
-            await apply(Remove(kind="node", id="n1"))
-            if has_other_heir:
-                await add_node(2, image)
-            images.inherit_tag.assert_not_awaited()
-            own.append(replace(image, tag=""))
-            await add_node(3, *own)
-        await cancel_and_wait(running)
-        ages_ns = [clock.now_ns() - call.args[0].tagged_at_ns for call in images.inherit_tag.await_args_list]
-        assert ages_ns == ([] if has_other_heir else [inherited_age_ns])
 
     asyncio.run(main())

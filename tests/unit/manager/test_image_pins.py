@@ -5,9 +5,10 @@ from __future__ import annotations
 import pytest
 
 from shoal.core.images.pins import pin_for, pins_of, references_for
-from shoal.core.pruning.protected import image_references, specs_to_keep
+from shoal.core.pruning.protected import image_references
 from shoal.manager.control.service_images import auth_of
 from shoal.manager.control.service_plans import rolled_back_to
+from shoal.manager.images.needed import images_to_keep
 from shoal.model.actions import PatchTask
 from shoal.model.base import replace
 from shoal.model.containers.container import ImageRecord
@@ -59,8 +60,7 @@ def test_an_automatic_rollback_is_pinned_and_replaces_no_sound_task():
 def test_a_prune_keeps_the_image_that_has_lost_its_tag():
     swarm, id_ = with_moved_tag()
     assert FIRST.id in image_references(swarm.target(id_))
-    on_worker = specs_to_keep({task.id: (task, swarm.view.revision_of(task)) for task in swarm.tasks(id_)})
-    assert FIRST.id in {name for spec in on_worker for name in image_references(spec)}
+    assert FIRST.id in images_to_keep(swarm.view).essential
 
 
 @pytest.mark.parametrize("is_paused", [False, True])

@@ -5,12 +5,10 @@ from __future__ import annotations
 import pytest
 
 from shoal.core.images.shared import images_of
-from shoal.manager.control.renewals import older_image_warnings
-from shoal.manager.control.service_images import as_built, with_current_images
 from shoal.model.actions import PatchNode
 from shoal.model.base import replace
 from shoal.model.containers.spec import Driver, Mount, VolumeOptions
-from shoal.model.objects import SharedImage
+from shoal.model.containers.swarm_images import SharedImage
 from shoal.model.specs import Placement
 from tests.doubles.releasing import Change, ReleasingSwarm, container, forced, labelled, scaled, template, unchanged
 from tests.doubles.swarm import job_spec, service_spec
@@ -83,68 +81,7 @@ def listed(swarm: ReleasingSwarm, node_id: str, digest: str, tag: str, architect
     swarm.pass_seconds(60)
 
 
-def with_lost_tag(name: str) -> tuple[ReleasingSwarm, str]:
-    """A service runs TWO, which has lost the tag `latest` on n2, while ONE still has it on n1."""
-    swarm = ReleasingSwarm(2)
-    listed(swarm, "n1", ONE, "latest")
-    listed(swarm, "n2", TWO, "latest")
-    id_ = swarm.launch(service_spec("web", 2, name))
-    listed(swarm, "n2", TWO, "v2")
-    return swarm, id_
-
-
-@pytest.mark.parametrize(
-    ("name", "change"),
-    [
-        ("app", forced),
-        ("app:latest", container(env=("A=1",))),
-        (f"app:latest@{TWO}", forced),
-        (f"app:latest@{TWO}", container(image=f"app:latest@{ONE}")),
-    ],
-)
-def test_an_update_warns_if_a_lost_tag_takes_it_to_an_older_image(name: str, change: Change) -> None:
-    swarm, id_ = with_lost_tag(name)
-    assert not swarm.send(id_, scaled(3))
-    (warning,) = swarm.send(id_, change)
-    assert "goes back to an older image" in warning
-    assert "app:latest" in warning
-    assert digests(swarm, id_) == {ONE}
-    listed(swarm, "n2", TWO, "latest")
-    assert not swarm.send(id_, forced)
-    assert digests(swarm, id_) == {TWO}
-
-
-def test_an_older_image_that_was_tagged_again_is_no_surprise() -> None:
-    swarm, id_ = with_lost_tag("app:latest")
-    listed(swarm, "n1", ONE, "latest")
-    assert not swarm.send(id_, forced)
-    assert digests(swarm, id_) == {ONE}
-
-
-def test_a_service_that_has_named_no_tag_gets_no_warning() -> None:
-    swarm, id_ = with_lost_tag(f"app@{TWO}")
-    assert not swarm.send(id_, container(image="app:latest"))
-
-
-def test_the_plan_of_a_deployment_that_will_build_its_image_has_no_warning() -> None:
-    swarm, id_ = with_lost_tag("app:latest")
-    service = swarm.view.service(id_)
-    spec = with_current_images(swarm.view, service.spec, "")
-    assert older_image_warnings(swarm.view, service, spec)
-    assert not older_image_warnings(swarm.view, service, as_built(spec, is_its_build=True))
-
-
-def test_an_image_that_was_rolled_back_is_not_older() -> None:
-    swarm, id_ = rebuilt("app:latest")
-    swarm.pass_seconds(60)
-    swarm.send(id_, forced)
-    swarm.pass_seconds(60)
-    swarm.go_back(id_)
-    assert not swarm.send(id_, container(image=f"app:latest@{TWO}"))
-    assert digests(swarm, id_) == {TWO}
-
-
-def test_an_image_for_a_further_platform_is_not_older() -> None:
+def test_a_restart_takes_the_image_for_a_further_platform() -> None:
     swarm = ReleasingSwarm(2)
     listed(swarm, "n2", ONE, "latest", architecture="arm64")
     arm_node = swarm.node("n2").description

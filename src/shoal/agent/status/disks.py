@@ -7,6 +7,7 @@ import contextlib
 import math
 import sqlite3
 from collections.abc import Awaitable, Callable, Mapping
+from functools import partial
 
 import structlog
 
@@ -71,7 +72,8 @@ class DiskReporter:
         if self._collector.hindrance():
             return False
         try:
-            return bool((await self._collector.collect_all(self._leader.request_needed, "a pull lacks space")).names)
+            request_essential = partial(self._leader.request_needed, only_essential=True)
+            return bool((await self._collector.collect_all(request_essential, "a pull lacks space")).names)
         except _FAILURES as error:
             _log.warning("could not make space for a pull", reason=str(error))
             return False
@@ -96,7 +98,7 @@ class DiskReporter:
         loop = asyncio.get_running_loop()
         tidied_at = -math.inf
         while True:
-            is_pressed = self._collector.images.disk_use().percent > self._collector.policy.high_percent
+            is_pressed = self._collector.is_pressed
             if self._pulled.is_set() or loop.time() - tidied_at >= (
                 PRESSED_TIDY_SECONDS if is_pressed else TIDY_SECONDS
             ):
@@ -123,6 +125,7 @@ class DiskReporter:
 
     async def _collect(self) -> None:
         await self._collector.collect_as_needed(self._leader.request_needed)
+        await self._collector.drop_older_releases(partial(self._leader.request_needed, only_essential=True))
 
     async def _note_fullness(self) -> None:
         """The text only changes when another disk is nearly full, since measuring puts load on disks."""

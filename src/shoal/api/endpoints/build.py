@@ -112,7 +112,7 @@ async def build_image(request: web.Request) -> web.StreamResponse:
     builder = request.app[CONTEXT].builder
     query = {name: tuple(request.query.getall(name)) for name in request.query}
     wanted = read_request(query)
-    credentials = _credentials(request.headers.get("X-Registry-Config", ""))
+    credentials = build_credentials(request)
     async with AsyncExitStack() as stack:
         stack.enter_context(
             builder.images.tagging_for_deployment(wanted.names if DEPLOYMENT_HEADER in request.headers else ())
@@ -192,9 +192,9 @@ async def known_pieces(request: web.Request) -> web.Response:
     return web.Response(body=await asyncio.to_thread(known_digests, _kept_folder(request)))
 
 
-def _credentials(header: str) -> dict[str, RegistryCredentials]:
+def build_credentials(request: web.Request) -> dict[str, RegistryCredentials]:
     """Decode `X-Registry-Config`: credentials by registry. Raises InvalidArgument."""
-    if not header:
+    if not (header := request.headers.get("X-Registry-Config", "")):
         return {}
     try:
         found = msgspec.json.decode(

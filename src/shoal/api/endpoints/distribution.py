@@ -14,11 +14,10 @@ from shoal.api.requests import flag, registry_auth, require_manager
 from shoal.api.responses import json_response
 from shoal.api.routing import Route
 from shoal.api.views.image import distribution_view
-from shoal.core.images.shared import find_images, known_images
+from shoal.core.images.tags import find_images
 from shoal.engine.images.registry.credentials import decode_credentials
 from shoal.errors import NotFound, ShoalError
 from shoal.language.image_reference import parse_reference
-from shoal.model.objects import Node
 from shoal.model.tokens import DEPLOY
 
 
@@ -34,9 +33,7 @@ async def sources(request: web.Request) -> web.Response:
     """Return where the swarm has an image from, and with `registry`, which one its registry has."""
     name, context = request.match_info["name"], request.app[CONTEXT]
     reference, images = parse_reference(name).with_default_tag(), context.engine.images
-    # what the store says about this node may be outdated
-    others = (node for node in require_manager(request).store.view.find(Node) if node.id != context.node_id)
-    shared = find_images((*images.shared(), *known_images(others)), name)
+    shared = find_images(require_manager(request).store.view, name)
     is_built, pulled_digest, registry_digest = any(image.is_of_deployment for image in shared), "", ""
     with suppress(NotFound):
         record = images.get(name)
@@ -47,7 +44,8 @@ async def sources(request: web.Request) -> web.Response:
     if flag(request, "registry"):
         with suppress(ShoalError):
             registry_digest = (await images.inspect_remote(name, decode_credentials(registry_auth(request)))).digest
-    found = {"Built": is_built, "Loaded": bool(shared) and not is_built}
+    digest_at_build = next((image.inputs.published_digest for image in shared if image.inputs is not None), None)
+    found = {"Built": is_built, "Loaded": bool(shared) and not is_built, "DigestAtBuild": digest_at_build}
     return json_response({**found, "PulledDigest": pulled_digest, "RegistryDigest": registry_digest})
 
 

@@ -172,6 +172,7 @@ async def _pull(request: web.Request) -> web.StreamResponse:
         for reference in references:
             async for step in images.pull(reference, credentials, platform):
                 yield progress_view(step)
+        await request.app[CONTEXT].swarm.announce_images()
 
     return await stream_progress(request, steps())
 
@@ -194,6 +195,7 @@ async def push(request: web.Request) -> web.StreamResponse:
         for reference in chosen:
             async for step in images.push(reference, credentials):
                 yield progress_view(step)
+        await request.app[CONTEXT].swarm.announce_images()
 
     return await stream_progress(request, steps())
 
@@ -323,6 +325,7 @@ async def remove(request: web.Request) -> web.Response:
     if not request.match_info["name"].strip():
         raise InvalidArgument("image name cannot be blank")
     removed = await _images(request).remove(request.match_info["name"], flag(request, "force"))
+    await request.app[CONTEXT].swarm.announce_images()
     return json_response([{what: reference} for what, reference in removed])
 
 
@@ -335,7 +338,7 @@ async def prune(request: web.Request) -> web.Response:
     dangling = parse_boolean(filters.get("dangling", ()), "dangling")
     until_ns = parse_until(filters.get("until", ()), request.app[CONTEXT].clock.now_ns())
 
-    needed = kept_images(request.app[CONTEXT])
+    needed = await kept_images(request.app[CONTEXT])
 
     def is_wanted(image: ImageRecord) -> bool:
         return (

@@ -21,11 +21,13 @@ from shoal.core.deployments.transitions import can_be_undone, plan_end_of_writes
 from shoal.core.losses.live import live_release
 from shoal.core.services.declarations import declaration_of
 from shoal.errors import Conflict, InvalidArgument, NotFound
+from shoal.lib.json_types import Json
 from shoal.lib.threads import PLANNING_THREADS
 from shoal.manager.control.effects import plan_ledger_after_writes, plan_ledger_before_writes
 from shoal.manager.deployments.requests import plan_beginning
 from shoal.manager.deployments.restoring import unused_project_files
 from shoal.manager.deployments.rollback import RollbackPlan, RollbackRequest, plan_rollback
+from shoal.manager.images.needed import obstacles_of_release
 from shoal.model.actions import DEPLOYMENTS_LEVEL, VERDICTS_LEVEL, Action
 from shoal.model.base import replace
 from shoal.model.deployments import (
@@ -48,7 +50,14 @@ async def list_deployments(request: web.Request) -> web.Response:
     view, stack = await read_view(request), request.match_info["name"]
     if not history.has_services(view, stack):
         raise NotFound(f"nothing found in stack: {stack}")
-    return json_response([deployment_view(each) for each in reversed(history.history_of(view, stack))])
+    return json_response(await view.examine(partial(_history_view, stack=stack)))
+
+
+def _history_view(view: View, stack: str) -> list[Json]:
+    return [
+        {**deployment_view(each), "LostImages": obstacles_of_release(view, stack, each.number)}
+        for each in reversed(history.history_of(view, stack))
+    ]
 
 
 async def show_progress(request: web.Request) -> web.Response:

@@ -166,7 +166,7 @@ async def disk_usage(request: web.Request) -> web.Response:
 async def _image_usage(context: ApiContext) -> tuple[int, list[Json]]:
     """Return the space of all images, and their entries. One that is kept for a service counts as used once."""
     parts = await context.engine.images.parts()
-    used = Counter(container.image_id for container in context.engine.list()) | Counter(kept_images(context))
+    used = Counter(container.image_id for container in context.engine.list()) | Counter(await kept_images(context))
     spaces = image_spaces(parts, used)
     views = [
         image_summary_view(replace(image, size_bytes=space.size_bytes), used[image.id], space.shared_bytes)

@@ -39,6 +39,7 @@ def history(name: str | None, format: str | None) -> None:  # noqa: A002
         Column("Commit", "COMMIT", lambda row: row.get("Commit", "")[:7] + "+uncommitted" * row.get("Uncommitted", 0)),
         Column("Reason", "REASON", lambda row: printable_line(row.get("Reason", "")).removeprefix(f"{name}_")),
         Column("Effects", "EFFECTS", _effects_text),
+        Column("Obstacle", "OBSTACLE", _obstacle_text),
     ]
     with needs_current_version():
         rows = connect().get(f"/shoal/stacks/{name}/deployments")
@@ -48,6 +49,10 @@ def history(name: str | None, format: str | None) -> None:  # noqa: A002
         return
     for line in history_lines(columns, rows, width):
         click.echo(line)
+
+
+def _obstacle_text(row: Json) -> str:
+    return "; ".join(f"{name} can't start: {reason}" for name, reason in row.get("LostImages", {}).items())
 
 
 def _effects_text(row: Json) -> str:

@@ -27,7 +27,6 @@ from shoal.compose.builds import image_builds, with_bases
 from shoal.compose.converting.aliases import scoped_name
 from shoal.compose.plan import CREATE, PlannedChange
 from shoal.errors import InvalidArgument
-from shoal.language.image_reference import has_registry
 from shoal.language.stack_labels import IMAGE_LABEL
 from shoal.lib.json_types import Json, ReadOnlyJson
 from shoal.model.base import replace
@@ -52,8 +51,6 @@ def build_stack(given: Json, stack: str, services: Sequence[str]) -> None:
     chosen = with_bases(list(builds.values()), services or builds)
     warn_of_replaced_images(connect(), project, chosen)
     build_images(connect(), (replace(build, arguments=(*options, *build.arguments)) for build in chosen))
-    if any(has_registry(build.image) for build in builds.values()):
-        click.echo("Give `stack run` and `stack deploy` the flag --build, or they take the images in the registry.")
 
 
 def run_from_files(given: Json, stack: str, service: str, words: tuple[str, ...]) -> None:

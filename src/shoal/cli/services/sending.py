@@ -11,10 +11,11 @@ from shoal.client.connection import Client, RemoteError
 
 
 class ResolvedImage(NamedTuple):
-    """An image's name with its digest, and its platforms; None if they are unknown."""
+    """An image's name with its digest, and its platforms; None if they are unknown. `error`: why it has no digest."""
 
     name: str
     platforms: tuple[dict[str, str], ...] | None = None
+    error: str = ""
 
 
 def resolve_image(
@@ -36,7 +37,7 @@ def resolve_image(
                 f"image {image}: no digest from its registry, so nodes may run different versions ({error.message})",
                 err=True,
             )
-        return ResolvedImage(image)
+        return ResolvedImage(image, error=error.message)
     pinned = image if "@" in image else f"{image}@{found['Descriptor']['digest']}"
     return ResolvedImage(pinned, placement_platforms(found.get("Platforms") or ()))
 

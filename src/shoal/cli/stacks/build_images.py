@@ -11,6 +11,7 @@ import tempfile
 import threading
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
+from pathlib import Path
 
 import click
 
@@ -35,17 +36,28 @@ def build_images(client: Client, builds: Iterable[ImageBuild]) -> frozenset[str]
     """
     changed: set[str] = set()
     for group in equal_builds(builds):
-        for build in group:
-            click.echo(f"Building {build.image} for service {build.service}")
         before = {build.image: _image_id(client, build.image) for build in group}
-        _build(client, as_one_build(group))
+        _build_unless_known(client, group)
         changed.update(image for image in before if _image_id(client, image) != before[image])
     return frozenset(changed)
 
 
-def _build(client: Client, build: ImageBuild) -> None:
-    """Build directly, unless the build needs `docker`, the user asks for buildx, or the node is too old."""
+def _build_unless_known(client: Client, group: list[ImageBuild]) -> None:
     # most deployments build nothing
+    from shoal.cli.stacks.build_inputs import BuildOffer
+
+    offer = BuildOffer(client, as_one_build(group))
+    if offer.is_taken():
+        for build in group:
+            click.echo(f"Using {build.image} for service {build.service}: it was built from the same files")
+        return
+    for build in group:
+        click.echo(f"Building {build.image} for service {build.service}")
+    offer.note_result(_build(client, as_one_build(group)))
+
+
+def _build(client: Client, build: ImageBuild) -> str:
+    """Return the image's id. Build directly, unless the build or the user needs buildx, or the node is too old."""
     from shoal.cli.stacks.direct_build import build_directly, flags_for_buildx
 
     special = flags_for_buildx(build)
@@ -55,15 +67,14 @@ def _build(client: Client, build: ImageBuild) -> None:
     # `docker` reaches a private repository with the user's own keys
     fetches_context = is_remote(build.context) and shutil.which("docker") is not None
     if fetches_context or ((special or is_asked_for) and _can_use_buildx()):
-        _build_with_docker(client, build)
-    elif needed:
+        return _build_with_docker(client, build)
+    if needed:
         raise NotFound(
             f"service {build.service}: a build with {', '.join(needed)} needs buildx, so nothing was deployed: install "
             "docker with docker-buildx, and don't set DOCKER_BUILDKIT=0; a token needs --role admin and "
             "DOCKER_BUILDKIT=1"
         )
-    elif not build_directly(client, build):
-        _build_with_docker(client, build)
+    return build_directly(client, build) or _build_with_docker(client, build)
 
 
 def _docker_variables() -> dict[str, str]:
@@ -81,10 +92,12 @@ def _can_use_buildx() -> bool:
     return subprocess.run([docker, "buildx", "version"], input=b"", capture_output=True, check=False).returncode == 0
 
 
-def _build_with_docker(client: Client, build: ImageBuild) -> None:
+def _build_with_docker(client: Client, build: ImageBuild) -> str:
+    """Return the image's id, since another build may take its tag at any time."""
     try:
-        with _docker_flags(client) as flags:
-            command = ["docker", *flags, "build", *map(local_path, build.arguments)]
+        with _docker_flags(client) as flags, tempfile.TemporaryDirectory(prefix="shoal-") as folder:
+            id_file = Path(folder, "image-id")
+            command = ["docker", *flags, "build", f"--iidfile={id_file}", *map(local_path, build.arguments)]
             # `stack run` keeps the standard streams for its command
             done = subprocess.run(
                 command,
@@ -93,6 +106,7 @@ def _build_with_docker(client: Client, build: ImageBuild) -> None:
                 env=_docker_variables() | build.variables,
                 check=False,
             )
+            image_id = id_file.read_text().strip() if id_file.exists() else ""
     except FileNotFoundError:
         raise NotFound(
             "building on this version of shoald needs the docker command: upgrade the node, or install that command"
@@ -100,6 +114,7 @@ def _build_with_docker(client: Client, build: ImageBuild) -> None:
     if done.returncode:
         raise ShoalError(f"building {build.image} failed, so nothing was deployed")
     _claim_tags(client, build)
+    return image_id
 
 
 def _claim_tags(client: Client, build: ImageBuild) -> None:

@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterable
 from functools import partial
 from http import HTTPStatus
 from pathlib import Path
+from typing import NamedTuple
 
 import click
 
@@ -23,6 +24,7 @@ from shoal.client.exchange import Body
 from shoal.compose.builds import ImageBuild
 from shoal.compose.loading.paths import is_remote
 from shoal.core.build.context_delta import MEDIA_TYPE, Part, encode_delta
+from shoal.core.build.ignore import IgnoreRules
 from shoal.errors import InvalidArgument, ShoalError
 from shoal.language.image_reference import parse_reference
 from shoal.language.stack_labels import DEPLOYMENT_HEADER
@@ -33,6 +35,12 @@ ATTEMPTS = 3
 _TEXTS = {"--target": "target", "--network": "networkmode", "--platform": "platform"}
 _SWITCHES = {"--no-cache": "nocache", "--pull": "pull"}
 _OTHERS = ("--tag", "--file", "--build-arg", "--label", "--add-host", "--shm-size")
+
+
+class LocalBuild(NamedTuple):
+    context: Path
+    dockerfile: bytes
+    rules: IgnoreRules
 
 
 def flags_for_buildx(build: ImageBuild) -> list[str]:
@@ -48,30 +56,39 @@ def flags_for_buildx(build: ImageBuild) -> list[str]:
     return found
 
 
-def build_directly(client: Client, build: ImageBuild) -> bool:
-    """Build an image; return False if the daemon is of an earlier version. Raises ShoalError."""
+def build_directly(client: Client, build: ImageBuild) -> str:
+    """Build an image, and return its id; an empty text if the daemon is of an earlier version. Raises ShoalError."""
     logins, named = read_logins(), build.flags().get("--file", [""])[0]
-    arguments = logins.proxy_arguments(client.host) | _build_arguments(build)
+    arguments = logins.proxy_arguments(client.host) | build_arguments(build)
     query = {**_query(build), "buildargs": arguments}
     if is_remote(build.context):
-        _post(client, build, {**query, "remote": build.context, "dockerfile": named}, b"", logins.build_headers(None))
-        return True
+        query = {**query, "remote": build.context, "dockerfile": named}
+        return _post(client, build, query, b"", logins.build_headers(None))
+    context, dockerfile, rules = read_local_build(build)
+    headers = {"Content-Type": MEDIA_TYPE, **logins.build_headers(dockerfile.decode(errors="replace"))}
+    # without the tag, which may be another for each commit
+    kept = f"{parse_reference(build.image).name} {build.service}"
+    image_ids: list[str] = []
+
+    def post(body: Body) -> None:
+        image_ids.append(_post(client, build, {**query, "kept": kept}, body, headers))
+
+    is_sent = send_difference(client, kept, partial(archive_parts, context, dockerfile, rules), post)
+    return image_ids[-1] if is_sent else ""
+
+
+def read_local_build(build: ImageBuild) -> LocalBuild:
+    """Raises InvalidArgument."""
     context = Path(local_path(build.context))
     if not context.is_dir():
         raise InvalidArgument(f"service {build.service}: build: {context} is no folder: correct the context")
     try:
-        file = None if build.dockerfile else _dockerfile(context, named)
-        dockerfile = file.read_bytes() if file else build.dockerfile.encode()
-        rules = read_rules(context, file)
+        file = None if build.dockerfile else _dockerfile(context, build.flags().get("--file", [""])[0])
+        return LocalBuild(context, file.read_bytes() if file else build.dockerfile.encode(), read_rules(context, file))
     except OSError as error:
         raise InvalidArgument(
             f"service {build.service}: build: cannot read {error.filename}: {error.strerror}"
         ) from None
-    headers = {"Content-Type": MEDIA_TYPE, **logins.build_headers(dockerfile.decode(errors="replace"))}
-    # without the tag, which may be another for each commit
-    kept = f"{parse_reference(build.image).name} {build.service}"
-    post = partial(_post, client, build, {**query, "kept": kept}, headers=headers)
-    return send_difference(client, kept, partial(archive_parts, context, dockerfile, rules), post)
 
 
 def send_difference(
@@ -99,7 +116,7 @@ def _dockerfile(context: Path, named: str) -> Path:
     return file
 
 
-def _build_arguments(build: ImageBuild) -> dict[str, str]:
+def build_arguments(build: ImageBuild) -> dict[str, str]:
     """One without a value comes from the environment, as `SOURCE_DATE_EPOCH` does by itself."""
     arguments = {}
     for text in ("SOURCE_DATE_EPOCH", *build.flags().get("--build-arg", ())):
@@ -135,14 +152,15 @@ def _known_digests(client: Client, kept: str) -> bytes | None:
         return None
 
 
-def _post(client: Client, build: ImageBuild, query: Query, body: Body, headers: Headers) -> None:
-    failure = "the daemon has ended the build without an image"
+def _post(client: Client, build: ImageBuild, query: Query, body: Body, headers: Headers) -> str:
+    image_id, failure = "", "the daemon has ended the build without an image"
     with client.stream("POST", "/build", query, body, {**headers, DEPLOYMENT_HEADER: "build"}) as response:
         for line in map(json.loads, response.body):
             click.echo(line.get("stream", ""), nl=False)
             if "aux" in line:
-                failure = ""  # this line has the id of the image
+                image_id, failure = line["aux"]["ID"], ""
             elif "error" in line:
                 failure = line["error"]
     if failure:
         raise ShoalError(f"building {build.image} failed, so nothing was deployed: {failure}")
+    return image_id

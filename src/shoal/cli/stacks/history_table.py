@@ -19,7 +19,7 @@ from shoal.lib.json_types import Json
 from shoal.lib.safe_text import printable_line
 
 # in the order in which they leave the table
-_MOVABLE = ("Effects", "Reason", "Changes", "Note", "Author")
+_MOVABLE = ("Obstacle", "Effects", "Reason", "Changes", "Note", "Author")
 _NARROWEST_GAP = 2
 
 

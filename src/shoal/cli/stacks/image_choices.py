@@ -27,6 +27,7 @@ from shoal.compose.loading.project import Project
 from shoal.compose.problems import Problems
 from shoal.compose.pull_policies import BUILD, Building, Choice, Sources, choose_image, named_images
 from shoal.compose.stack import Stack
+from shoal.language.image_reference import has_registry
 from shoal.language.stack_labels import IMAGE_LABEL
 from shoal.lib.json_types import Json, ReadOnlyJson
 from shoal.model.base import replace
@@ -99,10 +100,13 @@ def choose_images(
 
     choices: dict[str, tuple[str, Choice]] = {}
     for service, policy in policies.items():
-        own_building = building if project.values["services"][service].get("build") else Building.NOTHING
+        has_build = bool(project.values["services"][service].get("build"))
+        own_building = building if has_build else Building.NOTHING
         name = scoped_name(stack.name, service)
-        if name in stack.services and (policy or own_building in (Building.USUAL, Building.EVERYTHING)):
-            image = stack.services[name]["Labels"][IMAGE_LABEL]
+        if name not in stack.services:
+            continue
+        image = stack.services[name]["Labels"][IMAGE_LABEL]
+        if policy or own_building in (Building.USUAL, Building.EVERYTHING) or (has_build and has_registry(image)):
             sources = Sources() if policy == BUILD else _sources(client, image, deployed_user(name, image), policy)
             choices[service] = image, choose_image(image, policy, own_building, sources)
     chosen = [service for service, (_, choice) in choices.items() if choice.builds]
@@ -159,6 +163,7 @@ def _sources(client: Client, image: str, deployed: Json | None, policy: str) -> 
         pulled_digest=found["PulledDigest"],
         runs_published=runs_published,
         registry_digest=lambda: str(ask(image, asks_registry=True)["RegistryDigest"]),
+        digest_at_build=found.get("DigestAtBuild"),
     )
 
 

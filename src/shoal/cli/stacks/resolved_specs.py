@@ -7,17 +7,18 @@ must be replaced although the spec is the same, as after a failed migration, `Fo
 from __future__ import annotations
 
 import threading
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Mapping
 from functools import partial
+
+import click
 
 from shoal.cli.registry_logins import Logins
 from shoal.cli.services.progress import has_unfinished_run, is_job, may_stop_restarting
 from shoal.cli.services.sending import ResolvedImage, resolve_image, with_platforms
 from shoal.cli.services.spec import familiar_image
 from shoal.cli.session import filter_query
+from shoal.cli.stacks.earlier_managers import needs_force
 from shoal.cli.stacks.state import CurrentStack
-from shoal.client.connection import RemoteError
 from shoal.client.parallel import in_parallel
 from shoal.compose.stack import Stack
 from shoal.language.image_reference import has_registry
@@ -45,11 +46,25 @@ def specs_to_send(
         with locks[image]:
             if image not in found:
                 headers = logins.headers(image) if logins is not None else {}
-                found[image] = resolve_image(current.client, familiar_image(image), headers, quiet=quiet)
+                found[image] = _resolved_or_live(current, image, headers, quiet=quiet)
             return found[image]
 
     calls = (partial(_spec_to_send, current, spec, resolve, look_up) for spec in stack.services.values())
     return dict(zip(stack.services, in_parallel(*calls), strict=True))
+
+
+def _resolved_or_live(current: CurrentStack, image: str, headers: Mapping[str, str], *, quiet: bool) -> ResolvedImage:
+    """A failed lookup keeps the digest that the stack runs. Dropping it would restart tasks that can't pull again."""
+    specs = (service["Spec"] for service in current.by_kind["service"].values())
+    users = (spec for spec in specs if (spec.get("Labels") or {}).get(IMAGE_LABEL) == image)
+    live = {spec["TaskTemplate"]["ContainerSpec"]["Image"] for spec in users}
+    is_known = len(live) == 1 and "@" in min(live) and "@" not in image and image not in current.built
+    found = resolve_image(current.client, familiar_image(image), headers, quiet=quiet or is_known)
+    if not found.error or not is_known:
+        return found
+    if not quiet:
+        click.echo(f"warning: image {image} stays as it is, even if a newer one was pushed: {found.error}", err=True)
+    return ResolvedImage(min(live))
 
 
 def _spec_to_send(
@@ -69,7 +84,7 @@ def _spec_to_send(
         resolve = "always"
     platforms = None
     if resolve == "always" or (resolve == "changed" and was != requested):
-        image, platforms = look_up(requested)
+        image, platforms, _ = look_up(requested)
     elif present is not None and was == requested:
         image = present["TaskTemplate"]["ContainerSpec"]["Image"]
     if present is not None and present["TaskTemplate"]["ContainerSpec"]["Image"] in (image, image.partition("@")[0]):
@@ -84,30 +99,12 @@ def _spec_to_send(
     if is_only_here:
         template["ContainerSpec"]["PullOptions"] = {"IsBuilt": True}
     if present is not None:
-        # without a digest, the spec doesn't show that the image has changed
-        is_renewed = is_only_here and _runs_other_image(
-            current, desired["Name"], image, if_unknown=requested in current.renewed
+        is_renewed = is_only_here and needs_force(
+            current, desired["Name"], image, is_renewed=requested in current.renewed
         )
         is_forced = is_renewed or desired["Name"] in current.run_again or _needs_another_run(current, desired["Name"])
         template["ForceUpdate"] = present["TaskTemplate"].get("ForceUpdate", 0) + is_forced
     return {**desired, "TaskTemplate": template}
-
-
-def _runs_other_image(current: CurrentStack, name: str, image: str, *, if_unknown: bool) -> bool:
-    """Whether a service's newest task has another image than the tag. A task that runs counts first."""
-    client, service = current.client, current.by_kind["service"][name]
-    tasks = client.get("/tasks", filter_query((f"service={service['ID']}",)))
-    started = sorted(
-        (task for task in tasks if "ContainerStatus" in task["Status"]),
-        key=lambda task: (task["Status"]["State"] == "running", task["CreatedAt"]),
-    )
-    for task in reversed(started):
-        # its node may be down
-        with suppress(RemoteError):
-            return bool(
-                client.get(f"/containers/{task['ID']}/json")["Image"] != client.get(f"/images/{image}/json")["Id"]
-            )
-    return if_unknown
 
 
 def _needs_another_run(current: CurrentStack, name: str) -> bool:

@@ -10,14 +10,16 @@ The numbers are those of the fields in BuildKit's `control.proto` and `sourcepol
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from shoal.core.build.protobuf import Message
+from shoal.core.images.shared import platform_of_image
 from shoal.errors import InvalidArgument
 from shoal.language.image_reference import parse_reference
 from shoal.language.platform import Platform, parse_platform, unsuitability
 from shoal.model.base import Struct
 from shoal.model.containers.container import ImageRecord
+from shoal.model.containers.swarm_images import SharedImage
 
 SERVICE = "/moby.buildkit.v1.Control/"
 DOCKER_EXPORTER = "moby"
@@ -73,6 +75,17 @@ class Solve(Struct):
 
     request: bytes
     names: tuple[str, ...] = ()
+    platform: Platform | None = None
+
+
+def swarm_bases(tags: Mapping[str, Sequence[SharedImage]], machine: Platform) -> Iterator[BaseImage]:
+    """Yield the names of the swarm's images. A lost tag is among them, so that it ends the build with its reason."""
+    for name, images in tags.items():
+        if not images:
+            yield BaseImage(name=name, platform=machine)
+        for image in images:
+            for each in (name, f"{image.repository}@{image.digest}"):
+                yield BaseImage(name=each, platform=platform_of_image(image))
 
 
 def base_images(records: Iterable[tuple[str, ImageRecord]]) -> tuple[BaseImage, ...]:
@@ -108,10 +121,12 @@ def change_solve(request: bytes, endpoint: Endpoint, bases: Iterable[BaseImage],
                 kind, options = "image", _push_options(options, endpoint)
             message = message.having(EXPORTERS, Message().having(_TYPE, kind).having(_OPTIONS, options))
     options = message.mapping(FRONTEND_OPTIONS)
+    wanted = None
     if options.get("image-resolve-mode") != "pull":
+        wanted = _wanted(options, machine)
         # if the client sent a policy of its own, the rules of both count: repeated messages are merged
-        message = message.having(SOURCE_POLICY, _local_images_first(endpoint, bases, _wanted(options, machine)))
-    return Solve(request=message.encode(), names=names)
+        message = message.having(SOURCE_POLICY, _local_images_first(endpoint, bases, wanted))
+    return Solve(request=message.encode(), names=names, platform=wanted)
 
 
 def _names(text: str) -> tuple[str, ...]:

@@ -5,18 +5,20 @@ from __future__ import annotations
 import zlib
 from collections.abc import Iterable, Mapping
 
-from shoal.core.images.shared import chosen_since_ns, digest_of, find_images, images_of
+from shoal.core.images.shared import digest_of, images_of
+from shoal.core.images.tags import find_images
 from shoal.core.orchestrate.phase import is_halted, is_rollback, is_under_way
 from shoal.core.services import cron
 from shoal.core.services.data_sources import runs_once
 from shoal.core.services.defaults import update_config
 from shoal.core.settings.service import AUTO_UPDATE
+from shoal.core.view import SwarmView
 from shoal.errors import InvalidArgument
 from shoal.language.image_reference import Reference, has_registry, parse_reference
 from shoal.language.stack_labels import IMAGE_LABEL
 from shoal.lib.units import SECOND_NS, parse_duration_ns
 from shoal.model.base import Struct, replace
-from shoal.model.objects import Revision, Service, SharedImage
+from shoal.model.objects import Revision, Service
 from shoal.model.records import RecordKind
 from shoal.model.specs import ServiceSpec
 
@@ -159,17 +161,11 @@ def next_check_ns(state: Following, schedule: cron.CronSettings, swarm_id: str, 
     return due_ns and due_ns + jitter_ns
 
 
-def own_digest(service: Service, revisions: Iterable[Revision], known: Iterable[SharedImage]) -> str:
-    """Return the digest that a tag has on the nodes; the service's own unless it was tagged after that was deployed.
-
-    When the node with the newest image leaves, the tag means an older one again, which is no update.
-    """
-    chosen = images_of(service.spec)
-    found = find_images(known, tag_of(service.spec))
-    since_ns = chosen_since_ns(service.spec, revisions)
-    is_other = {each.digest for each in found} != {each.digest for each in chosen}
-    is_newer = is_other and any(each.tagged_at_ns > since_ns for each in found)
-    return digest_of(found) if is_newer else digest_in(service.spec)
+def own_digest(view: SwarmView, service: Service) -> str:
+    """Return the digest that a service's tag has in the swarm; the service's own if that tag has no image."""
+    found = find_images(view, tag_of(service.spec))
+    is_other = {each.digest for each in found} != {each.digest for each in images_of(service.spec)}
+    return digest_of(found) if found and is_other else digest_in(service.spec)
 
 
 def is_news(state: Following, spec: ServiceSpec, digest: str) -> bool:

@@ -1,6 +1,6 @@
 """Which nodes to ask for an image that its registry doesn't deliver. Pure.
 
-Nodes don't list the images that came from registries, so a manager asks them when a pull has failed.
+Nodes don't list pulled images by tag or id, and earlier versions not at all. So a manager asks when a pull has failed.
 """
 
 from __future__ import annotations
@@ -43,12 +43,13 @@ def names_needed(spec: ServiceSpec, known_images: Iterable[ImagePin] = ()) -> se
     return {own, *(f"{wanted.name}@{pin.id}" for pin in (*pins_of(spec), *known_images))}
 
 
-def nodes_to_ask(view: SwarmView, asking: Node) -> list[Node]:
-    """Return the nodes most likely to have what a node's tasks need: those that run or ran their services first."""
+def nodes_to_ask(view: SwarmView, asking: Node, name: str) -> list[Node]:
+    """Return the nodes most likely to have an image: those that list it, then those that ran the waiting services."""
     waiting = (task for task in view.tasks_of_node(asking.id) if task.status.state < TaskState.READY)
     peers = (peer for id_ in {task.service_id for task in waiting} for peer in view.tasks_of_service(id_))
     ran_at_ns = {peer.node_id: peer.running_since_ns for peer in sorted(peers, key=lambda peer: peer.running_since_ns)}
     others = (node for node in view.nodes() if node.id != asking.id and can_send_images(node))
     alike = [node for node in others if node.description.platform == asking.description.platform]
     alike.sort(key=lambda node: (-ran_at_ns.get(node.id, 0), node.manager_status is None, node.number))
+    alike.sort(key=lambda node: name not in (node.description.pulled_images or ()))
     return alike[:MAX_NODES_ASKED]

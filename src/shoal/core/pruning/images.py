@@ -1,12 +1,12 @@
 """Decides which images a node removes by itself. Pure.
 
-The candidates are images that were pulled from a registry for tasks, which can be pulled again, and superseded ones:
-images that were made on the node, that a service has used, and whose name has gone to a later release.
+The candidates are images that were pulled from a registry for tasks, which can be pulled again, and superseded ones.
+Those are copies of other nodes' images, and images that were made on the node for a release that has a successor.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Mapping
 
 from shoal.core.pruning.protected import image_references
 from shoal.errors import InvalidArgument
@@ -20,6 +20,8 @@ _FULL_PERCENT = 100
 NEARLY_FULL_PERCENT = 90
 # and until it is this much emptier, so that one that hovers at the limit is reported once
 RECOVERY_PERCENT = 3
+# a large disk takes copies even when it is nearly full
+AMPLE_BYTES = 20 << 30
 
 
 class CollectionPolicy(Struct):
@@ -56,10 +58,27 @@ class FetchedImage(Struct):
     is_superseded: bool = False
 
 
-def is_superseded(image: ImageRecord, manifest_digest: str, swarm_digests: Collection[str]) -> bool:
-    """Whether the only names that an image has left are those that the swarm gave it when a service used it."""
+def is_superseded(
+    image: ImageRecord, manifest_digest: str, swarm_digests: Collection[str], newest_ids: Collection[str] = ()
+) -> bool:
+    """Whether a service has used an image, and nobody but deployments has a name for it.
+
+    `newest_ids`: the last build of each repository. It stays, so that a removed stack can be deployed again.
+    """
     given_by_swarm = (name in swarm_digests and name.endswith(f"@{manifest_digest}") for name in image.digests)
-    return not image.tags and bool(image.digests) and all(given_by_swarm)
+    has_later_build = set(image.tags) <= set(image.deployment_tags) and image.id not in newest_ids
+    return (not image.tags or has_later_build) and bool(image.digests) and all(given_by_swarm)
+
+
+def newest_builds(images: Iterable[ImageRecord], tag_times_ns: Mapping[str, int]) -> set[str]:
+    """Return the ids of the images that deployments have tagged last on a node, one for each repository."""
+    oldest_first = sorted((tag_times_ns.get(tag, 0), tag, each.id) for each in images for tag in each.deployment_tags)
+    return set({tag.rpartition(":")[0]: image_id for _, tag, image_id in oldest_first}.values())
+
+
+def has_room_for_copy(disk: DiskUse, size_bytes: int) -> bool:
+    after = DiskUse(used_bytes=disk.used_bytes + size_bytes, free_bytes=disk.free_bytes - size_bytes)
+    return not size_bytes or after.percent < NEARLY_FULL_PERCENT or after.free_bytes >= AMPLE_BYTES
 
 
 def make_policy(is_on: bool, high_percent: int, low_percent: int, min_age: str, max_age: str) -> CollectionPolicy:
@@ -109,7 +128,7 @@ def removal_reason(image: FetchedImage, disk: DiskUse, is_pressed: bool, policy:
     `is_pressed`: the disk was above the high mark when this collection began.
     """
     if image.is_superseded:
-        return "a later release has its name"
+        return "no stored release has it"
     if is_pressed and disk.percent >= policy.low_percent:
         return f"the disk is {disk.percent:.0f}% full"
     if policy.max_age_ns and now_ns - image.used_at_ns >= policy.max_age_ns:

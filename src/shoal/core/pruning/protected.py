@@ -1,26 +1,24 @@
 """What a prune leaves to the swarm, and how the space of images is accounted for. Pure.
 
 A task that has ended stays on its node for a while, as history. Its container may be pruned, but the task goes on
-protecting what the container did: the volumes with its service's data, and the image that a rollback needs.
+protecting what the container did: the volumes with its service's data.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Collection, Mapping
 
-from shoal.core.images.pins import pins_of, with_pins
+from shoal.core.images.pins import pins_of
 from shoal.core.images.shared import file_images, images_of
 from shoal.core.tasks.container_config import task_volumes
 from shoal.language.image_reference import has_registry, parse_reference
 from shoal.model.base import Struct
-from shoal.model.containers.container import TASK_ID_LABEL, Container, ContainerKind, ImageParts, ImageRecord
+from shoal.model.containers.container import TASK_ID_LABEL, Container, ContainerKind, ImageParts
 from shoal.model.objects import NodeDescription, Revision, Task
 from shoal.model.specs import ServiceSpec
-from shoal.model.states import TaskState
 
 # a node's tasks by id, each with its revision
 NodeTasks = Mapping[str, tuple[Task, Revision]]
-_FAILED = (TaskState.FAILED, TaskState.REJECTED)
 
 
 class ImageSpace(Struct):
@@ -43,29 +41,6 @@ def volumes_of_tasks(tasks: NodeTasks, description: NodeDescription) -> frozense
     return frozenset(name for task, revision in tasks.values() for name in task_volumes(task, revision, description))
 
 
-def specs_to_keep(tasks: NodeTasks) -> Iterator[ServiceSpec]:
-    """Yield the specs whose images a worker keeps: of each service the newest, and the last other one that ran.
-
-    A worker doesn't know what a rollback returns to, but that is a release whose tasks didn't fail. Managers keep the
-    images that no registry has.
-    """
-    by_service: dict[str, list[tuple[Task, Revision]]] = {}
-    for pair in sorted(tasks.values(), key=lambda each: -each[1].spec_version):
-        by_service.setdefault(pair[0].service_id, []).append(pair)
-    for pairs in by_service.values():
-        specs = [
-            with_pins(revision.spec, (task.status.image,) if task.status.image else ()) for task, revision in pairs
-        ]
-        newest = specs[0]
-        earlier = [
-            spec
-            for (task, _), spec in zip(pairs, specs, strict=True)
-            if (_image_of(spec), pins_of(spec)) != (_image_of(newest), pins_of(newest))
-            and task.status.state not in _FAILED
-        ]
-        yield from (spec for spec in (newest, *earlier[:1]) if not images_of(spec) or has_registry(_image_of(spec)))
-
-
 def _image_of(spec: ServiceSpec) -> str:
     container = spec.task_template.container_spec
     return container.image if container is not None else ""
@@ -77,22 +52,6 @@ def image_references(spec: ServiceSpec) -> tuple[str, ...]:
     chosen = tuple(f"{parse_reference(image).name}@{each.digest}" for each in images_of(spec))
     own = chosen if chosen and not has_registry(image) else (*chosen, image, *(pin.id for pin in pins_of(spec)))
     return (*own, *(f"{repository}@{digest}" for digest, repository in file_images(spec).items()))
-
-
-def spare_copies(copies: Iterable[ImageRecord], specs: Iterable[ServiceSpec]) -> list[ImageRecord]:
-    """Return the copies of other nodes' images that none of the specs needs."""
-    digests: set[str] = set()
-    repositories: set[str] = set()
-    for spec in specs:
-        digests.update((each.digest for each in images_of(spec)), file_images(spec))
-        if not images_of(spec):
-            # its tasks get whatever the swarm has under that name
-            repositories.add(parse_reference(_image_of(spec)).name)
-    return [
-        copy
-        for copy in copies
-        if not any(each.digest in digests or each.name in repositories for each in map(parse_reference, copy.digests))
-    ]
 
 
 def image_spaces(parts: ImageParts, kept: Collection[str]) -> dict[str, ImageSpace]:

@@ -14,6 +14,7 @@ from shoal.core.data.backups.inventory import DataItem, inventory
 from shoal.core.data.volumes.companions import Companions
 from shoal.core.data.volumes.homes import Homes
 from shoal.core.data.volumes.named_storage import drivers_of_shared, mounted_spec, reaches
+from shoal.core.images.copies import images_only_on
 from shoal.core.members.primary import primary_of
 from shoal.core.members.quorum import has_members, ready_members
 from shoal.core.placement.filters import first_failure, takes_tasks
@@ -62,9 +63,11 @@ def host_failures(view: SwarmView, now_ns: int) -> Iterator[HostFailure]:
         # all of its tasks compete for what the other nodes have left
         spare = _SpareCapacity(view, infos, node, now_ns)
         tasks = {task.service_id: task for task in view.tasks_of_node(node.id) if task.is_wanted}
-        stops = {}
+        stops, single_copies = {}, images_only_on(view, node)
         for service in filter(None, map(view.service, sorted(tasks))):
             reason = _reason_to_stop(view, service, tasks[service.id], costs_majority, spare)
+            if not reason and not is_job(service.spec) and (missing := single_copies.get(service.spec.name)):
+                reason = "no other node has its image" + ", unless its registry delivers it" * missing.is_pulled
             if reason:
                 stops[service.spec.name] = reason
         if costs_majority:

@@ -20,6 +20,7 @@ from shoal.core.data.volumes.findings import data_findings
 from shoal.core.data.volumes.moves.drain import drain_findings
 from shoal.core.deployments.findings import deployment_findings, with_accepted_runs, with_their_deployments
 from shoal.core.deployments.unreadable_schedules import schedule_findings, swarm_schedule_findings
+from shoal.core.images.copies import copy_findings
 from shoal.core.project_files.findings import repository_findings
 from shoal.core.routes.findings import CertificateStatus
 from shoal.core.schedule.proposals import Proposals
@@ -75,6 +76,7 @@ def survey(
         "links": lambda: (*link_findings(view), *intermediary_findings(view)),
         "clones": lambda: clone_findings(view),
         "image tags": lambda: tag_findings(view),
+        "copies of images": lambda: copy_findings(view),
         "subnets": lambda: subnet_findings(networks, view.nodes()),
         "routes": lambda: route_findings(view, certificates, seen_here, waits, wall_ns),
         "proxies": lambda: hidden_site_findings(view),

@@ -1,7 +1,8 @@
 """Serves the swarm's own images to its nodes: the read-only part of a registry, on the node port of managers.
 
 A manager that lacks an image redirects to one that has it, or reads it from a worker, which doesn't listen itself.
-Workers receive only what their tasks need. An image that no node lists is asked for (`core/images/lending.py`).
+Workers receive only what their tasks need, and the copies that the leader asks of them.
+An image that no node lists is asked for (`core/images/lending.py`).
 """
 
 from __future__ import annotations
@@ -10,7 +11,7 @@ import asyncio
 import contextlib
 import random
 import re
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection
 from itertools import chain
 from pathlib import Path
 
@@ -18,17 +19,21 @@ from aiohttp import web
 
 from shoal.core.data.volumes.moves.placement import arriving_services
 from shoal.core.dispatch.prefetch import upcoming_service
+from shoal.core.images.copies import is_asked_for
 from shoal.core.images.lending import names_needed, nodes_to_ask, requested_name
-from shoal.core.images.shared import digests_for, find_images, holders, known_images
+from shoal.core.images.shared import holders, images_by_digest
+from shoal.core.images.tags import digests_for, find_images
 from shoal.engine.images.formats import OCI_MANIFEST, Blob, Manifest, parse_manifest, sha256
 from shoal.engine.protocol import Images
-from shoal.errors import NotFound, ShoalError, Unavailable
+from shoal.errors import InvalidArgument, NotFound, ShoalError, Unavailable
+from shoal.language.image_reference import parse_reference
 from shoal.language.platform import Platform, platform_of, unsuitability
 from shoal.lib.supervise import gather
 from shoal.manager.sessions.remote_containers import RemoteContainers
 from shoal.model.containers.spec import ImagePin
+from shoal.model.containers.swarm_images import SharedImage
 from shoal.model.node_port import Identity
-from shoal.model.objects import Node, SharedImage
+from shoal.model.objects import Node
 from shoal.model.specs import ServiceSpec
 from shoal.model.states import Role, TaskState
 from shoal.rpc.begun_response import break_off_if_begun
@@ -142,7 +147,7 @@ class ImageRegistry:
         """Return the manifest of an image that some node has from a registry. Raises NotFound."""
         await self._check_needed(identity, name, names_needed)
         asking = self._store.view.get(Node, identity.node_id)
-        nodes = nodes_to_ask(self._store.view, asking) if asking is not None else []
+        nodes = nodes_to_ask(self._store.view, asking, name) if asking is not None else []
         answers = await gather(*(self._manifest_on(node.id, name) for node in nodes))
         for node, content in zip(nodes, answers, strict=True):
             if content:
@@ -164,12 +169,13 @@ class ImageRegistry:
     # -- what there is, and who may have it
 
     def _find(self, reference: str) -> tuple[SharedImage, ...]:
-        return find_images(self._known(), reference)
-
-    def _known(self) -> Iterator[SharedImage]:
+        found = find_images(self._store.view, reference)
+        if found or "@" not in reference:
+            return found
         # what the store says about this node may be outdated
-        yield from self._images.shared()
-        yield from known_images(node for node in self._store.view.find(Node) if node.id != self._node_id)
+        with contextlib.suppress(InvalidArgument):
+            return images_by_digest(self._images.shared(), parse_reference(reference))
+        return ()
 
     def _suits(self, identity: Identity, image: SharedImage) -> bool:
         node = self._store.view.get(Node, identity.node_id)
@@ -178,7 +184,7 @@ class ImageRegistry:
         return unsuitability(its, wanted) is not None
 
     async def _check_allowed(self, identity: Identity, digest: str) -> None:
-        await self._check_needed(identity, digest, lambda spec, _known: digests_for(spec, self._known()))
+        await self._check_needed(identity, digest, lambda spec, _known: digests_for(self._store.view, spec))
 
     async def _check_needed(self, identity: Identity, image: str, needs: _Needs) -> None:
         """Raise NotFound if a worker asks for an image that none of its tasks needs."""
@@ -198,7 +204,7 @@ class ImageRegistry:
         of_tasks = (needs(view.revision_of(task).spec, task.known_images) for task in tasks)
         updated = filter(None, (upcoming_service(view, task) for task in view.tasks_of_node(node_id)))
         arriving = (needs(service.spec, ()) for service in chain(updated, arriving_services(view, node_id)))
-        return any(image in needed for needed in chain(of_tasks, arriving))
+        return any(image in needed for needed in chain(of_tasks, arriving)) or is_asked_for(view, node_id, image)
 
     def _holders(self, image: str) -> list[Node]:
         nodes = holders(self._store.view.find(Node), image)

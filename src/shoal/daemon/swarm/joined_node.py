@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 from functools import partial
 
 import structlog
@@ -24,6 +24,7 @@ from shoal.agent.streams.handlers import handler_table
 from shoal.agent.streams.server import StreamServer
 from shoal.agent.swarm_images import SwarmImages
 from shoal.agent.worker import Worker
+from shoal.core.images.holders import takes_copies
 from shoal.core.pruning.protected import NodeTasks
 from shoal.daemon.host.layout import SwarmMembership
 from shoal.daemon.settings.addresses import data_path_host
@@ -32,27 +33,25 @@ from shoal.daemon.swarm.joined_state import JoinedState
 from shoal.daemon.swarm.manager_host import ManagerHost
 from shoal.daemon.swarm.manager_links import ManagerLinks
 from shoal.daemon.swarm.node_runtime import NodeRuntime
-from shoal.daemon.swarm.spare_copies import remove_spare_copies
 from shoal.daemon.swarm.unlock_change import finish_change
-from shoal.errors import Forbidden, Locked, ShoalError
+from shoal.errors import Forbidden, Locked, Unavailable
 from shoal.lib.disk import database_space
 from shoal.lib.supervise import cancel_and_wait, supervise
 from shoal.lib.threads import write_in_thread
+from shoal.manager.images.needed import images_to_keep
 from shoal.manager.manager import Manager
 from shoal.model.base import replace
 from shoal.model.containers.container import TASK_ID_LABEL, RunStatus
 from shoal.model.events import Event
 from shoal.model.messages import Assignments, EndSession, NodeChanged, OpenSession
-from shoal.model.objects import Node, NodeDescription, Revision
+from shoal.model.objects import Node, NodeDescription
 from shoal.model.relay import ReachManager
-from shoal.model.specs import ServiceSpec
 from shoal.model.states import Role
 from shoal.rpc.dialer import Dialer
 from shoal.rpc.link import Frames, Link
 
 _log = structlog.get_logger(__name__)
 
-BARRIER_SECONDS = 10.0
 ANNOUNCE_SECONDS = 1.0
 PREFER_OFFLINE_VARIABLE = "DOCKER_SERVICE_PREFER_OFFLINE_IMAGE"
 
@@ -175,6 +174,7 @@ class JoinedNode:
         self._agent = Agent(node_id, self.describe, self, self._worker, runtime.network, streams, self._introduce)
         if runtime.monitoring is not None:
             self._agent.carry(runtime.monitoring.leader)
+            runtime.monitoring.copier.obtain = self.links.obtain_image
             runtime.monitoring.paths.intermediary_id = lambda: self.links.session_intermediary_id
         self._worker.start(self._may_be_copy())
         self._tasks = [
@@ -183,7 +183,6 @@ class JoinedNode:
             asyncio.create_task(supervise("role", self._renewal.follow_role), name="role"),
             asyncio.create_task(supervise("certificate", self._renewal.run), name="certificate"),
             asyncio.create_task(supervise("holdings", self._follow_holdings), name="holdings"),
-            asyncio.create_task(supervise("spare copies", self._remove_spare_copies), name="spare copies"),
             asyncio.create_task(supervise("copies of volumes", data.sweep), name="copies of volumes"),
             asyncio.create_task(supervise("node changes", self._follow_changes), name="node changes"),
             asyncio.create_task(supervise("address", self.manager_host.follow_address), name="address"),
@@ -243,7 +242,9 @@ class JoinedNode:
         self.manager_host.check_address()
         address = state.addresses.current(data_path_host(membership.data_path_address, membership.advertise_address))
         description = self._runtime.describe(state.credentials.describe())
-        return replace(description, data_path_address=address, images=self._runtime.engine.images.shared())
+        images = self._runtime.engine.images
+        description = replace(description, data_path_address=address, images=images.shared())
+        return replace(description, pulled_images=images.pulled(), ended_tags=images.ended_tags)
 
     @property
     def has_session(self) -> bool:
@@ -273,22 +274,16 @@ class JoinedNode:
         """Return the tasks of this node, including those that have ended."""
         return self._worker.tasks() if self._worker is not None else {}
 
-    async def _remove_spare_copies(self) -> None:
-        await remove_spare_copies(self._runtime.engine, self._needed_specs)
-
-    async def _needed_specs(self) -> list[ServiceSpec] | None:
-        """Return the specs of this node's tasks, and on a manager all stored ones; None if they aren't known."""
-        manager = self.manager
-        if manager is not None:
-            try:
-                async with asyncio.timeout(BARRIER_SECONDS):
-                    await manager.store.barrier()
-            except (TimeoutError, ShoalError):
-                return None
-        elif self.state.credentials.identity().role == Role.MANAGER:
-            return None
-        own = self._worker.revisions() if self._worker is not None else ()
-        return [revision.spec for revision in (*own, *(manager.store.view.find(Revision) if manager else ()))]
+    async def needed_images(self) -> Iterable[str]:
+        """Return the names of the images that a prune must keep. Raises ShoalError if nobody says."""
+        monitoring, manager = self._runtime.monitoring, self.manager
+        if monitoring is None:
+            raise Unavailable("this node doesn't collect images")
+        if manager is None:
+            return (await monitoring.leader.request_needed(monitoring.lacks_room))()
+        # a manager can tell without a leader
+        needed = await manager.store.view.examine(images_to_keep)
+        return (needed.essential or ()) if monitoring.lacks_room else needed.references
 
     async def announce_images(self) -> None:
         """Report this node's images, and wait until its manager, and so the leader, knows them.
@@ -311,7 +306,10 @@ class JoinedNode:
 
     def _are_images_known(self, manager: Manager) -> bool:
         node = manager.store.view.get(Node, self.membership.node_id)
-        return node is not None and node.description.images == self._runtime.engine.images.shared()
+        images = self._runtime.engine.images
+        if node is None or node.description.images != images.shared():
+            return False
+        return not takes_copies(node) or node.description.ended_tags == images.ended_tags
 
     async def _renew_expired(self, starting: Manager) -> None:
         await self._renewal.renew_expired(starting)

@@ -23,8 +23,7 @@ from shoal.errors import InvalidArgument, ShoalError, Unavailable
 from shoal.lib.backoff import Backoff
 from shoal.lib.supervise import cancel_and_wait, shielded, supervise
 from shoal.manager.group.consensus import ConsensusEngine
-from shoal.manager.images.copies import ImageCopies
-from shoal.manager.images.inherited_tags import InheritedTags
+from shoal.manager.images.earlier_managers import CopiesOnManagers
 from shoal.manager.manager import Manager
 from shoal.manager.volumes.work import StateSource
 from shoal.model.actions import HIGHEST_FEATURE_LEVEL
@@ -149,10 +148,9 @@ class ManagerHost:
 
     def _start_loops(self, manager: Manager) -> None:
         images, node_id = self._state.runtime.engine.images, self._state.membership.node_id
-        copies = ImageCopies(manager.store, images, node_id, self._links.obtain_image)
+        copies = CopiesOnManagers(manager.store, images, node_id, self._links.obtain_image)
         loops: dict[str, Callable[[], Awaitable[None]]] = {
             "image copies": copies.run,
-            "inherited tags": InheritedTags(manager.store, images, self._state.runtime.clock).run,
             "autolock": partial(self._follow_unlock_key, manager),
             "port for tokens": partial(self._serve_tokens, manager),
         }

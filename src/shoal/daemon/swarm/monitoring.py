@@ -8,6 +8,7 @@ from collections.abc import AsyncIterator, Collection
 from pathlib import Path
 
 from shoal.agent.floating_address import AddressHolder
+from shoal.agent.image_copies import ImageCopier
 from shoal.agent.image_pruning import ImageCollector
 from shoal.agent.monitoring import LeaderLink
 from shoal.agent.scaling import LoadMeter, RouteUse, TaskUse
@@ -28,6 +29,7 @@ from shoal.engine.full_disk import largest_users
 from shoal.engine.images.registry.tag_lookup import TagLookup
 from shoal.engine.images.store import LacksSpace
 from shoal.engine.images.task_images import TaskImages
+from shoal.engine.images.transfers import checking_size
 from shoal.engine.protocol import PullProgress, RegistryCredentials
 from shoal.errors import ShoalError
 from shoal.lib.clock import Clock
@@ -62,6 +64,9 @@ class NodeMonitoring:
             TaskImages(engine.local_images), lambda name: engine.images.get(name).id, clock, collection_policy(settings)
         )
         self._disks = DiskReporter(self.leader, self._collector, disks.uses, self._largest_users, lambda: disks.fault)
+        self.copier = ImageCopier(
+            self.leader, engine.images.keep, self.pull, checking_size, self._collector.images.disk_use
+        )
         self._gateway = gateway = network.gateway
         self.read_route_log = gateway.read_log
         meter = LoadMeter(self.leader, self._measure, self._count_requests)
@@ -72,13 +77,18 @@ class NodeMonitoring:
             self.leader, problems.find, gateway.traffic, lambda: self.presence.absences, gateway.forget_backlogs
         )
         self.paths = PathReporter(self.leader, network.path_watch)
-        self.leader.parts += [self._disks, meter, self.presence, check, self.paths]
+        self.leader.parts += [self._disks, self.copier, meter, self.presence, check, self.paths]
         self.leader.parts.append(AddressHolder(self.leader, KernelAddresses(), clock))
         self._route_counters: Counters = {}
         self.usage = UsageRecorder(self._read_counters, disks.uses, clock, settings.data_root / "usage")
 
     def reload(self, settings: Settings) -> None:
         self._collector.policy = collection_policy(settings)
+
+    @property
+    def lacks_room(self) -> bool:
+        """Whether the disk is too full for the images of older releases."""
+        return self._collector.is_pressed
 
     def note_new_image(self) -> None:
         """Collect soon: an image that was made here may have superseded another."""

@@ -7,10 +7,12 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import msgspec
 import structlog
 
 from shoal.core.images.lending import digest_as_tag
-from shoal.core.pruning.images import is_superseded
+from shoal.core.images.shared import MAX_SHARED
+from shoal.core.pruning.images import is_superseded, newest_builds
 from shoal.engine.images.formats import parse_manifest
 from shoal.engine.images.registry.client import RegistryHttp
 from shoal.engine.images.registry.hosts import RegistryEndpoint
@@ -25,12 +27,10 @@ from shoal.model.containers.container import ImageRecord
 from shoal.model.containers.project_files import (
     ANY_ARCHITECTURE,
 )
-from shoal.model.objects import SharedImage
+from shoal.model.containers.swarm_images import BuildInputs, SharedImage
 
 _log = structlog.get_logger(__name__)
 
-# limits the size of a node's description; images that services use are few
-MAX_SHARED = 200
 # images may be dated to the year 1 or 9999, and messages have 64 bits for a time
 _LATEST_NS = 2**63 - 1
 
@@ -40,6 +40,7 @@ class SwarmExchange(RegistryTransfers):
 
     # the result of `shared`, and the index's records from which it was made: a new object after every change
     _listed: tuple[dict[str, ImageRecord], tuple[SharedImage, ...]] | None = None
+    _pulled: tuple[dict[str, ImageRecord], tuple[str, ...]] | None = None
 
     def shared(self) -> tuple[SharedImage, ...]:
         """Return the images that this node has and no registry, newest first, at most `MAX_SHARED`."""
@@ -52,26 +53,39 @@ class SwarmExchange(RegistryTransfers):
                 for digest, record in index.records_by_manifest()
                 for image in _shared_names(record, digest, swarm_digests, tag_times_ns)
             ]
+            inputs = {name: msgspec.json.decode(text, type=BuildInputs) for name, text in index.build_inputs().items()}
+            found = [replace(image, inputs=inputs.get(f"{image.repository}:{image.tag}")) for image in found]
             found.sort(key=lambda image: (-image.tagged_at_ns, image.repository, image.tag, image.digest))
             self._listed = records, tuple(found[:MAX_SHARED])
         return self._listed[1]
 
-    def copies(self) -> tuple[ImageRecord, ...]:
-        """Return the images that were fetched from the swarm, and have got no name since."""
+    def pulled(self) -> tuple[str, ...]:
+        """Return the names by digest that registries have confirmed, for at most `MAX_SHARED` images."""
         index = self.content.index
-        records, swarm_digests = index.records(), index.swarm_digests()
-        found = (records[image_id] for image_id in index.copies() if image_id in records)
-        return tuple(each for each in found if not each.tags and each.digests and set(each.digests) <= swarm_digests)
+        records = index.records()
+        if self._pulled is None or self._pulled[0] is not records:
+            swarm_digests = index.swarm_digests()
+            newest_first = sorted(records.values(), key=lambda record: -record.created_at_ns)
+            names = [name for record in newest_first for name in record.digests if name not in swarm_digests]
+            self._pulled = records, tuple(names[:MAX_SHARED])
+        return self._pulled[1]
 
     def superseded(self) -> dict[str, ImageRecord]:
-        """Return the images that were made here for earlier releases and have lost their tags, by id."""
+        """Return the copies of other nodes' images, and the images that were made here for earlier releases, by id."""
         index = self.content.index
-        swarm_digests, from_elsewhere = index.swarm_digests(), {*index.copies(), *index.fetched()}
+        swarm_digests, copies, fetched = index.swarm_digests(), index.copies(), index.fetched()
+        newest_ids = newest_builds(index.records().values(), index.tag_times_ns())
         return {
             record.id: record
             for digest, record in index.records_by_manifest()
-            if record.id not in from_elsewhere and is_superseded(record, digest, swarm_digests)
+            if (record.id in copies and not record.tags and record.digests and set(record.digests) <= swarm_digests)
+            or (record.id not in fetched and is_superseded(record, digest, swarm_digests, newest_ids))
         }
+
+    async def note_inputs(self, reference: str, image_id: str, inputs: BuildInputs) -> None:
+        """Record what a tag's image was built from, unless another build has taken the tag meanwhile."""
+        name = parse_reference(reference).with_default_tag().canonical
+        await self._write(lambda: self.content.index.set_build_inputs(name, image_id, msgspec.json.encode(inputs)))
 
     def blob(self, digest: str) -> Path | None:
         """Return the file of a blob, None if this node doesn't have it."""
@@ -95,40 +109,6 @@ class SwarmExchange(RegistryTransfers):
         if image_id is not None and self.content.index.find_name(name) is None:
             await self._write(lambda: self.content.index.set_digest(name, image_id, is_from_swarm=True))
         return image_id
-
-    async def inherit_tag(self, image: SharedImage) -> None:
-        """Give this node's copy of an image the tag that it had elsewhere, unless that tag was set here later."""
-        index, name = self.content.index, _tagged_name(image)
-
-        def set_tag() -> None:
-            copy_id = self._image_of_manifest(image.digest)
-            # a pulled image doesn't count, since the swarm's own images come before it
-            times_ns = (own.tagged_at_ns for own in self.shared() if _tagged_name(own) == name)
-            if copy_id is None or max(times_ns, default=0) > image.tagged_at_ns:
-                return
-            index.mark_inherited(name, image.tagged_at_ns)
-            with index.tagging_for_deployment([name] if image.is_of_deployment else []):
-                # with its original time, so that a later build on any node comes first
-                index.set_tag(name, copy_id, image.tagged_at_ns)
-            _log.info("took over the tag of a removed node's image", image=name)
-
-        await self._write(set_tag)
-
-    def inherited(self) -> tuple[SharedImage, ...]:
-        """Return the images that have their tags from `inherit_tag`."""
-        names = self.content.index.inherited_tags()
-        return tuple(image for image in self.shared() if _tagged_name(image) in names)
-
-    async def drop_inherited_tag(self, image: SharedImage) -> None:
-        """Undo `inherit_tag`, unless the tag has been set again. The image stays, for a rollback."""
-
-        def remove_tag() -> None:
-            if image in self.inherited():
-                self.content.index.remove_name(_tagged_name(image))
-                _log.info("dropped an inherited tag, since a newer image has it", image=_tagged_name(image))
-
-        await self.keep(image.repository, image.digest)
-        await self._write(remove_tag)
 
     async def obtain(self, reference: str, registry: SwarmRegistry) -> str:
         """Fetch an image from the swarm unless this node has it; return its id.
@@ -190,10 +170,6 @@ class SwarmExchange(RegistryTransfers):
         ours = platform_of(self._machine)
         if its.architecture != ANY_ARCHITECTURE and unsuitability(its, ours) is None:
             raise NotFound(f"{parse_reference(name).familiar} was built for {its.text}, and this node is {ours.text}")
-
-
-def _tagged_name(image: SharedImage) -> str:
-    return f"{image.repository}:{image.tag}"
 
 
 def _shared_names(

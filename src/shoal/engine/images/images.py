@@ -10,12 +10,13 @@ import contextlib
 import json
 import os
 from collections import Counter
-from collections.abc import AsyncIterator, Callable, Collection, Iterable, Sequence
+from collections.abc import AsyncIterator, Callable, Iterable
 from contextlib import AbstractContextManager
 from pathlib import Path
 
 from shoal.core.images.commit_changes import apply_changes
 from shoal.core.images.commit_settings import merged_settings, settings_of_container
+from shoal.core.images.removal import names_to_remove, spare_names, why_not_removed
 from shoal.engine.events import NodeEvents
 from shoal.engine.images.archives import archive
 from shoal.engine.images.content import try_lock
@@ -38,7 +39,7 @@ from shoal.engine.images.registry.hosts import TransferLimits, parse_settings
 from shoal.engine.images.registry.remote import Registries
 from shoal.engine.protocol import ImagesUsage
 from shoal.errors import Conflict, InvalidArgument, NotFound
-from shoal.language.image_reference import DEFAULT_TAG, Reference, is_image_reference, parse_reference
+from shoal.language.image_reference import DEFAULT_TAG, Reference, parse_reference
 from shoal.language.platform import Platform, parse_platform, platform_of
 from shoal.lib.clock import Clock
 from shoal.lib.files import write_atomically
@@ -372,7 +373,10 @@ class LocalImages(SwarmExchange):
     async def remove(self, reference: str, force: bool = False) -> tuple[tuple[str, str], ...]:
         """Remove a name, and the image with its last name."""
         record = self._find(reference)
+        digest = self.content.index.manifest_digest(record.id)
         removed, _ = await self._write(lambda: self._remove(reference, force))
+        for name in (name for what, name in removed if what == "Untagged"):
+            self.end_tag(name, digest)
         self._emit_removed(record, removed)
         return removed
 
@@ -541,44 +545,6 @@ class LocalImages(SwarmExchange):
             write_atomically(self._lease, json.dumps(sorted(image_ids)).encode())
         else:
             self._lease.unlink(missing_ok=True)
-
-
-def names_to_remove(reference: Reference, record: ImageRecord) -> tuple[str, ...]:
-    """Return the names to remove along with one of them: like Docker, a repository's last tag takes its digests
-    along.
-    """
-    if reference.digest:
-        return (f"{reference.name}@{reference.digest}",)
-    name = reference.with_default_tag().canonical
-    if any(parse_reference(tag).name == reference.name for tag in record.tags if tag != name):
-        return (name,)
-    return (name, *(digest for digest in record.digests if digest.startswith(f"{reference.name}@")))
-
-
-def spare_names(tags: Sequence[str], used: Collection[str]) -> tuple[str, ...]:
-    """Return the tags of an image that its containers don't need: those they were created with stay, or the last."""
-    names = {parse_reference(name).with_default_tag().familiar for name in used if is_image_reference(name)}
-    kept = names.intersection(tags) or {max(tags, default="")}
-    return tuple(tag for tag in sorted(tags) if tag not in kept)
-
-
-def why_not_removed(record: ImageRecord, users: Sequence[ImageUser], by_name: bool, force: bool) -> str:
-    """Return why an image can't be removed, in Docker's words; empty if it can."""
-    image, first = short_digest(record.id), next(iter(users), None)
-    if by_name:
-        return (
-            ""
-            if first is None or force
-            else (f"(must force) - container {first.container_id[:12]} is using its referenced image {image}")
-        )
-    running = next((user for user in users if user.is_running), None)
-    if running is not None:
-        return f"(cannot be forced) - image is being used by running container {running.container_id[:12]}"
-    if len(record.tags) > 1 and not force:
-        return "(must be forced) - image is referenced in multiple repositories"
-    if first is not None and not force:
-        return f"(must be forced) - image is being used by stopped container {first.container_id[:12]}"
-    return ""
 
 
 def _familiar(record: ImageRecord) -> ImageRecord:

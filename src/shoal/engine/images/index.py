@@ -1,7 +1,7 @@
 """The index of a node's images: an SQLite database under the image root, which several daemons may share.
 
-Tables: images (config, manifest), layers (diff id → directory), names, which tags a deployment's build has set, which
-were inherited from removed nodes, which digests came from other nodes rather than from a registry, which images are
+Tables: images (config, manifest), layers (diff id → directory), names, which tags a deployment's build has set and
+from which inputs, which digests came from other nodes rather than from a registry, which images are
 copies of theirs, which were removed while stopped containers still need their layers, which were only pulled for tasks,
 and the plain tars that blobs of those stand for.
 
@@ -33,7 +33,8 @@ CREATE TABLE IF NOT EXISTS layers (number INTEGER PRIMARY KEY AUTOINCREMENT, dif
     size INTEGER NOT NULL);
 CREATE TABLE IF NOT EXISTS tags (reference TEXT PRIMARY KEY, image_id TEXT NOT NULL, tagged_at_ns INTEGER NOT NULL);
 CREATE TABLE IF NOT EXISTS deployment_tags (reference TEXT PRIMARY KEY, tagged_at_ns INTEGER NOT NULL);
-CREATE TABLE IF NOT EXISTS inherited_tags (reference TEXT PRIMARY KEY, tagged_at_ns INTEGER NOT NULL);
+CREATE TABLE IF NOT EXISTS build_inputs (reference TEXT PRIMARY KEY, tagged_at_ns INTEGER NOT NULL,
+    inputs BLOB NOT NULL);
 CREATE TABLE IF NOT EXISTS digests (reference TEXT PRIMARY KEY, image_id TEXT NOT NULL);
 CREATE TABLE IF NOT EXISTS swarm_digests (reference TEXT PRIMARY KEY);
 CREATE TABLE IF NOT EXISTS retired (image_id TEXT PRIMARY KEY);
@@ -288,16 +289,20 @@ class Index:
         with self._lock:
             return dict(self._connection.execute("SELECT reference, tagged_at_ns FROM tags"))
 
-    def mark_inherited(self, canonical: str, tagged_at_ns: int) -> None:
-        """Record that a tag comes from a removed node. That holds only while the tag has this time."""
+    def set_build_inputs(self, canonical: str, image_id: str, inputs: bytes) -> None:
+        """Record the inputs of a tag, if it is that of this image. They hold until the tag is set again."""
         with self._write() as connection:
-            connection.execute("INSERT OR REPLACE INTO inherited_tags VALUES (?, ?)", (canonical, tagged_at_ns))
+            connection.execute("DELETE FROM build_inputs WHERE reference NOT IN (SELECT reference FROM tags)")
+            connection.execute(
+                "INSERT OR REPLACE INTO build_inputs SELECT reference, tagged_at_ns, ? FROM tags "
+                "WHERE reference=? AND image_id=?",
+                (inputs, canonical, image_id),
+            )
 
-    def inherited_tags(self) -> frozenset[str]:
-        """Return the tags that were marked as inherited, and haven't been set again."""
+    def build_inputs(self) -> dict[str, bytes]:
         with self._lock:
-            query = "SELECT reference FROM inherited_tags JOIN tags USING (reference, tagged_at_ns)"
-            return frozenset(reference for (reference,) in self._connection.execute(query))
+            query = "SELECT reference, inputs FROM build_inputs JOIN tags USING (reference, tagged_at_ns)"
+            return dict(self._connection.execute(query))
 
     def retire(self, image_id: str) -> None:
         """Remove an image and its names, but keep what its containers need."""

@@ -38,9 +38,15 @@ class TaskImages:
         ]
 
     def superseded(self) -> list[FetchedImage]:
-        """Return the images of earlier releases that were made here and have lost their names."""
+        """Return the copies of other nodes' images, and the images that were made here for earlier releases."""
         return [
-            FetchedImage(id=image_id, names=record.digests, is_held=self._images.is_held(image_id), is_superseded=True)
+            FetchedImage(
+                id=image_id,
+                names=(*record.digests, *record.tags),
+                used_at_ns=record.created_at_ns,
+                is_held=self._images.is_held(image_id),
+                is_superseded=True,
+            )
             for image_id, record in self._images.superseded().items()
         ]
 

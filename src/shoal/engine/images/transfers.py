@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator, AsyncIterator
-from contextlib import ExitStack, aclosing
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, Iterator
+from contextlib import ExitStack, aclosing, contextmanager
+from contextvars import ContextVar
 from pathlib import Path
 from typing import Any
 
@@ -27,9 +28,24 @@ from shoal.language.platform import Platform, architecture_of, parse_platform, p
 from shoal.lib.clock import Clock
 from shoal.model.base import replace
 from shoal.model.containers.container import RemoteManifest, RemotePlatform
+from shoal.model.containers.swarm_images import EndedTag
 
 # limit for the registry lookups clients make before creating a service; Docker waits as long for a first response
 RESPONSE_SECONDS = 15.0
+MAX_ENDED_TAGS = 20
+# A layer takes its archive and its files. These are about three times as large as a compressed archive.
+PLAIN_FACTOR, COMPRESSED_FACTOR = 2, 4
+_size_check: ContextVar[Callable[[int], None] | None] = ContextVar("size check", default=None)
+
+
+@contextmanager
+def checking_size(check: Callable[[int], None]) -> Iterator[None]:
+    """Call `check` before each download within the block, with the bytes that the image will probably add."""
+    token = _size_check.set(check)
+    try:
+        yield
+    finally:
+        _size_check.reset(token)
 
 
 class RegistryTransfers(ImageStore):
@@ -52,6 +68,14 @@ class RegistryTransfers(ImageStore):
         self._compressed: dict[str, Blob] = {}
         # the ids of images that pulls have found here, once for each pull
         self._being_pulled: list[str] = []
+        self.ended_tags: tuple[EndedTag, ...] = ()
+
+    def end_tag(self, reference: str, digest: str = "") -> None:
+        """Let the swarm know that a user has removed a tag from an image, or else has pulled or pushed it."""
+        name = parse_reference(reference).with_default_tag()
+        if not name.digest:
+            ended = EndedTag(name=name.canonical, at_ns=self._clock.now_ns(), digest=digest)
+            self.ended_tags = (*self.ended_tags, ended)[-MAX_ENDED_TAGS:]
 
     def _emit(self, action: str, image_id: str, name: str) -> None:
         """Publish an event about an image, with its labels if it still exists."""
@@ -125,6 +149,8 @@ class RegistryTransfers(ImageStore):
                 self.content.index.set_tag(target.canonical, image_id, self._clock.now_ns())
 
         await self._write(enter)
+        if not is_for_tasks:
+            self.end_tag(reference)
         self._emit("pull", image_id, target.familiar)
         yield PullProgress(status=f"Digest: {digest}")
         # like Docker, report a newer image if the name is new or now refers to another image, even if the content
@@ -170,6 +196,7 @@ class RegistryTransfers(ImageStore):
             manifest = image.manifest()
         digest = sha256(manifest)
         await self._write(lambda: self.content.index.set_digest(f"{target.name}@{digest}", image_id))
+        self.end_tag(reference)
         self._emit("push", image_id, target.familiar)
         yield PullProgress(status=f"{target.tag}: digest: {digest} size: {len(manifest)}")
 
@@ -244,6 +271,8 @@ class RegistryTransfers(ImageStore):
         async with self._whole_or_nothing():
             with self.content.holding_blobs(), ExitStack() as holds:
                 dropped = await self._hold_slim_layers(parsed.layers, holds) if may_be_slim else {}
+                if (check := _size_check.get()) is not None:
+                    check(self._added_bytes(layer for layer in parsed.layers if layer.digest not in dropped))
                 async with aclosing(repository.fetch(manifest, self.content, dropped)) as steps:
                     async for step in steps:
                         yield step
@@ -254,6 +283,12 @@ class RegistryTransfers(ImageStore):
                 async for step in self._unpack(manifest):
                     yield step
         self.content.forget_downloads(blob.digest for blob in (parsed.config, *parsed.layers))
+
+    def _added_bytes(self, layers: Iterable[Blob]) -> int:
+        missing = (layer for layer in layers if not self.content.blob_path(layer.digest).exists())
+        return sum(
+            each.size * (PLAIN_FACTOR if each.media_type.endswith("tar") else COMPRESSED_FACTOR) for each in missing
+        )
 
     async def _hold_slim_layers(self, blobs: tuple[Blob, ...], holds: ExitStack) -> dict[str, str]:
         """Keep the layers whose blobs were dropped; return their diff ids by the blobs' digests."""

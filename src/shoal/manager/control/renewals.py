@@ -8,21 +8,23 @@ deployment, nor what an undo or a rollback has withdrawn.
 from __future__ import annotations
 
 from shoal.core.images.pins import pins_of, with_pins
-from shoal.core.images.shared import chosen_since_ns, images_of
+from shoal.core.images.shared import as_chosen, images_of, is_built
 from shoal.core.orchestrate.comparison import replaces_all_tasks
 from shoal.core.orchestrate.phase import awaits_promotion, is_halted
 from shoal.core.services.defaults import is_job
 from shoal.language.image_reference import parse_reference
 from shoal.manager.control.service_images import (
     as_built,
+    follows_same_tag,
     has_same_image,
-    is_built,
-    names_only_a_digest,
+    lost_tag_of,
+    means_images,
     tagged_images,
     with_renewed_images,
 )
 from shoal.manager.control.service_payloads import current_versions, outdated_uses, versions_of, with_versions
-from shoal.model.objects import Service, SharedImage
+from shoal.model.containers.swarm_images import SharedImage
+from shoal.model.objects import Service
 from shoal.model.specs import ServiceSpec
 from shoal.model.stacks.deployed_services import Withdrawn
 from shoal.store.view import View
@@ -57,7 +59,7 @@ def resolved(
         chosen = kept
     elif is_job(spec) or replaces_all_tasks(before, requested):
         chosen = renewed
-    elif is_retry or (is_deployed and builds and is_built(before)):
+    elif is_retry or (is_deployed and builds and (is_built(before) or _has_other_build(view, before))):
         chosen = requested
     else:
         return requested
@@ -66,6 +68,11 @@ def resolved(
     if has_same_image(chosen, before) and _keeps_image(view, service):
         return with_pins(chosen, pins_of(before))
     return with_renewed_images(view, chosen, before)
+
+
+def _has_other_build(view: View, spec: ServiceSpec) -> bool:
+    """Shoal 0.6 didn't mark built images, and their tasks go on for as long as the build is the same."""
+    return images_of(spec) != as_chosen(tagged_images(view, spec))
 
 
 def _keeps_image(view: View, service: Service) -> bool:
@@ -95,27 +102,33 @@ def unreached_build(view: View, spec: ServiceSpec) -> str:
     )
 
 
-def older_image_warnings(view: View, service: Service, spec: ServiceSpec) -> list[str]:
-    """Return a warning if an update follows its tag to an image that had it before the service got its present one.
+def is_undone_build(view: View, service: Service, submitted: ServiceSpec) -> bool:
+    """Whether a file's tag means a build that was taken from the service, and nobody has built it again since."""
+    if service.withdrawn is None or not follows_same_tag(submitted, service.spec):
+        return False
+    tagged = tagged_images(view, submitted)
+    is_undone = any(image.tagged_at_ns in service.withdrawn.builds_tagged_at_ns for image in tagged)
+    return is_undone and means_images(submitted, tagged)
 
-    That happens when the present image has lost the tag. Whoever wants an earlier image gives it the tag again.
-    """
-    before = {image.platform: image.digest for image in images_of(service.spec)}
-    # the first image for a further platform replaces nothing
-    replacements = {image.digest for image in images_of(spec) if before.get(image.platform) not in (None, image.digest)}
-    if not replacements or is_built(spec) or names_only_a_digest(service.spec):
-        return []
-    since_ns = chosen_since_ns(service.spec, view.revisions_of(service.id))
-    followed = [image for image in tagged_images(view, service.spec) if image.digest in replacements]
-    older = [image for image in followed if image.tagged_at_ns < since_ns]
-    if not older:
-        return []
-    warning = (
-        f"service {spec.name} probably goes back to an older image, which had the tag {_familiar_tag(older[0])} before "
-        f"the service got its present one; if the newer image has lost that tag, build or load it again, and run "
-        f"`shoal service update --force {spec.name}`"
-    )
-    return [warning]
+
+def with_undone_build(service: Service) -> Withdrawn | None:
+    """Return what stays withdrawn after a deployment that has kept the service's image."""
+    withdrawn = service.withdrawn
+    return withdrawn and Withdrawn(images=withdrawn.images, builds_tagged_at_ns=withdrawn.builds_tagged_at_ns)
+
+
+def kept_image_warnings(view: View, service: Service, changed: Service, *, is_from_file: bool) -> list[str]:
+    """Return why an update leaves a service its image, although its tag means another."""
+    spec = changed.spec
+    follows_tag = is_from_file or replaces_all_tasks(service.spec, spec)
+    if follows_tag and images_of(spec) and (text := lost_tag_of(view, spec)):
+        return [f"service {spec.name} keeps its image, since {text}"]
+    if is_from_file and changed.withdrawn is not None and (tagged := tagged_images(view, spec)):
+        tag = _familiar_tag(tagged[0])
+        return [
+            f"service {spec.name} keeps its image, since the last build of {tag} was undone; --build takes a new one"
+        ]
+    return []
 
 
 def _familiar_tag(image: SharedImage) -> str:
@@ -125,6 +138,7 @@ def _familiar_tag(image: SharedImage) -> str:
 def withdrawal(view: View, spec: ServiceSpec) -> Withdrawn:
     """Return what the names in a spec mean now, as far as the spec has something else."""
     own = {image.digest for image in images_of(spec)}
-    images = tuple(image.digest for image in tagged_images(view, spec) if image.digest not in own)
+    images = [image for image in tagged_images(view, spec) if image.digest not in own]
     payloads = {use.id: use.payload.data_version for use in outdated_uses(view, spec) if use.payload is not None}
-    return Withdrawn(images=images, payloads=payloads)
+    builds = tuple(image.tagged_at_ns for image in images if image.is_of_deployment)
+    return Withdrawn(images=tuple(image.digest for image in images), payloads=payloads, builds_tagged_at_ns=builds)

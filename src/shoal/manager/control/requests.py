@@ -44,7 +44,8 @@ from shoal.lib.ids import Ids
 from shoal.manager.control.networks import NetworkControl
 from shoal.manager.control.notify_checks import check_notify_labels
 from shoal.manager.control.payloads import PayloadControl
-from shoal.manager.control.service_images import auth_to_keep
+from shoal.manager.control.renewals import is_deployment, kept_image_warnings
+from shoal.manager.control.service_images import auth_to_keep, check_has_image, has_same_image
 from shoal.manager.control.service_plans import (
     ROLLBACK_PREVIOUS,
     ServiceUpdate,
@@ -146,6 +147,7 @@ class Control:
         def plan(view: View) -> Planned[str]:
             named = spec if spec.name else replace(spec, name=self._free_name(view))
             service = new_service(view, service_id, named, registry_auth, self._clock.now_ns(), deployment_id)
+            check_has_image(view, service.spec)
             return Planned([Create(object=as_deployed(view, service, deployment_id))], service.spec.name)
 
         name = await self._store.update(plan, actor)
@@ -179,6 +181,7 @@ class Control:
             spec, warnings = next_release_spec(view, origin, prepared, request, service_id)
             kept_auth = auth_to_keep(origin.spec, spec) if origin.spec.name == prepared.name else ""
             service = new_service(view, service_id, spec, registry_auth or kept_auth, self._clock.now_ns())
+            check_has_image(view, service.spec)
             # the next deployment would otherwise take a folder that this task creates for somebody else's
             record = plan_folder_record(view, stack, request.folders, request.filled, [spec])
             actions = [Create(object=service), *(record if can_store_records(view) else ())]
@@ -239,7 +242,11 @@ class Control:
                 )
                 warnings += further_rollback_warnings(view, service, changed.spec)
                 return changed, warnings + shared_folder_warnings(view, service.spec, changed.spec)
+            if not has_same_image(service.spec, changed.spec):
+                check_has_image(view, changed.spec)
             warnings = warnings_of_update(view, service, changed, is_deployed=is_deployed)
+            is_from_file = is_deployment(update.spec, update.is_run)
+            warnings += kept_image_warnings(view, service, changed, is_from_file=is_from_file)
             if not update.is_run and not (is_deployed and has_shown_effects(view, service.spec)):
                 warnings += warnings_of_harm(view, service, changed, *evidence_about(update.spec))
             return changed, warnings + scaling_warnings(update.spec, service, changed)

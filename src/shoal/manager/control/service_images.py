@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 from shoal.core.images.pins import images_that_ran, pins_of, with_pins
-from shoal.core.images.shared import as_chosen, digest_of, find_images, images_of, known_images
+from shoal.core.images.shared import as_chosen, digest_of, images_of, is_built
+from shoal.core.images.tags import find_images, lost_tag
+from shoal.errors import InvalidArgument
 from shoal.language.image_reference import has_registry, parse_reference
 from shoal.language.registry_auth import auth_for_image, registry_of
 from shoal.language.stack_labels import IMAGE_LABEL
 from shoal.model.base import replace
 from shoal.model.containers.spec import ImagePin, PlatformImage, PullOptions
-from shoal.model.objects import Node, Service, SharedImage
+from shoal.model.containers.swarm_images import SharedImage
+from shoal.model.objects import Service
 from shoal.model.specs import ServiceSpec
 from shoal.store.view import View
 
@@ -19,7 +22,7 @@ def with_current_images(view: View, spec: ServiceSpec, registry_auth: str) -> Se
 
     PullOptions sent by the client are ignored.
     """
-    images = as_chosen(find_images(known_images(view.find(Node)), _name(spec)))
+    images = as_chosen(find_images(view, _name(spec)))
     return _with_images(spec, _name(spec), registry_auth, images)
 
 
@@ -36,35 +39,54 @@ def with_renewed_images(view: View, spec: ServiceSpec, before: ServiceSpec) -> S
     Docker has no digest for an image that is in no registry, so there a forced update runs whatever was built last.
     Here clients do get one and append it to the tag. A forced update looks up that tag again.
     """
-    name, known = _name(spec), tuple(known_images(view.find(Node)))
+    name = _name(spec)
     tagged, _, digest = name.partition("@")
     is_forced = spec.task_template.force_update != before.task_template.force_update
     is_appended = ":" in tagged.rpartition("/")[2] and "@" not in spec.labels.get(IMAGE_LABEL, "")
     is_own = bool(images_of(before)) and name == _name(before) and not has_registry(name)
-    if digest and is_forced and is_appended and is_own and (found := find_images(known, tagged)):
+    if digest and is_forced and is_appended and is_own and (found := find_images(view, tagged)):
         return _with_images(spec, f"{tagged}@{digest_of(found)}", auth_of(spec), as_chosen(found))
     # a digest means the same for good, even if no node reports it at the moment
-    images = images_of(spec) if digest else ()
-    return _with_images(spec, name, auth_of(spec), images or as_chosen(find_images(known, name)))
+    images = images_of(spec) if digest or lost_tag_of(view, spec) else ()
+    return _with_images(spec, name, auth_of(spec), images or as_chosen(find_images(view, name)))
 
 
 def tagged_images(view: View, spec: ServiceSpec) -> tuple[SharedImage, ...]:
     """Return the swarm's own images that the tag in a spec means now, whichever digest follows it there."""
-    return find_images(known_images(view.find(Node)), _name(spec).partition("@")[0])
+    return find_images(view, _name(spec).partition("@")[0])
 
 
-def names_only_a_digest(spec: ServiceSpec) -> bool:
-    reference = parse_reference(_name(spec))
-    return bool(reference.digest) and not reference.tag
+def lost_tag_of(view: View, spec: ServiceSpec) -> str:
+    """Return what to say if the tag in a spec is lost. A registry in its name would decide about that tag anyway."""
+    return "" if has_registry(_name(spec)) and not is_built(spec) else lost_tag(view, _name(spec))
+
+
+def check_has_image(view: View, spec: ServiceSpec) -> None:
+    """Refuse a spec whose tasks would take an older image with its tag. Raises InvalidArgument."""
+    if not images_of(spec) and (text := lost_tag_of(view, spec)):
+        raise InvalidArgument(f"service {spec.name}: {text}")
+
+
+def with_image_of(spec: ServiceSpec, source: ServiceSpec) -> ServiceSpec:
+    kept = with_pins(_with_images(spec, _name(source), auth_of(spec), images_of(source)), pins_of(source))
+    return as_built(kept, is_its_build=is_built(source))
+
+
+def means_images(submitted: ServiceSpec, tagged: tuple[SharedImage, ...]) -> bool:
+    """Whether a client's spec asks for the swarm's images with its tag, and not for those of a registry."""
+    if digest := parse_reference(_name(submitted)).digest:
+        return digest == digest_of(tagged)
+    return is_built(submitted) or not has_registry(_name(submitted))
+
+
+def follows_same_tag(spec: ServiceSpec, before: ServiceSpec) -> bool:
+    """Whether two specs have one tag, and the file of `spec` names no digest. Clients may append one."""
+    tags = {parse_reference(_name(each).partition("@")[0]).with_default_tag() for each in (spec, before)}
+    return len(tags) == 1 and "@" not in spec.labels.get(IMAGE_LABEL, _name(spec))
 
 
 def has_same_image(one: ServiceSpec, other: ServiceSpec) -> bool:
     return _name(one) == _name(other)
-
-
-def is_built(spec: ServiceSpec) -> bool:
-    container = spec.task_template.container_spec
-    return container is not None and container.pull_options is not None and container.pull_options.is_built
 
 
 def as_built(spec: ServiceSpec, *, is_its_build: bool) -> ServiceSpec:

@@ -15,7 +15,7 @@ from shoal.core.deployments.rollback_reach import next_passed_over_version
 from shoal.core.deployments.safe_updates import is_always_guarded, safe_defaults, with_open_keys
 from shoal.core.images.auto_update import check_following
 from shoal.core.images.pins import pins_of, with_pins
-from shoal.core.images.shared import file_images
+from shoal.core.images.shared import file_images, is_built
 from shoal.core.networks.kinds import NO_DRIVER, PREDEFINED, driver_of
 from shoal.core.orchestrate.comparison import is_same_release, is_same_spec, replaces_all_tasks
 from shoal.core.orchestrate.phase import (
@@ -44,15 +44,22 @@ from shoal.core.validation.service import check_replicas, prepare_service
 from shoal.errors import InvalidArgument, Unimplemented
 from shoal.language.stack_labels import CHECKED_DEPLOYMENT, STEP_LABEL
 from shoal.manager.control.effects import warnings_of_effects
-from shoal.manager.control.renewals import is_deployment, older_image_warnings, resolved, unreached_build, withdrawal
+from shoal.manager.control.renewals import (
+    is_deployment,
+    is_undone_build,
+    resolved,
+    unreached_build,
+    with_undone_build,
+    withdrawal,
+)
 from shoal.manager.control.runnable import check_runnable
 from shoal.manager.control.service_images import (
     as_built,
     auth_to_keep,
     dropped_auth_warnings,
-    is_built,
     remembered_images,
     with_current_images,
+    with_image_of,
     with_kept_images,
     with_newest_auth,
 )
@@ -136,15 +143,20 @@ def updated_service(view: View, service: Service, update: ServiceUpdate, now_ns:
         raise InvalidArgument(f'unrecognized rollback option {update.rollback}: use "previous" or "none"')
     auth = update.registry_auth or auth_to_keep(_auth_source(view, service, update.registry_auth_from), update.spec)
     requested = with_kept_protection(view, service, update.spec)
+    is_deployed = is_deployment(update.spec, update.is_run)
+    keeps_image = is_deployed and is_undone_build(view, service, update.spec)
+    if keeps_image:
+        requested = with_image_of(requested, service.spec)
     spec = _prepare(view, with_kept_images(view, requested, auth, service.spec))
     if spec.name != service.spec.name:
         raise Unimplemented("renaming services is not supported")
     if mode_word(spec.mode) != mode_word(service.spec.mode):
         raise Unimplemented("service mode change is not allowed")
-    is_deployed = is_deployment(update.spec, update.is_run)
     spec = resolved(view, service, spec, is_run=update.is_run, is_deployed=is_deployed, builds=is_built(update.spec))
+    if keeps_image:
+        spec = with_image_of(spec, service.spec)
     if is_deployed:
-        service = replace(service, withdrawn=None)
+        service = replace(service, withdrawn=with_undone_build(service) if keeps_image else None)
     if update.deployment_id.startswith(CHECKED_DEPLOYMENT):
         service = _as_of_deployment(view, service, spec, now_ns)
     else:
@@ -282,7 +294,6 @@ def warnings_of_update(view: View, service: Service, changed: Service, *, is_dep
         kept += filter(None, [unreached_build(view, changed.spec)])
     kept += dropped_auth_warnings(service.spec, changed.spec)
     surprises = _undone_by_restart(view, service, changed, is_deployed=is_deployed)
-    surprises += older_image_warnings(view, service, changed.spec)
     # a deployment's board shows the next run
     if changed.kept_run is not None and not is_deployed and not is_same_release(service.spec, changed.spec):
         kept.append(

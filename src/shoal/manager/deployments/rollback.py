@@ -15,6 +15,7 @@ from shoal.core.deployments.transitions import verdict_so_far
 from shoal.core.deployments.verdict import present_reports
 from shoal.core.effects.by_hand import changes_by_hand
 from shoal.core.effects.wording import lines_to_store, summary_lines
+from shoal.core.images.holders import why_it_cannot_start
 from shoal.core.services.defaults import is_replicated, replicas_of
 from shoal.core.services.kinds import as_observed, has_clients
 from shoal.errors import InvalidArgument
@@ -70,9 +71,10 @@ def plan_rollback(
     stored = history.history_of(view, stack)
     last, by_number = stored[-1], {deployment.number: deployment for deployment in stored}
     restoring.restore(target.changes, target.left_at_ns, target.unproven)
-    if restoring.refusals:
+    refusals = [*restoring.refusals, *_lost_images(view, restoring)]
+    if refusals:
         remedy = f"deploy the earlier files again, or choose another deployment from `shoal stack history {stack}`"
-        raise InvalidArgument("\n".join(["nothing was rolled back:", *restoring.refusals, remedy]))
+        raise InvalidArgument("\n".join(["nothing was rolled back:", *refusals, remedy]))
     runs = _single_runs(view, stack, now_ns)
     if not target.is_of_hotfixes:
         _withdraw_later_releases(view, restoring, target, stored, runs, left_out)
@@ -108,6 +110,14 @@ def plan_rollback(
         effects=tuple(effects),
     )
     return Planned(actions, _with_origin(plan, by_number.get(release, restored), now_ns))
+
+
+def _lost_images(view: View, restoring: Restoring) -> Iterator[str]:
+    """A scheduled job would take a lost image without complaint, and fail only at its next run."""
+    returned = (step.name for step in restoring.steps if step.outcome in ("restored", "created"))
+    for service in filter(None, map(restoring.view.service_named, returned)):
+        if reason := why_it_cannot_start(service.spec, list(view.nodes())):
+            yield f"{service.spec.name}: {reason}"
 
 
 def _with_origin(plan: RollbackPlan, first: StackDeployment | None, now_ns: int) -> RollbackPlan:

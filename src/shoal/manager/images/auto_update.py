@@ -12,7 +12,6 @@ import structlog
 from shoal.core.confinement import Confinement, may_hold
 from shoal.core.images import auto_update as rules
 from shoal.core.images.auto_update import FOLLOWING, Following
-from shoal.core.images.shared import known_images
 from shoal.core.services.cron import CronSettings
 from shoal.core.settings.service import AUTO_UPDATE
 from shoal.errors import ShoalError
@@ -105,7 +104,7 @@ class AutoUpdate:
     async def _follow(self, service: Service, digest: str, failure: str) -> None:
         view, spec = self._store.view, service.spec
         if rules.is_own(spec):
-            digest, failure = rules.own_digest(service, view.revisions_of(service.id), known_images(view.nodes())), ""
+            digest, failure = rules.own_digest(view, service), ""
         is_news = not failure and rules.is_news(_state_of(view, service), spec, digest)
         try:
             differs = is_news and (rules.is_own(spec) or await self._differs(service, digest))

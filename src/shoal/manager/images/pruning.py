@@ -5,35 +5,21 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import itertools
-from collections.abc import Iterator
 
 from shoal.core.cluster.feature_levels import has_level
-from shoal.core.deployments.history import recorded_specs
-from shoal.core.images.pins import with_pins
-from shoal.core.pruning.images import needed_references
+from shoal.core.images.tags import TAGS
 from shoal.errors import ShoalError
 from shoal.lib.supervise import gather
-from shoal.manager.images.copies import specs_in_use
+from shoal.manager.images.needed import images_to_keep
 from shoal.manager.sessions.monitoring import NodeLinks
-from shoal.model.monitoring import CollectImages, FromNode, ImagesCollected, NeededImages, RequestNeededImages
-from shoal.model.objects import Node, Revision
-from shoal.model.specs import ServiceSpec
+from shoal.model.base import replace
+from shoal.model.monitoring import CollectImages, FromNode, ImagesCollected, RequestNeededImages
+from shoal.model.objects import Node
 from shoal.model.states import NodeState
 from shoal.store.store import Store
-from shoal.store.view import View
 
 # less than clients wait for a response
 PRUNE_SECONDS = 75.0
-
-
-def restorable_specs(view: View) -> Iterator[ServiceSpec]:
-    """Yield every spec that runs, or that the rollback of a service or a stack can bring back."""
-    yield from specs_in_use(view)
-    yield from filter(None, recorded_specs(view))
-    for revision in view.find(Revision):
-        service = view.service(revision.service_id)
-        pins = service.images_by_revision.get(revision.spec_version, ()) if service is not None else ()
-        yield with_pins(revision.spec, pins)
 
 
 class ImageNeeds:
@@ -60,8 +46,15 @@ class ImageNeeds:
         # A deposed leader may lack the newest revisions. It stays silent, and the node removes nothing.
         with contextlib.suppress(ShoalError):
             await self._store.barrier()
-            references = needed_references(restorable_specs(self._store.view))
-            await self._links.send(node_id, NeededImages(request_id=request_id, references=references))
+            needed = await self._store.view.examine(images_to_keep)
+            references = (*needed.references, *self._bases_on(node_id))
+            await self._links.send(node_id, replace(needed, request_id=request_id, references=references))
+
+    def _bases_on(self, node_id: str) -> list[str]:
+        """A manager keeps its copy of a tag that people have set, or each `FROM` would fetch it again."""
+        node = self._store.view.node(node_id)
+        tags = TAGS.all(self._store.view).values() if node is not None and node.manager_status is not None else ()
+        return [f"{each.repository}@{each.digest}" for tag in tags for each in tag.images if not each.is_of_deployment]
 
     async def prune(self, is_dry_run: bool) -> list[tuple[Node, ImagesCollected]]:
         """Have all nodes remove their spare images; return what each has done, or why it hasn't."""

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+from shoal.core.cluster.feature_levels import can_store_records
 from shoal.core.data.volumes.records import plan_stamps, plan_volume_list
+from shoal.core.images.tags import plan_tags
 from shoal.errors import OutOfSequence
 from shoal.model.actions import Action, PatchNode, PatchTask
 from shoal.model.base import replace
@@ -36,12 +38,14 @@ async def write_node_report(
             if task is not None and task.node_id == node_id and not task.status.state.is_terminal
         ]
         # before the status, so that no task is sent to data that has gone back in time
-        stamps = plan_stamps(view, node_id, described.stamps)
+        records = plan_stamps(view, node_id, described.stamps)
         node = view.node(node_id)
+        if node is not None and can_store_records(view):
+            records = [*records, *plan_tags(view, node, description, is_in_session=isinstance(described, DescribeNode))]
         if node is None or (node.volumes == volumes and _newer_fields(node.description) == _newer_fields(description)):
-            return [*ends, *stamps, PatchNode(id=node_id, status=status, description=description)]
+            return [*ends, *records, PatchNode(id=node_id, status=status, description=description)]
         changed = replace(node, volumes=volumes, description=description, status=status or node.status)
-        return [*ends, *stamps, *plan_volume_list(view, node, changed)]
+        return [*ends, *records, *plan_volume_list(view, node, changed)]
 
     for attempt in range(1, MAX_ATTEMPTS + 1):
         try:
@@ -60,5 +64,7 @@ def _newer_fields(description: NodeDescription) -> tuple[object, ...]:
         description.has_haproxy,
         description.gateway_error,
         description.shared_volumes,
-        {image.digest for image in description.images if image.is_of_deployment},
+        description.pulled_images,
+        description.ended_tags,
+        {(image.digest, image.tag, image.inputs) for image in description.images if image.is_of_deployment},
     )

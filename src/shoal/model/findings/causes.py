@@ -318,6 +318,10 @@ LOPSIDED = Cause("lopsided", kinds.SPREAD,
     "service {name} is unevenly spread: node {full} has {share} of its {total} replicas, and {free} could take one",
     meaning="The failure of one node or zone would cost a service more replicas than it has to.",
     steps=(RemedyStep("run", "shoal service rebalance {name}"),), severity=RISK)
+SINGLE_COPY = Cause("single-copy", kinds.IMAGE, "{holder} has the image {image} of {users}: {why}",
+    meaning="For 20 seconds, fewer than two nodes have had an image of a live release, or of the release to which "
+    "`shoal rollback` returns.",
+    steps=(RemedyStep("make room on another node, or deploy again with a valid login"),), severity=RISK)
 STALLED_UPDATE = Cause("stalled-update", kinds.UPDATE, UNHEALTHY_UPDATE.text,
     meaning="A new task has found no node for 3 minutes, or hasn't come up 4 minutes after its start period and stop "
     "grace period.",

@@ -67,6 +67,8 @@ class Withdrawn(Struct):
 
     # digests
     images: tuple[str, ...] = ()
+    # the `tagged_at_ns` of those that a deployment has built. Building the same image again makes it a new release
+    builds_tagged_at_ns: tuple[int, ...] = ()
     # versions of data, by the ids of secrets and configs
     payloads: dict[str, int] = {}
     # It runs once, so it has kept the spec of the withdrawn release. Nothing of the earlier release waits for it.

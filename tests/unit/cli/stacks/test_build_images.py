@@ -23,6 +23,9 @@ class Daemon:
     def find(self, _path):
         return {"Id": len(self.builds)}
 
+    def post(self, *_):
+        return {"IsReused": False, "Inputs": ""}
+
     def stream(self, method, _path, query, _body=b"", headers=None):
         if self.refusals[method]:
             raise RemoteError("refused", self.refusals[method].pop())

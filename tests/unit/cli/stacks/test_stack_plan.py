@@ -6,11 +6,13 @@ import re
 
 import pytest
 
-from shoal.core.images.shared import digest_of, find_images, known_images
+from shoal.core.images.shared import digest_of
+from shoal.core.images.tags import find_images
 from shoal.model.actions import PatchNode
 from shoal.model.base import replace
 from shoal.model.containers.container import RemoteManifest
-from shoal.model.objects import Node, Service, SharedImage
+from shoal.model.containers.swarm_images import SharedImage
+from shoal.model.objects import Service
 from tests.seeds import further_seeds
 
 MODES = {"web": "replicated", "api": "replicated", "agent": "global", "migrate": "replicated-job"}
@@ -73,7 +75,7 @@ def build(swarm, number):
     description = swarm.node("n1").description
     older = (replace(each, tag="") for each in description.images)
     swarm.apply(PatchNode(id="n1", description=replace(description, images=(image, *older))))
-    digest = digest_of(find_images(known_images(swarm.view.find(Node)), "app"))
+    digest = digest_of(find_images(swarm.view, "app"))
     swarm.daemon.remote["app:latest"] = RemoteManifest(digest=digest, media_type="", platforms=())
 
 

@@ -10,8 +10,6 @@ from shoal.core.pruning.protected import (
     image_references,
     image_spaces,
     is_released,
-    spare_copies,
-    specs_to_keep,
     volumes_of_tasks,
 )
 from shoal.model.base import replace
@@ -21,7 +19,6 @@ from shoal.model.containers.container import (
     ContainerConfig,
     ContainerState,
     ImageParts,
-    ImageRecord,
 )
 from shoal.model.containers.spec import Mount, PlatformImage, PullOptions
 from shoal.model.containers.standalone import StandaloneConfig
@@ -72,30 +69,10 @@ def test_a_task_that_has_ended_protects_its_named_volumes() -> None:
     assert volumes_of_tasks(history((spec(mounts=mounts), FAILED)), NodeDescription()) == {"db-2"}
 
 
-@pytest.mark.parametrize(
-    ("releases", "kept"),
-    [
-        ([(1, SHUTDOWN), (2, SHUTDOWN), (3, SHUTDOWN), (3, RUNNING)], ["app:3", "app:2"]),
-        ([(1, SHUTDOWN), (2, FAILED), (3, FAILED)], ["app:3", "app:1"]),
-        ([(1, TaskState.COMPLETE)], ["app:1"]),
-    ],
-)
-def test_a_worker_keeps_the_newest_image_and_the_last_one_that_ran(releases, kept) -> None:
-    tasks = history(*((spec(f"app:{number}"), state) for number, state in releases))
-    assert [name for each in specs_to_keep(tasks) for name in image_references(each)] == kept
-
-
-def test_images_of_the_swarm_are_kept_by_managers_and_found_by_digest() -> None:
+def test_images_of_the_swarm_are_found_by_digest() -> None:
     own, also_in_registry = spec(digest=DIGEST), spec("example.com/app:1", DIGEST)
-    assert list(specs_to_keep(history((own, SHUTDOWN)))) == []
     assert image_references(own) == (f"docker.io/library/app@{DIGEST}",)
     assert image_references(also_in_registry) == (f"example.com/app@{DIGEST}", "example.com/app:1")
-
-
-def test_a_copy_is_spare_unless_a_spec_may_use_it() -> None:
-    copy = ImageRecord(id="i", digests=(f"app@{DIGEST}",))
-    assert spare_copies([copy], [spec(digest=OTHER_DIGEST), spec("other")]) == [copy]
-    assert spare_copies([copy], [spec("renamed", DIGEST)]) == spare_copies([copy], [spec("app:7")]) == []
 
 
 @given(

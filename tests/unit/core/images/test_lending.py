@@ -11,4 +11,4 @@ def test_a_host_that_shuts_down_lends_its_images_to_the_replacements_of_its_task
     swarm = PureSwarm(4)
     swarm.apply(PatchNode(id="n2", status=connected_status(ShutdownStage.HANDING_OVER, "")))
     swarm.set_state("n3", NodeState.DOWN)
-    assert [node.id for node in nodes_to_ask(swarm.view, swarm.node("n1"))] == ["n2", "n4"]
+    assert [node.id for node in nodes_to_ask(swarm.view, swarm.node("n1"), "app")] == ["n2", "n4"]

@@ -1,20 +1,16 @@
 from __future__ import annotations
 
+from types import SimpleNamespace
+
 import pytest
 
-from shoal.core.images.shared import (
-    as_chosen,
-    choose_image,
-    copies_to_fetch,
-    digest_of,
-    digests_for,
-    find_images,
-    needed_images,
-    tags_to_inherit,
-)
+from shoal.core.images import tags
+from shoal.core.images.shared import as_chosen, choose_image, digest_of
 from shoal.language.image_reference import has_registry
+from shoal.manager.images.earlier_managers import copies_to_fetch, needed_images
 from shoal.model.containers.spec import ContainerSpec, PlatformImage, PullOptions
-from shoal.model.objects import ManagerStatus, Node, NodeDescription, NodeStatus, SharedImage
+from shoal.model.containers.swarm_images import SharedImage
+from shoal.model.objects import ManagerStatus, Node, NodeDescription, NodeStatus
 from shoal.model.specs import ServiceSpec, TaskSpec
 from shoal.model.states import NodeState
 
@@ -46,7 +42,20 @@ def node(number: int, *images: SharedImage, manages: bool = True, state: NodeSta
     )
 
 
-def test_a_tag_refers_to_the_image_tagged_last():
+def without_records(known):
+    nodes = [node(number, each) for number, each in enumerate(known)]
+    return SimpleNamespace(nodes=lambda: nodes, record=lambda _id: None)
+
+
+def find_images(known, reference):
+    return tags.find_images(without_records(known), reference)
+
+
+def digests_for(spec, known):
+    return tags.digests_for(without_records(known), spec)
+
+
+def test_a_tag_from_an_earlier_version_refers_to_the_image_tagged_last():
     known = (image(1, at=1), image(3, at=3), image(2, at=2), image(4, "1.0", at=4), image(5, repository="r/app", at=5))
     assert find_images(known, "app") == (known[1],)
     assert find_images(known, "app:1.0") == (known[3],)
@@ -116,19 +125,3 @@ def test_an_image_is_found_by_the_digest_that_it_has_lost_for_each_platform() ->
     ]
     assert find_images(known, f"app:1@{lost}") == tuple(known)
     assert find_images(known, f"other@{lost}") == find_images(known, "app") == ()
-
-
-@pytest.mark.parametrize(
-    ("elsewhere", "is_inherited"),
-    [
-        (image(1, tag=""), True),
-        (image(2, at=4), True),
-        (image(2, at=6), False),
-        (image(2, at=6, architecture="arm64"), True),
-    ],
-    ids=["a copy", "an older image", "a newer image", "another platform"],
-)
-def test_a_removed_node_leaves_the_current_tags_of_needed_images(elsewhere, is_inherited):
-    used, unused, untagged = image(1, at=5), image(3, tag="unused"), image(4, tag="")
-    inherited = tags_to_inherit([used, unused, untagged], [node(2, elsewhere)], {digest(1), digest(4)})
-    assert inherited == ([used] if is_inherited else [])

@@ -9,9 +9,10 @@ from pathlib import Path
 
 import pytest
 
+from shoal.core.images.removal import spare_names, why_not_removed
 from shoal.core.pruning.protected import image_spaces
 from shoal.engine.events import NodeEvents
-from shoal.engine.images.images import LocalImages, spare_names, why_not_removed
+from shoal.engine.images.images import LocalImages
 from shoal.errors import Conflict, InvalidArgument, NotFound
 from shoal.lib.clock import ManualClock
 from shoal.model.base import replace
@@ -155,17 +156,23 @@ def test_a_removed_image_lasts_as_long_as_its_containers(tmp_path: Path) -> None
     asyncio.run(run())
 
 
-def test_only_a_copy_without_names_of_its_own_may_be_removed_unasked(tmp_path: Path) -> None:
+def test_only_what_releases_have_left_behind_may_be_removed_unasked(tmp_path: Path) -> None:
     async def run() -> None:
         images = store(tmp_path)
         index = images.content.index
-        built, fetched = [await images.import_root(pieces(archive(name)), "") for name in "ab"]
-        for image in (built, fetched):
+        with images.tagging_for_deployment(["app:1", "app:2", "app:3"]):
+            unused, first, last = [await images.import_root(pieces(archive(name)), f"app:{name}") for name in "123"]
+        copy = await images.import_root(pieces(archive("4")), "")
+        for age, (name, image) in enumerate((("1", unused), ("2", first), ("3", last))):
+            with images.tagging_for_deployment([f"app:{name}"]):
+                index.set_tag(f"docker.io/library/app:{name}", image.id, age)
+        for image in (first, last, copy):
             await images.keep("docker.io/library/app", index.manifest_digest(image.id))
-        index.mark_copy(fetched.id)
-        assert [image.id for image in images.copies()] == [fetched.id]
-        await images.tag(fetched.id, "mine")
-        assert images.copies() == ()
+        index.mark_copy(copy.id)
+        assert images.superseded().keys() == {first.id, copy.id}
+        await images.tag(copy.id, "mine")
+        await images.tag(first.id, "mine:too")
+        assert not images.superseded()
         images.close()
 
     asyncio.run(run())

@@ -8,6 +8,7 @@ from collections.abc import Iterable, Iterator
 from shoal.errors import ShoalError
 from shoal.language.stack_labels import CHECKED_DEPLOYMENT
 from shoal.manager.control.payloads import Deployment, kind_of, plan_payload_update
+from shoal.manager.control.renewals import kept_image_warnings
 from shoal.manager.control.service_plans import (
     ServiceUpdate,
     evidence_about,
@@ -100,7 +101,8 @@ class Stage:
         harm = warnings_of_harm(self.view, service, changed, *evidence_about(spec)) if warns_of_harm else []
         # the allocator gives up ports a moment later, and the next service of the deployment may claim them
         self.apply([Replace(object=replace(changed, endpoint=replace(changed.endpoint, ports=())))])
-        self.warnings[service.id] = (*warnings_of_update(self.view, service, changed), *harm)
+        kept = kept_image_warnings(self.view, service, changed, is_from_file=True)
+        self.warnings[service.id] = (*warnings_of_update(self.view, service, changed), *kept, *harm)
 
     def _with_ids(self, spec: ServiceSpec) -> ServiceSpec:
         """Fill in the ids of secrets and configs, which a client can't know before it has created them."""

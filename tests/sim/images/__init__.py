@@ -1,0 +1,1 @@
+"""Copies, tags and prunes of images, on simulated hosts."""
