@@ -9,6 +9,7 @@ from contextlib import AsyncExitStack, aclosing
 
 from shoal.builder.builder import Builder
 from shoal.builder.context_archive import SavedContext, hide_ignored, read_build_files
+from shoal.builder.context_server import ContextServer
 from shoal.builder.grpc import CallFailed, call
 from shoal.builder.http2 import StreamClosed
 from shoal.builder.image_endpoint import Build
@@ -91,12 +92,13 @@ async def _build_anew(
         passing.context = context.path if context is not None else None
         if renews_cache(request):
             stack.callback(link.recent.forget)
-        session = request.session
+        session, url, files = request.session, passing.context_url if context is not None else "", None
+        if context is not None and context.listing is not None and name == "Dockerfile":
+            url, subdirectory, files = "", "", ContextServer(context.path, context.listing)
         if not session:
             session = secrets.token_hex(ID_BYTES)
-            await stack.enter_async_context(credentials_session(link, session, credentials))
+            await stack.enter_async_context(credentials_session(link, session, credentials, files))
         reference = secrets.token_hex(ID_BYTES)
-        url = passing.context_url if context is not None else ""
         message = link.images.prepare(
             solve_request(request, reference, session, url, subdirectory), passing, hides_image
         )

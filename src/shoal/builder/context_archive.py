@@ -10,6 +10,7 @@ from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
 from typing import NamedTuple
 
+from shoal.builder.context_listing import Listing
 from shoal.core.build.context_delta import SUBDIRECTORY
 from shoal.core.build.ignore import IGNORE_FILE, is_ignored, read_patterns
 from shoal.engine.full_disk import refusing_clearly
@@ -32,6 +33,7 @@ class SavedContext(NamedTuple):
     digest: str
     # where the context is in it, if the client has put the Dockerfile apart
     subdirectory: str = ""
+    listing: Listing | None = None
 
 
 async def save_context(stream: AsyncIterator[bytes], path: Path) -> SavedContext:

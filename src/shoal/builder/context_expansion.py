@@ -14,7 +14,8 @@ from contextlib import ExitStack, closing, suppress
 from pathlib import Path
 
 from shoal.builder.context_archive import SavedContext
-from shoal.builder.kept_contexts import ARCHIVE, INDEX
+from shoal.builder.context_listing import list_context
+from shoal.builder.kept_contexts import ARCHIVE, INDEX, TIMES
 from shoal.core.build.context_delta import (
     DIGEST_BYTES,
     HEADER,
@@ -66,10 +67,16 @@ def expand(folder: Path, delta: Path, target: Path) -> SavedContext:
             digest, index = _write(pieces, target)
     except (gzip.BadGzipFile, zlib.error, EOFError, struct.error):
         raise InvalidArgument("the context is incomplete or damaged: send it again") from None
+    earlier_seconds = b""
+    with suppress(OSError):
+        earlier_seconds = (folder / TIMES).read_bytes()
+    by_offset = {offset: (piece, length) for piece, offset, length in _PIECE.iter_unpack(index) if length}
+    listing = list_context(target, folder.name, by_offset, earlier_seconds)
     # the build doesn't need this, and another one may be doing the same
     with suppress(OSError):
         _keep(folder, target, index)
-    return SavedContext(target, digest, SUBDIRECTORY)
+        (folder / TIMES).write_bytes(listing.seconds if listing is not None else b"")
+    return SavedContext(target, digest, SUBDIRECTORY, listing)
 
 
 def _pieces(folder: Path, delta: Path) -> Generator[tuple[bytes, bytes]]:

@@ -22,11 +22,11 @@ MAX_COUNT = 200
 MAX_UNUSED_NS = 30 * 86400 * SECOND_NS
 # contexts are deleted to keep this much of the disk free, or a fifth of a small disk
 RESERVE_BYTES = 2 << 30
-ARCHIVE, INDEX = "archive", "index"
+ARCHIVE, INDEX, TIMES = "archive", "index", "times"
 
 
 class KeptContexts:
-    """Each context is a folder below `root`, with its archive and the index of its pieces."""
+    """Each context is a folder below `root`, with its archive, the index of its pieces, and its files' times."""
 
     def __init__(self, root: Path) -> None:
         self._root = root

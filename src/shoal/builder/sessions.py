@@ -11,10 +11,12 @@ import socket
 from collections.abc import AsyncIterator, Iterable, Mapping
 from contextlib import asynccontextmanager, closing, suppress
 
+from shoal.builder.context_server import ContextServer
 from shoal.builder.grpc import RESPONSE_HEADERS, STATUS, UNIMPLEMENTED, call_headers, frame, messages, refuse
 from shoal.builder.http2 import READ_BYTES, Connection, Headers, Stream
 from shoal.builder.links import BuilderLink, Streams
 from shoal.core.build.control import SERVICE
+from shoal.core.build.file_sync import METHOD as FILE_SYNC
 from shoal.core.build.protobuf import Message
 from shoal.core.build.tunnel import ENDING, Tunnel, opening
 from shoal.engine.images.registry.credentials import credentials_for
@@ -93,13 +95,20 @@ def _write(writer: asyncio.StreamWriter, parts: Iterable[bytes | memoryview]) ->
 
 @asynccontextmanager
 async def credentials_session(
-    link: BuilderLink, session_id: str, credentials: Mapping[str, RegistryCredentials]
+    link: BuilderLink,
+    session_id: str,
+    credentials: Mapping[str, RegistryCredentials],
+    files: ContextServer | None = None,
 ) -> AsyncIterator[None]:
-    """Open a session through which the builder gets credentials, given by registry."""
+    """Open a session through which the builder gets credentials, given by registry, and perhaps its context."""
+    methods = (_HEALTH, _CREDENTIALS, *((FILE_SYNC,) if files is not None else ()))
 
     async def answer(call: Stream) -> None:
         method = dict(call.headers)[b":path"].decode()
-        if method not in (_HEALTH, _CREDENTIALS):
+        if method == FILE_SYNC and files is not None:
+            await files.answer(call)
+            return
+        if method not in methods:
             await refuse(call, UNIMPLEMENTED, f"unknown method {method}")
             return
         async for request in messages(call):
@@ -119,8 +128,8 @@ async def credentials_session(
     metadata = (
         (prefix + b"uuid", session_id.encode()),
         (prefix + b"name", b"build"),
-        (prefix + b"sharedkey", b""),
-        *((prefix + b"grpc-method", method.encode()) for method in (_HEALTH, _CREDENTIALS)),
+        (prefix + b"sharedkey", files.shared_key.encode() if files is not None else b""),
+        *((prefix + b"grpc-method", method.encode()) for method in methods),
     )
     ours, theirs = socket.socketpair()
     tunnel = asyncio.create_task(serve_session(link, *await asyncio.open_unix_connection(sock=theirs), metadata))

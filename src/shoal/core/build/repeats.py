@@ -19,8 +19,8 @@ _PREFIXES = re.compile(r"(?:\[[^]]*\] )?(?:ONBUILD )?")
 _IMAGE = re.compile(r"(?:FROM|load metadata for) (\S+)")
 # Everything else, such as another frontend, may reach out. An ADD can fetch from URLs and from git.
 _SELF_CONTAINED = re.compile(
-    r"(?:RUN|(?:LINK )?COPY|WORKDIR) .*|ADD (?:--\S+ +)*[^:@$]*|load remote build context|copy /\S* /"
-    r"|preparing inline document|exporting to image",
+    r"(?:RUN|(?:LINK )?COPY|WORKDIR) .*|ADD (?:--\S+ +)*[^:@$]*|load (?:remote )?build context|copy /\S* /"
+    r"|load build definition from \S+|load \.dockerignore|preparing inline document|exporting to image",
     re.DOTALL | re.IGNORECASE,
 )
 
