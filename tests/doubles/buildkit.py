@@ -23,13 +23,14 @@ import urllib.request
 from contextlib import suppress
 from pathlib import Path
 
-from shoal.builder.grpc import RESPONSE_HEADERS, STATUS, call, frame, messages, refuse
+from shoal.builder.grpc import RESPONSE_HEADERS, STATUS, call, call_headers, frame, messages, refuse
 from shoal.builder.http2 import Connection, Stream
 from shoal.core.build.control import SERVICE, SNAPSHOTTER_LABEL
 from shoal.core.build.protobuf import Message
 
 GZIP_LAYER = "application/vnd.oci.image.layer.v1.tar+gzip"
 UNKNOWN = 2
+FILE_SYNC = "/moby.filesync.v1.FileSync/DiffCopy"
 CREDENTIALS = "/moby.filesync.v1.Auth/Credentials"
 
 
@@ -158,7 +159,8 @@ class FakeBuildkit:
         try:
             if self.ask_credentials_for:
                 await self._ask_credentials(request.text(5))
-            await asyncio.to_thread(build, request, steps, self.blobs)
+            synced = None if "context" in request.mapping(7) else await self._sync_context(request.text(5))
+            await asyncio.to_thread(build, request, steps, self.blobs, synced)
         except BuildFailed as error:
             await refuse(stream, UNKNOWN, str(error))
         else:
@@ -202,6 +204,11 @@ class FakeBuildkit:
             for task in tasks:
                 task.cancel()
 
+    async def _sync_context(self, session: str) -> tuple[bytes, dict[str, bytes]]:
+        future = self.sessions.setdefault(session, asyncio.get_running_loop().create_future())
+        client = await asyncio.wait_for(future, 30)
+        return (await sync_files(client, b"dockerfile"))["Dockerfile"], await sync_files(client, b"context")
+
     async def _ask_credentials(self, session: str) -> None:
         future = self.sessions.setdefault(session, asyncio.get_running_loop().create_future())
         client = await asyncio.wait_for(future, 5)
@@ -211,20 +218,43 @@ class FakeBuildkit:
             self.credentials.append((found.text(1), found.text(2)))
 
 
-def build(request: Message, steps: list[str], blobs: Path | None = None) -> None:
-    """Build what a SolveRequest asks for, and push it. Raises BuildFailed."""
-    exporter = request.messages(13)[0]
-    options = request.mapping(7)
+async def sync_files(client: Connection, folder: bytes) -> dict[str, bytes]:
+    """Ask a session for all regular files of a folder."""
+    stream = await client.request((*call_headers(FILE_SYNC), (b"dir-name", folder)))
+    packets, entries, files = messages(stream), [], {}
+    while entry := Message.parse(await anext(packets)).data(2):
+        entries.append(Message.parse(entry))
+    for number, entry in enumerate(entries):
+        if entry.number(2) < 1 << 24:
+            await stream.write(frame(Message().having(1, 1).having(3, number).encode()))
+            files[entry.text(1)] = b""
+            while data := Message.parse(await anext(packets)).data(4):
+                files[entry.text(1)] += data
+    await stream.write(frame(Message().having(1, 3).encode()))
+    assert [Message.parse(packet).number(1) async for packet in packets] == [3]
+    return files
+
+
+def read_archive(options: dict[str, str]) -> tuple[bytes, dict[str, bytes]]:
     files: dict[str, bytes] = {}
     archive = io.BytesIO(ask(options["context"])[0])
     with tarfile.open(fileobj=archive, mode="r:*") as context:
         for member in context:
             if member.isfile():
                 files[member.name.removeprefix("./")] = context.extractfile(member).read()  # type: ignore[union-attr]
-    lines = [line for line in files[options["filename"]].decode().splitlines() if line.strip()]
+    dockerfile = files[options["filename"]]
     if subdirectory := options.get("contextsubdir"):
         prefix = f"{subdirectory}/"
         files = {name.removeprefix(prefix): data for name, data in files.items() if name.startswith(prefix)}
+    return dockerfile, files
+
+
+def build(request: Message, steps: list[str], blobs: Path | None = None, synced: tuple | None = None) -> None:
+    """Build what a SolveRequest asks for, and push it. `synced`: the Dockerfile and the files. Raises BuildFailed."""
+    exporter = request.messages(13)[0]
+    options = request.mapping(7)
+    dockerfile, files = synced or read_archive(options)
+    lines = [line for line in dockerfile.decode().splitlines() if line.strip()]
     manifest: dict = {}
     config: dict = {}
     target = Registry(exporter.mapping(2)["name"])

@@ -222,7 +222,7 @@ class MemoryDaemon:
 
     async def needed_images(self) -> tuple[str, ...]:
         manager = self.manager()
-        return images_to_keep(manager.store.view).references if manager is not None else ()
+        return images_to_keep(manager.store.view).of_stacks if manager is not None else ()
 
     async def needed_volumes(self) -> frozenset[str]:
         return frozenset()

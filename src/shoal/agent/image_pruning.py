@@ -110,7 +110,7 @@ class ImageCollector:
                 why = reason(image)
                 if await self.images.remove(image.id):
                     removed.append(_name(image))
-                    _log.info("removed an image that nothing needs", image=_name(image), reason=why)
+                    _log.info("removed an image that no revision needs", image=_name(image), reason=why)
         return tuple(removed)
 
     def _spare(self, needed: Iterable[str]) -> list[FetchedImage]:

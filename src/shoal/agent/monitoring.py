@@ -66,6 +66,12 @@ class LeaderLink:
 
     async def request_needed(self, only_essential: bool = False) -> Callable[[], Iterable[str]]:
         """See `collector.RequestNeeded`. With `only_essential`, older releases are left out. Raises Unavailable."""
+        answer = await self.needed_images()
+        references = answer.kept_from_prune(lacks_room=True) if only_essential else answer.references
+        return lambda: (*references, *needed_references(revision.spec for revision in self.revisions()))
+
+    async def needed_images(self) -> NeededImages:
+        """Raises Unavailable."""
         if self._link is None:
             raise Unavailable("no leader says which images the swarm needs")
         request_id = next(self._request_ids)
@@ -73,10 +79,8 @@ class LeaderLink:
         try:
             async with asyncio.timeout(RESPONSE_SECONDS):
                 await self.send(RequestNeededImages(request_id=request_id))
-                answer = await awaited
+                return await awaited
         except TimeoutError:
             raise Unavailable("the leader did not say in time which images the swarm needs") from None
         finally:
             self._awaited.pop(request_id, None)
-        references = answer.essential if only_essential and answer.essential is not None else answer.references
-        return lambda: (*references, *needed_references(revision.spec for revision in self.revisions()))

@@ -148,11 +148,20 @@ class CheckNode(Struct, tag="check-node"):
 
 
 class NeededImages(Struct, tag="needed-images"):
-    """The images of all stored releases. `essential`: those that stay even on a full disk; None: all of them."""
+    """The images of all stored revisions and deployments.
+
+    `essential`: those that stay even on a full disk. `of_stacks`: also those of the stacks' histories, which a user's
+    prune keeps while there is room. An earlier version sends neither.
+    """
 
     request_id: int
     references: tuple[str, ...]
     essential: tuple[str, ...] | None = None
+    of_stacks: tuple[str, ...] | None = None
+
+    def kept_from_prune(self, *, lacks_room: bool) -> tuple[str, ...]:
+        kept = self.essential if lacks_room else self.of_stacks
+        return self.references if kept is None else kept
 
 
 class KeepImage(Struct, tag="keep-image"):

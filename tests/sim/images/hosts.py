@@ -134,7 +134,7 @@ class ImageHost(Host):
     def prune(self):
         """Like `docker image prune --all`."""
         needed = {container.image_id for container in self.engine.list()}
-        for reference in self._world.run(self._link.request_needed(self.is_full))():
+        for reference in self._world.run(self._link.needed_images()).kept_from_prune(lacks_room=self.is_full):
             with contextlib.suppress(NotFound):
                 needed.add(self.images.get(reference).id)
         self.images.stored = {digest: image for digest, image in self.images.stored.items() if digest in needed}

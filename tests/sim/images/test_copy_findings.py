@@ -52,7 +52,7 @@ def test_the_history_names_a_release_that_a_full_disk_has_cost(shop, swarm):
     for host in shop.hosts:
         for container in [each for each in host.engine.list() if each.id not in host.engine.runs]:
             swarm.world.run(host.engine.remove(container.id))
-        host._link.revisions, host.is_full = tuple, True
+        host.is_full = True
         host.prune()
     assert swarm.shoal("stack history").count("shop_web can't start: no node has its image any more") == 1
     assert "shop_web: no node has its image any more" in swarm.shoal("rollback --to 1", fails=True)

@@ -166,7 +166,8 @@ def test_an_image_of_one_node_runs_on_all_and_outlives_it():
         service = create(m1, 1, "m2")
         wait_for(lambda: len(running(m1, service)) == 1, "a task", 60)
         others = [node for node in lab.nodes if node is not m2]
-        wait_for(lambda: any("app" in node.docker("images").stdout for node in others), "a copy")
+        image_id = get(m2, "/images/app/json")["Id"]
+        wait_for(lambda: any(node.request("GET", f"/images/{image_id}/json")[0] == 200 for node in others), "a copy")
         for node in others:
             node.docker("image", "prune", "--all", "--force")
         m2.kill()

@@ -279,11 +279,9 @@ class JoinedNode:
         monitoring, manager = self._runtime.monitoring, self.manager
         if monitoring is None:
             raise Unavailable("this node doesn't collect images")
-        if manager is None:
-            return (await monitoring.leader.request_needed(monitoring.lacks_room))()
         # a manager can tell without a leader
-        needed = await manager.store.view.examine(images_to_keep)
-        return (needed.essential or ()) if monitoring.lacks_room else needed.references
+        needed = await (manager.store.view.examine(images_to_keep) if manager else monitoring.leader.needed_images())
+        return needed.kept_from_prune(lacks_room=monitoring.lacks_room)
 
     async def announce_images(self) -> None:
         """Report this node's images, and wait until its manager, and so the leader, knows them.

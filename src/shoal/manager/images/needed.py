@@ -54,9 +54,7 @@ def _as_it_runs(view: View, service: Service) -> ServiceSpec:
     return with_pins(service.spec, images_that_ran(service.spec, view.tasks_of_service(service.id), view.revision_of))
 
 
-def _older_specs(view: View) -> Iterator[ServiceSpec]:
-    """Yield what `rollback --to` can bring back. These images stay while there is room."""
-    yield from recorded_specs(view)
+def _specs_of_revisions(view: View) -> Iterator[ServiceSpec]:
     for revision in view.find(Revision):
         service = view.service(revision.service_id)
         pins = service.images_by_revision.get(revision.spec_version, ()) if service is not None else ()
@@ -65,8 +63,13 @@ def _older_specs(view: View) -> Iterator[ServiceSpec]:
 
 def images_to_keep(view: View) -> NeededImages:
     essential = [spec for _, spec in essential_specs(view)]
-    references = needed_references((*essential, *_older_specs(view)))
-    return NeededImages(request_id=0, references=references, essential=needed_references(essential))
+    of_stacks = [*essential, *recorded_specs(view)]
+    return NeededImages(
+        request_id=0,
+        references=needed_references((*of_stacks, *_specs_of_revisions(view))),
+        essential=needed_references(essential),
+        of_stacks=needed_references(of_stacks),
+    )
 
 
 def images_to_copy(view: View, confinement: Confinement) -> dict[str, NeededImage]:
