@@ -75,7 +75,8 @@ class LeaderLink:
         if self._link is None:
             raise Unavailable("no leader says which images the swarm needs")
         request_id = next(self._request_ids)
-        awaited = self._awaited[request_id] = asyncio.get_running_loop().create_future()
+        awaited: asyncio.Future[NeededImages] = asyncio.get_running_loop().create_future()
+        self._awaited[request_id] = awaited
         try:
             async with asyncio.timeout(RESPONSE_SECONDS):
                 await self.send(RequestNeededImages(request_id=request_id))

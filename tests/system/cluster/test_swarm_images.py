@@ -165,7 +165,7 @@ def test_an_image_of_one_node_runs_on_all_and_outlives_it():
         import_image(m2.client, "app", archive(mark="three"))
         service = create(m1, 1, "m2")
         wait_for(lambda: len(running(m1, service)) == 1, "a task", 60)
-        others = [node for node in lab.nodes if node is not m2]
+        others = [node for node in lab.nodes if node.name != "m2"]
         image_id = get(m2, "/images/app/json")["Id"]
         wait_for(lambda: any(node.request("GET", f"/images/{image_id}/json")[0] == 200 for node in others), "a copy")
         for node in others:

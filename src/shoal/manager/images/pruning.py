@@ -53,8 +53,13 @@ class ImageNeeds:
     def _bases_on(self, node_id: str) -> list[str]:
         """A manager keeps its copy of a tag that people have set, or each `FROM` would fetch it again."""
         node = self._store.view.node(node_id)
-        tags = TAGS.all(self._store.view).values() if node is not None and node.manager_status is not None else ()
-        return [f"{each.repository}@{each.digest}" for tag in tags for each in tag.images if not each.is_of_deployment]
+        if node is None or node.manager_status is None:
+            return []
+        tags = TAGS.all(self._store.view).values()
+        meant = {image.digest for tag in tags for image in tag.images if not image.is_of_deployment}
+        # only copies: naming any other image would make it count as that of a release
+        copies = (image for image in node.description.images if not image.tag and image.digest in meant)
+        return [f"{image.repository}@{image.digest}" for image in copies]
 
     async def prune(self, is_dry_run: bool) -> list[tuple[Node, ImagesCollected]]:
         """Have all nodes remove their spare images; return what each has done, or why it hasn't."""
