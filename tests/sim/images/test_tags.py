@@ -1,5 +1,8 @@
 """The order of the log decides what a tag means, and a tag never falls back to an older image."""
 
+import json
+from pathlib import Path
+
 import pytest
 
 from shoal.core.images.tags import TAGS, find_images
@@ -113,3 +116,16 @@ def test_a_deployment_without_a_build_never_brings_back_an_undone_one(shop, swar
     swarm.shoal("stack build")
     swarm.shoal("deploy --build=false")
     shop.await_image("shop_web", "web 2")
+
+
+def test_a_new_service_does_not_get_an_undone_build(shop, swarm):
+    shop.release()
+    shop.release()
+    swarm.shoal("rollback")
+    project = json.loads(Path("compose.yaml").read_text())
+    project["services"]["worker"] = {"image": "shop-web", "restart": "always"}
+    Path("compose.yaml").write_text(json.dumps(project))
+    said = swarm.shoal("deploy --build=false")
+    shop.await_image("shop_worker", "web 1")
+    assert "shop_api gets the very image that was undone" in said
+    assert "very image" not in swarm.shoal("deploy --build=false")

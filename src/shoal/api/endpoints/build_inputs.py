@@ -125,10 +125,25 @@ async def _base(request: web.Request, name: str, credentials: Credentials) -> st
     if hides_image is None or not hides_image(name):
         own = builder.swarm.tags().get(reference.canonical, ()) if builder.swarm is not None else ()
         chosen = image_for(own, platform_of(builder.machine))
-        digest = chosen.digest if chosen is not None else _local_digest(request.app[CONTEXT], reference.canonical)
+        digest = chosen.digest if chosen is not None else await _local_base(request.app[CONTEXT], name, credentials)
     with contextlib.suppress(ShoalError, TimeoutError):
         digest = digest or await _registry_digest(request.app[CONTEXT], name, credentials)
     return f"{reference.canonical}@{digest}" if digest else reference.canonical
+
+
+async def _local_base(context: ApiContext, name: str, credentials: Credentials) -> str:
+    """Return the digest of this node's image. A pulled one is renewed first, or each manager would build on its own."""
+    reference = parse_reference(name).with_default_tag()
+    digest = _local_digest(context, reference.canonical)
+    if not digest or f"{reference.name}@{digest}" not in context.builder.images.pulled():
+        return digest
+    with contextlib.suppress(ShoalError, TimeoutError):
+        published = await _registry_digest(context, name, credentials)
+        if f"{reference.name}@{published}" not in context.builder.images.get(reference.canonical).digests:
+            async for _ in context.engine.images.pull(name, credentials_for(reference.registry, credentials)):
+                pass
+        return published
+    return digest
 
 
 def _local_digest(context: ApiContext, name: str) -> str:

@@ -245,9 +245,8 @@ class LocalImages(SwarmExchange):
                             f"requested platform ({platform.text}) not found: the image is for {found.text}"
                         )
                     for name in names:
-                        # a name that the image has already keeps its time
-                        if self._find_name(name.canonical) != image_id:
-                            self.content.index.set_tag(name.canonical, image_id, self._clock.now_ns())
+                        # also if it has that name here already: another node may have taken the tag since
+                        self.content.index.set_tag(name.canonical, image_id, self._clock.now_ns())
                         loaded.append(name.familiar)
                     if not names:
                         loaded.append(image_id)

@@ -12,7 +12,9 @@ from shoal.core.images.shared import as_chosen, images_of, is_built
 from shoal.core.orchestrate.comparison import replaces_all_tasks
 from shoal.core.orchestrate.phase import awaits_promotion, is_halted
 from shoal.core.services.defaults import is_job
+from shoal.core.tokens.scope import container_of
 from shoal.language.image_reference import parse_reference
+from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.manager.control.service_images import (
     as_built,
     follows_same_tag,
@@ -20,6 +22,7 @@ from shoal.manager.control.service_images import (
     lost_tag_of,
     means_images,
     tagged_images,
+    with_image_of,
     with_renewed_images,
 )
 from shoal.manager.control.service_payloads import current_versions, outdated_uses, versions_of, with_versions
@@ -128,11 +131,29 @@ def kept_image_warnings(view: View, service: Service, changed: Service, *, is_fr
         return [
             f"service {spec.name} keeps its image, since the last build of {tag} was undone; --build takes a new one"
         ]
+    # A registry doesn't tell whether that image was pushed again, so refusing it could block every later deployment.
+    if service.withdrawn is not None and service.withdrawn.pulled_image == container_of(spec).image != "":
+        return [f"service {spec.name} gets the very image that was undone or rolled back: its tag still means that one"]
     return []
 
 
 def _familiar_tag(image: SharedImage) -> str:
     return parse_reference(f"{image.repository}:{image.tag}").familiar
+
+
+def withdrawn_pull(service: Service, before: Service | None) -> str:
+    """Return the registry's image that a service had under its tag `before` an undo or a rollback."""
+    if before is None or has_same_image(before.spec, service.spec) or images_of(before.spec):
+        return service.withdrawn.pulled_image if service.withdrawn is not None else ""
+    return container_of(before.spec).image if follows_same_tag(before.spec, service.spec) else ""
+
+
+def without_undone_build(view: View, submitted: ServiceSpec, spec: ServiceSpec) -> ServiceSpec:
+    """Give a new service the image that its stack has kept, if its tag means a build that was undone."""
+    stack = submitted.labels.get(NAMESPACE_LABEL)
+    siblings = (each for each in view.services() if stack and each.spec.labels.get(NAMESPACE_LABEL) == stack)
+    kept = next((each for each in siblings if is_undone_build(view, each, submitted)), None)
+    return spec if kept is None else with_image_of(spec, kept.spec)
 
 
 def withdrawal(view: View, spec: ServiceSpec) -> Withdrawn:

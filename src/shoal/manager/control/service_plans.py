@@ -51,6 +51,7 @@ from shoal.manager.control.renewals import (
     unreached_build,
     with_undone_build,
     withdrawal,
+    without_undone_build,
 )
 from shoal.manager.control.runnable import check_runnable
 from shoal.manager.control.service_images import (
@@ -111,7 +112,7 @@ def new_service(
 ) -> Service:
     """Return a new service for `spec`. Raises InvalidArgument, NotFound (a network), Unimplemented."""
     prepared = _prepare(view, as_built(with_current_images(view, spec, registry_auth), is_its_build=is_built(spec)))
-    prepared = with_versions(prepared, current_versions(view, prepared))
+    prepared = without_undone_build(view, spec, with_versions(prepared, current_versions(view, prepared)))
     check_runnable(view, prepared)
     job_status = JobStatus(last_execution_ns=now_ns) if is_job(prepared) else None
     service = Service(

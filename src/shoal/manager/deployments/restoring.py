@@ -24,7 +24,7 @@ from shoal.errors import Forbidden, InvalidArgument
 from shoal.language.file_archive import PROJECT_FILE_LABEL
 from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.manager.control.dry_run.stage import Stage
-from shoal.manager.control.renewals import withdrawal
+from shoal.manager.control.renewals import withdrawal, withdrawn_pull
 from shoal.manager.control.service_payloads import versions_of
 from shoal.manager.control.service_plans import (
     check_restorable,
@@ -164,6 +164,7 @@ class Restoring:
             if spec.name in unreturned and spec.name not in single_runs:
                 continue
             withdrawn = replace(withdrawal(self.view, spec), is_own_release=spec.name in single_runs)
+            withdrawn = replace(withdrawn, pulled_image=withdrawn_pull(service, self._stored.get(Service, service.id)))
             matters = withdrawn != Withdrawn() or bool(pins_of(spec)) or DEPENDS_ON.is_set(spec.labels)
             if withdrawn != service.withdrawn and (matters or service.withdrawn is not None):
                 self._write(replace(service, withdrawn=withdrawn))

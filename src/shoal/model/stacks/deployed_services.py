@@ -73,3 +73,5 @@ class Withdrawn(Struct):
     payloads: dict[str, int] = {}
     # It runs once, so it has kept the spec of the withdrawn release. Nothing of the earlier release waits for it.
     is_own_release: bool = False
+    # a registry's image, with its tag and digest
+    pulled_image: str = ""
