@@ -76,6 +76,8 @@ def render_notrack(names: KernelNames, port: int) -> str:
     The flows inside are tracked where they begin and end. Tracking the packets around them too, once as they leave and
     once as they arrive, would cost time and tell nothing new.
 
+    The errors of `path_mtu.py` are exempt too. They quote no real packet, so strict firewalls drop them as invalid.
+
     Args:
         names: of the daemon.
         port: the data path's UDP port.
@@ -87,6 +89,8 @@ def render_notrack(names: KernelNames, port: int) -> str:
   chain outgoing {{
     type filter hook output priority -300; policy accept;
     udp dport {port} notrack
+    oifname "lo" icmp type destination-unreachable icmp code frag-needed notrack
+    oifname "lo" icmpv6 type packet-too-big notrack
   }}
 """
     return replace_table("inet", names.path_table, body)

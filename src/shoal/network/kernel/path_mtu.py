@@ -20,6 +20,7 @@ from shoal.network.kernel.icmp_probe import DONT_FRAGMENT, ECHO, ECHO_REPLY, ICM
 
 UNREACHABLE, FRAGMENTATION_NEEDED, PACKET_TOO_BIG = 3, 4, 2
 ECHO_SECONDS = 1.0
+SMALL_PING_BYTES = 100
 HOP_LIMIT = 64
 # connecting a socket for UDP only looks up the route
 ANY_PORT = 9
@@ -43,7 +44,7 @@ _IPV6 = _Version(socket.AF_INET6, socket.IPPROTO_IPV6, socket.IPPROTO_ICMPV6, 24
 
 
 class KernelMtus:
-    """Works in the calling thread's namespace. Both methods raise OSError."""
+    """Works in the calling thread's namespace. All methods raise OSError."""
 
     def lower(self, address: str, mtu_bytes: int) -> None:
         version = _version_of(address)
@@ -67,6 +68,12 @@ class KernelMtus:
             return full_bytes
         self.lower(address, mtu_bytes)
         return mtu_bytes
+
+    def assumed_bytes(self, address: str) -> int:
+        return _route_to(address)[1]
+
+    async def answers_ping(self, address: str) -> bool:
+        return await _answers_ping(address, SMALL_PING_BYTES)
 
 
 def _version_of(address: str) -> _Version:

@@ -21,17 +21,23 @@ _log = structlog.get_logger(__name__)
 REFRESH_SECONDS, TROUBLED_REFRESH_SECONDS = 60.0, 5.0
 # the kernel forgets a path's MTU after ten minutes
 RENEW_MTU_SECONDS = 30.0
+# Without ping between the hosts, only an end of the limit shows whether it is still needed.
+UNCONFIRMED_MTU_SECONDS = 6 * 3600.0
 
 # a node's number, and whether the tunnel is encrypted
 PathKey = tuple[int, bool]
 
 
 class HostMtus(Protocol):
-    """See `network/kernel/path_mtu.py`. Both raise OSError."""
+    """See `network/kernel/path_mtu.py`. All raise OSError."""
 
     def lower(self, address: str, mtu_bytes: int) -> None: ...
 
     async def renew(self, address: str, full_bytes: int) -> int: ...
+
+    def assumed_bytes(self, address: str) -> int: ...
+
+    async def answers_ping(self, address: str) -> bool: ...
 
 
 class PathWatch:
@@ -58,6 +64,8 @@ class PathWatch:
         self._tunnels: Sequence[Tunnel] = ()
         self._probings: dict[PathKey, PathProbing] = {}
         self._mtus_bytes: dict[int, int] = {}
+        # by node number: when a limit is left to the kernel to forget
+        self._limits_end_at: dict[int, float] = {}
         self._applied: tuple[MeasuredPath, ...] = ()
         self._is_outdated = asyncio.Event()
         self.report = PathReport()
@@ -107,14 +115,37 @@ class PathWatch:
 
     async def renew_mtus(self) -> None:
         """Keep the kernel's limits for as long as the paths need them, including those that an earlier daemon set."""
+        loop = asyncio.get_running_loop()
+        renewed_at = loop.time()
         while True:
-            await asyncio.sleep(RENEW_MTU_SECONDS)
+            # packets are lost from the end of a limit that is still needed until the next check, so that comes at once
+            is_ending = any(end <= loop.time() for end in self._limits_end_at.values())
+            await asyncio.sleep(PROBE_SECONDS if is_ending else RENEW_MTU_SECONDS)
+            is_due = not is_ending or loop.time() >= renewed_at + RENEW_MTU_SECONDS
+            renewed_at = loop.time() if is_due else renewed_at
             for tunnel in self._tunnels[:1]:
+                self._limits_end_at = {key: end for key, end in self._limits_end_at.items() if key in tunnel.hosts}
                 for number, address in tunnel.hosts.items():
                     try:
-                        self._mtus_bytes[number] = await self._mtus.renew(address, tunnel.full_bytes)
+                        if self._limits_end_at.get(number, math.inf) <= loop.time():
+                            self._notice_end_of_limit(number, address, tunnel.full_bytes)
+                        elif is_due:
+                            await self._renew_mtu(number, address, tunnel.full_bytes)
                     except OSError as error:
                         _log.debug("could not renew a path's MTU", address=address, reason=str(error))
+
+    async def _renew_mtu(self, number: int, address: str, full_bytes: int) -> None:
+        self._mtus_bytes[number] = await self._mtus.renew(address, full_bytes)
+        if self._mtus_bytes[number] >= full_bytes or await self._mtus.answers_ping(address):
+            self._limits_end_at.pop(number, None)
+        else:
+            self._limits_end_at.setdefault(number, asyncio.get_running_loop().time() + UNCONFIRMED_MTU_SECONDS)
+
+    def _notice_end_of_limit(self, number: int, address: str, full_bytes: int) -> None:
+        if self._mtus.assumed_bytes(address) > self._mtus_bytes.get(number, 0):
+            del self._limits_end_at[number]
+            self._mtus_bytes[number] = min(full_bytes, self._mtus.assumed_bytes(address))
+            self.check_sizes_soon()
 
     async def _refresh(self) -> None:
         self._is_outdated.clear()
@@ -141,6 +172,7 @@ class PathWatch:
             probing.send(tunnel, now)
 
     def _lower_mtu(self, number: int, address: str, mtu_bytes: int) -> None:
+        self._limits_end_at.pop(number, None)
         if mtu_bytes < self._mtus_bytes[number]:
             _log.warning("a path drops large packets: sending smaller ones", address=address, mtu_bytes=mtu_bytes)
             self._mtus_bytes[number] = mtu_bytes
