@@ -11,6 +11,7 @@ from shoal.api.context import HostFacts
 from shoal.core.containers.docker_paths import examine_foreign_mounts
 from shoal.core.containers.plugins import LOG_DRIVER, NETWORK_DRIVER, VOLUME_DRIVER
 from shoal.core.routes.findings import examine_gateway
+from shoal.core.settings.swarm import API_PORT
 from shoal.core.status.doctor.diagnosis import examine_port_conflicts, examine_set_aside, examine_swarm
 from shoal.daemon.host.disk_watch import DiskWatch
 from shoal.daemon.host.machine import Machine, backing_filesystem, describe_node, forwards_ipv4
@@ -174,7 +175,17 @@ class NodeReport:
         )
         ports = examine_port_conflicts(await self._network.port_conflicts())
         ports += examine_gateway(self._network.gateway.error, await self.route_traffic())
+        ports += await self._examine_api_port()
         return (*machine, *self._disk.findings(), *aside, *foreign, *ports, *examine_swarm(facts))
+
+    async def _examine_api_port(self) -> tuple[CheckResult, ...]:
+        from shoal.core.status.doctor.host_diagnosis import examine_api_port
+        from shoal.daemon.doctor.host_facts import chains_that_close
+
+        manager = self._swarm().manager()
+        cluster = manager.store.view.cluster() if manager is not None else None
+        port = API_PORT.of(cluster.spec.labels) if cluster is not None else 0
+        return tuple(examine_api_port(await asyncio.to_thread(chains_that_close, port))) if port else ()
 
 
 def _security_options(host: Host, settings: Settings) -> tuple[str, ...]:

@@ -2,7 +2,7 @@
 
 import pytest
 
-from shoal.core.fleet.firewall import rules_for
+from shoal.core.fleet.firewall import Rules, change_script, is_left_outdated, rules_for
 from shoal.core.fleet.firewall_trials import (
     boot_packets,
     counting_rules,
@@ -96,7 +96,13 @@ def test_which_connections_are_tried_for_the_next_boot():
             ["locks you out: correct nftables.conf", "10.0.0.2, because ip is missing", "includes) close 2377/tcp"],
         ),
         ({"has_systemd": False}, (True, True, True), ["leave 2377/tcp open", "tried on", "doesn't run systemd"]),
-        ({"firewalls": ("nftables ip own in",)}, (True, False, True), ["tried on", "must then run `/bin/sh"]),
+        ({"firewalls": ("nftables ip own in",)}, (True, False, True), ["tried on", "problem: the nftables service"]),
+        ({"firewalls": ("nftables ip own in",), "runs_own_loader": True}, (True, False, True), ["tried on"]),
+        (
+            {"firewalls": ("nftables ip own in",), "loads_nftables": True},
+            (True, False, "this failed: no known file loads ip own in"),
+            ["not tried", "tried on", "problem: the nftables service"],
+        ),
     ],
 )
 def test_what_the_next_boot_does(facts, fates, expected):
@@ -114,3 +120,20 @@ def test_saved_rules_of_iptables_are_tried_even_if_they_are_not_in_force():
     assert loading_script(host, rules(host), login) == "iptables-restore /etc/rules.v4\nip6tables-restore /etc/rules.v6"
     verdict, _ = judge_boot(host, rules(host), LOGIN, {login: True})
     assert verdict.text.endswith("the saved rules (/etc/rules.v4, /etc/rules.v6) admit your login")
+
+
+def test_a_stopped_firewalld_is_a_problem_only_for_new_nodes():
+    before = Rules(firewalls=("firewalld public",), addresses=("10.0.0.1",))
+    assert is_left_outdated(before, Rules(addresses=("10.0.0.1", "10.0.0.2")))
+    assert not is_left_outdated(before, Rules(addresses=("10.0.0.1",)))
+    assert not is_left_outdated(before, replace(before, addresses=("10.0.0.2",)))
+
+
+@pytest.mark.parametrize("firewall", ["ufw", "firewalld public", "iptables /etc/rules", "nftables ip own in"])
+def test_every_firewall_admits_tokens(firewall):
+    before = rules(replace(HOST, firewalls=(firewall,)))
+    own = replace(before, firewalls=(firewall,))
+    assert ("2376" in change_script(own, own), "2376" in change_script(own, replace(own, api_port=2376))) == (
+        False,
+        True,
+    )

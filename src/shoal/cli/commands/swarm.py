@@ -8,6 +8,7 @@ import json
 import sys
 import time
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -315,6 +316,18 @@ def update(**given: Any) -> None:
         _print_traefik_routes(client)
     if given["backup_keep"] is not None:
         _warn_of_shorter_retention(found["Spec"].get("Labels") or {}, given["backup_keep"])
+    if given["api_port"]:
+        _warn_of_closed_api_port(client)
+
+
+def _warn_of_closed_api_port(client: Client) -> None:
+    from shoal.model.status.checks import Check
+
+    with suppress(RemoteError):
+        report = client.get("/shoal/doctor")
+        for each in report["Findings"]:
+            if each["Check"] == Check.API_PORT:
+                click.echo(f"warning: {report['Node']}: {each['Text']}: {each['Remedy']}", err=True)
 
 
 def _warn_of_shorter_retention(earlier_labels: dict[str, str], text: str) -> None:

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import contextlib
 import os
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
+from typing import NamedTuple
 
 import click
 import msgspec
@@ -18,11 +19,13 @@ from shoal.core.fleet.firewall import (
     change_script,
     firewall_note,
     firewall_obstacles,
+    is_left_outdated,
     keeping_script,
     rules_for,
     stored_rules,
     undoing_script,
 )
+from shoal.core.fleet.firewall_trials import Verdict
 from shoal.core.fleet.hosts import Host, Ports
 from shoal.errors import ShoalError
 from shoal.lib.json_types import Json
@@ -39,7 +42,14 @@ setsid sh -c 'sleep $2; {_UNDO_NOW}' sh "$@" </dev/null >/dev/null 2>&1 &
 echo "$said" >&2; exit $status"""
 
 
-def keep_firewalls(named: Sequence[Remote], nodes: Sequence[Json], ports: Ports, *, mends: bool) -> int:
+class ApiAccess(NamedTuple):
+    """The swarm's port for tokens, or 0, and the hosts that are to be managers."""
+
+    port: int
+    managers: Collection[str]
+
+
+def keep_firewalls(named: Sequence[Remote], nodes: Sequence[Json], ports: Ports, api: ApiAccess, *, mends: bool) -> int:
     """Have each of these hosts and nodes admit the others, try that, and return the number of problems.
 
     Raises ShoalError.
@@ -61,18 +71,26 @@ def keep_firewalls(named: Sequence[Remote], nodes: Sequence[Json], ports: Ports,
         changed: dict[Remote, Rules] = {}
         # one by one, since each new login may ask something
         for remote, host in hosts.items():
-            before, after = stored_rules(host), rules_for(host, addresses, ports, logins)
+            api_port = api.port if host.membership.is_manager or host.name in api.managers else 0
+            before, after = stored_rules(host), rules_for(host, addresses, ports, logins, api_port)
             if mends or before != after:
                 if remote not in named and not host.firewalls:
                     # the plan has only the notes of the hosts that the command names
                     click.echo(f"Note: {firewall_note(host, ports)}")
                 change_firewall(remote, before, after)
                 changed[remote] = after
+                if api_port:
+                    remote.say(f"its firewall admits everybody to {api_port}/tcp, the port for tokens")
         return sum(on_each(lambda remote: _show_trials(remote, hosts[remote], changed[remote]), list(changed)))
 
 
 def _show_trials(remote: Remote, host: Host, rules: Rules) -> int:
     verdicts = try_firewall(remote, host, rules)
+    if is_left_outdated(stored_rules(host), rules):
+        remedy = "start it and repeat this command, unless it is gone for good"
+        verdicts.append(
+            Verdict(text=f"problem: its stopped firewalld would cut new nodes off: {remedy}", is_problem=True)
+        )
     for verdict in verdicts:
         remote.say(verdict.text)
     return sum(verdict.is_problem for verdict in verdicts)

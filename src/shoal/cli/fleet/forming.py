@@ -9,7 +9,7 @@ from pathlib import Path
 import click
 
 from shoal.cli.docker_contexts import make_metadata, metadata_name
-from shoal.cli.fleet.firewall import keep_firewalls
+from shoal.cli.fleet.firewall import ApiAccess, keep_firewalls
 from shoal.cli.fleet.packages import install
 from shoal.cli.fleet.remote import Remote, on_each, refuse
 from shoal.cli.fleet.survey import closed_web_ports, is_connected, membership_of, probe, survey
@@ -20,7 +20,7 @@ from shoal.core.fleet.hosts import Host, Ports, is_private
 from shoal.core.fleet.moving import are_present, at_present_address
 from shoal.core.fleet.upgrading import node_trouble
 from shoal.core.networks.kinds import ENCRYPTED_OPTION
-from shoal.core.settings.swarm import ENCRYPT_NETWORKS
+from shoal.core.settings.swarm import API_PORT, ENCRYPT_NETWORKS
 from shoal.errors import ShoalError
 from shoal.lib.addresses import host_of, join_address
 from shoal.lib.json_types import Json
@@ -52,7 +52,7 @@ class Forming:
         self._wish = wish
         self._addresses = addresses or {}
         self._is_probed = self._has_set_firewalls = False
-        self._firewall_problems = 0
+        self._firewall_problems = self._api_port = 0
         self._hosts: list[Host] = []
         self._nodes: list[Json] = []
         # all nodes, if they have to be told each other's addresses
@@ -73,6 +73,7 @@ class Forming:
             self._nodes, stored = nodes, _addresses_of_managers(nodes)
             hosts = self._find_moved(hosts, stored)
             is_encrypted = ENCRYPT_NETWORKS.of(found["Spec"].get("Labels") or {})
+            self._api_port = API_PORT.of(found["Spec"].get("Labels") or {})
             swarm = ExistingSwarm(
                 node_ids=tuple(node["ID"] for node in nodes),
                 is_encrypted=is_encrypted,
@@ -145,7 +146,8 @@ class Forming:
             self._keep_firewalls(nodes, mends=False)
 
     def _keep_firewalls(self, nodes: Sequence[Json], *, mends: bool) -> None:
-        self._firewall_problems += keep_firewalls(list(self._remotes.values()), nodes, self._wish.ports, mends=mends)
+        remotes, api = list(self._remotes.values()), ApiAccess(self._api_port, self._wish.managers)
+        self._firewall_problems += keep_firewalls(remotes, nodes, self._wish.ports, api, mends=mends)
 
     def fail_for_firewalls(self) -> None:
         """Raise a ShoalError if trials have shown problems. This comes last: a swarm may need its new host at once."""

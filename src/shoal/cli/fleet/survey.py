@@ -52,6 +52,8 @@ sshd -T | sed -En 's/^(port |listenaddress .*:)/ssh /p'
 systemctl show --value -p Listen ssh.socket | sed -En 's/.*:([0-9]+) .*/ssh \1/p'
 if grep -qx 65534 /sys/class/net/*/type; then echo tunnel; fi
 if ls /etc/systemd/system/*/nftables.service >/dev/null; then echo nftables-at-boot; fi
+grep -rIl '^[^#]*/etc/shoal-fleet[.]sh' /etc/systemd/system /etc/rc.local /etc/cron* /var/spool/cron /etc/init.d \
+    /etc/network /usr/local/bin /usr/local/sbin | grep -v /shoal-fleet | sed -n '1s/.*/own-loader/p'
 for pair in netfilter-persistent:iptables/rules.v4 netfilter-persistent:iptables/rules.v6 \
     iptables:sysconfig/iptables ip6tables:sysconfig/ip6tables; do
     if ls /etc/systemd/system/*/${pair%:*}.service /etc/${pair#*:} >/dev/null; then

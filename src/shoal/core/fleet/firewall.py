@@ -38,6 +38,7 @@ class Rules(Struct):
     """What `shoal fleet` has put into a host's firewalls. The host stores it.
 
     `login_ports`: those that SSH needs. `logins`: how each node was last reached, by its host name.
+    `api_port`: that for tokens, on a manager; otherwise 0.
     """
 
     firewalls: tuple[str, ...] = ()
@@ -45,6 +46,12 @@ class Rules(Struct):
     ports: Ports = Ports()
     login_ports: tuple[str, ...] = ()
     logins: dict[str, str] = {}
+    api_port: int = 0
+
+    @property
+    def public_ports(self) -> tuple[str, ...]:
+        """Those that everybody may reach."""
+        return (*WEB_PORTS, f"{self.api_port}/tcp") if self.api_port else WEB_PORTS
 
 
 def stored_rules(host: Host) -> Rules:
@@ -65,13 +72,14 @@ def _admitting(host: Host) -> tuple[str, ...]:
     return tuple(dict.fromkeys((*host.firewalls, *paused)))
 
 
-def rules_for(host: Host, addresses: Iterable[str], ports: Ports, logins: dict[str, str]) -> Rules:
+def rules_for(host: Host, addresses: Iterable[str], ports: Ports, logins: dict[str, str], api_port: int = 0) -> Rules:
     return Rules(
         firewalls=tuple(dict.fromkeys((*_admitting(host), PORT_FILTER))),
         addresses=tuple(sorted(set(addresses))),
         ports=ports,
         login_ports=tuple(each for each in host.login_ports if each not in ports.guarded),
         logins=logins,
+        api_port=api_port,
     )
 
 
@@ -79,6 +87,14 @@ def firewall_obstacles(host: Host) -> Iterator[str]:
     """Yield why rules that work now might not after a reboot."""
     if "iptables" in host.firewalls:
         yield "has rules of iptables, but no file that keeps them: install iptables-persistent, or omit --firewall"
+
+
+def is_left_outdated(before: Rules, after: Rules) -> bool:
+    """Whether a firewalld that is stopped, and so can't be changed, would cut new nodes off once it runs again."""
+    had_firewalld, has_firewalld = (
+        any(name.startswith("firewalld") for name in each.firewalls) for each in (before, after)
+    )
+    return had_firewalld and not has_firewalld and not set(after.addresses) <= set(before.addresses)
 
 
 def firewall_note(host: Host, ports: Ports) -> str:
@@ -170,7 +186,8 @@ def _ufw(_place: str, before: Rules, after: Rules) -> Iterator[str]:
 
     def others(rules: Rules) -> list[str]:
         refusals = (f"deny {each}" for each in rules.ports.guarded)
-        return [*refusals, "allow 80,443/tcp"] if rules.firewalls else []
+        for_tokens = [f"allow {rules.api_port}/tcp"] if rules.api_port else []
+        return [*refusals, "allow 80,443/tcp", *for_tokens] if rules.firewalls else []
 
     if after.firewalls:
         yield f"mkdir -p {_UFW_COPY}; cp -p /etc/ufw/user*.rules {_UFW_COPY}"
@@ -188,7 +205,9 @@ def _firewalld(zone: str, before: Rules, after: Rules) -> Iterator[str]:
     def entries(rules: Rules) -> list[str]:
         admissions = [_rich_rule(address, port) for address in rules.addresses for port in rules.ports.named]
         refusals = [_rich_rule("", port, "drop") for port in rules.ports.guarded]
-        return [*admissions, *refusals, *(_rich_rule("", port) for port in WEB_PORTS)] if rules.firewalls else []
+        return (
+            [*admissions, *refusals, *(_rich_rule("", port) for port in rules.public_ports)] if rules.firewalls else []
+        )
 
     added = " ".join(f"--add-{each}" for each in entries(after))
     removed = " ".join(f"--remove-{each}" for each in entries(before) if each not in entries(after))
@@ -226,7 +245,7 @@ def _iptables_rules(rules: Rules) -> Iterator[str]:
     for address in (each for each in rules.addresses if ":" not in each):
         yield from (rule(port, f"-s {address} -j ACCEPT") for port in rules.ports.named)
     yield from (rule(port, "! -i lo -j DROP") for port in rules.ports.guarded)
-    yield from (rule(port, "-j ACCEPT") for port in WEB_PORTS)
+    yield from (rule(port, "-j ACCEPT") for port in rules.public_ports)
 
 
 def _nftables(place: str, _before: Rules, after: Rules) -> Iterator[str]:
@@ -254,7 +273,7 @@ def _nftables_rules(place: str, rules: Rules) -> Iterator[str]:
         if table.split()[0] in (family, "inet"):
             lines += [f"{family} saddr {address} {match(port)} accept" for port in rules.ports.named]
     lines += [f"{match(port)} drop" for port in rules.ports.guarded]
-    lines += [f"{match(port)} accept" for port in (*WEB_PORTS, *(rules.login_ports if is_own else ()))]
+    lines += [f"{match(port)} accept" for port in (*rules.public_ports, *(rules.login_ports if is_own else ()))]
     # if the administrator has renamed their table, adding it keeps their whole file from failing
     yield f"add table {table}"
     policy = OWN_POLICIES.get(f"nftables {place}")

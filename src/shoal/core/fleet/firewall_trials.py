@@ -12,6 +12,8 @@ from shoal.model.base import Struct
 COUNTING_TABLE = "inet fleet_trial"
 # before and after every other chain of the input hook
 _PRIORITIES = {"arrived": -1_000_000, "passed": 1_000_000}
+# what `loading_script` says of a chain that its files lack
+_NOT_LOADED = "no known file loads"
 _BY_HAND = "try from a machine that is no node"
 
 
@@ -92,9 +94,8 @@ def loading_script(host: Host, rules: Rules, packet: BootPacket) -> str:
     of_service = [FIND_NFTABLES_CONF, "nft -f $conf"] if host.loads_nftables else []
     of_iptables = [f"ip{'6' * ('6' in file)}tables-restore {file}" for file in _iptables_files(host, rules)]
     of_unit = [f"{LOAD_RULES} {TRIAL_FLAG}"] if host.has_systemd else []
-    advice = f"whatever does must then run `{LOAD_RULES}`, or the nodes are cut off"
     checks = [
-        f"nft list chain {chain} >/dev/null 2>&1 || {{ echo 'no known file loads {chain}: {advice}' >&2; exit 1; }}"
+        f"nft list chain {chain} >/dev/null 2>&1 || {{ echo '{_NOT_LOADED} {chain}' >&2; exit 1; }}"
         for chain in _administrators_chains(rules)
         if packet.should_pass and packet.port == rules.ports.node
     ]
@@ -165,14 +166,16 @@ def judge_boot(host: Host, rules: Rules, login: Login, fates: Mapping[BootPacket
     if right := [packet.meaning for packet, fate in fates.items() if fate == packet.should_pass]:
         loaded = ", ".join([*["Shoal's own"] * host.has_systemd, *files]) or "none"
         yield Verdict(text=f"tried on a copy: the saved rules ({loaded}) {', '.join(right)}")
-    yield from _unloaded_files(host, rules)
+    lacks_chain = not host.loads_nftables or any(_NOT_LOADED in str(fate) for fate in fates.values())
+    yield from _unloaded_files(host, _administrators_chains(rules) if lacks_chain else [])
 
 
-def _unloaded_files(host: Host, rules: Rules) -> Iterator[Verdict]:
+def _unloaded_files(host: Host, unloaded_chains: list[str]) -> Iterator[Verdict]:
     if not host.has_systemd:
         yield Verdict(text=f"warning: it doesn't run systemd, so have it run `{LOAD_RULES}` at boot")
-    if (of_administrator := _administrators_chains(rules)) and not host.loads_nftables:
+    if unloaded_chains and not host.runs_own_loader:
         yield Verdict(
-            text=f"warning: its nftables service isn't enabled. Whatever loads {' and '.join(of_administrator)} "
-            f"at boot must then run `{LOAD_RULES}`, or the nodes are cut off"
+            text=f"problem: the nftables service doesn't load {' and '.join(unloaded_chains)} at boot. Whatever does "
+            f"must then run `{LOAD_RULES}`, or the nodes are cut off: add that to its unit, and repeat this command",
+            is_problem=True,
         )

@@ -93,6 +93,7 @@ class Host(Struct):
     `firewalls`: those that drop by default, as `firewall.py` names them. `firewall_rules`: its stored `Rules`.
     `public_ports`: those that listen beyond loopback. `login_ports`: of SSH, and of a VPN that may carry it.
     `loads_nftables`: the service that loads nftables.conf is enabled.
+    `runs_own_loader`: a unit or script of the administrator names the script that loads Shoal's rules.
     `iptables_at_boot`: the files that an enabled service loads, whether or not their rules are in force now.
     `installed_firewalls`: ufw, and iptables with its file, whether they are on or off.
     """
@@ -117,6 +118,7 @@ class Host(Struct):
     public_ports: tuple[str, ...] = ()
     login_ports: tuple[str, ...] = ()
     loads_nftables: bool = False
+    runs_own_loader: bool = False
     iptables_at_boot: tuple[str, ...] = ()
     installed_firewalls: tuple[str, ...] = ()
 
@@ -197,6 +199,7 @@ def parse_survey(name: str, text: str) -> Host:
         public_ports=tuple(sorted({_port(key, value) for key, value in listeners if not _LOOPBACK.match(value)})),
         login_ports=tuple(sorted(of_ssh | of_tunnels)),
         loads_nftables="nftables-at-boot" in single,
+        runs_own_loader="own-loader" in single,
         iptables_at_boot=tuple(value for key, value in pairs if key == "iptables-at-boot"),
         installed_firewalls=tuple(value for key, value in pairs if key == "installed"),
     )

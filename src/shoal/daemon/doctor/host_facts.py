@@ -17,7 +17,7 @@ from shoal.core.status.doctor.host_diagnosis import newer_kernel
 from shoal.engine.runtime.root.resolv_conf import read_host_files
 from shoal.errors import ShoalError
 from shoal.model.netstate import WIREGUARD_PORT
-from shoal.model.status.diagnosis import FirewallFacts, HostSetup
+from shoal.model.status.diagnosis import ClosedPort, FirewallFacts, HostSetup
 from shoal.network.firewall.accept_rules import blocking_chains, is_in_firewalld_zone
 from shoal.network.firewall.closed_ports import closed_ports
 from shoal.network.firewall.entry_table import file_error
@@ -48,6 +48,13 @@ def inspect_host() -> HostSetup:
         has_memory_controller=has_memory_controller(_read(CGROUPS), _read(CONTROLLERS)),
         reboot_reason=reboot_reason(),
     )
+
+
+def chains_that_close(tcp_port: int) -> tuple[ClosedPort, ...]:
+    try:
+        return closed_ports(read_ruleset(NetworkSettings().nft_command), [("tcp", tcp_port)])
+    except ShoalError:
+        return ()
 
 
 def reboot_reason() -> str:

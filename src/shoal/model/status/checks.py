@@ -8,6 +8,7 @@ from enum import StrEnum
 class Check(StrEnum):
     """A result's label is one of these names, and then what was checked. Nodes of all versions exchange the labels."""
 
+    API_PORT = "api port"
     CLOCK = "clock"
     DATA_PATH = "data path"
     ENCRYPTED_PATH = "encrypted path"

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterable, Iterator
 
 from shoal.core.fleet.firewall_boot import FILTER_TABLE, LOAD_RULES
 from shoal.model.status.checks import Check
-from shoal.model.status.diagnosis import GOOD, NOTE, PROBLEM, CheckResult, FirewallFacts, HostSetup
+from shoal.model.status.diagnosis import GOOD, NOTE, PROBLEM, CheckResult, ClosedPort, FirewallFacts, HostSetup
 from shoal.model.status.remedies import RemedyStep
 
 LEAST_NEIGHBOURS = 4096
@@ -43,6 +43,14 @@ def examine_reboot(reason: str) -> Iterator[CheckResult]:
     if reason:
         remedy = "run `shoal fleet reboot --if-required HOST...` on your own machine"
         yield CheckResult(check=Check.REBOOT.value, level=NOTE, text=f"it is pending, because {reason}", remedy=remedy)
+
+
+def examine_api_port(closing: Iterable[ClosedPort]) -> Iterator[CheckResult]:
+    """It is no problem of the node: tokens may be meant to arrive by another manager."""
+    for closed in closing:
+        text = f"this host's firewall closes {closed.port} in the chain {closed.chain}, so tokens can't connect"
+        remedy = "run `shoal fleet up --firewall` with your hosts, or open the port in each manager's firewall"
+        yield CheckResult(check=Check.API_PORT.value, level=NOTE, text=text, remedy=remedy)
 
 
 def _firewall(facts: FirewallFacts) -> Iterator[CheckResult]:
