@@ -61,11 +61,16 @@ add_optional() {
 }
 
 add_required() {
-    if has apt-get; then init=tini-static; else init=/usr/libexec/catatonit/catatonit; fi
+    # those of the daemon's INIT_PROGRAMS that are always linked statically
+    init=tini-static
+    for each in docker-init catatonit /usr/libexec/catatonit/catatonit /usr/libexec/podman/catatonit /usr/lib/podman/catatonit; do
+        ! has $each || init=$each
+    done
     names=$(lacking runc:runc:runc nft:nftables:nftables $init:tini:catatonit groupadd:passwd:shadow-utils tar:tar:tar gzip:gzip:gzip)
     [ -n "$(authorities)" ] || names="$names ca-certificates"
     [ -z "$names" ] || add $names || {
         has runc || has apt-get || echo "Shoal needs runc, which Red Hat 10 and its kin lack: install Docker's containerd.io, which has it" >>"$folder/log"
+        has $init || has apt-get || echo "Shoal needs catatonit, which Rocky and Alma 9 have in the repository CRB: run dnf config-manager --set-enabled crb" >>"$folder/log"
         fail
     }
 }
@@ -138,13 +143,14 @@ if [ "$checksum" != kept ]; then
     cat >"$folder/shoal.$kind"
     echo "$checksum  $folder/shoal.$kind" | sha256sum --check --status || { echo "the package was damaged on its way" >&2; exit 1; }
 fi
+# first, and in one transaction, so that a host which can't run Shoal gets nothing
+[ "$kind" = deb ] || add_required
 add_optional "$@"
 ! haproxy -v 2>/dev/null | grep -qE 'version (1|2\.[0-5])\.' || echo haproxy
 ! restic version 2>/dev/null | grep -qE '^restic 0\.([0-9]|1[0-3])\.' || echo restic
 if [ "$kind" = deb ]; then
     install_package
 else
-    add_required
     install_bundle "$@"
 fi
 for old in $NOTES/*.deb; do
