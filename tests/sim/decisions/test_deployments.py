@@ -266,7 +266,7 @@ def test_names_inside_a_project(swarm):
 
 def test_a_failed_lookup_keeps_the_live_digest(swarm, monkeypatch):
     def deploy_with(resolved, release):
-        monkeypatch.setattr("shoal.cli.stacks.resolved_specs.resolve_image", lambda *_, **__: resolved)
+        monkeypatch.setattr("shoal.cli.stacks.sent_logins.resolve_image", lambda *_, **__: resolved)
         write(db=service(1, restart="always"), web=site(release))
         return swarm.shoal("deploy")
 

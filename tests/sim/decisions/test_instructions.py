@@ -134,7 +134,7 @@ def test_each_service_gets_the_version_that_its_policy_means(swarm, monkeypatch)
     def resolve(_client, image, *_, **__):
         return ResolvedImage(image if "@" in image else f"{image}@{newest}")
 
-    monkeypatch.setattr("shoal.cli.stacks.resolved_specs.resolve_image", resolve)
+    monkeypatch.setattr("shoal.cli.stacks.sent_logins.resolve_image", resolve)
     kept, newest = service(1, pull_policy="missing", restart="always"), DIGEST
     write(edge=service(1, pull_policy="always"), web=kept)
     swarm.shoal("deploy")

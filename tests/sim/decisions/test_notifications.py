@@ -39,3 +39,23 @@ def test_what_one_leader_could_not_deliver_is_told_once_by_the_next(swarm):
     swarm.switch_on(swarm.hosts["h4"])
     swarm.pass_seconds(200)
     assert swarm.webhooks.told() == ["node h4 raised", "node h4 resolved"]
+
+
+def test_a_dead_receiver_holds_up_no_other_and_gets_its_messages_later(swarm, monkeypatch):
+    swarm.shoal("secret create alerts -", "mailto://a\ntgram://b")
+    assert "upgrade it first" in swarm.shoal("swarm update --notify apprise:alerts", fails=True)
+    # simulated hosts describe themselves as Shoal 0.7 does
+    monkeypatch.setattr("shoal.manager.control.notify_checks.takes_copies", lambda _node: True)
+    swarm.shoal("swarm update --notify apprise:alerts")
+    swarm.webhooks.down = {"mailto://a"}
+    swarm.hosts["h4"].power_off()
+    swarm.until(lambda: swarm.webhooks.titles)
+    swarm.switch_on(swarm.hosts["h4"])
+    swarm.pass_seconds(200)
+    both = ["Shoal: node raised", "Shoal: node resolved"]
+    assert swarm.webhooks.titles == {"tgram://b": both}
+    assert "notify" in {each.kind for each in swarm.findings()}
+    swarm.webhooks.down = set()
+    swarm.until(lambda: "notify" not in {each.kind for each in swarm.findings()})
+    swarm.pass_seconds(5)
+    assert swarm.webhooks.titles == {"tgram://b": both, "mailto://a": both}

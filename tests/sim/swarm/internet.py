@@ -14,6 +14,9 @@ class Webhooks:
 
     def __init__(self) -> None:
         self.are_down = False
+        self.down: set[str] = set()
+        # of Apprise's messages, by address
+        self.titles: dict[str, list[str]] = {}
         self._bodies: list[bytes] = []
 
     def told(self) -> list[str]:
@@ -21,12 +24,14 @@ class Webhooks:
         return [f"{each['kind']} {each['subject']} {each['state']}" for each in map(json.loads, self._bodies)]
 
     async def ping(self, address: str) -> None:
-        if self.are_down or "broken" in address:
+        if self.are_down or address in self.down or "broken" in address:
             raise Unavailable("the receiver did not answer")
 
     async def post(self, address: str, request: Any) -> None:
         await self.ping(address)
         self._bodies.append(request.body)
+        if request.is_for_apprise:
+            self.titles.setdefault(address, []).append(json.loads(request.body)["title"])
 
 
 class Registry:

@@ -17,7 +17,7 @@ from shoal.core.status.notifications.ledger import UNSENT, Notification
 from shoal.core.validation.swarm import prepare_cluster
 from shoal.errors import InvalidArgument, Unavailable
 from shoal.manager.control.notify_checks import check_notify_secret
-from shoal.manager.status.notifier import send
+from shoal.manager.status.notifier import send_to
 from shoal.manager.status.webhook import ping
 from shoal.model.actions import Create
 from shoal.model.base import replace
@@ -133,5 +133,5 @@ def test_logs_are_sent_only_on_request(format_, logs) -> None:
     async def post(_address, request) -> None:
         bodies.append(request.body)
 
-    asyncio.run(send(swarm.view, post, MESSAGE, ["hunter2"]))
+    asyncio.run(send_to("https://hook.test/", swarm.view, post, MESSAGE, ["hunter2"]))
     assert (b"hunter2" in bodies[0]) == bool(logs)

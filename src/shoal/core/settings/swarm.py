@@ -13,11 +13,12 @@ SWARM = Table("swarm", unset_texts=("",))
 LETS_ENCRYPT = "https://acme-v02.api.letsencrypt.org/directory"
 _PEM = r"(\s*-----BEGIN CERTIFICATE-----[A-Za-z0-9+/=\s]+-----END CERTIFICATE-----)+\s*"
 _NO_ADDRESS = "the address is a password: put it into a secret (shoal secret create NAME -), and give its name here"
+_NO_FORMAT = "{} is invalid: use FORMAT:SECRET with one of json, slack, ntfy, apprise"
 
 
 def _receiver(text: str) -> tuple[str, str]:
     matching("[^/]*", _NO_ADDRESS)(text)
-    matching("((json|slack|ntfy):)?[^:]+", "{} is invalid: use FORMAT:SECRET with one of json, slack, ntfy")(text)
+    matching("((json|slack|ntfy|apprise):)?[^:]+", _NO_FORMAT)(text)
     format_, _, name = text.rpartition(":")
     return format_ or "json", name
 
@@ -67,7 +68,7 @@ SWARM_SCHEDULE = Setting(SWARM, "shoal.backup.schedule", str, "none", "--backup-
 SWARM_KEEP = Setting(SWARM, "shoal.backup.keep", values.retention, "7d,4w,6m", "--backup-keep list",
     "Backups of the swarm's state to keep", level=3, lazy=True)
 NOTIFY = Setting(SWARM, "shoal.notify", _receiver, "none", "--notify string",
-    "Webhook for alerts: json:SECRET, slack:SECRET or ntfy:SECRET with its URL", unset=("", ""), level=3)
+    "Where alerts go: json:, slack:, ntfy: or apprise:, and a secret with the URL", unset=("", ""), level=3)
 NOTIFY_AFTER = Setting(SWARM, "shoal.notify.after", duration_ns("1s", "24h"), "1m", "--notify-after duration",
     "How long a node or tasks may be missing before a notification")
 NOTIFY_LOGS = Setting(SWARM, "shoal.notify.logs", switch, "false", "--notify-logs",

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from shoal.core.images.holders import takes_copies
 from shoal.core.settings.swarm import HEARTBEAT, NOTIFY
-from shoal.core.status.notifications.settings import heartbeat_of, parse_address, settings_of
+from shoal.core.status.notifications.settings import APPRISE, NotifySettings, heartbeat_of, parse_addresses, settings_of
 from shoal.errors import InvalidArgument
 from shoal.model.objects import Config, Secret
 from shoal.store.view import View
@@ -14,13 +15,19 @@ from shoal.store.view import View
 def check_notify_labels(view: View, labels: Mapping[str, str]) -> None:
     """Check the swarm's new labels. Raises InvalidArgument."""
     cluster = view.cluster()
-    for setting, name in ((NOTIFY, NOTIFY.parse(labels)[1]), (HEARTBEAT, HEARTBEAT.parse(labels))):
+    for setting, format_, name in ((NOTIFY, *NOTIFY.parse(labels)), (HEARTBEAT, "", HEARTBEAT.parse(labels))):
         if name and (cluster is None or setting.text(labels) != setting.text(cluster.spec.labels)):
             if (secret := view.by_name(Secret, name)) is None:
                 raise setting.refusal(
                     f"there is no secret {name}: create it with the address to call (shoal secret create {name} -)"
                 )
-            parse_address(name, secret.spec.data)
+            parse_addresses(format_, name, secret.spec.data)
+            # such a leader would notify nobody; both abilities came with one version
+            earlier = [node for node in view.managers() if not takes_copies(node)]
+            if format_ == APPRISE and earlier:
+                raise setting.refusal(
+                    f"manager {earlier[0].description.hostname} doesn't know apprise: upgrade it first"
+                )
 
 
 def check_notify_secret(view: View, payload: Secret | Config, data: bytes | None) -> None:
@@ -36,4 +43,4 @@ def check_notify_secret(view: View, payload: Secret | Config, data: bytes | None
                 f"secret '{payload.spec.name}' has the address for {what}: name another one first, or turn them off "
                 f'with `shoal swarm update {flag} ""`'
             )
-        parse_address(payload.spec.name, data)
+        parse_addresses(settings.format if isinstance(settings, NotifySettings) else "", payload.spec.name, data)

@@ -14,9 +14,9 @@ from shoal.core.history.incidents import Sighting, next_sightings, plan_incident
 from shoal.core.settings.swarm import NOTIFY
 from shoal.core.status.notifications.formats import TEST, TaskOutput, WebhookRequest, render
 from shoal.core.status.notifications.ledger import UNSENT, Notification, plan_forgetting, plan_notifications
-from shoal.core.status.notifications.settings import after_ns_of, parse_address, settings_of
+from shoal.core.status.notifications.settings import after_ns_of, parse_address, parse_addresses, settings_of
 from shoal.core.status.survey import SURVEY_LOOP
-from shoal.errors import InvalidArgument, ShoalError
+from shoal.errors import InvalidArgument, ShoalError, Unavailable
 from shoal.lib.threads import SURVEY_THREADS
 from shoal.lib.units import SECOND_NS
 from shoal.manager.background_work import BackgroundWork, Work
@@ -49,14 +49,38 @@ def address_in(view: View, secret_name: str) -> str:
     return parse_address(secret_name, secret.spec.data if secret is not None else b"")
 
 
-async def send(view: View, post: Post, notification: Notification, log: Sequence[str] = ()) -> None:
-    """Send a notification to the swarm's webhook, with `log` only if the swarm asks for logs. Raises ShoalError."""
+def _addresses(view: View) -> list[str]:
+    """Return the URLs to notify. Raises InvalidArgument."""
+    settings = settings_of(view.cluster())
+    if settings is None:
+        raise InvalidArgument(f"nobody is notified: set {NOTIFY} with `shoal swarm update --notify FORMAT:SECRET`")
+    secret = view.by_name(Secret, settings.secret_name)
+    return parse_addresses(settings.format, settings.secret_name, secret.spec.data if secret is not None else b"")
+
+
+async def send_to(address: str, view: View, post: Post, notification: Notification, log: Sequence[str] = ()) -> None:
+    """`log` is only sent if the swarm asks for logs. Raises ShoalError."""
     cluster = view.cluster()
     settings = settings_of(cluster)
-    if cluster is None or settings is None:
-        raise InvalidArgument(f"nobody is notified: set {NOTIFY} with `shoal swarm update --notify FORMAT:SECRET`")
-    request = render(settings.format, notification, cluster.id, log if settings.sends_logs else ())
-    await post(address_in(view, settings.secret_name), request)
+    if cluster is not None and settings is not None:
+        await post(address, render(settings.format, notification, cluster.id, log if settings.sends_logs else ()))
+
+
+async def _errors_of_sending(view: View, post: Post, notification: Notification) -> list[ShoalError]:
+    errors = []
+    for address in _addresses(view):
+        try:
+            await send_to(address, view, post, notification)
+        except ShoalError as error:
+            errors.append(error)
+    return errors
+
+
+async def send(view: View, post: Post, notification: Notification) -> None:
+    """Send what can't be stored. Raises ShoalError only if nobody has it, since a retry goes to all receivers."""
+    errors = await _errors_of_sending(view, post, notification)
+    if len(errors) == len(_addresses(view)):
+        raise errors[0]
 
 
 class Notifier:
@@ -72,8 +96,8 @@ class Notifier:
         self._read_output = read_output
         self._store = store
         self._post = post
-        # accepted by the receiver, but perhaps still in the store
-        self._delivered_id = ""
+        # by a notification's id, the addresses that have accepted it; it stays in the store until all have
+        self._accepted: dict[str, set[str]] = {}
         # those that have raised an unexpected error, and so let the later ones pass
         self._crashed_ids: set[str] = set()
         self._pause_seconds = MIN_PAUSE_SECONDS
@@ -136,19 +160,38 @@ class Notifier:
         if not unsent_ids or (settings := settings_of(view.cluster())) is None:
             return {}
         self._crashed_ids.intersection_update(unsent_ids)
-        first_id = min(unsent_ids, key=lambda id_: (id_ != self._delivered_id, id_ in self._crashed_ids, id_))
+        self._accepted = {id_: self._accepted.get(id_, set()) for id_ in unsent_ids}
+        unsent_ids.sort(key=lambda id_: (id_ in self._crashed_ids, id_))
+        try:
+            addresses = _addresses(view)
+        except InvalidArgument:
+            # the delivery stores the error
+            addresses = [""]
+        # each receiver has its own queue, so that a dead one holds up no other
+        done = [(id_, addresses[0]) for id_ in unsent_ids if self._accepted[id_].issuperset(addresses)]
+        due: list[tuple[str, str]] = []
+        for address in addresses:
+            due += [(id_, address) for id_ in unsent_ids if address not in self._accepted[id_]][:1]
         secret = view.by_name(Secret, settings.secret_name)
         # with this key, a corrected address is tried at once
-        return {(first_id, settings, secret and secret.meta.version): partial(self._deliver, first_id)}
+        return {
+            (id_, addresses.index(address), settings, secret and secret.meta.version): partial(
+                self._deliver, id_, address
+            )
+            for id_, address in done[:1] or due
+        }
 
-    async def _deliver(self, id_: str) -> None:
+    async def _deliver(self, id_: str, address: str) -> None:
         # a deposed leader must not send what its successor sends
         await self._store.barrier()
         if (notification := UNSENT.get(self._store.view, id_)) is None:
             return
+        accepted = self._accepted.setdefault(id_, set())
         try:
-            if id_ != self._delivered_id:
-                await self._send(notification)
+            addresses = _addresses(self._store.view)
+            if address in addresses and address not in accepted:
+                await self._send(notification, address)
+                accepted.add(address)
         except ShoalError as error:
             if error.message != notification.error:
                 _log.warning("a notification could not be delivered, will retry", reason=error.message)
@@ -158,21 +201,20 @@ class Notifier:
         except Exception:
             self._crashed_ids.add(id_)
             raise
-        self._delivered_id = id_
-        await self._store.update(lambda view: [UNSENT.remove(view, id_)])
+        if accepted.issuperset(addresses):
+            await self._store.update(lambda view: [UNSENT.remove(view, id_)])
 
-    async def _send(self, notification: Notification) -> None:
+    async def _send(self, notification: Notification, address: str) -> None:
         task, output = self._store.view.get(Task, notification.task_id), TaskOutput()
         if task is not None and self._read_output is not None:
             output = await self._read_output(task)
-        await send(
-            self._store.view, self._post, replace(notification, text=output.added_to(notification.text)), output.log
-        )
+        with_output = replace(notification, text=output.added_to(notification.text))
+        await send_to(address, self._store.view, self._post, with_output, output.log)
 
     async def send_test(self) -> None:
         """Send a message that says nothing but that messages arrive. Raises InvalidArgument, Unavailable."""
         now_ns = self._store.clock.now_ns()
         text = "notifications of this swarm arrive here"
-        await self._send(
-            Notification(id=f"{now_ns:020d}", state=TEST, kind=TEST, subject="swarm", text=text, at_ns=now_ns)
-        )
+        test = Notification(id=f"{now_ns:020d}", state=TEST, kind=TEST, subject="swarm", text=text, at_ns=now_ns)
+        if errors := await _errors_of_sending(self._store.view, self._post, test):
+            raise Unavailable("; ".join(error.message for error in errors))

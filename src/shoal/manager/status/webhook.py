@@ -1,9 +1,13 @@
-"""Calls a webhook or a heartbeat. Their addresses are secrets, so no error and no log line contains them."""
+"""Calls a webhook, a heartbeat or Apprise. Their addresses are secrets, so no error and no log line contains them."""
 
 from __future__ import annotations
 
+import asyncio
 import ipaddress
 import os
+import sys
+from asyncio.subprocess import DEVNULL, PIPE
+from contextlib import suppress
 from urllib.parse import urlsplit
 
 import aiohttp
@@ -11,8 +15,11 @@ import aiohttp
 from shoal.core.status.notifications.formats import WebhookRequest
 from shoal.errors import Unavailable
 from shoal.lib.host_trust import host_context
+from shoal.manager.status import apprise_sender
 
 TIMEOUT_SECONDS = 15.0
+# it needs some seconds to load on a small host
+APPRISE_SECONDS = 30.0
 MAX_ANSWER_BYTES = 100
 # Healthchecks answers with status 200 even for a check that doesn't exist
 _REFUSALS = (b"OK (not found)", b"OK (rate limited)", b'{"ok":false')
@@ -20,7 +27,33 @@ _REFUSALS = (b"OK (not found)", b"OK (rate limited)", b'{"ok":false')
 
 async def post(address: str, request: WebhookRequest) -> None:
     """Return once the receiver has accepted a request. Raises Unavailable."""
-    await _call("POST", address, request)
+    if request.is_for_apprise:
+        await _run_apprise(address, request.body)
+    else:
+        await _call("POST", address, request)
+
+
+async def _run_apprise(url: str, message: bytes) -> None:
+    service, command = url.partition(":")[0], (sys.executable, "-P", "-m", apprise_sender.__name__)
+    try:
+        process = await asyncio.create_subprocess_exec(*command, stdin=PIPE, stdout=DEVNULL, stderr=DEVNULL)
+    except OSError as error:
+        raise Unavailable(f"Apprise can't be started: {error.strerror}") from None
+    try:
+        async with asyncio.timeout(APPRISE_SECONDS):
+            await process.communicate(f"{url}\n".encode() + message)
+    except TimeoutError:
+        raise Unavailable(f"the receiver {service} did not answer within {APPRISE_SECONDS:g} s") from None
+    finally:
+        with suppress(ProcessLookupError):
+            process.kill()
+        await process.wait()
+    reasons: dict[int | None, str] = {
+        apprise_sender.UNKNOWN_URL: f"Apprise can't use the URL of {service}: correct it in the secret",
+        apprise_sender.NOT_ACCEPTED: f"the receiver {service} cannot be reached, or refuses the message",
+    }
+    if process.returncode:
+        raise Unavailable(reasons.get(process.returncode, f"Apprise has failed for {service}"))
 
 
 async def ping(address: str) -> None:

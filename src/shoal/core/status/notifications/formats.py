@@ -10,6 +10,7 @@ import re
 from collections.abc import Sequence
 
 from shoal.core.status.notifications.ledger import RESOLVED, Notification
+from shoal.core.status.notifications.settings import APPRISE
 from shoal.language.texts import ellipsis
 from shoal.lib.safe_text import printable_line, without_passwords
 from shoal.lib.units import format_time
@@ -26,10 +27,11 @@ _MENTION = re.compile(r"@(?=(?:channel|here|all|everyone)\b)", re.IGNORECASE)
 
 
 class WebhookRequest(Struct):
-    """What to POST."""
+    """What to POST. `is_for_apprise`: instead, the body has the arguments for `manager/status/apprise_sender.py`."""
 
     headers: dict[str, str]
     body: bytes
+    is_for_apprise: bool = False
 
 
 class TaskOutput(Struct):
@@ -52,6 +54,10 @@ def render(format_: str, notification: Notification, swarm_id: str, log: Sequenc
     # two lines for each step: its text, then its command, which may be empty
     steps = [_safe(line, MAX_REMEDY_CHARACTERS) for step in notification.steps[:MAX_STEPS] for line in step[:2]]
     lines = "\n".join(filter(None, (text, *(steps or [remedy]), *(f"| {line}" for line in log))))
+    if format_ == APPRISE:
+        quiet = _MENTION.sub("@\N{ZERO WIDTH SPACE}", re.sub("<(?=[@!#])", "<\N{ZERO WIDTH SPACE}", lines))
+        message = {"title": title, "body": quiet, "notify_type": "success" if is_good else "failure"}
+        return WebhookRequest(headers={}, body=json.dumps(message).encode(), is_for_apprise=True)
     headers = {"Content-Type": "application/json", "Idempotency-Key": f'"{swarm_id}-{notification.id}"'}
     if format_ == "ntfy":
         headers |= {

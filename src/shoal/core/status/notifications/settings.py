@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from urllib.parse import urlsplit
 
 from shoal.core.settings.swarm import HEARTBEAT, HEARTBEAT_INTERVAL, NOTIFY, NOTIFY_AFTER, NOTIFY_LOGS
@@ -9,6 +10,26 @@ from shoal.errors import InvalidArgument
 from shoal.model.base import Struct
 from shoal.model.objects import Cluster
 
+APPRISE = "apprise"
+MAX_APPRISE_URLS = 10
+# Apprise's services that act on the machine itself, or on a device
+LOCAL_SCHEMES = frozenset(
+    {
+        "blink1",
+        "cups",
+        "cupss",
+        "dbus",
+        "gio",
+        "glib",
+        "gnome",
+        "kde",
+        "macosx",
+        "qt",
+        "swiftdialog",
+        "syslog",
+        "windows",
+    }
+)
 DEFAULT_AFTER_NS = NOTIFY_AFTER.of({})
 DEFAULT_INTERVAL_NS = HEARTBEAT_INTERVAL.of({})
 
@@ -45,6 +66,27 @@ def heartbeat_of(cluster: Cluster | None) -> HeartbeatSettings | None:
     labels = cluster.spec.labels if cluster is not None else {}
     name = HEARTBEAT.of(labels)
     return HeartbeatSettings(secret_name=name, interval_ns=HEARTBEAT_INTERVAL.of(labels)) if name else None
+
+
+def parse_addresses(format_: str, secret_name: str, data: bytes) -> list[str]:
+    """Return the URLs to notify. Only Apprise takes several, one a line. Raises InvalidArgument, without a URL."""
+    if format_ != APPRISE:
+        return [parse_address(secret_name, data)]
+    urls = []
+    for number, line in enumerate(map(str.strip, data.decode("utf-8-sig", "replace").splitlines()), start=1):
+        if not line or line.startswith("#"):
+            continue
+        where = f"secret {secret_name}, line {number}"
+        # a further URL would follow a space or a comma; one inside a parameter follows its `=`
+        url = re.fullmatch(r"([A-Za-z0-9]+)://.*", line)
+        if url is None or not line.isprintable() or re.search(r"[\s,]\w+://", line):
+            raise InvalidArgument(f"{where}: write one URL of Apprise on each line, such as tgram://TOKEN/CHAT")
+        if url[1].lower() in LOCAL_SCHEMES:
+            raise InvalidArgument(f"{where}: {url[1]} notifies only the manager's own machine: choose another service")
+        urls.append(line)
+    if not 0 < len(urls) <= MAX_APPRISE_URLS:
+        raise InvalidArgument(f"secret {secret_name} must have 1 to {MAX_APPRISE_URLS} URLs of Apprise")
+    return list(dict.fromkeys(urls))
 
 
 def parse_address(secret_name: str, data: bytes) -> str:
