@@ -112,6 +112,8 @@ EXAMPLES: dict[str, str] = {
     "pause": "shoal pause web.1",
     "ps": "shoal ps --filter name=web",
     "pull": "shoal pull nginx:alpine",
+    "login": "shoal login --username ann ghcr.io",
+    "logout": "shoal logout ghcr.io",
     "push": "shoal push registry:5000/nginx:1",
     "rename": "shoal rename toolbox tools",
     "restart": "shoal restart --timeout 30 toolbox",

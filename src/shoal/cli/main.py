@@ -47,6 +47,8 @@ COMMANDS: dict[str, tuple[str, str]] = {
     "system": ("shoal.cli.commands.system:system", "Manage the daemon"),
     "events": ("shoal.cli.commands.events:events", "Show events as they happen"),
     "inspect": ("shoal.cli.commands.inspect:inspect", "Show details of objects of any kind"),
+    "login": ("shoal.cli.commands.login:login", "Log in to a registry"),
+    "logout": ("shoal.cli.commands.login:logout", "Forget the login of a registry"),
     **TOP,
 }
 DAILY = {

@@ -1,4 +1,4 @@
-"""Finds the credentials that `docker login` saved: in docker's config.json and in credential helpers."""
+"""Finds the logins that `shoal login` or `docker login` saved: in docker's config.json and in credential helpers."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ import click
 
 from shoal.errors import InvalidArgument, ShoalError
 from shoal.language.image_reference import DEFAULT_REGISTRY, parse_reference
-from shoal.lib.json_types import ReadOnlyJson
+from shoal.lib.json_types import Json, ReadOnlyJson
 
 AUTH_HEADER = "X-Registry-Auth"
 CONFIG_VARIABLE = "DOCKER_CONFIG"
@@ -55,8 +55,7 @@ class Logins:
         Raises:
             ShoalError: the file or a helper is unusable.
         """
-        registry = parse_reference(image).registry
-        found = self._find(DEFAULT_KEY if registry == DEFAULT_REGISTRY else registry)
+        found = self._find(key_of(parse_reference(image).registry))
         return {AUTH_HEADER: base64.urlsafe_b64encode(json.dumps(found).encode()).decode()} if found else {}
 
     def build_headers(self, dockerfile: str | None) -> dict[str, str]:
@@ -85,12 +84,20 @@ class Logins:
                 arguments[f"{kind}_proxy"] = arguments[f"{kind.upper()}_PROXY"] = str(value)
         return arguments
 
-    def _find(self, key: str) -> dict[str, str]:
+    def helper_for(self, key: str) -> str:
+        """Return the program that keeps a registry's login; an empty text if the file itself does."""
         helper = self._section("credHelpers").get(key) or self._config.get("credsStore")
-        if helper:
-            return self._query_helper(str(helper), key)
+        return f"docker-credential-{helper}" if helper else ""
+
+    def keys_for(self, key: str) -> list[str]:
+        """Return the spellings of a registry that the file has."""
+        return [name for name in self._section("auths") if _host_of(name) == _host_of(key)]
+
+    def _find(self, key: str) -> dict[str, str]:
+        if helper := self.helper_for(key):
+            return self._query_helper(helper, key)
         kept = self._section("auths")
-        entry = kept.get(key) or next((kept[name] for name in kept if _host_of(name) == _host_of(key)), None)
+        entry = kept.get(key) or next((kept[name] for name in self.keys_for(key)), None)
         return self._read_entry(key, entry) if entry else {}
 
     def _section(self, name: str) -> ReadOnlyJson:
@@ -100,14 +107,14 @@ class Logins:
         return section
 
     def _query_helper(self, helper: str, key: str) -> dict[str, str]:
-        credentials = self._run_helper(f"docker-credential-{helper}", key)
+        credentials = self._run_helper(helper, key)
         if not credentials:
             return {}
         try:
             response = json.loads(credentials)
             user, secret = str(response["Username"]), str(response["Secret"])
         except (ValueError, KeyError, TypeError):
-            raise ShoalError(f"docker-credential-{helper} (named in {self._place}) gave no credentials") from None
+            raise ShoalError(f"{helper} (named in {self._place}) gave no credentials") from None
         if user == TOKEN_USER:
             return {"identitytoken": secret, "serveraddress": key}
         return {"username": user, "password": secret, "serveraddress": key}
@@ -134,34 +141,49 @@ def _host_of(name: str) -> str:
     return name.removeprefix("https://").removeprefix("http://").partition("/")[0]
 
 
-def read_logins(environment: Mapping[str, str] = os.environ) -> Logins:
-    """Read docker's config.json; without the file there are no logins.
+def key_of(server: str) -> str:
+    """Return the name under which docker saves a registry's login."""
+    host = _host_of(server)
+    return DEFAULT_KEY if host in ("", DEFAULT_REGISTRY, "index.docker.io", "registry-1.docker.io") else host
+
+
+def read_config(environment: Mapping[str, str] = os.environ) -> tuple[Path, Json]:
+    """Return the place and the content of docker's config.json, which may be missing.
 
     Raises:
         InvalidArgument: the file is unreadable or not JSON.
     """
     place = Path(environment.get(CONFIG_VARIABLE) or CONFIG_FOLDER).expanduser() / CONFIG_NAME
     try:
-        config = json.loads(place.read_text(encoding="utf-8"))
+        config = json.loads(place.read_text(encoding="utf-8").strip() or "{}")
     except FileNotFoundError:
         config = {}
     except (OSError, ValueError) as error:
         raise InvalidArgument(f"{place}: {error}; correct it, or set {CONFIG_VARIABLE} to another directory") from None
     if not isinstance(config, dict):
         raise InvalidArgument(f"{place}: must be a JSON object; see `docker login`")
-    return Logins(config, _run_helper, str(place))
+    return place, config
 
 
-def _run_helper(program: str, key: str) -> str:
+def read_logins(environment: Mapping[str, str] = os.environ) -> Logins:
+    """Raises like `read_config`."""
+    place, config = read_config(environment)
+    return Logins(config, call_helper, str(place))
+
+
+def call_helper(program: str, text: str, action: str = "get") -> str:
+    """Return a credential helper's output, which is empty if it has no such login. Raises ShoalError."""
     try:
         done = subprocess.run(
-            [program, "get"], input=key, capture_output=True, text=True, timeout=HELPER_SECONDS, check=False
+            [program, action], input=text, capture_output=True, text=True, timeout=HELPER_SECONDS, check=False
         )
     except (OSError, subprocess.TimeoutExpired) as error:
-        raise ShoalError(f"{program}, set for {key} in docker's configuration, cannot be run: {error}") from None
+        registry = f" for {text}" if action != "store" else ""
+        raise ShoalError(f"{program}, set{registry} in docker's configuration, cannot be run: {error}") from None
     if done.returncode == 0:
         return done.stdout
-    output = (done.stdout + done.stderr).strip()
-    if NOT_FOUND in output:
+    output = (done.stdout + done.stderr).strip() or f"it exited with {done.returncode}"
+    if NOT_FOUND in output and action != "store":
         return ""
-    raise ShoalError(f"{program} returned no credentials for {key}: {output or f'it exited with {done.returncode}'}")
+    failure = f"returned no credentials for {text}" if action == "get" else f"could not {action} the login"
+    raise ShoalError(f"{program} {failure}: {output}")

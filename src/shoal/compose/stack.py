@@ -7,6 +7,7 @@ everything that a swarm can't do.
 from __future__ import annotations
 
 import base64
+import shlex
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from typing import NamedTuple
@@ -33,9 +34,10 @@ from shoal.compose.problems import Problems
 from shoal.errors import NotFound
 from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.lib.json_types import Json
-from shoal.model.base import Struct
+from shoal.model.base import Struct, replace
 
 DEFAULT_NETWORK = "default"
+COMMAND_KEY = "x-command"
 
 _NETWORK_KEYS = frozenset(
     {
@@ -53,7 +55,15 @@ _VOLUME_KEYS = frozenset({"name", "driver", "driver_opts", "external", "labels"}
 _SECRET_KEYS = frozenset(
     {"name", "file", "environment", "content", "external", "labels", "driver", "driver_opts", "template_driver"}
 )
+_SOURCES = ("file", "environment", "content", "driver")
 _KEYS = {"network": _NETWORK_KEYS, "volume": _VOLUME_KEYS, "secret": _SECRET_KEYS, "config": _SECRET_KEYS}
+
+
+class SecretCommand(Struct):
+    """The `x-command` whose output is a secret's value. `where`: its file, line and key."""
+
+    words: tuple[str, ...]
+    where: str
 
 
 class Stack(Struct):
@@ -89,6 +99,8 @@ class Stack(Struct):
     may_finish: tuple[str, ...] = ()
     # values of variables that a plan must not print
     passwords: frozenset[str] = frozenset()
+    # by the secret's full name; its body has no data until the command has run
+    secret_commands: dict[str, SecretCommand] = {}
 
 
 def make_stack(
@@ -109,10 +121,8 @@ def make_stack(
     top = Cursor(project.values, "", Position())
     conversion = Conversion(name, problems or Problems(), project.warnings, builds=builds)
     _refuse_encrypted(top, conversion.problems)
-    data_of = partial(_data, read=read, project=project, warn=conversion.warn)
-    payloads = {
-        kind: _objects(conversion, top, kind, partial(_payload, kind, data_of=data_of)) for kind in ("secret", "config")
-    }
+    commands: dict[str, SecretCommand] = {}
+    payloads = _payloads(conversion, top, partial(_data, read=read, project=project, warn=conversion.warn), commands)
     networks = _objects(conversion, top, "network", partial(_network, note=conversion.note))
     volumes = _objects(conversion, top, "volume", _volume)
     conversion.volumes = {key: (each.name, each.body) for key, each in volumes.items()}
@@ -148,7 +158,14 @@ def make_stack(
         may_finish=tuple(conversion.may_finish),
         warnings=tuple(conversion.warnings),
         passwords=frozenset(passwords_in(project.variables)),
+        secret_commands=commands,
     )
+
+
+def with_deployed_values(stack: Stack) -> Stack:
+    """Return a stack that runs no command, and uses those secrets as the swarm has them."""
+    others = {name: body for name, body in stack.secrets.items() if name not in stack.secret_commands}
+    return replace(stack, secrets=others, external_secrets=(*stack.external_secrets, *stack.secret_commands))
 
 
 def _refuse_encrypted(top: Cursor, problems: Problems) -> None:
@@ -297,11 +314,57 @@ def _volume(_cursor: Cursor, _name: str, stack: str, fields: Fields) -> Json:
     return options
 
 
+def _payloads(
+    conversion: Conversion,
+    top: Cursor,
+    data_of: Callable[[Cursor, str, Cursor], bytes],
+    commands: dict[str, SecretCommand],
+) -> dict[str, dict[str, _Object]]:
+    secret_body = partial(_secret, data_of=data_of, commands=commands, warn=conversion.warn)
+    return {
+        "secret": _objects(conversion, top, "secret", secret_body),
+        "config": _objects(conversion, top, "config", partial(_payload, "config", data_of=data_of)),
+    }
+
+
+def _secret(
+    cursor: Cursor,
+    name: str,
+    stack: str,
+    fields: Fields,
+    data_of: Callable[[Cursor, str, Cursor], bytes],
+    commands: dict[str, SecretCommand],
+    warn: Callable[[str], None],
+) -> Json:
+    """Return a secret's body. If a command gives its value, add that to `commands`."""
+    command = cursor.field(COMMAND_KEY)
+    sources = [source for source in _SOURCES if source in fields]
+    if command is not None and sources:
+        warn(f"{command.where}: {COMMAND_KEY} is ignored; to use it, remove {sources[0]}")
+    if command is None or sources:
+        return _payload("secret", cursor, name, stack, fields, data_of)
+    words = tuple(command.texts() if command.is_sequence else command.parsed(_split_command))
+    if not words or not words[0] or any("\0" in word for word in words):
+        raise command.error("name a program and its arguments, such as `op read op://shop/payment/key`")
+    commands[name] = SecretCommand(words=words, where=command.where)
+    return _payload("secret", cursor, name, stack, {**fields, "content": command}, lambda *_: b"")
+
+
+def _split_command(text: str) -> list[str]:
+    """An unquoted pipe would become an argument, and the secret would be the output of only the first program."""
+    lexer = shlex.shlex(text, punctuation_chars="|;<>&")
+    lexer.whitespace_split, lexer.commenters = True, ""
+    words = shlex.split(text)
+    if any(set(word) <= set(lexer.punctuation_chars) for word in lexer):
+        raise ValueError("no shell runs this command: write sh -c '...' for a pipe or a redirection")
+    return words
+
+
 def _payload(
     kind: str, cursor: Cursor, name: str, stack: str, fields: Fields, data_of: Callable[[Cursor, str, Cursor], bytes]
 ) -> Json:
     body: Json = {"Name": name, "Labels": _labels(fields, stack)}
-    sources = [source for source in ("file", "environment", "content", "driver") if source in fields]
+    sources = [source for source in _SOURCES if source in fields]
     if len(sources) != 1:
         given = " and ".join(sources) if sources else "none of them"
         raise cursor.error(f"a {kind} needs one of file, environment, content, driver or external, and has {given}")

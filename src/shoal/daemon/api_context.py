@@ -25,6 +25,7 @@ from shoal.engine.images.registry.credentials import decode_credentials
 from shoal.errors import NotFound, ShoalError, Unavailable
 from shoal.language.image_reference import has_registry
 from shoal.manager.manager import Manager
+from shoal.model.base import replace
 from shoal.model.containers.container import TASK_ID_LABEL, LogLine, LogOptions, RemoteManifest, RemotePlatform
 from shoal.model.netstate import Overlay, Peer
 from shoal.model.node_port import NeededVolumes
@@ -149,10 +150,10 @@ class NodeContext:
             return from_swarm
         try:
             return await self.engine.images.inspect_remote(reference, decode_credentials(registry_auth))
-        except ShoalError:
+        except ShoalError as error:
             if from_swarm is None:
                 raise
-            return from_swarm
+            return replace(from_swarm, is_refused_by_registry=not isinstance(error, Unavailable))
 
     def _inspect_in_swarm(self, reference: str) -> RemoteManifest | None:
         manager = self.manager()

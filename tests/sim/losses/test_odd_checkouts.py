@@ -59,7 +59,7 @@ def test_a_git_that_hangs_is_named_once_and_stops_nothing(team, monkeypatch):
     pipe = os.open(team.root / "pipe", os.O_RDWR)
     git(ann, "config", "filter.slow.clean", f"cat {team.root / 'pipe'}")
     write(ann, {"site/index.html": "fix"})
-    monkeypatch.setattr("shoal.cli.stacks.checkout.GIT_TIMEOUT_SECONDS", 2)
+    monkeypatch.setattr("shoal.cli.stacks.git.checkout.GIT_TIMEOUT_SECONDS", 2)
     try:
         assert team.deploy(ann).count("`git status` gave no answer") == 1
     finally:

@@ -14,6 +14,7 @@ from shoal.builder.context_expansion import expand, known_digests
 from shoal.builder.kept_contexts import ARCHIVE, INDEX, KeptContexts
 from shoal.cli import windows
 from shoal.cli.stacks.build_context import archive_parts, read_rules
+from shoal.cli.stacks.git.view import GitView
 from shoal.core.build.cache import CacheRecord, PruneOptions, contexts_to_prune
 from shoal.core.build.context_delta import KNOWN, NEW, PIECE_BYTES, RECORD, digest_of, encode_delta
 from shoal.errors import Conflict, InvalidArgument, ShoalError
@@ -28,7 +29,9 @@ class Project:
             (self.source / name).write_bytes(random.Random(size).randbytes(size))
 
     def delta(self, digests=None):
-        parts = archive_parts(self.source, b"FROM x", read_rules(self.source, self.source / "Dockerfile"))
+        parts = archive_parts(
+            self.source, b"FROM x", read_rules(self.source, self.source / "Dockerfile"), GitView(self.source)
+        )
         return b"".join(encode_delta(parts, known_digests(self.folder) if digests is None else digests))
 
     def receive(self, delta):
@@ -95,7 +98,7 @@ def test_the_expanded_size_is_limited(project, monkeypatch):
 
 
 def test_a_file_that_shrinks_is_an_error(project):
-    parts = archive_parts(project.source, b"", read_rules(project.source, None))
+    parts = archive_parts(project.source, b"", read_rules(project.source, None), GitView(project.source))
     next(part for part in parts if part[0] == NEW)
     os.truncate(project.source / "large", 0)
     with pytest.raises(ShoalError, match="large changed while it was read"):

@@ -103,7 +103,6 @@ def test_a_step_takes_no_name_of_a_service():
         ("security_opt: [seccomp=./strict.json]", "write seccomp=unconfined"),
         ("security_opt: ['apparmor:mine']", "write apparmor=unconfined"),
         ("pid: service:b", "can't share a namespace"),
-        ("entrypoint: []", "entrypoint would still run"),
         ("pull_policy: sometimes", "must be always, missing"),
         ("memswap_limit: 1g", "set mem_limit"),
         ("memswap_limit: 1g\nmem_limit: 2g", "set mem_limit"),

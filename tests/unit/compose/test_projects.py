@@ -150,6 +150,16 @@ def test_extends_takes_over_what_is_not_said_anew() -> None:
         assert services[name]["depends_on"] == {"x": {"condition": "service_started", "required": False}}
 
 
+def test_a_dependency_from_another_file_stays_required_if_the_project_has_it() -> None:
+    files = {
+        "c.yml": "services: {a: {extends: {file: b.yml, service: base}, depends_on: {y: {restart: false}}}}",
+        "d.yml": "services: {x: {image: i}, y: {image: i}}",
+        "b.yml": "services: {base: {image: i, depends_on: [x, y]}}",
+    }
+    dependencies = Files(files).project("c.yml", "d.yml").values["services"]["a"]["depends_on"]
+    assert [each["required"] for each in dependencies.values()] == [True, True]
+
+
 @pytest.mark.parametrize(
     ("text", "message"),
     [

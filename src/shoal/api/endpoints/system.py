@@ -33,7 +33,7 @@ from shoal.model.containers.container import RunStatus
 from shoal.model.containers.requests import LoginRequest
 from shoal.model.objects import Node
 from shoal.model.states import LocalNodeState, Role
-from shoal.model.tokens import ADMIN, VIEW
+from shoal.model.tokens import ADMIN, DEPLOY, VIEW
 
 USAGE_BY_KIND_SINCE = (1, 52)
 DISK_KINDS = frozenset({"image", "container", "volume", "build-cache"})
@@ -215,5 +215,5 @@ ROUTES = (
     Route("GET", "/version", version, VIEW),
     Route("GET", "/info", info, VIEW),
     Route("GET", "/system/df", disk_usage, ADMIN),
-    Route("POST", "/auth", check_login, ADMIN),
+    Route("POST", "/auth", check_login, DEPLOY),
 )

@@ -128,4 +128,5 @@ def distribution_view(manifest: RemoteManifest) -> Json:
             view["variant"] = platform.variant
         platforms.append(view)
     descriptor = {"mediaType": manifest.media_type, "digest": manifest.digest, "size": manifest.size_bytes}
-    return {"Descriptor": descriptor, "Platforms": platforms}
+    refusal = {"RefusedByRegistry": True} if manifest.is_refused_by_registry else {}
+    return {"Descriptor": descriptor, "Platforms": platforms, **refusal}

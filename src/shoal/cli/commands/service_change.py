@@ -67,7 +67,7 @@ def _read_env_files(paths: Sequence[str]) -> list[str]:
 
 def _resolve_image(client: Client, spec: dict[str, Any], headers: Mapping[str, str], *, quiet: bool) -> None:
     container = spec["TaskTemplate"]["ContainerSpec"]
-    container["Image"], platforms, _ = resolve_image(client, container["Image"], headers, quiet=quiet)
+    container["Image"], platforms, *_ = resolve_image(client, container["Image"], headers, quiet=quiet)
     if platforms is not None:
         spec["TaskTemplate"] = with_platforms(spec["TaskTemplate"], platforms)
 

@@ -27,23 +27,26 @@ def _files(function: Any) -> Any:
     return function
 
 
+_ALLOW_COMMANDS = flag("--allow-commands", text="Run the x-command of secrets without asking")
 _DEPLOYMENT_FLAGS = flags(
     _files,
     flag("--accept-losses", text="Say yes to what production loses by this deployment"),
+    _ALLOW_COMMANDS,
     flag("--dry-run", text="Show what would change, and change nothing"),
     flag("--prune", text="Remove services of the stack that the files do not have"),
     flag("--quiet", text="Show no progress while waiting", short="-q"),
     flag("--renew-recipes", text="Build the images of providers again, with the latest fixes"),
     flag("--resolve-image", "string", 'When to ask the registry for digests ("always", "changed", "never")'),
     flag("--take-over", text="Don't wait for a deployment that is in progress, but replace it"),
-    flag("--with-registry-auth", text="Send registry credentials to the nodes"),
 )
+_NEEDED_LOGINS = flag("--with-registry-auth", text="Send all images' logins (default: only needed ones; =false: none)")
 
 
 @command("deploy", "[OPTIONS] [STACK]", "Build and deploy this project, and undo that if it fails")
 @_DEPLOYMENT_FLAGS
 @flag("--build", text="Build all images first (default; =false: none)")
 @flag("--timeout", "duration", "Stop waiting after this time; the deployment goes on", parse=parse_positive_duration)
+@_NEEDED_LOGINS
 @click.argument("name", metavar="STACK", required=False)
 def deploy_safely(name: str | None, **given: Any) -> None:
     """Deploy, and print the leader's verdict."""
@@ -59,6 +62,7 @@ def deploy_safely(name: str | None, **given: Any) -> None:
 @flag("--detach", text="Don't wait for the services to converge (default)", short="-d")
 @flag("--timeout", "duration", "How long to wait for the services", parse=parse_positive_duration, default="10m")
 @flag("--wait", text="Wait until the services have converged")
+@flag("--with-registry-auth", text="Send registry credentials to the nodes")
 @click.argument("name", metavar="STACK", required=False)
 def deploy(name: str | None, **given: Any) -> None:
     """Deploy the stack that the files describe. If a write is refused, the earlier ones are undone."""
@@ -72,10 +76,11 @@ def deploy(name: str | None, **given: Any) -> None:
 @command("plan", "[OPTIONS] [STACK]", "Show what `shoal deploy` would change")
 @_files
 @flag("--accept-losses", text="Plan a deployment that has this flag")
+@_ALLOW_COMMANDS
 @flag("--build", text="Plan for images that --build would build")
 @flag("--prune", text="Include the removal of services that the files do not have")
 @flag("--resolve-image", "string", 'When to ask the registry for digests ("always", "changed", "never")')
-@flag("--with-registry-auth", text="Use your credentials to ask registries")
+@_NEEDED_LOGINS
 @click.argument("name", metavar="STACK", required=False)
 def plan(name: str | None, **given: Any) -> None:
     """Show a plan."""
@@ -119,7 +124,7 @@ def build(name: str | None, services: tuple[str, ...], **given: Any) -> None:
 @_files
 @one_off_flags
 @flag("--build", text="Build the image first, even if the file names one (=false: never)")
-@flag("--with-registry-auth", text="Send registry credentials to the nodes")
+@_NEEDED_LOGINS
 @click.argument("first", metavar="STACK")
 @click.argument("words", metavar="COMMAND", nargs=-1)
 def run(first: str, words: tuple[str, ...], **given: Any) -> None:

@@ -21,7 +21,7 @@ from shoal.cli.session import connect
 from shoal.cli.stacks.build_images import build_images
 from shoal.cli.stacks.files import load_project, read_project
 from shoal.cli.stacks.image_choices import warn_of_replaced_images
-from shoal.cli.stacks.options import project_selection, stack_options
+from shoal.cli.stacks.options import LoginSending, project_selection, stack_options
 from shoal.cli.stacks.project_files.uploads import deployed_files, shown
 from shoal.compose.builds import image_builds, with_bases
 from shoal.compose.converting.aliases import scoped_name
@@ -58,7 +58,7 @@ def run_from_files(given: Json, stack: str, service: str, words: tuple[str, ...]
     # as with `docker compose run`, naming a service activates its profile
     project = read_project(given)
     profiles = (*project.profiles, *project.inactive_services.get(service, ()))
-    options = stack_options({**given, "profile": profiles, "prune": False}, STACK_DEPLOY.building)
+    options = stack_options({**given, "profile": profiles, "prune": False}, STACK_DEPLOY.building, LoginSending.NEEDED)
     # standard output is the command's, which may be a dump
     with redirect_stdout(sys.stderr):
         # it changes no service, so it needs nobody's consent
@@ -69,12 +69,13 @@ def run_from_files(given: Json, stack: str, service: str, words: tuple[str, ...]
         if obstacles := plan.refusals():
             raise InvalidArgument("\n".join(["nothing was run, since the release would be refused:", *obstacles]))
         spec = plan.specs[name]
+        plan.logins.announce()
         _provide_objects(plan, spec)
         if not plan.current.by_kind["service"]:
             # the project may be live under another name, and a dump of empty volumes would succeed
             consequence = f"its volumes may be empty, and what {service} depends on isn't running"
             click.echo(f"warning: the stack {stack} isn't deployed, so {consequence}", err=True)
-    headers = plan.logins.headers(spec["Labels"][IMAGE_LABEL]) if plan.logins is not None else {}
+    headers = plan.logins.headers(spec["Labels"][IMAGE_LABEL])
     body |= {"Spec": with_ids(plan.current, spec), "WithVolumes": True}
     # only a deployment may begin to write to a folder that exists
     created = [path for path, _ in plan.findings.folders if path in plan.desired.filled_paths]
@@ -85,7 +86,7 @@ def run_from_files(given: Json, stack: str, service: str, words: tuple[str, ...]
 def _provide_objects(plan: PreparedDeployment, spec: ReadOnlyJson) -> None:
     """Create the networks, secrets and configs that are new. Changing one would restart the services that use it."""
     needed = [change for change in plan.changes if _is_needed(change, spec)]
-    apply_changes(plan.current, plan.desired, {}, [change for change in needed if change.action == CREATE])
+    apply_changes(plan.current, plan.desired, {}, [change for change in needed if change.action == CREATE], plan.logins)
     for files in sent_files(spec["TaskTemplate"]["ContainerSpec"].get("Labels") or {}).values():
         is_shared = not files.is_mounted and plan.current.by_kind["service"]
         if is_shared and files not in deployed_files(plan.current, files.name):

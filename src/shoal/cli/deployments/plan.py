@@ -12,9 +12,9 @@ from typing import NamedTuple
 
 import msgspec
 
-from shoal.cli.registry_logins import Logins
 from shoal.cli.session import STATUS_NOT_FOUND
 from shoal.cli.stacks.project_files.plan_lines import with_file_names
+from shoal.cli.stacks.sent_logins import SentLogins
 from shoal.cli.stacks.state import CurrentStack
 from shoal.client.connection import RemoteError
 from shoal.compose.plan import CREATE, KEEP, REMOVE, PlannedChange, forecast_change, payload_change, service_change
@@ -45,7 +45,7 @@ def plan_deploy(
     current: CurrentStack,
     stack: Stack,
     specs: Mapping[str, ReadOnlyJson],
-    logins: Logins | None,
+    logins: SentLogins,
     *,
     removed: list[str],
     files: Mapping[str, FileChanges],
@@ -96,15 +96,14 @@ def _request_preview(
     stack: Stack,
     specs: list[ReadOnlyJson],
     removed: list[str],
-    logins: Logins | None,
+    logins: SentLogins,
     origins: ValueOrigins,
 ) -> ReadOnlyJson:
     """Return the manager's forecast; an empty one if its version makes none, or the request is too large."""
     auths = {}
-    if logins:
-        for spec in specs:
-            for auth in logins.headers(spec["Labels"][IMAGE_LABEL]).values():
-                auths[spec["Name"]] = auth
+    for spec in specs:
+        for auth in logins.headers(spec["Labels"][IMAGE_LABEL]).values():
+            auths[spec["Name"]] = auth
     body = {
         "Services": specs,
         "Secrets": list(stack.secrets.values()),

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
+from shoal.cli.stacks.options import LoginSending
 from shoal.compose.pull_policies import Building
 
 
@@ -11,10 +12,13 @@ class DeploymentPolicy(NamedTuple):
     """`building`: without --build. `refuses_losses`: the certain ones of a script; otherwise they get a warning."""
 
     building: Building
+    login_sending: LoginSending
     waits: bool
     undoes_failure: bool
     refuses_losses: bool
 
 
-DEPLOY = DeploymentPolicy(Building.USUAL, waits=True, undoes_failure=True, refuses_losses=True)
-STACK_DEPLOY = DeploymentPolicy(Building.UNNAMED, waits=False, undoes_failure=False, refuses_losses=False)
+DEPLOY = DeploymentPolicy(Building.USUAL, LoginSending.NEEDED, waits=True, undoes_failure=True, refuses_losses=True)
+STACK_DEPLOY = DeploymentPolicy(
+    Building.UNNAMED, LoginSending.NONE, waits=False, undoes_failure=False, refuses_losses=False
+)

@@ -11,13 +11,12 @@ from typing import Any, NamedTuple, NoReturn
 
 import click
 
-from shoal.cli.deployments.effects.consent import Consent
+from shoal.cli.deployments.effects.consent import Consent, has_person, says_yes
 from shoal.cli.deployments.effects.output import print_summary
 from shoal.cli.deployments.plan import plan_deploy
 from shoal.cli.deployments.ports import opened_databases, opened_ports
 from shoal.cli.deployments.recording import Account, Recording
 from shoal.cli.deployments.writing import apply_changes
-from shoal.cli.registry_logins import Logins, read_logins
 from shoal.cli.session import connect
 from shoal.cli.stacks.build_images import build_images
 from shoal.cli.stacks.check import StackCheckResult, check_with_swarm
@@ -32,6 +31,8 @@ from shoal.cli.stacks.project_files.uploads import MountContent, Upload, send_fi
 from shoal.cli.stacks.project_files.writable import WritableMounts
 from shoal.cli.stacks.recipes import recipe_builds, recipe_obstacles
 from shoal.cli.stacks.relative_folders import with_stack_folders
+from shoal.cli.stacks.secret_commands import with_command_outputs
+from shoal.cli.stacks.sent_logins import SentLogins
 from shoal.cli.stacks.state import CurrentStack
 from shoal.cli.stacks.validation import raise_file_errors, split_invalid
 from shoal.cli.windows import local_path
@@ -44,7 +45,7 @@ from shoal.compose.loading.selection import is_switched_on
 from shoal.compose.plan import KEEP, UPDATE, PlannedChange
 from shoal.compose.problems import Problems, without_repeats
 from shoal.compose.pull_policies import Building
-from shoal.compose.stack import Stack
+from shoal.compose.stack import Stack, with_deployed_values
 from shoal.core.effects.wording import lines_to_store, summary_lines
 from shoal.errors import InvalidArgument, ShoalError
 from shoal.model.base import replace
@@ -73,7 +74,7 @@ class PreparedDeployment(NamedTuple):
     specs: Mapping[str, Mapping[str, Any]]
     changes: list[PlannedChange]
     findings: StackCheckResult
-    logins: Logins | None
+    logins: SentLogins
     project: Project
     comparison: ComparisonOutcome
     effects: Sequence[Effect]
@@ -90,6 +91,7 @@ class PreparedDeployment(NamedTuple):
             raise InvalidArgument("\n".join([f"{NOT_DEPLOYED}:", *refusals]))
         print_summary(self.desired.name, self.effects)
         self.consent.obtain(self.effects, QUESTION, NOT_DEPLOYED)
+        self.logins.announce()
         # nodes may be added or labelled later, so these tasks just wait
         self.warn(self.findings.shortages)
         for path, where in self.findings.folders:
@@ -154,7 +156,7 @@ def prepare_deployment(
     for upload in draft.uploads:
         send_files(current, request.stack, desired.services, upload, is_plan=not may_send)
 
-    logins = read_logins() if options.sends_registry_logins else None
+    logins = SentLogins(options.login_sending)
     specs = draft.images.specs(current, desired, options.resolve_image, logins, quiet=not will_deploy)
     files = {} if will_deploy else comparison.file_changes
     plan = plan_deploy(current, desired, specs, logins, removed=draft.removed, files=files, origins=comparison.origins)
@@ -210,6 +212,11 @@ def _read_draft(request: Request, *, will_deploy: bool) -> _Draft:
     project, desired = load_stack(name, *options.selection, problems, builds=builds_named_images)
     if len(project.files) > len(options.selection.compose_files):
         click.echo(f"Reading {', '.join(project.files)}")
+    if options.allows_commands is None or problems.messages:
+        desired = with_deployed_values(desired)
+    else:
+        ask = says_yes if has_person() else None
+        desired = with_command_outputs(desired, project.directory, ask, is_allowed=options.allows_commands)
     desired, invalid = split_invalid(desired)
     try:
         images = choose_images(connect(), project, desired, options.building, problems)

@@ -27,8 +27,8 @@ from shoal.cli.screen import terminal_width
 from shoal.cli.services.findings import findings_about, print_findings
 from shoal.cli.session import connect
 from shoal.cli.stacks.build_images import build_images
-from shoal.cli.stacks.checkout import Checkout, paths_of, read_checkout
 from shoal.cli.stacks.files import read_project
+from shoal.cli.stacks.git.checkout import Checkout, paths_of, read_checkout
 from shoal.client.connection import Client
 from shoal.compose.builds import ImageBuild
 from shoal.compose.plan import REMOVE

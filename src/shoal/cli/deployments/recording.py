@@ -18,7 +18,7 @@ import msgspec
 
 from shoal.cli.deployments.outages import OUTAGE_SECONDS, despite_outages
 from shoal.cli.deployments.turn import Turn
-from shoal.cli.stacks.checkout import Checkout, origin_of
+from shoal.cli.stacks.git.checkout import Checkout, origin_of
 from shoal.client.author import author
 from shoal.client.connection import Client, RemoteError
 from shoal.compose.converting.aliases import scoped_name

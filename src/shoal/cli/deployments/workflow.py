@@ -15,8 +15,8 @@ from shoal.cli.deployments.stack import wait_without_undo
 from shoal.cli.deployments.turn import turn_for
 from shoal.cli.project_names import check_is_no_service, stack_name
 from shoal.cli.session import connect
-from shoal.cli.stacks.checkout import paths_of, read_checkout
 from shoal.cli.stacks.files import read_project
+from shoal.cli.stacks.git.checkout import paths_of, read_checkout
 from shoal.cli.stacks.options import stack_options
 from shoal.client.connection import DaemonUnreachable, RemoteError
 from shoal.errors import ShoalError
@@ -60,7 +60,7 @@ def deploy(given: Json, name: str | None, policy: DeploymentPolicy) -> None:
 
 
 def _request(given: Json, name: str | None, policy: DeploymentPolicy, *, is_dry_run: bool) -> Request:
-    options, stack = stack_options(given, policy.building), stack_name(name, given)
+    options, stack = stack_options(given, policy.building, policy.login_sending), stack_name(name, given)
     if policy.refuses_losses and name is not None:
         check_is_no_service(name, read_project(given))
     consent = Consent(is_given=bool(given["accept_losses"]), refuses=policy.refuses_losses, is_dry_run=is_dry_run)

@@ -12,10 +12,10 @@ from typing import Any
 import click
 
 from shoal.cli.deployments.write_order import in_write_order
-from shoal.cli.registry_logins import Logins
 from shoal.cli.services.progress import has_other_containers
 from shoal.cli.services.sending import print_warnings
 from shoal.cli.stacks.objects import id_of
+from shoal.cli.stacks.sent_logins import SentLogins
 from shoal.cli.stacks.state import CurrentStack
 from shoal.client.connection import Client, RemoteError
 from shoal.compose.plan import CREATE, REMOVE, UPDATE, PlannedChange
@@ -53,7 +53,7 @@ def apply_changes(
     stack: Stack,
     specs: Mapping[str, ReadOnlyJson],
     changes: list[PlannedChange],
-    logins: Logins | None = None,
+    logins: SentLogins,
 ) -> dict[str, str]:
     """Apply changes, printing each step. If one fails, undo those before it.
 
@@ -62,7 +62,7 @@ def apply_changes(
         stack: its desired state.
         specs: of its services, from `specs_to_send`.
         changes: between the two states.
-        logins: registry credentials for the nodes; None to send none.
+        logins: registry credentials for the nodes.
 
     Returns: the ids of the stack's services, by name.
 
@@ -141,7 +141,7 @@ def _restore_payload(client: Client, change: PlannedChange, item: ReadOnlyJson) 
         raise ShoalError("the earlier data of the secret is unknown; deploy it again from its file")
 
 
-def _write_service(current: CurrentStack, desired: ReadOnlyJson, logins: Logins | None, undo: _Undo) -> str:
+def _write_service(current: CurrentStack, desired: ReadOnlyJson, logins: SentLogins, undo: _Undo) -> str:
     """Create or update a service, unless it is unchanged, and return its id."""
     client, name = current.client, desired["Name"]
     if name in current.unchanged_at:
@@ -149,7 +149,7 @@ def _write_service(current: CurrentStack, desired: ReadOnlyJson, logins: Logins 
         return str(current.by_kind["service"][name]["ID"])
     spec = with_ids(current, desired)
     item = current.by_kind["service"].get(name)
-    headers = logins.headers(spec["Labels"][IMAGE_LABEL]) if logins is not None else {}
+    headers = logins.headers(spec["Labels"][IMAGE_LABEL])
     if item is None:
         made = _create(client, "service", name, spec, undo, headers)
         print_warnings(made)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
+from http import HTTPStatus
 from typing import Any, NamedTuple
 
 import click
@@ -11,11 +12,15 @@ from shoal.client.connection import Client, RemoteError
 
 
 class ResolvedImage(NamedTuple):
-    """An image's name with its digest, and its platforms; None if they are unknown. `error`: why it has no digest."""
+    """An image's name with its digest, and its platforms; None if they are unknown. `error`: why it has no digest.
+
+    `is_refused`: its registry has answered, but without the image. A login may help.
+    """
 
     name: str
     platforms: tuple[dict[str, str], ...] | None = None
     error: str = ""
+    is_refused: bool = False
 
 
 def resolve_image(
@@ -32,14 +37,21 @@ def resolve_image(
     try:
         found = client.get(f"/distribution/{image}/json", None, headers)
     except RemoteError as error:
-        if not quiet and "@" not in image:
-            click.echo(
-                f"image {image}: no digest from its registry, so nodes may run different versions ({error.message})",
-                err=True,
-            )
-        return ResolvedImage(image, error=error.message)
+        failed = ResolvedImage(
+            image, error=error.message, is_refused=error.http_status != HTTPStatus.SERVICE_UNAVAILABLE
+        )
+        if not quiet:
+            warn_of_missing_digest(failed)
+        return failed
     pinned = image if "@" in image else f"{image}@{found['Descriptor']['digest']}"
-    return ResolvedImage(pinned, placement_platforms(found.get("Platforms") or ()))
+    platforms = placement_platforms(found.get("Platforms") or ())
+    return ResolvedImage(pinned, platforms, is_refused=bool(found.get("RefusedByRegistry")))
+
+
+def warn_of_missing_digest(failed: ResolvedImage) -> None:
+    if "@" not in failed.name:
+        consequence = "so nodes may run different versions"
+        click.echo(f"image {failed.name}: no digest from its registry, {consequence} ({failed.error})", err=True)
 
 
 def placement_platforms(listed: Iterable[Mapping[str, str]]) -> tuple[dict[str, str], ...]:

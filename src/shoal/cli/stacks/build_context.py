@@ -13,6 +13,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from shoal.cli import windows
+from shoal.cli.stacks.git.view import GitView, link_text
 from shoal.core.build.context_delta import HEADER, NEW, PIECE_BYTES, SUBDIRECTORY, Part
 from shoal.core.build.ignore import IGNORE_FILE, IgnoreRules, Verdict, check_patterns, read_patterns
 from shoal.errors import ShoalError
@@ -23,8 +24,6 @@ _TYPES = {
     stat.S_IFREG: tarfile.REGTYPE,
     stat.S_IFIFO: tarfile.FIFOTYPE,
 }
-# Windows has no bit for programs, so Docker makes every file one
-_WINDOWS_MODE = 0o755
 _MAX_OCTAL = 8**11
 _READING = os.O_RDONLY | getattr(os, "O_BINARY", 0) | getattr(os, "O_NOFOLLOW", 0)
 # all that follows the checksum in the header of an ordinary file, and what it and the checksum's field add to that
@@ -78,7 +77,14 @@ def included(context: Path, rules: IgnoreRules) -> Iterator[tuple[str, os.DirEnt
     return below(context, "", Verdict())
 
 
-def archive_parts(context: Path, dockerfile: bytes, rules: IgnoreRules) -> Iterator[Part]:
+def describe(view: GitView, entry: os.DirEntry[str]) -> tuple[int, int, str]:
+    """Return an entry's mode, the size of its content, and its text if it is a link. Raises OSError."""
+    status = entry.stat(follow_symlinks=False)
+    mode = view.mode(entry.path, status)
+    return mode, status.st_size if stat.S_ISREG(mode) else 0, link_text(Path(entry.path)) if stat.S_ISLNK(mode) else ""
+
+
+def archive_parts(context: Path, dockerfile: bytes, rules: IgnoreRules, view: GitView) -> Iterator[Part]:
     """Raises ShoalError, also for what can't be read: an OSError would be taken for one of the connection."""
     start = (
         entry_header("Dockerfile", tarfile.REGTYPE, 0o644, len(dockerfile))
@@ -90,19 +96,18 @@ def archive_parts(context: Path, dockerfile: bytes, rules: IgnoreRules) -> Itera
     size = 0
     try:
         for path, entry in included(context, rules):
-            status = entry.stat(follow_symlinks=False)
-            kind = _TYPES.get(stat.S_IFMT(status.st_mode))
+            mode, own_size, link = describe(view, entry)
+            kind = _TYPES.get(stat.S_IFMT(mode))
             if kind is None:
                 continue
             # the padding of one file travels with the header of the next
-            padding = padding_after(size)
-            size = status.st_size if kind == tarfile.REGTYPE else 0
-            mode = _WINDOWS_MODE if windows.IS_WINDOWS else stat.S_IMODE(status.st_mode)
-            # a Path would drop a trailing slash
-            link = windows.posix_path(os.readlink(entry)) if kind == tarfile.SYMTYPE else ""  # noqa: PTH115
-            yield HEADER, padding + entry_header(f"{SUBDIRECTORY}/{path}", kind, mode, size, int(status.st_mtime), link)
-            if size:
-                yield from content_parts(entry.path, size)
+            padding, size = padding_after(size), own_size
+            name, modified = f"{SUBDIRECTORY}/{path}", int(entry.stat(follow_symlinks=False).st_mtime)
+            yield HEADER, padding + entry_header(name, kind, stat.S_IMODE(mode), size, modified, link)
+            for number, part in enumerate(content_parts(entry.path, size) if size else ()):
+                if not number:
+                    view.check_script(entry.path, part[1])
+                yield part
     except OSError as error:
         raise ShoalError(
             f"cannot read {error.filename}: {error.strerror}; allow that, or name it in {IGNORE_FILE}"

@@ -5,15 +5,13 @@ from __future__ import annotations
 import hashlib
 import json
 import os
-import stat
 from http import HTTPStatus
-from pathlib import Path
 
 import click
 
 from shoal.cli.registry_logins import read_logins
 from shoal.cli.session import is_unknown_request
-from shoal.cli.stacks.build_context import content_parts, included
+from shoal.cli.stacks.build_context import content_parts, describe, included
 from shoal.cli.stacks.direct_build import LocalBuild, build_arguments, read_local_build
 from shoal.client.connection import Client, RemoteError
 from shoal.compose.builds import ImageBuild
@@ -102,10 +100,8 @@ def _digest_of_context(local: LocalBuild, settings: str) -> tuple[str, list[tupl
     digest, versions = hashlib.sha256(settings.encode()), []
     for path, entry in included(local.context, local.rules):
         versions.append(_version(path, entry))
-        status = entry.stat(follow_symlinks=False)
-        size = status.st_size if stat.S_ISREG(status.st_mode) else 0
-        link = Path(entry.path).readlink() if stat.S_ISLNK(status.st_mode) else ""
-        digest.update(os.fsencode(f"\0{path}\0{status.st_mode}\0{size}\0{link}\0"))
+        mode, size, link = describe(local.view, entry)
+        digest.update(os.fsencode(f"\0{path}\0{mode}\0{size}\0{link}\0"))
         for _, piece in content_parts(entry.path, size) if size else ():
             digest.update(piece)
     return digest.hexdigest(), versions

@@ -9,7 +9,7 @@ from shoal.cli.stacks.options import ProjectSelection
 from shoal.cli.stacks.validation import raise_file_errors, split_invalid
 from shoal.compose.output import project_text
 from shoal.compose.problems import Problems
-from shoal.compose.stack import check_keys
+from shoal.compose.stack import check_keys, with_deployed_values
 
 
 def print_project(selection: ProjectSelection, *, skip_interpolation: bool) -> None:
@@ -23,7 +23,7 @@ def print_project(selection: ProjectSelection, *, skip_interpolation: bool) -> N
         project, stack = load_stack("", *selection, problems, builds=True)
         from shoal.cli.stacks.feature_checks import feature_refusals
 
-        stack, invalid = split_invalid(stack)
+        stack, invalid = split_invalid(with_deployed_values(stack))
         raise_file_errors(problems, stack, invalid or list(feature_refusals(stack)))
     problems.raise_any()
     click.echo(project_text(project, escapes_variables=not skip_interpolation), nl=False)

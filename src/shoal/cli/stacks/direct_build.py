@@ -18,6 +18,7 @@ import click
 
 from shoal.cli.registry_logins import read_logins
 from shoal.cli.stacks.build_context import archive_parts, read_rules
+from shoal.cli.stacks.git.view import GitView, followed
 from shoal.cli.windows import local_path
 from shoal.client.connection import Client, Headers, Query, RemoteError
 from shoal.client.exchange import Body
@@ -41,6 +42,7 @@ class LocalBuild(NamedTuple):
     context: Path
     dockerfile: bytes
     rules: IgnoreRules
+    view: GitView
 
 
 def flags_for_buildx(build: ImageBuild) -> list[str]:
@@ -64,7 +66,7 @@ def build_directly(client: Client, build: ImageBuild) -> str:
     if is_remote(build.context):
         query = {**query, "remote": build.context, "dockerfile": named}
         return _post(client, build, query, b"", logins.build_headers(None))
-    context, dockerfile, rules = read_local_build(build)
+    context, dockerfile, rules, view = read_local_build(build)
     headers = {"Content-Type": MEDIA_TYPE, **logins.build_headers(dockerfile.decode(errors="replace"))}
     # without the tag, which may be another for each commit
     kept = f"{parse_reference(build.image).name} {build.service}"
@@ -73,7 +75,7 @@ def build_directly(client: Client, build: ImageBuild) -> str:
     def post(body: Body) -> None:
         image_ids.append(_post(client, build, {**query, "kept": kept}, body, headers))
 
-    is_sent = send_difference(client, kept, partial(archive_parts, context, dockerfile, rules), post)
+    is_sent = send_difference(client, kept, partial(archive_parts, context, dockerfile, rules, view), post)
     return image_ids[-1] if is_sent else ""
 
 
@@ -84,7 +86,8 @@ def read_local_build(build: ImageBuild) -> LocalBuild:
         raise InvalidArgument(f"service {build.service}: build: {context} is no folder: correct the context")
     try:
         file = None if build.dockerfile else _dockerfile(context, build.flags().get("--file", [""])[0])
-        return LocalBuild(context, file.read_bytes() if file else build.dockerfile.encode(), read_rules(context, file))
+        dockerfile = followed(file).read_bytes() if file else build.dockerfile.encode()
+        return LocalBuild(context.resolve(), dockerfile, read_rules(context, file), GitView(context))
     except OSError as error:
         raise InvalidArgument(
             f"service {build.service}: build: cannot read {error.filename}: {error.strerror}"

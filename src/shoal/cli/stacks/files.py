@@ -11,6 +11,7 @@ from typing import Any, BinaryIO
 
 import click
 
+from shoal.cli.stacks.git.view import followed
 from shoal.cli.windows import local_path, posix_path
 from shoal.compose.loading.project import Loader, Project
 from shoal.compose.loading.selection import Disk, Selection, select_files
@@ -36,6 +37,7 @@ def read_file(path: str) -> bytes:
         return _read_whole(sys.stdin.buffer, path)
     file = Path(local_path(path)).expanduser()
     try:
+        file = followed(file)
         if file.is_dir():
             raise NotFound(f"{path}: this is a directory, not a file")
         with file.open("rb") as stream:

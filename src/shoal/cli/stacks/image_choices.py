@@ -13,10 +13,11 @@ from typing import NamedTuple
 
 import click
 
-from shoal.cli.registry_logins import Logins, read_logins
+from shoal.cli.registry_logins import read_logins
 from shoal.cli.session import is_unknown_request
 from shoal.cli.stacks.objects import found_by_stack
 from shoal.cli.stacks.resolved_specs import specs_to_send
+from shoal.cli.stacks.sent_logins import SentLogins
 from shoal.cli.stacks.state import CurrentStack
 from shoal.client.connection import Client, RemoteError
 from shoal.compose.builds import ImageBuild, image_builds
@@ -52,7 +53,7 @@ class ImageChoices(NamedTuple):
         return {*unbuilt, *(build.image for build in self.builds)}
 
     def specs(
-        self, current: CurrentStack, stack: Stack, resolve: str | None, logins: Logins | None, *, quiet: bool
+        self, current: CurrentStack, stack: Stack, resolve: str | None, logins: SentLogins, *, quiet: bool
     ) -> dict[str, ReadOnlyJson]:
         """Like `specs_to_send`. `resolve` is that of the flag, which comes before a policy."""
         present = {name: service["Spec"] for name, service in current.by_kind["service"].items()}

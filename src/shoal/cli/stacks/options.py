@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from enum import Enum, auto
 from typing import NamedTuple
 
 from shoal.compose.pull_policies import Building
@@ -17,6 +18,14 @@ class ProjectSelection(NamedTuple):
     profiles: Sequence[str]
 
 
+class LoginSending(Enum):
+    """Which of the user's logins for registries the swarm gets."""
+
+    NONE = auto()
+    NEEDED = auto()
+    ALL = auto()
+
+
 class StackOptions(NamedTuple):
     selection: ProjectSelection
     building: Building
@@ -25,15 +34,18 @@ class StackOptions(NamedTuple):
     prunes: bool | None
     # when to ask registries for digests; None leaves it to the services' pull policies
     resolve_image: str | None
-    sends_registry_logins: bool
+    login_sending: LoginSending
+    # None: secrets keep their values, and their commands aren't run
+    allows_commands: bool | None
 
 
 def project_selection(flags: ReadOnlyJson) -> ProjectSelection:
     return ProjectSelection(flags["compose_file"], flags["env_file"], flags["profile"])
 
 
-def stack_options(flags: ReadOnlyJson, default_building: Building) -> StackOptions:
-    """`default_building`: what the command builds without --build."""
+def stack_options(flags: ReadOnlyJson, default_building: Building, default_sending: LoginSending) -> StackOptions:
+    """The defaults: what the command does without --build, and without --with-registry-auth."""
+    sending = {None: default_sending, True: LoginSending.ALL, False: LoginSending.NONE}[flags["with_registry_auth"]]
     if flags["build"] is None:
         building = default_building
     elif flags["build"]:
@@ -46,5 +58,6 @@ def stack_options(flags: ReadOnlyJson, default_building: Building) -> StackOptio
         renews_recipes=bool(flags.get("renew_recipes")),
         prunes=flags.get("prune"),
         resolve_image=flags.get("resolve_image"),
-        sends_registry_logins=bool(flags["with_registry_auth"]),
+        login_sending=sending,
+        allows_commands=bool(flags["allow_commands"]) if "allow_commands" in flags else None,
     )

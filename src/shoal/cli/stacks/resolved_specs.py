@@ -7,17 +7,17 @@ must be replaced although the spec is the same, as after a failed migration, `Fo
 from __future__ import annotations
 
 import threading
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from functools import partial
 
 import click
 
-from shoal.cli.registry_logins import Logins
 from shoal.cli.services.progress import has_unfinished_run, is_job, may_stop_restarting
-from shoal.cli.services.sending import ResolvedImage, resolve_image, with_platforms
+from shoal.cli.services.sending import ResolvedImage, warn_of_missing_digest, with_platforms
 from shoal.cli.services.spec import familiar_image
 from shoal.cli.session import filter_query
 from shoal.cli.stacks.earlier_managers import needs_force
+from shoal.cli.stacks.sent_logins import SentLogins
 from shoal.cli.stacks.state import CurrentStack
 from shoal.client.parallel import in_parallel
 from shoal.compose.stack import Stack
@@ -27,7 +27,7 @@ from shoal.lib.json_types import ReadOnlyJson
 
 
 def specs_to_send(
-    current: CurrentStack, stack: Stack, *, resolve: str, logins: Logins | None = None, quiet: bool = False
+    current: CurrentStack, stack: Stack, *, resolve: str, logins: SentLogins, quiet: bool = False
 ) -> dict[str, ReadOnlyJson]:
     """Return the specs of a stack's services with their images resolved, so that plan and deployment use the same.
 
@@ -35,7 +35,7 @@ def specs_to_send(
         current: state of the stack in the swarm.
         stack: its desired state.
         resolve: when to ask registries for digests: always, changed or never.
-        logins: registry credentials; None to send none.
+        logins: registry credentials.
         quiet: don't warn about registries that don't answer.
     """
     images = {spec["TaskTemplate"]["ContainerSpec"]["Image"] for spec in stack.services.values()}
@@ -45,21 +45,22 @@ def specs_to_send(
         # once for each image, so that services which share a tag also share its digest
         with locks[image]:
             if image not in found:
-                headers = logins.headers(image) if logins is not None else {}
-                found[image] = _resolved_or_live(current, image, headers, quiet=quiet)
+                found[image] = _resolved_or_live(current, image, logins, quiet=quiet)
             return found[image]
 
     calls = (partial(_spec_to_send, current, spec, resolve, look_up) for spec in stack.services.values())
     return dict(zip(stack.services, in_parallel(*calls), strict=True))
 
 
-def _resolved_or_live(current: CurrentStack, image: str, headers: Mapping[str, str], *, quiet: bool) -> ResolvedImage:
+def _resolved_or_live(current: CurrentStack, image: str, logins: SentLogins, *, quiet: bool) -> ResolvedImage:
     """A failed lookup keeps the digest that the stack runs. Dropping it would restart tasks that can't pull again."""
     specs = (service["Spec"] for service in current.by_kind["service"].values())
     users = (spec for spec in specs if (spec.get("Labels") or {}).get(IMAGE_LABEL) == image)
     live = {spec["TaskTemplate"]["ContainerSpec"]["Image"] for spec in users}
     is_known = len(live) == 1 and "@" in min(live) and "@" not in image and image not in current.built
-    found = resolve_image(current.client, familiar_image(image), headers, quiet=quiet or is_known)
+    found = logins.look_up(current.client, image)
+    if found.error and not quiet and not is_known:
+        warn_of_missing_digest(found)
     if not found.error or not is_known:
         return found
     if not quiet:
@@ -84,7 +85,7 @@ def _spec_to_send(
         resolve = "always"
     platforms = None
     if resolve == "always" or (resolve == "changed" and was != requested):
-        image, platforms, _ = look_up(requested)
+        image, platforms, *_ = look_up(requested)
     elif present is not None and was == requested:
         image = present["TaskTemplate"]["ContainerSpec"]["Image"]
     if present is not None and present["TaskTemplate"]["ContainerSpec"]["Image"] in (image, image.partition("@")[0]):

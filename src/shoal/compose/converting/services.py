@@ -22,6 +22,7 @@ from shoal.compose.pull_policies import pull_policy
 from shoal.language.stack_labels import EXPOSE_LABEL, IMAGE_LABEL, NAMESPACE_LABEL
 from shoal.language.values import parse_command, parse_positive_duration
 from shoal.lib.json_types import Json
+from shoal.model.containers.container import NO_ENTRYPOINT
 
 PREDEFINED_NETWORKS = frozenset({"host", "bridge", "none", "default"})
 
@@ -112,7 +113,7 @@ def _image(conversion: Conversion, key: str, cursor: Cursor, fields: Fields) -> 
     if "build" in fields and "image" in fields and not conversion.builds and not policy:
         conversion.note(
             "services with an image are only built with --build; without it, they get what that tag means now, "
-            "even if another stack has built it, or its release was undone"
+            "even if another stack has built it"
         )
     if "image" in fields and fields["image"].value:
         return fields["image"].text()
@@ -185,7 +186,7 @@ def _container(conversion: Conversion, name: str, fields: Fields, image: str) ->
         with caught():
             _privileges(conversion, container, fields["security_opt"])
     if container.get("Command") in ([], [""]):
-        _drop_entrypoint(conversion, container, fields["entrypoint"])
+        _drop_entrypoint(container)
     container["Labels"] = container.get("Labels", {}) | {NAMESPACE_LABEL: conversion.stack}
     return {field: value for field, value in container.items() if value not in ([], {})}
 
@@ -200,11 +201,9 @@ def _with_literal_braces(value: str) -> str:
     return value if _PLACEHOLDER.search(value) else value.replace("{{", '{{"{{"}}')
 
 
-def _drop_entrypoint(conversion: Conversion, container: Json, cursor: Cursor) -> None:
-    """Apply an empty entrypoint. A service can't clear the image's, so the command becomes the entrypoint."""
-    container["Command"] = container.pop("Args", [])
-    if not container["Command"]:
-        conversion.problems.add(f"{cursor.where}: the image's entrypoint would still run; set command, too")
+def _drop_entrypoint(container: Json) -> None:
+    """Apply an empty entrypoint. In a service, an empty list means the image's, so the command takes its place."""
+    container["Command"] = container.pop("Args", []) or list(NO_ENTRYPOINT)
 
 
 def _capabilities(fields: Mapping[str, Cursor]) -> Json:

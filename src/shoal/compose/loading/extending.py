@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import posixpath
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from functools import partial
 from typing import Any, NamedTuple
 
@@ -37,9 +37,13 @@ class Extender:
         read: returns the documents of a file, in one form and with the project's variables replaced.
         limit: counts what is repeated.
         working_directory: absolute.
+        inherited: gets the names of the dependencies that services take over from other files.
     """
 
-    def __init__(self, read: Callable[[str], list[Document]], limit: ExpansionLimit, working_directory: str) -> None:
+    def __init__(
+        self, read: Callable[[str], list[Document]], limit: ExpansionLimit, working_directory: str, inherited: set[str]
+    ) -> None:
+        self._inherited = inherited
         self._read = read
         self._limit = limit
         self._working_directory = working_directory
@@ -75,8 +79,8 @@ class Extender:
         if isinstance(base, Map) and base_source is not source:
             folder = posixpath.relpath(self._absolute(base_source.folder), self._absolute(source.folder))
             base = service_with_paths(base, partial(seen_from_outside, folder))
-            if base_source.file != source.file:
-                base = _with_optional_dependencies(base)
+            if base_source.file != source.file and isinstance(base.get("depends_on"), Map):
+                self._inherited.update(base["depends_on"])
         replaced = (path[2:] for path in source.document.replaced if path[:2] == ("services", name) and path[2:])
         own = Map({key: value for key, value in service.items() if key != "extends"}, service.positions)
         return merge(without(base, replaced), own, ("services", name))
@@ -105,16 +109,14 @@ class Extender:
         return self._sources[file]
 
 
-def _with_optional_dependencies(service: Map) -> Map:
-    """Return a service from another file, with optional dependencies: they may not be part of this project."""
-    found = Map(service, service.positions)
-    dependencies = found.get("depends_on")
-    if isinstance(dependencies, Map):
-        found["depends_on"] = Map(
-            {
-                name: Map({**(settings or {}), "required": False}) if isinstance(settings, Map | None) else settings
-                for name, settings in dependencies.items()
-            },
-            dependencies.positions,
-        )
-    return found
+def with_optional_dependencies(service: Any, missing: Collection[str], warn: Callable[[str], None]) -> Any:
+    """Excuse inherited dependencies that the project lacks. Compose refuses them, but Shoal 0.7 has deployed them."""
+    dependencies = service.get("depends_on") if isinstance(service, Map) else None
+    if not isinstance(dependencies, Map):
+        return service
+    relaxed = Map(dependencies, dependencies.positions)
+    for name, settings in dependencies.items():
+        if name in missing and isinstance(settings, Map) and settings.get("required") is not False:
+            warn(f"depends_on from `extends`: {name} is not an active service of this stack, so it isn't awaited")
+            relaxed[name] = Map({**settings, "required": False}, settings.positions)
+    return Map({**service, "depends_on": relaxed}, service.positions)

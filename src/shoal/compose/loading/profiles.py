@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 
 from shoal.compose.loading.cursor import Cursor
 from shoal.compose.loading.documents import Map, Position
@@ -14,8 +14,13 @@ def active_profiles(named: Sequence[str], variables: Mapping[str, str]) -> tuple
     return tuple(named) or tuple(filter(None, of_variable))
 
 
-def split_by_profiles(values: Map, profiles: Sequence[str]) -> tuple[Map, dict[str, list[str]]]:
-    """Return a project with only its active services, and the profiles of the others. Raises InvalidArgument."""
+def split_by_profiles(
+    values: Map, profiles: Sequence[str], excused: Collection[str]
+) -> tuple[Map, dict[str, list[str]]]:
+    """Return a project with only its active services, and the profiles of the others. Raises InvalidArgument.
+
+    `excused`: the services that may be inactive although others depend on them.
+    """
     services = values.get("services")
     if not isinstance(services, Map):
         return values, {}
@@ -31,7 +36,7 @@ def split_by_profiles(values: Map, profiles: Sequence[str]) -> tuple[Map, dict[s
         if cursor.is_mapping:
             # the output of `stack config` would otherwise need the profiles again
             active[name] = Map({key: value for key, value in service.items() if key != "profiles"}, service.positions)
-    _check_dependencies(active, services)
+    _check_dependencies(active, Map({name: each for name, each in services.items() if name not in excused}))
     return Map({**values, "services": active}, values.positions), inactive
 
 

@@ -33,7 +33,7 @@ from shoal.compose.loading.documents import Document, Map, Position, decode_text
 from shoal.compose.loading.env_files import parse_env_file
 from shoal.compose.loading.environment import EnvironmentFiles, ReadFile, with_known_values
 from shoal.compose.loading.expansion_limit import VALUES_PER_FILE, ExpansionLimit
-from shoal.compose.loading.extending import Extender, Source
+from shoal.compose.loading.extending import Extender, Source, with_optional_dependencies
 from shoal.compose.loading.forms import in_one_form
 from shoal.compose.loading.inputs import Inputs
 from shoal.compose.loading.interpolation import Variables
@@ -129,6 +129,7 @@ class Loader:
         self._files: dict[str, None] = {}
         self._warnings: dict[str, None] = {}
         self._inputs = Inputs()
+        self._inherited_dependencies: set[str] = set()
         self._included_variables: dict[str, str] = {}
         self._variables_of_objects: dict[str, Mapping[str, str]] = {}
 
@@ -153,7 +154,9 @@ class Loader:
         profiles = active_profiles(self._profiles, values)
         found = self._merged(paths, directory, values, depth=0)
         found = with_paths(found, partial(self._noted_path, directory))
-        found, inactive_services = split_by_profiles(found, profiles)
+        found, inactive_services = split_by_profiles(found, profiles, self._inherited_dependencies)
+        missing = {name for name in self._inherited_dependencies if name not in (found.get("services") or ())}
+        found = _with_services(found, partial(with_optional_dependencies, missing=missing, warn=self._warn))
         if self._replaces_variables:
             found = self._with_environments(found, values)
         if self._raises:
@@ -268,7 +271,12 @@ class Loader:
         if depth > MAX_INCLUDE_DEPTH:
             raise InvalidArgument(f"{paths[0]}: the file includes itself, or includes are nested too deeply")
         merged, variables = Map(), Variables(values, self._problems, self._inputs)
-        extender = Extender(partial(self._prepared, variables=variables), self._expansion_limit, self._directory)
+        extender = Extender(
+            partial(self._prepared, variables=variables),
+            self._expansion_limit,
+            self._directory,
+            self._inherited_dependencies,
+        )
         for path in paths:
             for own, replaced in self._prepared(path, variables):
                 found = own

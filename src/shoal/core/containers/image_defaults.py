@@ -26,6 +26,9 @@ def with_image_settings(config: ContainerConfig, image: ImageRecord) -> Containe
         entrypoint = image.entrypoint
         command = command or image.command
     standalone = config.standalone_config
+    if not entrypoint and standalone is None:
+        # as in Compose; `docker run --entrypoint ""` discards the image's command too
+        command = command or image.command
     if standalone is not None:
         exposed = (port if "/" in port else f"{port}/tcp" for port in image.exposed_ports)
         standalone = replace(standalone, exposed_ports=tuple(dict.fromkeys((*standalone.exposed_ports, *exposed))))

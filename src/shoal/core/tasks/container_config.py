@@ -17,7 +17,13 @@ from shoal.core.tasks.payload_files import Payloads, container_files
 from shoal.errors import InvalidArgument
 from shoal.language.device_names import is_device_name
 from shoal.model.base import replace
-from shoal.model.containers.container import SERVICE_NAME_LABEL, TASK_ID_LABEL, ContainerConfig, MoreLimits
+from shoal.model.containers.container import (
+    NO_ENTRYPOINT,
+    SERVICE_NAME_LABEL,
+    TASK_ID_LABEL,
+    ContainerConfig,
+    MoreLimits,
+)
 from shoal.model.containers.project_files import (
     IMAGE_PATH,
     sent_files,
@@ -88,7 +94,7 @@ def _config(
         name=context.task_name,
         image=spec.image,
         image_id=image_id,
-        entrypoint=spec.command or None,
+        entrypoint=() if spec.command == NO_ENTRYPOINT else spec.command or None,
         command=spec.args or None,
         env=_variables(task, spec, context),
         named_devices=_reserved_devices(task),

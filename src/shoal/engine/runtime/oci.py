@@ -114,6 +114,9 @@ def arguments_of(config: ContainerConfig, image: ImageRecord) -> tuple[str, ...]
         entrypoint = image.entrypoint or ()
         if command is None or (not command and not entrypoint):
             command = image.command
+    elif not entrypoint and config.standalone_config is None:
+        # a service without an entrypoint keeps the image's command, as in Compose
+        command = command or image.command
     arguments = tuple(entrypoint) + tuple(command or ())
     if not arguments:
         raise InvalidArgument("no command specified")

@@ -19,6 +19,8 @@ from shoal.model.netstate import HostPort, JoinedNetwork
 HOST_NETWORK = ""
 # address of the DNS server inside a container's network namespace, as in Docker
 RESOLVER_ADDRESS = "127.0.0.11"
+# as a service's command: the image's entrypoint doesn't run
+NO_ENTRYPOINT = ("",)
 # of a one-off task: the id of the service that it was made from, and whether it starts only once a client is attached
 ONE_OFF_SERVICE_LABEL, ATTACHED_LABEL = "shoal.one-off.service", "shoal.one-off.attached"
 SERVICE_NAME_LABEL = "com.docker.swarm.service.name"
@@ -536,3 +538,5 @@ class RemoteManifest(Struct):
     media_type: str = ""
     size_bytes: int = 0
     platforms: tuple[RemotePlatform, ...] = ()
+    # so this is the swarm's own image of that name
+    is_refused_by_registry: bool = False

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from shoal.cli.stacks import git as shoal_git
-from shoal.cli.stacks.checkout import read_checkout
+from shoal.cli.stacks.git import running as shoal_git
+from shoal.cli.stacks.git.checkout import read_checkout
 from shoal.cli.stacks.project_files import scanning
 from shoal.cli.stacks.project_files.scanning import IGNORED, NO_GIT, REPOSITORY, Form, Scan
 
@@ -177,9 +177,10 @@ def test_without_git_nothing_leaves_that_it_might_ignore(shop, monkeypatch):
 
 
 @every_form
-def test_every_file_from_windows_is_executable(shop, monkeypatch, form):
+def test_an_untracked_file_from_windows_is_executable(shop, monkeypatch, form):
     monkeypatch.setattr("shoal.cli.windows.IS_WINDOWS", True)
-    scan = Scan(shop / "site/index", shop, form)
+    write(shop, {"site/new": ""})
+    scan = Scan(shop / "site/new", shop, form)
     if form is Form.ARCHIVE:
         assert scan.entries()[0].mode == 0o755
     else:

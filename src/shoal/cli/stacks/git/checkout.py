@@ -14,8 +14,8 @@ from typing import NamedTuple
 
 import click
 
-from shoal.cli.stacks.git import run_git
-from shoal.cli.stacks.project_files.work_trees import work_tree_of
+from shoal.cli.stacks.git.running import run_git
+from shoal.cli.stacks.git.work_trees import work_tree_of
 from shoal.cli.windows import local_path
 from shoal.compose.loading.project import Project
 from shoal.model.deployments import ProjectOrigin
@@ -40,9 +40,8 @@ def read_checkout(directory: str, named_paths: Iterable[str] = ()) -> Checkout:
         return Checkout()
     commit, _, subject = last.strip().partition(" ")
     # if git can't tell, the commit must not be taken for all that was deployed
-    changes = ask_git(
-        folder, "status", "--porcelain", "--untracked-files=normal", "--", *pathspecs(folder, named_paths)
-    )
+    only = ("--", *pathspecs(folder, named_paths))
+    changes = ask_git(folder, "status", "--porcelain", "--untracked-files=normal", *only, ignores_line_ends=True)
     return Checkout(commit, subject, has_uncommitted_files=changes != "", repository=_repository(folder))
 
 
@@ -85,13 +84,18 @@ def _repository(folder: Path) -> str:
     return f"{first_commit}:{prefix}" if first_commit and is_shallow == "false" else ""
 
 
-def ask_git(folder: Path, *words: str) -> str | None:
-    """Return what git prints in a resolved folder; None if it fails, hangs, or isn't installed."""
+def ask_git(folder: Path, *words: str, ignores_line_ends: bool = False) -> str | None:
+    """Return what git prints in a resolved folder; None if it fails, hangs, or isn't installed.
+
+    `ignores_line_ends`: Git for Windows writes CR LF, and the git of WSL lacks the setting that takes them back.
+    """
     try:
         tree = work_tree_of(folder)
         if tree is None or (tree.top, words[0]) in _unanswered_commands:
             return None
         options = tree.options if tree.is_from_variables else ()
+        if ignores_line_ends:
+            options = (*options, "-c", "core.autocrlf=input")
         try:
             done = run_git(folder, *options, *words, timeout_seconds=GIT_TIMEOUT_SECONDS)
         except subprocess.TimeoutExpired:

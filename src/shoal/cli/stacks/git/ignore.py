@@ -14,9 +14,9 @@ import unicodedata
 from collections.abc import Iterable
 from pathlib import Path
 
-from shoal.cli.stacks.git import run_git
-from shoal.cli.stacks.project_files.git_folders import GitFolders
-from shoal.cli.stacks.project_files.work_trees import WorkTree
+from shoal.cli.stacks.git.folders import GitFolders
+from shoal.cli.stacks.git.running import run_git
+from shoal.cli.stacks.git.work_trees import WorkTree
 
 _SUBMODULE_MODE = "160000"
 _IGNORES_CASE = ("--type=bool", "core.ignorecase")
@@ -105,11 +105,12 @@ def _make_stand_in(stand_in: Path, repository: GitFolders | None) -> None:
         return
     theirs = ("config", "--includes", "--file", str(repository.common / "config"))
     object_format = _setting(stand_in, *theirs, "extensions.objectformat")
-    format_options = [f"--object-format={object_format}"] if object_format else []
-    _output(stand_in, "init", "--bare", *format_options)
-    _output(stand_in, "config", "core.ignorecase", _setting(stand_in, *theirs, *_IGNORES_CASE) or "false")
+    # Git 3 has another default format, and only finds a bare repository that is named
+    _output(stand_in, "init", "--bare", f"--object-format={object_format or 'sha1'}")
+    ours = (f"--git-dir={stand_in}", "config")
+    _output(stand_in, *ours, "core.ignorecase", _setting(stand_in, *theirs, *_IGNORES_CASE) or "false")
     if excludes_file := _setting(stand_in, *theirs, "core.excludesFile"):
-        _output(stand_in, "config", "core.excludesFile", excludes_file)
+        _output(stand_in, *ours, "core.excludesFile", excludes_file)
     # a sparse index refers to trees
     (stand_in / "objects/info/alternates").write_bytes(os.fsencode(repository.common / "objects"))
     for file in repository.own.iterdir():

@@ -10,8 +10,8 @@ import os
 from pathlib import Path
 from typing import NamedTuple
 
-from shoal.cli.stacks.git import run_git
-from shoal.cli.stacks.project_files.git_folders import GitFolders, git_folders, repository_at
+from shoal.cli.stacks.git.folders import GitFolders, git_folders, repository_at
+from shoal.cli.stacks.git.running import run_git
 from shoal.core.project_files.repositories import GIT, IGNORE_RULES, is_git_name
 
 

@@ -14,7 +14,7 @@ from pathlib import Path
 
 import msgspec
 
-from shoal.cli.stacks.checkout import origin_of, paths_of, read_checkout, resolved
+from shoal.cli.stacks.git.checkout import origin_of, paths_of, read_checkout, resolved
 from shoal.cli.stacks.losses.git_files import project_path
 from shoal.cli.stacks.losses.git_history import (
     checkout_id,

@@ -13,9 +13,9 @@ import unicodedata
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from shoal.cli.stacks.checkout import ask_git
-from shoal.cli.stacks.project_files.git_folders import git_folders
-from shoal.cli.stacks.project_files.work_trees import work_tree_of
+from shoal.cli.stacks.git.checkout import ask_git
+from shoal.cli.stacks.git.folders import git_folders
+from shoal.cli.stacks.git.work_trees import work_tree_of
 from shoal.core.losses.files import OUTDATED_SUBMODULE, SPARSE, SUBMODULE
 from shoal.model.containers.release_sources import Edit
 
@@ -99,11 +99,25 @@ def _read(top: Path, root: Path, name: str, found: GitFiles) -> bool:
         elif tag != "H":
             # people tell git to overlook the file that has their key
             changed.add(path)
-    for path, git_id in _ids_on_disk(top, sorted(changed & committed.keys())).items():
-        if git_id != committed[path]:
-            found.edits[in_project(path)] = Edit(committed=committed[path], deployed=git_id)
-            found.ids[in_project(path)] = git_id
+    for path, git_id in _edited_ids(top, sorted(changed & committed.keys()), committed).items():
+        found.edits[in_project(path)] = Edit(committed=committed[path], deployed=git_id)
+        found.ids[in_project(path)] = git_id
     return True
+
+
+def _edited_ids(top: Path, paths: list[str], committed: dict[str, str]) -> dict[str, str]:
+    """Return the ids of those files that differ from the commit in more than the line ends that git converts."""
+    different = {path: each for path, each in _ids_on_disk(top, paths).items() if each != committed[path]}
+    converted = _ids_on_disk(top, list(different), ignores_line_ends=True)
+    edited = {path: each for path, each in different.items() if converted.get(path) != committed[path]}
+    # Git for Windows will commit such an edit with converted line ends, unless the commit has CR LF already
+    rewritten = [path for path, each in edited.items() if converted.get(path, each) != each]
+    for start in range(0, len(rewritten), _FILES_PER_COMMAND):
+        some = [f":(literal){path}" for path in rewritten[start : start + _FILES_PER_COMMAND]]
+        for line in _lines(top, "ls-files", "-z", "--eol", "--", *some) or ():
+            if line.startswith("i/lf") and (path := line.split("\t", 1)[1]) in edited:
+                edited[path] = converted[path]
+    return edited
 
 
 def _read_submodule(folder: Path, name: str, wanted_commit: str, found: GitFiles) -> None:
@@ -137,12 +151,13 @@ def _is_in_submodule(top: Path, inner: str) -> bool:
     return any(inner.startswith(f"{path}/") for path in submodules) and not (top / inner).exists()
 
 
-def _ids_on_disk(top: Path, paths: list[str]) -> dict[str, str]:
+def _ids_on_disk(top: Path, paths: list[str], *, ignores_line_ends: bool = False) -> dict[str, str]:
     """Return the ids that these files would get if they were committed now."""
     files, ids = [path for path in paths if (top / path).is_file()], dict[str, str]()
     for start in range(0, len(files), _FILES_PER_COMMAND):
         some = files[start : start + _FILES_PER_COMMAND]
-        ids |= dict(zip(some, (ask_git(top, "hash-object", "--", *some) or "").split(), strict=False))
+        output = ask_git(top, "hash-object", "--", *some, ignores_line_ends=ignores_line_ends) or ""
+        ids |= dict(zip(some, output.split(), strict=False))
     return ids
 
 

@@ -15,9 +15,9 @@ from collections.abc import Sequence
 from itertools import pairwise
 from pathlib import Path
 
-from shoal.cli.stacks.checkout import ask_git, paths_of, pathspecs, resolved
+from shoal.cli.stacks.git.checkout import ask_git, paths_of, pathspecs, resolved
+from shoal.cli.stacks.git.work_trees import work_tree_of
 from shoal.cli.stacks.losses.git_files import project_path
-from shoal.cli.stacks.project_files.work_trees import work_tree_of
 from shoal.compose.loading.project import Project
 from shoal.core.losses.commits import MAX_ANCESTORS, History, short_id
 from shoal.model.deployments import LiveRelease

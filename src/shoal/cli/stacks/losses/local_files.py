@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from shoal.cli.stacks.build_context import included, read_rules
-from shoal.cli.stacks.checkout import resolved
+from shoal.cli.stacks.git.checkout import resolved
 from shoal.cli.stacks.losses.git_files import GitFiles, project_path, read_git_files
 from shoal.cli.stacks.project_files.uploads import MountContent
 from shoal.cli.windows import local_path

@@ -8,6 +8,7 @@ It first walks the folders and counts, and opens files only if the mount is with
 
 from __future__ import annotations
 
+import errno
 import hashlib
 import os
 import stat
@@ -18,10 +19,10 @@ from itertools import islice
 from pathlib import Path
 from typing import NamedTuple
 
-from shoal.cli import windows
-from shoal.cli.stacks.project_files.git_folders import git_folders, repository_at
-from shoal.cli.stacks.project_files.git_ignore import Unignored, unignored
-from shoal.cli.stacks.project_files.work_trees import WorkTree, copy_around, work_tree_of
+from shoal.cli.stacks.git.folders import git_folders, repository_at
+from shoal.cli.stacks.git.ignore import Unignored, unignored
+from shoal.cli.stacks.git.view import SCRIPT_HEAD_BYTES, GitView, link_text
+from shoal.cli.stacks.git.work_trees import WorkTree, copy_around, work_tree_of
 from shoal.core.project_files.databases import HEAD_BYTES, is_database_file, is_database_folder
 from shoal.core.project_files.repositories import (
     EMPTY_FILE_MODE,
@@ -48,6 +49,8 @@ OUTSIDE, NO_GIT = "it is a link that leads outside", "only git can tell whether 
 REPOSITORY = "it is part of a git repository, which may have a token"
 # these only keep an empty folder in git, and PostgreSQL refuses a folder that isn't empty
 _PLACEHOLDERS = (".gitkeep", ".keep", IGNORE_RULES)
+# links that are followed this far lead in a circle
+_MAX_DEPTH = 100
 
 
 class Form(Enum):
@@ -82,7 +85,9 @@ class Scan:
     """
 
     def __init__(self, root: Path, project: Path, form: Form, forced: Collection[str] = ()) -> None:
-        self.root, self._project = root.resolve(), project.resolve()
+        self._view, self._project = GitView(project), project.resolve()
+        with _naming_unreadable_files():
+            self.root = self._view.real_path(root)
         self._form, self._forced = form, forced
         # links may lead anywhere in the project, unless the mount is outside it
         self._boundary = self._project if root.is_relative_to(project) else self.root
@@ -110,7 +115,7 @@ class Scan:
             if len(found) > MAX_ENTRIES or size_bytes > MAX_UNPACKED_BYTES:
                 return None
         # whether others may write depends on a user's umask, and means nothing in a read-only mount
-        return [Entry(item.path, item.mode & 0o755, _content(item)) for item in found]
+        return [Entry(item.path, item.mode & 0o755, self._content(item)) for item in found]
 
     def read(self) -> bool:
         """Fill `files`, or return False if they would exceed the limits. Raises InvalidArgument."""
@@ -121,7 +126,7 @@ class Scan:
             found = list(self._without_databases(found))
             if sum(item.size_bytes for item in found) > MAX_BYTES:
                 return False
-            self.files = {item.path: _signature(item) for item in found}
+            self.files = {item.path: self._signature(item) for item in found}
             self.owners = {item.path: item.owner for item in found if item.file}
         return True
 
@@ -132,7 +137,7 @@ class Scan:
                 max_bytes -= item.size_bytes
                 if max_bytes < 0:
                     return
-                self.files[item.path] = _signature(item)
+                self.files[item.path] = self._signature(item)
 
     def _walk(self) -> Iterator[_Found]:
         """Yield each folder before its content, without reading any of its files."""
@@ -153,14 +158,17 @@ class Scan:
     def _below(self, file: str, path: str, wanted: Unignored | None) -> Iterator[_Found]:
         """Yield a file, or a folder with its content. `wanted`: what git lists there; None if no rules count."""
         status = os.lstat(file)
-        if stat.S_ISLNK(status.st_mode):
-            if self._is_in_repository(Path(os.path.realpath(file))):
+        if stat.S_ISLNK(self._view.mode(file, status)):
+            target = self._view.real_path(Path(file))
+            if self._is_in_repository(target):
                 self.left_out[path] = REPOSITORY
                 return
             if self._form is Form.ARCHIVE:
                 self._check_boundary(Path(file))
-                status = Path(file).stat()
-        mode, owner = self._mode(status), (status.st_uid, status.st_gid)
+                if path.count("/") > _MAX_DEPTH:
+                    raise OSError(errno.ELOOP, os.strerror(errno.ELOOP), file)
+                file, status = str(target), target.stat()
+        mode, owner = self._mode(file, status), (status.st_uid, status.st_gid)
         if path and stat.S_ISDIR(mode) and path not in self._forced and repository_at(Path(file)):
             self.left_out[path] = REPOSITORY
             self.repositories.add(path)
@@ -190,11 +198,25 @@ class Scan:
             if not (is_git_name(child.name) or is_placeholder):
                 yield from self._below(child.path, f"{path}/{child.name}".lstrip("/"), wanted)
 
-    def _mode(self, status: os.stat_result) -> int:
-        mode = status.st_mode
-        if windows.IS_WINDOWS:
-            # Windows has no bit for programs, so Docker makes every file one
-            mode = stat.S_IFMT(mode) | 0o755
+    def _content(self, found: _Found) -> bytes | None:
+        if stat.S_ISDIR(found.mode):
+            return None
+        content = Path(found.file).read_bytes() if found.file else b""
+        self._view.check_script(found.file, content)
+        return content
+
+    def _signature(self, found: _Found) -> str:
+        if not found.file or stat.S_ISDIR(found.mode):
+            return signature(found.mode, EMPTY_DIGEST)
+        file = Path(found.file)
+        if stat.S_ISLNK(found.mode):
+            return signature(found.mode, hashlib.sha256(os.fsencode(link_text(file))).hexdigest())
+        with file.open("rb") as stream:
+            self._view.check_script(found.file, stream.peek(SCRIPT_HEAD_BYTES))
+            return signature(found.mode, hashlib.file_digest(stream, "sha256").hexdigest())
+
+    def _mode(self, file: str, status: os.stat_result) -> int:
+        mode = self._view.mode(file, status)
         if self._form is Form.IMAGE:
             # tasks of any user share it
             mode |= 0o555 if mode & stat.S_IXUSR else 0o444
@@ -217,7 +239,7 @@ class Scan:
         return False
 
     def _check_boundary(self, file: Path) -> None:
-        if not file.resolve().is_relative_to(self._boundary):
+        if not self._view.real_path(file).is_relative_to(self._boundary):
             raise ValueError(f"{file} is a link that leads out of the project; replace it with a copy")
 
     def _wanted_in(self, folder: Path, outer: Unignored | None, *, is_root: bool, has_git: bool) -> Unignored | None:
@@ -250,7 +272,7 @@ class Scan:
         if wanted is not None and not wanted.has(file) and not is_empty_folder and not self._is_forced(path):
             return self._why_ignored
         if is_link:
-            is_inside = Path(os.path.realpath(file)).is_relative_to(self.root)
+            is_inside = self._view.real_path(Path(file)).is_relative_to(self.root)
             return "" if is_inside and not leads_outside(path, link_text(Path(file))) else OUTSIDE
         return DATABASE if is_database_folder(names) else ""
 
@@ -285,24 +307,3 @@ def _is_database(found: _Found) -> bool:
     file = Path(found.file)
     with file.open("rb") as stream:
         return is_database_file(file.name, stream.read(HEAD_BYTES))
-
-
-def _content(found: _Found) -> bytes | None:
-    if stat.S_ISDIR(found.mode):
-        return None
-    return Path(found.file).read_bytes() if found.file else b""
-
-
-def _signature(found: _Found) -> str:
-    if not found.file or stat.S_ISDIR(found.mode):
-        return signature(found.mode, EMPTY_DIGEST)
-    file = Path(found.file)
-    if stat.S_ISLNK(found.mode):
-        return signature(found.mode, hashlib.sha256(os.fsencode(link_text(file))).hexdigest())
-    with file.open("rb") as stream:
-        return signature(found.mode, hashlib.file_digest(stream, "sha256").hexdigest())
-
-
-def link_text(link: Path) -> str:
-    # a Path would drop a trailing slash
-    return windows.posix_path(os.readlink(link))  # noqa: PTH115

@@ -19,12 +19,13 @@ import msgspec
 
 from shoal.cli.stacks.build_context import content_parts, entry_header, padding_after
 from shoal.cli.stacks.direct_build import send_difference
-from shoal.cli.stacks.project_files.scanning import Scan, link_text
+from shoal.cli.stacks.git.view import link_text
+from shoal.cli.stacks.project_files.scanning import Scan
 from shoal.cli.stacks.state import CurrentStack
 from shoal.client.connection import Client
 from shoal.client.exchange import Body
 from shoal.core.build.context_delta import HEADER, MEDIA_TYPE, Part
-from shoal.core.project_files.signatures import FOLDER, MAX_BYTES, MAX_FILES, content_of, mode_of
+from shoal.core.project_files.signatures import FOLDER, LINK, MAX_BYTES, MAX_FILES, content_of, mode_of
 from shoal.errors import ShoalError
 from shoal.lib.json_types import Json
 from shoal.model.base import replace
@@ -120,7 +121,7 @@ def _archive_parts(scan: Scan) -> Iterator[Part]:
             file, name, mode = scan.root / path, f"{IMAGE_PATH}/{path}".rstrip("/"), mode_of(text)
             if content_of(text) == FOLDER:
                 yield HEADER, entry_header(name, tarfile.DIRTYPE, mode, 0, now)
-            elif file.is_symlink():
+            elif text.startswith(LINK):
                 yield HEADER, entry_header(name, tarfile.SYMTYPE, mode, 0, now, link_text(file))
             else:
                 size = 0 if path in scan.left_out else file.stat().st_size

@@ -1,0 +1,115 @@
+"""Gets the values of secrets from their `x-command`, which asks a password manager on this machine.
+
+A Compose file may be a stranger's, so no command runs without consent. The output only ever stays in memory.
+"""
+
+from __future__ import annotations
+
+import base64
+import hashlib
+import json
+import os
+import shlex
+import subprocess
+import sys
+import threading
+from collections.abc import Callable, Collection
+from pathlib import Path
+
+import click
+
+from shoal.cli.windows import local_path
+from shoal.compose.stack import SecretCommand, Stack
+from shoal.core.validation.payload import MAX_SECRET_BYTES
+from shoal.errors import InvalidArgument
+from shoal.model.base import replace
+
+# a person may have to unlock the password manager
+COMMAND_SECONDS = 120.0
+Question = Callable[[str], bool]
+
+
+def with_command_outputs(stack: Stack, directory: str, ask: Question | None, *, is_allowed: bool) -> Stack:
+    """Return a stack whose secrets have their data. Raises InvalidArgument.
+
+    `ask`: None if no person is there. `is_allowed`: by the flag.
+    """
+    folder, commands = Path(local_path(directory)), stack.secret_commands
+    if commands and not is_allowed:
+        _obtain_consent(commands.values(), folder, ask)
+    secrets = dict(stack.secrets)
+    for name, command in commands.items():
+        secrets[name] = {**secrets[name], "Data": base64.b64encode(_output_of(command, folder)).decode()}
+    return replace(stack, secrets=secrets)
+
+
+def _obtain_consent(commands: Collection[SecretCommand], folder: Path, ask: Question | None) -> None:
+    if ask is None:
+        lines = [f"{command.where}: runs {_shown(command)}" for command in commands]
+        raise InvalidArgument("\n".join([*lines, "if you trust these files, add --allow-commands"]))
+    for command in commands:
+        note = _consent_file(command, folder)
+        if note.exists():
+            continue
+        click.echo(f"{command.where}: runs this command on your machine:\n  {_shown(command)}", err=True)
+        if not ask("Allow that for this project, now and in future?"):
+            raise InvalidArgument("the command wasn't allowed, so nothing was changed")
+        try:
+            note.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+            note.touch()
+        except OSError as error:
+            click.echo(f"warning: your answer can't be saved in {note.parent}: {error.strerror}", err=True)
+
+
+def _consent_file(command: SecretCommand, folder: Path) -> Path:
+    """The name is a digest, since a command's arguments may have a token."""
+    settings = Path(os.environ.get("XDG_CONFIG_HOME") or Path.home() / ".config")
+    subject = json.dumps([str(folder.resolve()), *command.words])
+    return settings / "shoal" / "allowed-commands" / hashlib.sha256(subject.encode()).hexdigest()
+
+
+def _shown(command: SecretCommand) -> str:
+    """Control characters must not hide a part of the command."""
+    return "".join(each if each.isprintable() else ascii(each)[1:-1] for each in shlex.join(command.words))
+
+
+def _output_of(command: SecretCommand, folder: Path) -> bytes:
+    program = command.words[0]
+
+    def failure(reason: str) -> InvalidArgument:
+        return InvalidArgument(f"{command.where}: {program} {reason}, so nothing was changed")
+
+    # prompts use the terminal; the variables of `.env` are the project's, and don't count
+    source = None if sys.stdin is not None and sys.stdin.isatty() else subprocess.DEVNULL
+    try:
+        process = subprocess.Popen(command.words, cwd=folder, stdin=source, stdout=subprocess.PIPE, bufsize=0)
+    except OSError as error:
+        raise failure(f"can't be run ({error.strerror})") from None
+    output = bytearray()
+
+    def collect() -> None:
+        while (
+            process.stdout is not None and len(output) <= MAX_SECRET_BYTES and (piece := process.stdout.read(1 << 16))
+        ):
+            output.extend(piece)
+        if len(output) <= MAX_SECRET_BYTES:
+            process.wait()
+
+    reader = threading.Thread(target=collect, daemon=True)
+    with process:
+        try:
+            reader.start()
+            reader.join(COMMAND_SECONDS)
+            is_late = reader.is_alive()
+        finally:
+            process.kill()
+    if len(output) > MAX_SECRET_BYTES:
+        raise failure(f"has printed more than the {MAX_SECRET_BYTES:,} bytes of a secret")
+    if is_late:
+        raise failure(f"hasn't ended within {COMMAND_SECONDS:g} s")
+    if process.returncode:
+        raise failure(f"has exited with {process.returncode}")
+    if not output.strip():
+        raise failure("has printed nothing")
+    # most programs end their output with a line end, which is no part of the password
+    return bytes(output[:-2] if output.endswith(b"\r\n") else output.removesuffix(b"\n"))
