@@ -7,6 +7,7 @@ everything that a swarm can't do.
 from __future__ import annotations
 
 import base64
+import posixpath
 import shlex
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial
@@ -60,9 +61,13 @@ _KEYS = {"network": _NETWORK_KEYS, "volume": _VOLUME_KEYS, "secret": _SECRET_KEY
 
 
 class SecretCommand(Struct):
-    """The `x-command` whose output is a secret's value. `where`: its file, line and key."""
+    """The `x-command` whose output is a secret's value. `where`: its file, line and key.
+
+    `folder`: that of its file, which an included project has its scripts in.
+    """
 
     words: tuple[str, ...]
+    folder: str
     where: str
 
 
@@ -346,7 +351,7 @@ def _secret(
     words = tuple(command.texts() if command.is_sequence else command.parsed(_split_command))
     if not words or not words[0] or any("\0" in word for word in words):
         raise command.error("name a program and its arguments, such as `op read op://shop/payment/key`")
-    commands[name] = SecretCommand(words=words, where=command.where)
+    commands[name] = SecretCommand(words=words, folder=posixpath.dirname(command.position.file), where=command.where)
     return _payload("secret", cursor, name, stack, {**fields, "content": command}, lambda *_: b"")
 
 

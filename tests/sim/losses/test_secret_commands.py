@@ -81,3 +81,10 @@ def test_a_failed_command_changes_nothing(team, monkeypatch, command, reason):
 def test_a_file_that_has_ignored_the_key_keeps_its_source(team):
     assert "x-command is ignored" in team.deploy(team.begin(files("false", file="site/index.html")))
     assert stored(team) == b"one"
+
+
+def test_a_command_runs_in_the_folder_of_its_file(team):
+    included = {"sub/c.yaml": "secrets: {key: {x-command: cat value}}", "sub/value": "right", "value": "wrong"}
+    ann = team.begin({"compose.yaml": compose({"secrets": ["key"]}, {"include": ["sub/c.yaml"]}), **included})
+    team.deploy(ann / "site", "--allow-commands")
+    assert stored(team) == b"right"

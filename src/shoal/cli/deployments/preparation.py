@@ -216,7 +216,7 @@ def _read_draft(request: Request, *, will_deploy: bool) -> _Draft:
         desired = with_deployed_values(desired)
     else:
         ask = says_yes if has_person() else None
-        desired = with_command_outputs(desired, project.directory, ask, is_allowed=options.allows_commands)
+        desired = with_command_outputs(desired, ask, is_allowed=options.allows_commands)
     desired, invalid = split_invalid(desired)
     try:
         images = choose_images(connect(), project, desired, options.building, problems)

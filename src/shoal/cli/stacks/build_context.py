@@ -13,7 +13,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from shoal.cli import windows
-from shoal.cli.stacks.git.view import GitView, link_text
+from shoal.cli.stacks.git.view import GitView, followed, link_text
 from shoal.core.build.context_delta import HEADER, NEW, PIECE_BYTES, SUBDIRECTORY, Part
 from shoal.core.build.ignore import IGNORE_FILE, IgnoreRules, Verdict, check_patterns, read_patterns
 from shoal.errors import ShoalError
@@ -38,7 +38,7 @@ def read_rules(context: Path, dockerfile: Path | None) -> IgnoreRules:
         candidates.insert(0, Path(f"{dockerfile}{IGNORE_FILE}"))
     for file in candidates:
         if os.path.lexists(file):
-            text = file.read_bytes().decode("utf-8", "surrogateescape")
+            text = followed(file).read_bytes().decode("utf-8", "surrogateescape")
             if windows.IS_WINDOWS:
                 text = text.replace("\\", "/")
             patterns = read_patterns(text)

@@ -81,7 +81,7 @@ def build_directly(client: Client, build: ImageBuild) -> str:
 
 def read_local_build(build: ImageBuild) -> LocalBuild:
     """Raises InvalidArgument."""
-    context = Path(local_path(build.context))
+    context = followed(Path(local_path(build.context)))
     if not context.is_dir():
         raise InvalidArgument(f"service {build.service}: build: {context} is no folder: correct the context")
     try:

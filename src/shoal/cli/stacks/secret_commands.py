@@ -29,26 +29,26 @@ COMMAND_SECONDS = 120.0
 Question = Callable[[str], bool]
 
 
-def with_command_outputs(stack: Stack, directory: str, ask: Question | None, *, is_allowed: bool) -> Stack:
+def with_command_outputs(stack: Stack, ask: Question | None, *, is_allowed: bool) -> Stack:
     """Return a stack whose secrets have their data. Raises InvalidArgument.
 
     `ask`: None if no person is there. `is_allowed`: by the flag.
     """
-    folder, commands = Path(local_path(directory)), stack.secret_commands
+    commands = stack.secret_commands
     if commands and not is_allowed:
-        _obtain_consent(commands.values(), folder, ask)
+        _obtain_consent(commands.values(), ask)
     secrets = dict(stack.secrets)
     for name, command in commands.items():
-        secrets[name] = {**secrets[name], "Data": base64.b64encode(_output_of(command, folder)).decode()}
+        secrets[name] = {**secrets[name], "Data": base64.b64encode(_output_of(command)).decode()}
     return replace(stack, secrets=secrets)
 
 
-def _obtain_consent(commands: Collection[SecretCommand], folder: Path, ask: Question | None) -> None:
+def _obtain_consent(commands: Collection[SecretCommand], ask: Question | None) -> None:
     if ask is None:
         lines = [f"{command.where}: runs {_shown(command)}" for command in commands]
         raise InvalidArgument("\n".join([*lines, "if you trust these files, add --allow-commands"]))
     for command in commands:
-        note = _consent_file(command, folder)
+        note = _consent_file(command)
         if note.exists():
             continue
         click.echo(f"{command.where}: runs this command on your machine:\n  {_shown(command)}", err=True)
@@ -61,11 +61,15 @@ def _obtain_consent(commands: Collection[SecretCommand], folder: Path, ask: Ques
             click.echo(f"warning: your answer can't be saved in {note.parent}: {error.strerror}", err=True)
 
 
-def _consent_file(command: SecretCommand, folder: Path) -> Path:
+def _consent_file(command: SecretCommand) -> Path:
     """The name is a digest, since a command's arguments may have a token."""
     settings = Path(os.environ.get("XDG_CONFIG_HOME") or Path.home() / ".config")
-    subject = json.dumps([str(folder.resolve()), *command.words])
+    subject = json.dumps([str(_folder_of(command)), *command.words])
     return settings / "shoal" / "allowed-commands" / hashlib.sha256(subject.encode()).hexdigest()
+
+
+def _folder_of(command: SecretCommand) -> Path:
+    return Path(local_path(command.folder)).resolve()
 
 
 def _shown(command: SecretCommand) -> str:
@@ -73,7 +77,7 @@ def _shown(command: SecretCommand) -> str:
     return "".join(each if each.isprintable() else ascii(each)[1:-1] for each in shlex.join(command.words))
 
 
-def _output_of(command: SecretCommand, folder: Path) -> bytes:
+def _output_of(command: SecretCommand) -> bytes:
     program = command.words[0]
 
     def failure(reason: str) -> InvalidArgument:
@@ -82,7 +86,9 @@ def _output_of(command: SecretCommand, folder: Path) -> bytes:
     # prompts use the terminal; the variables of `.env` are the project's, and don't count
     source = None if sys.stdin is not None and sys.stdin.isatty() else subprocess.DEVNULL
     try:
-        process = subprocess.Popen(command.words, cwd=folder, stdin=source, stdout=subprocess.PIPE, bufsize=0)
+        process = subprocess.Popen(
+            command.words, cwd=_folder_of(command), stdin=source, stdout=subprocess.PIPE, bufsize=0
+        )
     except OSError as error:
         raise failure(f"can't be run ({error.strerror})") from None
     output = bytearray()

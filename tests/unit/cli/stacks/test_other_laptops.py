@@ -7,7 +7,7 @@ import tarfile
 
 import pytest
 
-from shoal.cli.stacks.build_context import archive_parts, read_rules
+from shoal.cli.stacks.build_context import archive_parts, included, read_rules
 from shoal.cli.stacks.files import read_file
 from shoal.cli.stacks.git.checkout import read_checkout
 from shoal.cli.stacks.git.view import GitView
@@ -52,10 +52,20 @@ def everything_sent(folder, mount):
 def test_links_and_modes_come_from_git(origin, monkeypatch, capsys, mount, system):
     expected, clone = everything_sent(origin, mount), windows_clone(origin)
     monkeypatch.setattr("shoal.cli.windows.IS_WINDOWS", system == "Windows")
+    write(clone, {".env": "has a usual mode, as on a drive with metadata"})
     if "mask" in system:
         subprocess.run(["chmod", "-R", "a-x,go-w,a+X", clone], check=True)
     assert everything_sent(clone, mount) == expected
     assert not capsys.readouterr().err
+
+
+def test_a_path_through_a_link_and_linked_rules_count(origin):
+    (origin / "rules").write_text("run.sh\n")
+    (origin / "site/.dockerignore").symlink_to("../rules")
+    commit(origin, {})
+    clone = windows_clone(origin)
+    assert read_file(str(clone / "now/default/index.html")) == b"Welcome\n"
+    assert "run.sh" not in dict(included(clone / "site", read_rules(clone / "site", None)))
 
 
 def test_a_file_in_the_place_of_a_link_stays_a_file(origin):

@@ -27,6 +27,9 @@ _MAX_LINK_BYTES, _MAX_LINKS = 4096, 40
 _SHA1_DIGITS = 40
 # Docker's choice for every file from Windows, since any of them may be a program
 _UNKNOWN_MODE = 0o755
+# what WSL shows for a file on a Windows drive, and for one that is read-only there
+_MODES_OF_WSL = (0o777, 0o555)
+_NEVER_PROGRAMS = (".yaml", ".yml", "Dockerfile")
 # enough for the first line of a script
 SCRIPT_HEAD_BYTES = 256
 
@@ -36,7 +39,7 @@ class GitView:
 
     def __init__(self, folder: Path) -> None:
         self._folder = Path(os.path.realpath(folder))
-        self._has_no_modes = windows.IS_WINDOWS or _is_all_writable(self._folder)
+        self._has_no_modes = windows.IS_WINDOWS or _shows_no_modes(self._folder)
 
     @cached_property
     def _index(self) -> dict[str, tuple[str, str]]:
@@ -59,7 +62,7 @@ class GitView:
     def mode(self, file: str, status: os.stat_result) -> int:
         """Return a file's kind and permissions."""
         kind = stat.S_IFMT(status.st_mode)
-        is_unknown = self._has_no_modes and (windows.IS_WINDOWS or stat.S_IMODE(status.st_mode) == 0o777)
+        is_unknown = self._has_no_modes and (windows.IS_WINDOWS or stat.S_IMODE(status.st_mode) in _MODES_OF_WSL)
         mode = kind | _UNKNOWN_MODE if is_unknown and kind != stat.S_IFLNK else status.st_mode
         tracked = self._index.get(_spelling(file)) if kind == stat.S_IFREG and self._index else None
         if tracked is None:
@@ -76,8 +79,7 @@ class GitView:
         """Like `os.path.realpath`, also for the links that only git knows. Raises OSError."""
         path = Path(os.path.realpath(file))
         for _ in range(_MAX_LINKS):
-            # a file has nothing below it, so only the deepest part that exists can be such a link
-            link = next(each for each in (path, *path.parents) if os.path.lexists(each) or each == each.parent)
+            link = _last_existing(path)
             if not _may_be_link(link) or not stat.S_ISLNK(self.mode(str(link), link.lstat())):
                 return path
             path = Path(os.path.realpath(link.parent / link_text(link) / path.relative_to(link)))
@@ -85,12 +87,12 @@ class GitView:
 
     def check_script(self, file: str, head: bytes) -> None:
         """Warn of a script that Linux can't run. `head`: the start of a file that is to be sent."""
-        if not head.startswith(b"#!"):
+        if not head.startswith(b"#!") and not file.endswith(".sh"):
             return
         if head[:SCRIPT_HEAD_BYTES].partition(b"\n")[0].endswith(b"\r"):
             remedy = "add `* text=auto eol=lf` to .gitattributes, and clone again"
             _warn_once("line ends", f"{file} has the line ends of Windows (CR LF), so Linux can't run it; {remedy}")
-        elif Path(file).suffix in ("", ".sh") and _spelling(file) in self._index:
+        elif head.startswith(b"#!") and Path(file).suffix in ("", ".sh") and _spelling(file) in self._index:
             status = Path(file).stat()
             seems_program = self._has_no_modes or status.st_mode & stat.S_IXUSR
             if seems_program and not self.mode(file, status) & stat.S_IXUSR:
@@ -108,7 +110,13 @@ def link_text(link: Path) -> str:
 
 def followed(file: Path) -> Path:
     """Return the file to open for a path. Git is only asked about a file that looks like a link. Raises OSError."""
-    return GitView(file.parent).real_path(file) if _may_be_link(file) else file
+    last = _last_existing(file)
+    return GitView(last.parent).real_path(file) if _may_be_link(last) else file
+
+
+def _last_existing(path: Path) -> Path:
+    """A file has nothing below it, so only this part of a path can be a file that stands for a link."""
+    return next(each for each in (path, *path.parents) if os.path.lexists(each) or each == each.parent)
 
 
 def _may_be_link(file: Path) -> bool:
@@ -117,17 +125,14 @@ def _may_be_link(file: Path) -> bool:
     return os.access(file, os.R_OK) and b"\n" not in file.read_bytes()
 
 
-def _is_all_writable(folder: Path) -> bool:
-    """Whether everybody may write and run all the files of a folder, or of the nearest one above it that has files.
-
-    People use `chmod -R 777` for a folder of uploads, but not for their whole project.
-    """
+def _shows_no_modes(folder: Path) -> bool:
+    """Whether the nearest Compose file or Dockerfile has the mode 777, although nobody would run such a file."""
     for candidate in (folder, *folder.parents):
         try:
             with os.scandir(candidate) as listing:
-                files = [entry for entry in listing if entry.is_file(follow_symlinks=False)]
+                files = [entry for entry in listing if entry.name.endswith(_NEVER_PROGRAMS) and entry.is_file()]
             if files:
-                return all(stat.S_IMODE(entry.stat().st_mode) == 0o777 for entry in files)
+                return any(stat.S_IMODE(entry.stat().st_mode) == 0o777 for entry in files)
         except OSError:
             break
     return False
