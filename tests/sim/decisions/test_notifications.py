@@ -42,6 +42,7 @@ def test_what_one_leader_could_not_deliver_is_told_once_by_the_next(swarm):
 
 
 def test_a_dead_receiver_holds_up_no_other_and_gets_its_messages_later(swarm, monkeypatch):
+    swarm.promote("h2", "h3")
     swarm.shoal("secret create alerts -", "mailto://a\ntgram://b")
     assert "upgrade it first" in swarm.shoal("swarm update --notify apprise:alerts", fails=True)
     # simulated hosts describe themselves as Shoal 0.7 does
@@ -52,6 +53,8 @@ def test_a_dead_receiver_holds_up_no_other_and_gets_its_messages_later(swarm, mo
     swarm.until(lambda: swarm.webhooks.titles)
     swarm.switch_on(swarm.hosts["h4"])
     swarm.pass_seconds(200)
+    swarm.change_leader()
+    swarm.pass_seconds(20)
     both = ["Shoal: node raised", "Shoal: node resolved"]
     assert swarm.webhooks.titles == {"tgram://b": both}
     assert "notify" in {each.kind for each in swarm.findings()}

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import time
 from collections import deque
 from collections.abc import Awaitable, Callable, Hashable, Sequence
@@ -62,8 +63,19 @@ async def send_to(address: str, view: View, post: Post, notification: Notificati
     """`log` is only sent if the swarm asks for logs. Raises ShoalError."""
     cluster = view.cluster()
     settings = settings_of(cluster)
-    if cluster is not None and settings is not None:
+    if cluster is None or settings is None:
+        return
+    try:
         await post(address, render(settings.format, notification, cluster.id, log if settings.sends_logs else ()))
+    except Unavailable as error:
+        addresses = _addresses(view)
+        if len(addresses) == 1 or address not in addresses:
+            raise
+        raise Unavailable(f"URL {addresses.index(address) + 1} of {settings.secret_name}: {error.message}") from None
+
+
+def _digest(address: str) -> str:
+    return hashlib.sha256(address.encode()).hexdigest()[:16]
 
 
 async def _errors_of_sending(view: View, post: Post, notification: Notification) -> list[ShoalError]:
@@ -96,7 +108,7 @@ class Notifier:
         self._read_output = read_output
         self._store = store
         self._post = post
-        # by a notification's id, the addresses that have accepted it; it stays in the store until all have
+        # by a notification's id, the digests of the addresses that have accepted it, even if the store lacks that
         self._accepted: dict[str, set[str]] = {}
         # those that have raised an unexpected error, and so let the later ones pass
         self._crashed_ids: set[str] = set()
@@ -160,7 +172,9 @@ class Notifier:
         if not unsent_ids or (settings := settings_of(view.cluster())) is None:
             return {}
         self._crashed_ids.intersection_update(unsent_ids)
-        self._accepted = {id_: self._accepted.get(id_, set()) for id_ in unsent_ids}
+        self._accepted = {
+            id_: {*self._accepted.get(id_, ()), *each.accepted_by} for id_, each in UNSENT.all(view).items()
+        }
         unsent_ids.sort(key=lambda id_: (id_ in self._crashed_ids, id_))
         try:
             addresses = _addresses(view)
@@ -168,10 +182,10 @@ class Notifier:
             # the delivery stores the error
             addresses = [""]
         # each receiver has its own queue, so that a dead one holds up no other
-        done = [(id_, addresses[0]) for id_ in unsent_ids if self._accepted[id_].issuperset(addresses)]
+        done = [(id_, addresses[0]) for id_ in unsent_ids if self._accepted[id_].issuperset(map(_digest, addresses))]
         due: list[tuple[str, str]] = []
         for address in addresses:
-            due += [(id_, address) for id_ in unsent_ids if address not in self._accepted[id_]][:1]
+            due += [(id_, address) for id_ in unsent_ids if _digest(address) not in self._accepted[id_]][:1]
         secret = view.by_name(Secret, settings.secret_name)
         # with this key, a corrected address is tried at once
         return {
@@ -186,12 +200,11 @@ class Notifier:
         await self._store.barrier()
         if (notification := UNSENT.get(self._store.view, id_)) is None:
             return
-        accepted = self._accepted.setdefault(id_, set())
         try:
             addresses = _addresses(self._store.view)
-            if address in addresses and address not in accepted:
+            if address in addresses and _digest(address) not in self._accepted.get(id_, ()):
                 await self._send(notification, address)
-                accepted.add(address)
+                self._accepted.setdefault(id_, set()).add(_digest(address))
         except ShoalError as error:
             if error.message != notification.error:
                 _log.warning("a notification could not be delivered, will retry", reason=error.message)
@@ -201,8 +214,13 @@ class Notifier:
         except Exception:
             self._crashed_ids.add(id_)
             raise
-        if accepted.issuperset(addresses):
+        accepted = self._accepted.get(id_, set())
+        if accepted.issuperset(map(_digest, addresses)):
             await self._store.update(lambda view: [UNSENT.remove(view, id_)])
+        else:
+            # or each new leader would repeat the whole queue to the receivers that work
+            partly = replace(notification, accepted_by=tuple(sorted(accepted)))
+            await self._store.update(lambda view: [UNSENT.put(view, id_, partly)] if UNSENT.get(view, id_) else [])
 
     async def _send(self, notification: Notification, address: str) -> None:
         task, output = self._store.view.get(Task, notification.task_id), TaskOutput()

@@ -73,6 +73,8 @@ class Notification(Struct):
     remedy: str = ""
     at_ns: int = 0
     error: str = ""
+    # digests of the addresses that have it, while another one hasn't
+    accepted_by: tuple[str, ...] = ()
     # its output is read when the message is sent, so that no log is stored
     task_id: str = ""
     steps: tuple[RemedyStep, ...] = ()
