@@ -37,7 +37,7 @@ from shoal.model.netstate import (
     Sandbox,
     SandboxRequest,
 )
-from shoal.model.status.diagnosis import PortConflict
+from shoal.model.status.diagnosis import PathFacts, PortConflict
 from shoal.model.status.paths import MeasuredPath, PathsRead
 from shoal.network.firewall.entry_table import EntryTable
 from shoal.network.ingress.balancer import PortBalancer
@@ -54,7 +54,7 @@ from shoal.network.overlay.networks import OverlayNetworks
 from shoal.network.overlay_state import own_address
 from shoal.network.paths.open_tunnels import OpenTunnels
 from shoal.network.paths.tunnels import KernelTunnel
-from shoal.network.peer_checks import MeshCheck, WireGuardCheck
+from shoal.network.peer_checks import mesh_peers, wireguard_peers, wireguard_port_refusal
 from shoal.network.port_conflicts import PortConflicts, claims_of
 from shoal.network.proxy.supervisor import ProxySupervisor, addressed_ports, proxied_ports
 from shoal.network.records import DataPathRecord, NetworkRecords
@@ -443,14 +443,16 @@ class KernelState:
         routed = rtnetlink.routed_networks(self.ingress.host_links, frozenset(self.ingress.network_links()))
         return (*map(str, routed), self.ingress.link_network, self.ingress.gateway_network)
 
-    def peer_checks(self, *, only_watched: bool) -> tuple[MeshCheck, WireGuardCheck, int]:
-        """Return the checks of the paths to other nodes, and the port of the data path."""
-        overlays, data_path = self.overlays, self._data_path
-        if only_watched:
-            data_path = replace(data_path, peers=self._watched_peers())
-        mesh = MeshCheck(self.ingress, self._mesh, data_path, self._settings.node_number)
-        wireguard = WireGuardCheck(self.ingress, overlays.wireguard, data_path, overlays.encrypted_peers())
-        return mesh, wireguard, data_path.port
+    def unmeasured_paths(self) -> PathFacts:
+        """Return what is known about the watched paths without a probe."""
+        peers, wireguard, port = self._watched_peers(), self.overlays.wireguard, self._settings.wireguard_port
+        return PathFacts(
+            port=self._data_path.port,
+            peers=mesh_peers(self.ingress, self._mesh, peers),
+            secret_port=port,
+            secret_refusal=wireguard_port_refusal(wireguard, port),
+            secret_peers=wireguard_peers(wireguard, peers, self.overlays.encrypted_peers()),
+        )
 
     def own_address(self) -> str:
         """Return the address to which other nodes send containers' packets. Any thread may ask."""

@@ -17,6 +17,7 @@ import structlog
 
 from shoal.errors import InvalidArgument, Unavailable
 from shoal.lib.supervise import cancel_and_wait, supervise
+from shoal.model.base import replace
 from shoal.model.migrate import PortGates
 from shoal.model.netstate import (
     Connection,
@@ -43,7 +44,7 @@ from shoal.network.kernel.path_mtu import KernelMtus
 from shoal.network.kernel_state import KernelState
 from shoal.network.names.name_server import NameServer
 from shoal.network.paths.watch import PathWatch
-from shoal.network.peer_checks import run_checks, watched_facts
+from shoal.network.peer_checks import with_measurements
 from shoal.network.routes_on_demand import GatewayOnDemand
 from shoal.network.settings import NetworkSettings
 
@@ -319,15 +320,18 @@ class NodeNetwork:
         self.path_watch.note_change()
 
     async def probe_peers(self) -> PathFacts:
-        """Return whether the other nodes can be reached, and how well. Takes up to 2 s."""
-        mesh, wireguard, port = await self._run(lambda: self._state.peer_checks(only_watched=False))
-        return await run_checks(mesh, wireguard, port, self._settings.wireguard_port)
+        """Return whether the other nodes can be reached, and how well. A broken path takes seconds."""
+        await self.path_watch.check_now()
+        return await self._path_facts()
 
     async def watched_peers(self) -> SwarmFacts:
-        """Like `probe_peers`, but at once, and only for the nodes whose paths this one watches all the time."""
-        mesh, wireguard, port = await self._run(lambda: self._state.peer_checks(only_watched=True))
-        paths = watched_facts(mesh, wireguard, self.path_watch, port, self._settings.wireguard_port)
+        """Like `probe_peers`, but at once."""
+        paths = replace(await self._path_facts(), secret_refusal="")
         return SwarmFacts(own_address=self._state.own_address(), paths=paths)
+
+    async def _path_facts(self) -> PathFacts:
+        facts = await self._run(self._state.unmeasured_paths)
+        return with_measurements(facts, self.path_watch, is_wireguard_up=self._state.overlays.wireguard.is_up)
 
     async def _set_paths(self, paths: tuple[MeasuredPath, ...]) -> None:
         try:

@@ -51,9 +51,11 @@ def tasks_for_traffic(view: SwarmView, service_id: str, *, is_internal: bool = F
     if away and not has_others:
         away = list(zip(with_last_resorts(view, (task for task, _ in away)), (node for _, node in away), strict=True))
     for task, node in away:
-        if _is_given_up(view, task, node, has_others):
+        reaching_ids = {other.id for other in nodes_that_still_reach(view, node)} if is_silent(node) else set()
+        if _is_given_up(view, task, node, has_others=has_others, is_reached=bool(reaching_ids)):
             continue
-        if task.is_wanted and is_silent(node) and _is_cut_off_from(view, node, tasks):
+        is_served_on_its_side = any(is_serving(other) and other.node_id in reaching_ids for other in tasks)
+        if task.is_wanted and reaching_ids and not is_served_on_its_side:
             # Either side of the broken path may be the one that works, so each node chooses for itself.
             tasks.append(task)
             continue
@@ -84,12 +86,6 @@ def _is_away(node: Node) -> bool:
     return is_down(node) or shutdown_stage(node) >= ShutdownStage.DRAINING
 
 
-def _is_cut_off_from(view: SwarmView, node: Node, tasks: list[Task]) -> bool:
-    """Whether some nodes reach a host, but none of those on which the other tasks serve."""
-    reaching_ids = {other.id for other in nodes_that_still_reach(view, node)}
-    return bool(reaching_ids) and not any(is_serving(task) and task.node_id in reaching_ids for task in tasks)
-
-
 def _avoiding(node_ids: set[str], tasks: list[Task]) -> list[Task]:
     """Withhold the tasks of these nodes if another task serves. They keep their connections."""
     if not any(is_serving(task) for task in tasks if task.node_id not in node_ids):
@@ -110,7 +106,7 @@ def _with_one_primary(view: SwarmView, service: Service, primary: Task | None) -
     )
 
 
-def _is_given_up(view: SwarmView, task: Task, node: Node, has_others: bool) -> bool:
+def _is_given_up(view: SwarmView, task: Task, node: Node, *, has_others: bool, is_reached: bool) -> bool:
     """Whether a task's clients are better off connecting again than waiting for its node."""
     if shutdown_stage(node) == ShutdownStage.STOPPED:
         return True
@@ -121,7 +117,7 @@ def _is_given_up(view: SwarmView, task: Task, node: Node, has_others: bool) -> b
     is_stateless = task.container is None and has_no_data(view.revision_of(task).spec)
     # A host that only the leader has lost still sends its visitors to a task behind a route or a published port.
     is_in_mesh = any(not attachment.driver for attachment in task.attachments)
-    if is_stateless and is_in_mesh and nodes_that_still_reach(view, node):
+    if is_stateless and is_in_mesh and is_reached:
         return False
     if not task.is_wanted:
         return True

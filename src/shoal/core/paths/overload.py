@@ -6,8 +6,11 @@ yet, and a server that is frozen or has no free worker leaves them there.
 
 from __future__ import annotations
 
-from shoal.core.paths.routes import SPILL_SECONDS
+from collections.abc import Iterable, Mapping
+
 from shoal.model.base import Struct
+
+SPILL_SECONDS = 30.0
 
 
 class Overload(Struct):
@@ -19,7 +22,11 @@ class Overload(Struct):
 
 def next_overload(before: Overload, queuing_ids: frozenset[str], now_seconds: float) -> Overload:
     """A single reading may catch a connection that has only just arrived, so it takes two in a row."""
-    until_seconds = {task_id: until for task_id, until in before.until_seconds.items() if until > now_seconds}
-    for task_id in queuing_ids & before.queuing_ids:
-        until_seconds[task_id] = now_seconds + SPILL_SECONDS
+    until_seconds = next_spills(before.until_seconds, queuing_ids & before.queuing_ids, now_seconds)
     return Overload(queuing_ids=queuing_ids, until_seconds=until_seconds)
+
+
+def next_spills(before: Mapping[str, float], overloaded: Iterable[str], now_seconds: float) -> dict[str, float]:
+    """Return until when each task or route gets help. That lasts a while, or its load would return at once."""
+    lasting = {key: until for key, until in before.items() if until > now_seconds}
+    return lasting | dict.fromkeys(overloaded, now_seconds + SPILL_SECONDS)

@@ -6,22 +6,19 @@ while the far tasks are idle. So a route uses all tasks while requests queue at 
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection
 
 from shoal.core.paths.backends import ALL_GOOD, NodePaths, choose_backends, usable_backends
 from shoal.model.base import Struct, replace
 from shoal.model.netstate import Backend
 from shoal.model.route_steps import ForwardAuth, RouteStep
-from shoal.model.routes import FULL_WEIGHT, GatewayState, HttpRoute, TaskTraffic
+from shoal.model.routes import FULL_WEIGHT, GatewayState, HttpRoute
 from shoal.model.status.paths import FROM_SERVICE, PathState
 
 # not 0, so that a request which the near task refuses is still tried at a far one
 FAR_WEIGHT = 1
-QUEUED_PER_TASK = 4
 # one for the connection, and one for the request
 ROUND_TRIPS_PER_REQUEST = 2
-MIN_FAILURES = 2
-SPILL_SECONDS = 30.0
 
 
 class GatewayPaths(Struct):
@@ -109,23 +106,3 @@ def _with_usable_tasks(step: RouteStep, gateway: GatewayPaths) -> RouteStep:
         return step
     usable = usable_backends([gateway.backend_at(address) for address in step.addresses], gateway.paths)
     return replace(step, addresses=tuple(backend.address for backend in usable))
-
-
-def must_spill(
-    choice: RouteChoice, before: Mapping[str, TaskTraffic], after: Mapping[str, TaskTraffic], seconds: float
-) -> bool:
-    """Whether the near tasks need help, given two readings of the gateway's counters that are `seconds` apart."""
-    responses = failures = queued = 0
-    for task_id in choice.near & before.keys() & after.keys():
-        old, new = before[task_id], after[task_id]
-        responses += new.responses - old.responses
-        failures += new.errors - old.errors + new.failed_attempts - old.failed_attempts
-        # a page that asks for ten files at once is no load, so the queue must be there both times
-        queued += min(old.in_progress, new.in_progress)
-    if failures >= MIN_FAILURES and 2 * failures > responses:
-        return True
-    if queued < QUEUED_PER_TASK * len(choice.near):
-        return False
-    # Little's law: a request takes as long as it takes to answer all that are in progress
-    request_ms = 1000 * seconds * queued / max(responses, 1)
-    return request_ms > choice.detour_ms

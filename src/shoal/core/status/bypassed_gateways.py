@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Mapping, Sequence
 
-from shoal.core.routes.hanging import MIN_OWED_BESIDE_ANSWERS, REPORT_AFTER_SECONDS
+from shoal.core.routes.task_load import MIN_OWED_BESIDE_ANSWERS, REPORT_AFTER_SECONDS
 from shoal.core.status.reports import NODE_PROBLEMS
 from shoal.core.view import SwarmView
 from shoal.model.base import Struct

@@ -95,6 +95,14 @@ class PathProbing:
         if not self._failed_checks:
             self._check_due_at = min(self._check_due_at, self._checked_at + sizes.MIN_CHECK_SECONDS)
 
+    def check_size_now(self) -> None:
+        self._check, self._check_due_at = None, -math.inf
+
+    def has_verdict_since(self, since: float) -> bool:
+        """Whether a check of sizes has ended since then, or can't be made. A limit is tried a second time."""
+        is_checked = self._checked_at >= since and not 0 < self._failed_checks < FAILED_CHECKS_OF_FAULT
+        return is_checked or self._history.state == PathState.BROKEN or self._history.is_useless
+
     def note(self, event: Event, now: float) -> None:
         match event:
             case Echo():

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import math
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Protocol
@@ -19,6 +20,7 @@ from shoal.network.paths.probing import PathProbing, Tunnel
 _log = structlog.get_logger(__name__)
 
 REFRESH_SECONDS, TROUBLED_REFRESH_SECONDS = 60.0, 5.0
+CHECK_NOW_SECONDS = 15.0
 # the kernel forgets a path's MTU after ten minutes
 RENEW_MTU_SECONDS = 30.0
 # Without ping between the hosts, only an end of the limit shows whether it is still needed.
@@ -68,6 +70,8 @@ class PathWatch:
         self._limits_end_at: dict[int, float] = {}
         self._applied: tuple[MeasuredPath, ...] = ()
         self._is_outdated = asyncio.Event()
+        self._has_probed = asyncio.Condition()
+        self._waiting_count = 0
         self.report = PathReport()
         self.report_changed = asyncio.Event()
 
@@ -83,6 +87,25 @@ class PathWatch:
     def check_sizes_soon(self) -> None:
         for probing in self._probings.values():
             probing.check_size_soon()
+
+    async def check_now(self) -> None:
+        """Return once every path has a fresh verdict, or that has taken too long."""
+        self.note_change()
+        asked_at = asyncio.get_running_loop().time()
+        for probing in self._probings.values():
+            probing.check_size_now()
+        self._waiting_count += 1
+        try:
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(CHECK_NOW_SECONDS), self._has_probed:
+                    await self._has_probed.wait()
+                    await self._has_probed.wait_for(lambda: self._have_verdicts_since(asked_at))
+        finally:
+            self._waiting_count -= 1
+
+    def _have_verdicts_since(self, since: float) -> bool:
+        is_current = not self._is_outdated.is_set()
+        return is_current and all(probing.has_verdict_since(since) for probing in self._probings.values())
 
     def paths(self) -> tuple[MeasuredPath, ...]:
         now = asyncio.get_running_loop().time()
@@ -108,9 +131,11 @@ class PathWatch:
             for tunnel in self._tunnels:
                 self._probe(tunnel, now)
             await self._publish()
+            async with self._has_probed:
+                self._has_probed.notify_all()
             if not self._probings:
                 await self._is_outdated.wait()
-            is_hurried = any(probing.is_hurried(now) for probing in self._probings.values())
+            is_hurried = self._waiting_count or any(probing.is_hurried(now) for probing in self._probings.values())
             await asyncio.sleep(HURRIED_PROBE_SECONDS if is_hurried else PROBE_SECONDS)
 
     async def renew_mtus(self) -> None:

@@ -19,7 +19,7 @@ from typing import Protocol, TypeVar
 import structlog
 
 from shoal.core.paths.routes import GatewayPaths
-from shoal.core.routes import hanging
+from shoal.core.routes import task_load
 from shoal.errors import ShoalError, Unavailable
 from shoal.lib.backoff import Backoff
 from shoal.lib.files import make_private_directory
@@ -72,7 +72,7 @@ class Gateway:
         self._settled.set()
         self._is_failing = False
         self._error = ""
-        self._backlogs: hanging.Backlogs = {}
+        self._backlogs: task_load.Backlogs = {}
         self._weight_limits: dict[tuple[str, str], int] = {}
         self._near_tasks = NearTasks()
         self._spilling: asyncio.Task[None] | None = None
@@ -92,7 +92,7 @@ class Gateway:
     def set_paths(self, paths: GatewayPaths) -> None:
         before, self._near_tasks.paths = self._near_tasks.paths, paths
         if paths.paths.broken_numbers != before.paths.broken_numbers:
-            self._backlogs = hanging.without_suspicions(self._backlogs)
+            self._backlogs = task_load.without_suspicions(self._backlogs)
         if before.paths.lossy_numbers - paths.paths.lossy_numbers:
             # what the loss has caused must not be blamed on the tasks once the link is good
             self._backlogs = {}
@@ -126,7 +126,7 @@ class Gateway:
         """Return the tasks that hang, and whether new clients have to wait."""
         found = [
             Problem(kind=HANGING_TASK, about=task_id, lasted_ns=round(seconds * SECOND_NS))
-            for task_id, seconds in sorted(hanging.reported_tasks(self._backlogs, time.monotonic()).items())
+            for task_id, seconds in sorted(task_load.reported_tasks(self._backlogs, time.monotonic()).items())
         ]
         if limit := self._proxies.reached_connection_limit:
             text = f"new clients wait, because it has the {limit} connections that its host's memory allows"
@@ -179,7 +179,7 @@ class Gateway:
             if self._changed.is_set() or self._is_failing or await self._run(self._proxies.needs_change):
                 self._changed.clear()
                 chosen = self._near_tasks.choose(self._wanted, {address for address, _ in self._weight_limits})
-                await self._apply(hanging.with_weight_limits(chosen, self._weight_limits))
+                await self._apply(task_load.with_weight_limits(chosen, self._weight_limits))
             if not self._is_failing:
                 backoff.reset()
             if not self._changed.is_set():
@@ -196,18 +196,18 @@ class Gateway:
                 continue  # the node's check reports that
             now = time.monotonic()
             self._backlogs = {route.address: self._next_backlogs(route, now) for route in traffic}
-            limits = hanging.weight_limits(self._backlogs, now)
+            limits = task_load.weight_limits(self._backlogs, now)
             for address, task_id in limits.keys() - self._weight_limits.keys():
                 _log.warning("avoiding a task that leaves requests unanswered", route=address, task=task_id)
             if limits != self._weight_limits:
                 self._weight_limits = limits
                 self._changed.set()
 
-    def _next_backlogs(self, route: RouteTraffic, now_seconds: float) -> dict[str, hanging.Backlog]:
+    def _next_backlogs(self, route: RouteTraffic, now_seconds: float) -> dict[str, task_load.Backlog]:
         """A task isn't to blame for the requests that a broken path has left unanswered."""
         unusable_ids = self._near_tasks.unusable_task_ids(route.address)
         counters = {task_id: traffic for task_id, traffic in route.tasks.items() if task_id not in unusable_ids}
-        return hanging.next_backlogs(self._backlogs.get(route.address, {}), counters, now_seconds)
+        return task_load.next_backlogs(self._backlogs.get(route.address, {}), counters, now_seconds)
 
     async def _spill_over(self) -> None:
         while True:

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable
 
+from shoal.core.paths.overload import next_spills
 from shoal.core.paths.routes import (
-    SPILL_SECONDS,
     GatewayPaths,
     RouteChoice,
     choose_targets,
-    must_spill,
     with_chosen_targets,
 )
+from shoal.core.routes.task_load import must_spill
 from shoal.model.routes import GatewayState, RouteTraffic
 
 
@@ -46,10 +46,12 @@ class NearTasks:
         """Return whether a route begins or ceases to spill over."""
         readings = {route.address: route for route in traffic}
         seconds = now_seconds - self._read_at_seconds
-        spills = {address: until for address, until in self._spills_until_seconds.items() if until > now_seconds}
+        overloaded = []
         for address in readings.keys() & self._readings.keys() & self._choices.keys():
-            if must_spill(self._choices[address], self._readings[address].tasks, readings[address].tasks, seconds):
-                spills[address] = now_seconds + SPILL_SECONDS
+            choice, before, after = self._choices[address], self._readings[address], readings[address]
+            if must_spill(choice.near, choice.detour_ms, before.tasks, after.tasks, seconds):
+                overloaded.append(address)
+        spills = next_spills(self._spills_until_seconds, overloaded, now_seconds)
         has_changed = spills.keys() != self._spills_until_seconds.keys()
         self._readings, self._read_at_seconds, self._spills_until_seconds = readings, now_seconds, spills
         return has_changed

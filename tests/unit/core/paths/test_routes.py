@@ -3,7 +3,7 @@ import pytest
 from shoal.core.paths.backends import NodePaths
 from shoal.core.paths.overload import Overload, next_overload
 from shoal.core.paths.routes import GatewayPaths, with_chosen_targets
-from shoal.core.routes.hanging import Backlog, without_suspicions
+from shoal.core.routes.task_load import Backlog, without_suspicions
 from shoal.model.base import replace
 from shoal.model.netstate import Backend
 from shoal.model.route_steps import ForwardAuth, Login

@@ -2,7 +2,7 @@
 
 import pytest
 
-from shoal.core.routes.hanging import next_backlogs, reported_tasks, weight_limits, with_weight_limits
+from shoal.core.routes.task_load import next_backlogs, reported_tasks, weight_limits, with_weight_limits
 from shoal.model.routes import GatewayState, HttpRoute, RouteTarget, TaskTraffic
 from shoal.network.routes.configuration import connection_limit
 

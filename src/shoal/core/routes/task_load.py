@@ -1,4 +1,6 @@
-"""Recognizes tasks that leave requests unanswered while others answer, and gives them next to none. Pure.
+"""Judges a gateway's counters: which tasks leave requests unanswered, and which routes need their far tasks. Pure.
+
+A task that hangs while others answer gets next to no requests.
 
 Each gateway decides from its own counters, so this needs no leader.
 A task is only compared with the others of its route: requests that take long everywhere, like long polls, are no fault.
@@ -21,6 +23,7 @@ ANSWERS_TO_RECOVER = 5
 AVOID_AFTER_SECONDS, REPORT_AFTER_SECONDS = 9.0, 30.0
 # Only a request shows a recovery, so its weight doubles this often, and with each answer, until it owes more.
 DOUBLING_SECONDS = 10.0
+QUEUED_PER_TASK, MIN_FAILURES = 4, 2
 
 
 class Backlog(Struct):
@@ -66,8 +69,42 @@ def next_backlogs(
     }
 
 
+def _between(before: TaskTraffic, after: TaskTraffic) -> TaskTraffic:
+    """Return what has happened between two readings."""
+    return TaskTraffic(
+        requests=after.requests - before.requests,
+        responses=after.responses - before.responses,
+        errors=after.errors - before.errors,
+        failed_attempts=after.failed_attempts - before.failed_attempts,
+        # a page that asks for ten files at once is no load, so the queue must be there both times
+        in_progress=min(before.in_progress, after.in_progress),
+    )
+
+
 def _has_served(before: TaskTraffic, after: TaskTraffic) -> bool:
-    return after.responses > before.responses and after.failed_attempts == before.failed_attempts
+    counted = _between(before, after)
+    return counted.responses > 0 and not counted.failed_attempts
+
+
+def must_spill(
+    near_ids: frozenset[str],
+    detour_ms: float,
+    before: Mapping[str, TaskTraffic],
+    after: Mapping[str, TaskTraffic],
+    seconds: float,
+) -> bool:
+    """Whether the near tasks need help, given two readings that are `seconds` apart."""
+    counted = [_between(before[task_id], after[task_id]) for task_id in near_ids & before.keys() & after.keys()]
+    responses = sum(each.responses for each in counted)
+    failures = sum(each.errors + each.failed_attempts for each in counted)
+    queued = sum(each.in_progress for each in counted)
+    if failures >= MIN_FAILURES and 2 * failures > responses:
+        return True
+    if queued < QUEUED_PER_TASK * len(near_ids):
+        return False
+    # Little's law: a request takes as long as it takes to answer all that are in progress
+    request_ms = 1000 * seconds * queued / max(responses, 1)
+    return request_ms > detour_ms
 
 
 def _advanced(
@@ -78,15 +115,14 @@ def _advanced(
     # a new process counts from zero
     if before is None or own.requests < before.last.requests:
         return cleared
-    start = before.start[task_id]
-    excused = before.excused + (own.failed_attempts - before.last.failed_attempts if is_outage else 0)
-    requests = own.requests - start.requests - excused
-    answers = own.responses - start.responses
+    recent, since_start = _between(before.last, own), _between(before.start[task_id], own)
+    excused = before.excused + (recent.failed_attempts if is_outage else 0)
+    requests, answers = since_start.requests - excused, since_start.responses
     after = replace(before, last=own, owed=requests - answers, excused=excused)
     if after.owed > before.owed:
         after = replace(after, grown_at_seconds=now_seconds, answers_since_growth=0)
     else:
-        after = replace(after, answers_since_growth=before.answers_since_growth + own.responses - before.last.responses)
+        after = replace(after, answers_since_growth=before.answers_since_growth + recent.responses)
     if after.owed * OWED_RATIO <= requests or after.answers_since_growth >= ANSWERS_TO_RECOVER:
         return cleared
     if after.owed < (MIN_OWED_BESIDE_ANSWERS if answers else MIN_OWED):
