@@ -15,6 +15,7 @@ from shoal.engine.changes import ContainerChanges
 from shoal.engine.events import NodeEvents
 from shoal.engine.files import copying
 from shoal.engine.files.changes import changes_of
+from shoal.engine.files.copying import FileMissing
 from shoal.engine.files.differences import differing_file
 from shoal.engine.images.images import LocalImages
 from shoal.engine.images.receiving import receive
@@ -217,8 +218,8 @@ class ContainerFiles:
         async with self._mounted(live, mount) as root:
             try:
                 yield root
-            except NotFound as error:
-                raise NotFound(error.message.replace("the container", f"container {live.container.id}")) from None
+            except FileMissing as error:
+                raise FileMissing(error.path, f"container {live.container.id}") from None
 
     @asynccontextmanager
     async def _mounted(

@@ -72,7 +72,7 @@ def _valid(
             check(msgspec.json.encode(body))
             valid[name] = body
         except ShoalError as error:
-            remedy = f"; {_NETWORK_REMEDY}" if error.message.startswith("name must") else ""
+            remedy = f"; {_NETWORK_REMEDY}" if kind == "network" and not _has_valid_name(name, []) else ""
             remarks.append(Remark(kind=kind, name=name, text=error.message + remedy))
     return valid
 

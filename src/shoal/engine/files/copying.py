@@ -43,6 +43,14 @@ def _directory_name(path: str) -> str:
     return "." if is_content else posixpath.basename(posixpath.normpath(path)) or "/"
 
 
+class FileMissing(NotFound):
+    """In Docker's words."""
+
+    def __init__(self, path: str, container: str = "the container") -> None:
+        super().__init__(f"Could not find the file {path} in {container}")
+        self.path = path
+
+
 @contextmanager
 def _opened(root: Path, path: str, shown: str) -> Iterator[int]:
     try:
@@ -50,7 +58,7 @@ def _opened(root: Path, path: str, shown: str) -> Iterator[int]:
     except OSError as error:
         if error.errno == errno.ENOTDIR:
             raise InvalidArgument(f"not a directory: {shown}") from None
-        raise NotFound(f"Could not find the file {shown} in the container") from None
+        raise FileMissing(shown) from None
     try:
         yield descriptor
     finally:
@@ -67,7 +75,7 @@ def stat_path(root: Path, path: str) -> PathStat:
             found = os.stat(name, dir_fd=parent, follow_symlinks=False)
             target = os.readlink(name, dir_fd=parent) if stat.S_ISLNK(found.st_mode) else ""
         except OSError:
-            raise NotFound(f"Could not find the file {path} in the container") from None
+            raise FileMissing(path) from None
         target = posixpath.normpath(posixpath.join(directory, target)) if target else ""
         return _stat_of(name, found, target)
 

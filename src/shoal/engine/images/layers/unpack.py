@@ -88,7 +88,7 @@ def digest_of_content(path: Path) -> str:
         with open_plain(path) as stream:
             return _HashingReader(stream).finish()
     except _BROKEN as error:
-        raise InvalidArgument(f"the layer is not a complete tar archive: {error}") from None
+        raise InvalidArgument(f"the archive is not a complete tar archive: {error}") from None
 
 
 def unpack(archive: Path, directory: Path, known_digest: str = "") -> Unpacked:
@@ -117,11 +117,11 @@ def unpack(archive: Path, directory: Path, known_digest: str = "") -> Unpacked:
                 return Unpacked(reader.finish(), 0)
             return Unpacked(reader.finish(), size, implied)
     except _BROKEN as error:
-        raise InvalidArgument(f"the layer is not a complete tar archive: {error}") from None
+        raise InvalidArgument(f"the archive is not a complete tar archive: {error}") from None
     except OSError as error:
         if error.errno in DISK_ERRORS:
             raise
-        raise InvalidArgument(f"the layer cannot be unpacked: {error.strerror}: {error.filename}") from None
+        raise InvalidArgument(f"the archive cannot be unpacked: {error.strerror}: {error.filename}") from None
 
 
 def unpack_files(
@@ -269,7 +269,7 @@ class _Unpacker:
         if self._owner is not None:
             member.uid, member.gid = self._owner
         if "\0" in member.linkname or any("\0" in key for key in member.pax_headers) or math.isnan(member.mtime):
-            raise InvalidArgument(f"the layer has {member.name!r} with an invalid link target, attribute or time")
+            raise InvalidArgument(f"the archive has {member.name!r} with an invalid link target, attribute or time")
         parts = split_name(member.name)
         if not parts:
             if member.isdir():
@@ -315,7 +315,7 @@ class _Unpacker:
         elif member.isfifo():
             os.mkfifo(name, stat.S_IMODE(member.mode), dir_fd=parent)
         elif not member.isdir():
-            raise InvalidArgument(f"the layer has {member.name!r} of a type {member.type!r} that is not supported")
+            raise InvalidArgument(f"the archive has {member.name!r} of a type {member.type!r} that is not supported")
         self._set_attributes(member, parent, name)
 
     def _make_directory(self, parent: int, name: str) -> None:
@@ -373,13 +373,13 @@ class _Unpacker:
     def _make_link(self, member: tarfile.TarInfo, parent: int, name: str) -> None:
         target = split_name(member.linkname)
         if not target:
-            raise InvalidArgument(f"the layer links {member.name!r} to nothing")
+            raise InvalidArgument(f"the archive links {member.name!r} to nothing")
         try:
             with self._paths.opened(target[:-1]) as (descriptor, _):
                 os.link(target[-1], name, src_dir_fd=descriptor, dst_dir_fd=parent, follow_symlinks=False)
         except FileNotFoundError:
             raise InvalidArgument(
-                f"the layer links {member.name!r} to {member.linkname!r}, which it does not hold"
+                f"the archive links {member.name!r} to {member.linkname!r}, which it does not hold"
             ) from None
 
     @staticmethod
@@ -410,7 +410,7 @@ def _write_sparse(member: tarfile.TarInfo, source: IO[bytes], file: IO[bytes]) -
         if not size:
             continue
         if not end <= offset < offset + size <= member.size:
-            raise InvalidArgument(f"the layer has the sparse file {member.name!r} with an invalid map")
+            raise InvalidArgument(f"the archive has the sparse file {member.name!r} with an invalid map")
         end = offset + size
         file.seek(offset)
         while left := end - file.tell():

@@ -53,10 +53,7 @@ def unpack_volume(
         parts = cast("list[tuple[int, int]]", member.sparse) if member.issparse() else [(0, member.size)]
         check_space(sum(size for _, size in parts))
 
-    try:
-        unpack_whole(plain_reader(stream), directory, note)
-    except InvalidArgument as error:
-        raise InvalidArgument(error.message.replace("the layer", "the archive")) from None
+    unpack_whole(plain_reader(stream), directory, note)
     if not has_files:
         # what tar writes if it may not read its directory
         raise InvalidArgument("the source has no files: check its path, and that you may read it")
