@@ -169,3 +169,24 @@ def test_a_database_on_shared_storage_has_lost_no_data_with_its_cache(swarm):
     swarm.shoal(f"node update --availability drain {host.name}")
     swarm.until(lambda: set(swarm.places("shop_db")) - {host})
     assert "started without" not in swarm.shoal("service ps --no-trunc shop_db")
+
+
+@pytest.mark.parametrize(("settings", "when"), [({}, "changes its node"), (REPLICAS, "whenever it is replaced")])
+def test_the_files_are_a_risk_before_and_after_they_are_lost(swarm, settings, when):
+    def risks():
+        return [finding.text for finding in swarm.findings() if finding.cause == "anonymous-data"]
+
+    deploy(swarm, app=app(1, settings))
+    (risk,) = risks()
+    assert "/data" in risk
+    assert when in risk
+    swarm.shoal(f"node drain --wait {swarm.places('shop_app')[0].name}")
+    swarm.shoal("service update --force shop_app")
+    assert risks() == [risk]
+    deploy(swarm, app=app(1, settings | {"labels": {"shoal.backup.skip": "/data"}}))
+    assert not risks()
+
+
+def test_a_mount_never_hides_another(swarm):
+    mounts = "--mount src=a,dst=/data --mount src=b,dst=/data/"
+    assert "duplicate mount point: /data" in swarm.shoal(f"service create -d --name app {mounts} busybox", fails=True)

@@ -143,3 +143,11 @@ def test_a_hotfix_says_that_it_runs_no_steps(swarm):
     hotfix = "service update --detach --no-resolve-image --image busybox:2"
     assert "pre_start" in swarm.shoal(f"{hotfix} web")
     assert "pre_start" not in swarm.shoal(f"{hotfix} worker")
+
+
+def test_a_failed_step_is_a_failed_job_at_once(swarm):
+    write(web=web(1, step("crash:1")))
+    swarm.shoal("stack deploy --resolve-image never")
+    swarm.pass_seconds(10)
+    (finding,) = [each for each in swarm.findings() if each.subject == "shop_web-pre-start-1"]
+    assert (finding.kind, finding.severity) == ("job", "failure")

@@ -4,6 +4,7 @@ import pytest
 
 from shoal.lib.units import SECOND_NS
 from shoal.model.backups import BACKUPS
+from tests.sim.cluster.light.volumes import Daemon
 from tests.sim.decisions.test_deployments import deploy, service
 
 
@@ -119,3 +120,21 @@ def test_a_job_that_hangs_does_not_prevent_backups(swarm, monkeypatch, event):
         swarm.shoal("volume backup shop_data")
     swarm.until(lambda: was_backed_up(swarm), 80)
     assert swarm.places("shop_report")
+    if event == "by hand":
+        swarm.pass_seconds(30)
+        assert sum(line.startswith("+shop_db") for line in swarm.journal) == 1, "the database restarts only once"
+
+
+def test_a_backup_waits_for_a_job_that_has_begun_during_its_first_copy(swarm, monkeypatch):
+    save = Daemon._save_snapshots
+
+    async def save_slowly(*arguments):
+        await arguments[0]._work(75.0)
+        return await save(*arguments)
+
+    monkeypatch.setattr(Daemon, "_save_snapshots", save_slowly)
+    nightly(swarm, 120, minutes="14")
+    swarm.pass_seconds(60)
+    assert not was_backed_up(swarm)
+    swarm.until(lambda: was_backed_up(swarm), 200)
+    assert [each["Outcome"] for each in swarm.get("/shoal/services/shop_report/runs")["Runs"]] == ["succeeded"]

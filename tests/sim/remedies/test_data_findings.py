@@ -263,3 +263,10 @@ def test_a_service_that_saves_its_own_data(swarm, reader, cause, remark, monkeyp
     reader.finds(cause)
     remark = ""
     reader.ends()
+
+
+def test_anonymous_data(swarm, reader):
+    swarm.create("cache", "--mount type=volume,dst=/data")
+    reader.finds("anonymous-data")
+    swarm.shoal("service update --label-add shoal.backup.skip=/data cache")
+    reader.ends()

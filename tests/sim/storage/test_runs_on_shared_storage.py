@@ -53,3 +53,21 @@ def test_an_updated_server_stays_with_the_job_that_writes_to_its_files(swarm):
     (host,) = swarm.until(lambda: swarm.places("shop_report"))
     deploy(swarm, volume=NFS, db=database(2), report=report)
     assert swarm.places("shop_db") == swarm.places("shop_report") == [host]
+
+
+@pytest.mark.parametrize("storage", ["volume", "folder"])
+@pytest.mark.parametrize("is_allowed", [False, True])
+def test_a_job_waits_for_the_paused_host_of_its_server(swarm, storage, is_allowed):
+    mounts = ["data:/data"] if storage == "volume" else ["/mnt/nfs/shop:/data"]
+    db = database(volumes=mounts, labels={"shoal.stateful.failover": "60s"} if storage == "folder" else {})
+    labels = {"shoal.schedule": "@every 60s", "shoal.shared-data": str(is_allowed).lower()}
+    deploy(swarm, volume=NFS, db=db, report=service(1, "quit:20", volumes=mounts, deploy={"labels": labels}))
+    (host,) = swarm.places("shop_db")
+    swarm.shoal(f"node update --availability pause {host.name}")
+    swarm.pass_seconds(70)
+    assert host.node_id not in nodes_of(swarm, "shop_report")
+    assert bool(nodes_of(swarm, "shop_report")) == is_allowed
+    if not is_allowed:
+        swarm.until(lambda: any("shop_db writes to the same volume" in each.text for each in swarm.findings()), 400)
+        swarm.shoal(f"node update --availability active {host.name}")
+        assert swarm.until(lambda: swarm.places("shop_report")) == [host]

@@ -54,3 +54,15 @@ def test_a_task_waits_after_the_only_node_with_the_definition_is_removed(swarm, 
     else:
         swarm.world.run(other.engine.volumes.create(VolumeRequest(name="shop_data")))
     assert swarm.until(lambda: writers(swarm)) == [other]
+
+
+def test_an_external_volume_is_refused_while_nobody_can_say_whose_it_is(swarm):
+    only = swarm.hosts["h2"]
+    only.described["plugins"] = (Plugin(type="Volume", name="disk"),)
+    swarm.reboot(only)
+    swarm.pass_seconds(10)
+    only.power_off()
+    swarm.pass_seconds(30)
+    assert "may be a plugin's" in swarm.shoal(f"service create -d --name db --mount {MOUNT} busybox", fails=True)
+    assert not writers(swarm)
+    deploy(swarm, volume={}, db=database())

@@ -330,3 +330,33 @@ def test_a_volume_that_shows_the_files_of_the_image_gets_no_warning(swarm):
     for volumes, is_warned_of in ((["/srv/app:/app", "/app/node_modules"], False), (["/data"], True)):
         write(web=service(1, volumes=volumes))
         assert ("has no name" in swarm.shoal("stack config")) is is_warned_of
+
+
+def test_a_rollback_says_which_release_a_kept_service_gets(swarm):
+    deploy(swarm, web=site(1, **DATA), worker=service(1))
+    deploy(swarm, web=site(2, **DATA), worker=service(2, "crash:4.9"), fails=True)
+    deploy(swarm, web=site(3, **DATA), worker=service(3))
+    printed = swarm.shoal("rollback", fails=None)
+    assert answers(swarm) == [2]
+    assert "returns only to the release of a failed deployment" in printed
+    assert "keeps the new release" not in printed
+
+
+def test_a_service_that_went_back_by_hand_stays_no_risk(swarm):
+    def is_risk():
+        return any(finding.cause == "kept-release" for finding in swarm.findings())
+
+    deploy(swarm, web=site(1, **DATA), worker=service(1))
+    deploy(swarm, web=site(2, **DATA), worker=service(2, "crash:4.9"), fails=True)
+    assert is_risk()
+    swarm.shoal("service rollback shop_web")
+    swarm.shoal("service update --env-add OTHER=1 shop_web")
+    assert not is_risk()
+
+
+@pytest.mark.parametrize(("kind", "fails"), [("server", True), ("once", False)])
+def test_a_label_states_whether_an_end_is_a_failure(swarm, kind, fails):
+    labelled = {"restart": "on-failure", "deploy": {"labels": {"shoal.kind": kind}}}
+    deploy(swarm, fails=fails, worker=service(1, "quit:1", **labelled))
+    if kind == "once":
+        assert "restarted for ever" in deploy(swarm, fails=True, worker=service(2, **labelled | {"restart": "always"}))

@@ -11,10 +11,13 @@ from collections.abc import Iterable, Iterator
 from shoal.core.deployments.history import has_services, heads_of, last_deployments, with_specs
 from shoal.core.deployments.undoing import KEEPS_DATA, KEEPS_DATA_WITH_EARLIER_FILES
 from shoal.core.orchestrate.comparison import is_same_but_restarted
+from shoal.core.services.defaults import container_of
 from shoal.core.view import SwarmView
 from shoal.model.base import replace
 from shoal.model.deployments import DeploymentHead, DeploymentPhase
 from shoal.model.findings import causes
+from shoal.model.objects import Service
+from shoal.model.specs import ServiceSpec
 from shoal.model.status.finding import RISK, Finding
 from shoal.model.status.kinds import JOB, RELEASE, REPLICAS
 
@@ -61,11 +64,18 @@ def _kept_releases(view: SwarmView, stack: str) -> Iterable[Finding]:
             earlier_spec = change.before if change is not None else None
             # the oldest failure decides, since only that one began from the release that was live
             found.pop(service.id, None)
-            if earlier_spec is None or not is_same_but_restarted(service.spec, earlier_spec):
+            if earlier_spec is None or not _has_returned(view, service, earlier_spec, head.at_ns):
                 found[service.id] = causes.KEPT_RELEASE.about(
                     service, state.phase_since_ns, number=head.number, to=state.returns_to, stack=stack
                 )
     return found.values()
+
+
+def _has_returned(view: SwarmView, service: Service, earlier: ServiceSpec, since_ns: int) -> bool:
+    """A later change, such as a new value of a secret, doesn't bring the kept release back."""
+    later = [each.spec for each in view.revisions_of(service.id) if each.meta.created_at_ns > since_ns]
+    is_same_image = container_of(service.spec).image == container_of(earlier).image
+    return is_same_image and any(is_same_but_restarted(spec, earlier) for spec in (service.spec, *later))
 
 
 def with_accepted_runs(view: SwarmView, findings: list[Finding]) -> list[Finding]:

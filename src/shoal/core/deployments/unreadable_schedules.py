@@ -5,7 +5,7 @@ They were valid when they were written, but perhaps on a host that knows more ti
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import partial
 
 from shoal.core.images import auto_update
@@ -19,6 +19,7 @@ from shoal.core.settings.service import (
     SCHEDULE,
 )
 from shoal.core.settings.setting import Setting
+from shoal.core.settings.swarm import SWARM_SCHEDULE
 from shoal.core.view import SwarmView
 from shoal.errors import InvalidArgument
 from shoal.model.findings import causes
@@ -45,13 +46,16 @@ def schedule_findings(service: Service) -> Iterator[Finding]:
 def swarm_schedule_findings(view: SwarmView) -> Iterator[Finding]:
     cluster = view.cluster()
     labels = cluster.spec.labels if cluster is not None else {}
-    if BACKUP_REPOSITORY.is_set(labels) and (why := _problem(partial(_read_backup_schedules, labels))):
-        why = why.replace("service label", "swarm label", 1)
+    if BACKUP_REPOSITORY.is_set(labels) and (
+        why := _problem(partial(_read_backup_schedules, labels, (SWARM_SCHEDULE,)))
+    ):
         yield causes.UNREADABLE_SCHEDULE.about("swarm", what="backups", owner="the swarm", why=why)
 
 
-def _read_backup_schedules(labels: Mapping[str, str]) -> None:
-    for setting in (BACKUP_SCHEDULE, BACKUP_REHEARSE):
+def _read_backup_schedules(
+    labels: Mapping[str, str], settings: Iterable[Setting[str]] = (BACKUP_SCHEDULE, BACKUP_REHEARSE)
+) -> None:
+    for setting in settings:
         if _has_schedule(setting, labels):
             parse_schedule(setting.of(labels), labels, setting.subject)
 

@@ -46,11 +46,15 @@ class Request(Struct):
 
 
 class Filter(Struct):
-    """A check with its explanation; `explain` receives the number of nodes that failed it."""
+    """A check, and the `reason` why a node fails it. `wording` adds the nodes to that reason, as Docker does."""
 
     name: str
     check: Callable[[Request, NodeInfo], bool]
-    explain: Callable[[int], str]
+    reason: str
+    wording: str = "{reason} on {nodes}"
+
+    def explain(self, node_count: int) -> str:
+        return self.wording.format(reason=self.reason, nodes=_nodes(node_count))
 
 
 def takes_tasks(node: Node) -> bool:
@@ -110,50 +114,47 @@ def _nodes(count: int) -> str:
     return f"{count} node" if count == 1 else f"{count} nodes"
 
 
-def _not_ready_text(count: int) -> str:
-    return f"{_nodes(count)} not available for new tasks"
-
-
 FILTERS: tuple[Filter, ...] = (
-    Filter(name="ready", check=is_ready, explain=_not_ready_text),
-    Filter(name="resources", check=_resources, explain=lambda count: f"insufficient resources on {_nodes(count)}"),
-    Filter(name="plugins", check=_plugins, explain=lambda count: f"missing plugin on {_nodes(count)}"),
+    Filter(name="ready", check=is_ready, reason="not available for new tasks", wording="{nodes} {reason}"),
+    Filter(name="resources", check=_resources, reason="insufficient resources"),
+    Filter(name="plugins", check=_plugins, reason="missing plugin"),
     Filter(
         name="constraints",
         check=_constraints,
-        explain=lambda count: f"scheduling constraints not satisfied on {_nodes(count)}",
+        reason="scheduling constraints not satisfied",
     ),
-    Filter(name="platform", check=_platform, explain=lambda count: f"unsupported platform on {_nodes(count)}"),
+    Filter(name="platform", check=_platform, reason="unsupported platform"),
     # not in Docker, which relies on the kernel's support
     Filter(
         name="encryption",
         check=_encryption,
-        explain=lambda count: f"no WireGuard for encrypted networks on {_nodes(count)}",
+        reason="no WireGuard for encrypted networks",
     ),
     Filter(
         name="port addresses",
         check=_port_addresses,
-        explain=lambda count: f"an earlier version would publish its ports on all addresses on {_nodes(count)}",
+        reason="an earlier version would publish its ports on all addresses",
     ),
     Filter(
         name="leases",
         check=_leases,
-        explain=lambda count: f"an earlier version would not stop it for a failover on {_nodes(count)}",
+        reason="an earlier version would not stop it for a failover",
     ),
     Filter(
         name="checks",
         check=lambda request, info: not request.checks_level or has_level(info.node, request.checks_level),
-        explain=lambda count: f"an earlier version would not check for readiness or a primary on {_nodes(count)}",
+        reason="an earlier version would not check for readiness or a primary",
     ),
     Filter(
         name="host ports",
         check=_host_ports,
-        explain=lambda count: f"host-mode port already in use on {_nodes(count)}",
+        reason="host-mode port already in use",
     ),
     Filter(
         name="max replicas",
         check=_max_replicas,
-        explain=lambda _count: "max replicas per node limit exceed",
+        reason="max replicas per node limit exceed",
+        wording="{reason}",
     ),
 )
 

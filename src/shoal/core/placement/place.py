@@ -164,19 +164,21 @@ def confirm(request: Request, node_id: str, infos: dict[str, NodeInfo]) -> Place
 
 
 def explain(request: Request, infos: dict[str, NodeInfo]) -> str:
-    """Explain why no node can run a task, in Docker's words: each filter with the number of nodes that fail it.
+    """Explain why no node can run a task, in Docker's words."""
+    return f"no suitable node {reasons_against(request, infos)}".rstrip()
 
-    If resources are missing, the scarcest one follows.
-    """
+
+def reasons_against(request: Request, infos: dict[str, NodeInfo]) -> str:
+    """Return each filter with the number of nodes that fail it, and then the scarcest of the missing resources."""
     failed: dict[str, list[NodeInfo]] = {}
     for info in infos.values():
         failure = first_failure(request, info)
         if failure is not None:
             failed.setdefault(failure.name, []).append(info)
     if not failed:
-        return "no suitable node"
+        return ""
     order = [one for one in FILTERS if one.name in failed]
     order.sort(key=lambda one: -len(failed[one.name]))
-    text = "no suitable node (" + "; ".join(one.explain(len(failed[one.name])) for one in order) + ")"
+    text = "(" + "; ".join(one.explain(len(failed[one.name])) for one in order) + ")"
     lack = scarcest(request, failed["resources"]) if "resources" in failed else ""
     return f"{text}: {lack}" if lack else text

@@ -34,7 +34,7 @@ from shoal.core.data.volumes.records import bind_task, update_bindings, update_w
 from shoal.core.data.volumes.shared.attached_disks import (
     disks_of,
     jobs_with_same_files,
-    required_node_of_step,
+    server_to_join,
     servers_with_same_files,
     tasks_on_same_disks,
 )
@@ -45,7 +45,7 @@ from shoal.core.members.quorum import has_members
 from shoal.core.placement.failing_nodes import FailingNodes
 from shoal.core.placement.filters import first_failure, fits_beside, takes_tasks
 from shoal.core.placement.nodes import NodeInfo
-from shoal.core.placement.place import explain, place
+from shoal.core.placement.place import explain, place, reasons_against
 from shoal.core.placement.requests import avoided_nodes, request_for
 from shoal.core.schedule.plan import ASSIGNED_MESSAGE, keep_pending, placement_patch
 from shoal.core.schedule.stranded_peers import STRANDED_PEER_DELAY_NS, stranded_peer
@@ -55,10 +55,13 @@ from shoal.core.services.data_sources import (
     all_mounts,
     has_named_volumes,
     has_one_slot,
+    is_folder,
+    is_part_of,
     mounted_volumes,
     read_volumes,
     runs_once,
     sources_of,
+    written_mounts,
 )
 from shoal.core.services.label_proxies import is_label_proxy
 from shoal.core.services.scheduled_runs import has_scheduled_runs
@@ -71,7 +74,6 @@ from shoal.core.tasks.reachability import is_down
 from shoal.core.tasks.silent_nodes import has_returned_recently, is_silent, probably_serves
 from shoal.core.tasks.waits import new_wait
 from shoal.core.view import SwarmView
-from shoal.language.stack_labels import STEP_LABEL
 from shoal.language.texts import duration_text
 from shoal.model.actions import Action, PatchTask
 from shoal.model.base import replace
@@ -246,15 +248,21 @@ class DataPlacement:
         if node is not None:
             infos = {node.id: self._infos[node.id]}
             if node.status.state != NodeState.UNKNOWN and not self._will_have_capacity(task, service, node):
-                details = {"node": node_name(node, node.id), "obstacle": _obstacle(node, explain(request, infos))}
+                details = {
+                    "node": node_name(node, node.id),
+                    "obstacle": _obstacle(node, reasons_against(request, infos)),
+                }
                 self._hold(task, new_wait(WaitKind.COMPANION_NODE, service.spec.name, **details), node.id)
                 return ""
-        node = required_node_of_step(self._view, task)
-        if node is not None:
+        server = server_to_join(self._view, task)
+        if server is not None and (node := self._view.node(server.node_id)) is not None:
             infos = {node.id: self._infos[node.id]}
             if node.status.state != NodeState.UNKNOWN and first_failure(request, infos[node.id]):
-                owner = self._view.revision_of(task).spec.labels[STEP_LABEL]
-                details = {"node": node_name(node, node.id), "obstacle": _obstacle(node, explain(request, infos))}
+                owner = self._view.revision_of(server).spec.name
+                details = {
+                    "node": node_name(node, node.id),
+                    "obstacle": _obstacle(node, reasons_against(request, infos)),
+                }
                 self._hold(task, new_wait(WaitKind.WRITER_NODE, owner, **details))
                 return ""
         node_id = self._node_of_anonymous_volumes(task, service)
@@ -280,7 +288,7 @@ class DataPlacement:
 
     def _needs_place_by_storage(self, task: Task) -> bool:
         spec = self._view.revision_of(task).spec
-        if not has_named_volumes(spec):
+        if not all_mounts(spec):
             return False
         view = self._view
         shares_files = servers_with_same_files(view, task) or jobs_with_same_files(view, task)
@@ -294,6 +302,11 @@ class DataPlacement:
         return [*attached, *placed]
 
     def _home_of(self, task: Task, service: Service, sources: tuple[DataSource, ...]) -> Home | None:
+        server = server_to_join(self._view, task) if sources else None
+        if server is not None:
+            # a job's folders are wherever the server is that has them on shared storage
+            of_server = written_mounts(self._view.revision_of(server).spec, server.service_id, server.slot)
+            sources = tuple(each for each in sources if not (is_folder(each.name) and is_part_of(each.name, of_server)))
         home = self._homes.of_task(task, service, sources) if sources else None
         return home or self._homes.of_reader(self._view.revision_of(task).spec, service.id, task.slot)
 
@@ -392,7 +405,9 @@ class DataPlacement:
         else:
             # of several nodes, one that may be usable soon decides
             info = min(infos.values(), key=lambda info: (takes_tasks(info.node), is_down(info.node)))
-            self._wait_or_leave(task, service, home, info.node, explain(request, {info.node.id: info}), is_bound)
+            self._wait_or_leave(
+                task, service, home, info.node, reasons_against(request, {info.node.id: info}), is_bound
+            )
 
     def _wait_or_leave(self, task: Task, service: Service, home: Home, node: Node, lack: str, is_bound: bool) -> None:
         """Decide for a task whose home can't run it. `lack`: the scheduler's explanation."""
@@ -564,4 +579,4 @@ def _obstacle(node: Node, lack: str) -> str:
         return "is down"
     if node.spec.availability != Availability.ACTIVE:
         return "is drained" if node.spec.availability == Availability.DRAIN else "is paused"
-    return f"can't run it: {lack.removeprefix('no suitable node ')}"
+    return f"can't run it: {lack}"

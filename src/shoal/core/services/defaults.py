@@ -5,6 +5,7 @@ from __future__ import annotations
 from shoal.core.settings.service import AUTOSCALE
 from shoal.lib.units import SECOND_NS
 from shoal.model.base import Struct, replace
+from shoal.model.containers.spec import ContainerSpec
 from shoal.model.objects import Cluster, Service
 from shoal.model.rollouts import UpdateDefaults
 from shoal.model.specs import ServiceSpec, TaskSpec, UpdateConfig
@@ -96,3 +97,7 @@ def task_history_limit(cluster: Cluster | None) -> int:
     """Return how many tasks to keep per slot; a negative number keeps all."""
     limit = cluster.spec.orchestration.task_history_retention_limit if cluster else None
     return TASK_HISTORY_LIMIT if limit is None else limit
+
+
+def container_of(spec: ServiceSpec) -> ContainerSpec:
+    return spec.task_template.container_spec or ContainerSpec()

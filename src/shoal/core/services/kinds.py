@@ -6,6 +6,7 @@ whenever a spec is written, and stored with the service. The first row that fits
 
     it has a schedule                                      scheduled
     it is a job, or another service awaits its completion  one-shot
+    its label shoal.kind says so                           server, or one-shot
     it has a route, or is always restarted                 server
     it is never restarted, has no ports, and has finished  one-shot
     it has served                                          server
@@ -18,7 +19,7 @@ from __future__ import annotations
 from shoal.core.services.declarations import earlier_declaration
 from shoal.core.services.defaults import is_job, restart_policy, update_config
 from shoal.core.services.scheduled_runs import has_scheduled_runs
-from shoal.core.settings.service import is_routed
+from shoal.core.settings.service import KIND, is_routed
 from shoal.core.view import SwarmView
 from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.lib.units import SECOND_NS
@@ -51,7 +52,8 @@ def is_meant_to_end(service: Service) -> bool:
 def is_declared_job(service: Service) -> bool:
     """A service that merely isn't restarted may be a server, and never end."""
     is_migration = service.deployed is not None and service.deployed.declaration.is_awaited
-    return is_migration or is_job(service.spec) or has_scheduled_runs(service.spec)
+    is_stated = KIND.of(service.spec.labels) == "once"
+    return is_migration or is_stated or is_job(service.spec) or has_scheduled_runs(service.spec)
 
 
 def decide_kind(spec: ServiceSpec, facts: DeployedService) -> ServiceKind:
@@ -59,6 +61,8 @@ def decide_kind(spec: ServiceSpec, facts: DeployedService) -> ServiceKind:
         return ServiceKind.SCHEDULED
     if is_job(spec) or facts.declaration.is_awaited:
         return ServiceKind.ONE_SHOT
+    if stated := KIND.of(spec.labels):
+        return ServiceKind.SERVER if stated == "server" else ServiceKind.ONE_SHOT
     condition = restart_policy(spec.task_template).condition
     may_finish = facts.declaration.may_finish and spec.task_template.restart_policy is None
     is_always_restarted = condition == "any" and not may_finish
@@ -146,7 +150,7 @@ def works_towards_an_end(service: Service, task: Task, spec: ServiceSpec) -> boo
     if kind_of(service) != ServiceKind.ONE_SHOT:
         return False
     is_awaited = service.deployed is not None and service.deployed.declaration.is_awaited
-    if is_job(spec) or is_awaited:
+    if is_job(spec) or is_awaited or KIND.of(spec.labels):
         return True
     # the first release of a server with `restart: "no"`
     if task.status.listening_ports:

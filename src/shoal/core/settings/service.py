@@ -78,6 +78,8 @@ FAILOVER = Setting(SERVICE, "shoal.stateful.failover", duration_ns("5s"), "never
 DEFAULT_LEASE_LABEL = "io.shoal.default-lease"
 # the service has `STATEFUL` whenever its spec says nothing else, because it writes to a file server
 DEFAULT_WAIT_LABEL = "io.shoal.default-wait"
+KIND = Setting(SERVICE, "shoal.kind", choice("server", "once"), "auto", "--kind string",
+    "Whether it is a server, or runs once (auto: judge by its settings and its past)", unset="")
 SHARED_DATA = Setting(SERVICE, "shoal.shared-data", switch, "false", "--shared-data",
     "Let a similar service write to the same volumes", level=2)
 REPLACEABLE = Setting(SERVICE, "shoal.replaceable", values.mounts, "none", "",

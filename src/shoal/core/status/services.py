@@ -26,6 +26,7 @@ from shoal.core.tasks.listening import answers_while_starting, missing_ports, wa
 from shoal.core.tasks.reachability import all_as_reachable, is_down
 from shoal.core.tasks.waits import wait_of, wait_steps, wait_text
 from shoal.core.view import SwarmView
+from shoal.language.stack_labels import STEP_LABEL
 from shoal.lib.units import DAY_NS, SECOND_NS
 from shoal.model.findings import causes
 from shoal.model.objects import Node, Service, Task, node_name
@@ -46,16 +47,17 @@ def service_findings(
     service = with_present_kind(view, service, now_ns)
     tasks = all_as_reachable(view.tasks_of_service(service.id), view)
     release = release_finding(view, service, tasks)
-    if is_batch(service):
-        yield from filter(None, (job_finding(view, service, waits, now_ns) or release,))
-        return
-    yield from filter(None, (release, update_finding(view, service, tasks, waits, now_ns)))
-    is_updating = is_under_way(service) or (release is not None and is_halted(service))
     failed = [
         task
         for task in tasks
         if has_failed(task, service) and not is_dirty(task, service, view.revision_of, view.node(task.node_id))
     ]
+    is_failed_step = bool(failed) and STEP_LABEL in service.spec.labels
+    if is_batch(service) or is_failed_step:
+        yield from filter(None, (job_finding(view, service, waits, now_ns) or release,))
+        return
+    yield from filter(None, (release, update_finding(view, service, tasks, waits, now_ns)))
+    is_updating = is_under_way(service) or (release is not None and is_halted(service))
     replicas = _replicas(view, service, tasks, failed, waits, has_maintenance)
     is_unstable = _is_unstable(tasks, failed, replicas is not None, waits, now_ns)
     crashes = _crashes(view, service, failed, is_unstable, now_ns)

@@ -8,6 +8,7 @@ from collections.abc import Callable
 from shoal.core.services.data_sources import written_mounts
 from shoal.core.services.declarations import declaration_of
 from shoal.core.services.label_proxies import mounts_engine_socket
+from shoal.core.settings.service import KIND
 from shoal.core.view import SwarmView
 from shoal.lib.ids import SHORT_ID_LENGTH
 from shoal.lib.units import SECOND_NS
@@ -55,6 +56,8 @@ def lifetime_after(view: SwarmView, before: Task | None, task: Task, spec: Servi
     """Return whether a task without a restart policy is restarted if it exits with 0."""
     service = view.service(task.service_id)
     if service is None or spec.task_template.restart_policy is not None or not declaration_of(view, service).may_finish:
+        return Lifetime.ENDLESS
+    if KIND.of(spec.labels) == "server":
         return Lifetime.ENDLESS
     if before is None:
         return Lifetime.MAY_FINISH

@@ -18,7 +18,7 @@ from shoal.core.routes.labels import routing_of
 from shoal.core.routes.references import find_auth_service
 from shoal.core.routes.traefik.routers import definitions_in
 from shoal.core.routes.view import RouteView, find_config, find_secret
-from shoal.core.services.defaults import update_config
+from shoal.core.services.defaults import container_of, update_config
 from shoal.core.services.stack import stack_of
 from shoal.core.settings.service import BACKUP_REPOSITORY, DEPENDS_ON, SERVICE
 from shoal.core.settings.setting import PREFIX
@@ -28,7 +28,7 @@ from shoal.core.tokens.dependents import Dependents
 from shoal.core.tokens.fields import SETTINGS, restricted_fields
 from shoal.core.tokens.lifecycle import valid_token
 from shoal.core.tokens.missing_rights import Need, Refused
-from shoal.core.tokens.scope import Owned, OwnedSpec, TokenScope, container_of, image_name, image_references
+from shoal.core.tokens.scope import Owned, OwnedSpec, TokenScope, image_name, image_references
 from shoal.core.tokens.volumes import mount_needs, new_volume_needs
 from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.model.actions import Action, Create, PatchService, Remove, Replace

@@ -9,10 +9,11 @@ from shoal.core.routes.labels import routing_of
 from shoal.core.routes.references import find_auth_service, served_routing
 from shoal.core.routes.traefik.routers import definitions_in
 from shoal.core.routes.view import RouteView, find_config, find_secret
+from shoal.core.services.defaults import container_of
 from shoal.core.settings.service import BACKUP_REPOSITORY
 from shoal.core.settings.swarm import ACME_DNS, HEARTBEAT, NOTIFY, SWARM_REPOSITORY
 from shoal.core.tokens.missing_rights import Need
-from shoal.core.tokens.scope import TokenScope, container_of, image_references
+from shoal.core.tokens.scope import TokenScope, image_references
 from shoal.errors import InvalidArgument
 from shoal.language.image_reference import parse_reference
 from shoal.language.stack_labels import IMAGE_LABEL, NAMESPACE_LABEL

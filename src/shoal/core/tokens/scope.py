@@ -9,6 +9,7 @@ from functools import cached_property, lru_cache
 
 from shoal.core.deployments.history import recorded_specs
 from shoal.core.images.shared import images_of
+from shoal.core.services.defaults import container_of
 from shoal.core.services.stack import stack_of
 from shoal.core.tokens.lifecycle import valid_token
 from shoal.core.view import SwarmView
@@ -19,7 +20,6 @@ from shoal.model.base import replace
 from shoal.model.containers.project_files import (
     sent_files,
 )
-from shoal.model.containers.spec import ContainerSpec
 from shoal.model.objects import Config, Network, Secret, Service, Task
 from shoal.model.specs import ConfigSpec, NetworkSpec, SecretSpec, ServiceSpec
 from shoal.model.tokens import ADMIN, DEPLOY, TOKENS, Token, token_name_of
@@ -144,10 +144,6 @@ def scope_of_actor(view: SwarmView, actor: str, now_ns: int) -> TokenScope | Non
     name = token_name_of(actor)
     token = valid_token(view, name, now_ns) if name else None
     return None if token is None or token.role == ADMIN else TokenScope(view, token)
-
-
-def container_of(spec: ServiceSpec) -> ContainerSpec:
-    return spec.task_template.container_spec or ContainerSpec()
 
 
 def image_references(spec: ServiceSpec) -> tuple[str, ...]:

@@ -8,9 +8,10 @@ from typing import NamedTuple
 
 from shoal.core.containers.volume import ANONYMOUS, is_anonymous
 from shoal.core.services.data_sources import expanded_source
+from shoal.core.services.defaults import container_of
 from shoal.core.settings.service import BACKUP_COMMAND
 from shoal.core.tokens.missing_rights import Need
-from shoal.core.tokens.scope import TokenScope, container_of
+from shoal.core.tokens.scope import TokenScope
 from shoal.model.containers.spec import Mount
 from shoal.model.objects import Service
 from shoal.model.specs import ServiceSpec

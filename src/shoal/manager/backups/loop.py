@@ -124,6 +124,7 @@ class Backups:
         """Raises ShoalError."""
         while True:
             await self._await_jobs(key)
+            await self._give_way_to_request(key)
             subject, ready = await self._await_readiness(key)
             node_id, settings = ready.node_id, subject.settings
             repository = find_repository(self._store.view, settings.repository)
@@ -160,6 +161,8 @@ class Backups:
                     unchecked=sources_with_accepted_damage(self._store.view, names, node_id),
                 )
                 snapshots = await self._save(subject, node_id, call)
+                if snapshots is None:
+                    continue
                 if opened is None:
                     await self._repositories.remember(repository, node_id, "")
             warning = await self._apply_retention(subject, node_id, call)
@@ -208,6 +211,18 @@ class Backups:
             self._report(key, f"waiting: job {name} is running")
             await follower.wait(RETRY_SECONDS)
 
+    async def _give_way_to_request(self, key: str) -> None:
+        """Otherwise both backups would restart the service. Raises Conflict if this one has ended."""
+
+        def plan(view: View) -> Planned[bool]:
+            state = BACKUPS.get(view, key)
+            if state is None or not state.is_queued:
+                return Planned([], False)
+            return Planned([BACKUPS.put(view, key, schedule.superseded(state))], True)
+
+        if plan(self._store.view).value and await self._store.update_with_retries(plan):
+            raise Conflict("a backup by hand takes its place")
+
     async def _await_readiness(self, key: str) -> tuple[Subject, Readiness]:
         follower, reason = self._store.follow("task", "node", "service", "record"), ""
         try:
@@ -223,7 +238,8 @@ class Backups:
         except TimeoutError:
             raise Conflict(f"after {MAX_WAIT_SECONDS / 60:g} minutes, {reason}") from None
 
-    async def _save(self, subject: Subject, node_id: str, call: calls.SaveSnapshots) -> tuple[Snapshot, ...]:
+    async def _save(self, subject: Subject, node_id: str, call: calls.SaveSnapshots) -> tuple[Snapshot, ...] | None:
+        """Return None if a job has begun during the first copy. The service isn't stopped under it."""
         work = self._work
         if not call.is_open:
             self._report(subject.key, "saving")
@@ -236,6 +252,8 @@ class Backups:
                 if isinstance(frame, calls.Working):
                     work.progress[subject.key] = frame.progress
                     continue
+                if self._awaited_job(subject.key):
+                    return None
                 await self._store.update_with_retries(
                     lambda view: Planned(
                         stopping_for_backup(view, subject, node_id, work.ids.new, self._store.clock.now_ns()), None

@@ -7,7 +7,12 @@ from collections.abc import Awaitable, Callable, Iterable, Sequence
 from typing import TypeVar
 
 from shoal.core.data.volumes.changes import LABELS, requested_volumes, volume_conflicts, volume_patterns
-from shoal.core.data.volumes.unreported_storage import has_volume_plugin, plan_found_volumes, unknown_volumes
+from shoal.core.data.volumes.unreported_storage import (
+    has_volume_plugin,
+    plan_found_volumes,
+    possibly_of_plugins,
+    unknown_volumes,
+)
 from shoal.errors import InvalidArgument, ShoalError
 from shoal.lib.supervise import gather
 from shoal.manager.sessions.remote_containers import RemoteContainers
@@ -65,7 +70,13 @@ async def record_volumes_of_plugins(store: Store, containers: RemoteContainers, 
     names = unknown_volumes(store.view, spec)
     if not names:
         return
-    by_node = await request_volumes(containers, filter(has_volume_plugin, store.view.nodes()), names)
+    with_plugins = list(filter(has_volume_plugin, store.view.nodes()))
+    by_node = await request_volumes(containers, with_plugins, names)
+    if with_plugins and not by_node and (doubtful := possibly_of_plugins(store.view, spec, names)):
+        raise InvalidArgument(
+            f"volume {doubtful[0]} may be a plugin's, but no node with such a plugin answers, so a task could get an "
+            "empty one: bring such a node back, or name the volume's driver, which is `local` for a new one"
+        )
     found = [volume for volumes in by_node.values() for volume in volumes]
     if plan_found_volumes(store.view, names, found):
         await store.update_with_retries(lambda view: Planned(plan_found_volumes(view, names, found), None))

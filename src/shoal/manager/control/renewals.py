@@ -11,8 +11,7 @@ from shoal.core.images.pins import pins_of, with_pins
 from shoal.core.images.shared import as_chosen, images_of, is_built
 from shoal.core.orchestrate.comparison import replaces_all_tasks
 from shoal.core.orchestrate.phase import awaits_promotion, is_halted
-from shoal.core.services.defaults import is_job
-from shoal.core.tokens.scope import container_of
+from shoal.core.services.defaults import container_of, is_job
 from shoal.language.image_reference import parse_reference
 from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.manager.control.service_images import (

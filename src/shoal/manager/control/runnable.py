@@ -7,7 +7,10 @@ from __future__ import annotations
 
 from shoal.core.containers.volume import LOCAL_DRIVER, check_volume, volume_requests
 from shoal.core.networks.kinds import PREDEFINED_BY_NAME
+from shoal.core.services.data_sources import all_mounts
+from shoal.core.services.defaults import is_job, restart_policy
 from shoal.core.services.payload_versions import at_version
+from shoal.core.settings.service import KIND
 from shoal.core.tasks.container_config import trial_config
 from shoal.core.tasks.payload_files import Payloads
 from shoal.engine.runtime.host import CAPABILITIES, RLIMITS, Host
@@ -16,9 +19,11 @@ from shoal.engine.runtime.log_receivers import receiver_settings
 from shoal.engine.runtime.oci import check_config
 from shoal.engine.signals import parse_signal
 from shoal.errors import InvalidArgument, ShoalError
+from shoal.language.host_paths import mount_point
 from shoal.manager.control.service_payloads import uses_of
 from shoal.model.base import replace
 from shoal.model.containers.container import HOST_NETWORK, ContainerConfig
+from shoal.model.containers.spec import Mount
 from shoal.model.containers.standalone import HOST
 from shoal.model.objects import Config, Node, Secret
 from shoal.model.specs import ServiceSpec
@@ -56,6 +61,13 @@ def check_runnable(view: View, spec: ServiceSpec, stored: ServiceSpec | None = N
 def _obstacle(view: View, spec: ServiceSpec) -> str:
     try:
         _check_reservations(spec)
+        _check_mount_points(spec)
+        if (
+            KIND.of(spec.labels) == "once"
+            and restart_policy(spec.task_template).condition == "any"
+            and not is_job(spec)
+        ):
+            raise KIND.refusal('it would be restarted for ever: add `restart: "no"`, or --restart-condition none')
         config = trial_config(spec, _payloads(view, spec))
         is_on_host = any(each.target == PREDEFINED_BY_NAME[HOST].id for each in spec.task_template.networks)
         # how many processors there are is up to the node
@@ -70,6 +82,15 @@ def _obstacle(view: View, spec: ServiceSpec) -> str:
     except ShoalError as error:
         return error.message
     return ""
+
+
+def _check_mount_points(spec: ServiceSpec) -> None:
+    """Of two mounts at `/data` and `/data/`, one would hide the other's files."""
+    by_point: dict[str, Mount] = {}
+    for mount in all_mounts(spec):
+        point = mount_point(mount.target)
+        if by_point.setdefault(point, mount) != replace(mount, target=by_point[point].target):
+            raise InvalidArgument(f"duplicate mount point: {point}; one mount would hide the other, so remove one")
 
 
 def _payloads(view: View, spec: ServiceSpec) -> Payloads:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from typing import NamedTuple
 
 from shoal.core.deployments import history
@@ -31,6 +31,8 @@ from shoal.model.stacks.deployed_services import ServiceKind
 from shoal.model.stacks.effects import Effect
 from shoal.store.store import Planned
 from shoal.store.view import View
+
+_RETURNS_HALFWAY = "it returns only to the release of a failed deployment, which the undo had left it"
 
 
 class RollbackRequest(NamedTuple):
@@ -97,7 +99,7 @@ def plan_rollback(
         own = _as_rollback(view, record, restored or record, target, runs, now_ns)
         own_state = replace(own.state, broken_sites=sites_left_broken(last.state))
         actions += history.plan_storing(view, replace(own, state=own_state))
-    steps = [*_with_old_changes(restoring.steps, target), *_left_out_steps(stack, target)]
+    steps = _with_kept_services(_with_old_changes(restoring.steps, target), stack, target)
     steps += [RollbackStep(name=name, outcome="kept") for name in left_out]
     plan = RollbackPlan(
         to=target.number,
@@ -239,12 +241,14 @@ def _with_old_changes(steps: Sequence[RollbackStep], target: StackTarget) -> Ite
             yield replace(step, warnings=(*step.warnings, warning))
 
 
-def _left_out_steps(stack: str, target: StackTarget) -> list[RollbackStep]:
-    remedy = f"shoal rollback --to {target.number} {stack}"
-    return [
-        RollbackStep(name=name, outcome="kept", warnings=(f"it {reason}",), remedy=remedy)
-        for name, reason in target.left_out.items()
-    ]
+def _with_kept_services(steps: Iterable[RollbackStep], stack: str, target: StackTarget) -> list[RollbackStep]:
+    """Add the services that an undo has kept. If a later deployment has changed one again, that change is undone."""
+    remedy, by_name = f"shoal rollback --to {target.number} {stack}", {step.name: step for step in steps}
+    for name, reason in target.left_out.items():
+        step = by_name.get(name, RollbackStep(name=name, outcome="kept"))
+        warning = f"it {reason}" if step.outcome == "kept" else _RETURNS_HALFWAY
+        by_name[name] = replace(step, warnings=(*step.warnings, warning), remedy=remedy)
+    return list(by_name.values())
 
 
 def _was_written_by(deployments: Sequence[StackDeployment], spec: ServiceSpec) -> bool:

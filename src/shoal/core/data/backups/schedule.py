@@ -114,6 +114,11 @@ def requested(state: BackupState, accepts_new_repository: bool) -> BackupState:
     return replace(state, is_wanted=True, is_by_hand=True)
 
 
+def superseded(state: BackupState) -> BackupState:
+    """End a scheduled backup that hasn't begun, since a user has asked for one that will save the same."""
+    return _ended(state)
+
+
 def cancelled(state: BackupState, now_ns: int) -> BackupState:
     """End the backups and the rehearsal that are under way or waiting. None is repeated."""
     while state.is_wanted:

@@ -18,6 +18,7 @@ from shoal.core.data.backups.settings import BackupSettings, backup_settings
 from shoal.core.data.volumes.homes import Homes
 from shoal.core.data.volumes.named_storage import drivers_of_shared
 from shoal.core.data.volumes.one_copy import keeps_one_copy
+from shoal.core.services.cron import parse_schedule
 from shoal.core.services.data_sources import (
     has_own_backup,
     is_folder,
@@ -39,7 +40,7 @@ from shoal.core.settings.service import (
     BACKUP_SETTINGS,
     BACKUP_SKIP,
 )
-from shoal.core.settings.swarm import BACKUP_ALL, SWARM_REPOSITORY
+from shoal.core.settings.swarm import BACKUP_ALL, SWARM_KEEP, SWARM_REPOSITORY, SWARM_SCHEDULE
 from shoal.core.view import SwarmView
 from shoal.errors import InvalidArgument, NotFound
 from shoal.model.backups import BACKUPS, DUMP, FILES, STATE, Repository, Snapshot, slot_key
@@ -318,10 +319,14 @@ def check_swarm_backups(view: SecretsView, spec: ClusterSpec, before: ClusterSpe
     for setting in BACKUP_SETTINGS:
         if setting.is_set(spec.labels) and setting not in (BACKUP_REPOSITORY, BACKUP_SCHEDULE, BACKUP_KEEP):
             raise InvalidArgument(f"swarm label {setting} is for services only: remove it")
-    try:
-        settings = backup_settings(spec.labels)
-    except InvalidArgument as error:
-        raise InvalidArgument(error.message.replace("service label", "swarm label", 1)) from None
+    for own in (SWARM_SCHEDULE, SWARM_KEEP):
+        if not own.is_default(spec.labels) and not SWARM_REPOSITORY.is_set(spec.labels):
+            remedy = "the name of a secret with RESTIC_REPOSITORY and RESTIC_PASSWORD"
+            raise InvalidArgument(f"{own.subject} needs {SWARM_REPOSITORY}: {remedy}")
+    if SWARM_SCHEDULE.is_set(spec.labels):
+        parse_schedule(SWARM_SCHEDULE.of(spec.labels), spec.labels, SWARM_SCHEDULE.subject)
+    SWARM_KEEP.parse(spec.labels)
+    settings = backup_settings(spec.labels)
     if settings is not None:
         find_repository(view, settings.repository)
 

@@ -20,7 +20,7 @@ from shoal.model.volumes.records import DataCopy, damage_word
 from shoal.model.volumes.stamps import EMPTIED_IN_USE, REPLACEMENTS, Damage
 
 
-def refused_damage(view: SwarmView, catalog: Catalog, source: str, node_id: str) -> tuple[str, ...]:
+def damage_kinds_to_refuse(view: SwarmView, catalog: Catalog, source: str, node_id: str) -> tuple[str, ...]:
     """Return the damage on which a task that waits for its data must not start."""
     counted = counted_damage(view, catalog.copy_on(source, node_id))
     if counted and catalog.care(source) == Care.REBUILT:

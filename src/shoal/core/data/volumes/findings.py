@@ -33,8 +33,11 @@ from shoal.core.services.data_sources import (
     read_volumes,
     sources_of,
 )
+from shoal.core.services.kinds import is_meant_to_end
+from shoal.core.services.stack import follows_compose
 from shoal.core.services.stateful import OVERLAP_REMEDY, OVERLAP_RISK, overlap_warning, owns_volume
 from shoal.core.settings.service import BACKUP_SKIP, STATEFUL
+from shoal.core.tasks.as_in_compose import may_inherit
 from shoal.core.tasks.data_texts import removal_steps, source_text
 from shoal.core.tasks.waits import (
     FOR_DAMAGED_DATA,
@@ -62,6 +65,7 @@ def data_findings(view: SwarmView, wall_ns: int = 0) -> tuple[Finding, ...]:
     missing = MissingData(view, homes)
     for service in view.services():
         found += islice(_without_anonymous_files(view, service), 1)
+        found += _in_anonymous_volumes(view, service)
         if not all_mounts(service.spec):
             continue
         found += islice(_blocked(view, missing, service, service.spec.name in damaged, wall_ns), 1)
@@ -218,6 +222,17 @@ def _without_anonymous_files(view: SwarmView, service: Service) -> Iterator[Find
             yield causes.ABANDONED_DATA.about(
                 service, since_ns, slot=task.slot, left="anonymous", what=what, advice=advice, is_risk=True
             )
+
+
+def _in_anonymous_volumes(view: SwarmView, service: Service) -> Iterator[Finding]:
+    """Yield a risk before any such files are lost, and for as long as the next task would lose them again."""
+    spec = service.spec
+    holders = [task for task in view.tasks_of_service(service.id) if task.status.anonymous_volumes and task.is_wanted]
+    paths = sorted({target for task in holders for target in anonymous_targets(task, spec)})
+    if paths and not is_meant_to_end(service):
+        is_inherited = follows_compose(view, spec) and may_inherit(service, spec)
+        when = "if it changes its node, as in a drain or a reboot" if is_inherited else "whenever it is replaced"
+        yield causes.ANONYMOUS_DATA.about(service, service.meta.created_at_ns, paths=", ".join(paths), when=when)
 
 
 def _holders_since_restore(catalog: Catalog, service_name: str, slot: int, volume: str) -> list[str]:

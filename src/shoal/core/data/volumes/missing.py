@@ -15,7 +15,7 @@ from collections.abc import Iterator, Sequence
 from shoal.core.cluster.node_references import node_reference
 from shoal.core.cluster.recovery import recovery_of
 from shoal.core.data.copies.care import Care
-from shoal.core.data.copies.damage import refused_damage, wait_for_copy
+from shoal.core.data.copies.damage import damage_kinds_to_refuse, wait_for_copy
 from shoal.core.data.volumes.first_decision import Home
 from shoal.core.data.volumes.homes import Homes
 from shoal.core.data.volumes.one_copy import keeps_one_copy
@@ -134,7 +134,7 @@ class MissingData:
         spec = self._view.revision_of(task).spec
         own = (source.name for source in sources_of(spec, task.service_id, task.slot))
         return {
-            name: refused_damage(self._view, self._catalog, name, node_id)
+            name: damage_kinds_to_refuse(self._view, self._catalog, name, node_id)
             for name in sorted({*own, *mounted_data(spec, task.service_id, task.slot)})
             if any(self._owners(name)) and self._catalog.firm_bindings_on(name, node_id)
         }

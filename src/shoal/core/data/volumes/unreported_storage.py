@@ -8,13 +8,16 @@ A record counts while a service mounts the volume, and until somebody creates a 
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 
 from shoal.core.cluster.feature_levels import can_store_records
 from shoal.core.containers.volume import LOCAL_DRIVER
+from shoal.core.services.data_sources import all_mounts, driver_of
 from shoal.core.services.shared_storage import merely_named_volumes
 from shoal.core.view import SwarmView
+from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.model.actions import Action
+from shoal.model.containers.spec import VolumeOptions
 from shoal.model.containers.volume import Volume
 from shoal.model.objects import Node
 from shoal.model.specs import ServiceSpec
@@ -38,6 +41,18 @@ def unknown_volumes(view: SwarmView, spec: ServiceSpec) -> list[str]:
         if not (is_reported or _local_node_ids(view, name) or remembered_driver(view, name)):
             unknown.append(name)
     return unknown
+
+
+def possibly_of_plugins(view: SwarmView, spec: ServiceSpec, unknown: Collection[str]) -> list[str]:
+    """Return the unknown volumes that a service gains, unless it names their driver or its stack makes them."""
+    stored = view.service_named(spec.name)
+    earlier = merely_named_volumes(stored.spec) if stored is not None else []
+    gained = (mount for mount in all_mounts(spec) if mount.source in unknown and mount.source not in earlier)
+    return [
+        mount.source
+        for mount in gained
+        if not driver_of(mount).name and NAMESPACE_LABEL not in (mount.volume_options or VolumeOptions()).labels
+    ]
 
 
 def has_volume_plugin(node: Node) -> bool:

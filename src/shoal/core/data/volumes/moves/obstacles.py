@@ -89,7 +89,7 @@ def placement_obstacle(view: SwarmView, group: Group, source_id: str, target: No
         request = request_of(service.spec, service, service.id, service.spec_version, is_encrypted=is_encrypted)
         failure = first_failure(request, info)
         if failure is not None:
-            lack = failure.explain(1).removesuffix(" on 1 node").removeprefix("1 node ")
+            lack = failure.reason
             return f"node {node_name(target, target.id)} can't run service {service.spec.name} ({lack}): choose another"
         # the next slot must fit beside this one
         info.add(service.id, request.needs)

@@ -12,13 +12,22 @@ from __future__ import annotations
 from shoal.core.containers.volume import LOCAL_DRIVER
 from shoal.core.data.volumes.moves.groups import may_be_running
 from shoal.core.data.volumes.named_storage import drivers_of_shared, mounted_spec
-from shoal.core.services.data_sources import all_mounts, has_named_volumes, has_one_slot
+from shoal.core.services.constraint import may_run_on
+from shoal.core.services.data_sources import (
+    all_mounts,
+    has_named_volumes,
+    has_one_slot,
+    is_folder,
+    overlap,
+    written_mounts,
+)
 from shoal.core.services.kinds import is_meant_to_end
 from shoal.core.services.shared_storage import exclusive_shared_volumes, is_of_plugin, shared_volumes
+from shoal.core.settings.service import SHARED_DATA, has_shared_folders
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
 from shoal.language.stack_labels import STEP_LABEL
-from shoal.model.objects import Node, Task
+from shoal.model.objects import Task
 from shoal.model.specs import ServiceSpec
 
 
@@ -47,12 +56,12 @@ def servers_with_same_files(view: SwarmView, task: Task) -> list[Task]:
     spec, service = view.revision_of(task).spec, view.service(task.service_id)
     if service is None or not is_meant_to_end(service) or not has_one_slot(spec):
         return []
-    written = set(shared_volumes(mounted_spec(view, spec)))
+    written = [*shared_volumes(mounted_spec(view, spec)), *_written_folders(spec)]
     if not written:
         return []
     servers = (other for other in view.services() if not is_meant_to_end(other))
     running = (other for server in servers for other in view.tasks_of_service(server.id) if may_be_running(other))
-    return [other for other in running if written.intersection(_exclusive_volumes(view, other))]
+    return [other for other in running if overlap(written, _exclusive_data(view, other))]
 
 
 def jobs_with_same_files(view: SwarmView, task: Task) -> list[Task]:
@@ -70,16 +79,31 @@ def jobs_with_same_files(view: SwarmView, task: Task) -> list[Task]:
     return found
 
 
+def _written_folders(spec: ServiceSpec) -> list[str]:
+    return list(filter(is_folder, written_mounts(spec, "", 1)))
+
+
+def _exclusive_data(view: SwarmView, task: Task) -> list[str]:
+    """A server's folders count if its lease says that they are on shared storage."""
+    spec = view.revision_of(task).spec
+    folders = _written_folders(spec) if has_shared_folders(spec.labels) and has_one_slot(spec) else []
+    return [*_exclusive_volumes(view, task), *folders]
+
+
 def _exclusive_volumes(view: SwarmView, task: Task) -> list[str]:
     spec = view.revision_of(task).spec
     return exclusive_shared_volumes(mounted_spec(view, spec)) if has_named_volumes(spec) else []
 
 
-def required_node_of_step(view: SwarmView, task: Task) -> Node | None:
-    """Return the only node for a step of `pre_start`. Other tasks just prefer it, since Docker runs them anywhere."""
-    owner = view.revision_of(task).spec.labels.get(STEP_LABEL)
+def server_to_join(view: SwarmView, task: Task) -> Task | None:
+    """Return the task whose node a job must have. Its constraints, or `shoal.shared-data`, let it run elsewhere."""
+    spec = view.revision_of(task).spec
     for other in servers_with_same_files(view, task):
-        node = view.node(other.node_id)
-        if view.revision_of(other).spec.name == owner and not is_down(node):
-            return node
+        node, server = view.node(other.node_id), view.revision_of(other).spec
+        if is_down(node):
+            continue
+        if server.name == spec.labels.get(STEP_LABEL):
+            return other
+        if may_run_on(spec, node) and not SHARED_DATA.of(spec.labels) and not SHARED_DATA.of(server.labels):
+            return other
     return None
