@@ -1,5 +1,7 @@
 """`shoal.schedule` runs a command once at each of its times, and at no other."""
 
+import asyncio
+
 import pytest
 
 from shoal.lib.units import SECOND_NS
@@ -126,14 +128,15 @@ def test_a_job_that_hangs_does_not_prevent_backups(swarm, monkeypatch, event):
 
 
 def test_a_backup_waits_for_a_job_that_has_begun_during_its_first_copy(swarm, monkeypatch):
-    save = Daemon._save_snapshots
+    save, first_copy_ends = Daemon._save_snapshots, asyncio.Event()
 
     async def save_slowly(*arguments):
-        await arguments[0]._work(75.0)
+        await first_copy_ends.wait()
         return await save(*arguments)
 
     monkeypatch.setattr(Daemon, "_save_snapshots", save_slowly)
     nightly(swarm, 120, minutes="14")
+    first_copy_ends.set()
     swarm.pass_seconds(60)
     assert not was_backed_up(swarm)
     swarm.until(lambda: was_backed_up(swarm), 200)
