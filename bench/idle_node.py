@@ -104,7 +104,7 @@ def with_docker(script: str, folder: Path, seconds: float) -> dict[str, str]:
         stack.callback(subprocess.run, ["bash", script, "down"], check=True)
         subprocess.run(["bash", script, "up", "3"], check=True)
         pids = [int(subprocess.check_output(["bash", script, "dpid", str(k)])) for k in (1, 2, 3)]
-        for k, pid in enumerate(pids, 1):
+        for k, pid in enumerate(pids if "TRAEFIK" in os.environ else (), 1):
             flags = [f"--providers.swarm.endpoint=unix://{PEER_SOCKETS}/p{k}.sock", "--entrypoints.web.address=:443"]
             flags += ["--global.checknewversion=false", "--global.sendanonymoususage=false"]
             command = ["nsenter", f"--target={pid}", "--net", "--uts", os.environ["TRAEFIK"], *flags]
@@ -118,11 +118,12 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--seconds", type=float, default=60)
     seconds = parser.parse_args().seconds
-    if not {"TRAEFIK", "DOCKER_PEER"} <= os.environ.keys():
-        parser.error("set TRAEFIK and DOCKER_PEER")
+    if "DOCKER_PEER" not in os.environ:
+        parser.error("set DOCKER_PEER, and TRAEFIK if you have it")
     with tempfile.TemporaryDirectory(prefix="shoal-bench-") as folder:
         columns = {name: with_shoal(programs, Path(folder), seconds) for name, programs in versions().items()}
-        columns["Docker with Traefik"] = with_docker(os.environ["DOCKER_PEER"], Path(folder), seconds)
+        name = "Docker with Traefik" if "TRAEFIK" in os.environ else "Docker without a proxy"
+        columns[name] = with_docker(os.environ["DOCKER_PEER"], Path(folder), seconds)
     print_columns("each of three managers", columns)
 
 

@@ -5,5 +5,5 @@ lifecycle that adds an agent and a manager when they are needed. Stopping the da
 adopts what it finds.
 
 Most of an idle node's memory is imported code. aiohttp's default TLS context lacks the host's authorities here
-(`lean_aiohttp.py`), so always pass one.
+(`lean_imports.py`), so always pass one.
 """

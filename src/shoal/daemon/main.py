@@ -16,7 +16,7 @@ import click
 
 from shoal import __version__
 from shoal.core.containers.runtimes import parse_runtimes
-from shoal.daemon import lean_aiohttp  # noqa: F401
+from shoal.daemon import lean_imports  # noqa: F401
 from shoal.daemon.host.prerequisites import find_missing
 from shoal.daemon.settings.check import check_with_file
 from shoal.daemon.settings.containers import container_flags, pop_container_flags

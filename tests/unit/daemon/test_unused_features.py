@@ -19,6 +19,8 @@ UNUSED = (
     "shoal.engine.keeper.streams",
     "acme",
     "yaml",
+    "rich",
+    "apprise",
 )
 CLIENTS = """
 import asyncio, ssl, sys

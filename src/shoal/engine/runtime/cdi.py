@@ -114,12 +114,12 @@ def _read(directories: Sequence[str]) -> dict[str, tuple[_CDIFile, _CDIDevice]]:
 
 
 def _files(directories: Sequence[str]) -> Iterator[_CDIFile]:
-    # few nodes have such files, and importing the module takes memory
-    import yaml
-
     for directory in map(Path, directories):
         paths = sorted(directory.iterdir()) if directory.is_dir() else []
         for path in paths:
+            # few nodes have such files, and importing the module takes memory
+            import yaml
+
             if path.suffix not in _SUFFIXES:
                 continue
             try:

@@ -12,6 +12,8 @@ import sys
 if __name__ == "__main__":
     # asyncio would load OpenSSL, 4 MB, and works without it
     sys.modules.setdefault("ssl", None)  # type: ignore[arg-type]
+    # structlog would load it if it is installed, 5 MB
+    sys.modules.setdefault("rich", None)  # type: ignore[arg-type]
 
 import asyncio
 import contextlib
