@@ -13,7 +13,7 @@ from shoal.model.base import replace
 from tests.system.daemon import REPOSITORY
 from tests.system.lab import nodes
 
-PREVIOUS = "ab5baf94"
+PREVIOUS = "defbe36e"
 # the last without stamps on data, stored rollouts and archives
 BEFORE_STAMPS = "35c98a59"
 # the first with routes, backups and scaling

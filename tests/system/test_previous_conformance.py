@@ -29,7 +29,6 @@ WARNING_OF_ROLLBACK = (
 )
 # wrong results and former wordings that those tests expect: the file, what it says, and what is right
 CORRECTIONS: tuple[tuple[str, str, str], ...] = (
-    ("services/test_stacks.py", "within 1s (task: non-zero exit (1))", "within 1s (exited with 1, on "),
     ("differential/shoal.txt", NEXT_DIFFERENCE, WARNING_OF_ROLLBACK + NEXT_DIFFERENCE),
 )
 

@@ -13,7 +13,7 @@ from shoal.core.settings.setting import Labels
 from shoal.core.settings.swarm import SWARM
 from shoal.core.view import SwarmView
 from shoal.errors import InvalidArgument
-from shoal.model.actions import ARCHIVES_LEVEL, DEPLOYMENTS_LEVEL, RECORDS_LEVEL, SITES_LEVEL
+from shoal.model.actions import ARCHIVES_LEVEL, DEPLOYMENTS_LEVEL, RECORDS_LEVEL, SITES_LEVEL, VERDICTS_LEVEL
 from shoal.model.netstate import DEFAULT_FIRST_VNI
 from shoal.model.objects import Cluster, Node, node_name
 
@@ -25,6 +25,7 @@ LEVELS_OF_VERSIONS = {
     "0.4": SITES_LEVEL,
     "0.5": ARCHIVES_LEVEL,
     "0.6": DEPLOYMENTS_LEVEL,
+    "0.7": VERDICTS_LEVEL,
 }
 _FEATURES = {
     RECORDS_LEVEL: ("routes", "backups", "notifications", "any other state that a feature records by itself"),
