@@ -52,7 +52,7 @@ def interrupt(hosts: Hosts, verb: str, step: str, fault: Callable[[int], object]
         return process.wait()
 
 
-def check_ledger(hosts: Hosts, asked: dict) -> None:
+def check_ledger(hosts: Hosts, asked: dict, constraint: str = "") -> None:
     migrate(hosts, "back", "ledger")
     written = (hosts.engines["p2"].data_root / "volumes/ledger/_data/ledger").read_text().split()
     assert len(asked["acknowledged"]) > 20
@@ -62,5 +62,5 @@ def check_ledger(hosts: Hosts, asked: dict) -> None:
         hosts["p1"].run(
             "docker service inspect -f '{{.Spec.Labels}} {{.Spec.TaskTemplate.Placement.Constraints}}' ledger"
         )
-        == "map[] []\n"
+        == f"map[] [{constraint}]\n"
     )

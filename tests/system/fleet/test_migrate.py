@@ -293,11 +293,29 @@ def test_a_service_that_was_down_when_it_left_stays_in_shoal_if_docker_still_can
         assert "runs in Shoal again" in migrate(hosts, "back", "--timeout", "15s", "ledger", fails=True)
         assert one.run("curl -sS -m 30 10.99.0.2:8082/cgi-bin/add?0") == "ok"
         # it may return once it is stopped on purpose
-        one.run("docker node update --availability pause p1; shoal service scale ledger=0")
-        migrate(hosts, "back", "--timeout", "15s", "ledger")
+        one.run("shoal service scale ledger=0")
+        assert "keeps a constraint" in migrate(hosts, "back", "--timeout", "15s", "ledger")
         two.run("docker tag good busybox")
         wait_in_docker(hosts, "ledger", "1/1")
-    check_ledger(hosts, asked)
+    check_ledger(hosts, asked, "node.id==" + two.run("docker info -f {{.Swarm.NodeID}}").strip())
+
+
+def test_a_scheduled_service_keeps_its_schedule_and_stays_with_its_data(hosts: Hosts) -> None:
+    one, two = hosts["p1"], hosts["p2"]
+    labels = {"swarm.cronjob.enable": "true", "swarm.cronjob.schedule": "@yearly"}
+    flags = " ".join(f"--label {key}={value}" for key, value in labels.items())
+    mount = "--mount src=rows,dst=/r"
+    one.run(f"{CREATE} --name report {flags} --replicas 0 --restart-condition none {mount} busybox true")
+    two.run("docker run --rm -v rows:/r busybox touch /r/kept")
+    migrate(hosts, "prepare", *hosts.package())
+    migrate(hosts, "switch", "-f", "report")
+    assert one.client.get("/services/report")["Spec"]["Labels"] == labels
+    migrate(hosts, "back", "report")
+    spec = json.loads(one.run("docker service inspect report"))[0]["Spec"]
+    assert spec["Labels"] == labels
+    worker = two.run("docker info -f {{.Swarm.NodeID}}").strip()
+    assert spec["TaskTemplate"]["Placement"]["Constraints"] == [f"node.id=={worker}"]
+    assert two.run("docker run --rm -v rows:/r busybox ls /r") == "kept\n"
 
 
 @pytest.mark.parametrize("mount", ["", "--mount src=site,dst=/data"], ids=["stateless", "with_data"])

@@ -45,7 +45,7 @@ def test_a_stateless_service_answers_wherever_its_move_is_killed(hosts: Hosts) -
         migrate(hosts, "switch", "-f", "--drain", "1s", "site")
         for host in hosts.hosts.values():
             host.run("docker image rm --force busybox; tar -cT /dev/null | docker import - busybox")
-        assert "still runs in Shoal" in migrate(hosts, "back", "--timeout", "10s", "site", fails=True)
+        assert "runs in Shoal again" in migrate(hosts, "back", "--timeout", "10s", "site", fails=True)
         assert "Group site: in Shoal" in migrate(hosts, "status")
     assert asked["failures"] == []
     assert len(asked["acknowledged"]) > 20

@@ -6,7 +6,7 @@ import pytest
 
 from shoal.core.bootstrap import check_init_request
 from shoal.core.cluster.given_ids import check_expected
-from shoal.core.migrate.docker_placement import PlacementStep, reason_not_to_return, steps_back, with_later_place
+from shoal.core.migrate.docker_placement import PlacementStep, reason_not_to_return, steps_back
 from shoal.core.migrate.inventory import (
     SERVICE_NAME_LABEL,
     Group,
@@ -17,18 +17,18 @@ from shoal.core.migrate.inventory import (
     read_members,
     reason_to_stop_first,
     uses_volume,
-    volumes_to_move,
 )
 from shoal.core.migrate.obstacles import (
     DockerHost,
     find_notes,
-    find_notes_back,
+    find_notes_of_work,
     find_obstacles,
     find_obstacles_back,
     find_obstacles_to_finish,
     find_work_that_a_return_ends,
 )
 from shoal.core.migrate.parking import NOWHERE, PARKED, parked, resumed, unparked
+from shoal.core.migrate.plans import SWITCHED, Entry, as_planned, located, plan_return, plan_switch, volumes_to_move
 from shoal.core.migrate.translation import (
     adoption_request,
     has_chosen_subnet,
@@ -73,6 +73,15 @@ def member(name: str, *mounts: dict, on: str = "", **more) -> Member:
 
 def group(*members: Member) -> Group:
     return Group(name="g", members=members)
+
+
+def return_plan(left: Member, in_shoal: Place, **volumes: list[str]) -> Entry:
+    entry = Entry(group="g", state=SWITCHED, places={left.name: left.place})
+    return plan_return(entry, group(left), {left.name: replace(left, place=in_shoal)}, volumes)
+
+
+def returning(left: Member, in_shoal: Place, **volumes: list[str]) -> Member:
+    return as_planned(group(left), return_plan(left, in_shoal, **volumes)).members[0]
 
 
 def volume(name: str) -> dict:
@@ -136,7 +145,7 @@ def test_slots_that_run_count_before_what_is_left_of_others() -> None:
 def test_a_stale_volume_stays() -> None:
     both = group(member("db", volume("data"), on="a"), member("idle", volume("{{.Service.Name}}-{{.Node.ID}}")))
     names = ["data", "idle-x", "other-x"]
-    assert (volumes_to_move(both, "a", names), volumes_to_move(both, "b", names)) == (["data", "idle-x"], ["idle-x"])
+    assert volumes_to_move(both, {"a": names, "b": names}) == {"a": ["data", "idle-x"], "b": ["idle-x"]}
     assert not uses_volume(member("db", volume("d.{{.Task.Slot}}")), "d.x")
 
 
@@ -199,10 +208,10 @@ def test_slots_with_their_own_data_return_one_by_one() -> None:
 
 def test_a_slot_returns_to_where_its_data_is_by_now() -> None:
     db = member("db", BY_SLOT, on="ab")
-    assert with_later_place(db, place("c")).tied_slots == {1: "c", 2: "b"}
-    assert with_later_place(db, place("bac")).tied_slots == {1: "b", 2: "a"}
-    assert with_later_place(db, Place()) == db
-    assert with_later_place(member("db", volume("data"), on="ab"), place("c")).tied_slots == {1: "c"}
+    assert returning(db, place("c")).tied_slots == {1: "c", 2: "b"}
+    assert returning(db, place("bac")).tied_slots == {1: "b", 2: "a"}
+    assert returning(db, Place()) == db
+    assert returning(member("db", volume("data"), on="ab"), place("c")).tied_slots == {1: "c"}
 
 
 @pytest.mark.parametrize("mode", ["Replicated", "Global"])
@@ -211,15 +220,15 @@ def test_a_slot_returns_to_where_its_data_is_by_now() -> None:
 )
 def test_a_service_that_has_run_in_either_swarm_must_run_after_its_return(mode, in_docker, in_shoal, expected) -> None:
     left = Member(id="web", spec=spec("web", mode=mode), place=Place(node_ids=("a", "b"), running_count=in_docker))
-    assert with_later_place(left, Place(node_ids=("a", "b"), running_count=in_shoal)).expected_count == expected
+    assert returning(left, Place(node_ids=("a", "b"), running_count=in_shoal)).expected_count == expected
 
 
 @pytest.mark.parametrize(("in_docker", "in_shoal"), [("a", ""), ("", "a")])
 def test_no_move_waits_for_a_scheduled_run(in_docker: str, in_shoal: str) -> None:
     report = member("report", on=in_docker, labels={"swarm.cronjob.enable": "true"})
-    assert with_later_place(report, place(in_shoal)).expected_count == 1, "a server that the schedule restarts"
+    assert returning(report, place(in_shoal)).expected_count == 1, "a server that the schedule restarts"
     report.spec["TaskTemplate"]["RestartPolicy"] = {"Condition": "none"}
-    assert with_later_place(report, place(in_shoal)).expected_count == 0
+    assert returning(report, place(in_shoal)).expected_count == 0
 
 
 @pytest.mark.parametrize(
@@ -347,7 +356,7 @@ ENDED = {**container("", "data"), "State": "exited"}
         ({"shoal_containers": (ENDED, container("", "unrelated"))}, [], ["Shoal's container ccc"]),
         ({"containers": (ENDED, {**ENDED, "State": "created"})}, [], ["Docker's container ccc"]),
         ({"is_active": False}, [], ["make it active"]),
-        ({"is_active": False, "node_id": "b"}, [], []),
+        ({"is_active": False, "node_id": "b", "shoal_volumes": ()}, [], []),
     ],
 )
 def test_obstacles_on_the_way_back(changes: dict, staying: list, texts: list) -> None:
@@ -402,7 +411,7 @@ def test_no_move_ends_a_scheduled_run_or_starts_one_without_a_word(more: dict, i
     app = running_once(is_busy, labels={"swarm.cronjob.enable": "true"}, **more)
     for found in (find_obstacles(group(app), [], [], False), find_work_that_a_return_ends(group(app), {"app": app})):
         assert ["a scheduled run of app" in each for each in found] == [True] * is_busy
-    for notes in (find_notes(group(app), []), find_notes_back(group(app), [], {"app": app})):
+    for notes in (find_notes(group(app), []), find_notes_of_work(app)):
         assert ["runs once with each move" in each for each in notes] == [True] * (more != {"replicas": 0})
 
 
@@ -412,7 +421,22 @@ def test_no_move_ends_a_scheduled_run_or_starts_one_without_a_word(more: dict, i
 def test_no_move_repeats_a_service_that_has_ended_without_a_word(more: dict, remedy: str) -> None:
     app = running_once(False, **more)
     assert [remedy in each for each in find_obstacles(group(app), [], [], False)] == [True] * bool(remedy)
-    assert ["runs again" in each for each in find_notes_back(group(app), [], {"app": app})] == [True] * bool(remedy)
+    back = find_work_that_a_return_ends(group(app), {"app": app})
+    assert ["run it again" in each and remedy in each for each in back] == [True] * bool(remedy)
+
+
+@pytest.mark.parametrize("ports", [[], [CHOSEN]])
+def test_no_move_ends_the_only_run_of_a_service_unless_that_has_clients(ports: list) -> None:
+    app = running_once(True)
+    app.spec["TaskTemplate"]["RestartPolicy"], app.spec["EndpointSpec"] = {"Condition": "none"}, {"Ports": ports}
+    for found in (find_obstacles(group(app), [], [], False), find_work_that_a_return_ends(group(app), {"app": app})):
+        assert ["the only run of app" in each for each in found] == [True] * (not ports)
+
+
+def test_a_job_whose_schedule_cannot_be_paused_does_not_move() -> None:
+    job = member("job", mode="ReplicatedJob", labels={"swarm.cronjob.enable": "true"})
+    (obstacle,) = find_obstacles(group(job), [], [], False)
+    assert "would go on running this job" in obstacle
 
 
 def test_a_service_that_may_be_meant_to_end_moves_with_a_note() -> None:
@@ -422,31 +446,58 @@ def test_a_service_that_may_be_meant_to_end_moves_with_a_note() -> None:
     assert "started anew" in note
 
 
-def hosts_with_data_on(*node_ids: str) -> list[DockerHost]:
-    return [DockerHost(name=each, node_id=each, shoal_volumes=("data",) * (each in node_ids)) for each in "ab"]
+def on_hosts(node_ids: str) -> dict[str, list[str]]:
+    return {each: ["data"] * (each in node_ids) for each in "abc"}
 
 
 @pytest.mark.parametrize("mode", ["Replicated", "Global"])
-@pytest.mark.parametrize(("holders", "is_refused"), [("a", False), ("ab", False), ("", False), ("b", True)])
-def test_a_service_without_tasks_does_not_return_to_a_node_that_its_data_has_left(mode, holders, is_refused) -> None:
-    db = with_later_place(member("db", volume("data"), mode=mode, on="a"), Place())
-    found = find_obstacles_back(group(db), hosts_with_data_on(*holders), [])
-    assert ["would start on a, but its data is on b" in each for each in found] == [True] * is_refused
+@pytest.mark.parametrize(("holders", "home"), [("a", "a"), ("ab", "a"), ("", "a"), ("b", "b")])
+def test_a_service_without_tasks_starts_where_the_hosts_have_its_volume(mode, holders, home) -> None:
+    db = member("db", volume("data"), mode=mode, on="a")
+    assert returning(db, Place(), **on_hosts(holders)).tied_node_ids == {home}
+    plan = plan_switch(None, group(db), on_hosts(holders), stops_first=False)
+    assert as_planned(group(db), plan).members[0].tied_node_ids == {home}
+    assert plan.volumes == on_hosts(holders and home)
 
 
-def test_a_service_that_returns_without_replicas_is_told_where_its_data_is() -> None:
-    (note,) = find_notes_back(group(member("db", volume("data"), replicas=0)), hosts_with_data_on("b"), {})
-    assert "the data of db is on b" in note
-    assert not list(find_notes_back(group(DB), hosts_with_data_on("a"), {}))
+def test_each_slot_finds_its_own_volume_and_that_of_a_dropped_slot_moves_too() -> None:
+    volumes = {"a": ["data-2"], "b": ["data-1"], "c": ["data-3"]}
+    plan = plan_switch(None, group(member("db", BY_SLOT, on="a")), volumes, stops_first=False)
+    assert (plan.places["db"].slots, plan.volumes) == ({1: "b", 2: "a"}, volumes)
+
+
+@pytest.mark.parametrize(
+    ("on", "replicas", "is_refused"), [("a", 1, True), ("", 1, True), ("", 0, True), ("b", 1, False)]
+)
+def test_no_move_chooses_among_volumes_that_no_task_tells_apart(on: str, replicas: int, is_refused: bool) -> None:
+    db, volumes = group(member("db", volume("data"), on=on, replicas=replicas)), on_hosts("bc")
+    docker = [DockerHost(name=each, node_id=each, volumes=HOST.volumes * len(names)) for each, names in volumes.items()]
+    shoal = [DockerHost(name=each, node_id=each, shoal_volumes=tuple(names)) for each, names in volumes.items()]
+    for found in (find_obstacles(db, docker, [], False), find_obstacles_back(located(db, volumes), shoal, [])):
+        assert ["db has volumes on b, c" in each for each in found] == [True] * is_refused
+
+
+@pytest.mark.parametrize(
+    ("db", "holders", "kept"),
+    [
+        (member("db", volume("data"), replicas=0), "b", ("node.id==b",)),
+        (member("db", volume("data"), replicas=1), "b", ("node.id==b",)),
+        (replace(DB, place=replace(place("ab"), running_count=0)), "ab", ("node.id!=c",)),
+        (member("db", bind("/srv"), replicas=0, on="a"), "", ("node.id==a",)),
+        (member("db", volume("data"), replicas=0, on="a"), "", None),
+        (member("db", volume("data"), mode="Global"), "b", None),
+        (DB, "a", None),
+    ],
+)
+def test_a_service_that_returns_without_a_running_task_keeps_a_constraint(db: Member, holders: str, kept) -> None:
+    assert return_plan(db, Place(), **on_hosts(holders)).constraints.get("db") == kept
 
 
 def test_a_global_service_with_data_returns_to_where_it_runs_by_now() -> None:
     in_shoal = place_of([task("a", "shutdown", "1", slot=0), task("c", "running", "2", slot=0)])
-    db = with_later_place(member("db", volume("data"), mode="Global", on="ab"), in_shoal)
+    db = returning(member("db", volume("data"), mode="Global", on="ab"), in_shoal)
     assert steps_back(db, "abc") == [PlacementStep(replicas=0, constraints=("node.id!=a", "node.id!=b"))]
     assert db.expected_count == 1
-    # the fallback to Shoal takes the volumes of all these
-    assert db.place.node_ids == ("a", "c")
 
 
 def test_dockers_swarm_only_ends_when_nothing_depends_on_it() -> None:

@@ -2,7 +2,7 @@
 
 import pytest
 
-from shoal.core.migrate import inventory, parking, translation
+from shoal.core.migrate import inventory, parking, plans, translation
 from shoal.core.migrate.inventory import Group, Member, Place
 from shoal.model.base import replace
 
@@ -81,7 +81,7 @@ def test_services_that_share_the_volumes_of_their_slots_move_together():
 @pytest.mark.parametrize(("nodes", "moves"), [(("a", "b"), True), (("b", ""), False), (("", ""), True), ((), False)])
 def test_a_volume_moves_where_one_of_its_users_ran_or_if_none_has(nodes, moves):
     users = group(*(member(VOLUME, place=Place(node_ids=tuple(each))) for each in nodes))
-    assert inventory.volumes_to_move(users, "a", ["data"]) == ["data"] * moves
+    assert plans.volumes_to_move(users, {"a": ["data"], "b": ["data"]})["a"] == ["data"] * moves
 
 
 @pytest.mark.parametrize(

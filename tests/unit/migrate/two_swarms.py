@@ -12,12 +12,13 @@ CRASH_SECONDS = 1.0
 
 
 class Swarm:
-    """`faults`: by service, `crashes` or `rejected`. A service's id is its name."""
+    """`faults`: by service, `crashes` or `rejected`. `awaiting`: the services that aren't started. Ids are names."""
 
     def __init__(self, clock: ManualClock) -> None:
         self.specs: dict[str, dict] = {}
         self.faults: dict[str, str] = {}
         self.volumes: set[str] = set()
+        self.awaiting: set[str] = set()
         self._clock = clock
         self._generations = itertools.count()
         self._generation_of: dict[str, int] = {}
@@ -47,11 +48,14 @@ class Swarm:
                 "Slot": slot,
                 "NodeID": NODE,
                 "CreatedAt": "",
-                "DesiredState": "running",
-                "Status": status,
+                "DesiredState": "ready" if name in self.awaiting else "running",
+                "Status": {"State": "pending"} if name in self.awaiting else status,
             }
             for slot in range(1, self.replicas(name) + 1)
         ]
+
+    def change(self, path: str, edit) -> None:
+        self.run(edit(self.get(path)["Spec"]))
 
     def engine(self) -> dict:
         return {"Services": [name for name in self.specs if self.tasks(name)], "Volumes": sorted(self.volumes)}
@@ -93,7 +97,7 @@ class Docker(Swarm):
         if path.startswith("/configs/"):
             self.journal = edit(self.journal)
         else:
-            self.run(edit(self.get(path)["Spec"]))
+            super().change(path, edit)
 
 
 class Shoal(Swarm):
@@ -111,7 +115,14 @@ class Shoal(Swarm):
             case ["shoal", "nodes", _, "engines"]:
                 return {"Docker": self._docker.engine(), "Shoal": self.engine()}
             case ["shoal", "services", name, "preparation"]:
-                return {"Preparing": 0, "Prepared": self.replicas(name), "Errors": []}
+                return {
+                    "Preparing": 0,
+                    "Prepared": self.replicas(name),
+                    "Errors": [],
+                    "AwaitsStart": name in self.awaiting,
+                }
+            case ["shoal", "services", name, "verdict"]:
+                return {"Condition": "crashing" if name in self.faults else "passed", "Text": "the leader's reason"}
         return super().get(path, query)
 
     def post(self, path: str, body: dict | None = None, headers: dict | None = None) -> None:
@@ -124,11 +135,14 @@ class Shoal(Swarm):
                 target.volumes.add(name)
             case ["services", "adopt"]:
                 self.run(body["Spec"])
-            case ["services", _, "start"]:
-                pass
+                if body["AwaitStart"]:
+                    self.awaiting.add(body["Spec"]["Name"])
+            case ["services", name, "start"]:
+                self.awaiting.discard(name)
             case _:
                 raise NotImplementedError(path)
 
     def delete(self, path: str) -> None:
         name = path.removeprefix("/services/")
         del self.specs[name], self._generation_of[name]
+        self.awaiting.discard(name)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+
 from aiohttp import web
 
 from shoal.api.context import CONTEXT
@@ -9,6 +11,8 @@ from shoal.api.requests import actor_of, read_body, read_object, registry_auth, 
 from shoal.api.responses import empty_response, json_response
 from shoal.api.routing import Route, Scope
 from shoal.core.migrate.adoption import preparation_of
+from shoal.core.migrate.readiness import report_on_adopted
+from shoal.errors import InvalidArgument
 from shoal.manager.lookup import find_node, find_service
 from shoal.model import migrate
 from shoal.model.base import Call
@@ -78,7 +82,18 @@ async def show_preparation(request: web.Request) -> web.Response:
     """Return how far the tasks of an adopted service are prepared."""
     view, service = await read_object(request, find_service)
     found = preparation_of(view.tasks_of_service(service.id))
-    return json_response({"Preparing": found.preparing, "Prepared": found.prepared, "Errors": found.errors})
+    counts = {"Preparing": found.preparing, "Prepared": found.prepared}
+    return json_response({**counts, "Errors": found.errors, "AwaitsStart": service.awaits_start})
+
+
+async def show_verdict(request: web.Request) -> web.Response:
+    """Return whether `tasks` of an adopted service work, as a deployment would judge them."""
+    text = request.query.get("tasks", "")
+    if not re.fullmatch("[0-9]{1,9}", text):
+        raise InvalidArgument(f'invalid value for "tasks": "{text}": give the number of tasks that must work')
+    view, service = await read_object(request, find_service)
+    report = report_on_adopted(view, service, int(text), require_manager(request).store.clock.now_ns())
+    return json_response({"Condition": report.condition, "Text": report.text})
 
 
 async def start_service(request: web.Request) -> web.Response:
@@ -99,6 +114,7 @@ ROUTES = (
     Route("POST", "/shoal/images/{id}/digest", record_digest, ADMIN),
     Route("POST", "/shoal/services/adopt", adopt_service, ADMIN, Scope.LEADER),
     Route("GET", "/shoal/services/{id}/preparation", show_preparation, ADMIN),
+    Route("GET", "/shoal/services/{id}/verdict", show_verdict, ADMIN),
     Route("POST", "/shoal/services/{id}/start", start_service, ADMIN, Scope.LEADER),
     Route("POST", "/shoal/nodes/{id}/ports", set_gates, ADMIN, Scope.LEADER),
     Route("GET", "/shoal/nodes/{id}/engines", survey, ADMIN, Scope.LEADER),

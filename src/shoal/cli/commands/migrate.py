@@ -23,6 +23,7 @@ from shoal.cli.registry_logins import read_logins
 from shoal.cli.session import confirm
 from shoal.core.migrate.inventory import Group
 from shoal.core.migrate.obstacles import find_obstacles_to_finish
+from shoal.core.migrate.plans import RETURNING, SWITCHED, SWITCHING
 from shoal.errors import InvalidArgument
 from shoal.language.values import parse_positive_duration
 
@@ -31,9 +32,9 @@ _HERE = "shoal.cli.commands.migrate"
 FINISHED = "shoal.migrated-from"
 TIMEOUT_SECONDS = 300.0
 STATES = {
-    journal.SWITCHING: "on its way to Shoal; if it stays so, run switch or back",
-    journal.SWITCHED: "in Shoal",
-    journal.RETURNING: "on its way to Docker; if it stays so, run back or switch",
+    SWITCHING: "on its way to Shoal; if it stays so, run switch or back",
+    SWITCHED: "in Shoal",
+    RETURNING: "on its way to Docker; if it stays so, run back or switch",
 }
 
 migrate = LazyGroup(
@@ -200,7 +201,7 @@ def status(hosts: tuple[str, ...]) -> None:
 
 
 def _prepare_finish(swarms: Swarms) -> None:
-    moved = {name for name, entry in swarms.entries.items() if entry.state == journal.SWITCHED}
+    moved = {name for name, entry in swarms.entries.items() if entry.state == SWITCHED}
     networks = {each["Name"] for each in swarms.docker.get("/networks", {"filters": {"scope": ["swarm"]}})}
     refuse(list(find_obstacles_to_finish(swarms.groups, moved, swarms.hosts(), networks)))
     copy_objects(swarms)

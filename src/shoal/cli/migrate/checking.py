@@ -124,8 +124,9 @@ class Checker:
         click.echo(f"  services  {', '.join(member.name for member in group.members)}")
         if group.ports:
             click.echo(f"  ports     {', '.join(group.ports)}")
+        moving = moving_volumes(group, self.hosts)
         for host in self.hosts:
-            for name in moving_volumes(group, host):
+            for name in moving[host.node_id]:
                 click.echo(f"  volume    {name} on {host.name}")
         for note in find_notes(group, self.hosts):
             click.echo(f"  note      {note}")

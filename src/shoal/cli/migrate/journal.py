@@ -1,4 +1,4 @@
-"""Reads Docker's groups, and records how far each has moved.
+"""Reads Docker's groups, and records the plan of each that has begun to move.
 
 The record is the label of a config in Docker's swarm. So it survives every process and host, is there even if Shoal's
 swarm is lost, and ends with the way back.
@@ -12,24 +12,12 @@ import hashlib
 import msgspec
 
 from shoal.client.connection import Client
-from shoal.core.migrate.inventory import Group, Member, Place, find_groups, read_members
+from shoal.core.migrate.inventory import Group, Member, find_groups, read_members
+from shoal.core.migrate.plans import SWITCHING, Entry
 from shoal.errors import NotFound
-from shoal.model.base import Struct, replace
+from shoal.model.base import replace
 
 LABEL = "shoal-migrate.journal"
-SWITCHING, SWITCHED, RETURNING = "switching", "switched", "returning"
-
-
-class Entry(Struct):
-    """A group that isn't wholly Docker's.
-
-    `places`: by service, where its tasks and data were last seen. `stops_first`: the user says it must never run twice.
-    """
-
-    group: str
-    state: str
-    places: dict[str, Place]
-    stops_first: bool = False
 
 
 def read_entries(docker: Client) -> dict[str, Entry]:
@@ -39,11 +27,8 @@ def read_entries(docker: Client) -> dict[str, Entry]:
     return {entry.group: entry for entry in entries}
 
 
-def write_entry(docker: Client, group: Group, state: str, stops_first: bool) -> None:
-    """Record a group's state, with the places of its members."""
-    places = {member.name: member.place for member in group.members}
-    entry = Entry(group=group.name, state=state, places=places, stops_first=stops_first)
-    name, labels = _config_name(group.name), {LABEL: msgspec.json.encode(entry).decode()}
+def write_entry(docker: Client, entry: Entry) -> None:
+    name, labels = _config_name(entry.group), {LABEL: msgspec.json.encode(entry).decode()}
     if docker.find(f"/configs/{name}"):
         docker.change(f"/configs/{name}", lambda spec: {**spec, "Labels": labels})
     else:

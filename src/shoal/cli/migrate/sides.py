@@ -3,39 +3,89 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import partial
 
 from shoal.client.connection import Client
 from shoal.client.waiting import wait_for
+from shoal.core.deployments.service_reports import Condition
 from shoal.core.migrate.docker_placement import steps_back
-from shoal.core.migrate.inventory import Member, Place, place_of
-from shoal.core.migrate.parking import PARKED, parked, resumed, unparked
+from shoal.core.migrate.inventory import Member, is_running, is_unfinished
+from shoal.core.migrate.parking import PARKED, parked, paused, resumed, unparked, unpaused, with_constraints
 from shoal.core.migrate.readiness import Sighting, stable_slot_count, with_sightings
 from shoal.core.migrate.translation import adoption_request
 from shoal.errors import ShoalError
 from shoal.lib.json_types import Json
-from shoal.model.base import replace
 
 
-class DockerSide:
-    """Docker's services. `timeout_seconds`: for each wait."""
+class Side:
+    """The services of either swarm. `timeout_seconds`: for each wait."""
+
+    engine: str
 
     def __init__(self, api: Client, timeout_seconds: float) -> None:
         self._api, self._timeout_seconds = api, timeout_seconds
-        self._watch = _TaskWatch("Docker", timeout_seconds)
+
+    def pause(self, member: Member) -> None:
+        """Let no further scheduled run begin."""
+        if member.has_schedule and (service_id := self._id_of(member)):
+            self._api.change(f"/services/{service_id}", paused)
+
+    def is_busy(self, member: Member) -> bool:
+        return any(map(is_unfinished, self._tasks(member)))
+
+    def running_count(self, member: Member) -> int:
+        return sum(map(is_running, self._tasks(member)))
+
+    def wait_until_running(self, member: Member) -> None:
+        """Wait until as many tasks are healthy as were before."""
+        self._wait(member, "run", self._timeout_seconds, lambda: self.running_count(member) >= member.expected_count)
+
+    def wait_until_working(self, member: Member) -> None:
+        """Tell tasks that work from those that crash again and again. The ports must not be held meanwhile."""
+        self._wait(member, "keep running", self._timeout_seconds + member.monitor_seconds, partial(self._works, member))
+
+    def _wait(self, member: Member, verb: str, seconds: float, look: Callable[[], bool]) -> None:
+        if not member.expected_count:
+            return
+        try:
+            wait_for(look, f"{member.expected_count} tasks of {member.name} to {verb} in {self.engine}", seconds)
+        except ShoalError as error:
+            raise ShoalError("; ".join([error.message, *self._troubles(member)])) from error
+
+    def _tasks(self, member: Member) -> list[Json]:
+        service_id = self._id_of(member)
+        return list(self._api.get("/tasks", {"filters": {"service": [service_id]}})) if service_id else []
+
+    def _id_of(self, member: Member) -> str:
+        raise NotImplementedError
+
+    def _works(self, member: Member) -> bool:
+        raise NotImplementedError
+
+    def _troubles(self, member: Member) -> list[str]:
+        raise NotImplementedError
+
+
+class DockerSide(Side):
+    engine = "Docker"
+
+    def __init__(self, api: Client, timeout_seconds: float) -> None:
+        super().__init__(api, timeout_seconds)
+        # by service, on this host's clock
+        self._sightings: dict[str, dict[str, Sighting]] = {}
 
     def park(self, member: Member) -> None:
         """Take away its tasks, ports and schedule."""
         self._api.change(f"/services/{member.id}", lambda spec: parked(spec, member.ports))
 
-    def resume(self, member: Member, node_ids: Collection[str]) -> None:
-        """Start a parked service where its data is."""
+    def resume(self, member: Member, node_ids: Collection[str], kept: Sequence[str]) -> None:
+        """Start a parked service where its data is. `kept`: the constraints that it will keep."""
         path = f"/services/{member.id}"
         if PARKED not in self._api.get(path)["Spec"]["Labels"]:
             return
         for step in steps_back(member, node_ids):
-            self._api.change(path, partial(resumed, replicas=step.replicas, constraints=step.constraints))
+            self._api.change(path, partial(resumed, replicas=step.replicas, constraints=(*step.constraints, *kept)))
             if not step.node_id:
                 continue
             what = f"slot {step.replicas} of {member.name}"
@@ -49,47 +99,47 @@ class DockerSide:
                     f"parked again: remove the empty volume on {node_id}, and repeat the command"
                 )
 
-    def unpark(self, member: Member) -> None:
-        """Remove the last traces of parking."""
-        self._api.change(f"/services/{member.id}", lambda spec: unparked(spec)[0])
+    def unpark(self, member: Member, kept: Sequence[str]) -> None:
+        """Remove the last traces of parking and pausing."""
+        self._api.change(f"/services/{member.id}", lambda spec: with_constraints(unparked(spec)[0], kept))
 
-    def wait_until_running(self, member: Member, stable_seconds: float = 0.0) -> None:
-        """Wait until as many tasks are healthy as were before, and have stayed so for `stable_seconds`."""
-        self._watch.wait_until_ready(member, partial(self._tasks, member), stable_seconds)
+    def _id_of(self, member: Member) -> str:
+        return member.id
 
-    def place_of(self, member: Member) -> Place:
-        """Return where its tasks are now."""
-        return place_of(self._tasks(member))
+    def _works(self, member: Member) -> bool:
+        sightings = with_sightings(self._sightings.get(member.name, {}), self._tasks(member), time.monotonic())
+        self._sightings[member.name] = sightings
+        return stable_slot_count(sightings, member.monitor_seconds) >= member.expected_count
 
-    def _tasks(self, member: Member) -> list[Json]:
-        return list(self._api.get("/tasks", {"filters": {"service": [member.id]}}))
+    def _troubles(self, member: Member) -> list[str]:
+        return sorted({task["Status"]["Err"] for task in self._tasks(member) if task["Status"].get("Err")})
 
     def _node_of(self, member: Member, slot: int) -> str:
         return _wanted_slots(self._tasks(member)).get(slot, "")
 
 
-class ShoalSide:
-    """Shoal's services. `logins`: by service, the headers with its registry's credentials."""
+class ShoalSide(Side):
+    """`logins`: by service, the headers with its registry's credentials."""
+
+    engine = "Shoal"
 
     def __init__(self, api: Client, timeout_seconds: float, logins: Mapping[str, Mapping[str, str]]) -> None:
-        self._api, self._timeout_seconds, self._logins = api, timeout_seconds, logins
-        self._watch = _TaskWatch("Shoal", timeout_seconds)
-        # by name: services as they last were in Shoal, where they may have changed since they left Docker
-        self._remembered: dict[str, Member] = {}
-
-    def remember(self, member: Member) -> None:
-        """Note the service as it is now: if it is removed, `adopt` creates it that way again."""
-        if service_id := self._id_of(member):
-            found = self._api.get(f"/services/{service_id}")
-            ports = tuple((found.get("Endpoint") or {}).get("Ports") or ())
-            place = replace(member.place, running_count=self.place_of(member).running_count)
-            self._remembered[member.name] = replace(member, spec=found["Spec"], ports=ports, place=place)
+        super().__init__(api, timeout_seconds)
+        self._logins = logins
 
     def adopt(self, member: Member, awaits_start: bool) -> None:
         """Create the service, unless it exists."""
         if not self._id_of(member):
-            request = adoption_request(self._remembered.get(member.name, member), payload_ids(self._api), awaits_start)
+            request = adoption_request(member, payload_ids(self._api), awaits_start)
             self._api.post("/shoal/services/adopt", request, headers=self._logins.get(member.name))
+
+    def is_started(self, member: Member) -> bool:
+        """Whether the service exists, and its tasks may start."""
+        service_id = self._id_of(member)
+        return bool(service_id) and not self._api.get(f"/shoal/services/{service_id}/preparation")["AwaitsStart"]
+
+    def is_busy(self, member: Member) -> bool:
+        return self.is_started(member) and super().is_busy(member)
 
     def wait_until_prepared(self, member: Member) -> None:
         """Wait until its tasks only lack their data, and the word to start."""
@@ -112,14 +162,9 @@ class ShoalSide:
         """Let its tasks start."""
         self._api.post(f"/shoal/services/{self._id_of(member)}/start")
 
-    def wait_until_running(self, member: Member, stable_seconds: float = 0.0) -> None:
-        """Wait until as many tasks are healthy as were before, and have stayed so for `stable_seconds`."""
-        member = self._remembered.get(member.name, member)
-        self._watch.wait_until_ready(member, partial(self._tasks, member), stable_seconds)
-
-    def place_of(self, member: Member) -> Place:
-        """Return where its tasks are now."""
-        return place_of(self._tasks(member))
+    def unpause(self, member: Member) -> None:
+        if member.has_schedule:
+            self._api.change(f"/services/{self._id_of(member)}", unpaused)
 
     def remove(self, member: Member) -> None:
         """Remove the service, if it exists."""
@@ -131,9 +176,15 @@ class ShoalSide:
         found = self._api.get("/services", {"filters": {"name": [member.name]}})
         return next((service["ID"] for service in found if service["Spec"]["Name"] == member.name), "")
 
-    def _tasks(self, member: Member) -> list[Json]:
-        service_id = self._id_of(member)
-        return list(self._api.get("/tasks", {"filters": {"service": [service_id]}})) if service_id else []
+    def _works(self, member: Member) -> bool:
+        return bool(self._verdict(member)["Condition"] == Condition.PASSED)
+
+    def _troubles(self, member: Member) -> list[str]:
+        return [self._verdict(member)["Text"]]
+
+    def _verdict(self, member: Member) -> Json:
+        path = f"/shoal/services/{self._id_of(member)}/verdict"
+        return dict(self._api.get(path, {"tasks": str(member.expected_count)}))
 
 
 def payload_ids(shoal: Client) -> dict[tuple[str, str], str]:
@@ -145,30 +196,3 @@ def payload_ids(shoal: Client) -> dict[tuple[str, str], str]:
 def _wanted_slots(tasks: list[Json]) -> dict[int, str]:
     wanted = (task for task in tasks if task["DesiredState"] in ("ready", "running"))
     return {task.get("Slot", 0): task.get("NodeID", "") for task in wanted}
-
-
-class _TaskWatch:
-    """Remembers when the tasks of one swarm were running, on this host's clock."""
-
-    def __init__(self, engine: str, timeout_seconds: float) -> None:
-        self._engine, self._timeout_seconds = engine, timeout_seconds
-        # by service
-        self._sightings: dict[str, dict[str, Sighting]] = {}
-
-    def wait_until_ready(self, member: Member, tasks_of: Callable[[], list[Json]], stable_seconds: float) -> None:
-        errors: set[str] = set()
-
-        def look() -> bool:
-            tasks = tasks_of()
-            errors.clear()
-            errors.update(task["Status"]["Err"] for task in tasks if task["Status"].get("Err"))
-            sightings = with_sightings(self._sightings.get(member.name, {}), tasks, time.monotonic())
-            self._sightings[member.name] = sightings
-            return stable_slot_count(sightings, stable_seconds) >= member.expected_count
-
-        verb = "keep running" if stable_seconds else "run"
-        what = f"{member.expected_count} tasks of {member.name} to {verb} in {self._engine}"
-        try:
-            wait_for(look, what, self._timeout_seconds + stable_seconds)
-        except ShoalError as error:
-            raise ShoalError("; ".join([error.message, *sorted(errors)])) from error

@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable
 
-from shoal.core.migrate.inventory import Member, Place
-from shoal.model.base import Struct, replace
+from shoal.core.migrate.inventory import Member
+from shoal.model.base import Struct
 
 
 class PlacementStep(Struct):
@@ -20,23 +20,9 @@ class PlacementStep(Struct):
     node_id: str = ""
 
 
-def with_later_place(member: Member, place: Place) -> Member:
-    """Return a service whose tasks, and so its volumes, may have moved in Shoal. Slots that were dropped stay put.
-
-    A service that runs in Shoal must run in Docker too, even if it was down when it left. One task is enough then,
-    since Docker may never have had room for more.
-    """
-    if not place.node_ids:
-        return member
-    slots = member.place.slots | place.slots if _has_data_by_slot(member) else place.slots
-    node_ids = tuple(sorted({*place.node_ids, *slots.values()}))
-    running_count = member.place.running_count or min(place.running_count, 1)
-    return replace(member, place=replace(place, node_ids=node_ids, running_count=running_count, slots=slots))
-
-
 def reason_not_to_return(member: Member) -> str:
     """Return why Docker would start a slot without its data; empty if it wouldn't."""
-    slots = member.tied_slots if _has_data_by_slot(member) else {}
+    slots = member.tied_slots if member.has_data_by_slot else {}
     if list(slots) != list(range(1, len(slots) + 1)):
         return f"its slots {', '.join(map(str, slots))} have their own data, and Docker would number them anew"
     if len(set(slots.values())) not in (1, len(slots)):
@@ -46,22 +32,22 @@ def reason_not_to_return(member: Member) -> str:
     return ""
 
 
+def only(allowed: Iterable[str], node_ids: Collection[str]) -> tuple[str, ...]:
+    """Return the constraints that keep a service off all other nodes."""
+    return tuple(f"node.id!={node_id}" for node_id in sorted({*node_ids} - {*allowed}))
+
+
 def steps_back(member: Member, node_ids: Collection[str]) -> list[PlacementStep]:
     """Return the steps by which a parked service starts again. Removing the constraints afterwards restarts no task."""
-
-    def only(allowed: Iterable[str]) -> tuple[str, ...]:
-        return tuple(f"node.id!={node_id}" for node_id in sorted({*node_ids} - {*allowed}))
-
     if member.is_global and (member.volumes or member.folders) and member.tied_node_ids:
         # if Docker's labels lead elsewhere, no task starts, rather than one without its data
-        return [PlacementStep(replicas=0, constraints=only(member.tied_node_ids))]
+        return [PlacementStep(replicas=0, constraints=only(member.tied_node_ids, node_ids))]
     homes = list(member.tied_slots.values())
-    last = PlacementStep(replicas=member.replicas, constraints=only(homes) if homes else ())
-    if not _has_data_by_slot(member) or len(set(homes)) < 2:
+    last = PlacementStep(replicas=member.replicas, constraints=only(homes, node_ids) if homes else ())
+    if not member.has_data_by_slot or len(set(homes)) < 2:
         return [last]
-    singly = [PlacementStep(replicas=n, constraints=only(homes[:n]), node_id=home) for n, home in enumerate(homes, 1)]
+    singly = [
+        PlacementStep(replicas=n, constraints=only(homes[:n], node_ids), node_id=home)
+        for n, home in enumerate(homes, 1)
+    ]
     return singly if len(homes) == member.replicas else [*singly, last]
-
-
-def _has_data_by_slot(member: Member) -> bool:
-    return any(".Task.Slot" in name for name in (*member.volumes, *member.folders))

@@ -2,16 +2,23 @@
 
 from __future__ import annotations
 
+import json
 import re
 from collections.abc import Iterable, Mapping, Sequence
 from itertools import islice
 from pathlib import PurePosixPath
 
 from shoal.core.migrate.parking import PARKED, unparked
-from shoal.core.settings.service import CRON_ENABLE
+from shoal.core.services.defaults import UPDATE_MONITOR_NS
+from shoal.core.services.kinds import decide_kind
+from shoal.core.settings.service import CRON_ENABLE, SCHEDULE
+from shoal.language.golang_json import decode_body
 from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.lib.json_types import Json, ReadOnlyJson
+from shoal.lib.units import SECOND_NS
 from shoal.model.base import Struct
+from shoal.model.specs import ServiceSpec
+from shoal.model.stacks.deployed_services import DeployedService, ServiceKind
 from shoal.model.states import TaskState
 
 SERVICE_NAME_LABEL = "com.docker.swarm.service.name"
@@ -38,7 +45,7 @@ class Place(Struct):
 
 
 class Member(Struct):
-    """A service of Docker. `spec`: as it is without parking, with networks by name. `ports`: as they were allocated.
+    """A service of either swarm. `spec`: without parking, with networks by name. `ports`: as they were allocated.
 
     `is_busy`: one of its tasks runs, or waits to start.
     """
@@ -88,6 +95,11 @@ class Member(Struct):
         return [each["Source"] for each in binds if not each.get("ReadOnly") and not each["Source"].endswith(".sock")]
 
     @property
+    def has_data_by_slot(self) -> bool:
+        """Whether each slot has a volume or folder of its own."""
+        return any(".Task.Slot" in name for name in (*self.volumes, *self.folders))
+
+    @property
     def replicas(self) -> int:
         """The number of its slots; 0 unless it is replicated."""
         return int(self.spec["Mode"].get("Replicated", {}).get("Replicas", 0))
@@ -103,9 +115,27 @@ class Member(Struct):
         return bool((self.spec["TaskTemplate"].get("RestartPolicy") or {}).get("Condition", "any") == "any")
 
     @property
+    def has_schedule(self) -> bool:
+        """Whether it has one that isn't switched off."""
+        return bool(CRON_ENABLE.of(self.spec["Labels"])) or SCHEDULE.is_set(self.spec["Labels"])
+
+    @property
     def runs_only_when_due(self) -> bool:
         """Whether each task is a scheduled run. A schedule may also restart a server every night."""
-        return bool(CRON_ENABLE.of(self.spec["Labels"])) and not self.always_restarts
+        return self.has_schedule and (self.is_job or not self.always_restarts)
+
+    @property
+    def is_meant_to_end(self) -> bool:
+        """Whether its spec alone shows that."""
+        telling = {key: self.spec.get(key) for key in ("Labels", "Mode", "EndpointSpec")}
+        telling["TaskTemplate"] = {"RestartPolicy": self.spec["TaskTemplate"].get("RestartPolicy")}
+        kind = decide_kind(decode_body(json.dumps(telling).encode(), ServiceSpec), DeployedService())
+        return self.runs_only_when_due or kind in (ServiceKind.ONE_SHOT, ServiceKind.SCHEDULED)
+
+    @property
+    def monitor_seconds(self) -> float:
+        """For how long an update watches a new task."""
+        return float((self.spec.get("UpdateConfig") or {}).get("Monitor") or UPDATE_MONITOR_NS) / SECOND_NS
 
     @property
     def has_ended(self) -> bool:
@@ -146,6 +176,11 @@ class Group(Struct):
         return [member for member in self.members if not member.is_job]
 
     @property
+    def is_parked(self) -> bool:
+        """Whether Docker has begun to stop it, and hasn't wholly got it back."""
+        return any(member.is_parked for member in self.members)
+
+    @property
     def ports(self) -> list[str]:
         """Its published ports, such as `8080/tcp`."""
         ports = (port for member in self.members for port in member.ports if port.get("PublishedPort"))
@@ -162,7 +197,8 @@ def is_running(task: ReadOnlyJson) -> bool:
     return bool(task["Status"]["State"] == "running" == task["DesiredState"])
 
 
-def _is_unfinished(task: ReadOnlyJson) -> bool:
+def is_unfinished(task: ReadOnlyJson) -> bool:
+    """Whether a task runs, or waits to start."""
     is_wanted = task["DesiredState"] in ("ready", "running", "complete")
     return is_wanted and task["Status"]["State"] not in _ENDED_TASK_STATES
 
@@ -201,7 +237,7 @@ def read_members(
             ports=ports,
             is_parked=PARKED in (service["Spec"].get("Labels") or {}),
             place=place_of(own_tasks),
-            is_busy=any(map(_is_unfinished, own_tasks)),
+            is_busy=any(map(is_unfinished, own_tasks)),
         )
         if member.name != READER and not re.search(r"(^|/)swarm-cronjob([:@]|$)", member.container.get("Image", "")):
             members.append(member)
@@ -248,28 +284,18 @@ def _known(member: Member, placeholder: str) -> str:
     return member.name if placeholder.strip("{} ") == ".Service.Name" else ""
 
 
-def uses_volume(member: Member, name: str) -> bool:
-    """Whether one of a service's volumes may have a name."""
+def uses_volume(member: Member, name: str, slot: int = 0) -> bool:
+    """Whether one of a service's volumes may have a name. With `slot`, only that slot's own volumes count."""
 
     def pattern(part: str) -> str:
         if not part.startswith("{{"):
             return re.escape(part)
-        return re.escape(_known(member, part)) or (r"\d+" if part.strip("{} ") == ".Task.Slot" else ".+")
+        if part.strip("{} ") == ".Task.Slot":
+            return str(slot or r"\d+")
+        return re.escape(_known(member, part)) or ".+"
 
-    return any(re.fullmatch("".join(map(pattern, _PLACEHOLDER.split(source))), name) for source in member.volumes)
-
-
-def volumes_to_move(group: Group, node_id: str, names: Iterable[str]) -> list[str]:
-    """Return those of a node's volumes that move with a group.
-
-    A volume of the same name on a node that its service has left is stale. It stays, or a task might be sent to it.
-    """
-
-    def moves(name: str) -> bool:
-        places = [member.place.node_ids for member in group.members if uses_volume(member, name)]
-        return any(node_id in each for each in places) if any(places) else bool(places)
-
-    return sorted(filter(moves, names))
+    sources = (source for source in member.volumes if not slot or ".Task.Slot" in source)
+    return any(re.fullmatch("".join(map(pattern, _PLACEHOLDER.split(source))), name) for source in sources)
 
 
 def reason_to_stop_first(group: Group) -> str:
@@ -279,6 +305,6 @@ def reason_to_stop_first(group: Group) -> str:
             return f"{member.name} has data"
         if "host" in member.networks:
             return f"{member.name} uses the host's network"
-        if CRON_ENABLE.of(member.spec["Labels"]):
+        if member.has_schedule:
             return f"{member.name} has a schedule"
     return ""

@@ -6,17 +6,31 @@ import copy
 import json
 from collections.abc import Iterable, Sequence
 
-from shoal.core.settings.service import CRON_ENABLE
+from shoal.core.settings.service import CRON_ENABLE, SCHEDULE
 from shoal.lib.json_types import Json, ReadOnlyJson
 
 PARKED = "shoal-migrate.parked"
+PAUSED = "shoal-migrate.paused"
 NOWHERE = "node.id == shoal-migrate-parked"
+
+
+def paused(spec: ReadOnlyJson) -> Json:
+    """Return the spec, for either swarm, with which no further scheduled run begins. One that has begun goes on."""
+    labels = dict(unpaused(spec)["Labels"])
+    if saved := {label: labels.pop(label) for label in (CRON_ENABLE.label, SCHEDULE.label) if label in labels}:
+        labels[PAUSED] = json.dumps(saved)
+    return {**spec, "Labels": labels}
+
+
+def unpaused(spec: ReadOnlyJson) -> Json:
+    labels = dict(spec.get("Labels") or {})
+    saved = json.loads(labels.pop(PAUSED, "{}"))
+    return {**spec, "Labels": saved | labels}
 
 
 def unparked(spec: ReadOnlyJson, ports: Iterable[Json] = ()) -> tuple[Json, tuple[Json, ...]]:
     """Return a copy of a spec as it was before parking, and the ports it had then; `ports` if it isn't parked."""
-    result = copy.deepcopy(dict(spec))
-    result["Labels"] = result.get("Labels") or {}
+    result = copy.deepcopy(unpaused(spec))
     saved = json.loads(result["Labels"].pop(PARKED, "null"))
     if saved is None:
         return result, tuple(ports)
@@ -61,7 +75,8 @@ def with_constraints(spec: ReadOnlyJson, more: Sequence[str]) -> Json:
     if not more:
         return dict(spec)
     placement = spec["TaskTemplate"].get("Placement") or {}
-    placement = {**placement, "Constraints": [*(placement.get("Constraints") or ()), *more]}
+    own = placement.get("Constraints") or ()
+    placement = {**placement, "Constraints": [*own, *(each for each in more if each not in own)]}
     return {**spec, "TaskTemplate": {**spec["TaskTemplate"], "Placement": placement}}
 
 

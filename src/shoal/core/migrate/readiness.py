@@ -1,5 +1,6 @@
 """Whether a service that has moved works in the other swarm.
 
+The leader judges Shoal's tasks. Docker gives no verdict, so its tasks are watched from outside.
 A task that has ended never counts, not even with exit code 0: it may be a server that has given up.
 """
 
@@ -7,9 +8,25 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
+from shoal.core.deployments.service_reports import ServiceReport, ServiceReporter
 from shoal.core.migrate.inventory import is_running
+from shoal.core.view import SwarmView
 from shoal.lib.json_types import ReadOnlyJson
 from shoal.model.base import Struct
+from shoal.model.objects import Service, Task
+
+
+def report_on_adopted(view: SwarmView, service: Service, expected_count: int, now_ns: int) -> ServiceReport:
+    """Judge a service as a deployment judges a new one, but ask for no more tasks than ran in the other swarm."""
+
+    class Reporter(ServiceReporter):
+        def _wanted_count(self) -> int:
+            return expected_count
+
+        def _works(self, task: Task) -> bool:
+            return task.is_ready and super()._works(task)
+
+    return Reporter(view, service, service.meta.created_at_ns, now_ns, is_awaited=False).report(expects_rollback=True)
 
 
 class Sighting(Struct):
