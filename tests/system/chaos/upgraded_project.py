@@ -74,6 +74,8 @@ class UpgradedProject:
               on $node docker plugin set disks state.source=$PWD/disks
               on $node docker plugin enable disks
             done""")
+        drivers = "docker node inspect -f '{{.Description.Engine.Plugins}}' $MANAGERS"
+        wait_for(lambda: all("disks" in line for line in self._do(drivers).splitlines()), "the swarm knows it", 60)
         self._do_inside(f"""git init -q; echo '{json.dumps(COMPOSE_FILE)}' >compose.yaml
             printf 'FROM busybox\\nCOPY release /www/release\\n' >Dockerfile; echo large >.dockerignore
             head -c 3M /dev/urandom >large/film; echo welcome >pages/start; chmod 600 pages/start; touch count""")
