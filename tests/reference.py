@@ -50,7 +50,7 @@ GUIDES = {
     "[Something is wrong](../how-to/troubleshoot.md#something-else)": "loop host unchecked",
     "[Copies of images](builds.md#how-nodes-get-an-image)": "image",
     "[Scheduled services](schedules.md)": "job",
-    "[Files of the project](stacks.md#files-of-the-project)": "git",
+    "[Files of the project](project-files.md)": "git",
     "[Follow a tag](../how-to/follow-a-tag.md)": "registry",
     "[Replicated databases](quorum.md)": "members primary",
     "[Certificates](routes.md#certificates)": "certificate",

@@ -1,4 +1,4 @@
-"""The one table that says which effects are harmful. docs/reference/stacks.md shows it to users."""
+"""The one table that says which effects are harmful. docs/reference/plans.md shows it to users."""
 
 from __future__ import annotations
 
