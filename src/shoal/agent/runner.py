@@ -20,6 +20,7 @@ from shoal.agent.stamps import Writer
 from shoal.agent.task_checks import TaskChecks
 from shoal.agent.task_sandbox import as_host_ports, mesh_of, sandbox_request, with_service_names
 from shoal.agent.volumes.expected import ExpectedData
+from shoal.agent.volumes.file_servers import served_plugin_volumes
 from shoal.agent.volumes.hidden_files import hidden_file_warnings
 from shoal.agent.volumes.project_files import filling_warnings, fillings_of
 from shoal.core.containers.hosts import with_host_gateway
@@ -336,7 +337,8 @@ class TaskRunner:
             return
         await self._entrust(container)
         # an earlier version may have started it
-        self._set(replace(self.status, anonymous_volumes=anonymous_volumes(container.config)))
+        anonymous, served = anonymous_volumes(container.config), served_plugin_volumes(container)
+        self._set(replace(self.status, anonymous_volumes=anonymous, served_plugin_volumes=served))
         if self.status.image is None:
             self._set(replace(self.status, image=self._parts.images.pin(self.revision, container.image_id)))
         is_unhealthy = False

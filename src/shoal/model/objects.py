@@ -328,6 +328,7 @@ class TaskStatus(Struct):
     # the names of its volumes that the spec doesn't name, such as a VOLUME of its image, by mount point
     anonymous_volumes: dict[str, str] = {}
     unused_volumes: tuple[str, ...] = ()  # the mount points of those that accompany another mount, and are untouched
+    served_plugin_volumes: tuple[str, ...] = ()  # those for which its plugins have mounted a file server
     is_provisional: bool = False  # only an early health check has succeeded; an update awaits its confirmation
     # why the check in `shoal.ready` keeps it out of the traffic
     unready_because: str = ""

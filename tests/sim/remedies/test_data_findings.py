@@ -6,11 +6,13 @@ from unittest import mock
 
 import pytest
 
+from shoal.agent.volumes.file_servers import served_plugin_volumes
 from shoal.core.cluster.recovery import RECOVERY_KEY
 from shoal.core.data.backups.external import RECIPE_LABEL, RECIPE_MEMBER
 from shoal.errors import Conflict
 from shoal.lib.units import SECOND_NS
 from shoal.model.backups import RECOVERIES, Recovery
+from shoal.model.base import replace
 from tests.sim.cluster.light.volumes import Daemon
 from tests.sim.decisions.shared_storage import EARLIER_LEASE, NFS, database, deploy, lease_of, waits, writers
 from tests.sim.remedies.test_waits import WITH_SOCKET, give_volume, lose_volume, other_worker
@@ -270,3 +272,22 @@ def test_anonymous_data(swarm, reader):
     reader.finds("anonymous-data")
     swarm.shoal("service update --label-add shoal.backup.skip=/data cache")
     reader.ends()
+
+
+@pytest.mark.parametrize("filesystem", ["nfs4", "ext4"])
+def test_a_plugin_that_mounts_a_file_server(swarm, reader, monkeypatch, filesystem):
+    def with_plugin(container):
+        return served_plugin_volumes(
+            replace(container, config=replace(container.config, volume_plugins={"shop_data": "disk"}))
+        )
+
+    mountinfo = f"1 0 0:1 / / rw - overlay overlay rw\n2 1 0:2 / /data rw - {filesystem} source rw\n"
+    monkeypatch.setattr("shoal.agent.volumes.file_servers._mountinfo_of", lambda _pid: mountinfo)
+    monkeypatch.setattr("shoal.agent.runner.served_plugin_volumes", with_plugin)
+    deploy(swarm, db=database())
+    assert lease_of(swarm)
+    assert any(each.cause == "late-writes" for each in swarm.findings()) == (filesystem == "nfs4")
+    if filesystem == "nfs4":
+        reader.finds("late-writes")
+        reader.follow("--failover never")
+        reader.ends()

@@ -62,7 +62,9 @@ def late_write_findings(view: SwarmView, service: Service) -> Iterator[Finding]:
     spec = service.spec
     if not FAILOVER.of(spec.labels) or STATEFUL.of(spec.labels) is False:
         return
-    sources = on_file_servers(view, spec, exclusive_shared_volumes(mounted_spec(view, spec)))
+    exclusive = exclusive_shared_volumes(mounted_spec(view, spec))
+    served = {name for task in view.tasks_of_service(service.id) for name in task.status.served_plugin_volumes}
+    sources = [*on_file_servers(view, spec, exclusive), *sorted(served.intersection(exclusive))]
     if has_shared_folders(spec.labels):
         # Shoal can't see what is behind such a folder, but no plugin takes it away from a lost host
         sources += [source for source, mount in exclusive_mounts(spec, service.id, 1).items() if mount.type != "volume"]
