@@ -129,7 +129,7 @@ EXAMPLES: dict[str, str] = {
     "secret inspect": "shoal secret inspect --pretty db_password",
     "secret ls": "shoal secret ls --quiet",
     "secret rm": "shoal secret rm db_password",
-    "secret update": "printf other | shoal secret update db_password -",
+    "secret update": "printf other | shoal secret update api_key -",
     "service autoscale": "shoal service autoscale web",
     "service create": "shoal service create --name web --replicas 3 --publish 8080:80 nginx:alpine",
     "service forward": "shoal service forward shop_db 15432:5432",
