@@ -56,13 +56,15 @@ def with_measurements(facts: PathFacts, watch: PathWatch, *, is_wireguard_up: bo
             peers.append(peer)
         elif path := paths.get((peer.node_number, False)):
             answers, skew_ms = path.state != PathState.BROKEN, watch.skew_ms(path)
-            peers.append(replace(peer, answers=answers, carries_whole=not path.state.fails, skew_ms=skew_ms))
+            measured = replace(peer, mtu_bytes=peer.mtu_bytes - watch.reduction_bytes(path), skew_ms=skew_ms)
+            peers.append(replace(measured, answers=answers, carries_whole=not path.state.fails))
     for other in facts.secret_peers:
         if not other.has_key or not is_wireguard_up:
             encrypted_peers.append(other)
         elif path := paths.get((other.node_number, True)):
             answers = path.state != PathState.BROKEN
-            encrypted_peers.append(replace(other, answers=answers, carries_whole=not path.state.fails))
+            smaller = replace(other, mtu_bytes=other.mtu_bytes - watch.reduction_bytes(path))
+            encrypted_peers.append(replace(smaller, answers=answers, carries_whole=not path.state.fails))
     return replace(facts, peers=tuple(peers), secret_peers=tuple(encrypted_peers))
 
 

@@ -71,3 +71,17 @@ def test_a_job_waits_for_the_paused_host_of_its_server(swarm, storage, is_allowe
         swarm.until(lambda: any("shop_db writes to the same volume" in each.text for each in swarm.findings()), 400)
         swarm.shoal(f"node update --availability active {host.name}")
         assert swarm.until(lambda: swarm.places("shop_report")) == [host]
+
+
+@pytest.mark.parametrize("replicas", [1, 2])
+def test_a_job_waits_for_the_lease_of_a_server_with_a_folder(swarm, replicas):
+    mounts = ["/mnt/nfs/shop:/data"]
+    job = {"mode": "replicated-job", "replicas": replicas, "labels": {"shoal.schedule": "@yearly"}}
+    db = database(volumes=mounts, labels={"shoal.stateful.failover": "120s"})
+    deploy(swarm, db=db, report=service(1, "quit:20", volumes=mounts, deploy=job))
+    (lost,) = swarm.places("shop_db")
+    swarm.cut_off(lost)
+    swarm.pass_seconds(30)
+    swarm.shoal("service update -d --force shop_report")
+    swarm.until(lambda: swarm.places("shop_report"), 200)
+    assert lost not in swarm.places("shop_db")

@@ -135,7 +135,8 @@ def _empty_data_obstacles(stack: Stack, checked: Json) -> Iterator[Remark]:
     for name in sorted(set(stack.external_volumes).intersection(checked.get("NewVolumes", ()))):
         text = (
             f'volume "{name}" is declared as external, but no node has it; to bring its files: '
-            f"shoal volume import {name} SOURCE; for an empty one: shoal volume create {name}"
+            f"shoal volume import {name} SOURCE; for an empty one: shoal volume create {name}; "
+            "if it is a plugin's, start a node with that plugin instead"
         )
         yield Remark(kind="volume", name=name, text=text)
     for service in checked["Folders"]:

@@ -53,7 +53,6 @@ from shoal.core.services.constraint import may_run_on
 from shoal.core.services.data_sources import (
     DataSource,
     all_mounts,
-    has_named_volumes,
     has_one_slot,
     is_folder,
     is_part_of,
@@ -479,7 +478,7 @@ class DataPlacement:
     def _earlier_on_shared_volumes(self, task: Task) -> list[Task]:
         """Return the tasks that may have a task's volumes on shared storage, whatever data it has on a node."""
         spec = self._view.revision_of(task).spec
-        if not has_named_volumes(spec):
+        if not all_mounts(spec):
             return []
         on_disks = tasks_on_same_disks(self._view, task)
         if not on_disks and not shared_volumes(mounted_spec(self._view, spec), task.slot):

@@ -17,6 +17,7 @@ from shoal.core.status.failed_tasks import cause_of, down_node_of, last_changed,
 from shoal.core.status.notifications.waits import Waits
 from shoal.core.status.planned import awaits_service, is_maintained
 from shoal.core.tasks.reachability import is_down
+from shoal.core.tasks.waits import wait_of
 from shoal.core.view import SwarmView
 from shoal.lib.units import format_time
 from shoal.model.actions import Action
@@ -26,6 +27,8 @@ from shoal.model.objects import Service, Task
 from shoal.model.records import RecordKind
 from shoal.model.states import Availability, TaskState
 from shoal.model.status.finding import Finding
+from shoal.model.status.remedies import RemedyStep
+from shoal.model.status.waits import WaitKind
 
 # a run that is retried without limit has failed after so many attempts
 MAX_ATTEMPTS = 3
@@ -62,11 +65,15 @@ def job_finding(view: SwarmView, service: Service, waits: Waits, now_ns: int) ->
     task = next((task for task in view.tasks_of_service(service.id) if task.id == bad.task_id), None)
     allowed_ns = waits.planned_ns if is_maintained(view) else waits.overdue_ns
     lost_on = next(filter(None, (down_node_of(view, slot) for slot in slots)), "")
+    advice = remedy_for(view, task, name)
+    if any(wait_of(slot.latest, WaitKind.WRITER_NODE) for slot in slots):
+        allowing = f"shoal service update --shared-data {name}"
+        advice = [RemedyStep("let that node take tasks"), RemedyStep("or, if any host may write there:", allowing)]
     return causes.FAILED_JOB.about(
         service,
         bad.since_ns,
         why=bad.text,
-        advice=remedy_for(view, task, name),
+        advice=advice,
         is_risk=not bad.is_certain and now_ns - bad.since_ns < allowed_ns,
         down_node_id="" if bad.is_certain else lost_on,
         task_id=bad.task_id,

@@ -114,6 +114,10 @@ class PathWatch:
             paths.append(replace(probing.path(now), mtu_bytes=self._mtus_bytes.get(number, 0)))
         return tuple(paths)
 
+    def reduction_bytes(self, path: MeasuredPath) -> int:
+        """Return by how much a learnt limit has made the packets of one of the `paths` smaller."""
+        return max(self._tunnels[0].full_bytes - path.mtu_bytes, 0) if self._tunnels and path.mtu_bytes else 0
+
     def skew_ms(self, path: MeasuredPath) -> int | None:
         """Return how far the clock at the end of one of the `paths` is ahead."""
         return self._probings[path.node_number, path.is_encrypted].skew_ms

@@ -17,6 +17,7 @@ from shoal.core.services.data_sources import (
     all_mounts,
     has_named_volumes,
     has_one_slot,
+    has_slots,
     is_folder,
     overlap,
     written_mounts,
@@ -54,7 +55,7 @@ def disks_of(view: SwarmView, spec: ServiceSpec) -> set[str]:
 def servers_with_same_files(view: SwarmView, task: Task) -> list[Task]:
     """For a task that is meant to end, return the tasks of servers that otherwise have its shared volumes alone."""
     spec, service = view.revision_of(task).spec, view.service(task.service_id)
-    if service is None or not is_meant_to_end(service) or not has_one_slot(spec):
+    if service is None or not is_meant_to_end(service) or not has_slots(spec):
         return []
     written = [*shared_volumes(mounted_spec(view, spec)), *_written_folders(spec)]
     if not written:
