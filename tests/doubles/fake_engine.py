@@ -187,16 +187,6 @@ class FakeImages:
         del repository, digest
         return None
 
-    async def inherit_tag(self, image: SharedImage) -> None:
-        """Have no copies."""
-
-    def inherited(self) -> tuple[SharedImage, ...]:
-        """Have no copies."""
-        return ()
-
-    async def drop_inherited_tag(self, image: SharedImage) -> None:
-        """Have no copies."""
-
     async def obtain(self, reference: str, registry: SwarmRegistry) -> str:
         """Receive no images."""
         del registry

@@ -16,7 +16,6 @@ import pytest
 from shoal.engine.images.formats import DOCKER_CONFIG, DOCKER_LAYER, DOCKER_MANIFEST, parse_manifest, sha256
 from shoal.engine.images.images import LocalImages
 from shoal.errors import NotFound
-from shoal.model.base import replace
 from tests.doubles.registry import MemoryRegistry, Servers, open_images
 from tests.system.registry import layer_tar
 from tests.zstd import zstd
@@ -135,22 +134,5 @@ def test_an_image_of_any_date_can_be_shared(tmp_path: Path, created: str) -> Non
         await statuses(images.pull(f"{host}/app"))
         await images.keep("docker.io/library/kept", digest)
         assert len(msgspec.msgpack.decode(msgspec.msgpack.encode(images.shared()))) == 1
-
-    run(tmp_path, body)
-
-
-def test_an_inherited_tag_replaces_a_pulled_one_but_not_a_later_own_one(tmp_path: Path) -> None:
-    async def body(images: LocalImages, registry: MemoryRegistry, host: str) -> None:
-        name = f"{host}/app"
-        copy = await images.import_root(stream(layer_tar(("copy", b""))), name)
-        left = replace(images.shared()[0], tagged_at_ns=copy.tagged_at_ns - 1)
-        registry.image("app", LAYER)
-        await statuses(images.pull(name))
-        await images.inherit_tag(left)
-        assert (images.get(name).id, images.inherited()) == (copy.id, (left,))
-        own = await images.import_root(stream(layer_tar(("own", b""))), name)
-        await images.inherit_tag(left)
-        await images.drop_inherited_tag(left)
-        assert (images.get(name).id, images.inherited()) == (own.id, ())
 
     run(tmp_path, body)

@@ -85,7 +85,7 @@ _IS_HARMLESS: dict[str, Callable[[Any], bool]] = {
 # The same two classes for core/settings/service.py, without `shoal.`; the grant is `--allow label:NAME`.
 SETTINGS = (
     (
-        "lb ingress.policy port-addresses drain update.progress-deadline update.strategy update.canary "
+        "kind lb ingress.policy port-addresses drain update.progress-deadline update.strategy update.canary "
         "update.canary.promote-after update.auto restart.backoff rebalance depends-on shm-size one-off stateful "
         "stateful.on-drain stateful.failover shared-data home quorum quorum.replace-after ready primary "
         "preview replaceable schedule "

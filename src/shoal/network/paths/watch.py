@@ -115,8 +115,9 @@ class PathWatch:
         return tuple(paths)
 
     def reduction_bytes(self, path: MeasuredPath) -> int:
-        """Return by how much a learnt limit has made the packets of one of the `paths` smaller."""
-        return max(self._tunnels[0].full_bytes - path.mtu_bytes, 0) if self._tunnels and path.mtu_bytes else 0
+        """Return by how much a learnt limit has made the packets of one of the `paths` smaller, if that has helped."""
+        has_limit = self._tunnels and path.mtu_bytes and not path.state.fails
+        return max(self._tunnels[0].full_bytes - path.mtu_bytes, 0) if has_limit else 0
 
     def skew_ms(self, path: MeasuredPath) -> int | None:
         """Return how far the clock at the end of one of the `paths` is ahead."""
