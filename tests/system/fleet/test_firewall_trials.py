@@ -12,11 +12,11 @@ from tests.waiting import wait_for
 pytestmark = [pytest.mark.root, pytest.mark.long]
 KEEP_FIREWALL = """
 import sys
-from shoal.cli.fleet.firewall import keep_firewalls
+from shoal.cli.fleet.firewall import ApiAccess, keep_firewalls
 from shoal.cli.fleet.remote import connected
 from shoal.core.fleet.hosts import Ports
 with connected(sys.argv[1:]) as remotes:
-    print("problems:", keep_firewalls(remotes, [], Ports(), mends=True))
+    print("problems:", keep_firewalls(remotes, [], Ports(), ApiAccess(0, ()), mends=True))
 """
 CLOSED = "its firewall closes 2377/tcp and 4789/udp to strangers"
 # it drops through a jump, and only for IPv4
