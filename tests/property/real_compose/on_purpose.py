@@ -50,7 +50,8 @@ def _is_variable_of_included_project(text: str, difference: Difference) -> objec
 
 def _is_repeated_element(text: str, difference: Difference) -> object:
     name = re.escape(difference.path.rpartition("/")[2])
-    values = [listed or mapped for listed, mapped in re.findall(rf'"{name}(?:=([^"]*))?"|\b{name}: "?([^",}}]*)', text)]
+    entries = re.findall(rf'"{name}(?:=([^"]*))?"|\b{name}: (?:!override )?"?([^",}}]*)', text)
+    values = [listed or mapped for listed, mapped in entries]
     values = [value.lower().replace("null", "") for value in values]
     if len(values) > 2 and len(set(values)) < len(values):
         return "extends" in text or "include" in text
