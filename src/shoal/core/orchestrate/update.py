@@ -18,12 +18,13 @@ from shoal.core.orchestrate.slot_release import has_stable, trial_size
 from shoal.core.orchestrate.slots import Slot, has_no_place
 from shoal.core.orchestrate.trial import has_done_its_work
 from shoal.core.orchestrate.update_context import UpdateContext
-from shoal.core.orchestrate.update_progress import Standing, UpdateProgress
+from shoal.core.orchestrate.update_progress import Standing, UpdateProgress, places_of
 from shoal.core.services.data_sources import keeps_data
 from shoal.core.services.update_order import excludes_overlap, updates_start_first
 from shoal.lib.units import SECOND_NS
 from shoal.model.actions import PatchTask
 from shoal.model.objects import Task
+from shoal.model.rollouts import SlotKey
 from shoal.model.states import Phase, TaskState, Verdict
 
 # a member that is unready for longer than an election takes
@@ -42,7 +43,9 @@ def plan_replacements(plan: Plan, context: UpdateContext, progress: UpdateProgre
     elif phase not in HALTED:
         for slot in _next_batch(plan, context, progress):
             _start_successor(plan, context, progress, slot, new_id)
-        notices += (_hand_over(plan, context, progress, slot) for slot in context.slots.values() if slot.active[1:])
+        waiting = _awaiting_a_turn(plan, context, progress)
+        slots = (slot for slot in context.slots.values() if slot.active[1:] and slot.place not in waiting)
+        notices += (_hand_over(plan, context, progress, slot) for slot in slots)
     for slot in context.all_slots:
         for part in slot.by_traffic():
             _keep_one_task(plan, context, part)
@@ -101,6 +104,19 @@ def _start_successor(plan: Plan, context: UpdateContext, progress: UpdateProgres
     plan.create(context.service, new_id, context.now_ns, desired, f"update, {order}", *slot.number_and_node)
     if not slot.is_running:
         plan.stop(slot.active, "an update replaces it")
+
+
+def _awaiting_a_turn(plan: Plan, context: UpdateContext, progress: UpdateProgress) -> list[SlotKey]:
+    """Return the slots that keep their old tasks for now, although their successors are prepared.
+
+    An overdue slot has given up its place in the batch. If its successor is prepared after all, it goes last and alone.
+    """
+    if not context.config.parallelism:
+        return []
+    prepared = (each for each in progress.among(Standing.OVERDUE) if each.task.status.state == TaskState.READY)
+    late = [place for place in places_of(prepared) if place in context.slots and context.slots[place].is_running]
+    has_batch = plan.created_places or progress.among(Standing.BUSY, Standing.WATCHED)
+    return late if has_batch else late[1:]
 
 
 def _hand_over(plan: Plan, context: UpdateContext, progress: UpdateProgress, slot: Slot) -> str:

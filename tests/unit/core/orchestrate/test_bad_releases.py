@@ -140,3 +140,19 @@ def test_a_node_on_which_only_the_new_release_may_run_gets_that():
         "n2": "deaf",
         "n3": "deaf",
     }
+
+
+@pytest.mark.parametrize("tolerance", [{"max_failure_ratio": 0.5}, {"failure_action": "continue"}])
+@pytest.mark.parametrize("overdue_slots", [1, 2])
+def test_overdue_successors_that_get_a_node_together_take_turns(tolerance, overdue_slots):
+    labels = {"shoal.update.progress-deadline": "60s"}
+    swarm, id_ = site(4, labels=labels, order="stop-first", **tolerance)
+    on_labelled_node = template(placement=Placement(constraints=("node.labels.disk==fast",)))
+    swarm.send(id_, lambda spec: on_labelled_node(container(image="new")(spec)))
+    swarm.pass_seconds(60 * overdue_slots + 10)
+    assert len(swarm.wanted(id_)) == 4 + overdue_slots + 1
+    swarm.set_labels("n1", disk="fast")
+    # the leader decides more quickly than a task stops
+    while swarm.decide() or swarm.round():
+        assert len(swarm.running(id_)) >= 3
+    assert (swarm.update_state(id_), swarm.images(id_)) == ("completed", ["new"] * 4)
