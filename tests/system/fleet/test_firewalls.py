@@ -17,6 +17,7 @@ OWN_TABLE = """echo 'flush ruleset; table inet host { chain input {
   type filter hook input priority filter; policy drop
   ct state established accept; iifname lo accept; }; }' >/etc/nftables.conf"""
 LOAD_RULES = "nft -f /etc/nftables.conf; [ ! -e /etc/iptables/rules.v4 ] || iptables-restore /etc/iptables/rules.v4"
+LOAD_AT_BOOT = "echo 'nft -f /etc/nftables.conf; sh /etc/shoal-fleet.sh' >/etc/rc.local"
 
 
 @contextlib.contextmanager
@@ -40,7 +41,7 @@ def test_the_rules_follow_the_hosts_and_outlast_a_reload():
     with site(*"abcd") as (hosts, namespaces):
         shoal, up = hosts.laptop.shoal, ("fleet", "up", *hosts.package(), "--manager=a")
         hosts["a"].run(f"{AS_AT_ORACLE}\n{LOAD_RULES}")
-        hosts["b"].run(f"{OWN_TABLE}\n{LOAD_RULES}")
+        hosts["b"].run(f"{OWN_TABLE}\n{LOAD_RULES}\n{LOAD_AT_BOOT}")
         refusal = shoal(*up, "--manager=b", fails=True)
         assert "iptables -I INPUT -s 10.77.2.2" in refusal
         assert "nft insert rule inet host input" in refusal
