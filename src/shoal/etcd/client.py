@@ -33,7 +33,8 @@ AUTHENTICATE = "auth/authenticate"
 INVALID_ARGUMENT, NOT_FOUND, PERMISSION_DENIED, RESOURCE_EXHAUSTED, UNAUTHENTICATED = 3, 5, 7, 8, 16
 OUT_OF_SPACE = "database space exceeded"
 COMMON_NAME = "CommonName of client"
-BAD_TOKENS = ("invalid auth token", "user name is empty", "revision of auth store is old")
+# the last is how etcd 3.4.16 words the one before it
+BAD_TOKENS = ("invalid auth token", "user name is empty", "revision of auth store is old", "revision in header is old")
 
 T = TypeVar("T")
 

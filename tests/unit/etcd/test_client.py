@@ -19,6 +19,7 @@ EXPIRY_FORMS = {
     "nested": (401, {"error": {"code": 16, "message": EXPIRED}}),
     "nested under 200": (200, {"error": {"code": 16, "message": EXPIRED}}),
     "of an older gateway": (401, {"error": {"grpc_code": 16, "http_code": 401, "message": EXPIRED}}),
+    "of etcd 3.4.16, after users have changed": (500, {"error": "auth: revision in header is old", "code": 2}),
 }
 
 
