@@ -245,6 +245,17 @@ def test_another_service_is_imported(site, is_superuser, user):
     assert not site.programs.ran("create database")
 
 
+def test_statistics_that_autovacuum_would_write_do_not_fail_an_import(site):
+    numbers = itertools.count(7)
+
+    def newest_transaction(_line):
+        return "7|0" if site.programs.ran("vacuumdb", "postgres@old") else f"{next(numbers)}|0"
+
+    site.programs.answers |= {"server_version_num": "170002", "backend_xid": newest_transaction}
+    site.deploy(imported="old")
+    assert site.serving.history is not None
+
+
 @pytest.mark.parametrize(
     ("version", "writes", "failing", "text"),
     [
