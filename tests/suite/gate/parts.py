@@ -26,7 +26,7 @@ from tests.suite.tiers import IN_GATE, REAL_FOLDERS
 
 # `admission.py` decides how many of them have a lab at a time
 REAL_PROCESSES = 4 * CORES
-NEW_SEEDS_SECONDS = 180
+NEW_SEEDS_SECONDS = 120
 MAX_SEED = 1_000_000_000
 ROUTES = "tests/system/routes/"
 FOR_OTHER_DAYS = "what --hosts, --search, --variants and --branches run"

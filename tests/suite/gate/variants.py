@@ -20,13 +20,34 @@ _UNDONE = "fleet/test_chores.py::test_an_upgrade_is_undone_until_a_new_feature_i
 _BLIPS = "links/test_bad_links.py::test_blips_reset_nothing"
 _MTU = "links/test_bad_links.py::test_open_connections_and_the_daemons_adapt_to_a_smaller_mtu"
 _NODES = "cluster/test_many_nodes.py::test_"
+_MIGRATE = "fleet/test_migrate.py::test_"
+_ONE_MEMBER = "postgres/test_one_member.py::test_"
+_UNDER_LOAD = "test_upgrade.py::test_upgrade_under_load"
 
 # For a test of the gate, its variants. Each name is the beginning of a test's name below tests/system.
 VARIANTS: dict[str, tuple[str, ...]] = {
-    "postgres/test_three_members.py::test_the_life": (f"{_DRILL}the_replicated_shop",),
+    "postgres/test_three_members.py::test_the_life": (
+        f"{_DRILL}the_replicated_shop",
+        f"{_ONE_MEMBER}a_failed_upgrade",
+        f"{_ONE_MEMBER}only_a_higher_generation",
+    ),
+    "postgres/test_how_to.py::test_the_way": (f"{_ONE_MEMBER}the_upgrade_from_17",),
+    "postgres/test_safe_means_restorable.py::test_a_lost_segment": (
+        f"{_ONE_MEMBER}a_hole_fails",
+        f"{_ONE_MEMBER}lost_backups_are_made_again",
+    ),
+    "status/test_sick_hosts.py::": (f"{_DRILL}sick_hosts",),
     f"{_DRILL}a_short_drill": (f"{_DRILL}the_script_repeats", "services/test_shop.py::test_no_acknowledged_order"),
     f"{_DRILL}faults_on_five_nodes[faults": (f"{_DRILL}faults_on_five_nodes[etcd",),
-    f"{_KILLS}a_switch_that_is_killed": (f"{_KILLS}a_switch_ends_although", f"{_KILLS}three_managers_move"),
+    f"{_KILLS}a_switch_that_is_killed": (
+        f"{_KILLS}a_switch_ends_although",
+        f"{_KILLS}three_managers_move",
+        f"{_KILLS}a_stateless_service_answers",
+    ),
+    f"{_MIGRATE}networks_that_either_swarm_gets": (f"{_MIGRATE}a_copied_network_avoids",),
+    f"{_MIGRATE}a_group_that_docker_cannot_run": (f"{_MIGRATE}a_service_that_was_down",),
+    f"{_MIGRATE}slots_move_and_return": (f"{_MIGRATE}a_global_database",),
+    f"{_UNDER_LOAD}[early release, old": (f"{_UNDER_LOAD}[early release, new", f"{_UNDER_LOAD}[0.4, old"),
     f"{_CRASHES}[with_data]": (f"{_CRASHES}[stateless]",),
     _UPGRADE: (f"{_UPGRADE}[35c98a59]", "services/test_shop_upgrade.py::test_no_row_is_lost"),
     f"{_UNDONE}[0.4]": (f"{_UNDONE}[0.3]",),
@@ -37,7 +58,7 @@ VARIANTS: dict[str, tuple[str, ...]] = {
     f"{_REBOOT}[leader]": (f"{_REBOOT}[follower]", f"{_REBOOT}[one of two managers]"),
     f"{_PRUNING}[18]": (f"{_PRUNING}[50]",),
     f"{_NETWORKS}[0]": (f"{_NETWORKS}[1]", f"{_NETWORKS}[2]", f"{_NETWORKS}[3]"),
-    f"{_LOAD}[raft-3]": (f"{_LOAD}[raft-20]", f"{_LOAD}[etcd-20]"),
+    f"{_LOAD}[raft-3]": (f"{_LOAD}[raft-20]", f"{_LOAD}[etcd-20]", f"{_LOAD}[etcd-3]"),
     f"{_OLDER_DISK}[shoal volume accept": (f"{_OLDER_DISK}[docker volume rm",),
     f"{_BLIPS}[encrypted]": (f"{_BLIPS}[plain]",),
     f"{_MTU}[encrypted]": (f"{_MTU}[plain]",),
@@ -48,6 +69,8 @@ VARIANTS: dict[str, tuple[str, ...]] = {
     "test_lab_experiments.py::test_availability_and_roles[raft]": (
         "test_lab_experiments.py::test_availability_and_roles[etcd]",
     ),
+    f"{_NODES}autolock[etcd]": (f"{_NODES}a_manager_that_was_down_while_the_unlock_key_was_rotated[etcd]",),
+    f"{_NODES}what_ran_on_a_dead_leader_is_replaced[raft]": (f"{_NODES}what_ran_on_a_dead_leader_is_replaced[etcd]",),
     f"{_NODES}what_is_refused[raft]": (f"{_NODES}what_is_refused[etcd]",),
     f"{_NODES}the_root_is_rotated[raft]": (f"{_NODES}the_root_is_rotated[etcd]",),
 }
