@@ -69,7 +69,8 @@ def _plan_move(view: View, service_id: str, proposals: Proposals, now_ns: int, n
     task = view.get(Task, move.task_id)
     assert task is not None, "the plan was made from this view"
     why = f"{service.spec.name}: slot {move.slot} moves to node {move.to_node_id}: {move.why}"
-    moving = with_known_images([move_task(task, move.to_node_id, new_id, now_ns)], service, [task], view.revision_of)
+    creation = move_task(service, task, move.to_node_id, new_id, now_ns)
+    moving = with_known_images([creation], service, [task], view.revision_of)
     return ReconcileResult(actions=with_awaited_ports(moving, service, [task], view.revision_of), why=(why,))
 
 

@@ -85,14 +85,14 @@ def next_move_at_ns(tasks: Iterable[Task]) -> int:
     return last_ns + MOVE_INTERVAL_NS if last_ns else 0
 
 
-def move_task(task: Task, to_node_id: str, new_id: NewId, now_ns: int) -> Create:
+def move_task(service: Service, task: Task, to_node_id: str, new_id: NewId, now_ns: int) -> Create:
     """Return the action that creates a task to replace `task` on another node."""
     return Create(
         object=new_task(
             new_id(),
             now_ns,
             service_id=task.service_id,
-            spec_version=task.spec_version,
+            spec_version=service.spec_version,
             slot=task.slot,
             node_id=to_node_id,
             desired_state=TaskState.RUNNING,

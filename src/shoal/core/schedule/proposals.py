@@ -20,7 +20,7 @@ from shoal.core.services.data_sources import keeps_data
 from shoal.core.services.stateful import is_sole_writer_elsewhere
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
-from shoal.model.base import Struct
+from shoal.model.base import Struct, replace
 from shoal.model.objects import Node, Service, Task
 from shoal.model.states import TaskState
 
@@ -54,7 +54,9 @@ class Proposals:
         tasks, obstacle = unmet_requirements(service, all_tasks, self._nodes, view.revision_of)
         if obstacle or not tasks:
             return Proposal(obstacle=obstacle, is_for_now=bool(obstacle))
-        request = request_for(tasks[0], view.revision_of(tasks[0]), service)
+        # a task outlasts a change of constraints that its node meets, but its successor has the present ones
+        successor = replace(tasks[0], spec_version=service.spec_version)
+        request = request_for(successor, view.revision_of(successor), service)
         counts = Counter(task.node_id for task in tasks)
         cut_off_ids = self._cut_offs.worst_nodes_for(service.spec)
         open_ids = [node_id for node_id in self._open_nodes if node_id not in cut_off_ids]

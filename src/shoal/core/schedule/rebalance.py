@@ -44,8 +44,8 @@ def plan_moves(tasks: Iterable[Task], request: Request, infos: dict[str, NodeInf
     """Return the next moves for a service, at most `most`; none if it is as even as possible.
 
     Args:
-        tasks: the running tasks, one per slot, all of the revision that `request` describes.
-        request: the requirements of each task.
+        tasks: the running tasks, one per slot.
+        request: the requirements of a task that replaces one of them.
         infos: the nodes with their load; modified.
         most: the maximum number of moves.
     """

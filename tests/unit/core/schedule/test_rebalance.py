@@ -19,6 +19,7 @@ from shoal.model.specs import (
     SpreadOver,
 )
 from shoal.model.states import Availability, NodeState, TaskState
+from tests.doubles.releasing import template
 from tests.doubles.swarm import SECOND, PureSwarm, service_spec
 
 AUTO = {"shoal.rebalance": "auto"}
@@ -160,3 +161,15 @@ def test_the_new_node_dies_while_a_task_comes_to_it() -> None:
     swarm.settle()
     assert spread(swarm, id_) == [2, 2, 0]
     assert guests(swarm, id_) == []
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "even"), [((), ("node.id!=n3",), [3, 3, 0]), (("node.id!=n3",), (), [2, 2, 2])]
+)
+def test_moves_follow_the_present_constraints_although_the_tasks_are_older(before, after, even) -> None:
+    swarm, id_ = uneven(service_spec("web", 6, placement=Placement(constraints=before)), labels={})
+    swarm.update(id_, template(placement=Placement(constraints=after)))
+    swarm.settle()
+    swarm.patch_service(id_, rebalancing=True)
+    swarm.settle()
+    assert (spread(swarm, id_), swarm.service(id_).rebalancing) == (even, False)
