@@ -30,6 +30,7 @@ WARNING_OF_ROLLBACK = (
 # wrong results and former wordings that those tests expect: the file, what it says, and what is right
 CORRECTIONS: tuple[tuple[str, str, str], ...] = (
     ("differential/shoal.txt", NEXT_DIFFERENCE, WARNING_OF_ROLLBACK + NEXT_DIFFERENCE),
+    ("images/test_image_commands.py", '["Metadata"] == before', '["Metadata"] != before'),
 )
 
 
