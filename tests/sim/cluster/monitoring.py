@@ -20,7 +20,7 @@ from shoal.core.status.notifications.formats import WebhookRequest
 from shoal.core.status.notifications.ledger import UNSENT
 from shoal.core.status.survey import survey
 from shoal.errors import Unavailable
-from shoal.manager.control.service_plans import ServiceUpdate
+from shoal.manager.control.service_plans import ServiceUpdate, previous_spec
 from shoal.manager.external_calls import ExternalCalls
 from shoal.model.actions import Replace
 from shoal.model.base import replace
@@ -39,7 +39,7 @@ RULES = {
     "scaling-is-no-release": "scaling changes neither revision nor update, and a release doesn't change the replicas",
     "idle-service-sleeps": "a service sleeps when it has had no request for its time, and no sooner",
     "requests-wake": "a request to a sleeping service is answered",
-    "needed-images-stay": "no node removes the image of a stored revision",
+    "needed-images-stay": "the image of a stored revision stays; on a full disk, that of a service and its rollback",
     "disks-have-space": "at rest, no disk that collection can relieve is above the high mark",
     "tags-are-followed": "at rest, a service runs its tag's digest, unless that is bad or the registry fails",
     "bad-digest-is-tried-once": "no digest that was rolled back comes again",
@@ -143,7 +143,12 @@ class MonitoringWorld(LightWorld):
     # -- what happens in the swarm
 
     def note_removal(self, host: MonitoringHost, image: str) -> None:
-        needed = {container_of(each.spec).image for each in self.judge.store.view.find(Revision)}
+        view = self.judge.store.view
+        specs = [each.spec for each in view.find(Revision)]
+        if host.disk.disk_use().percent > 85:
+            previous = (previous_spec(view, service) for service in view.services())
+            specs = [*(service.spec for service in view.services()), *filter(None, previous)]
+        needed = {container_of(spec).image for spec in specs}
         self.check("needed-images-stay", image not in needed, f"{host.name} removes {image}")
 
     def _see(self, changes: tuple[Change, ...]) -> None:

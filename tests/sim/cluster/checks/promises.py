@@ -413,6 +413,10 @@ class Promises:
         if wanted and is_sound and is_alike and release_of(old.spec).flaw.startswith("node:"):
             # it fails on one node only, and has come to run on others
             rollout.targets.add(release_of(old.spec))
+        monitored_since = self._loop.now - self._facts.app_of(old.spec).monitor_seconds
+        if wanted and is_sound and is_alike and all(each.run.started_at < monitored_since for each in wanted):
+            # it has passed in every slot, and would crash only later
+            rollout.targets.add(release_of(old.spec))
         rollout.stopped = set() if is_another and is_even and is_sound and is_alike else None
 
     def _judge_rollback(self, old: Service, new: Service) -> None:
