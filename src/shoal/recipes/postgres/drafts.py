@@ -14,6 +14,7 @@ from shoal.recipes.postgres.server import (
     DRAFT_PARAMETERS,
     DRAFT_PORT,
     PORT,
+    analyze,
     configure,
     initialize,
     parameters_of,
@@ -130,5 +131,4 @@ def seal(task: Task, history: History) -> None:
 
 
 def _analyze(version: int) -> None:
-    flags = ("--all", "--analyze-only", f"--port={DRAFT_PORT}", "--username=postgres")
-    run(programs_of(version) / "vacuumdb", *flags, variables=session_variables(version))
+    analyze(version, DRAFT_PORT, session_variables(version) | {"PGUSER": "postgres"})

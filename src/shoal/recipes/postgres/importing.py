@@ -17,6 +17,7 @@ from shoal.recipes.postgres.server import (
     DRAFT_PORT,
     PORT,
     SOURCE_PORT,
+    analyze,
     private_server,
     programs_of,
     psql,
@@ -85,7 +86,9 @@ def load(task: Task, wish: Wish) -> None:
     """Fill the draft's server."""
     if wish.imported != FROM_VOLUME:
         variables = login(task, wish.imported)
-        _analyze(wish.version, variables)
+        # Autovacuum would otherwise do this during the import, which counts as a write. A standby refuses it.
+        with contextlib.suppress(Failure):
+            analyze(wish.version, PORT, session_variables(0) | variables)
         before = query(_WRITES, PORT, **variables)
         _transfer(wish.version, PORT, variables)
         if query(_WRITES, PORT, **variables) != before or not before.endswith("|0"):
@@ -119,14 +122,6 @@ def loadable(dump: Iterable[bytes]) -> Iterator[bytes]:
         if line.startswith(b"\\connect"):
             break
     yield from lines
-
-
-def _analyze(version: int, variables: dict[str, str]) -> None:
-    """Do now what autovacuum would do during the import, where its transactions would count as writes."""
-    flags = ("--all", "--analyze-only", "--no-password", f"--port={PORT}")
-    # a standby refuses this, and has no autovacuum
-    with contextlib.suppress(Failure):
-        run(programs_of(version) / "vacuumdb", *flags, variables=session_variables(0) | variables)
 
 
 def _transfer(version: int, port: int, variables: dict[str, str]) -> None:

@@ -72,6 +72,12 @@ def query(statements: str, port: int = PORT, **variables: str) -> str:
     return despite_full_server(attempt, PSQL_UNCONNECTED)
 
 
+def analyze(version: int, port: int, variables: dict[str, str]) -> None:
+    """Renew the statistics of all databases. Raises Failure."""
+    flags = ("--all", "--analyze-only", "--no-password", f"--port={port}")
+    run(programs_of(version) / "vacuumdb", *flags, variables=variables)
+
+
 def member_login(task: Task, host: str) -> dict[str, str]:
     return {"PGHOST": host, "PGUSER": MEMBER_ROLE, "PGPASSWORD": task.member_password}
 
