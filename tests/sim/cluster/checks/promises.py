@@ -410,13 +410,12 @@ class Promises:
         is_even = len({each.place for each in wanted}) == len(wanted) and old.spec.mode == new.spec.mode
         is_sound = all(each.serves and each.confirmed_at < math.inf for each in wanted)
         is_alike = all(each.release == release_of(old.spec) for each in wanted)
-        if wanted and is_sound and is_alike and release_of(old.spec).flaw.startswith("node:"):
-            # it fails on one node only, and has come to run on others
-            rollout.targets.add(release_of(old.spec))
-        monitored_since = self._loop.now - self._facts.app_of(old.spec).monitor_seconds
-        if wanted and is_sound and is_alike and all(each.run.started_at < monitored_since for each in wanted):
-            # it has passed in every slot, and would crash only later
-            rollout.targets.add(release_of(old.spec))
+        if wanted and is_sound and is_alike:
+            # a flawed release has run if it fails only on another node, or only after its monitoring period
+            fails_elsewhere = release_of(old.spec).flaw.startswith("node:")
+            monitored_since = self._loop.now - self._facts.app_of(old.spec).monitor_seconds
+            if fails_elsewhere or all(each.run.started_at < monitored_since for each in wanted):
+                rollout.targets.add(release_of(old.spec))
         rollout.stopped = set() if is_another and is_even and is_sound and is_alike else None
 
     def _judge_rollback(self, old: Service, new: Service) -> None:
