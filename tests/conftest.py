@@ -12,6 +12,7 @@ import time
 
 import pytest
 import structlog
+from aiohttp import web_app
 from hypothesis import HealthCheck, is_hypothesis_test, settings
 
 from tests.seeds import NEW_SEED
@@ -37,6 +38,11 @@ def pytest_collection_finish() -> None:
     """Spare each later garbage collection the thousands of tests and their modules."""
     gc.collect()
     gc.freeze()
+
+
+def pytest_runtest_logfinish() -> None:
+    """aiohttp's cache would keep the last thousand applications alive, each with its whole simulated swarm."""
+    web_app._cached_build_middleware.cache_clear()
 
 
 @pytest.fixture(scope="session", autouse=True)
