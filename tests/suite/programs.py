@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shutil
 import subprocess
 import tempfile
 from pathlib import Path
@@ -48,9 +49,16 @@ def run_pytest(
     environment = os.environ | {"PYTHONHASHSEED": HASH_SEED, "SHOAL_TEST_MODULES": " ".join(modules)}
     environment |= variables or {}
     output = {} if is_live else {"stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}
-    done = subprocess.run(["pytest", *spread, *arguments], env=environment, text=True, check=False, **output)
+    # In their usual folder, two runs that end together both remove the files of earlier runs, and one fails at that.
+    scratch = Path(tempfile.mkdtemp(prefix="shoal-pytest-"))
+    command = ["pytest", *spread, f"--basetemp={scratch}", *arguments]
+    done = subprocess.run(command, env=environment, text=True, check=False, **output)
     if not is_live:
         print(f"\nBeside the real tests:\n{done.stdout}", flush=True)
+    if has_failed(done.returncode):
+        print(f"The tests' temporary files are in {scratch}", flush=True)
+    else:
+        shutil.rmtree(scratch, ignore_errors=True)
     return done.returncode
 
 

@@ -85,9 +85,7 @@ def user() -> Iterator[User]:
 
 @pytest.mark.parametrize("block", COMMANDS, ids=lambda block: Path(block.split()[0]).name)
 def test_a_block_runs_as_printed(user: User, block: str) -> None:
-    # the user has another id in each run, so pytest would refuse the folder that it has named after them
-    options = f"--basetemp=$HOME/t -k {SAMPLE_OF_TESTS}"
-    variables = f'PIP_NO_INDEX=1 PIP_FIND_LINKS=~/wheels PYTEST_ADDOPTS="{options}"'
+    variables = f'PIP_NO_INDEX=1 PIP_FIND_LINKS=~/wheels PYTEST_ADDOPTS="-k {SAMPLE_OF_TESTS}"'
     said = user.run(f"export {variables}; cd shoal; {STOP_AT_FAILURE}\n{block}")
     print(said)
     assert set(re.findall(r": problem: ([^:]+):", said)) <= {"leftovers"}
