@@ -1,11 +1,14 @@
-"""Runs the tests of `stores.EVERY_STORE` with each store of the swarm's state."""
+"""Runs the tests of `stores.EVERY_STORE` with each store of the swarm's state, and all tests with cheap backups."""
 
 from __future__ import annotations
 
+import os
+import shutil
 from collections.abc import Iterator
 
 import pytest
 
+from tests.system.backups.cheap_keys import write_restic_program
 from tests.system.stores import RAFT, StateStore, stores_for, using
 
 
@@ -20,3 +23,13 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
 def state_store(request: pytest.FixtureRequest) -> Iterator[StateStore]:
     """The store of the swarms that a test starts."""
     yield from using(getattr(request, "param", RAFT))
+
+
+@pytest.fixture(scope="session", autouse=True)
+def cheap_keys(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
+    with pytest.MonkeyPatch.context() as patches:
+        if real_restic := shutil.which("restic"):
+            programs = tmp_path_factory.mktemp("restic")
+            write_restic_program(programs, real_restic)
+            patches.setenv("PATH", str(programs), prepend=os.pathsep)
+        yield
