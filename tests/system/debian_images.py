@@ -24,6 +24,14 @@ PACKAGES = "dash coreutils grep sed libc-bin curl gosu nginx python3 postgresql 
 DATABASE_PACKAGES = "dash coreutils grep sed mawk libc-bin mariadb-server redis-server sqlite3"
 # dependencies that only the packages' scripts and PostgreSQL's compiler of queries need
 UNUSED = ("libllvm", "libz3", "perl", "libperl", "locales", "libc-l10n", "usrmerge", "base-files", "postgresql-common")
+# below /usr. Each node of a lab unpacks every file.
+UNUSED_FOLDERS = (
+    *(f"share/{name}" for name in ("doc", "man", "locale", "lintian", "perl5", "zoneinfo/right", "zoneinfo/posix")),
+    "lib/postgresql/*/lib/bitcode",
+    "lib/*/gconv",
+)
+# Without bytecode in the image, each container of the shop would compile these modules again.
+IMPORT_AS_THE_SHOP = "import ctypes, encodings.idna, http.server, json, pathlib"
 BUILD_SECONDS = 900
 SEARCH_PATH = "ENV PATH=/usr/local/bin:/usr/local/postgresql:/usr/sbin:/usr/bin"
 # the settings of the public images, as far as tests rely on them
@@ -122,7 +130,7 @@ def _unpack(packages: list[Path], root: Path) -> None:
         (root / "usr" / name).mkdir(parents=True)
         (root / name).symlink_to(f"usr/{name}")
     for package in packages:
-        excluded = (f"--exclude=./usr/share/{name}" for name in ("doc", "man", "locale"))
+        excluded = (f"--exclude=./usr/{name}" for name in UNUSED_FOLDERS)
         content = _run("dpkg-deb", "--fsys-tarfile", package)
         _run("tar", "--extract", "--keep-directory-symlink", *excluded, "-C", root, content=content)
     for name in ("run", "tmp", "var/lib/postgresql/data"):
@@ -135,6 +143,8 @@ def _unpack(packages: list[Path], root: Path) -> None:
         (root / name).chmod(0o755 if text.startswith("#!") else 0o644)
     for programs in root.glob("usr/lib/postgresql/*/bin"):
         (root / "usr" / "local" / "postgresql").symlink_to(Path("/") / programs.relative_to(root))
+    if (root / "usr/bin/python3").exists():
+        _run("chroot", root, "/usr/bin/python3", "-I", "-c", IMPORT_AS_THE_SHOP)
 
 
 def _run(*words: str | Path, content: bytes = b"") -> bytes:
