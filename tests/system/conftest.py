@@ -8,7 +8,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.system.backups.cheap_keys import write_restic_program
+from tests.system.backups.cheap_repositories import write_restic_program
 from tests.system.stores import RAFT, StateStore, stores_for, using
 
 
@@ -26,7 +26,7 @@ def state_store(request: pytest.FixtureRequest) -> Iterator[StateStore]:
 
 
 @pytest.fixture(scope="session", autouse=True)
-def cheap_keys(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
+def cheap_repositories(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
     with pytest.MonkeyPatch.context() as patches:
         if real_restic := shutil.which("restic"):
             programs = tmp_path_factory.mktemp("restic")
