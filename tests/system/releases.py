@@ -2,7 +2,12 @@
 
 from __future__ import annotations
 
+import fcntl
+import os
+import shutil
 import subprocess
+import sys
+import tempfile
 from pathlib import Path
 
 import pytest
@@ -32,8 +37,17 @@ def extract(revision: str, folder: Path, *paths: str) -> None:
 
 
 def source_of(revision: str, folder: Path) -> Path:
-    extract(revision, folder, "src")
-    return folder / "src"
+    """Copy a release's source with its bytecode, which each of its daemons would otherwise take seconds to compile."""
+    cache = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "shoal-test-releases"
+    cache.mkdir(parents=True, exist_ok=True)
+    with (cache / "lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        if not (compiled := cache / f"{revision}-{sys.implementation.cache_tag}").exists():
+            with tempfile.TemporaryDirectory(dir=cache) as draft:
+                extract(revision, Path(draft), "src")
+                subprocess.run([sys.executable, "-m", "compileall", "-q", draft], check=True)
+                Path(draft, "src").rename(compiled)
+    return Path(shutil.copytree(compiled, folder / "src", symlinks=True))
 
 
 def upgrade(lab: Lab, node: LabNode) -> None:
