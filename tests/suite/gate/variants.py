@@ -36,6 +36,7 @@ VARIANTS: dict[str, tuple[str, ...]] = {
         f"{_ONE_MEMBER}a_hole_fails",
         f"{_ONE_MEMBER}lost_backups_are_made_again",
     ),
+    "node/test_overload.py::test_a_stopped_daemon": ("node/test_overload.py::test_an_overloaded_host",),
     "status/test_sick_hosts.py::": (f"{_DRILL}sick_hosts",),
     f"{_DRILL}a_short_drill": (f"{_DRILL}the_script_repeats", "services/test_shop.py::test_no_acknowledged_order"),
     f"{_DRILL}faults_on_five_nodes[faults": (f"{_DRILL}faults_on_five_nodes[etcd",),

@@ -1,4 +1,4 @@
-"""A slow host is not down. This needs the whole machine, so no other test waits behind it in this module."""
+"""A slow host is not down, which would move its tasks."""
 
 from __future__ import annotations
 
@@ -8,38 +8,40 @@ import time
 
 import pytest
 
+from shoal.lab.node import LabNode
 from tests.suite.admission import MACHINE, admitted
 from tests.system.lab import nodes, running_lab
 from tests.waiting import wait_for
 
-pytestmark = pytest.mark.root
+pytestmark = [pytest.mark.root, pytest.mark.long]
 
 
-@pytest.mark.long
-def test_a_stopped_or_overloaded_host_is_not_down():
-    """Its kernel acknowledges, or its processes crawl: that is no death (down would move its tasks)."""
+def states_during(seconds: float, manager: LabNode) -> set[str]:
+    seen: set[str] = set()
+    end = time.monotonic() + seconds
+
+    def is_over() -> bool:
+        seen.update(str(node["Status"]["State"]) for node in nodes(manager).values())
+        return time.monotonic() > end
+
+    wait_for(is_over, f"{seconds} seconds", 3 * seconds)
+    return seen
+
+
+def test_a_stopped_daemon_is_not_down_while_its_kernel_acknowledges():
+    with running_lab(3, 1) as lab:
+        lab.node("w1").freeze()
+        assert states_during(10, lab.node("m1")) == {"ready"}
+        lab.node("w1").thaw()
+        assert states_during(5, lab.node("m1")) == {"ready"}
+
+
+def test_an_overloaded_host_is_not_down():
     # its load would starve the daemons of other tests
     with admitted(MACHINE.places), running_lab(3, 2) as lab:
-        asked = lab.node("m1")
-        seen: set[str] = set()
-
-        def look() -> bool:
-            seen.update(str(node["Status"]["State"]) for node in nodes(asked).values())
-            return False
-
-        worker = lab.node("w1")
-        worker.freeze()
-        stopped_until = time.monotonic() + 10
-        wait_for(lambda: look() or time.monotonic() > stopped_until, "ten seconds", 20)
-        worker.thaw()
-        wait_for(lambda: look() or time.monotonic() > stopped_until + 5, "it goes on", 20)
-        assert seen == {"ready"}
-
-        seen.clear()
         busy = [subprocess.Popen([sys.executable, "-c", "while True: pass"]) for _ in range(50)]
         try:
-            loaded_until = time.monotonic() + 30
-            wait_for(lambda: look() or time.monotonic() > loaded_until, "thirty seconds", 90)
+            seen = states_during(30, lab.node("m1"))
         finally:
             for process in busy:
                 process.kill()
