@@ -49,6 +49,7 @@ def test_a_service_sleeps_despite_its_monitor_and_a_request_wakes_it_under_a_new
         assert [each["ID"] for each in running(manager, service_id)] == [task["ID"]]
         assert len(get(manager, "/shoal/services/nap/history")) == 1
         assert "0 to 1: a request waits" in manager.shoal("service", "autoscale", "nap").stdout
+        wait_for(lambda: is_asleep(manager, "nap"), "it sleeps again", 90)
 
 
 def test_simultaneous_requests_wake_a_service_and_make_it_grow() -> None:
@@ -61,4 +62,3 @@ def test_simultaneous_requests_wake_a_service_and_make_it_grow() -> None:
         clients = [stack.enter_context(subprocess.Popen(each, stdout=subprocess.PIPE, text=True)) for each in commands]
         wait_for(lambda: len(running(manager, service_id)) == 3, "six requests on two nodes get three tasks", 40)
         assert [client.communicate()[0].strip() for client in clients] == ["late"] * 6
-        wait_for(lambda: is_asleep(manager, "busy"), "it sleeps again", 90)
