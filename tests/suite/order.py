@@ -6,7 +6,7 @@ import argparse
 import os
 import re
 from collections import defaultdict
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 
 import pytest
 
@@ -35,6 +35,13 @@ def split(seconds: Mapping[str, float], count: int) -> list[list[str]]:
     return shards
 
 
+def for_processes(slowest_first: Sequence[str], count: int) -> list[str]:
+    """xdist gives each process two pieces of work at the start, so let the quickest follow the slowest."""
+    slowest, others = slowest_first[:count], slowest_first[count:]
+    quickest = others[::-1][:count]
+    return [*slowest, *quickest, *others[: len(others) - len(quickest)]]
+
+
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--shard", type=shard, default=(1, 1), help="2/4 runs the second of four equal parts")
     parser.addoption("--reverse", action="store_true", help="run the tests of each module from last to first")
@@ -52,7 +59,9 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
         known = durations.get((tier, module))
         seconds[name] += known.seconds / known.tests if known else GUESSED_SECONDS[tier]
     number, count = config.getoption("shard")
-    items[:] = [item for name in split(seconds, count)[number - 1] for item in groups.pop(name)]
+    processes = getattr(config, "workerinput", {}).get("workercount", 0)
+    names = for_processes(split(seconds, count)[number - 1], processes)
+    items[:] = [item for name in names for item in groups.pop(name)]
     config.hook.pytest_deselected(items=[item for others in groups.values() for item in others])
 
 

@@ -5,7 +5,7 @@ import re
 import pytest
 
 from tests.suite.durations import latest
-from tests.suite.order import split
+from tests.suite.order import for_processes, split
 
 NEIGHBOURS = """
 import pytest
@@ -20,6 +20,11 @@ def test_second(lab): assert lab
 
 def test_shards_take_about_equally_long():
     assert split({"a": 2, "b": 9, "c": 4, "d": 3}, 2) == [["b"], ["c", "d", "a"]]
+
+
+@pytest.mark.parametrize(("count", "order"), [(0, "abcdef"), (2, "abfecd"), (4, "abcdfe"), (9, "abcdef")])
+def test_the_slowest_work_does_not_queue_behind_the_very_slowest(count, order):
+    assert for_processes(list("abcdef"), count) == list(order)
 
 
 def test_shards_have_each_module_once(tmp_path, run_pytest):
