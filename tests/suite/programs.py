@@ -11,6 +11,8 @@ from pathlib import Path
 from tests.sim.hash_seed import HASH_SEED
 
 CORES = len(os.sched_getaffinity(0))
+# one more than cores, since some tests without daemons wait for timeouts or for git
+OTHER_PROCESSES = CORES + 1
 NO_TESTS = 5
 FOLDERS = ("src", "tests", "docs", "examples", "bench")
 QUICK_CHECKS = {"format": ("ruff", "format", "--check", *FOLDERS), "lint": ("ruff", "check", *FOLDERS)}

@@ -25,6 +25,7 @@ from tests.suite.order import shard
 from tests.suite.programs import (
     CORES,
     NO_TESTS,
+    OTHER_PROCESSES,
     QUICK_CHECKS,
     SLOW_CHECKS,
     branch_check,
@@ -125,7 +126,7 @@ def passes(given: argparse.Namespace, further: list[str], has_root: bool) -> boo
         has_checks = run.has_slow_checks and given.shard[0] == 1
         checks = pool.submit(failed_checks, SLOW_CHECKS if has_checks else {})
         is_serial = given.run == "hosts"
-        beside = pool.submit(run_pytest, others, 0 if is_serial else CORES, arguments, is_live=not real)
+        beside = pool.submit(run_pytest, others, 0 if is_serial else OTHER_PROCESSES, arguments, is_live=not real)
         real_code = run_pytest(real, 0 if is_serial else min(REAL_PROCESSES, len(real)), arguments)
     codes = {"real tests": real_code, "other tests": beside.result()}
     failed = [*(part for part, code in codes.items() if has_failed(code)), *checks.result()]

@@ -1,9 +1,10 @@
-"""Runs the gate's parts. The real tests mostly wait, so all other parts take turns beside them."""
+"""Runs the gate's parts. The real tests mostly wait, so all other parts run beside them."""
 
 from __future__ import annotations
 
 import random
 import subprocess
+import tempfile
 import time
 from collections import defaultdict
 from collections.abc import Sequence
@@ -14,6 +15,7 @@ from tests.suite.gate import report
 from tests.suite.gate.outcomes import Outcome, read_outcomes
 from tests.suite.programs import (
     CORES,
+    OTHER_PROCESSES,
     QUICK_CHECKS,
     SLOW_CHECKS,
     failed_checks,
@@ -25,7 +27,7 @@ from tests.suite.source_tree import REPOSITORY, tree_id
 from tests.suite.tiers import IN_GATE, REAL_FOLDERS
 
 # `admission.py` decides how many of them have a lab at a time
-REAL_PROCESSES = 4 * CORES
+REAL_PROCESSES = 5 * CORES
 NEW_SEEDS_SECONDS = 120
 MAX_SEED = 1_000_000_000
 ROUTES = "tests/system/routes/"
@@ -46,14 +48,15 @@ class Gate:
 
     def passes(self) -> bool:
         began_at, tree, description = time.monotonic(), tree_id(), _describe_tree()
-        with ThreadPoolExecutor(1) as pool:
-            beside = pool.submit(self._run_other_parts)
+        with ThreadPoolExecutor() as pool:
+            beside = [pool.submit(self._run_without_daemons), pool.submit(self._run_on_other_haproxy)]
             try:
                 arguments = ["-m", IN_GATE, *self._arguments, "--record-durations"]
                 self._run(self._real, REAL_PROCESSES, arguments, is_live=True)
-                beside.result()
+                for each in beside:
+                    each.result()
             except KeyboardInterrupt:
-                # Ctrl-C reaches the running programs, but not the thread that would start the next
+                # Ctrl-C reaches the running programs, but not the threads that would start the next
                 self._is_interrupted = True
                 raise
         if tree_id() != tree:
@@ -63,12 +66,14 @@ class Gate:
         results = {outcome.result for outcomes in self._parts.values() for outcome in outcomes}
         return not self._faults and "failed" not in results
 
-    def _run_other_parts(self) -> None:
+    def _run_without_daemons(self) -> None:
         self._check(QUICK_CHECKS | SLOW_CHECKS)
-        self._run(self._others, CORES, ["-m", IN_GATE, *self._arguments])
+        self._run(self._others, OTHER_PROCESSES, ["-m", IN_GATE, *self._arguments])
+        self._try_new_seeds()
+
+    def _run_on_other_haproxy(self) -> None:
         if routes := [each for each in self._real if each.startswith(ROUTES)]:
             self._run(routes, 1, ["-m", "not long"], report.HAPROXY, variables_for_haproxy())
-        self._try_new_seeds()
 
     def _check(self, checks: dict[str, tuple[str, ...]]) -> None:
         for name, words in checks.items():
@@ -77,15 +82,17 @@ class Gate:
             self._parts[report.CHECKS].append(Outcome(name, "", result, seconds=time.monotonic() - began_at))
 
     def _try_new_seeds(self) -> None:
-        """Begin rounds until the time is up. Each round gives every random test a few seeds."""
+        """Run as many rounds as fit into the time, and at least one. Each round gives every random test a few seeds."""
         modules = [each for each in self._others if _draws_at_random(each)]
         deadline = time.monotonic() + NEW_SEEDS_SECONDS
-        while modules and time.monotonic() < deadline:
+        round_seconds = 0.0
+        while modules and (began_at := time.monotonic()) + round_seconds < deadline:
             seed = random.SystemRandom().randrange(1, MAX_SEED)
             variables = {"SHOAL_SEED": str(seed)}
             if not self._run(modules, CORES, ["-m", "seeded or hypothesis"], report.NEW_SEEDS, variables):
                 self._faults.append(f"new seeds: repeat the test with SHOAL_SEED={seed}")
                 return
+            round_seconds = time.monotonic() - began_at
 
     def _run(
         self,
@@ -100,8 +107,7 @@ class Gate:
         """Run pytest once, and return whether it has passed. Without `part`, each test belongs to its own."""
         if self._is_interrupted:
             raise KeyboardInterrupt
-        path = self._scratch / ("real.outcomes" if is_live else "other.outcomes")
-        path.unlink(missing_ok=True)
+        path = Path(tempfile.mkdtemp(dir=self._scratch), "outcomes")
         code = run_pytest(modules, processes, [*arguments, f"--outcomes={path}"], is_live, variables)
         outcomes = read_outcomes(path)
         for outcome in outcomes:
