@@ -9,6 +9,7 @@ import pytest
 from structlog.testing import capture_logs
 
 import shoal
+from shoal.engine.work import ContainerWork
 from shoal.errors import NotFound
 from shoal.lib.supervise import gather, shielded
 from tests.unit.event_loop import on_uvloop
@@ -84,3 +85,20 @@ async def test_a_caller_who_stays_gets_the_result_of_shared_work():
     assert await shielded(work) == "image"
     with pytest.raises(NotFound):
         await shielded(after(may_end, NotFound("gone")))
+
+
+@pytest.mark.parametrize(("failure", "level"), [(NotFound, "warning"), (KeyError, "error")])
+@on_uvloop
+async def test_a_failure_of_work_on_a_container_is_logged_once_and_only_if_nobody_gets_it(failure, level):
+    work, may_end = ContainerWork(layout=None), asyncio.Event()
+    with capture_logs() as logged:
+        work.spawn(after(may_end, failure("nobody waits")))
+        with pytest.raises(TimeoutError):
+            async with asyncio.timeout(0):
+                await work.to_the_end(after(may_end, failure("its caller leaves")))
+        may_end.set()
+        with pytest.raises(failure):
+            await work.to_the_end(after(may_end, failure("its caller stays")))
+        await work.finish()
+    work.close()
+    assert [line["log_level"] for line in logged] == [level, level]
