@@ -176,3 +176,26 @@ def test_only_what_releases_have_left_behind_may_be_removed_unasked(tmp_path: Pa
         images.close()
 
     asyncio.run(run())
+
+
+def test_an_image_is_removed_while_another_daemon_gives_up_its_lease(tmp_path: Path, monkeypatch) -> None:
+    async def run() -> None:
+        images, other = store(tmp_path), store(tmp_path, "other")
+        image = await images.import_root(pieces(archive("a")), "shared")
+        other.write_lease(frozenset({image.id}))
+        with pytest.raises(Conflict, match="another daemon"):
+            await images.remove("shared")
+        read_bytes = Path.read_bytes
+
+        def read_after_the_lease_is_gone(path: Path) -> bytes:
+            if path.parent.name == "leases":
+                other.write_lease(frozenset())
+            return read_bytes(path)
+
+        monkeypatch.setattr(Path, "read_bytes", read_after_the_lease_is_gone)
+        await images.remove("shared")
+        assert images.list() == ()
+        images.close()
+        other.close()
+
+    asyncio.run(run())
