@@ -17,7 +17,7 @@ from typing import IO
 
 from tests.waiting import wait_for
 
-NODES_PER_CORE, SPARE_NODES_PER_CORE = 6, 3
+NODES_PER_CORE, SPARE_NODES_PER_CORE = 6, 6
 MIN_SPARE_SHARE = 0.1
 # a second of two cores
 SAMPLE_TICKS = 200

@@ -27,7 +27,7 @@ from tests.suite.source_tree import REPOSITORY, tree_id
 from tests.suite.tiers import IN_GATE, REAL_FOLDERS
 
 # `admission.py` decides how many of them have a lab at a time
-REAL_PROCESSES = 5 * CORES
+REAL_PROCESSES = 7 * CORES
 NEW_SEEDS_SECONDS = 120
 MAX_SEED = 1_000_000_000
 ROUTES = "tests/system/routes/"
