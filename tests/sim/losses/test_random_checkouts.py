@@ -134,7 +134,8 @@ class Story:
         head, before = git(project, "rev-parse", "HEAD"), self.production()
         lacking = before - self.offered(project, flags)
         lacking_commits = self.reached_from(self.live_commit) - self.reached_from(head)
-        is_refused = bool(lacking - {"HOTFIX", "Replicas"})
+        # a script is only warned of changes by hand, and of variables that an `env_file` lacks
+        is_refused = any(not word.startswith(("HOTFIX", "Replicas", "KEY")) for word in lacking)
         plan = team.deploy(project, f"{flags} --dry-run", fails=is_refused)
         output = team.deploy(project, flags, fails=is_refused)
         assert re.findall("production .*", plan) == re.findall("production .*", output)
