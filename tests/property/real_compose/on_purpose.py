@@ -55,6 +55,10 @@ def _is_repeated_element(text: str, difference: Difference) -> object:
     values = [value.lower().replace("null", "") for value in values]
     if len(values) > 2 and len(set(values)) < len(values):
         return "extends" in text or "include" in text
+    # an included service inherits the value, and extends the same base again in the including file
+    extending_documents = [line for line in text.splitlines() if "extends" in line]
+    if len(values) > 1 and len(extending_documents) > 1 and "include:" in text:
+        return True
     has_identity = re.search("/(Mounts|Secrets|Configs|Ports|shoal.devices)", difference.path)
     repeated = r'("[^" ]*:[/\d][^"]*"|"(?:key|site|/dev/fuse)")[],].*\1[],]'
     # one line is one document, but with what it includes or extends, the entries may be in any file
