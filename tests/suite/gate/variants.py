@@ -22,6 +22,7 @@ _MTU = "links/test_bad_links.py::test_open_connections_and_the_daemons_adapt_to_
 _NODES = "cluster/test_many_nodes.py::test_"
 _MIGRATE = "fleet/test_migrate.py::test_"
 _ONE_MEMBER = "postgres/test_one_member.py::test_"
+_LEAKS = "node/test_leaks.py::test_containers_leave_nothing"
 _UNDER_LOAD = "test_upgrade.py::test_upgrade_under_load"
 
 # For a test of the gate, its variants. Each name is the beginning of a test's name below tests/system.
@@ -58,6 +59,7 @@ VARIANTS: dict[str, tuple[str, ...]] = {
     f"{_RESTORE}[on the manager": (f"{_RESTORE}[on a worker]",),
     f"{_REBOOT}[leader]": (f"{_REBOOT}[follower]", f"{_REBOOT}[one of two managers]"),
     f"{_PRUNING}[18]": (f"{_PRUNING}[50]",),
+    f"{_LEAKS}[100]": (f"{_LEAKS}[500]",),
     f"{_NETWORKS}[0]": (f"{_NETWORKS}[1]", f"{_NETWORKS}[2]", f"{_NETWORKS}[3]"),
     f"{_LOAD}[raft-3]": (f"{_LOAD}[raft-20]", f"{_LOAD}[etcd-20]", f"{_LOAD}[etcd-3]"),
     f"{_OLDER_DISK}[shoal volume accept": (f"{_OLDER_DISK}[docker volume rm",),

@@ -77,5 +77,6 @@ def run_and_compare(count: int) -> None:
 
 
 @pytest.mark.long
-def test_five_hundred_containers_leave_nothing() -> None:
-    run_and_compare(500)
+@pytest.mark.parametrize("count", [100, 500])
+def test_containers_leave_nothing(count: int) -> None:
+    run_and_compare(count)
