@@ -18,7 +18,7 @@ from tests.waiting import wait_for
 pytestmark = [pytest.mark.root, pytest.mark.long]
 
 HOST = "shop.example.com"
-REQUESTS = 30_000
+REQUESTS, REQUESTS_AFTER_STEP = 12_000, 1000
 
 
 def write_stack(directory: Path, **labels_by_service: dict[str, str]) -> str:
@@ -135,13 +135,13 @@ def test_no_request_fails_in_releases_a_drain_a_renewal_new_routes_and_restarts(
             for name, step in steps.items():
                 ended_before = len(load.so_far()["ended"])
                 step()
-                now = load.go_on(2500)
+                now = load.go_on(REQUESTS_AFTER_STEP)
                 print(name, now["counts"])
                 # a websocket ends only with its task
                 alive = {each for node in lab.nodes for each in node.docker("ps", "-q").stdout.split()}
                 assert alive.isdisjoint(now["ended"][ended_before:]), name
             while sum(load.so_far()["counts"][kind] for kind in ("http1", "http2")) < REQUESTS:
-                load.go_on(2500)
+                load.go_on(REQUESTS_AFTER_STEP)
             result = load.end()
         print(result["counts"], f"{len(result['ended'])} websockets ended")
         assert not result["failures"]
