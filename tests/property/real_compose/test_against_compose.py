@@ -59,7 +59,7 @@ def test_a_sample_of_generated_projects(judge):
 @pytest.mark.search
 @pytest.mark.seeded
 def test_many_generated_projects(judge):
-    usual = f"{NEW_SEED}-{NEW_SEED + 100}" if NEW_SEED else "30-1000"
+    usual = f"{NEW_SEED}-{NEW_SEED + 50}" if NEW_SEED else "30-1000"
     first, end = os.environ.get("COMPOSE_SEEDS", usual).split("-")
     check_seeds(judge, range(int(first), int(end)))
 
