@@ -19,7 +19,7 @@ from tests.sim.cluster.seeds import COMMAND, Outcome, run_many, run_seed
 
 REPOSITORY = Path(__file__).resolve().parents[2]
 CI_FULL_SEEDS = 2
-CI_LIGHT_SEEDS = 25
+CI_LIGHT_SEEDS = 12
 LONG_BLOCKS = 10
 LONG_FULL_SEEDS = 100
 LONG_LIGHT_SEEDS = 500

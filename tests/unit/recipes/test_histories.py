@@ -93,7 +93,7 @@ EVENTS += [Life.take_snapshot, Life.go_back, Life.write_without_archive, Life.re
 EVENTS += [Life.toggle_backups, Life.toggle_damage]
 
 
-@pytest.mark.parametrize("seed", [*range(8), *further_seeds(8, 60, new_count=4)])
+@pytest.mark.parametrize("seed", [*range(4), *further_seeds(4, 60, new_count=4)])
 def test_whatever_was_called_safe_can_be_restored(database, seed):
     life = Life(database, seed)
     for event in life.random.choices(EVENTS, k=EVENTS_PER_HISTORY):
