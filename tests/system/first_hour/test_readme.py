@@ -26,7 +26,7 @@ pytestmark = [pytest.mark.root, pytest.mark.long]
 SUBNETS = {"a": "10.78.1", "b": "10.78.2", "c": "10.78.3", "laptop": "10.78.4"}
 COMMANDS = [text for language, text in blocks() if language in ("", "sh", "bash")]
 # `scripts/test` needn't repeat all that this run has tested
-SAMPLE_OF_TESTS = "test_example"
+SAMPLE_OF_TESTS = "-k test_example --maxprocesses=1"
 LIKE_ROCKY = """
 rm /usr/bin/apt-get /usr/bin/dpkg*
 ln -s /bin/true /usr/bin/dnf
@@ -54,6 +54,8 @@ def image_with_a_page(directory: Path) -> Path:
 def prepare_home(user: User, key: Path) -> None:
     home = user.home
     (home / "bin/shoal").unlink()
+    # without a way out the real one fails too, but only after many attempts
+    (home / "bin/micromamba").symlink_to("/bin/false")
     subprocess.run(["git", "clone", "-q", "--depth=1", REPOSITORY.as_uri(), home / "shoal"], check=True)
     python = "--python-version=" + user.run("python3 -V").split()[1]
     download_wheels(home / "wheels", python, "-r", "requirements-dev.lock")
@@ -85,7 +87,7 @@ def user() -> Iterator[User]:
 
 @pytest.mark.parametrize("block", COMMANDS, ids=lambda block: Path(block.split()[0]).name)
 def test_a_block_runs_as_printed(user: User, block: str) -> None:
-    variables = f'PIP_NO_INDEX=1 PIP_FIND_LINKS=~/wheels PYTEST_ADDOPTS="-k {SAMPLE_OF_TESTS}"'
+    variables = f'PIP_NO_INDEX=1 PIP_FIND_LINKS=~/wheels PYTEST_ADDOPTS="{SAMPLE_OF_TESTS}"'
     said = user.run(f"export {variables}; cd shoal; {STOP_AT_FAILURE}\n{block}")
     print(said)
     assert set(re.findall(r": problem: ([^:]+):", said)) <= {"leftovers"}
