@@ -23,6 +23,8 @@ _NODES = "cluster/test_many_nodes.py::test_"
 _MIGRATE = "fleet/test_migrate.py::test_"
 _ONE_MEMBER = "postgres/test_one_member.py::test_"
 _LEAKS = "node/test_leaks.py::test_containers_leave_nothing"
+_RETURN = "cluster/test_returning_manager.py::test_it_joins_again_if_it_was_demoted_and_promoted_meanwhile"
+_SERVICE_LIFE = "services/test_service_life.py::test_"
 _UNDER_LOAD = "test_upgrade.py::test_upgrade_under_load"
 
 # For a test of the gate, its variants. Each name is the beginning of a test's name below tests/system.
@@ -51,7 +53,16 @@ VARIANTS: dict[str, tuple[str, ...]] = {
     f"{_MIGRATE}slots_move_and_return": (f"{_MIGRATE}a_global_database",),
     f"{_UNDER_LOAD}[early release, old": (f"{_UNDER_LOAD}[early release, new", f"{_UNDER_LOAD}[0.4, old"),
     f"{_CRASHES}[with_data]": (f"{_CRASHES}[stateless]",),
-    _UPGRADE: (f"{_UPGRADE}[35c98a59]", "services/test_shop_upgrade.py::test_no_row_is_lost"),
+    _UPGRADE: (
+        f"{_UPGRADE}[35c98a59]",
+        "services/test_shop_upgrade.py::test_no_row_is_lost",
+        "services/test_rollout_upgrade.py::test_updates_go_on",
+    ),
+    f"{_RETURN}[raft-killed-True]": (f"{_RETURN}[raft-killed-False]",),
+    f"{_RETURN}[etcd-killed-True]": (f"{_RETURN}[etcd-killed-False]", f"{_RETURN}[etcd-cut off-True]"),
+    f"{_SERVICE_LIFE}tasks_move_to_a_node_that_has_returned[raft]": (
+        f"{_SERVICE_LIFE}tasks_move_to_a_node_that_has_returned[etcd]",
+    ),
     f"{_UNDONE}[0.4]": (f"{_UNDONE}[0.3]",),
     f"{_CUT}[source-finishing]": (f"{_CUT}[source-copying]", f"{_CUT}[source-stopping]"),
     f"{_CUT}[target-copying]": (f"{_CUT}[target-stopping]", f"{_CUT}[target-finishing]"),
