@@ -33,20 +33,21 @@ FEATURES = {
     "fleet": "system/fleet/test_fleet.py::test_hosts_are_checked_first",
     "a lab without root": "system/first_hour/test_users_labs.py::test_the_lab_of_the_readme",
     "status and notifications": "system/status/test_notifications.py::test_a_rollback_is_told",
-    "tokens": "system/tokens/test_deploy_from_ci.py::test_a_job",
+    "tokens": "system/tokens/test_deploy_from_ci.py::test_a_job_builds_and_deploys",
     "doctor": "system/cluster/test_doctor.py::test_a_swarm_that_is_well",
-    "the docker command": "conformance/test_docker_command.py",
-    "docker-py": "conformance/test_docker_py.py",
+    "the docker command": "conformance/test_docker_command.py::test_service_life",
+    "docker-py": "conformance/test_docker_py.py::test_services_and_tasks",
 }
 # The real tests of CI, apart from those marked `long`. Each shows what no simulation can. When CI grows, one goes.
 REAL_IN_CI = (
     # the API, as its clients see it
     "conformance/replies/",
+    "conformance/test_docker_command.py",
+    "conformance/test_docker_py.py",
     "conformance/test_shapes",
     "conformance/test_bad_input",
     "conformance/services/test_stacks.py::test_a_stack_comes",
     "conformance/services/test_stacks.py::test_shoal_and_docker",
-    "conformance/services/test_stacks.py::test_whoever_deploys",
     # runc, images and the kernel
     "system/engine/test_containers",
     "system/engine/test_host_mounts",
@@ -57,13 +58,11 @@ REAL_IN_CI = (
     "system/network/test_network.py",
     "system/network/test_subnets",
     "system/network/test_vxlan",
-    "system/cluster/test_doctor.py",
     "system/cluster/test_swarm_network.py::test_names_and_virtual_addresses",
     "system/cluster/test_swarm_network.py::test_published_ports",
     "system/cluster/test_swarm_network.py::test_a_dead_node",
     "system/cluster/test_swarm_network.py::test_an_encrypted_network",
     "system/links/test_path_mtu",
-    "system/links/test_small_links",
     # the programs that Shoal drives: HAProxy, rsync and PostgreSQL
     "system/routes/test_options",
     "system/routes/test_routes.py::test_protocols",
@@ -74,11 +73,10 @@ REAL_IN_CI = (
     "system/routes/test_spellings",
     "system/volumes/test_last_pass",
     "system/volumes/test_passes",
-    "system/volumes/test_project_files",
     "system/volumes/test_stamps",
     "system/postgres/test_safe_means_restorable",
     # the two promises
-    "system/test_upgrade.py",
+    "system/test_upgrade.py::test_upgrade_under_load",
     # these need no daemon
     "system/test_docs.py::test_links",
     "system/test_docs.py::test_the_chinese",
