@@ -128,7 +128,9 @@ def test_the_administrators_rules_come_first_and_outlive_a_flush(place):
     assert to_outside(place, path) == {"outside"}
     nft(place, "flush ruleset")
     wait_for(lambda: "jump incoming" in place.ruleset(place.host_path), "the rules are back")
-    assert from_outside(place) == {"TimeoutError"}
+    # the balancer's table returns after the administrator's rules, and until then the host refuses the port
+    answers = wait_for(lambda: from_outside(place) - {"ConnectionRefusedError"}, "the port is published again")
+    assert answers == {"TimeoutError"}
     rules.write_text(f"chain outgoing {{ ip daddr {CLIENT_ADDRESS} reject; }}")
     wait_for(lambda: from_outside(place) == {"task-a"}, "the new file counts")
     assert to_outside(place, path) == {"ConnectionRefusedError"}
