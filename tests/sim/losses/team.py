@@ -46,6 +46,8 @@ class Team:
     def __init__(self, swarm, monkeypatch, root):
         self.swarm, self.root, self._monkeypatch = swarm, root, monkeypatch
         settings = '[user]\nname = Ann\nemail = a@b\n[init]\ndefaultBranch = main\n[protocol "file"]\nallow = always\n'
+        # or each commit and pull would start another process
+        settings += "[maintenance]\nauto = false\n"
         write(root, {"gitconfig": settings, "pointer": POINTER})
         monkeypatch.setenv("GIT_CONFIG_GLOBAL", str(root / "gitconfig"))
         monkeypatch.setenv("GIT_CONFIG_NOSYSTEM", "1")
