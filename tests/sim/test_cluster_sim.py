@@ -18,7 +18,8 @@ from tests.sim.cluster.rules import RULES
 from tests.sim.cluster.seeds import COMMAND, Outcome, run_many, run_seed
 
 REPOSITORY = Path(__file__).resolve().parents[2]
-CI_FULL_SEEDS = 1
+# at least two, to show that seeds give different histories
+CI_FULL_SEEDS = 2
 CI_LIGHT_SEEDS = 12
 LONG_BLOCKS = 10
 LONG_FULL_SEEDS = 100
