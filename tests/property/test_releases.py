@@ -41,7 +41,7 @@ def act(swarm: ReleasingSwarm, id_: str, chance: random.Random) -> None:
 
 
 # these have found faults
-SHORT = (69, 317, 355, 588, 709, 1124, 2316)
+SHORT = (69, 317, 355, 588, 709, 1124, 2316, 732588448)
 FURTHER = pytest.param(
     range(NEW_SEED, NEW_SEED + 100) if NEW_SEED else range(500), marks=(pytest.mark.search, pytest.mark.seeded)
 )

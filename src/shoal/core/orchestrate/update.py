@@ -191,8 +191,8 @@ def _keep_one_task(plan: Plan, context: UpdateContext, slot: Slot) -> None:
         return
     best = max(reversed(running), key=lambda task: (task.is_ready, not context.is_dirty(task)))
     if context.is_dirty(best) and context.rollout.phase not in HALTED:
-        # its successor may still come to work
-        wanted = list(filter(context.is_dirty, running))
+        # its successor may still come to work, but the tasks of superseded releases give up
+        wanted = list(filter(context.is_dirty, wanted))
     staying = (best, *replacements(context, slot, best))
     plan.stop(
         (task for task in wanted if task not in staying and not is_incoming(task, slot)), "another task has its slot"

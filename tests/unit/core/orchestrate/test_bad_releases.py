@@ -7,7 +7,7 @@ import pytest
 from shoal.model.base import replace
 from shoal.model.specs import Placement, UpdateConfig
 from shoal.model.states import Availability, NodeState
-from tests.doubles.releasing import ReleasingSwarm, container, scaled, template
+from tests.doubles.releasing import ReleasingSwarm, container, forced, scaled, template
 from tests.doubles.swarm import BAD_IMAGE, service_spec
 from tests.unit.core.orchestrate.test_awaited_ports import reached_by, release, site
 from tests.unit.core.orchestrate.test_update_rules import MAX_MEMORY_SHARE_OF_NODE
@@ -156,3 +156,18 @@ def test_overdue_successors_that_get_a_node_together_take_turns(tolerance, overd
     while swarm.decide() or swarm.round():
         assert len(swarm.running(id_)) >= 3
     assert (swarm.update_state(id_), swarm.images(id_)) == ("completed", ["new"] * 4)
+
+
+@pytest.mark.parametrize("order", ["start-first", "stop-first"])
+@pytest.mark.parametrize("replicas", [2, None])
+@pytest.mark.parametrize("later_image", [BAD_IMAGE, "new"])
+def test_a_superseded_release_is_no_longer_tried_beside_a_running_task(order, replicas, later_image):
+    swarm, id_ = site(replicas, order=order, failure_action="continue", parallelism=0)
+    release(swarm, id_, BAD_IMAGE, 0)
+    superseded_version = swarm.service(id_).spec_version
+    one_at_a_time = replace(swarm.service(id_).spec.update_config, parallelism=1)
+    swarm.send(id_, lambda spec: replace(forced(container(image=later_image)(spec)), update_config=one_at_a_time))
+    for _ in range(20):
+        swarm.pass_seconds(1)
+        assert superseded_version not in {task.spec_version for task in swarm.wanted(id_)}
+        assert swarm.running(id_)
