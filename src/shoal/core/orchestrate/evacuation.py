@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from shoal.core.orchestrate.comparison import is_same_release
 from shoal.core.orchestrate.phase import is_halted
 from shoal.core.orchestrate.slots import Slot, has_no_place, must_leave
 from shoal.core.orchestrate.update_context import UpdateContext
@@ -35,12 +36,16 @@ def replacements(context: UpdateContext, slot: Slot, task: Task) -> list[Task]:
     """Return the later tasks that an evacuated task may give way to: of its release, or of a running update."""
     if not is_evacuated(context, task):
         return []
-    is_outdated = context.is_dirty(task)
-    return [
-        other
-        for other in slot.tasks[slot.tasks.index(task) + 1 :]
-        if context.is_dirty(other) == is_outdated or (is_outdated and not is_halted(context.service))
-    ]
+    later = slot.tasks[slot.tasks.index(task) + 1 :]
+    return [other for other in later if _may_replace(context, other, task)]
+
+
+def _may_replace(context: UpdateContext, later: Task, evacuated: Task) -> bool:
+    if not context.is_dirty(evacuated):
+        return not context.is_dirty(later)
+    if not context.is_dirty(later):
+        return not is_halted(context.service)
+    return is_same_release(context.revision_of(later).spec, context.revision_of(evacuated).spec)
 
 
 def deadline_ns(context: UpdateContext, replacement: Task) -> int:

@@ -6,7 +6,8 @@ import pytest
 
 from shoal.model.specs import Placement, RestartPolicy
 from shoal.model.states import Availability, NodeState, TaskState
-from tests.doubles.swarm import SECOND
+from tests.doubles.releasing import container, labelled
+from tests.doubles.swarm import BAD_IMAGE, SECOND
 from tests.unit.core.orchestrate.test_awaited_ports import release, site
 
 
@@ -49,6 +50,20 @@ def test_a_drain_beside_a_bad_release_moves_the_good_one(failure_action, seconds
     swarm.set_availability("n1", Availability.DRAIN)
     assert fewest_running(swarm, id_, 700) == 1
     assert (nodes(swarm, id_), swarm.images(id_), len(swarm.wanted(id_))) == (["n2"], ["old"], 1)
+
+
+@pytest.mark.parametrize("superseded", ["deaf", BAD_IMAGE])
+@pytest.mark.parametrize("drained", ["n1", "n2", "n3"])
+def test_a_drain_never_waits_for_a_superseded_release(superseded, drained):
+    swarm, id_ = site(3, nodes=3, failure_action="continue", parallelism=0)
+    release(swarm, id_, superseded, 3)
+    swarm.set_availability(drained, Availability.DRAIN)
+    swarm.pass_seconds(2)
+    with_canary = labelled(**{"shoal.update.canary": "1"})
+    swarm.send(id_, lambda spec: with_canary(container(image="new")(spec)))
+    assert fewest_running(swarm, id_) >= 3
+    assert sorted(map(swarm.image_of, swarm.wanted(id_))) == ["new", "old", "old"]
+    assert drained not in nodes(swarm, id_)
 
 
 @pytest.mark.parametrize(("obstacle", "limit_seconds"), [("no place", 30), ("deaf", 100), ("no image", 100)])
