@@ -29,6 +29,8 @@ COMMAND_SECONDS = 1800.0
 POLL_SECONDS = 1.0
 # what ssh exits with if it has no connection
 CONNECTION_LOST = 255
+# The kernel's hardening only slows an emulated processor, which also translates a program again at each new address.
+FOR_EMULATION = "mitigations=off norandmaps init_on_alloc=0 hardened_usercopy=off randomize_kstack_offset=off"
 OUTSIDE = "10.0.2.100:80"
 OUTSIDE_SAYS = "beyond the host"
 
@@ -46,10 +48,17 @@ class Machine:
         ports: TCP ports of the guest that are reached from outside.
         wire: a network of machines: the first argument of qemu's netdev `socket`; eth1 there.
         memory_mib: of the guest.
+        second_disk: /dev/vdb there; nothing is written to it either.
     """
 
     def __init__(
-        self, image: Image, name: str = "host1", ports: tuple[int, ...] = (), wire: str = "", memory_mib: int = 2048
+        self,
+        image: Image,
+        name: str = "host1",
+        ports: tuple[int, ...] = (),
+        wire: str = "",
+        memory_mib: int = 2048,
+        second_disk: Path | None = None,
     ) -> None:
         self._image = image
         self._name = name
@@ -58,6 +67,7 @@ class Machine:
         self._forwards = dict(zip((22, *ports), free_ports(1 + len(ports)), strict=True))
         self._wire = wire
         self._memory_mib = memory_mib
+        self._second_disk = second_disk
         self._process: subprocess.Popen[bytes] | None = None
 
     def boot(self) -> None:
@@ -88,9 +98,9 @@ class Machine:
         is_native = self._image.machine == os.uname().machine
         accelerator = os.environ.get("SHOAL_TEST_ACCELERATOR", "tcg") if is_native else "tcg"
         # One emulated processor leaves a core to the tests that run at the same time.
-        # It is faster without AVX, without defences against speculation, and if programs keep their addresses.
+        # It is faster without AVX.
         is_emulated = accelerator == "tcg"
-        processors, model, tuning = ("1", "Nehalem", "mitigations=off norandmaps") if is_emulated else ("2", "max", "")
+        processors, model, tuning = ("1", "Nehalem", FOR_EMULATION) if is_emulated else ("2", "max", "")
         board, console = "q35", "ttyS0"
         if self._image.machine == "aarch64":
             board, console, model = "virt", "ttyAMA0", "cortex-a72" if is_emulated else model
@@ -104,6 +114,8 @@ class Machine:
             *("-device", "virtio-rng-pci", "-device", "virtio-net-pci,netdev=net,romfile="),
             *("-netdev", f"user,id=net,restrict=on,guestfwd=tcp:{OUTSIDE}-cmd:{answer}{forwards}"),
         ]
+        if self._second_disk:
+            words += ["-drive", f"file={self._second_disk},format=raw,if=virtio"]
         if self._wire:
             address = ":".join(hashlib.sha256(self._name.encode()).hexdigest()[at : at + 2] for at in (0, 2, 4))
             words += ["-netdev", f"socket,id=wire,{self._wire}"]

@@ -7,6 +7,7 @@ are stand-ins, the bucket is a directory, and the certificate comes from the swa
 from __future__ import annotations
 
 import contextlib
+import os
 import re
 import shutil
 import subprocess
@@ -22,6 +23,7 @@ from tests.doubles import buildkit
 from tests.hosts.image import cloud_image
 from tests.hosts.laptop import laptop_for
 from tests.hosts.machine import Machine
+from tests.hosts.unpacked_bundle import MOUNT, disk_with_bundle
 from tests.system.fleet.tutorial import run_tutorial, tutorial_script
 from tests.system.status import webhook_receiver
 from tests.waiting import wait_for
@@ -46,11 +48,27 @@ ERRORS = "journalctl -u shoald -p err --no-pager -q"
 DAEMON = "systemctl show -p MainPID shoald"
 
 
-@pytest.fixture
-def machine() -> Iterator[Machine]:
-    with contextlib.closing(Machine(cloud_image(), "a", ports=(443, 8888))) as booted:
+@contextlib.contextmanager
+def cloud_machine(second_disk: Path | None = None) -> Iterator[Machine]:
+    with contextlib.closing(Machine(cloud_image(), "a", ports=(443, 8888), second_disk=second_disk)) as booted:
         booted.boot()
         assert "nocloud" in booted.run("cloud-init status --wait --long || true").lower()
+        yield booted
+
+
+@pytest.fixture
+def machine() -> Iterator[Machine]:
+    with cloud_machine() as booted:
+        yield booted
+
+
+@pytest.fixture
+def prepared_machine(tmp_path: Path) -> Iterator[Machine]:
+    """It has the bundle unpacked, if this machine can do that for it."""
+    disk = disk_with_bundle(tmp_path) if os.uname().machine == "x86_64" else None
+    with cloud_machine(disk) as booted:
+        if disk:
+            booted.run(MOUNT)
         yield booted
 
 
@@ -97,7 +115,8 @@ def pass_nights(machine: Machine) -> list[tuple[str, str]]:
 
 
 @pytest.mark.long
-def test_the_tutorial_the_firewall_and_a_reboot(machine: Machine, tmp_path: Path) -> None:
+def test_the_tutorial_the_firewall_and_a_reboot(prepared_machine: Machine, tmp_path: Path) -> None:
+    machine = prepared_machine
     machine.send(Path(buildkit.__file__), "/srv/buildkit.py")
     follow_the_tutorial(machine, tmp_path, USE_SMALL_BUILDKIT)
     machine.reboot()

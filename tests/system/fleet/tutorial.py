@@ -9,13 +9,17 @@ from tests.system.debian_images import SEARCH_PATH, SETTINGS, root_filesystem
 from tests.system.status.webhook_receiver import URL
 from tests.system.test_docs import DOCS, blocks
 
+# on an emulated machine, each further megabyte takes a third of a second
+ONLY_POSTGRES = "dash coreutils grep sed libc-bin gosu postgresql"
+
 
 def tutorial_script(values: str, site: str, preparation: str = "") -> str:
     """`site`: the address and port that the domain leads to. `preparation`: runs once the swarm is formed."""
     _, forming, *rest = blocks(DOCS / "tutorial" / "production.md")
     values += f" DOMAIN=shop.test KEY_ID=x KEY=x WEBHOOK={URL} HEARTBEAT={URL}"
     changes = shlex.join(("--change", "\n".join((SEARCH_PATH, *SETTINGS["postgres:17"]))))
-    images = f"shoal image import busybox.tar busybox; shoal image import {changes} {root_filesystem()} postgres:17"
+    postgres = root_filesystem(ONLY_POSTGRES)
+    images = f"shoal image import busybox.tar busybox; shoal image import {changes} {postgres} postgres:17"
     curl = f"--silent --noproxy '*' --cacert <(shoal route authority) --connect-to shop.test:443:{site}"
     # `doctor` may object to what other tests' daemons leave in this kernel; the next commands show a real failure
     return "\n".join(
