@@ -30,8 +30,11 @@ UNUSED_FOLDERS = (
     "lib/postgresql/*/lib/bitcode",
     "lib/*/gconv",
 )
-# Without bytecode in the image, each container of the shop would compile these modules again.
-IMPORT_AS_THE_SHOP = "import ctypes, encodings.idna, http.server, json, pathlib"
+# Without bytecode in the image, each container of the shop or of the recipe would compile these modules again.
+IMPORT_AS_CONTAINERS_DO = (
+    "import concurrent.futures.thread, ctypes, dataclasses, encodings.idna, http.server, json, pathlib, runpy, "
+    "secrets, shlex, ssl, subprocess, tempfile, typing, xml.etree.ElementTree"
+)
 BUILD_SECONDS = 900
 SEARCH_PATH = "ENV PATH=/usr/local/bin:/usr/local/postgresql:/usr/sbin:/usr/bin"
 # the settings of the public images, as far as tests rely on them
@@ -144,7 +147,7 @@ def _unpack(packages: list[Path], root: Path) -> None:
     for programs in root.glob("usr/lib/postgresql/*/bin"):
         (root / "usr" / "local" / "postgresql").symlink_to(Path("/") / programs.relative_to(root))
     if (root / "usr/bin/python3").exists():
-        _run("chroot", root, "/usr/bin/python3", "-I", "-c", IMPORT_AS_THE_SHOP)
+        _run("chroot", root, "/usr/bin/python3", "-I", "-c", IMPORT_AS_CONTAINERS_DO)
 
 
 def _run(*words: str | Path, content: bytes = b"") -> bytes:

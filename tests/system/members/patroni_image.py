@@ -15,6 +15,11 @@ from tests.system.debian_images import PACKAGES, root_filesystem
 OLD_SHOP = Path(__file__).with_name("old_shop")
 DOCKERFILE = OLD_SHOP / "cluster/Dockerfile"
 LIBRARIES = "psycopg2 etcd yaml click prettytable dateutil psutil urllib3 dnspython"
+# Patroni may not write bytecode, so without this it would compile its libraries at each start of PostgreSQL.
+IMPORT_AS_PATRONI_DOES = (
+    "import multiprocessing.popen_spawn_posix, psycopg2, "
+    "patroni.__main__, patroni.api, patroni.config, patroni.dcs.etcd3, patroni.ha, patroni.validator"
+)
 
 
 def cluster_filesystem() -> Path:
@@ -23,14 +28,18 @@ def cluster_filesystem() -> Path:
     archive = base.with_stem(f"{base.stem}-patroni-{version}")
     if not archive.exists():
         with tempfile.TemporaryDirectory(dir=base.parent) as directory:
-            libraries = "usr/lib/python3/dist-packages"
-            install = [sys.executable, "-m", "pip", "install", "-q", "--no-deps", "--target", libraries]
-            subprocess.run([*install, f"patroni=={version}"], cwd=directory, check=True)
-            draft = Path(shutil.copy(base, directory))
-            subprocess.run(["tar", "--append", "--file", draft, f"./{libraries}/patroni"], cwd=directory, check=True)
-            busybox = Path(shutil.which("busybox"))
-            subprocess.run(
-                ["tar", "-rf", draft, "--transform=s|^|./usr/bin/|", "busybox"], cwd=busybox.parent, check=True
-            )
+            root, draft = Path(directory, "root"), Path(directory, "draft.tar")
+            root.mkdir()
+            subprocess.run(["tar", "--extract", "--numeric-owner", "--file", base, "-C", root], check=True)
+            _add_patroni(root, version)
+            subprocess.run(["tar", "--create", "--numeric-owner", "--file", draft, "-C", root, "."], check=True)
             draft.rename(archive)
     return archive
+
+
+def _add_patroni(root: Path, version: str) -> None:
+    libraries = root / "usr/lib/python3/dist-packages"
+    install = [sys.executable, "-m", "pip", "install", "-q", "--no-deps", "--target", libraries]
+    subprocess.run([*install, f"patroni=={version}"], check=True)
+    shutil.copy(shutil.which("busybox"), root / "usr/bin")
+    subprocess.run(["chroot", root, "/usr/bin/python3", "-I", "-c", IMPORT_AS_PATRONI_DOES], check=True)
