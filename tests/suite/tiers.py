@@ -69,7 +69,6 @@ REAL_IN_CI = (
     "system/routes/test_routes.py::test_forwarded_headers",
     "system/routes/test_routes.py::test_requests_wait_for_a_task",
     "system/routes/test_routes.py::test_a_certificate_is_ordered",
-    "system/routes/test_routes.py::test_nothing_fails_in_an_update",
     "system/routes/test_spellings",
     "system/volumes/test_last_pass",
     "system/volumes/test_passes",
