@@ -12,6 +12,7 @@ import pytest
 
 from shoal.lab import kernel
 from shoal.lab.lab import Lab
+from tests.suite.evidence import OF_SICK_DISKS
 from tests.system.lab import running_lab
 from tests.waiting import wait_for
 
@@ -34,6 +35,7 @@ def flush(path: Path) -> None:
         os.fsync(file.fileno())
 
 
+@pytest.mark.logs_errors(*OF_SICK_DISKS)
 def test_a_disk_fails_in_every_way() -> None:
     with ThreadPoolExecutor() as pool, running_lab(1, 0) as lab:
         (node,) = lab.nodes
