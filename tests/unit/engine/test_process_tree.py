@@ -1,0 +1,86 @@
+"""A killed command leaves no orphan to the container's main process, whatever the command does meanwhile."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import subprocess
+import sys
+from collections.abc import Iterator
+
+import pytest
+
+from shoal.engine.streams import process_tree
+from tests.waiting import wait_for
+
+# Like a container's main process, it gets the orphans. It prints the command's pid, and at the end their number.
+MAIN_PROCESS = """
+import contextlib, os, signal, subprocess, sys
+from shoal.engine.keeper.processes import become_subreaper
+
+become_subreaper()
+signal.signal(signal.SIGINT, signal.SIG_DFL)
+command = subprocess.Popen(sys.argv[1:], start_new_session=True)
+print(command.pid, file=sys.stderr, flush=True)
+children = set()
+with contextlib.suppress(ChildProcessError):
+    while True:
+        children.add(os.wait()[0])
+print("orphans:", len(children - {command.pid}))
+"""
+# like su and sudo, it stops itself when its child stops
+SU = """
+import os, signal, subprocess
+child = subprocess.Popen(["sh", "-c", "echo ready; exec sleep 700"])
+while os.WIFSTOPPED(os.waitpid(child.pid, os.WUNTRACED)[1]):
+    os.kill(os.getpid(), signal.SIGSTOP)
+    os.kill(child.pid, signal.SIGCONT)
+"""
+
+
+@pytest.fixture(autouse=True)
+def _fewer_rounds(monkeypatch):
+    monkeypatch.setattr(process_tree, "PAUSES_SECONDS", process_tree.PAUSES_SECONDS[::3])
+
+
+@contextlib.contextmanager
+def leaving_no_orphan(*command: str) -> Iterator[tuple[int, subprocess.Popen]]:
+    """Yield the command's pid and the main process, once the command has printed "ready"."""
+    pipes = dict.fromkeys(("stdin", "stdout", "stderr"), subprocess.PIPE)
+    with subprocess.Popen([sys.executable, "-c", MAIN_PROCESS, *command], text=True, **pipes) as main:
+        pid = int(main.stderr.readline())
+        assert main.stdout.readline() == "ready\n"
+        yield pid, main
+        assert main.communicate(timeout=60)[0] == "orphans: 0\n"
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        ("sh", "-c", "echo ready; sleep 700 | cat; true"),
+        ("sh", "-c", "echo ready; while :; do :; done"),
+        ("sh", "-c", "echo ready; while :; do /bin/true; done"),
+        ("sh", "-c", "echo ready; sh -c 'until false; do sleep 700; done'; true"),
+        ("bash", "-mc", "echo ready; sleep 700; true"),
+        (sys.executable, "-c", SU),
+    ],
+    ids=["pipeline", "busy", "quick loop", "inner loop", "job control", "su"],
+)
+def test_a_command_ends_without_orphans(command):
+    with leaving_no_orphan(*command) as (pid, _):
+        asyncio.run(process_tree.kill_tree(pid))
+
+
+def test_a_shell_that_starts_a_program_just_after_it_was_seen_without_one_collects_that_program(monkeypatch):
+    look = process_tree._process_tree
+
+    def look_just_before_the_start(root_pid):
+        monkeypatch.setattr(process_tree, "_process_tree", look)
+        before = look(root_pid)
+        print("start", file=main.stdin, flush=True)
+        wait_for(lambda: len(look(root_pid)) > len(before), "the shell has a child")
+        return before
+
+    monkeypatch.setattr(process_tree, "_process_tree", look_just_before_the_start)
+    with leaving_no_orphan("sh", "-c", "echo ready; read line; sleep 700; true") as (pid, main):
+        asyncio.run(process_tree.kill_tree(pid))
