@@ -35,6 +35,7 @@ def running_lab(
     etcd: LabEtcd | None = None,
     prepare: Callable[[Lab], None] | None = None,
     has_disks: bool = False,
+    places_per_node: int = 1,
 ) -> Iterator[Lab]:
     """Run a lab in which every node is in the swarm and has the image `busybox`.
 
@@ -46,6 +47,7 @@ def running_lab(
         etcd: keeps the swarm's state; None: the store of the running test does.
         prepare: called once the bridge exists, before any node starts.
         has_disks: each node has a disk of its own, which can fail.
+        places_per_node: more than one if a node's tasks keep the processor busy; see `admission.py`.
     """
     members = current().etcd_members
     if etcd is None and members:
@@ -61,7 +63,7 @@ def running_lab(
 
     with contextlib.ExitStack() as stack:
         stack.callback(shutil.rmtree, scratch)
-        stack.enter_context(admitted(managers + workers))
+        stack.enter_context(admitted(places_per_node * (managers + workers)))
         stack.callback(take_down, name)
         if etcd is not None:
             stack.callback(etcd.stop)

@@ -13,7 +13,6 @@ from pathlib import Path
 
 from shoal.compose.recipes.postgres import REVISION
 from shoal.lab import kernel
-from tests.suite.admission import admitted
 from tests.system.backups.storage import RCLONE
 from tests.system.chaos.shell import Shell
 from tests.system.chaos.stage import shell_environment
@@ -24,7 +23,7 @@ from tests.waiting import wait_for
 S3_PORT = 9000
 PATIENCE_SECONDS = 600
 # Members cost as much as their daemons even while they wait. So on a crowded machine, these tests take more CPU time.
-PLACES_PER_NODE = 2
+PLACES_PER_NODE = 3
 _FILTER = 'nsenter --net="$OUTSIDE" nft '
 _RULE = f'"table inet s3 {{ chain input {{ type filter hook input priority 0; tcp dport {S3_PORT} %s; }}; }}"'
 S3_REFUSES, S3_IS_SILENT = (_FILTER + _RULE % verdict for verdict in ("reject with tcp reset", "drop"))
@@ -141,7 +140,7 @@ class Site:
 def running_site(directory: Path, managers: int, workers: int = 0, *, is_trusted: bool = True) -> Iterator[Site]:
     if is_trusted:
         recipe_image()
-    with admitted(PLACES_PER_NODE * (managers + workers)), running_lab(managers, workers) as lab:
+    with running_lab(managers, workers, places_per_node=PLACES_PER_NODE) as lab:
         site = Site(Shell(directory, shell_environment(lab, directory), command_seconds=2 * PATIENCE_SECONDS))
         bridge = f"{site.shell.environment['WITNESS']}/{kernel.PREFIX_LENGTH} dev {kernel.BRIDGE}"
         site.do(f'nsenter --net="$OUTSIDE" ip address add {bridge}; echo first >db_password')
