@@ -5,11 +5,13 @@ Unpacking and compiling take an emulated processor minutes, and tests in namespa
 
 from __future__ import annotations
 
+import os
 import subprocess
 from pathlib import Path
+from unittest import mock
 
 from shoal.cli.fleet import bundle
-from shoal.model.base import replace
+from shoal.core.fleet.hosts import Package
 
 DISK_SIZE = "1G"
 MOUNT = f"mkdir {bundle.BUNDLES}; echo /dev/vdb {bundle.BUNDLES} ext4 defaults >>/etc/fstab; mount {bundle.BUNDLES}"
@@ -17,10 +19,7 @@ MOUNT = f"mkdir {bundle.BUNDLES}; echo /dev/vdb {bundle.BUNDLES} ext4 defaults >
 
 def disk_with_bundle(directory: Path) -> Path:
     """Return a disk for `MOUNT`. This machine runs the bundle's Python, so it must be an amd64 too."""
-    own = next(each for each in bundle.own_bundles() if each.architecture == "amd64")
-    # not in the cache, from which another test's build would remove it
-    own = replace(own, path=str(directory / "bundle.tar.gz"))
-    bundle.build(own)
+    own = _build_in(directory / "cache")
     root, disk = directory / "bundles", directory / "bundles.ext4"
     root.mkdir()
     subprocess.run(["tar", "-xzf", own.path, "-C", root, own.version], check=True)
@@ -30,3 +29,15 @@ def disk_with_bundle(directory: Path) -> Path:
     (home / "shoal-bundle").touch()
     subprocess.run(["mke2fs", "-q", "-t", "ext4", "-d", root, disk, DISK_SIZE], check=True)
     return disk
+
+
+def _build_in(cache_home: Path) -> Package:
+    """A build removes the other bundles of its cache, which other tests may be using. So share only the downloads."""
+    downloads = bundle._cache() / "downloads"
+    downloads.mkdir(parents=True, exist_ok=True)
+    (cache_home / "shoal").mkdir(parents=True)
+    (cache_home / "shoal/downloads").symlink_to(downloads)
+    with mock.patch.dict(os.environ, XDG_CACHE_HOME=str(cache_home)):
+        own = next(each for each in bundle.own_bundles() if each.architecture == "amd64")
+        bundle.build(own)
+    return own
