@@ -87,7 +87,11 @@ def main() -> None:
     parser.add_argument("tier", nargs="?", choices=TIERS)
     parser.add_argument("--save", action="store_true")
     given = parser.parse_args()
-    known = {key: each for key, each in (saved() | latest(REPOSITORY)).items() if (REPOSITORY / key[1]).exists()}
+    known = {
+        (tier, module): each
+        for (tier, module), each in (saved() | latest(REPOSITORY)).items()
+        if tier in TIERS and (REPOSITORY / module).exists()
+    }
     if given.save:
         rows = ("{}\t{}\t{}\t{:.1f}\t{:.1f}\n".format(*key, *each) for key, each in sorted(known.items()))
         SAVED.write_text("tier\tmodule\ttests\tseconds\tcpu_seconds\n" + "".join(rows))
