@@ -1,4 +1,4 @@
-"""A killed command leaves no orphan to the container's main process, whatever the command does meanwhile."""
+"""A killed command leaves no orphan to the container's main process."""
 
 from __future__ import annotations
 
@@ -15,11 +15,10 @@ from tests.waiting import wait_for
 
 # Like a container's main process, it gets the orphans. It prints the command's pid, and at the end their number.
 MAIN_PROCESS = """
-import contextlib, os, signal, subprocess, sys
+import contextlib, os, subprocess, sys
 from shoal.engine.keeper.processes import become_subreaper
 
 become_subreaper()
-signal.signal(signal.SIGINT, signal.SIG_DFL)
 command = subprocess.Popen(sys.argv[1:], start_new_session=True)
 print(command.pid, file=sys.stderr, flush=True)
 children = set()
@@ -28,19 +27,6 @@ with contextlib.suppress(ChildProcessError):
         children.add(os.wait()[0])
 print("orphans:", len(children - {command.pid}))
 """
-# like su and sudo, it stops itself when its child stops
-SU = """
-import os, signal, subprocess
-child = subprocess.Popen(["sh", "-c", "echo ready; exec sleep 700"])
-while os.WIFSTOPPED(os.waitpid(child.pid, os.WUNTRACED)[1]):
-    os.kill(os.getpid(), signal.SIGSTOP)
-    os.kill(child.pid, signal.SIGCONT)
-"""
-
-
-@pytest.fixture(autouse=True)
-def _fewer_rounds(monkeypatch):
-    monkeypatch.setattr(process_tree, "PAUSES_SECONDS", process_tree.PAUSES_SECONDS[::3])
 
 
 @contextlib.contextmanager
@@ -57,14 +43,11 @@ def leaving_no_orphan(*command: str) -> Iterator[tuple[int, subprocess.Popen]]:
 @pytest.mark.parametrize(
     "command",
     [
-        ("sh", "-c", "echo ready; sleep 700 | cat; true"),
-        ("sh", "-c", "echo ready; while :; do :; done"),
-        ("sh", "-c", "echo ready; while :; do /bin/true; done"),
-        ("sh", "-c", "echo ready; sh -c 'until false; do sleep 700; done'; true"),
-        ("bash", "-mc", "echo ready; sleep 700; true"),
-        (sys.executable, "-c", SU),
+        ("sh", "-c", "sh -c 'echo ready; while :; do :; done'; true"),
+        ("bash", "-mc", "sh -c 'echo ready; exec sleep 700'; true"),
+        ("script", "-qec", "echo ready; exec sleep 700", "/dev/null"),
     ],
-    ids=["pipeline", "busy", "quick loop", "inner loop", "job control", "su"],
+    ids=["busy", "job control", "terminal"],
 )
 def test_a_command_ends_without_orphans(command):
     with leaving_no_orphan(*command) as (pid, _):

@@ -45,11 +45,6 @@ def is_ending(pid: int) -> bool:
     return not fields or bool(int(fields[6]) & _PF_EXITING)
 
 
-def is_runnable(pid: int) -> bool:
-    """Whether a process runs, or only waits for a processor."""
-    return _stat_fields(pid)[:1] == [b"R"]
-
-
 def _stat_fields(pid: int) -> list[bytes]:
     """Return the fields of /proc/PID/stat after the name (proc(5)), or nothing if the process has exited."""
     try:

@@ -4,20 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import itertools
 import os
 import signal
-import time
-from collections.abc import Iterable
 from pathlib import Path
-
-from shoal.engine.keeper.processes import is_runnable
 
 # after each round; they grow to 2 s in all, since a parent on a busy host is slow to collect a child
 PAUSES_SECONDS = tuple(0.02 * 1.1**number for number in range(25))
-# in each round; a process only stops once it gets the processor, which a limit on CPU time can delay
-MAX_STOPPING_SECONDS = 0.5
-STOPPING_PERIOD_SECONDS = 0.001
 
 
 async def kill_tree(root_pid: int) -> None:
@@ -32,7 +24,8 @@ async def kill_tree(root_pid: int) -> None:
             parents = await asyncio.to_thread(_process_tree, root_pid)
             if not parents:
                 return
-            await asyncio.to_thread(_kill_childless, root_pid, _parents_first(parents))
+            for pid in parents.keys() - parents.values():
+                _kill_if_childless(pid)
             await asyncio.sleep(pause_seconds)
         parents = await asyncio.to_thread(_process_tree, root_pid)
         _send(number, parents.keys() & parents.values())
@@ -40,40 +33,19 @@ async def kill_tree(root_pid: int) -> None:
         await asyncio.sleep(PAUSES_SECONDS[-1])
 
 
-def _parents_first(parents: dict[int, int]) -> list[int]:
-    ordered = [pid for pid, parent in parents.items() if parent not in parents]
-    while children := [pid for pid, parent in parents.items() if parent in ordered and pid not in ordered]:
-        ordered += children
-    return ordered
+def _kill_if_childless(pid: int) -> None:
+    """Look again just before the kill: while all processes were being listed, a shell may have started a program.
 
-
-def _kill_childless(root_pid: int, pids: list[int]) -> None:
-    """Kill those of a tree's processes that have no child. `pids` has parents before their children. Blocking.
-
-    The tree is stopped meanwhile, because a process that runs can get a child at any moment. Parents stop first and
-    continue last, so that none of them sees its child stopped: a shell with job control would go on without the child.
+    A short gap remains. Stopping the process would close it, but some parents never collect a child that has stopped.
     """
-    deadline = time.monotonic() + MAX_STOPPING_SECONDS
-    try:
-        stopped = set(itertools.takewhile(lambda pid: _stop(pid, deadline), pids))
-        parents = _process_tree(root_pid)
-        childless = parents.keys() - parents.values()
-        _send(signal.SIGKILL, stopped & childless)
-    finally:
-        _send(signal.SIGCONT, reversed(pids))
+    # a kernel without CONFIG_PROC_CHILDREN lacks this file
+    with contextlib.suppress(OSError):
+        if Path(f"/proc/{pid}/task/{pid}/children").read_bytes():
+            return
+    _send(signal.SIGKILL, {pid})
 
 
-def _stop(pid: int, deadline: float) -> bool:
-    """Stop a process, and return whether it has ceased to run in time. Blocking."""
-    _send(signal.SIGSTOP, [pid])
-    while is_runnable(pid):
-        if time.monotonic() > deadline:
-            return False
-        time.sleep(STOPPING_PERIOD_SECONDS)
-    return True
-
-
-def _send(number: signal.Signals, pids: Iterable[int]) -> None:
+def _send(number: signal.Signals, pids: set[int]) -> None:
     for pid in pids:
         with contextlib.suppress(ProcessLookupError):
             os.kill(pid, number)
