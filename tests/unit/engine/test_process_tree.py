@@ -19,7 +19,7 @@ import contextlib, os, subprocess, sys
 from shoal.engine.keeper.processes import become_subreaper
 
 become_subreaper()
-command = subprocess.Popen(sys.argv[1:], start_new_session=True)
+command = subprocess.Popen(sys.argv[1:], stderr=subprocess.DEVNULL, start_new_session=True)
 print(command.pid, file=sys.stderr, flush=True)
 children = set()
 with contextlib.suppress(ChildProcessError):
