@@ -1,10 +1,12 @@
 import json
 import time
+from functools import partial
 
 import pytest
 
 from tests.system.network.testbed import run
 from tests.system.network.three_hosts import FAR_CLIENT, NEAR_CLIENT, NUMBERS, Host, address_of
+from tests.waiting import wait_for
 
 pytestmark = pytest.mark.root
 
@@ -175,8 +177,15 @@ def test_nodes_come_and_go_and_change_their_address(hosts):
     run("ip", "-n", hosts.hosts[3].host, "addr", "add", "10.98.0.99/24", "dev", "eth0")
     for driver in swarm.drivers.values():
         driver.call("set_data_path", {"peers": [*PEERS[:2], moved]})
+
+    def reaches_every_task(number):
+        names = names_in(hosts.ask(hosts.near, "tcp", address_of(number), 8080, 6))
+        assert names <= set(TASKS), "no request fails"
+        return names == set(TASKS)
+
+    # if node 1 was away for some seconds, the others avoid it until its path has recovered
     for number in NUMBERS:
-        assert names_in(hosts.ask(hosts.near, "tcp", address_of(number), 8080, 6)) == set(TASKS)
+        wait_for(partial(reaches_every_task, number), f"node {number} leads to every task")
 
 
 def test_policies_and_affinities(hosts):
