@@ -33,7 +33,7 @@ class Outcome(NamedTuple):
     failures: list[str]
 
 
-def rise_and_fall(manager: LabNode) -> Outcome:
+def rise_and_fall(manager: LabNode, met_replicas: int = 9, shrunk_replicas: int = 3) -> Outcome:
     """The first load keeps two tasks at their target, so five times as much is met by ten, less the tolerance."""
     manager.shoal(
         *("service", "create", "--name=web", "--publish=8080:80", "--no-resolve-image", f"--env=WORK={WORK}"),
@@ -55,10 +55,10 @@ def rise_and_fall(manager: LabNode) -> Outcome:
         try:
             print(RATE_PER_SECOND, file=client.stdin, flush=True)
             manager.shoal("service", "update", "--detach", f"--autoscale-cpu={_cores_per_task(manager)}", "web")
-            met_seconds = change(5, lambda count: count >= 9)
+            met_seconds = change(5, lambda count: count >= met_replicas)
             most_replicas = len(running(manager, service_id))
-            shrunk_seconds = change(1, lambda count: count <= 3)
-            wait_for(lambda: len(get(manager, "/tasks")) <= 3, "the others have stopped", 60)
+            shrunk_seconds = change(1, lambda count: count <= shrunk_replicas)
+            wait_for(lambda: len(get(manager, "/tasks")) <= shrunk_replicas, "the others have stopped", 60)
         finally:
             counts = json.loads(client.communicate()[0])
     events = manager.docker(

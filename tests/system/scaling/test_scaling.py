@@ -23,7 +23,8 @@ pytestmark = pytest.mark.root
 def test_a_load_that_rises_fivefold_is_met_and_given_up_without_a_failed_request() -> None:
     with running_lab(1, 2) as lab:
         manager = lab.node("m1")
-        outcome = rise_and_fall(manager)
+        # Beside other tests, the CPU time of a request varies. tests/unit/scaling checks the exact numbers.
+        outcome = rise_and_fall(manager, met_replicas=6, shrunk_replicas=4)
         assert outcome.sent > 300
         assert outcome.failures == []
         assert outcome.steps[0].startswith("2 to ")
