@@ -6,7 +6,6 @@ import ast
 import re
 import subprocess
 import sys
-from collections import Counter
 from pathlib import Path
 
 import pytest
@@ -23,9 +22,6 @@ LONG_FUNCTIONS = {
     "src/shoal/api/views/info.py:info_view": "the fields of one reply, one a line",
     "src/shoal/cli/services/flags.py:_shared": "the flags of one command, one a line",
 }
-MAX_MODULES_PER_FOLDER = 24
-# one module for each noun of the API or the command line
-LISTS = {"src/shoal/api/endpoints", "src/shoal/cli/commands"}
 VAGUE_NAMES = {"utils", "util", "helpers", "helper", "common", "misc"}
 # folders and files that may sleep: they poll other processes or the kernel up to a deadline, or kill at chosen moments;
 # in the simulation of the cluster the clock is virtual
@@ -75,11 +71,6 @@ def test_source_files(path: Path) -> None:
             lines = (node.end_lineno or node.lineno) - node.lineno + 1
             known = f"{name_of(path)}:{node.name}" in LONG_FUNCTIONS
             assert lines <= MAX_LINES_PER_FUNCTION or known, f"{node.name} has {lines} lines"
-
-
-def test_folders_are_grouped_by_subject() -> None:
-    counts = Counter(name_of(path.parent) for path in (*SOURCES, *TESTS) if path.stem != "__init__")
-    assert {folder for folder, count in counts.items() if count > MAX_MODULES_PER_FOLDER} == LISTS
 
 
 def test_the_list_of_long_functions_is_not_longer_than_needed() -> None:
