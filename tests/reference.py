@@ -55,6 +55,7 @@ GUIDES = {
     "[Replicated databases](quorum.md)": "members primary",
     "[Certificates](routes.md#certificates)": "certificate",
     "[The gateway](routes.md#the-gateway)": "gateway",
+    "[Put Cloudflare in front](../how-to/cloudflare.md)": "proxy",
     "[Replace a dead host](../how-to/replace-a-dead-host.md)": "node",
     "[Clones](hosts.md#snapshots-and-clones-of-a-host)": "clone",
     "[A lost majority](../how-to/recover-from-lost-quorum.md)": "quorum",

@@ -65,6 +65,7 @@ REAL_IN_CI = (
     "system/links/test_path_mtu",
     # the programs that Shoal drives: HAProxy, rsync and PostgreSQL
     "system/routes/test_options",
+    "system/routes/test_unanswered",
     "system/routes/test_routes.py::test_protocols",
     "system/routes/test_routes.py::test_forwarded_headers",
     "system/routes/test_routes.py::test_requests_wait_for_a_task",

@@ -16,6 +16,8 @@ from shoal.model.status.remedies import RemedyStep
 HANGING_TASK = "hanging-task"
 # that of a gateway at its limit of connections; unlike a faulty one, it keeps the floating address
 FULL_GATEWAY = "full-gateway"
+# that of a route, named by its address, whose requests come through a proxy that isn't trusted
+UNLISTED_PROXY = "unlisted-proxy"
 
 # -- from the node
 

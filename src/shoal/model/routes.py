@@ -129,6 +129,8 @@ class RouteTraffic(Struct):
     `silent_task_ids`: tasks that haven't accepted a connection yet.
     `counted_…`: without the requests for ignored paths.
     `odd_requests`: those that a task has answered with 501 or 505.
+    `forwarded_requests`: those with forwarding headers that haven't come from a trusted proxy.
+    `looping_requests`: those of them that were redirected to HTTPS although their visitor had used it.
     """
 
     address: str
@@ -146,6 +148,8 @@ class RouteTraffic(Struct):
     tasks: dict[str, TaskTraffic] = {}
     timing: RouteTiming = RouteTiming()
     odd_requests: int = 0
+    forwarded_requests: int = 0
+    looping_requests: int = 0
 
 
 class SiteAnswer(Struct):

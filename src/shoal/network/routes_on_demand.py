@@ -113,6 +113,9 @@ class GatewayOnDemand:
         """Return the tasks behind all routes."""
         return [target for route in self._state.routes.values() for target in route.targets]
 
+    def trusted_proxies(self) -> tuple[str, ...]:
+        return self._state.trusted_proxies
+
     def problems(self) -> list[Problem]:
         return self._gateway.problems() if self._gateway is not None else []
 

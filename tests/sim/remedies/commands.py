@@ -10,7 +10,13 @@ import click
 from shoal.cli.main import shoal
 
 _COMMAND = re.compile(r"`((?:shoal|docker) [^`]+)`|(?:^|: |\()((?:shoal|docker) [a-z][^;,`()|]*)")
-_PLACEHOLDERS = {"SIZE": "1g", "ADDRESS": "192.0.2.9", "PROVIDER:SECRET": "cloudflare:dns", "PORT": "80"}
+_PLACEHOLDERS = {
+    "SIZE": "1g",
+    "ADDRESS": "192.0.2.9",
+    "PROVIDER:SECRET": "cloudflare:dns",
+    "PORT": "80",
+    "SUBNETS": "192.0.2.0/24",
+}
 
 
 def commands_in(remedy: str) -> list[str]:

@@ -114,6 +114,19 @@ def test_slow(swarm, reader):
     reader.ends()
 
 
+@pytest.mark.parametrize(
+    ("cause", "counters"),
+    [("unlisted-proxy", ("forwarded_requests",)), ("redirect-loop", ("forwarded_requests", "looping_requests"))],
+)
+def test_a_proxy_that_is_not_listed(swarm, reader, cause, counters):
+    reports = swarm.start("web", ROUTED).reports
+    reports.slow_service, reports.further_counters = swarm.store.view.service_named("web"), counters
+    reader.finds(cause, "web.test")
+    reader.follow("--trusted-proxies", SUBNETS="192.0.2.0/24")
+    reports.further_counters = ()
+    reader.ends()
+
+
 def test_certificate(swarm, reader):
     now_ns = swarm.store.clock.now_ns()
     authority = create_authority("own", now_ns)

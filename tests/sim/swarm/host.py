@@ -38,6 +38,8 @@ class Reports:
         self.problems: list[Problem] | None = []
         self.slow_service: Service | None = None
         self.status = "2xx"
+        # the counters of `RouteTraffic` that grow with those requests
+        self.further_counters: tuple[str, ...] = ()
         self._clock, self._requests = clock, 0
 
     def equip(self, _agent: Agent, link: LeaderLink) -> None:
@@ -64,6 +66,7 @@ class Reports:
             requests=self._requests,
             responses={self.status: self._requests},
             timing=RouteTiming(responses=self._requests, slow_responses=self._requests),
+            **dict.fromkeys(self.further_counters, self._requests),
         )
         return [traffic]
 

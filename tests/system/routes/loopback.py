@@ -84,6 +84,7 @@ def routes_for(services: dict[str, dict[str, str]]) -> list[HttpRoute]:
 class Gateway(NamedTuple):
     generation: Generation
     port: int
+    plain_port: int
 
     def apply(self, routes: Iterable[HttpRoute], trusted_proxies: tuple[str, ...] = ()) -> None:
         state = GatewayState(routes={each.address: each for each in routes}, trusted_proxies=trusted_proxies)
@@ -92,7 +93,7 @@ class Gateway(NamedTuple):
 
 
 @contextlib.contextmanager
-def running_haproxy(directory: Path, routes: Collection[HttpRoute] = ()) -> Iterator[Gateway]:
+def running_haproxy(directory: Path, routes: Collection[HttpRoute] = (), **options) -> Iterator[Gateway]:
     with socket.create_server(("127.0.0.1", 0)) as plain, socket.create_server(("127.0.0.1", 0)) as secure:
         generation = Generation(directory, GenerationRecord(build="", slots=layout.new_slots(100)), {})
         fixed_part = configuration.render_fixed_part([plain.fileno()], [secure.fileno()], NOBODY, NOBODY)
@@ -104,7 +105,7 @@ def running_haproxy(directory: Path, routes: Collection[HttpRoute] = ()) -> Iter
         with contextlib.chdir(directory):
             serve_passwords(".")
         command = (find_haproxy(), "--", *CONFIGURATION_FILES)
-        with running(*command, cwd=directory, pass_fds=(plain.fileno(), secure.fileno())) as process:
+        with running(*command, cwd=directory, pass_fds=(plain.fileno(), secure.fileno()), **options) as process:
 
             def is_up() -> bool:
                 assert process.poll() is None
@@ -113,7 +114,7 @@ def running_haproxy(directory: Path, routes: Collection[HttpRoute] = ()) -> Iter
                 return False
 
             wait_for(is_up, "HAProxy runs")
-            yield Gateway(generation, secure.getsockname()[1])
+            yield Gateway(generation, secure.getsockname()[1], plain.getsockname()[1])
 
 
 @contextlib.contextmanager

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import contextlib
 import http.client
 import itertools
 import select
@@ -320,3 +321,16 @@ def test_changes_lose_no_request_and_let_nobody_in(site: Site) -> None:
             is_done.set()
     assert [each.exception() for each in clients] == [None] * 4
     assert (set(statuses[True]), set(statuses[False]) - {302, 401}) == ({200}, set())
+
+
+@pytest.mark.parametrize(("proxies", "counts"), [((), (3, 1)), (PROXIES, (0, 0))])
+def test_requests_of_an_unlisted_proxy_are_counted_on_both_ports(site: Site, proxies: tuple, counts: tuple) -> None:
+    site.gateway.apply(site.routes({}), proxies)
+    for headers in ({}, {"X-Forwarded-For": "203.0.113.1"}):
+        site.ask("a.test", headers)
+    for headers in ({}, {"X-Forwarded-Proto": "http"}, {"X-Forwarded-Proto": "https"}):
+        with contextlib.closing(http.client.HTTPConnection("127.0.0.1", site.gateway.plain_port)) as client:
+            client.request("GET", "/", headers={"Host": "a.test"} | headers)
+            client.getresponse().read()
+    (traffic,) = (each for each in site.gateway.generation.traffic(None) if each.address == "a.test")
+    assert (traffic.forwarded_requests, traffic.looping_requests) == counts

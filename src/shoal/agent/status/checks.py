@@ -10,6 +10,7 @@ import structlog
 
 from shoal.agent.monitoring import LeaderLink
 from shoal.core.routes.request_counts import Stall, count_requests
+from shoal.core.routes.unlisted_proxies import ForwardedRun, next_run, problem_of
 from shoal.errors import ShoalError
 from shoal.model.base import replace
 from shoal.model.monitoring import CheckNode, FromLeader, NodeChecked, Problem, RouteCount
@@ -32,6 +33,7 @@ class SelfCheck:
         traffic: returns the counters of the gateway. Raises ShoalError.
         absences: returns the last times in which the node was away.
         forget_backlogs: makes the gateway forget which tasks of these routes hang.
+        trusted_proxies: returns those that the gateway has.
     """
 
     def __init__(
@@ -41,7 +43,11 @@ class SelfCheck:
         traffic: Callable[[], Awaitable[Iterable[RouteTraffic]]],
         absences: Callable[[], tuple[Absence, ...]] = tuple,
         forget_backlogs: Callable[[Collection[str]], None] = lambda _addresses: None,
+        trusted_proxies: Callable[[], tuple[str, ...]] = tuple,
     ) -> None:
+        self._trusted_proxies = trusted_proxies
+        self._counted_with_proxies: tuple[str, ...] = ()
+        self._forwarded_runs: dict[str, ForwardedRun] = {}
         self._forget_backlogs = forget_backlogs
         self._absences = absences
         self._leader = leader
@@ -76,13 +82,16 @@ class SelfCheck:
     async def _check(self) -> NodeChecked:
         problems = tuple(await self._find_problems())
         try:
-            return NodeChecked(problems=problems, routes=await self._count())
+            routes = await self._count()
         except ShoalError as error:
             return NodeChecked(problems=(*problems, Problem(kind=GATEWAY, text=error.message)))
+        of_proxies = filter(None, (problem_of(address, run) for address, run in self._forwarded_runs.items()))
+        return NodeChecked(problems=(*problems, *of_proxies), routes=routes)
 
     async def _count(self) -> tuple[RouteCount, ...]:
         before, self._counters = self._counters, {each.address: each for each in await self._traffic()}
         self._counted_at_seconds = now_seconds = asyncio.get_running_loop().time()
+        self._follow_unlisted_proxies(before, self._counters, now_seconds)
         if before is None:
             return ()
         results = [
@@ -91,3 +100,17 @@ class SelfCheck:
         ]
         self._stalls = {count.address: stall for count, stall in results}
         return tuple(count for count, _ in results if count.answered or count.failed)
+
+    def _follow_unlisted_proxies(
+        self, before: dict[str, RouteTraffic] | None, counters: dict[str, RouteTraffic], now_seconds: float
+    ) -> None:
+        earlier_proxies, self._counted_with_proxies = self._counted_with_proxies, self._trusted_proxies()
+        if earlier_proxies != self._counted_with_proxies:
+            # the proxy may have been listed
+            self._forwarded_runs = {}
+        elif before is not None:
+            runs = {
+                address: next_run(self._forwarded_runs.get(address), before.get(address), now, now_seconds)
+                for address, now in counters.items()
+            }
+            self._forwarded_runs = {address: run for address, run in runs.items() if run is not None}

@@ -16,14 +16,13 @@ from shoal.core.status.failed_tasks import affecting, services_of
 from shoal.core.status.notifications.waits import Waits
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
-from shoal.model.actions import DATA_LEVEL, RECORDS_LEVEL, Action
+from shoal.model.actions import DATA_LEVEL, Action
 from shoal.model.base import Struct, replace
 from shoal.model.findings import causes
 from shoal.model.monitoring import Problem
 from shoal.model.objects import Node, node_name
 from shoal.model.records import RecordKind
 from shoal.model.states import NodeState
-from shoal.model.status.checks import Check
 from shoal.model.status.finding import Finding
 from shoal.model.status.kinds import HOST, MEMORY, PATH, UNCHECKED
 from shoal.model.status.remedies import RemedyStep
@@ -58,7 +57,6 @@ def plan_report(
 ) -> list[Action]:
     """Return the action that stores a node's problems. A new one counts if the check `before` has found it too."""
     stored = stored_problems(view, node_id)
-    cluster = view.cluster()
     known = {(problem.kind, problem.about): problem for problem in stored}
     confirmed = {(problem.kind, problem.about) for problem in before} | known.keys()
     # a path to a node that is away hasn't been repaired
@@ -70,10 +68,7 @@ def plan_report(
         if key in confirmed or problem.kind == MEMORY:
             kept.setdefault(key, _version_to_store(problem, known.get(key), now_ns))
     wanted = tuple(kept[key] for key in sorted(kept))[:MAX_PROBLEMS]
-    # the first record shuts managers of versions without records out, which no risk but a pending reboot is worth
-    is_first = not stored and cluster is not None and cluster.feature_level < RECORDS_LEVEL
-    are_minor = all(problem.is_risk and problem.about != Check.REBOOT for problem in wanted)
-    if wanted == stored or (is_first and are_minor):
+    if wanted == stored:
         return []
     if not wanted:
         return [NODE_PROBLEMS.remove(view, node_id)]

@@ -45,6 +45,7 @@ from shoal.core.status.spread import spread_findings
 from shoal.core.status.subnets import subnet_findings
 from shoal.core.status.summaries.explanations import explained
 from shoal.core.status.tokens import token_findings
+from shoal.core.status.unlisted_proxies import unlisted_proxy_findings
 from shoal.core.view import SwarmView
 from shoal.model.base import replace
 from shoal.model.monitoring import Problem
@@ -79,6 +80,7 @@ def survey(
         "copies of images": lambda: copy_findings(view),
         "subnets": lambda: subnet_findings(networks, view.nodes()),
         "routes": lambda: route_findings(view, certificates, seen_here, waits, wall_ns),
+        "unlisted proxies": lambda: unlisted_proxy_findings(view),
         "proxies": lambda: hidden_site_findings(view),
         "deployments": lambda: deployment_findings(view),
         "tokens": lambda: token_findings(view, wall_ns),

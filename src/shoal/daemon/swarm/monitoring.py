@@ -74,7 +74,12 @@ class NodeMonitoring:
         problems = OwnProblems(network, settings, self.leader, engine.pressure.problems)
         self.presence = Presence(settings.data_root, settings.exec_root, clock)
         check = SelfCheck(
-            self.leader, problems.find, gateway.traffic, lambda: self.presence.absences, gateway.forget_backlogs
+            self.leader,
+            problems.find,
+            gateway.traffic,
+            lambda: self.presence.absences,
+            gateway.forget_backlogs,
+            gateway.trusted_proxies,
         )
         self.paths = PathReporter(self.leader, network.path_watch)
         self.leader.parts += [self._disks, self.copier, meter, self.presence, check, self.paths]

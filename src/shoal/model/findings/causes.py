@@ -424,6 +424,20 @@ SLOW_ROUTE = Cause("slow-route", kinds.SLOW,
     steps=(RemedyStep("list them with", "shoal route logs"),
            RemedyStep("if they are long polls, run", "shoal finding accept slow {name}")),
     severity=RISK, check="route {address}", key="{id}/{address}", may_pass=True)
+_LIST_PROXY = RemedyStep("list its subnets with", "shoal swarm update --trusted-proxies SUBNETS")
+REDIRECT_LOOP = Cause("redirect-loop", kinds.PROXY, _ROUTE,
+    reason="visitors are redirected in a loop: a CDN or load balancer that isn't in --trusted-proxies asks port 80",
+    meaning="Ten requests to port 80 have had `X-Forwarded-Proto: https`, but haven't come from a trusted proxy.",
+    steps=(_LIST_PROXY, RemedyStep("and let it connect to port 443, so that nobody on the way reads the requests")),
+    over="the visitors of service {name} are no longer redirected in a loop", check="{route}", key="{id}/loop",
+    may_pass=True)
+UNLISTED_PROXY = Cause("unlisted-proxy", kinds.PROXY, _ROUTE,
+    reason="requests come through a CDN or load balancer that isn't in --trusted-proxies, so its address counts as "
+    "that of every visitor",
+    meaning="A quarter of a route's requests, and at least ten, have had forwarding headers, but haven't come from a "
+    "trusted proxy. Logs, rate limits and allow lists then see the proxy's address.",
+    steps=(_LIST_PROXY, RemedyStep("if you have no such proxy, run", "shoal finding accept proxy {name}")),
+    severity=RISK, check="{route}", may_pass=True)
 HIDDEN_SITE = Cause("hidden-site", kinds.ROUTE, "proxy {proxy} on {proxy_nodes} can't find service {name} on {nodes}: "
     "docker.sock shows only the containers of one node",
     meaning="A proxy that reads containers' labels runs on another node than a site.",

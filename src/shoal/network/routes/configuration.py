@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from importlib import resources
 
-from shoal.network.routes.request_log import SLOW_MILLISECONDS
+from shoal.network.routes.request_log import SLOW_MILLISECONDS, UNANSWERED_LABEL
 from shoal.network.routes.supervisor import CHROOT_DIRECTORY
 
 ADMIN_SOCKET = "admin.sock"
@@ -35,14 +35,18 @@ RETRIES = 20
 # one script, in which each part uses the functions of those before it
 SCRIPT = "".join(
     resources.files(__package__).joinpath(f"{name}.lua").read_text()
-    for name in ("spellings", "steps", "authentication", "wait")
+    for name in ("spellings", "steps", "authentication", "wait", "unanswered")
 )
 
-_ACCESS_LINE = (
-    '{"time":"%[date,utime(%Y-%m-%dT%H:%M:%SZ)]","client":"%[var(txn.logged_client)]",'
+_LINE_START = (
+    '{"time":"%[date,utime(%Y-%m-%dT%H:%M:%SZ)]","client":"%[var(txn.logged_client,-)]",'
     '"service":"%[var(txn.route),field(5,:)]","method":"%[var(txn.method),bytes(0,32),json(utf8s)]",'
     '"host":"%[var(txn.host),json(utf8s)]","path":"%[var(txn.path),bytes(0,500),json(utf8s)]",'
-    '"status":%ST,"bytes":%B,"milliseconds":%Ta,"task":"%s","ended":"%ts"}'
+)
+_ACCESS_LINE = _LINE_START + '"status":%ST,"bytes":%B,"milliseconds":%Ta,"task":"%s","ended":"%ts"}'
+# SH: the server has ended the connection before its headers
+_UNANSWERED_LINE = _LINE_START + (
+    '"status":502,"bytes":0,"milliseconds":%[date(0,ms),sub(txn.began)],"task":"%s","ended":"SH"}'
 )
 
 # One thread: with more, a request could see a route's last task, lose it to another thread, and fail instead of wait.
@@ -86,6 +90,17 @@ frontend gateway from base
   option dontlognull
   error-log-format "-"
   log-format '{access_line}'
+
+  filter lua.unanswered
+  http-after-response set-var(txn.is_answered) bool(1)
+  acl was_unanswered var(txn.was_unanswered) -m found
+  http-after-response set-var-fmt(txn.ended) %ts if was_unanswered
+  acl has_client_left var(txn.ended) -m beg C
+  http-after-response set-status 499 if has_client_left
+  # HAProxy has given up this request's own line, and `debug` is the only way for a rule to write another
+  http-after-response set-var-fmt(txn.line) '{unanswered_line}' if was_unanswered !has_client_left
+  http-after-response set-var(txn.line) var(txn.line),debug({unanswered_label},stdout) if was_unanswered
+
   http-request set-log-level silent
   http-request set-var(txn.host) req.fhdr(host),field(1,:),lower,rtrim(.)
   http-request set-var(txn.path) path
@@ -97,6 +112,11 @@ frontend gateway from base
   http-request replace-header X-Forwarded-For '^.*"(.*)$' 'unknown\1' if is_proxied
 {hops}\
   http-request set-var(txn.secure) bool(1) if {{ ssl_fc }} || is_proxied {{ req.hdr(x-forwarded-proto) -m str https }}
+  acl has_forwarding_header req.hdr(x-forwarded-for) -m found
+  acl has_forwarding_header req.hdr(x-forwarded-proto) -m found
+  acl has_forwarding_header req.hdr(x-real-ip) -m found
+  acl has_forwarding_header req.hdr(forwarded) -m found
+  http-request set-var-fmt(txn.unlisted) proto=%[req.hdr(x-forwarded-proto)] if has_forwarding_header !is_proxied
   # a proxy passes on all other such headers as its visitor sent them
   http-request del-header ^(x[^a-z0-9]forwarded([^a-z0-9]|$)|x[^a-z0-9]real[^a-z0-9]ip$|forwarded$) -m reg
 
@@ -111,6 +131,10 @@ if {{ var(txn.thumbprint) -m found }}
   http-request set-var(txn.route) var(txn.host),regsub('^[a-z0-9-]+',*),concat(,txn.path,/?),map_beg(routes.map) \
 unless is_routed
   http-request return status 404 content-type text/plain string "No service has this address.\n" unless is_routed
+  acl is_from_unlisted_proxy var(txn.unlisted) -m found
+  http-request track-sc2 var(txn.route),field(1,:) table {odd_table} if is_from_unlisted_proxy
+  http-request sc-inc-gpc(1,2) if is_from_unlisted_proxy
+  http-request sc-inc-gpc(2,2) if {{ var(txn.unlisted) -m str proto=https }} !{{ ssl_fc }}
   http-request redirect location https://%[var(txn.host)]%[pathq] code 308 unless {{ var(txn.secure) -m found }}
 
   # No rule sees the errors that HAProxy itself answers, so a request is logged unless its response says otherwise.
@@ -153,7 +177,7 @@ if {{ var(txn.flags) -m sub H }}
   http-response set-log-level silent unless {{ status ge 500 }} || is_slow || is_logged
   # these statuses describe the request, such as a scanner's
   http-response track-sc2 var(txn.backend) table {odd_table} if {{ status 501 505 }}
-  http-response sc-inc-gpc0(2) if {{ status 501 505 }}
+  http-response sc-inc-gpc(0,2) if {{ status 501 505 }}
   # a busy gateway times only a sample of its responses
   http-response allow if {{ rand(32) gt 0 }} {{ fe_req_rate ge 100 }}
   http-response set-var(txn.took) date(0,ms),sub(txn.began)
@@ -189,10 +213,11 @@ backend counted from base
   timeout server 1s
   stick-table type string len 16 size 1m store conn_cur,http_req_cnt
 
+# for each route: the statuses 501 and 505, the requests of unlisted proxies, and those of them in a redirect loop
 backend {odd_table} from base
   timeout connect 1s
   timeout server 1s
-  stick-table type string len 16 size 1m store gpc0
+  stick-table type string len 16 size 1m store gpc(3)
 
 # for each route: the timed responses, the slow ones among them, and the sum of their milliseconds
 backend {timed_table} from base
@@ -218,6 +243,8 @@ defaults route
   srvtcpka-idle 3s
   srvtcpka-intvl 2s
   srvtcpka-cnt 7
+  # runs as soon as there is a connection
+  tcp-response content set-var(txn.has_reached_task) bool(1)
 
   acl has_no_task var(txn.pool),nbsrv eq 0
   http-request allow if {{ var(txn.route),field(2,:) -m str -- - }} !has_no_task
@@ -290,6 +317,8 @@ def render_fixed_part(
         timed_table=TIMED_TABLE,
         odd_table=ODD_TABLE,
         access_line=_ACCESS_LINE,
+        unanswered_line=_UNANSWERED_LINE,
+        unanswered_label=UNANSWERED_LABEL,
         hops="".join(_hop_rule(number) for number in range(1, MAX_PROXY_HOPS + 1)),
     )
     return head + frontend + _BACKENDS.format(retries=RETRIES)

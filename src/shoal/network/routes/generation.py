@@ -24,7 +24,13 @@ from shoal.network.routes.commands import Command
 from shoal.network.routes.configuration import ODD_TABLE, TIMED_TABLE
 from shoal.network.routes.layout import NOTES_MAP, ROUTES_MAP, Layout, Slots
 from shoal.network.routes.supervisor import CHROOT_DIRECTORY, CONFIGURATION_FILES
-from shoal.network.routes.traffic import backends_of, counts_by_backend, rows_by_backend, timings_by_backend, traffic_of
+from shoal.network.routes.traffic import (
+    backends_of,
+    entries_by_backend,
+    rows_by_backend,
+    timings_by_backend,
+    traffic_of,
+)
 
 RECORD_FILE = "generation.json"
 FIRST_CHECK_SECONDS = 0.2
@@ -228,7 +234,7 @@ class Generation:
                 if layout.HAS_IGNORED in value.split(":")[1]
             }
             timings = timings_by_backend(admin.request(f"show table {TIMED_TABLE}")) if service_ids is None else {}
-            odd = counts_by_backend(admin.request(f"show table {ODD_TABLE}")) if service_ids is None else {}
+            odd = entries_by_backend(admin.request(f"show table {ODD_TABLE}")) if service_ids is None else {}
         rows = rows_by_backend(replies)
         return [traffic_of(key, value, rows, counted.get(key), options, timings, odd) for key, value in routes.items()]
 

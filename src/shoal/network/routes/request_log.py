@@ -14,6 +14,14 @@ MAX_ALLOWANCES = 2000
 # of a route without `shoal.https.log`
 NO_CLIENT = b'"client":"-"'
 _STATUS = b'","status":'
+# of the lines about requests that a task has left unanswered, which HAProxy's converter `debug` writes
+UNANSWERED_LABEL = "unanswered"
+_DEBUG_START, _DEBUG_END = f"[debug] {UNANSWERED_LABEL}: type=str <".encode(), b">\n"
+
+
+def unwrapped(line: bytes) -> bytes:
+    """Return a line of HAProxy without what `debug` has put around it."""
+    return line[len(_DEBUG_START) : -len(_DEBUG_END)] + b"\n" if line.startswith(_DEBUG_START) else line
 
 
 def log_of(line: bytes) -> str:

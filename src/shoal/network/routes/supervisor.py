@@ -16,7 +16,7 @@ import sys
 import time
 
 from shoal.lib.cgroups import move_to_own
-from shoal.network.routes.request_log import NO_CLIENT, LineLimiter
+from shoal.network.routes.request_log import NO_CLIENT, LineLimiter, unwrapped
 
 # the first is the same for all processes; the second has the backends
 CONFIGURATION_FILES = ("fixed.cfg", "backends.cfg")
@@ -60,7 +60,7 @@ def dispatch_output(output: int, access_log: str) -> None:
     rest, limiter, directory = b"", LineLimiter(), access_log.rpartition("/")[0]
     while chunk := os.read(output, PIPE_BYTES):
         complete, newline, rest = (rest + chunk).rpartition(b"\n")
-        lines = [line + newline for line in complete.split(newline)] if newline else []
+        lines = [unwrapped(line + newline) for line in complete.split(newline)] if newline else []
         for line in {line for line in lines if line.startswith(_WAITING)}:
             try:
                 daemon.sendto(line[len(_WAITING) : -1], f"../{WAITING_SOCKET}")

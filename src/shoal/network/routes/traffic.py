@@ -32,20 +32,19 @@ def rows_by_backend(replies: Iterable[str]) -> dict[str, list[Row]]:
     return rows
 
 
-def timings_by_backend(reply: str) -> dict[str, RouteTiming]:
-    """Parse the reply to `show table`. The process of an earlier version has no such table."""
+def entries_by_backend(reply: str) -> dict[str, Row]:
+    """Parse the reply to `show table`."""
     entries = (dict(re.findall(r"(\w+)=(\S+)", line)) for line in reply.splitlines())
+    return {each["key"]: each for each in entries if "key" in each}
+
+
+def timings_by_backend(reply: str) -> dict[str, RouteTiming]:
     return {
-        each["key"]: RouteTiming(
+        backend: RouteTiming(
             responses=int(each["gpc0"]), slow_responses=int(each["gpc1"]), milliseconds=int(each["gpt0"])
         )
-        for each in entries
-        if "key" in each
+        for backend, each in entries_by_backend(reply).items()
     }
-
-
-def counts_by_backend(reply: str) -> dict[str, int]:
-    return {key: int(count) for key, count in re.findall(r"key=(\S+) .*gpc0=([0-9]+)", reply)}
 
 
 def backends_of(value: str, options: Mapping[str, str]) -> list[str]:
@@ -61,7 +60,7 @@ def traffic_of(
     counted: str | None = None,
     options: Mapping[str, str] = {},
     timings: Mapping[str, RouteTiming] = {},
-    odd: Mapping[str, int] = {},
+    odd: Mapping[str, Row] = {},
 ) -> RouteTraffic:
     """Return the traffic of a route, given its entry in the map of routes.
 
@@ -92,7 +91,9 @@ def traffic_of(
         response_seconds=_number(max(requests, key=lambda row: _number(row, "stot")), "rtime") / 1000,
         task_responses=sum(each.responses for each in tasks.values()),
         tasks=tasks,
-        odd_requests=odd.get(backend, 0),
+        odd_requests=_number(odd.get(backend, {}), "gpc0"),
+        forwarded_requests=_number(odd.get(backend, {}), "gpc1"),
+        looping_requests=_number(odd.get(backend, {}), "gpc2"),
         timing=timings.get(backend, RouteTiming()),
         silent_task_ids=tuple(
             row["svname"].partition(".")[0]
