@@ -470,6 +470,6 @@ class KernelState:
         """Return the published ports on which other programs of this host listen."""
         return self._conflicts.find(self._balancer.state)
 
-    def watch_port_conflicts(self) -> None:
-        """Log new conflicts."""
-        self._conflicts.watch(self._balancer.state)
+    def watch_port_conflicts(self) -> tuple[PortConflict, ...]:
+        """Log new conflicts, and return all that are known."""
+        return self._conflicts.watch(self._balancer.state)

@@ -343,6 +343,10 @@ class NodeNetwork:
         """Return the published ports on which other programs of this host listen."""
         return await self._run(self._state.port_conflicts)
 
+    async def known_port_conflicts(self) -> tuple[PortConflict, ...]:
+        """Like `port_conflicts`, but cheap. It may take a minute to notice a program that starts or ends."""
+        return await self._run(self._state.watch_port_conflicts)
+
     async def _open_for_gateway(self, is_open: bool) -> None:
         await self._run(lambda: self._state.set_gateway_open(is_open))
         if is_open:

@@ -1,4 +1,4 @@
-"""Finds published ports on which another program of this host listens, and says so in the log.
+"""Finds published ports on which another program of this host listens, for the log and `shoal status`.
 
 Publishing binds no socket: the kernel translates packets before any listener sees them. So neither side gets an error,
 whichever came first. Docker is found like other programs, as it holds a socket for each port that it publishes.
@@ -108,10 +108,11 @@ class PortConflicts:
         self._checked_seconds = 0.0
         self._found: tuple[PortConflict, ...] = ()
 
-    def watch(self, state: PortState) -> None:
-        """Look for conflicts if the ports have changed, and from time to time for programs that came later."""
+    def watch(self, state: PortState) -> tuple[PortConflict, ...]:
+        """Return the known conflicts. It looks again if the ports have changed, and at times for later programs."""
         if claims_of(state) != self._claims or time.monotonic() - self._checked_seconds > RECHECK_SECONDS:
             self.find(state)
+        return self._found
 
     def find(self, state: PortState) -> tuple[PortConflict, ...]:
         """Return the conflicts that there are now."""

@@ -6,9 +6,15 @@ import asyncio
 from collections.abc import Callable
 
 from shoal.agent.monitoring import LeaderLink
-from shoal.core.status.doctor.diagnosis import examine_port_conflicts, examine_set_aside, examine_swarm
+from shoal.core.status.doctor.diagnosis import examine_set_aside, examine_swarm
 from shoal.core.status.doctor.host_diagnosis import examine_host
-from shoal.core.status.doctor.problems import closed_ports, host_problems, path_problems, used_published_ports
+from shoal.core.status.doctor.problems import (
+    closed_ports,
+    host_problems,
+    path_problems,
+    port_conflict_problems,
+    used_published_ports,
+)
 from shoal.daemon.settings.values import Settings
 from shoal.lib.disk.set_aside import things_set_aside
 from shoal.model.monitoring import Problem
@@ -37,12 +43,12 @@ class OwnProblems:
         network = self._network
         is_due = self._check_count % HOST_CHECK_EVERY == 0 or any(not each.is_risk for each in self._of_host)
         if is_due or await asyncio.to_thread(self._has_news_of_reboot):
-            conflicts = host_problems(examine_port_conflicts(await network.port_conflicts()))
-            self._of_host = [*await asyncio.to_thread(self._examine_host), *conflicts]
+            self._of_host = await asyncio.to_thread(self._examine_host)
         self._check_count += 1
         watched = await network.watched_peers()
         paths = path_problems(watched.paths, watched.own_address)
-        return [*self._of_host, *self._shortages(), *paths, *network.gateway.problems(), *await self._closed_ports()]
+        of_ports = [*port_conflict_problems(await network.known_port_conflicts()), *await self._closed_ports()]
+        return [*self._of_host, *self._shortages(), *paths, *network.gateway.problems(), *of_ports]
 
     def _has_news_of_reboot(self) -> bool:
         from shoal.daemon.doctor.host_facts import reboot_reason

@@ -8,13 +8,13 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator
 
-from shoal.core.status.doctor.diagnosis import examine_swarm
+from shoal.core.status.doctor.diagnosis import examine_port_conflicts, examine_swarm
 from shoal.model.base import replace
 from shoal.model.monitoring import Problem
 from shoal.model.objects import Task
 from shoal.model.specs import ServiceSpec
 from shoal.model.status.checks import NEEDED_BY_CONTAINERS, Check, check_of
-from shoal.model.status.diagnosis import PROBLEM, CheckResult, PathFacts, SwarmFacts
+from shoal.model.status.diagnosis import PROBLEM, CheckResult, PathFacts, PortConflict, SwarmFacts
 from shoal.model.status.kinds import HOST, PATH, ROUTE
 
 
@@ -30,6 +30,13 @@ def host_problems(results: Iterable[CheckResult]) -> Iterator[Problem]:
                 steps=result.advice,
                 is_risk=result.check not in NEEDED_BY_CONTAINERS,
             )
+
+
+def port_conflict_problems(conflicts: Iterable[PortConflict]) -> Iterator[Problem]:
+    """Each port is a problem of its own, so that one that is accepted hides no other."""
+    for conflict in conflicts:
+        for problem in host_problems(examine_port_conflicts((conflict,))):
+            yield replace(problem, about=f"published port {conflict.port}")
 
 
 def path_problems(paths: PathFacts, own_address: str = "") -> Iterator[Problem]:
