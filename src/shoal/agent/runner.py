@@ -14,6 +14,7 @@ from typing import TypeVar
 
 import structlog
 
+from shoal.agent.draining import drain
 from shoal.agent.listening import PortWatch
 from shoal.agent.node_parts import NodeParts
 from shoal.agent.stamps import Writer
@@ -36,9 +37,8 @@ from shoal.core.settings.service import FAILOVER, is_routed
 from shoal.core.standalone.network import port_conflict
 from shoal.core.status.failed_tasks import failing_output
 from shoal.core.tasks.container_config import container_config, task_name
-from shoal.core.tasks.draining import any_active, drain_seconds
 from shoal.core.tasks.state_machine import Detail, Instruction, TaskEvent, advance, decide
-from shoal.core.tasks.status_causes import exit_cause
+from shoal.core.tasks.status_causes import exit_cause, killed_text
 from shoal.core.tasks.waits import (
     wait_message,
 )
@@ -68,9 +68,7 @@ T = TypeVar("T")
 
 RETRY_FIRST_SECONDS = 0.5
 MAX_RETRY_SECONDS = 8.0
-POLL_PERIOD_SECONDS = 0.05
 DATA_POLL_SECONDS = 1.0
-QUIET_LOOKS = 2
 # a task that takes longer is waiting for a plugin or a server, and lets the next one begin
 MAX_PERMIT_SECONDS = 10.0
 UNHEALTHY_TEXT = "dockerexec: unhealthy container"
@@ -156,10 +154,10 @@ class TaskRunner:
         elif self.task.is_leaving or not self.task.is_wanted:
             self._parts.stopping.add(self._name)
 
-    def limit_drain(self, drain_ns: int | None) -> None:
-        """Set how long the task may drain, even if it is draining already. None: keep the limit."""
-        if drain_ns is not None:
-            self.task = replace(self.task, drain_ns=drain_ns)
+    def limit_drain(self, sent: Task) -> None:
+        """Take over how long the task may drain, even if it is draining already."""
+        if sent.drain_ns is not None:
+            self.task = replace(self.task, drain_ns=sent.drain_ns, ends_streams_early=sent.ends_streams_early)
 
     async def run(self) -> None:
         """Run the task to its end; returns after it has ended and its network is removed."""
@@ -393,32 +391,18 @@ class TaskRunner:
                 await self.drain()
                 # it may have been removed in the meantime (`docker rm --force`), which also means it has stopped
                 with contextlib.suppress(NotFound):
-                    await self._parts.engine.stop(container.id)
+                    killed_after_seconds = await self._parts.engine.stop(container.id)
                     exit_status = await self._parts.engine.wait(container.id)
                     code = exit_status.code if exit_status.code is not None else -1
                     detail = Detail(container=ContainerStatus(container_id=container.id, exit_code=code))
+                    if killed_after_seconds:
+                        detail = replace(detail, err=killed_text(killed_after_seconds), cause=TaskCause.OUT_OF_GRACE)
         await self._parts.stamps.end(self.task.id)
-        self._advance(TaskEvent.STOPPED, detail)
+        self._advance(TaskEvent.STOPPED, replace(detail, health_output=self.status.health_output))
 
     async def drain(self) -> None:
-        """Let a task finish its open connections. It gets no new ones, since every node has stopped routing to it."""
-        seconds = drain_seconds(self.revision.spec, self.task)
-        if not seconds:
-            return
-        quiet, began_at = 0, asyncio.get_running_loop().time()
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(seconds) as limit:
-                # check twice: what was sent just before the last node stopped routing may still be on its way
-                while quiet < QUIET_LOOKS:
-                    try:
-                        connections = await self._parts.network.connections(self.task.id)
-                    except ShoalError as error:
-                        _log.warning("stopping a task without draining it", task=self.task.id, reason=error.message)
-                        return
-                    quiet = 0 if any_active(connections, has_routes=is_routed(self.revision.spec.labels)) else quiet + 1
-                    if quiet < QUIET_LOOKS:
-                        limit.reschedule(began_at + drain_seconds(self.revision.spec, self.task))
-                        await asyncio.sleep(POLL_PERIOD_SECONDS)
+        """Let the task finish its open connections."""
+        await drain(self.revision.spec, lambda: self.task, self._parts.network.connections)
 
     async def _clean(self) -> None:
         """Release the network. The container stays, for its log, until the task is removed."""

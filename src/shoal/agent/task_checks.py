@@ -14,11 +14,13 @@ from shoal.core.containers.health import check_of, is_confirmed
 from shoal.core.containers.volume import accompanying_volumes, data_of, uncovering_volumes
 from shoal.core.data.backups import external
 from shoal.core.settings.service import PRIMARY, PROGRESS_DEADLINE, READY
+from shoal.core.status.failed_tasks import last_failed_output
 from shoal.core.tasks import checks
 from shoal.core.tasks.as_in_compose import start_patience_ns, trusts_early_check
 from shoal.core.tasks.waits import new_wait, wait_message
 from shoal.errors import NotFound
 from shoal.language.texts import duration_text
+from shoal.lib.supervise import cancel_and_wait
 from shoal.lib.units import SECOND_NS
 from shoal.model.base import replace
 from shoal.model.containers.container import Container, HealthStatus
@@ -26,6 +28,8 @@ from shoal.model.objects import Task, TaskStatus
 from shoal.model.specs import ServiceSpec
 from shoal.model.status.waits import WaitKind
 
+# Each new output of a starting task's health check is a write to the store, and an output may contain the time.
+FIRST_OUTPUT_SECONDS, NEXT_OUTPUT_SECONDS = 5.0, 30.0
 _JUDGED = frozenset({HealthStatus.HEALTHY, HealthStatus.UNHEALTHY})
 
 
@@ -48,6 +52,24 @@ class TaskChecks:
 
     async def wait_until_healthy(self, task: Task, container: Container) -> bool:
         """Return whether the container passes its health check before it exits, or has failed it for too long."""
+        reporting = asyncio.create_task(self._report_failed_checks(container.id), name="output of health checks")
+        try:
+            return await self._await_health(task, container)
+        finally:
+            await cancel_and_wait(reporting)
+
+    async def _report_failed_checks(self, container_id: str) -> None:
+        """A check that can never pass, as when the image lacks curl, would otherwise look like a slow start."""
+        pause_seconds = FIRST_OUTPUT_SECONDS
+        with contextlib.suppress(NotFound):
+            while True:
+                await asyncio.sleep(pause_seconds)
+                health = self._parts.engine.get(container_id).state.health
+                output = last_failed_output(health) if health is not None else ""
+                self._note(health_output=output)
+                pause_seconds = NEXT_OUTPUT_SECONDS if output else FIRST_OUTPUT_SECONDS
+
+    async def _await_health(self, task: Task, container: Container) -> bool:
         engine, patience_ns = self._parts.engine, start_patience_ns(task, self._spec)
         health = await engine.wait_for_health(container.id, _JUDGED)
         if health is not None and health.status == HealthStatus.UNHEALTHY and patience_ns:
@@ -60,7 +82,7 @@ class TaskChecks:
         if health is None or health.status != HealthStatus.HEALTHY:
             return False
         is_trusted = trusts_early_check(task, self._spec, writes_data=bool(data_of(container.config, written=True)))
-        self._note(wait=None, err="", is_provisional=health.is_provisional and not is_trusted)
+        self._note(wait=None, err="", health_output="", is_provisional=health.is_provisional and not is_trusted)
         return True
 
     async def wait_until_ready(self, container_id: str) -> bool:

@@ -164,7 +164,7 @@ class Worker:
         self._has_assignments.set()
 
     def _change(self, runner: TaskRunner, task: Task) -> None:
-        runner.limit_drain(task.drain_ns)
+        runner.limit_drain(task)
         runner.desire(task.desired_state)
         if task.is_leaving:
             runner.expect_stop()

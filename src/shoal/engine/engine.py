@@ -452,30 +452,31 @@ class RuncEngine:
                 return health
             await live.news.wait()
 
-    async def stop(self, container: str, timeout_seconds: float | None = None, signal: str | None = None) -> None:
+    async def stop(self, container: str, timeout_seconds: float | None = None, signal: str | None = None) -> float:
         """Send the stop signal, then SIGKILL after `timeout_seconds` (default: the container's own, else 10), and
-        wait.
+        wait. Returns those seconds if they have run out, otherwise 0.
         """
         live = self._live.find(container)
         if live.container.state.status != RunStatus.RUNNING:
-            return
+            return 0
         config = live.container.config
         number = parse_signal(signal or stop_signal_of(self.local_images, live.container))
         grace_seconds = timeout_seconds if timeout_seconds is not None else config.stop_timeout_seconds
         grace_seconds = self._layout.defaults.stop_seconds if grace_seconds is None else grace_seconds
         if number == SIGKILL:
             await self._kill_and_wait(live)
-            return
+            return 0
         await self._send_signal(live, number)
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(None if grace_seconds < 0 else grace_seconds):
                 await live.ended.wait()
             await _wait_for_plugins(live)
-            return
+            return 0
         _log.info(
             "container killed", container_id=live.container.id, reason=f"still running {grace_seconds:g} s after signal"
         )
         await self._kill_and_wait(live)
+        return grace_seconds
 
     async def kill(self, container: str, signal: str = "SIGKILL") -> None:
         """Send a signal to the container's main process; SIGKILL also waits for its exit.

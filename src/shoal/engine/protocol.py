@@ -489,9 +489,9 @@ class Engine(Protocol):
     async def wait_for_health(self, container: str, wanted: frozenset[HealthStatus]) -> Health | None:
         """Wait until the health status is one of `wanted`. Returns None without a health check, or after the exit."""
 
-    async def stop(self, container: str, timeout_seconds: float | None = None, signal: str | None = None) -> None:
+    async def stop(self, container: str, timeout_seconds: float | None = None, signal: str | None = None) -> float:
         """Send the stop signal, then SIGKILL after `timeout_seconds` (default: the container's own, else 10), and
-        wait.
+        wait. Returns those seconds if they have run out, otherwise 0.
         """
 
     async def kill(self, container: str, signal: str = "SIGKILL") -> None:

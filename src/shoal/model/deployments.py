@@ -82,8 +82,11 @@ class DeploymentState(Struct):
     # See core/deployments/site_checks.py. By address, what has answered before it; by URL, what is wrong now.
     statuses_before: dict[str, int] = {}
     site_notes: dict[str, str] = {}
-    # the addresses that an earlier deployment has left failing
+    # the addresses that an earlier deployment has left failing or unchecked, and those of them that gave a page
     broken_sites: tuple[str, ...] = ()
+    lost_pages: tuple[str, ...] = ()
+    # it is live, although a fault of hosts has kept these addresses from showing that they work
+    unchecked_sites: tuple[str, ...] = ()
 
     # the way back: its goal, the services that have taken it, and the reasons of those that stay
     returns_to: int = 0

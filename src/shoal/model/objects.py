@@ -453,6 +453,7 @@ class Task(Struct, tag="task"):
     is_leaving: bool = False
     # only as sent to its node: how long it may drain according to its service's current spec; None: unknown
     drain_ns: int | None = None
+    ends_streams_early: bool = False  # only as sent to its node: it stops, and visitors have no other task
     follows_compose: bool = False  # only as sent to its node: see core/tasks/as_in_compose.py
     # likewise: what its node enters into its status
     hostname: str = ""

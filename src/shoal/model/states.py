@@ -81,6 +81,8 @@ class TaskCause(StrEnum):
     OUT_OF_MEMORY = "out-of-memory"
     # it had not reached its own limit when its node ran out of memory
     KILLED_BELOW_LIMIT = "killed-below-limit"
+    # it was told to stop, and was killed at the end of its grace period
+    OUT_OF_GRACE = "out-of-grace"
     MISSING_BIND_SOURCE = "missing-bind-source"
     NOT_LISTENING = "not-listening"
     # it has opened other ports than those that are awaited

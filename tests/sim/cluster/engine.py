@@ -12,7 +12,7 @@ from shoal.core.containers.volume import volume_requests, with_names
 from shoal.core.tasks.container_config import TASK_NAME_LABEL
 from shoal.lib.clock import Clock
 from shoal.lib.ids import Ids
-from shoal.model.containers.container import Container, ContainerConfig, Health, HealthStatus
+from shoal.model.containers.container import Container, ContainerConfig, Health, HealthResult, HealthStatus
 from shoal.model.netstate import Connection, NetworkChange, Overlay, OverlayUpdate
 from shoal.network.names.table import NetworkTable, fold
 from tests.doubles.cluster import FakeNetwork
@@ -133,22 +133,27 @@ class SimulatedEngine(FakeEngine):
 
     def _check_health(self, run: Run, is_sick: bool) -> None:
         run.is_sick = is_sick
-        self.set_health(run.container_id, Health(status=HealthStatus.UNHEALTHY if is_sick else HealthStatus.HEALTHY))
+        log = (HealthResult(started_at_ns=0, ended_at_ns=0, exit_code=127, output="sh: curl: not found\n"),)
+        sick = Health(status=HealthStatus.UNHEALTHY, failing_streak=3, log=log)
+        self.set_health(run.container_id, sick if is_sick else Health(status=HealthStatus.HEALTHY))
 
-    async def stop(self, container: str, timeout_seconds: float | None = None, signal: str | None = None) -> None:
+    async def stop(self, container: str, timeout_seconds: float | None = None, signal: str | None = None) -> float:
         record = self.get(container)
         run = self.runs.get(record.id)
         if run is None:
-            return
+            return 0
         if run.told_at is None:
             run.told_at = self._loop.now
             self._witness.told_to_stop(run)
             seconds = float(variables(record.config.env).get("STOPS_IN", self._chance.random()))
             self._later(seconds, run, lambda: self._end(run, 0, "failed" if run.is_sick else "stopped"))
         limits = (timeout_seconds, record.config.stop_timeout_seconds, DEFAULT_GRACE_SECONDS)
-        await asyncio.wait({self._ends[record.id]}, timeout=next(each for each in limits if each is not None))
-        if not run.end:
-            self.finish(record.id, KILLED)
+        grace_seconds = next(each for each in limits if each is not None)
+        await asyncio.wait({self._ends[record.id]}, timeout=grace_seconds)
+        if run.end:
+            return 0
+        self.finish(record.id, KILLED)
+        return grace_seconds
 
     async def remove(self, container: str, force: bool = False, keeps_volumes: bool = False) -> None:
         await self._take(0.2)
@@ -198,6 +203,8 @@ class Kernel(FakeNetwork):
             if run.task_id == task_id and "BUSY=yes" in run.config.env:
                 run.drain = run.drain or (PROCESS.get(), self._loop.now)
                 return (Connection(since_sent_ms=0, since_received_ms=0),)
+            if run.task_id == task_id and "STREAMS=yes" in run.config.env:
+                return (Connection(since_sent_ms=0, since_received_ms=9000, gateway_port=40_000),)
         return ()
 
     async def listening_ports(self, task_id: str, has_routes: bool = False) -> frozenset[int] | None:

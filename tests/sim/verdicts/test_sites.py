@@ -50,7 +50,7 @@ def test_a_slow_backend_is_awaited(swarm, seconds, labels):
     assert (status(swarm), "warning" in printed) == (200, False)
 
 
-@pytest.mark.parametrize("flaw", ["status:302", "status:401", "status:403", "status:429"])
+@pytest.mark.parametrize("flaw", ["status:302", "status:401", "status:429"])
 def test_other_answers_are_no_failure(swarm, flaw):
     deploy(swarm, web=site(1))
     assert "warning" not in deploy(swarm, web=site(2, flaw))
@@ -66,8 +66,63 @@ def test_only_a_change_for_the_worse_fails(swarm):
     assert f"warning: {URL} answers 500" in deploy(swarm, web=site(1, "status:500"))
     assert f"warning: {URL} answers 500" in deploy(swarm, web=site(2, "status:500"))
     assert "warning" not in deploy(swarm, web=site(3))
-    assert f"warning: {URL} answers 404, but answered 200 before" in deploy(swarm, web=site(4, "status:404"))
-    assert "warning" not in deploy(swarm, web=site(5, "status:404"))
+
+
+@pytest.mark.parametrize("before", ["", "status:302"])
+@pytest.mark.parametrize("refusal", [400, 403, 404])
+def test_a_release_that_takes_the_page_away_is_undone(swarm, before, refusal):
+    deploy(swarm, web=site(1, before))
+    verdict = deploy(swarm, web=site(2, f"status:{refusal}"), fails=True).splitlines()[-1]
+    assert f"{URL} answers {refusal}" in verdict
+    assert "shoal.https.check" in verdict
+    assert releases_of(swarm, "web") == [1]
+
+
+@pytest.mark.parametrize("before", ["status:401", "status:404"])
+def test_an_address_that_gave_no_page_loses_none(swarm, before):
+    deploy(swarm, web=site(1, before))
+    assert "warning" not in deploy(swarm, web=site(2, "status:404"))
+
+
+def test_a_page_is_removed_on_purpose_by_naming_another(swarm):
+    deploy(swarm, web=site(1))
+    web = labelled(site(2, "status:404"), check="/up")
+    web["environment"].append("GOOD_PATH=/up")
+    deploy(swarm, web=web)
+
+
+@pytest.mark.parametrize(
+    ("subnet", "refusal", "fails"),
+    [("192.0.2.0/24", 403, False), ("192.0.2.0/24", 400, True), ("0.0.0.0/0", 403, True)],
+)
+def test_an_allow_list_explains_only_its_own_answer(swarm, subnet, refusal, fails):
+    deploy(swarm, web=site(1))
+    deploy(swarm, web=labelled(site(2, f"status:{refusal}"), allow=subnet), fails=fails)
+
+
+def test_repeating_a_release_that_has_lost_the_page_fails_again(swarm):
+    deploy(swarm, web=site(1, **DATA))
+    for _ in range(3):
+        assert "answers 404" in deploy(swarm, web=site(2, "status:404", **DATA), fails=True)
+    deploy(swarm, web=site(3, **DATA))
+
+
+@pytest.mark.parametrize("next_release", [2, 3])
+@pytest.mark.parametrize("flaw", ["status:500", "status:400"])
+def test_a_release_whose_check_could_not_finish_is_no_standard(swarm, flaw, next_release):
+    def release(number, flaw="", **keywords):
+        web = site(number, flaw, deploy={"placement": {"constraints": ["node.hostname==h2"]}})
+        db = service(1, restart="always", deploy={"placement": {"constraints": ["node.hostname==h3"]}}, **DATA)
+        return deploy(swarm, web=web, db=db, **keywords)
+
+    release(1)
+    swarm.world.loop.call_later(12, swarm.hosts["h3"].power_off, context=swarm.world.loop.neutral)
+    assert "may be because the node of shop_db is down" in release(2, flaw, fails=True)
+    swarm.switch_on(swarm.hosts["h3"])
+    swarm.pass_seconds(60)
+    assert f"{URL} answers" in release(next_release, flaw, fails=True).splitlines()[-1]
+    release(4)
+    assert "Nothing has changed" in release(4)
 
 
 def test_a_label_chooses_the_path_or_ends_the_check(swarm):

@@ -95,6 +95,7 @@ async def take_turn(request: web.Request) -> web.Response:
         {
             "Last": heads[-1].number if heads else 0,
             "Outcome": OUTCOMES[own[-1].state.phase] if own else "",
+            "IsUnchecked": bool(own and own[-1].state.unchecked_sites),
             "Inputs": standing[-1].inputs if standing else (),
             "Origin": standing[-1].origin if standing else {},
             "CanUndo": manager_below_level(view.cluster(), view.managers(), DEPLOYMENTS_LEVEL) is None,

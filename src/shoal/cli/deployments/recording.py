@@ -104,7 +104,7 @@ class Recording:
     def _needs_verdict(self) -> bool:
         """Whether the leader must judge this deployment even if it writes no service."""
         last_outcome = self._turn.last_outcome
-        if self.to_prune or (self._awaits_verdict and not last_outcome):
+        if self.to_prune or self._turn.is_unchecked or (self._awaits_verdict and not last_outcome):
             return True
         # after a failure, it is news that the files and the swarm agree
         if self._undoes_failure:

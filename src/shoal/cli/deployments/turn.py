@@ -40,6 +40,8 @@ class Turn(NamedTuple):
     can_prune: bool = False
     # the services whose hotfixes have no guard yet
     unguarded: tuple[str, ...] = ()
+    # the last deployment is live, but the check of its routes couldn't finish
+    is_unchecked: bool = False
 
 
 @contextmanager
@@ -65,7 +67,8 @@ def turn_for(client: Client, stack: str, timeout_ns: int | None, *, takes_over: 
         origin = msgspec.convert(found.get("Origin", {}), ProjectOrigin)
         inputs, can_prune = tuple(found["Inputs"]), found.get("CanPrune", False)
         unguarded = tuple(found.get("Unguarded", ()))
-        yield Turn(client_id, found["Last"], found["Outcome"], inputs, found["CanUndo"], origin, can_prune, unguarded)
+        turn = Turn(client_id, found["Last"], found["Outcome"], inputs, found["CanUndo"], origin, can_prune, unguarded)
+        yield turn._replace(is_unchecked=found.get("IsUnchecked", False))
     finally:
         is_over.set()
         with suppress(ShoalError):

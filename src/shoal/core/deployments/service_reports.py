@@ -54,6 +54,7 @@ from shoal.model.status.finding import listed
 
 # right after the change that ends a wait, the task still shows it
 RECONSIDER_NS = 2 * SECOND_NS
+MAX_CHECK_CHARACTERS = 200
 _LASTING_WAITS = (*FOR_DEPENDENCY, *FOR_DAMAGED_DATA, *FOR_MISSING_DATA)
 
 
@@ -238,7 +239,7 @@ class ServiceReporter:
         named = tasks[blamed.id]
         if has_failed(named, self._service):
             return self._as(Condition.FAILED, self._end_text(named), named)
-        return self._as(Condition.FAILED, blamed.text, named)
+        return self._as(Condition.FAILED, "; ".join(filter(None, (blamed.text, _check_text(named)))), named)
 
     def _by_tasks(self, *, is_monitored: bool) -> ServiceReport:
         """`is_monitored`: a rollout has already watched the tasks for the monitoring period."""
@@ -359,6 +360,8 @@ class ServiceReporter:
     def _obstacle(self, task: Task) -> str:
         """Return why a task doesn't work yet, the most specific reason first; empty if it is just starting."""
         status = task.status
+        if status.health_output and status.state == TaskState.STARTING:
+            return "; ".join(filter(None, (_check_text(task), status.err)))
         closed = unopened_ports(task, self._routed(task).spec)
         if closed and status.listening_ports and status.state <= TaskState.RUNNING:
             return f"{waiting_message(closed, status.listening_ports)}: check {HTTPS_PORT}"
@@ -378,7 +381,17 @@ class ServiceReporter:
         if task.status.state == TaskState.COMPLETE and is_server_only_by_its_past(self._service):
             remedy = f"to run it only once, first `shoal service rm {self._service.spec.name}`"
             return f"{text}; it is a server, since it has kept running before; {remedy}"
-        return text
+        return "; ".join(filter(None, (text, _check_text(task))))
+
+    def _killed_text(self) -> str:
+        """Name the tasks that were killed since the deployment began, since their work may be lost."""
+        ended = [task for task in self._tasks if self._since_ns and task.status.applied_at_ns >= self._since_ns]
+        killed = [task for task in ended if task.status.cause == TaskCause.OUT_OF_GRACE]
+        if not killed:
+            return ""
+        names = listed([f"{self._service.spec.name}.{task.slot or task.node_id}.{task.id[:12]}" for task in killed])
+        subject = f"task {names} was" if len(killed) == 1 else f"tasks {names} were"
+        return f"{subject} {killed[-1].status.err}"
 
     def _warning(self, condition: Condition) -> str:
         service, name = self._service, self._service.spec.name
@@ -425,7 +438,7 @@ class ServiceReporter:
             task_id=task.id if task else "",
             moved_at_ns=moved_at_ns,
             dependency=self._awaited_dependency(),
-            warning=self._warning(condition),
+            warning="; ".join(filter(None, (self._warning(condition), self._killed_text()))),
         )
 
     def _awaited_dependency(self) -> str:
@@ -436,3 +449,9 @@ class ServiceReporter:
             if wait is not None and wait.subject in needed:
                 return wait.subject
         return ""
+
+
+def _check_text(task: Task) -> str:
+    """Return the end of what a task's failing health check has printed, on one line."""
+    output = " ".join(task.status.health_output.split())
+    return f'its health check says "{output[-MAX_CHECK_CHARACTERS:]}"' if output else ""

@@ -9,12 +9,14 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from http import HTTPStatus
+from ipaddress import ip_address, ip_network
 
 from shoal.core.deployments.history import services_of
 from shoal.core.orchestrate.slots import waits_for_lost_node
 from shoal.core.paths.reports import failing_paths
 from shoal.core.routes.addresses import WILDCARD, Address
 from shoal.core.routes.labels import routing_of
+from shoal.core.routes.options import RouteOptions
 from shoal.core.services.defaults import is_replicated, wanted_replicas
 from shoal.core.settings.service import HTTPS_CHECK, PROGRESS_DEADLINE
 from shoal.core.tasks.reachability import is_down
@@ -22,6 +24,7 @@ from shoal.core.view import SwarmView
 from shoal.lib.units import SECOND_NS
 from shoal.model.base import Struct, replace
 from shoal.model.deployments import DeploymentHead, DeploymentPhase, DeploymentState
+from shoal.model.route_steps import ForwardAuth
 from shoal.model.routes import EXACT, SiteAnswer
 
 MAX_PAGES = 50
@@ -30,16 +33,24 @@ PATIENCE_NS = 30 * SECOND_NS
 # A proxy gives these answers while its backend starts, which may take longer.
 STARTING_PATIENCE_NS = 90 * SECOND_NS
 _WHILE_STARTING = (0, HTTPStatus.BAD_GATEWAY, HTTPStatus.SERVICE_UNAVAILABLE, HTTPStatus.GATEWAY_TIMEOUT)
+# Django answers 400 to a name that it doesn't know, Rails 403, and nginx 403 or 404 for an empty folder.
+_REFUSALS = (HTTPStatus.BAD_REQUEST, HTTPStatus.FORBIDDEN, HTTPStatus.NOT_FOUND)
+# where the leader's requests come from
+_LOOPBACK = ip_address("127.0.0.1")
 # an address that can't fail the deployment doesn't hold it up for longer than this
 WARNING_WAIT_NS = SECOND_NS // 5
 
 
 class Page(Struct):
-    """What is requested of a route. `address` is the route's own, and so stays the same if a label changes `path`."""
+    """What is requested of a route. `address` is the route's own, and so stays the same if a label changes `path`.
+
+    `is_guarded`: the route itself may answer the leader with 403.
+    """
 
     address: str
     host: str
     path: str
+    is_guarded: bool = False
 
     @property
     def url(self) -> str:
@@ -56,13 +67,16 @@ class SiteRound(Struct):
 class SiteVerdict(Struct):
     """`notes`: by URL, what a person should know. `worse`: those URLs that answered before, and fail now.
 
-    `is_news`: one of them has answered until this deployment began.
+    `is_news`: one of them has answered until this deployment began. `advice`: for the first of them.
+    `unchecked`: the addresses that haven't shown that they work, although the release may not be to blame.
     """
 
     is_decided: bool = True
     notes: dict[str, str] = {}
     worse: tuple[str, ...] = ()
     is_news: bool = False
+    advice: str = ""
+    unchecked: tuple[str, ...] = ()
 
 
 def pages_of(view: SwarmView, stack: str, left_out: Sequence[str] = ()) -> list[Page]:
@@ -77,7 +91,8 @@ def pages_of(view: SwarmView, stack: str, left_out: Sequence[str] = ()) -> list[
         seen = set()
         for address, port in routing.ports.items():
             if not address.host.startswith(WILDCARD):
-                page = Page(address=str(address), host=address.host, path=_path(address, HTTPS_CHECK.of(spec.labels)))
+                path, is_guarded = _path(address, HTTPS_CHECK.of(spec.labels)), _is_guarded(routing.routes[address])
+                page = Page(address=str(address), host=address.host, path=path, is_guarded=is_guarded)
                 (aliases if (page.path, port) in seen else firsts)[page.address] = page
                 seen.add((page.path, port))
     return list((firsts | aliases).values())[:MAX_PAGES]
@@ -91,6 +106,16 @@ def _path(address: Address, chosen: str) -> str:
     return chosen if is_below_route else address.path + chosen
 
 
+def _is_guarded(options: RouteOptions) -> bool:
+    is_leader_allowed = options.allowed is None or any(_LOOPBACK in ip_network(each) for each in options.allowed)
+    return not is_leader_allowed or any(isinstance(step, ForwardAuth) for step in options.steps)
+
+
+def is_refusal(page: Page, answer: SiteAnswer) -> bool:
+    """Whether an answer is a change for the worse if the address gave a page before."""
+    return answer.status in _REFUSALS and not (page.is_guarded and answer.status == HTTPStatus.FORBIDDEN)
+
+
 def is_failure(answer: SiteAnswer) -> bool:
     """A login, a redirect and a maintenance page are answers like any other."""
     return not answer.status or (answer.status >= HTTPStatus.INTERNAL_SERVER_ERROR and not answer.is_maintenance)
@@ -102,38 +127,62 @@ def with_statuses_before(state: DeploymentState, answers: Mapping[str, SiteAnswe
     return replace(state, statuses_before=statuses | state.statuses_before)
 
 
-def sites_left_broken(earlier: DeploymentState) -> tuple[str, ...]:
-    """Return what the next deployment must mend to be live. Otherwise, repeating a failed one would succeed."""
-    if earlier.was_live or not earlier.site_notes:
-        return ()
-    return tuple(sorted({*earlier.statuses_before, *earlier.broken_sites}))
+def with_earlier_standard(state: DeploymentState, earlier: DeploymentState) -> DeploymentState:
+    """Add what must answer again, unless the deployment before has passed its whole check.
+
+    Otherwise a broken release would become the standard, and repeating it would succeed.
+    """
+    if earlier.was_live and not earlier.unchecked_sites:
+        return state
+    answered = {*earlier.statuses_before, *earlier.broken_sites, *earlier.unchecked_sites}
+    pages = {address for address, status in earlier.statuses_before.items() if _is_page(status)}
+    return replace(state, broken_sites=tuple(sorted(answered)), lost_pages=tuple(sorted({*pages, *earlier.lost_pages})))
+
+
+def _is_page(status: int | None) -> bool:
+    return status is not None and status < HTTPStatus.BAD_REQUEST
 
 
 def judge_sites(view: SwarmView, deployment: DeploymentHead, found: SiteRound) -> SiteVerdict:
     """Return what the answers so far say about a deployment whose services have passed."""
-    state, notes, worse = deployment.state, {}, []
-    is_decided, is_news = True, False
-    for page in pages_of(view, deployment.stack, tuple(state.to_prune)):
-        before, answer = state.statuses_before.get(page.address), found.answers.get(page.address)
-        has_answered = before is not None or page.address in state.broken_sites
-        if page.address not in found.answers:
-            is_decided &= not has_answered and found.lasted_ns >= WARNING_WAIT_NS
-        elif answer is None:
-            if before is not None:
-                notes[page.url] = "wasn't checked, because the leader's gateway doesn't answer"
-        elif not is_failure(answer):
-            if answer.status == HTTPStatus.NOT_FOUND and before is not None and before < HTTPStatus.BAD_REQUEST:
-                notes[page.url] = f"answers 404, but answered {before} before"
-        elif not has_answered:
-            notes[page.url] = _failure_text(answer)
-        elif excuse := _fault_of_hosts(view, deployment, answer):
-            notes[page.url] = f"{_failure_text(answer)}, which may be because {excuse}"
-        else:
-            notes[page.url] = _failure_text(answer)
-            worse.append(page.url)
-            is_news |= before is not None
-            is_decided &= found.lasted_ns >= _patience_ns(view, state, answer)
-    return SiteVerdict(is_decided=is_decided, notes=notes, worse=tuple(worse), is_news=is_news)
+    pages = pages_of(view, deployment.stack, tuple(deployment.state.to_prune))
+    verdicts = [_judge_page(view, deployment, page, found) for page in pages]
+    return SiteVerdict(
+        is_decided=all(each.is_decided for each in verdicts),
+        notes={url: note for each in verdicts for url, note in each.notes.items()},
+        worse=tuple(url for each in verdicts for url in each.worse),
+        is_news=any(each.is_news for each in verdicts),
+        advice=next((each.advice for each in verdicts if each.worse), ""),
+        unchecked=tuple(address for each in verdicts for address in each.unchecked),
+    )
+
+
+def _judge_page(view: SwarmView, deployment: DeploymentHead, page: Page, found: SiteRound) -> SiteVerdict:
+    state = deployment.state
+    before, answer = state.statuses_before.get(page.address), found.answers.get(page.address)
+    has_answered = before is not None or page.address in state.broken_sites
+    if page.address not in found.answers:
+        return SiteVerdict(is_decided=not has_answered and found.lasted_ns >= WARNING_WAIT_NS)
+    if answer is None:
+        notes = {page.url: "wasn't checked, because the leader's gateway doesn't answer"}
+        return SiteVerdict(notes=notes, unchecked=(page.address,)) if has_answered else SiteVerdict()
+    has_lost_page = is_refusal(page, answer) and (_is_page(before) or page.address in state.lost_pages)
+    if not has_lost_page and not is_failure(answer):
+        return SiteVerdict()
+    text = _failure_text(answer)
+    # a host that was down already explains nothing if the address answered without it
+    ignored_services = state.broken_before if before is not None else ()
+    if excuse := _fault_of_hosts(view, deployment.stack, answer, ignored_services):
+        return SiteVerdict(notes={page.url: f"{text}, which may be because {excuse}"}, unchecked=(page.address,))
+    if not has_answered:
+        return SiteVerdict(notes={page.url: text})
+    return SiteVerdict(
+        is_decided=found.lasted_ns >= _patience_ns(view, state, answer),
+        notes={page.url: text},
+        worse=(page.url,),
+        is_news=_is_page(before) if has_lost_page else before is not None,
+        advice=f"if that is on purpose, name another page in the label {HTTPS_CHECK.label}" if has_lost_page else "",
+    )
 
 
 def _failure_text(answer: SiteAnswer) -> str:
@@ -151,13 +200,13 @@ def _patience_ns(view: SwarmView, state: DeploymentState, answer: SiteAnswer) ->
     return max(chosen_ns, default=STARTING_PATIENCE_NS)
 
 
-def _fault_of_hosts(view: SwarmView, deployment: DeploymentHead, answer: SiteAnswer) -> str:
+def _fault_of_hosts(view: SwarmView, stack: str, answer: SiteAnswer, ignored_services: Sequence[str]) -> str:
     """Return what is wrong between the leader and the stack's tasks, if anything. No undo would mend that."""
     node_ids = set()
-    for service in services_of(view, deployment.stack):
+    for service in services_of(view, stack):
         tasks = [task for task in view.tasks_of_service(service.id) if task.is_wanted]
         is_away = [waits_for_lost_node(view, task) or is_down(view.node(task.node_id)) for task in tasks]
-        if tasks and all(is_away) and service.spec.name not in deployment.state.broken_before:
+        if tasks and all(is_away) and service.spec.name not in ignored_services:
             return f"the node of {service.spec.name} is down"
         node_ids |= {task.node_id for task in tasks if not task.status.state.is_terminal}
     if answer.status in _WHILE_STARTING:

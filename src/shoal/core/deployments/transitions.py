@@ -51,7 +51,8 @@ def plan_end_of_writes(
         if state.phase == DeploymentPhase.LIVE and pages_of(view, record.stack):
             # only the leader's loop asks the routes
             state = written
-        is_news = awaits_verdict or state.follows_failure or state.failure is not None
+        follows_doubt = state.follows_failure or bool(state.broken_sites)
+        is_news = awaits_verdict or follows_doubt or state.failure is not None
     if record.changes or is_news:
         return history.plan_storing(view, replace(record, state=state))
     return history.plan_forgetting(view, [record])
@@ -112,11 +113,11 @@ def state_with_sites(
         # an undo has nothing better to go to, so it only says what still fails
         return replace(passed, site_notes={url: sites.notes[url] for url in sites.worse})
     if not sites.worse:
-        return replace(passed, site_notes=sites.notes)
+        return replace(passed, site_notes=sites.notes, unchecked_sites=sites.unchecked)
     noted = replace(state, site_notes={url: sites.notes[url] for url in sites.worse})
     if state.phase == DeploymentPhase.FAILED:
         return noted
-    reason = f"{sites.worse[0]} {sites.notes[sites.worse[0]]}"
+    reason = "; ".join(filter(None, (f"{sites.worse[0]} {sites.notes[sites.worse[0]]}", sites.advice)))
     return _failed(noted, DeploymentFailure(reason=reason, is_of_earlier_release=not sites.is_news), now_ns)
 
 

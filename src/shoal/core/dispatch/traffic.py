@@ -7,6 +7,7 @@ from collections.abc import Iterable
 from shoal.core.cluster.shutdown import has_said_goodbye, shutdown_stage
 from shoal.core.cluster.sick_nodes import stalled_node_ids
 from shoal.core.dispatch.ingress import is_serving
+from shoal.core.dispatch.one_release import with_one_release
 from shoal.core.dispatch.open_ports import with_last_resorts, with_last_resorts_by_node
 from shoal.core.members.primary import primary_of
 from shoal.core.members.quorum import has_members
@@ -47,6 +48,8 @@ def tasks_for_traffic(view: SwarmView, service_id: str, *, is_internal: bool = F
     tasks = with_last_resorts_by_node(view, tasks) if stays_on_node else with_last_resorts(view, tasks)
     if len(tasks) > 1 and (stalled := stalled_node_ids(view)):
         tasks = _avoiding(stalled, tasks)
+    if len(tasks) > 1 and service is not None and not stays_on_node:
+        tasks = with_one_release(view, service, tasks, is_internal=is_internal)
     has_others = bool(away) and any(map(is_serving, tasks))
     if away and not has_others:
         away = list(zip(with_last_resorts(view, (task for task, _ in away)), (node for _, node in away), strict=True))

@@ -44,10 +44,14 @@ def cause_of(view: SwarmView, task: Task) -> str:
 
 def failing_output(health: Health | None) -> str:
     """Return what a container's health check prints while it fails."""
-    if health is None or not health.failing_streak:
-        return ""
+    return last_failed_output(health) if health is not None and health.failing_streak else ""
+
+
+def last_failed_output(health: Health) -> str:
+    """Return what the last failed check has printed, even in a start period, where failures don't count."""
+    failed = [probe for probe in health.log if probe.exit_code]
     # a check that the end of the container has cut short says nothing
-    informative = [probe for probe in health.log if probe.exit_code > 0 and probe.output] or health.log
+    informative = [probe for probe in failed if probe.exit_code > 0 and probe.output] or failed
     return ellipsis("".join(probe.output for probe in informative[-1:]).rstrip(), MAX_OUTPUT_CHARACTERS)
 
 

@@ -26,3 +26,11 @@ def exit_cause(exit_status: ExitStatus, is_unhealthy: bool) -> str:
     if is_unhealthy or exit_status.code is None:
         return ""
     return TaskCause.EXIT_CODE
+
+
+def killed_text(grace_seconds: float) -> str:
+    """Return the error of a task that hadn't ended when its grace period did."""
+    return (
+        f"killed {grace_seconds:g} s after its stop signal, at the end of its grace period; "
+        "if it was busy, raise stop_grace_period; if it ignores the signal, set init: true"
+    )

@@ -11,7 +11,7 @@ from shoal.core.deployments import history
 from shoal.core.deployments.baseline import with_baseline
 from shoal.core.deployments.deployed_services import plan_guards
 from shoal.core.deployments.phases import Event, advance
-from shoal.core.deployments.site_checks import sites_left_broken, with_statuses_before
+from shoal.core.deployments.site_checks import with_earlier_standard, with_statuses_before
 from shoal.core.deployments.transitions import MAX_TEXT_CHARACTERS, verdict_so_far
 from shoal.core.effects.wording import lines_to_store
 from shoal.core.losses.live import with_known_repository
@@ -63,7 +63,7 @@ def plan_beginning(
             watched = (*start.services, *(name for name in start.unchanged if name in before.watched))
             never_worked = [name for name in watched if _has_never_worked(view, view.service_named(name), now_ns)]
             state = replace(state, watched=watched, follows_failure=before.failure is not None)
-        state = replace(state, broken_sites=sites_left_broken(before))
+        state = with_earlier_standard(state, before)
         cut_short = last if before.phase == DeploymentPhase.REPLACED else None
     state = with_baseline(view, stack, state, now_ns, never_worked=never_worked, cut_short=cut_short)
     record = replace(

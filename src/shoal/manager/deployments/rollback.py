@@ -10,7 +10,7 @@ from shoal.core.deployments.manual_changes import failed_hotfixes
 from shoal.core.deployments.phases import Event, advance
 from shoal.core.deployments.rollback_target import StackTarget, requested_target
 from shoal.core.deployments.service_reports import Condition
-from shoal.core.deployments.site_checks import sites_left_broken
+from shoal.core.deployments.site_checks import with_earlier_standard
 from shoal.core.deployments.transitions import verdict_so_far
 from shoal.core.deployments.verdict import present_reports
 from shoal.core.effects.by_hand import changes_by_hand
@@ -97,7 +97,7 @@ def plan_rollback(
     if record.changes:
         record = replace(record, restored_number=release, effects=lines_to_store(summary_lines(stack, effects)))
         own = _as_rollback(view, record, restored or record, target, runs, now_ns)
-        own_state = replace(own.state, broken_sites=sites_left_broken(last.state))
+        own_state = with_earlier_standard(own.state, last.state)
         actions += history.plan_storing(view, replace(own, state=own_state))
     steps = _with_kept_services(_with_old_changes(restoring.steps, target), stack, target)
     steps += [RollbackStep(name=name, outcome="kept") for name in left_out]

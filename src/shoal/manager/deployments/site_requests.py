@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from functools import partial
 
 from shoal.core.deployments.history import last_deployment
-from shoal.core.deployments.site_checks import Page, SiteRound, is_failure, pages_of
+from shoal.core.deployments.site_checks import Page, SiteRound, is_failure, is_refusal, pages_of
 from shoal.lib.clock import Clock
 from shoal.lib.units import SECOND_NS
 from shoal.manager.background_work import Work
@@ -36,7 +36,8 @@ class _Round:
 
     def is_open(self, page: Page) -> bool:
         answer = self.answers.get(page.address)
-        return page.address not in self.answers or (answer is not None and is_failure(answer))
+        is_bad = answer is not None and (is_failure(answer) or is_refusal(page, answer))
+        return is_bad or page.address not in self.answers
 
 
 class SiteRequests:

@@ -183,7 +183,7 @@ class SessionFeed:
         everything else plans with it. When the last node has acknowledged the network update without the task, the
         session is notified and sends the real state.
         """
-        task = with_current_drain(for_its_node(self._store.view, task), self._store.view.get(Service, task.service_id))
+        task = with_current_drain(self._store.view, for_its_node(self._store.view, task))
         task = with_folder_versions(self._store.view, task)
         if is_rehearsal(self._store.view):
             task = replace(task, variables=(*task.variables, REHEARSAL_VARIABLE))

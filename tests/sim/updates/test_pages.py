@@ -1,0 +1,85 @@
+"""During an update, visitors get one release at a time, and don't wait for each other's streams."""
+
+import itertools
+
+import pytest
+
+from tests.sim.decisions.project import DATA, answers, deploy, site, watching
+
+
+def releases_in_turn(seen):
+    return [releases for releases, _ in itertools.groupby(set(each) for _, each in seen)]
+
+
+@pytest.mark.parametrize("replicas", [2, 3, 4, 12])
+@pytest.mark.parametrize(
+    "config", [{}, {"order": "stop-first"}, {"order": "start-first", "delay": "10s"}, {"parallelism": 1}]
+)
+def test_traffic_switches_once_and_keeps_half_of_the_tasks(swarm, replicas, config):
+    settings = {"replicas": replicas, "update_config": config} if config else {"replicas": replicas}
+    deploy(swarm, web=site(1, deploy=settings))
+    with watching(swarm) as seen:
+        deploy(swarm, web=site(2, deploy=settings))
+        swarm.shoal("rollback")
+    assert releases_in_turn(seen) == [{1}, {2}, {1}]
+    assert min(len(each) for _, each in seen) >= replicas // 2
+    assert answers(swarm) == [1] * replicas
+
+
+def test_a_site_with_uploads_and_a_hotfix_switch_at_once_too(swarm):
+    deploy(swarm, web=site(1, deploy={"replicas": 3}, **DATA))
+    with watching(swarm) as seen:
+        deploy(swarm, web=site(2, deploy={"replicas": 3}, **DATA))
+        swarm.shoal("service update --env-add RELEASE=3 shop_web")
+    assert releases_in_turn(seen) == [{1}, {2}, {3}]
+
+
+def test_a_release_that_fails_its_trial_gets_no_visitor(swarm):
+    deploy(swarm, web=site(1, deploy={"replicas": 3}))
+    with watching(swarm) as seen:
+        deploy(swarm, web=site(2, "crash:3", deploy={"replicas": 3}), fails=True)
+    assert releases_in_turn(seen) == [{1}]
+
+
+def test_the_new_release_takes_over_if_the_old_tasks_die(swarm):
+    deploy(swarm, web=site(1, deploy={"replicas": 3, "update_config": {"delay": "10m"}}))
+    swarm.shoal("service update -d --env-add RELEASE=2 shop_web")
+    swarm.pass_seconds(30)
+    assert answers(swarm) == [1, 1]
+    with watching(swarm) as seen:
+        for host in swarm.hosts.values():
+            for run in [run for run in host.engine.runs.values() if "RELEASE=1" in run.config.env]:
+                host.engine.exit(run, 1)
+        swarm.pass_seconds(2)
+    assert [2] in [each for _, each in seen]
+
+
+def test_who_chooses_a_rolling_update_gets_both_releases(swarm):
+    def web(release):
+        spec = site(release, deploy={"replicas": 3})
+        spec["deploy"]["labels"]["shoal.update.strategy"] = "rolling"
+        return spec
+
+    deploy(swarm, web=web(1))
+    with watching(swarm) as seen:
+        deploy(swarm, web=web(2))
+    assert {1, 2} in releases_in_turn(seen)
+
+
+@pytest.mark.parametrize(
+    ("variable", "labels", "is_awaited"),
+    [("STREAMS=yes", {}, False), ("STREAMS=yes", {"shoal.drain": "30s"}, True), ("BUSY=yes", {}, True)],
+)
+def test_a_stream_holds_up_the_only_task_for_a_moment(swarm, variable, labels, is_awaited):
+    def web(release):
+        spec = site(release, **DATA)
+        spec["environment"].append(variable)
+        spec["deploy"]["labels"] |= labels
+        return spec
+
+    deploy(swarm, web=web(1))
+    with watching(swarm) as seen:
+        deploy(swarm, web=web(2))
+    unserved = [seconds for seconds, each in seen if not each]
+    assert (unserved[-1] - unserved[0] >= 30) == is_awaited
+    assert is_awaited or unserved[-1] - unserved[0] < 10
