@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from shoal.cli.commands.swarm import first_line
 from shoal.core.data.backups.repository import parse_repository, password_warning
 from shoal.daemon.swarm.backup import BackupHead, open_as_written_down, seal
 from shoal.model.backups import Repository
@@ -60,3 +61,17 @@ def test_the_passphrase_of_a_backup_file(saved: str, given: str) -> None:
         cluster_id="c", node_id="n", index=1, term=1, listen_address="", advertise_address="", made_at_ns=0
     )
     assert open_as_written_down(given, b"".join(seal(saved, head, iter([b"state"])))).state == (b"state",)
+
+
+@pytest.mark.parametrize(
+    ("saved_as", "read_as"), [("utf-8", "utf-8"), ("utf-8", "cp1252"), ("utf-8-sig", "cp1251"), ("utf-16", "cp1252")]
+)
+def test_a_passphrase_file_opens_its_backup_whichever_locale_has_read_it(tmp_path, saved_as: str, read_as: str) -> None:
+    file = tmp_path / "passphrase"
+    file.write_bytes("Grüße\r\n".encode(saved_as))
+    head = BackupHead(
+        cluster_id="c", node_id="n", index=1, term=1, listen_address="", advertise_address="", made_at_ns=0
+    )
+    backup = b"".join(seal(file.read_text(read_as).splitlines()[0], head, iter([b"state"])))
+    assert first_line(str(file), "--passphrase-file") == "Grüße"
+    assert open_as_written_down("Grüße", backup).state == (b"state",)

@@ -25,6 +25,7 @@ from shoal.core.settings.swarm import ENCRYPT_NETWORKS, SWARM, SWARM_KEEP, SWARM
 from shoal.errors import InvalidArgument, ShoalError
 from shoal.language.values import parse_external_ca, parse_int, parse_node_address, parse_positive_duration, parse_uint
 from shoal.lib.files import write_stream
+from shoal.lib.user_files import read_user_text
 
 _HERE = "shoal.cli.commands.swarm"
 DEFAULT_LISTEN_ADDRESS = "0.0.0.0:2377"
@@ -81,10 +82,7 @@ _HISTORY = flag(
 
 
 def _read_roots(path: str) -> str:
-    try:
-        return Path(path).read_text("utf-8-sig", "replace") if path not in ("", "none") else ""
-    except OSError as error:
-        raise InvalidArgument(f"it can't be read: {error.strerror}") from None
+    return read_user_text(path) if path not in ("", "none") else ""
 
 
 def _setting_flag(setting: Setting[Any]) -> Callable[[Any], Any]:
@@ -359,12 +357,7 @@ _PASSPHRASE = flag("--passphrase-file", "file", "File whose first line encrypts 
 def first_line(path: str | None, flag_name: str) -> str:
     if path is None:
         return ""
-    try:
-        lines = Path(path).read_text().splitlines()
-    except OSError as error:
-        raise InvalidArgument(f"{flag_name} {path}: {error.strerror}") from error
-    except UnicodeDecodeError:
-        raise InvalidArgument(f"{flag_name} {path} is not text in UTF-8: save it in that encoding") from None
+    lines = read_user_text(path, f"{flag_name} {path}").splitlines()
     if not lines or not lines[0]:
         raise InvalidArgument(f"{flag_name} {path}: its first line is empty")
     return lines[0]
@@ -544,10 +537,7 @@ def _wait_for_rotation(client: Client) -> None:
 
 
 def _read(path: str, flag_name: str) -> str:
-    try:
-        return Path(path).read_text()
-    except OSError as error:
-        raise InvalidArgument(f"{flag_name} {path}: {error.strerror}") from error
+    return read_user_text(path, f"{flag_name} {path}")
 
 
 def _with_new_root(spec: dict[str, Any], given: dict[str, Any]) -> dict[str, Any]:

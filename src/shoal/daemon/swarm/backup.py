@@ -12,7 +12,7 @@ import contextlib
 import os
 import struct
 from collections.abc import AsyncIterator, Iterator
-from itertools import chain
+from itertools import chain, product
 
 import msgspec
 from cryptography.hazmat.primitives.kdf.scrypt import Scrypt
@@ -32,6 +32,8 @@ MAX_FIRST_LINE_BYTES = 1024
 MAX_CHUNK_BYTES = 64 << 20
 LENGTH = struct.Struct(">I")
 END = b"end of the backup"
+# those of Windows, and of old locales elsewhere
+_CODE_PAGES = ("latin-1", *(f"cp{number}" for number in (874, 932, 936, 949, 950, *range(1250, 1259))))
 
 
 class _FirstLine(Struct):
@@ -98,14 +100,19 @@ def open_backup(secret: str, content: bytes) -> OpenedBackup:
 
 
 def open_as_written_down(secret: str, content: bytes) -> OpenedBackup:
-    """Like `open_backup`, even if only one of the two passphrase files had quotes, a space or a byte order mark."""
-    try:
-        return open_backup(secret, content)
-    except Unauthenticated:
-        for other in {*spellings(secret), BYTE_ORDER_MARK + secret} - {secret}:
-            with contextlib.suppress(Unauthenticated):
-                return open_backup(other, content)
-        raise
+    """Like `open_backup`, even if only one of the two passphrase files had quotes, a space or another encoding."""
+    *candidates, last = dict.fromkeys((secret, *spellings(secret), BYTE_ORDER_MARK + secret, *_misreadings(secret)))
+    for candidate in candidates:
+        with contextlib.suppress(Unauthenticated):
+            return open_backup(candidate, content)
+    return open_backup(last, content)
+
+
+def _misreadings(passphrase: str) -> Iterator[str]:
+    """Yield what a passphrase has become where its file was read in the locale's encoding, as up to version 0.8."""
+    for saved_as, read_as in product(("utf-8", "utf-8-sig", "utf-16", "utf-16-le"), _CODE_PAGES):
+        with contextlib.suppress(UnicodeError):
+            yield f"{passphrase}\n".encode(saved_as).decode(read_as).splitlines()[0]
 
 
 def _open_chunks(sealer: Sealer, content: bytes) -> Iterator[bytes]:

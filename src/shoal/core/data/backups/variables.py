@@ -6,12 +6,11 @@ is marked as ambiguous.
 
 from __future__ import annotations
 
-import codecs
 import re
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from shoal.errors import InvalidArgument
+from shoal.lib.user_text import decode_text
 
 BYTE_ORDER_MARK = "\ufeff"
 _QUOTED = re.compile(r"""(?:'(?P<single>[^']*)'|"(?P<double>[^"]*)")(?:\s+#.*)?""")
@@ -32,13 +31,7 @@ class Variable(NamedTuple):
 
 def read_variables(content: bytes, origin: str) -> Iterator[Variable]:
     """Yield the lines that are neither empty nor comments. Raises InvalidArgument, which names `origin`."""
-    # Windows PowerShell writes UTF-16
-    is_utf16 = content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
-    try:
-        text = content.decode("utf-16" if is_utf16 else "utf-8-sig")
-    except UnicodeDecodeError as error:
-        number = content[: error.start].count(b"\n") + 1
-        raise InvalidArgument(f"{origin}, line {number} is not text in UTF-8: save the file in that encoding") from None
+    text = decode_text(content, origin)
     line_end = r"\r?\n" if "\n" in text else r"\r"
     for number, line in enumerate(re.split(line_end, text), 1):
         if line.strip() and not line.lstrip().startswith("#"):
