@@ -98,3 +98,31 @@ def test_files_outlast_a_prune_a_backup_and_a_restore(tmp_path):
         laptop.shoal("rollback")
         assert laptop.inside("cat /jobs/o* /dist/page; test ! -e /jobs/new") == "1own1"
         assert "users.json" in laptop.shoal("status")
+
+
+def test_neither_an_image_nor_a_folder_gets_the_private_files_unasked(tmp_path):
+    with running_lab(1, 0) as lab:
+        laptop = Laptop(lab.node("m1"), tmp_path)
+        app = APP | {"env_file": ["jobs/env", "dist/env"], "deploy": {"update_config": {"monitor": "1s"}}}
+        app["volumes"] = [*APP["volumes"], "/dev/null:/dist/env:ro"]
+
+        def decide(choices):
+            file = {"services": {"app": app}, "secrets": {"db": {"file": "dist/db"}}, "x-shoal-files": choices}
+            laptop.write({"compose.yaml": json.dumps(file), "jobs/env": "A=1", "dist/env": "B=1", "dist/db": "horse"})
+
+        decide({"./jobs/env": "send"})
+        assert "./dist/db, ./dist/env: not sent" in laptop.deploy()
+        assert laptop.inside("cat /jobs/env /dist/env; ls /dist").split() == ["A=1env", "large", "page"]
+        decide({"./jobs": "node"})
+        assert "`x-shoal-files: {./jobs/env: omit}`" in laptop.deploy(code=1)
+        decide({"./jobs": "node", "./jobs/env": "omit"})
+        laptop.deploy()
+        assert laptop.inside("ls /jobs").split() == ["old", "run"]
+
+        # the node sees this one
+        own = {"name": "own", "services": {"app": APP | {"volumes": [".:/www"], "deploy": {}}}}
+        laptop.write({"own/compose.yaml": json.dumps(own), "own/.env": "A=1"})
+        refusal = laptop.shoal(
+            "deploy", "--resolve-image=never", "-c", str(laptop.checkout / "own/compose.yaml"), code=1
+        )
+        assert "./.env can't be kept out of ., since a node mounts this very folder" in refusal

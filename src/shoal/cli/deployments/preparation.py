@@ -22,10 +22,11 @@ from shoal.cli.stacks.build_images import build_images
 from shoal.cli.stacks.check import StackCheckResult, check_with_swarm
 from shoal.cli.stacks.files import load_stack
 from shoal.cli.stacks.image_choices import ImageChoices, choose_images
-from shoal.cli.stacks.losses.comparison import ReleaseComparison, read_live_release
+from shoal.cli.stacks.losses.comparison import ReleaseComparison, deployed_mount_names, read_live_release
 from shoal.cli.stacks.losses.outcome import ComparisonOutcome, compare_release
 from shoal.cli.stacks.options import StackOptions
 from shoal.cli.stacks.project_files.deliveries import decide_deliveries
+from shoal.cli.stacks.project_files.private_files import private_file_remarks
 from shoal.cli.stacks.project_files.read_only import with_project_files
 from shoal.cli.stacks.project_files.uploads import MountContent, Upload, send_files
 from shoal.cli.stacks.project_files.writable import WritableMounts
@@ -136,7 +137,7 @@ def prepare_deployment(
     options, consent = request.options, request.consent
     _check_options(options)
     draft = _read_draft(request, will_deploy=will_deploy)
-    desired, current, mount_obstacles = draft.desired, draft.current, draft.writable.obstacles
+    desired, current, mount_obstacles = draft.desired, draft.current, draft.mount_obstacles
     if consent.refuses:
         _check_has_services(draft)
     # only somebody's consent overwrites a node's version of a file, whatever the command
@@ -191,6 +192,8 @@ class _Draft(NamedTuple):
     writable: WritableMounts
     uploads: Sequence[Upload]
     mounts: Mapping[str, MountContent]
+    live: LiveRelease
+    mount_obstacles: Sequence[Remark]
 
 
 def _check_has_services(draft: _Draft) -> None:
@@ -247,7 +250,12 @@ def _read_draft(request: Request, *, will_deploy: bool) -> _Draft:
     if invalid or problems.messages:
         raise_file_errors(problems, desired, findings.obstacles)
     uploads, mounts = [*uploads, *writable.uploads], copies | writable.contents
-    return _Draft(project, desired, current, findings, images, builds, removed, writable, uploads, mounts)
+    live = read_live_release(current.client, desired.name) or request.last
+    undecided, warnings = private_file_remarks(mounts, deployed_mount_names(current, current.by_kind["service"]), live)
+    findings, obstacles = findings._replace(warnings=[*findings.warnings, *warnings]), [*writable.obstacles, *undecided]
+    return _Draft(
+        project, desired, current, findings, images, builds, removed, writable, uploads, mounts, live, obstacles
+    )
 
 
 def _compare_with_live_release(draft: _Draft, request: Request) -> ComparisonOutcome:
@@ -258,8 +266,7 @@ def _compare_with_live_release(draft: _Draft, request: Request) -> ComparisonOut
             selection, draft.project, draft.desired, draft.current, release, draft.mounts, draft.builds, draft.removed
         )
 
-    live = read_live_release(draft.current.client, draft.desired.name) or request.last
-    return compare_release(live, compare_with, is_stack_named=request.is_stack_named)
+    return compare_release(draft.live, compare_with, is_stack_named=request.is_stack_named)
 
 
 def _assume_new_images(draft: _Draft) -> None:

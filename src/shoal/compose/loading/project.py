@@ -72,6 +72,8 @@ class Project(Struct):
     incomplete_paths: dict[str, str] = {}
     # all Compose files and env files, in the order in which they were read
     files: tuple[str, ...] = ()
+    # the env files, also of inactive services, and the files of secrets; they need not exist
+    private_files: frozenset[str] = frozenset()
     # those that the command has chosen, relative to `directory`, and whether a person has named them
     chosen_files: tuple[str, ...] = ()
     are_files_named: bool = True
@@ -127,6 +129,7 @@ class Loader:
         self._personal_paths: dict[str, str] = {}
         self._incomplete_paths: dict[str, str] = {}
         self._files: dict[str, None] = {}
+        self._private_files: set[str] = set()
         self._warnings: dict[str, None] = {}
         self._inputs = Inputs()
         self._inherited_dependencies: set[str] = set()
@@ -154,6 +157,7 @@ class Loader:
         profiles = active_profiles(self._profiles, values)
         found = self._merged(paths, directory, values, depth=0)
         found = with_paths(found, partial(self._noted_path, directory))
+        self._private_files.update(map(self._absolute, _private_files_in(found)))
         found, inactive_services = split_by_profiles(found, profiles, self._inherited_dependencies)
         missing = {name for name in self._inherited_dependencies if name not in (found.get("services") or ())}
         found = _with_services(found, partial(with_optional_dependencies, missing=missing, warn=self._warn))
@@ -172,6 +176,7 @@ class Loader:
             personal_paths=self._personal_paths,
             incomplete_paths=self._incomplete_paths,
             files=tuple(self._files),
+            private_files=frozenset(self._private_files),
             chosen_files=tuple(posixpath.relpath(self._absolute(each), self._absolute(directory)) for each in paths),
             inputs=self._inputs,
             inactive_services=inactive_services,
@@ -213,6 +218,7 @@ class Loader:
         """Return the variables of a project; `outer` takes precedence over its `.env`."""
         found: dict[str, str] = {}
         for path in (posixpath.join(directory, ".env"),) if env_files is None else env_files:
+            self._private_files.add(self._absolute(path))
             try:
                 text = decode_text(self._read(path), path)
             except NotFound:
@@ -362,6 +368,17 @@ def _with_services(values: Map, change: Callable[[Any], Any]) -> Map:
     if isinstance(services, Map):
         found["services"] = Map({name: change(service) for name, service in services.items()}, services.positions)
     return found
+
+
+def _private_files_in(values: Map) -> list[str]:
+    """Return the paths in `env_file` and of secrets. Later steps refuse what has another form."""
+    services, secrets = (
+        [each for each in section.values() if isinstance(each, Map)] if isinstance(section, Map) else []
+        for section in (values.get("services"), values.get("secrets"))
+    )
+    entries = [entry for each in services if isinstance(each.get("env_file"), list) for entry in each["env_file"]]
+    paths = [entry.get("path") if isinstance(entry, Map) else entry for entry in entries]
+    return [path for path in (*paths, *(secret.get("file") for secret in secrets)) if isinstance(path, str)]
 
 
 def _with_build_context(service: Any) -> Any:

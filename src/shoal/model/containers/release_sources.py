@@ -30,6 +30,8 @@ class SourceFiles(Spec):
     submodules: dict[str, str] = {}
     # of the folders outside git whose files are too many to be listed
     file_counts: dict[str, int] = {}
+    # what a mount was meant not to get, which a long list doesn't show
+    withheld: tuple[str, ...] = ()
 
 
 class ReleaseSources(Spec):

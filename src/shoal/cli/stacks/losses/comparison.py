@@ -127,7 +127,7 @@ class ReleaseComparison:
         self._contexts = files_of_contexts(project, builds, self._deployed.contexts, self._settings.files.digests)
         # a service that is neither in the files nor pruned keeps what it mounts
         left_services = current.by_kind["service"].keys() - stack.services.keys() - set(pruned)
-        self._kept_mounts = _deployed_mount_names(current, left_services)
+        self._kept_mounts = deployed_mount_names(current, left_services)
         self._kept_mounts.update(name for name, content in mounts.items() if content.signatures is None)
         self._deployed_mounts = self._deployed.mounts | self._moved_mounts(mounts)
         self._mounts = {
@@ -347,7 +347,7 @@ def _split(text: str) -> list[str]:
     return [word.strip() for word in text.split(",") if word.strip()]
 
 
-def _deployed_mount_names(current: CurrentStack, services: Iterable[str]) -> set[str]:
+def deployed_mount_names(current: CurrentStack, services: Iterable[str]) -> set[str]:
     """Return the names in the project of what these deployed services mount."""
     names = set[str]()
     for service in services:

@@ -56,10 +56,11 @@ def files_of_mount(project: Project, name: str, content: MountContent, deployed:
         if _is_pointer(root / path):
             pointers.append(project_path(name, path))
     git = read_git_files(root, name, resolved(project.directory))
-    given_up = _given_up(name, content, deployed)
+    withheld = tuple(project_path(name, path) for path in content.withheld)
+    given_up = _given_up(name, content, deployed, withheld)
     if git is not None:
         ignored, untracked = _outside_git(name, digests, git)
-        files = _source_files(digests, git, pointers, ignored, untracked)
+        files = replace(_source_files(digests, git, pointers, ignored, untracked), withheld=withheld)
         return LocalFiles(files, git.ids, given_up, is_missing=not root.exists())
     # a copy without its repository doesn't make these files any less local
     present = with_folders(digests)
@@ -69,7 +70,7 @@ def files_of_mount(project: Project, name: str, content: MountContent, deployed:
     for path, edit in deployed.edits.items():
         if path in digests and digests[path] == deployed.digests.get(path):
             edits[path] = edit
-    files = replace(_source_files(digests, None, pointers, ignored, untracked), edits=edits)
+    files = replace(_source_files(digests, None, pointers, ignored, untracked), edits=edits, withheld=withheld)
     return LocalFiles(files, None, given_up, is_missing=not root.exists())
 
 
@@ -112,9 +113,15 @@ def _outside_git(name: str, paths: Collection[str], git: GitFiles) -> tuple[list
     return ignored, untracked
 
 
-def _given_up(name: str, content: MountContent, deployed: SourceFiles) -> set[str]:
+def _given_up(name: str, content: MountContent, deployed: SourceFiles, withheld: Collection[str]) -> set[str]:
     """Return the deployed paths whose absence is no accident of this checkout."""
     found = set(filter(is_leftover, deployed.digests))
+    on_purpose = {*withheld, *(f"{path}/" for path in withheld)}
+    found.update(
+        path for path in (*deployed.digests, *deployed.ignored, *deployed.untracked) if entry_for(path, on_purpose)
+    )
+    # such a folder may have had nothing else
+    found.update(folder for path in withheld for folder in folders_around(path))
     if content.forced is None:
         return found
     ignored, forced = set(deployed.ignored), {project_path(name, path) for path in content.forced}

@@ -43,6 +43,6 @@ def is_deployed_as_image(scan: Scan, deployed: list[SentFiles]) -> bool:
     contents = {sent.content for sent in deployed if sent.is_mounted}
 
     def is_deployed(one: Scan) -> bool:
-        return one.read() and not one.left_out and f"r{digest_of(one.files)}" in contents
+        return one.read() and one.left_out == one.withheld and f"r{digest_of(one.files)}" in contents
 
     return bool(contents) and (is_deployed(scan) or with_deployed_repositories(scan, is_deployed) is not scan)

@@ -12,7 +12,7 @@ import copy
 import hashlib
 import posixpath
 import stat
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 
 import click
@@ -23,7 +23,8 @@ from shoal.cli.stacks.project_files.earlier_versions import (
     with_deployed_repositories,
 )
 from shoal.cli.stacks.project_files.folder_content import checkout_umask
-from shoal.cli.stacks.project_files.scanning import REPOSITORY, Form, Scan
+from shoal.cli.stacks.project_files.private_files import withheld_files
+from shoal.cli.stacks.project_files.scanning import OMITTED, PRIVATE, REPOSITORY, Form, Scan
 from shoal.cli.stacks.project_files.uploads import TOO_LARGE, MountContent, Upload, deployed_files, shown
 from shoal.cli.stacks.state import CurrentStack
 from shoal.cli.windows import local_path
@@ -42,9 +43,7 @@ from shoal.language.host_paths import is_within
 from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.lib.json_types import Json
 from shoal.model.base import replace
-from shoal.model.containers.project_files import (
-    SentFiles,
-)
+from shoal.model.containers.project_files import PROJECT, SentFiles
 from shoal.model.status.finding import listed
 
 EMPTY_FOLDER = [Entry("", 0o755, None)]
@@ -67,14 +66,15 @@ def with_project_files(
             if obstacle:
                 raise ValueError(obstacle)
             is_emptied = deliveries[source] == EMPTIED
-            entries = _as_secret(project, stack, current, source, is_emptied=is_emptied)
+            scan = _scan(project, stack, source, Form.ARCHIVE)
+            entries = _as_secret(project, stack, current, source, scan, is_emptied=is_emptied)
             if entries is not None:
                 signatures = _signatures(entries)
             else:
                 upload = _as_image(project, stack, current, source)
                 uploads.append(upload)
-                signatures = upload.scan.files
-            contents[_name(project, source)] = MountContent(signatures, is_emptied=is_emptied)
+                scan, signatures = upload.scan, upload.scan.files
+            contents[_name(project, source)] = MountContent(signatures, is_emptied=is_emptied, withheld=scan.withheld)
         except (OSError, ValueError, RuntimeError) as error:
             click.echo(f"warning: {source} is not sent, so the nodes need their own: {error}", err=True)
     # a mount without :ro is a copy only by a guess, which is mentioned whenever its files are sent
@@ -95,23 +95,36 @@ def _name(project: Project, source: str) -> str:
     return posixpath.relpath(source, project.directory)
 
 
-def _scan(project: Project, stack: Stack, source: str, form: Form) -> Scan:
+def _scan(project: Project, stack: Stack, source: str, form: Form, *, withholds: bool = True) -> Scan:
     sent = (path for path, choice in stack.file_choices.items() if choice == SEND and is_within(path, source))
     forced = [path[len(source) + 1 :] for path in sent]
-    return Scan(Path(local_path(source)), Path(local_path(project.directory)), form, forced)
+    withheld = withheld_files(project, stack, (SEND, PROJECT)) if withholds else {}
+    root, directory = Path(local_path(source)), Path(local_path(project.directory))
+    return Scan(root, directory, form, forced, withheld, set(_mount_points(stack, source)))
+
+
+def _mount_points(stack: Stack, source: str) -> Iterator[str]:
+    """Yield the paths in a source at which its services have something else, as with `/dev/null:/www/.env`."""
+    for spec in stack.services.values():
+        container = spec["TaskTemplate"]["ContainerSpec"]
+        payloads = [*container.get("Secrets", ()), *container.get("Configs", ())]
+        targets = [mount["Target"] for mount in container.get("Mounts", ())]
+        targets += [payload["File"]["Name"] for payload in payloads if "File" in payload]
+        for outer in (mount["Target"] for mount in bind_mounts(spec) if mount["Source"] == source):
+            yield from (posixpath.relpath(target, outer) for target in targets if is_within(target, outer))
 
 
 def _check_left_out(scan: Scan, name: str) -> None:
-    """A read-only mount is sent whole or not at all. Only a repository stays behind. Raises ValueError."""
+    """A read-only mount is sent whole or not at all, except for repositories and withheld files. Raises ValueError."""
     for path, why in scan.left_out.items():
-        if why != REPOSITORY:
+        if why not in (REPOSITORY, PRIVATE, OMITTED):
             raise ValueError(f"{shown(name, path)}: {why}; replace it with a copy")
 
 
 def _warn_of_repositories(scan: Scan, name: str, *, is_kept: bool) -> None:
     outcome = "will be taken from the service when the mount next changes" if is_kept else "is not sent"
-    for path, why in scan.left_out.items():
-        warning = f"warning: {shown(name, path)} {outcome}: {why}"
+    for path in (path for path, why in scan.left_out.items() if why == REPOSITORY):
+        warning = f"warning: {shown(name, path)} {outcome}: {REPOSITORY}"
         if path in scan.repositories:
             warning += f"; if the service needs it, add `{KEY}: {{{shown(name, path)}: {SEND}}}` to the file"
         click.echo(warning, err=True)
@@ -130,7 +143,7 @@ def _without_umask(entries: list[Entry], umask: int, is_deployed: Callable[[list
 
 
 def _as_secret(
-    project: Project, stack: Stack, current: CurrentStack, source: str, *, is_emptied: bool
+    project: Project, stack: Stack, current: CurrentStack, source: str, scan: Scan, *, is_emptied: bool
 ) -> list[Entry] | None:
     """Return what the secret has. Return None, and change nothing, if the files have to be an image."""
 
@@ -138,7 +151,6 @@ def _as_secret(
         return _secret_name(stack, pack(entries)[1]) in current.by_kind["secret"]
 
     path, name = Path(local_path(source)), _name(project, source)
-    scan = _scan(project, stack, source, Form.ARCHIVE)
     entries = scan.entries() if path.exists() else EMPTY_FOLDER
     if entries is None:
         return None
@@ -218,7 +230,8 @@ def seems_only_read(project: Project, stack: Stack, source: str, mounts: list[Js
     if not all(may_be_only_read(source, mount["Target"], is_folder=is_folder) for mount in mounts):
         return False
     try:
-        scan = _scan(project, stack, source, Form.ARCHIVE)
+        # nothing is sent here, and a choice about `.env` must not change the way of its folder
+        scan = _scan(project, stack, source, Form.ARCHIVE, withholds=False)
         entries = scan.entries()
         _check_left_out(scan, source)
     except (OSError, ValueError, RuntimeError):

@@ -1,7 +1,7 @@
 """Lists what a mount has in this checkout. This alone decides which files leave the user's machine through a mount.
 
 For example, `./app` has code, a `.git`, an ignored `cache` and `dev.sqlite`. A read-only mount gets all but the `.git`.
-A writable one gets only the code, since the rest would mix with production's data.
+A writable one gets only the code, since the rest would mix with production's data. Neither gets the project's `.env`.
 
 It first walks the folders and counts, and opens files only if the mount is within its limits.
 """
@@ -12,7 +12,7 @@ import errno
 import hashlib
 import os
 import stat
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Mapping
 from contextlib import contextmanager
 from enum import Enum, auto
 from itertools import islice
@@ -47,6 +47,7 @@ from shoal.language.file_archive import MAX_ENTRIES, MAX_UNPACKED_BYTES, Entry
 IGNORED, DATABASE, UNREADABLE = "git ignores it", "it is a database", "it can't be read"
 OUTSIDE, NO_GIT = "it is a link that leads outside", "only git can tell whether it is ignored"
 REPOSITORY = "it is part of a git repository, which may have a token"
+PRIVATE, OMITTED = "it is an env file or a secret of the project", "the user has it left out"
 # these only keep an empty folder in git, and PostgreSQL refuses a folder that isn't empty
 _PLACEHOLDERS = (".gitkeep", ".keep", IGNORE_RULES)
 # links that are followed this far lead in a circle
@@ -77,6 +78,9 @@ class _Found(NamedTuple):
 class Scan:
     """A file or folder. `forced`: the paths in it that the user has asked for.
 
+    `withheld`: PRIVATE or OMITTED by real path, for what a folder doesn't get. `mount_points`: the paths that another
+    mount covers. A read-only folder must have these, so it gets an empty file in place of a withheld one.
+
     Attributes:
         files: the signatures by path, after `read`.
         owners: the user and group of those that are sent, after `read`.
@@ -84,11 +88,22 @@ class Scan:
         repositories: those of these paths that are sent if the user names them.
     """
 
-    def __init__(self, root: Path, project: Path, form: Form, forced: Collection[str] = ()) -> None:
+    def __init__(
+        self,
+        root: Path,
+        project: Path,
+        form: Form,
+        forced: Collection[str] = (),
+        withheld: Mapping[Path, str] | None = None,
+        mount_points: Collection[str] = (),
+    ) -> None:
         self._view, self._project = GitView(project), project.resolve()
         with _naming_unreadable_files():
             self.root = self._view.real_path(root)
         self._form, self._forced = form, forced
+        self._withheld, self._mount_points = withheld or {}, mount_points
+        # a disk may not tell `.ENV` from `.env`
+        self._withheld_names = {str(file).lower(): why for file, why in self._withheld.items()}
         # links may lead anywhere in the project, unless the mount is outside it
         self._boundary = self._project if root.is_relative_to(project) else self.root
         self._given_root = root
@@ -100,7 +115,13 @@ class Scan:
 
     def with_repositories(self) -> Scan:
         """Return a new scan that takes the repositories which this one has left out."""
-        return Scan(self._given_root, self._project, self._form, [*self._forced, *self.repositories])
+        forced = [*self._forced, *self.repositories]
+        return Scan(self._given_root, self._project, self._form, forced, self._withheld, self._mount_points)
+
+    @property
+    def withheld(self) -> dict[str, str]:
+        """The part of `left_out` that is PRIVATE or OMITTED."""
+        return {path: why for path, why in self.left_out.items() if why in (PRIVATE, OMITTED)}
 
     @property
     def has_files(self) -> bool:
@@ -158,8 +179,15 @@ class Scan:
     def _below(self, file: str, path: str, wanted: Unignored | None) -> Iterator[_Found]:
         """Yield a file, or a folder with its content. `wanted`: what git lists there; None if no rules count."""
         status = os.lstat(file)
-        if stat.S_ISLNK(self._view.mode(file, status)):
-            target = self._view.real_path(Path(file))
+        is_link = stat.S_ISLNK(self._view.mode(file, status))
+        real_file = str(self._view.real_path(Path(file))) if is_link else file
+        if reason := self._reason_to_withhold(file, real_file, path, wanted):
+            self.left_out[path] = reason
+            if path in self._mount_points:
+                yield _Found(path, "", EMPTY_FOLDER_MODE if Path(real_file).is_dir() else EMPTY_FILE_MODE)
+            return
+        if is_link:
+            target = Path(real_file)
             if self._is_in_repository(target):
                 self.left_out[path] = REPOSITORY
                 return
@@ -258,6 +286,14 @@ class Scan:
             self._why_ignored = NO_GIT
             return Unignored(folder, (), ignores_case=False)
 
+    def _reason_to_withhold(self, file: str, real_file: str, path: str, wanted: Unignored | None) -> str:
+        """Whoever mounts the very file wants it. What git ignores has never been sent, and so needs no decision."""
+        reason = self._withheld_names.get(real_file.lower(), "") if path else ""
+        return self._why_ignored if reason == PRIVATE and self._is_ignored(file, path, wanted) else reason
+
+    def _is_ignored(self, file: str, path: str, wanted: Unignored | None) -> bool:
+        return wanted is not None and not wanted.has(file) and not self._is_forced(path)
+
     def _reason_to_leave(self, file: str, path: str, mode: int, wanted: Unignored | None) -> str:
         if path != path.encode(errors="replace").decode():
             return "its name isn't UTF-8"
@@ -269,7 +305,7 @@ class Scan:
             names = [child.name for child in Path(file).iterdir()]
         # git lists no empty folder
         is_empty_folder = is_folder and not names
-        if wanted is not None and not wanted.has(file) and not is_empty_folder and not self._is_forced(path):
+        if not is_empty_folder and self._is_ignored(file, path, wanted):
             return self._why_ignored
         if is_link:
             is_inside = self._view.real_path(Path(file)).is_relative_to(self.root)

@@ -46,13 +46,14 @@ class MountContent(NamedTuple):
     """What a deployment gives a mount, by paths in it.
 
     `signatures`: None if its files stay as they were deployed. `forced`: the only paths of a writable mount that are
-    sent although git ignores them. `is_emptied`: it is missing here, and had files.
+    sent although git ignores them. `is_emptied`: it is missing here, and had files. `withheld`: as in `Scan`.
     """
 
     signatures: Mapping[str, str] | None
     forced: Sequence[str] | None = None
     winners: Mapping[str, str] = {}
     is_emptied: bool = False
+    withheld: Mapping[str, str] = {}
 
 
 def deployed_files(current: CurrentStack, name: str) -> list[SentFiles]:

@@ -10,18 +10,19 @@ from __future__ import annotations
 import posixpath
 import secrets
 import shlex
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 
 import msgspec
 
 from shoal.cli.stacks.project_files.folder_content import PATHS_NAMED, content_to_send
-from shoal.cli.stacks.project_files.scanning import DATABASE, IGNORED, NO_GIT, Form, Scan
+from shoal.cli.stacks.project_files.private_files import withheld_files
+from shoal.cli.stacks.project_files.scanning import DATABASE, IGNORED, NO_GIT, OMITTED, PRIVATE, Form, Scan
 from shoal.cli.stacks.project_files.uploads import TOO_LARGE, MountContent, Upload, deployed_files, shown
 from shoal.cli.stacks.state import CurrentStack
 from shoal.cli.windows import local_path
 from shoal.compose.converting.folders import bind_mounts
-from shoal.compose.file_choices import KEY, SEND
+from shoal.compose.file_choices import KEY, OMIT, SEND
 from shoal.compose.loading.project import Project
 from shoal.compose.stack import Stack
 from shoal.core.losses.loss import loss_of
@@ -83,25 +84,44 @@ class WritableMounts:
         own = self._own_path(question.name)
         root, choices = Path(local_path(own)), _choices_within(self._stack.file_choices, own)
         deployed = [sent for sent in deployed_files(self._current, question.name) if not sent.is_mounted]
-        if root.exists() and not deployed and any(answer.identity == _identity(root) for answer in answers):
-            # the node mounts this very checkout
-            return
+        withheld = withheld_files(self._project, self._stack, (SEND, PROJECT, NODE))
+        if root.exists() and any(answer.identity == _identity(root) for answer in answers):
+            self._refuse_present(question, root, withheld, "a node mounts this very folder")
+            if not deployed:
+                return
+        mounted = {Path(local_path(self._own_path(name))).resolve() for name in self._stack.relative_folders}
+        self._refuse_present(question, root, mounted.intersection(withheld), "it is mounted from there")
         is_created = is_new and question.source not in self._current.bound_paths()
         is_allowed = question.source in self._stack.filled_paths or choices.get("") in (SEND, PROJECT)
         is_filled = is_created or is_allowed or bool(deployed)
         if is_filled:
             self.filled.append(question.source)
-        forced = [path for path, choice in choices.items() if choice != NODE]
-        scan = Scan(root, Path(local_path(self._project.directory)), Form.WRITABLE, forced)
-        question = replace(question, winners={path: choice for path, choice in choices.items() if choice != SEND})
+        forced = [path for path, choice in choices.items() if choice not in (NODE, OMIT)]
+        scan = Scan(root, Path(local_path(self._project.directory)), Form.WRITABLE, forced, withheld)
+        question = replace(question, winners=_winners(choices))
         if not root.exists():
             self._keep_deployed(question, scan, deployed)
         elif is_filled:
             self._fill(question, scan, answers, deployed)
             if any(upload.scan is scan for upload in self.uploads):
-                self.contents[question.name] = MountContent(scan.files, forced, question.winners)
+                self.contents[question.name] = MountContent(
+                    scan.files, forced, question.winners, withheld=scan.withheld
+                )
+            elif scan.withheld:
+                self.contents[question.name] = MountContent(None, withheld=scan.withheld)
         elif choices.get("") != NODE:
             self._compare(question, scan)
+
+    def _refuse_present(self, question: MountQuestion, root: Path, withheld: Iterable[Path], reason: str) -> None:
+        """These files are on the node whatever is sent, so the folder's services would get them."""
+        folder = root.resolve()
+        for file in sorted(file for file in withheld if folder in file.parents and file.exists()):
+            name = shown(question.name, file.relative_to(folder).as_posix())
+            text = (
+                f"{name} can't be kept out of {shown(question.name)}, since {reason}: mount a folder that lacks it, "
+                f"or add `{KEY}: {{{name}: {SEND}}}` to the file if the service may have it"
+            )
+            self.obstacles.append(self._remark(question, text))
 
     def _keep_deployed(self, question: MountQuestion, scan: Scan, deployed: list[SentFiles]) -> None:
         """A clone in which `./dist` was never built must not delete the site."""
@@ -119,6 +139,7 @@ class WritableMounts:
             self.obstacles.append(self._remark(question, text))
             return
         left_out = {path: why for path, why in scan.left_out.items() if winner_of(path, question.winners) != NODE}
+        left_out = {path: why for path, why in left_out.items() if why not in (PRIVATE, OMITTED)}
         if left_out:
             self.warnings.append(self._remark(question, _left_out_text(name, left_out, scan.repositories)))
         if deployed:
@@ -306,6 +327,13 @@ def _choices_within(choices: Mapping[str, str], folder: str) -> dict[str, str]:
     """Return the choices by their paths in a folder. One for a folder above counts for all of it."""
     related = sorted(path for path in choices if is_within(path, folder) or is_within(folder, path))
     return {path[len(folder) + 1 :]: choices[path] for path in related}
+
+
+def _winners(choices: Mapping[str, str]) -> dict[str, str]:
+    """An omitted path has no winner, so that a node deletes it even from a folder in which the node wins."""
+    winners = {path: choice for path, choice in choices.items() if choice not in (SEND, OMIT)}
+    omitted = [path for path, choice in choices.items() if choice == OMIT and winner_of(path, winners) == NODE]
+    return winners | dict.fromkeys(omitted, "")
 
 
 def _left_out_text(name: str, left_out: Mapping[str, str], repositories: set[str]) -> str:
