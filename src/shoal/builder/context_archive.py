@@ -12,11 +12,12 @@ from typing import NamedTuple
 
 from shoal.builder.context_listing import Listing
 from shoal.core.build.context_delta import SUBDIRECTORY
-from shoal.core.build.ignore import IGNORE_FILE, is_ignored, read_patterns
+from shoal.core.build.ignore import IGNORE_FILE, check_docker_can_read, is_ignored, read_patterns
 from shoal.engine.full_disk import refusing_clearly
 from shoal.engine.images.layers.tar_headers import CheckedHeader
 from shoal.engine.images.receiving import receive
 from shoal.errors import InvalidArgument
+from shoal.lib.user_text import lenient_text
 
 _COMPRESSED = (b"\x1f\x8b\x08", b"BZh", b"\xfd7zXZ\0", b"\x28\xb5\x2f\xfd")
 # how much of a Dockerfile or .dockerignore is read
@@ -56,7 +57,11 @@ async def save_context(stream: AsyncIterator[bytes], path: Path) -> SavedContext
 
 
 def read_build_files(path: Path, dockerfile: str) -> tuple[str | None, str]:
-    """Return the texts of the Dockerfile, None if it can't be read here, and of the `.dockerignore`."""
+    """Return the texts of the Dockerfile, None if it can't be read here, and of the `.dockerignore`.
+
+    Raises:
+        InvalidArgument: the client can't have applied the latter.
+    """
     dockerfile = posixpath.normpath(dockerfile)
     found: dict[str, str] = {}
     # BuildKit says what is wrong with the archive
@@ -64,7 +69,10 @@ def read_build_files(path: Path, dockerfile: str) -> tuple[str | None, str]:
         for member in _members(archive):
             name = posixpath.normpath(member.name)
             if name in (IGNORE_FILE, dockerfile) and member.isreg() and (content := archive.extractfile(member)):
-                found[name] = content.read(MAX_TEXT_BYTES).decode("utf-8", "replace")
+                data = content.read(MAX_TEXT_BYTES)
+                if name == IGNORE_FILE:
+                    check_docker_can_read(name, data)
+                found[name] = lenient_text(data)
                 if found.keys() == {IGNORE_FILE, dockerfile}:
                     break
     return found.get(dockerfile), found.get(IGNORE_FILE, "")

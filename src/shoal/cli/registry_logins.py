@@ -1,4 +1,7 @@
-"""Finds the logins that `shoal login` or `docker login` saved: in docker's config.json and in credential helpers."""
+"""Finds the logins that `shoal login` or `docker login` saved: in docker's config.json and in credential helpers.
+
+CI gives them in DOCKER_AUTH_CONFIG.
+"""
 
 from __future__ import annotations
 
@@ -8,18 +11,20 @@ import json
 import os
 import re
 import subprocess
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
 from typing import Any
 
 import click
 
 from shoal.errors import InvalidArgument, ShoalError
-from shoal.language.image_reference import DEFAULT_REGISTRY, parse_reference
+from shoal.language.image_reference import DEFAULT_REGISTRY, is_image_reference, parse_reference
 from shoal.lib.json_types import Json, ReadOnlyJson
+from shoal.lib.user_text import decode_text
 
 AUTH_HEADER = "X-Registry-Auth"
 CONFIG_VARIABLE = "DOCKER_CONFIG"
+AUTH_VARIABLE = "DOCKER_AUTH_CONFIG"
 CONFIG_FOLDER = "~/.docker"
 CONFIG_NAME = "config.json"
 # docker's key for docker.io
@@ -42,9 +47,13 @@ class Logins:
         run_helper: asks a credential helper by name about a registry; returns its output, empty if it has no
             credentials.
         place: path of the file, for error messages.
+        preferred: the `auths` of DOCKER_AUTH_CONFIG, which go before the file and the helpers.
     """
 
-    def __init__(self, config: ReadOnlyJson, run_helper: RunHelper, place: str) -> None:
+    def __init__(
+        self, config: ReadOnlyJson, run_helper: RunHelper, place: str, preferred: ReadOnlyJson | None = None
+    ) -> None:
+        self._preferred = preferred or {}
         self._config = config
         self._run_helper = run_helper
         self._place = place
@@ -58,18 +67,21 @@ class Logins:
         found = self._find(key_of(parse_reference(image).registry))
         return {AUTH_HEADER: base64.urlsafe_b64encode(json.dumps(found).encode()).decode()} if found else {}
 
-    def build_headers(self, dockerfile: str | None) -> dict[str, str]:
+    def build_headers(self, dockerfile: str | None, images: Iterable[str] = ()) -> dict[str, str]:
         """Return the header with the logins for Docker Hub and the registries in a Dockerfile.
 
-        That is all logins if the Dockerfile is unknown, or if a variable names a registry.
+        That is all logins if the Dockerfile is unknown, or if a variable names a registry. A store of credentials may
+        have logins that the file doesn't list, so the registries of `images` are always looked up.
         """
-        keys = {*self._section("auths"), *self._section("credHelpers")}
+        keys = {*self._section("auths"), *self._section("credHelpers"), *self._preferred}
         if dockerfile is not None and not _VARIABLE_IMAGE.search(dockerfile):
             keys = {key for key in keys if key == DEFAULT_KEY or _host_of(key) in dockerfile}
+        keys.update(key_of(parse_reference(image).registry) for image in images if is_image_reference(image))
         found = {}
         for key in sorted(keys):
             try:
-                found[key] = self._find(key)
+                if login := self._find(key):
+                    found[key] = login
             except ShoalError as error:
                 # the base images may be public
                 click.echo(f"warning: building without the login for {key}: {error.message}", err=True)
@@ -86,7 +98,7 @@ class Logins:
 
     def helper_for(self, key: str) -> str:
         """Return the program that keeps a registry's login; an empty text if the file itself does."""
-        helper = self._section("credHelpers").get(key) or self._config.get("credsStore")
+        helper = self._section("credHelpers").get(key, self._config.get("credsStore"))
         return f"docker-credential-{helper}" if helper else ""
 
     def keys_for(self, key: str) -> list[str]:
@@ -94,11 +106,14 @@ class Logins:
         return [name for name in self._section("auths") if _host_of(name) == _host_of(key)]
 
     def _find(self, key: str) -> dict[str, str]:
+        for name, entry in self._preferred.items():
+            if key_of(name) == key_of(key):
+                return self._read_entry(key, entry, AUTH_VARIABLE)
         if helper := self.helper_for(key):
             return self._query_helper(helper, key)
         kept = self._section("auths")
         entry = kept.get(key) or next((kept[name] for name in self.keys_for(key)), None)
-        return self._read_entry(key, entry) if entry else {}
+        return self._read_entry(key, entry, self._place) if entry else {}
 
     def _section(self, name: str) -> ReadOnlyJson:
         section = self._config.get(name) or {}
@@ -119,7 +134,7 @@ class Logins:
             return {"identitytoken": secret, "serveraddress": key}
         return {"username": user, "password": secret, "serveraddress": key}
 
-    def _read_entry(self, key: str, entry: Any) -> dict[str, str]:
+    def _read_entry(self, key: str, entry: Any, place: str) -> dict[str, str]:
         try:
             found = {
                 name: entry[name]
@@ -131,9 +146,7 @@ class Logins:
                 # docker pads the decoded text with zero bytes
                 found |= {"username": user, "password": password.strip("\0")}
         except (AttributeError, TypeError, binascii.Error, UnicodeDecodeError):
-            raise InvalidArgument(
-                f"{self._place}: auths: {key}: cannot be read; log in again by `docker login`"
-            ) from None
+            raise InvalidArgument(f"{place}: auths: {key}: cannot be read; log in again by `docker login`") from None
         return {**found, "serveraddress": key} if found else {}
 
 
@@ -155,7 +168,7 @@ def read_config(environment: Mapping[str, str] = os.environ) -> tuple[Path, Json
     """
     place = Path(environment.get(CONFIG_VARIABLE) or CONFIG_FOLDER).expanduser() / CONFIG_NAME
     try:
-        config = json.loads(place.read_text(encoding="utf-8").strip() or "{}")
+        config = json.loads(decode_text(place.read_bytes(), str(place)).strip() or "{}")
     except FileNotFoundError:
         config = {}
     except (OSError, ValueError) as error:
@@ -168,7 +181,18 @@ def read_config(environment: Mapping[str, str] = os.environ) -> tuple[Path, Json
 def read_logins(environment: Mapping[str, str] = os.environ) -> Logins:
     """Raises like `read_config`."""
     place, config = read_config(environment)
-    return Logins(config, call_helper, str(place))
+    return Logins(config, call_helper, str(place), _auths_in(environment.get(AUTH_VARIABLE, "")))
+
+
+def _auths_in(text: str) -> Json:
+    """As with docker, a malformed variable only costs its own logins."""
+    try:
+        return dict(json.loads(text.strip() or "{}").get("auths") or {})
+    except (ValueError, AttributeError, TypeError):
+        click.echo(
+            f'warning: {AUTH_VARIABLE} is ignored: write it like {{"auths": {{"HOST": {{"auth": "…"}}}}}}', err=True
+        )
+        return {}
 
 
 def call_helper(program: str, text: str, action: str = "get") -> str:

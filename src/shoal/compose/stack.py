@@ -35,6 +35,7 @@ from shoal.compose.problems import Problems
 from shoal.errors import NotFound
 from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.lib.json_types import Json
+from shoal.lib.user_text import lenient_text
 from shoal.model.base import Struct, replace
 
 DEFAULT_NETWORK = "default"
@@ -396,7 +397,7 @@ def _data(
             content = read(source.parsed(check_is_linux_path))
         except NotFound as error:
             raise source.error(f"{error.message}; create it, or correct the path") from None
-        if is_encrypted(content.decode(errors="replace")):
+        if is_encrypted(lenient_text(content)):
             warn(f"{source.where}: the file is still encrypted by SOPS; decrypt it first, unless the service does that")
         return content
     if kind == "content":

@@ -31,6 +31,22 @@ def decode_text(content: bytes, origin: str) -> str:
     raise InvalidArgument(f"{origin}, line {line} is not text in UTF-8: save the file in that encoding")
 
 
+def as_utf8(content: bytes) -> bytes:
+    """For a reader that must not fail, as of a secret that is in use already: what is no text stays as it is."""
+    try:
+        return decode_text(content, "").encode()
+    except InvalidArgument:
+        return content
+
+
+def lenient_text(content: bytes) -> str:
+    """Like `as_utf8`, with a replacement for each byte that is no text."""
+    return as_utf8(content).decode(errors="replace")
+
+
 def lines_of(text: str) -> list[str]:
-    """Split at the line ends of any system. Files that were joined bring their byte-order marks, which are dropped."""
+    """Split at the line ends of any system. Files that were joined bring their byte-order marks, which are dropped.
+
+    `str.splitlines` would also cut a value at a form feed or U+2028.
+    """
     return [line.removeprefix("\ufeff") for line in _LINE_END.split(text)]

@@ -4,6 +4,7 @@ import json
 import pytest
 
 from shoal.cli.registry_logins import AUTH_HEADER, Logins, read_logins
+from shoal.core.build.inputs import named_images
 from shoal.errors import InvalidArgument, ShoalError
 
 BOB = base64.b64encode(b"bob:se:cret").decode()
@@ -96,3 +97,36 @@ def test_helpers_are_programs(tmp_path, monkeypatch):
         logins.headers("broken:5000/web")
     with pytest.raises(ShoalError, match=r"docker-credential-absent, set for absent:5000 .* cannot be run"):
         logins.headers("absent:5000/web")
+
+
+def for_build(logins, dockerfile):
+    header = logins.build_headers(dockerfile, named_images(dockerfile, {"REGISTRY": "b.test"})).get("X-Registry-Config")
+    return json.loads(base64.urlsafe_b64decode(header)) if header else {}
+
+
+def test_a_build_asks_the_store_about_its_bases_although_the_file_lists_none():
+    def helper(_program, key):
+        return '{"Username": "AWS", "Secret": "x"}' if key.endswith(".test") else ""
+
+    dockerfile = (
+        "ARG REGISTRY\nFROM a.test/base\nRUN curl c.test/x\nFROM $REGISTRY/base\nFROM busybox\nADD http://d.test/ /"
+    )
+    assert for_build(Logins({"credsStore": "ecr-login"}, helper, ""), dockerfile).keys() == {"a.test", "b.test"}
+
+
+def test_an_empty_helper_means_the_file():
+    config = {"credsStore": "desktop", "credHelpers": {"a.test": ""}, "auths": {"a.test": {"auth": BOB}}}
+    assert sent(config, "a.test/web")["username"] == "bob"
+
+
+def test_the_variable_of_ci_goes_before_the_file(tmp_path, capsys):
+    ann = {"auth": base64.b64encode(b"ann:x").decode()}
+    (tmp_path / "config.json").write_text(json.dumps({"auths": {"a.test": ann, "b.test": ann}}), "utf-16")
+
+    def users(variable):
+        logins = read_logins({"DOCKER_CONFIG": str(tmp_path), "DOCKER_AUTH_CONFIG": variable})
+        return [login["username"] for login in for_build(logins, "FROM a.test/x\nFROM b.test/x").values()]
+
+    assert users(json.dumps({"auths": {"a.test": {"auth": BOB}}})) == ["bob", "ann"]
+    assert users(f"[{BOB}") == ["ann", "ann"]
+    assert BOB not in capsys.readouterr().err

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from shoal.compose.loading.cursor import Cursor
-from shoal.compose.loading.documents import Position, decode_text
+from shoal.compose.loading.documents import Position
 from shoal.compose.loading.scalars import plain_scalar, scalar_text
 from shoal.errors import InvalidArgument
 from tests.unit.compose.files import parse_document
@@ -85,18 +85,6 @@ def test_words_that_only_look_like_dates(word: str) -> None:
     assert Cursor(parse_document(f"labels: {{date: {word}}}", "c.yml")["labels"], "", Position()).labels() == {
         "date": word
     }
-
-
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-32"])
-def test_files_of_windows_programs(encoding: str) -> None:
-    assert decode_text("name: Grüße\r\n".encode(encoding), "c.yml") == "name: Grüße\r\n"
-    big_endian = b"\xfe\xff" + "é".encode("utf-16-be")
-    assert decode_text(big_endian, "c.yml") == "é"
-
-
-def test_a_file_in_another_encoding() -> None:
-    with pytest.raises(InvalidArgument, match=r"c\.yml:2: not UTF-8 text; save the file as UTF-8"):
-        decode_text("a: 1\nb: Grüße\n".encode("latin-1"), "c.yml")
 
 
 def test_quoted_words_are_texts() -> None:

@@ -74,7 +74,7 @@ def test_what_a_setting_becomes(text, path, value):
         (A % "volumes: [{type: bind, source: /a, target: /a, bind: {recursive: odd}}]", "recursive: must be one of"),
         (A % "tmpfs: '/t:size=big'", "size=big: "),
         (A % "env_file: [{required: false}]", "path is missing"),
-        (A % "env_file: latin.env", "latin.env:1: not UTF-8 text"),
+        (A % "env_file: latin.env", "latin.env, line 1 is not text in UTF-8"),
         (A % "extra_hosts: {a: [[b]]}", "must be a list"),
         (A % "extends: {service: b, file: gone.yml}", "gone.yml: there is no such file; create it"),
         ("services: {a: {user: x}}", "image is missing"),

@@ -17,6 +17,7 @@ from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 
 from shoal.core.data.backups.variables import read_variables
+from shoal.lib.user_text import as_utf8
 from shoal.recipes import postgres
 from shoal.recipes.postgres.applying import member_obstacle
 from shoal.recipes.postgres.disk_watch import MAX_ROUNDS_WITHOUT_WRITE, DiskWatch
@@ -123,7 +124,7 @@ def test_an_import_changes_roles_and_never_rows():
 @pytest.mark.parametrize("line", ["A=b c", "export A = 'b # c' # d\r\n", 'A="b"', "A=b#c", "A=b # c", "A=b=='"])
 def test_the_secret_is_read_as_for_other_backups(line, encoding):
     content = line.encode(encoding)
-    assert read_secret(content)["A"] == next(read_variables(content, "")).value
+    assert read_secret(as_utf8(content))["A"] == next(read_variables(content, "")).value
 
 
 @pytest.mark.parametrize(

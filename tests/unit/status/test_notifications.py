@@ -203,7 +203,7 @@ def test_settings_stay_until_they_are_emptied() -> None:
 )
 def test_a_secret_without_an_address_is_refused(data: bytes) -> None:
     assert parse_address("hook", b"http://127.0.0.1/b\n") == "http://127.0.0.1/b"
-    with pytest.raises(InvalidArgument, match="secret hook must contain the address"):
+    with pytest.raises(InvalidArgument, match=r"secret hook(, line 1 is not text| must contain the address)"):
         parse_address("hook", data)
 
 

@@ -17,6 +17,8 @@ from shoal.client.connection import DaemonUnreachable, RemoteError
 from shoal.errors import InvalidArgument, ShoalError
 from shoal.lib.files import write_atomically
 from shoal.lib.json_types import Json
+from shoal.lib.user_files import read_limited
+from shoal.lib.user_text import decode_text
 
 
 @command("login", "[OPTIONS] [SERVER]", "Log in to a registry (default: Docker Hub)")
@@ -62,7 +64,8 @@ def _ask_for_login(username: str | None, password: str | None, *, reads_input: b
     if reads_input and (password is not None or not username):
         raise InvalidArgument("--password-stdin needs --username, and excludes --password")
     if reads_input:
-        password = sys.stdin.read().removesuffix("\n").removesuffix("\r")
+        text = decode_text(read_limited(sys.stdin.buffer, "--password-stdin"), "--password-stdin")
+        password = text.removesuffix("\n").removesuffix("\r")
     elif password is not None:
         click.echo("warning: other users can read --password in the list of processes; use --password-stdin", err=True)
     if (not username or password is None) and not sys.stdin.isatty():

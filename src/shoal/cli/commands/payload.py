@@ -6,7 +6,6 @@ import base64
 import sys
 import time
 from collections.abc import Iterator, Mapping
-from pathlib import Path
 from typing import Any
 
 import click
@@ -27,6 +26,7 @@ from shoal.language.texts import age_text, go_time_text
 from shoal.language.values import parse_pair
 from shoal.lib.json_types import ReadOnlyJson
 from shoal.lib.units import SECOND_NS, parse_time_ns
+from shoal.lib.user_files import read_limited, read_user_bytes
 
 _HERE = "shoal.cli.commands.payload"
 
@@ -53,12 +53,9 @@ config = _group("config")
 
 def _read(path: str) -> str:
     """Return the content of a file or of standard input in base64."""
-    if path == "-":
-        return base64.b64encode(sys.stdin.buffer.read()).decode()
-    try:
-        return base64.b64encode(Path(path).read_bytes()).decode()
-    except OSError as error:
-        raise InvalidArgument(f"{path}: {error.strerror}") from None
+    return base64.b64encode(
+        read_limited(sys.stdin.buffer, "standard input") if path == "-" else read_user_bytes(path)
+    ).decode()
 
 
 def _lines(kind: str, item: ReadOnlyJson) -> Iterator[str]:

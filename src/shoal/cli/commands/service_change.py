@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 from collections.abc import Mapping, Sequence
-from pathlib import Path
 from typing import Any
 
 import click
@@ -21,6 +20,8 @@ from shoal.cli.session import connect, filter_query
 from shoal.client.connection import Client
 from shoal.errors import InvalidArgument
 from shoal.language.stack_labels import STEP_LABEL
+from shoal.lib.user_files import read_user_text
+from shoal.lib.user_text import lines_of
 
 
 def _credentials(given: Mapping[str, Any], spec: Mapping[str, Any]) -> dict[str, str]:
@@ -53,14 +54,7 @@ def create(image: str, arguments: tuple[str, ...], **given: Any) -> None:
 def _read_env_files(paths: Sequence[str]) -> list[str]:
     lines: list[str] = []
     for path in paths:
-        from shoal.compose.loading.documents import decode_text
-        from shoal.compose.loading.env_files import split_lines
-
-        try:
-            content = decode_text(Path(path).read_bytes(), f"--env-file {path}")
-        except OSError as error:
-            raise InvalidArgument(f"--env-file {path}: {error}") from None
-        stripped = (line.lstrip() for line in split_lines(content))
+        stripped = map(str.lstrip, lines_of(read_user_text(path, f"--env-file {path}")))
         lines += [line for line in stripped if line and not line.startswith("#")]
     return lines
 

@@ -17,6 +17,7 @@ from shoal.cli.stacks.git.view import GitView, followed, link_text
 from shoal.core.build.context_delta import HEADER, NEW, PIECE_BYTES, SUBDIRECTORY, Part
 from shoal.core.build.ignore import IGNORE_FILE, IgnoreRules, Verdict, check_patterns, read_patterns
 from shoal.errors import ShoalError
+from shoal.lib.user_files import read_user_text
 
 _TYPES = {
     stat.S_IFDIR: tarfile.DIRTYPE,
@@ -31,20 +32,22 @@ _PLAIN_END = (tarfile.REGTYPE + bytes(100) + tarfile.GNU_MAGIC).ljust(356, b"\0"
 _PLAIN_END_SUM = sum(_PLAIN_END) + sum(b" " * 8)
 
 
-def read_rules(context: Path, dockerfile: Path | None) -> IgnoreRules:
-    """A Dockerfile's own list goes before that of the context. Raises OSError, InvalidArgument."""
+def ignore_file(context: Path, dockerfile: Path | None) -> Path | None:
+    """A Dockerfile's own list goes before that of the context."""
     candidates = [context / IGNORE_FILE]
     if dockerfile is not None:
         candidates.insert(0, Path(f"{dockerfile}{IGNORE_FILE}"))
-    for file in candidates:
-        if os.path.lexists(file):
-            text = followed(file).read_bytes().decode("utf-8", "surrogateescape")
-            if windows.IS_WINDOWS:
-                text = text.replace("\\", "/")
-            patterns = read_patterns(text)
-            check_patterns(str(file), patterns)
-            return IgnoreRules(patterns)
-    return IgnoreRules(())
+    return next(filter(os.path.lexists, candidates), None)
+
+
+def read_rules(context: Path, dockerfile: Path | None) -> IgnoreRules:
+    """Raises OSError, InvalidArgument."""
+    if (file := ignore_file(context, dockerfile)) is None:
+        return IgnoreRules(())
+    text = read_user_text(followed(file), str(file))
+    patterns = read_patterns(text.replace("\\", "/") if windows.IS_WINDOWS else text)
+    check_patterns(str(file), patterns)
+    return IgnoreRules(patterns)
 
 
 def included(context: Path, rules: IgnoreRules) -> Iterator[tuple[str, os.DirEntry[str]]]:

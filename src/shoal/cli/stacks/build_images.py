@@ -94,6 +94,9 @@ def _can_use_buildx() -> bool:
 
 def _build_with_docker(client: Client, build: ImageBuild) -> str:
     """Return the image's id, since another build may take its tag at any time."""
+    from shoal.cli.stacks.direct_build import check_ignore_files
+
+    check_ignore_files(build)
     try:
         with _docker_flags(client) as flags, tempfile.TemporaryDirectory(prefix="shoal-") as folder:
             id_file = Path(folder, "image-id")

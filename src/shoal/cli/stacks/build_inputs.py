@@ -42,7 +42,7 @@ class BuildOffer:
         digest, bases, dockerfile = self._describe()
         must_build = any(flag in self._build.flags() for flag in _RENEWING)
         body = {"Digest": digest, "Bases": bases, "MustBuild": must_build}
-        headers = read_logins().build_headers(dockerfile and f"{dockerfile}\n{self._build.image}")
+        headers = read_logins().build_headers(dockerfile, [*bases, self._build.image])
         try:
             answer = self._client.post("/shoal/build/reuse", body, self._query, headers)
         except RemoteError as error:
@@ -68,7 +68,7 @@ class BuildOffer:
             return "", [], None
         try:
             local, arguments = read_local_build(build), build_arguments(build)
-            dockerfile = local.dockerfile.decode(errors="replace")
+            dockerfile = local.dockerfile
             if (bases := base_names(dockerfile, arguments)) is None:
                 return "", [], dockerfile
             options = {flag: values for flag, values in flags.items() if flag not in _IGNORED}

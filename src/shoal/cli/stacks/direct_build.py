@@ -17,7 +17,7 @@ from typing import NamedTuple
 import click
 
 from shoal.cli.registry_logins import read_logins
-from shoal.cli.stacks.build_context import archive_parts, read_rules
+from shoal.cli.stacks.build_context import archive_parts, ignore_file, read_rules
 from shoal.cli.stacks.git.view import GitView, followed
 from shoal.cli.windows import local_path
 from shoal.client.connection import Client, Headers, Query, RemoteError
@@ -25,11 +25,14 @@ from shoal.client.exchange import Body
 from shoal.compose.builds import ImageBuild
 from shoal.compose.loading.paths import is_remote
 from shoal.core.build.context_delta import MEDIA_TYPE, Part, encode_delta
-from shoal.core.build.ignore import IgnoreRules
+from shoal.core.build.ignore import IgnoreRules, check_docker_can_read
+from shoal.core.build.inputs import named_images
 from shoal.errors import InvalidArgument, ShoalError
 from shoal.language.image_reference import parse_reference
 from shoal.language.stack_labels import DEPLOYMENT_HEADER
 from shoal.language.values import parse_bytes
+from shoal.lib.user_files import read_user_bytes
+from shoal.lib.user_text import decode_text
 
 # Another build may replace the node's copy meanwhile. The last attempt relies on none.
 ATTEMPTS = 3
@@ -40,7 +43,7 @@ _OTHERS = ("--tag", "--file", "--build-arg", "--label", "--add-host", "--shm-siz
 
 class LocalBuild(NamedTuple):
     context: Path
-    dockerfile: bytes
+    dockerfile: str
     rules: IgnoreRules
     view: GitView
 
@@ -67,7 +70,7 @@ def build_directly(client: Client, build: ImageBuild) -> str:
         query = {**query, "remote": build.context, "dockerfile": named}
         return _post(client, build, query, b"", logins.build_headers(None))
     context, dockerfile, rules, view = read_local_build(build)
-    headers = {"Content-Type": MEDIA_TYPE, **logins.build_headers(dockerfile.decode(errors="replace"))}
+    headers = {"Content-Type": MEDIA_TYPE, **logins.build_headers(dockerfile, named_images(dockerfile, arguments))}
     # without the tag, which may be another for each commit
     kept = f"{parse_reference(build.image).name} {build.service}"
     image_ids: list[str] = []
@@ -75,7 +78,7 @@ def build_directly(client: Client, build: ImageBuild) -> str:
     def post(body: Body) -> None:
         image_ids.append(_post(client, build, {**query, "kept": kept}, body, headers))
 
-    is_sent = send_difference(client, kept, partial(archive_parts, context, dockerfile, rules, view), post)
+    is_sent = send_difference(client, kept, partial(archive_parts, context, dockerfile.encode(), rules, view), post)
     return image_ids[-1] if is_sent else ""
 
 
@@ -86,12 +89,24 @@ def read_local_build(build: ImageBuild) -> LocalBuild:
         raise InvalidArgument(f"service {build.service}: build: {context} is no folder: correct the context")
     try:
         file = None if build.dockerfile else _dockerfile(context, build.flags().get("--file", [""])[0])
-        dockerfile = followed(file).read_bytes() if file else build.dockerfile.encode()
+        dockerfile = decode_text(followed(file).read_bytes(), str(file)) if file else build.dockerfile
         return LocalBuild(context.resolve(), dockerfile, read_rules(context, file), GitView(context))
     except OSError as error:
         raise InvalidArgument(
             f"service {build.service}: build: cannot read {error.filename}: {error.strerror}"
         ) from None
+
+
+def check_ignore_files(build: ImageBuild) -> None:
+    """For a build whose contexts `docker` sends. Raises InvalidArgument."""
+    flags = build.flags()
+    others = [value.partition("=")[2] for value in flags.get("--build-context", ())]
+    for context in (each for each in (build.context, *others) if not is_remote(each)):
+        root, dockerfile = Path(local_path(context)), None
+        if context == build.context and not build.dockerfile:
+            dockerfile = Path(local_path(flags.get("--file", [f"{context}/Dockerfile"])[0]))
+        if (file := ignore_file(root, dockerfile)) is not None:
+            check_docker_can_read(str(file), read_user_bytes(file))
 
 
 def send_difference(

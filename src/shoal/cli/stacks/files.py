@@ -7,7 +7,7 @@ import sys
 from collections.abc import Mapping, Sequence
 from functools import cache
 from pathlib import Path
-from typing import Any, BinaryIO
+from typing import Any
 
 import click
 
@@ -19,9 +19,9 @@ from shoal.compose.problems import Problems, without_repeats
 from shoal.compose.recipes.expansion import with_recipes
 from shoal.compose.stack import Stack, make_stack
 from shoal.errors import InvalidArgument, NotFound
+from shoal.lib.user_files import read_limited
 from shoal.model.base import replace
 
-MAX_FILE_BYTES = 4 << 20
 # for checking files that aren't being deployed
 _ANY_NAME = "stack"
 
@@ -34,26 +34,18 @@ def read_file(path: str) -> bytes:
         InvalidArgument: the file can't be read, or is too large.
     """
     if path == "-":
-        return _read_whole(sys.stdin.buffer, path)
+        return read_limited(sys.stdin.buffer, path)
     file = Path(local_path(path)).expanduser()
     try:
         file = followed(file)
         if file.is_dir():
             raise NotFound(f"{path}: this is a directory, not a file")
         with file.open("rb") as stream:
-            return _read_whole(stream, path)
+            return read_limited(stream, path)
     except FileNotFoundError:
         raise NotFound(f"{path}: there is no such file") from None
     except OSError as error:
         raise InvalidArgument(f"{path}: {error.strerror}") from None
-
-
-def _read_whole(stream: BinaryIO, path: str) -> bytes:
-    # pipes and devices have no size to ask for
-    content = stream.read(MAX_FILE_BYTES + 1)
-    if len(content) > MAX_FILE_BYTES:
-        raise InvalidArgument(f"{path}: the file is larger than {MAX_FILE_BYTES >> 20} MiB; split it")
-    return content
 
 
 def load_project(

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import codecs
 import re
 from typing import Any, NamedTuple
 
@@ -18,13 +17,6 @@ _GAP = re.compile(r"[ \t]+")
 _BLANKS = re.compile(r"[ \t]+[#\r\n\0]")
 _TEXT_TAG = "tag:yaml.org,2002:str"
 _RESET, _OVERRIDE = "!reset", "!override"
-_BYTE_ORDER_MARKS = (
-    (codecs.BOM_UTF8, "utf-8"),
-    (codecs.BOM_UTF32_LE, "utf-32-le"),  # before UTF-16, whose mark is a prefix of it
-    (codecs.BOM_UTF32_BE, "utf-32-be"),
-    (codecs.BOM_UTF16_LE, "utf-16-le"),
-    (codecs.BOM_UTF16_BE, "utf-16-be"),
-)
 # a value that was meant to begin with a space, a hyphen and a space, or a key
 _ODD_SYNTAX = re.compile(rf"(?:-|[\w.-]+:)?{ODD_SPACE.pattern}")
 MAX_DEPTH = 64
@@ -71,24 +63,6 @@ class Document(NamedTuple):
 
     values: Map
     replaced: tuple[KeyPath, ...] = ()
-
-
-def decode_text(content: bytes, file: str) -> str:
-    """Decode a text file as UTF-8, or in the encoding of its byte-order mark: PowerShell writes UTF-16.
-
-    Raises:
-        InvalidArgument: the file has another encoding.
-    """
-    encoding = "utf-8"
-    for mark, name in _BYTE_ORDER_MARKS:
-        if content.startswith(mark):
-            content, encoding = content[len(mark) :], name
-            break
-    try:
-        return content.decode(encoding)
-    except UnicodeDecodeError as error:
-        line = content.count(b"\n", 0, error.start) + 1
-        raise InvalidArgument(f"{file}:{line}: not {encoding.upper()} text; save the file as UTF-8") from None
 
 
 def parse_documents(text: str, file: str) -> list[Document]:

@@ -10,6 +10,7 @@ from shoal.compose.loading.inputs import Inputs
 from shoal.compose.loading.interpolation import Variables
 from shoal.errors import InvalidArgument
 from shoal.language.confidential import looks_confidential
+from shoal.lib.user_text import lines_of
 
 _EXPORT = re.compile(r"export[^\S\n]+")
 # `NAME: VALUE` is valid, too; a name alone takes its value from the environment
@@ -19,11 +20,6 @@ _ESCAPED = {
     "a": "\a", "b": "\b", "f": "\f", "n": "\n", "r": "\r", "t": "\t", "v": "\v", '"': '"', "\\": "\\",
     "$": "$$",  # variables are replaced later
 }  # fmt: skip
-
-
-def split_lines(text: str) -> list[str]:
-    """Split at LF, CRLF and CR, as editors do. `str.splitlines` would also cut a value at a form feed or U+2028."""
-    return re.split(r"\r\n?|\n", text)
 
 
 def parse_env_file(
@@ -51,7 +47,7 @@ def parse_env_file(
     Raises:
         InvalidArgument: a malformed line or an unclosed quote; names file and line.
     """
-    text = "\n".join(split_lines(text))
+    text = "\n".join(lines_of(text))
     found: dict[str, str] = {}
     variables = Variables(ChainMap(dict(environment), found, dict(earlier or {})), inputs=inputs)
     position, counted, line = 0, 0, 1
@@ -90,7 +86,7 @@ def parse_env_file(
 def parse_raw_env_file(text: str, environment: Mapping[str, str]) -> dict[str, str]:
     """Parse a file whose values are literal, without quotes, trailing comments or variables."""
     found = {}
-    for line in split_lines(text):
+    for line in lines_of(text):
         name, has_value, value = line.lstrip().partition("=")
         if not name or name.startswith("#"):
             continue

@@ -5,12 +5,13 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 
 from shoal.compose.loading.cursor import Cursor
-from shoal.compose.loading.documents import Map, decode_text
+from shoal.compose.loading.documents import Map
 from shoal.compose.loading.encryption import SOPS_CHECKSUM, STILL_ENCRYPTED, is_encrypted
 from shoal.compose.loading.env_files import parse_env_file, parse_raw_env_file
 from shoal.compose.loading.inputs import Inputs
 from shoal.compose.problems import Problems
 from shoal.errors import NotFound, ShoalError
+from shoal.lib.user_text import decode_text
 
 # Returns the content of a file. Raises NotFound.
 ReadFile = Callable[[str], bytes]

@@ -29,7 +29,7 @@ from typing import Any
 import msgspec
 
 from shoal.compose.loading.cursor import Cursor
-from shoal.compose.loading.documents import Document, Map, Position, decode_text, parse_documents
+from shoal.compose.loading.documents import Document, Map, Position, parse_documents
 from shoal.compose.loading.env_files import parse_env_file
 from shoal.compose.loading.environment import EnvironmentFiles, ReadFile, with_known_values
 from shoal.compose.loading.expansion_limit import VALUES_PER_FILE, ExpansionLimit
@@ -42,6 +42,7 @@ from shoal.compose.loading.paths import absolute_path, seen_from_outside, with_p
 from shoal.compose.loading.profiles import active_profiles, split_by_profiles
 from shoal.compose.problems import Problems
 from shoal.errors import InvalidArgument, NotFound
+from shoal.lib.user_text import decode_text
 from shoal.model.base import Struct
 
 SECTIONS = ("services", "networks", "volumes", "secrets", "configs")

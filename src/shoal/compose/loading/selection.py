@@ -8,10 +8,10 @@ from pathlib import PurePosixPath
 from typing import NamedTuple
 
 from shoal.compose.loading.default_names import DEFAULT_FILES, searched_folders
-from shoal.compose.loading.documents import decode_text
 from shoal.compose.loading.env_files import parse_env_file
 from shoal.compose.loading.environment import ReadFile
 from shoal.errors import InvalidArgument
+from shoal.lib.user_text import decode_text
 
 # in Compose's order of preference
 _OVERRIDES = (

@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 
 from shoal.errors import InvalidArgument
 
 # arguments that have an effect without being declared
 _PREDEFINED = re.compile(r"(?i:(http|https|ftp|no|all)_proxy)|BUILDKIT_\w+|SOURCE_DATE_EPOCH|(BUILD|TARGET)[A-Z]+")
-_CONTINUED = re.compile(r"[\\`][ \t]*\n")
+_DIRECTIVE = re.compile(r"\s*#\s*(?P<name>syntax|escape|check)\s*=\s*(?P<value>\S.*)", re.IGNORECASE)
+_MAY_HAVE_DOCUMENTS = re.compile(r"(?:ONBUILD\s+)?(?:RUN|COPY|ADD)\s+(?:--\S+\s+)*+(?!\[\s*\")", re.IGNORECASE)
+_WORD = re.compile(r"""(?:<<-?[ \t]*|"(?:\\.|[^"\\])*+"|'[^']*+'|\\.|\S)++""")
+_DOCUMENT = re.compile(r"\d*<<(?P<drops_tabs>-?)\s*(?P<end>[^<]+)")
 
 
 def check_instructions(name: str, text: str) -> None:
@@ -17,7 +20,7 @@ def check_instructions(name: str, text: str) -> None:
     if not text:
         raise InvalidArgument(f"the Dockerfile ({name}) cannot be empty")
     # another syntax may do without
-    if not instructions_of(text) and not re.match(r"#\s*syntax\s*=", text.removeprefix("\ufeff"), re.IGNORECASE):
+    if not instructions_of(text) and not re.match(r"#\s*syntax\s*=", text, re.IGNORECASE):
         raise InvalidArgument(f"{name}: file with no instructions: begin with FROM")
 
 
@@ -34,7 +37,39 @@ def unused_arguments(text: str, given: Iterable[str]) -> list[str]:
 
 
 def instructions_of(text: str) -> list[str]:
-    """Return the instructions, each on one line, without comments."""
-    lines = (line.strip() for line in text.removeprefix("\ufeff").splitlines())
-    joined = _CONTINUED.sub(" ", "".join(f"{line}\n" for line in lines if line and not line.startswith("#")))
-    return [line for line in joined.splitlines() if line.strip()]
+    """Return the instructions, each on one line, without comments and without the content of here-documents."""
+    lines = [line.rstrip("\r") for line in text.split("\n")]
+    escape, found, parts = _escape_of(lines), [], []
+    last_numbers = {line.lstrip("\t"): number for number, line in enumerate(lines)}
+    rest = enumerate(lines)
+    for number, line in rest:
+        if not line.strip() or line.lstrip().startswith("#"):
+            continue
+        trimmed = line.rstrip(" \t")
+        if trimmed.endswith(escape) and not trimmed.endswith(2 * escape):
+            parts.append(trimmed.removesuffix(escape))
+            continue
+        found.append("".join((*parts, line)).strip())
+        parts = []
+        for end, drops_tabs in _documents_of(found[-1]):
+            # without its end, it is a shift or an error, and must not hide the instructions after it
+            if last_numbers.get(end, 0) > number:
+                next((each for _, each in rest if (each.lstrip("\t") if drops_tabs else each) == end), None)
+    return list(filter(None, (*found, "".join(parts).strip())))
+
+
+def _escape_of(lines: Iterable[str]) -> str:
+    """Return the character that continues a line. Directives only count before anything else."""
+    for line in lines:
+        if (directive := _DIRECTIVE.match(line)) is None:
+            break
+        if directive["name"].lower() == "escape":
+            return directive["value"].strip()
+    return "\\"
+
+
+def _documents_of(instruction: str) -> Iterator[tuple[str, bool]]:
+    """Yield the last line of each here-document, and whether tabs may precede that."""
+    if "<<" in instruction and _MAY_HAVE_DOCUMENTS.match(instruction):
+        for document in filter(None, map(_DOCUMENT.fullmatch, _WORD.findall(instruction))):
+            yield re.sub(r"""["'\\]""", "", document["end"]), bool(document["drops_tabs"])

@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from shoal.errors import InvalidArgument
+from shoal.lib.user_text import lines_of
 
 IGNORE_FILE = ".dockerignore"
 _WILDCARD = re.compile(r"[*?[\]\\]")
@@ -17,7 +18,7 @@ _PART = re.compile(r"\*\*/?|\[\^?(?:\\.|[^\]\\])+\]|\\.|.", re.DOTALL)
 def read_patterns(text: str) -> tuple[str, ...]:
     """Return the patterns of a `.dockerignore`, cleaned; those with a leading `!` include files again."""
     patterns = []
-    for line in text.removeprefix("\ufeff").split("\n"):
+    for line in lines_of(text):
         pattern = line.strip()
         if line.startswith("#") or not pattern:
             continue
@@ -25,6 +26,15 @@ def read_patterns(text: str) -> tuple[str, ...]:
         path = posixpath.normpath(pattern.removeprefix("!").strip() or ".").lstrip("/")
         patterns.append(("!" if is_exception else "") + (path or "."))
     return tuple(patterns)
+
+
+def check_docker_can_read(file: str, content: bytes) -> None:
+    """`docker` takes the patterns for UTF-8, and ends their lines only at LF. Raises InvalidArgument."""
+    if re.search(rb"\0|\r[^\r\n]|\n\xef\xbb\xbf", content):
+        raise InvalidArgument(
+            f"{file}: docker would misread this file, and send what it is meant to hide: save it in UTF-8, with the "
+            "line ends of Linux or Windows"
+        )
 
 
 class Verdict(NamedTuple):

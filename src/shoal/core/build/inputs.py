@@ -17,6 +17,14 @@ _VARIABLE = re.compile(r"\$(?:(?P<bare>\w+)|\{(?P<name>\w+)(?::-(?P<default>[^${
 
 def base_names(dockerfile: str, arguments: Mapping[str, str]) -> list[str] | None:
     """Return the images that a Dockerfile uses. None if it may fetch anything else, or a name can't be worked out."""
+    used = named_images(dockerfile, arguments)
+    if any(map(_FETCH.match, instructions_of(dockerfile))) or not all(map(is_image_reference, used)):
+        return None
+    return sorted({parse_reference(name).with_default_tag().canonical for name in used})
+
+
+def named_images(dockerfile: str, arguments: Mapping[str, str]) -> list[str]:
+    """Return the images as a Dockerfile names them. One with an unknown variable is no valid reference."""
     values: dict[str, str] = {}
     stages, used, has_begun = {"scratch"}, [], False
     for instruction in instructions_of(dockerfile):
@@ -30,14 +38,10 @@ def base_names(dockerfile: str, arguments: Mapping[str, str]) -> list[str] | Non
             for name, _, default in (each.partition("=") for each in rest):
                 if name in arguments or default:
                     values[name] = arguments.get(name, _expanded(default, values))
-        elif _FETCH.match(instruction):
-            return None
         else:
             others = _OTHER_IMAGE.findall(instruction)
             used += [name for name in others if name.lower() not in stages and not name.isdecimal()]
-    if not all(map(is_image_reference, used)):
-        return None
-    return sorted({parse_reference(name).with_default_tag().canonical for name in used})
+    return used
 
 
 def _expanded(text: str, values: Mapping[str, str]) -> str:

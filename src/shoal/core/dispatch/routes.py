@@ -20,6 +20,7 @@ from shoal.core.routes.view import RouteView, find_config, find_secret
 from shoal.core.services.defaults import is_asleep
 from shoal.core.settings.service import AUTOSCALE_IGNORE, BALANCING, drain_time_ns, is_routed
 from shoal.errors import InvalidArgument
+from shoal.lib.user_text import as_utf8
 from shoal.model.base import replace
 from shoal.model.objects import Service, Task
 from shoal.model.route_steps import MAX_PAGE_BYTES, ForwardAuth, Login, Maintenance, RouteStep
@@ -144,5 +145,5 @@ def _logins(view: RouteView, service: Service, routing: Routing) -> tuple[str, .
         return None
     if (secret := find_secret(view, service.spec, routing.login_secret)) is not None:
         with contextlib.suppress(InvalidArgument):
-            return logins_of(secret.spec.data, service.id)
+            return logins_of(as_utf8(secret.spec.data), service.id)
     return ()

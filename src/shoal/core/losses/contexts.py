@@ -10,6 +10,7 @@ import re
 from collections.abc import Iterable, Iterator
 from fnmatch import fnmatchcase
 
+from shoal.core.build.dockerfile import instructions_of
 from shoal.core.losses.files import Comparison, LocalFiles, lacking_files
 from shoal.core.losses.listings import folders_around
 from shoal.core.losses.loss import NO_EVIDENCE, deployer_of, listed_paths, loss_of
@@ -27,7 +28,7 @@ _GENERATED_ENDINGS = (".log", ".pyc", ".coverage")
 def copied_patterns(dockerfile: str) -> list[str]:
     """Return what a Dockerfile takes from its context."""
     patterns = []
-    for arguments in _COPY.findall(re.sub(r"\\[ \t]*\r?\n", " ", dockerfile)):
+    for arguments in _COPY.findall("\n".join(instructions_of(dockerfile))):
         words = re.sub(r'[\[\]",]', " ", arguments).split()
         if not any(word.startswith("--from") for word in words):
             patterns += [word for word in words[:-1] if not word.startswith("--")]

@@ -11,7 +11,8 @@ from shoal.errors import InvalidArgument, NotFound
 from shoal.language.file_archive import ARCHIVE_UID
 from shoal.language.golang_functions import DiscreetError, discreet_text
 from shoal.language.golang_template import TemplateError, Values, check_functions, render
-from shoal.model.base import Struct
+from shoal.lib.user_text import as_utf8
+from shoal.model.base import Struct, replace
 from shoal.model.containers.container import FileInContainer
 from shoal.model.containers.spec import ContainerSpec, ReferenceFileTarget
 from shoal.model.objects import Config, Secret
@@ -19,6 +20,8 @@ from shoal.model.objects import Config, Secret
 SECRETS_DIRECTORY = "/run/secrets"
 CONFIGS_DIRECTORY = "/"
 MODE_BITS = 0o7777
+# The recipe's image has no library to decode this secret. The original stays too, since members compare its digest.
+RECIPE_ARCHIVE = "recipe-archive"
 ANY_BYTES = "surrogateescape"
 
 
@@ -61,6 +64,8 @@ def container_files(spec: ContainerSpec, payloads: Payloads, context: Context) -
         found = payloads.secrets[secret_key(secret)]
         content = expander.content("secret", found)
         files.append(_file(f"secret {secret.secret_name}", secret.file, SECRETS_DIRECTORY, content))
+        if secret.file.name == RECIPE_ARCHIVE and (converted := as_utf8(content)) != content:
+            files.append(replace(files[-1], path=f"{files[-1].path}.utf-8", content=converted))
     for config in spec.configs:
         assert config.file is not None, "a validated spec has one"
         content = expander.content("config", payloads.configs[config_key(config)])

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any
 
 from shoal.errors import InvalidArgument, ShoalError
+from shoal.lib.user_files import read_user_text
 
 # a string, with the colon that makes it a key; or a bracket
 _TOKEN = re.compile(r'("(?:\\.|[^"\\])*")(\s*:)?|[\[\]{}]')
@@ -43,16 +44,7 @@ class ConfigFile:
 
     def __init__(self, path: Path) -> None:
         self._prefix = f"--config-file {path}: "
-        try:
-            data = path.read_bytes()
-        except OSError as error:
-            raise InvalidArgument(f"{self._prefix}{error.strerror}") from error
-        try:
-            # editors on Windows add a byte-order mark, and PowerShell writes UTF-16
-            self._text = data.decode(json.detect_encoding(data))
-        except UnicodeDecodeError as error:
-            line = data.count(b"\n", 0, error.start) + 1
-            raise InvalidArgument(f"{self._prefix}line {line}: not UTF-8 text; save the file as UTF-8") from None
+        self._text = read_user_text(path, f"--config-file {path}")
         self.content = self._parsed() if self._text.strip() else {}
         self._positions = self._find_keys()
 

@@ -21,6 +21,7 @@ from shoal.engine.runtime.host import stands_alone
 from shoal.engine.runtime.log_options import log_settings, needs_plugin, unknown_driver
 from shoal.errors import InvalidArgument
 from shoal.language.values import parse_bytes, parse_positive_duration, parse_ulimit
+from shoal.lib.user_files import read_user_text
 from shoal.model.containers.container import ContainerConfig, ContainerDefaults
 from shoal.model.containers.spec import Ulimit
 
@@ -137,10 +138,7 @@ def _default_seccomp(profile: str) -> tuple[str, str]:
         return "", ""
     if profile == "unconfined":
         return profile, ""
-    try:
-        text = Path(profile).read_text()
-    except (OSError, UnicodeDecodeError) as error:
-        raise InvalidArgument(f"--seccomp-profile {profile}: opening seccomp profile failed: {error}") from None
+    text = read_user_text(profile, f"--seccomp-profile {profile}")
     try:
         msgspec.json.decode(text, type=dict[str, Any])
     except msgspec.DecodeError as error:

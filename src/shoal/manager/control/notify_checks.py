@@ -8,6 +8,7 @@ from shoal.core.images.holders import takes_copies
 from shoal.core.settings.swarm import HEARTBEAT, NOTIFY
 from shoal.core.status.notifications.settings import APPRISE, NotifySettings, heartbeat_of, parse_addresses, settings_of
 from shoal.errors import InvalidArgument
+from shoal.lib.user_text import decode_text
 from shoal.model.objects import Config, Secret
 from shoal.store.view import View
 
@@ -21,7 +22,7 @@ def check_notify_labels(view: View, labels: Mapping[str, str]) -> None:
                 raise setting.refusal(
                     f"there is no secret {name}: create it with the address to call (shoal secret create {name} -)"
                 )
-            parse_addresses(format_, name, secret.spec.data)
+            _check_addresses(format_, name, secret.spec.data)
             # such a leader would notify nobody; both abilities came with one version
             earlier = [node for node in view.managers() if not takes_copies(node)]
             if format_ == APPRISE and earlier:
@@ -43,4 +44,10 @@ def check_notify_secret(view: View, payload: Secret | Config, data: bytes | None
                 f"secret '{payload.spec.name}' has the address for {what}: name another one first, or turn them off "
                 f'with `shoal swarm update {flag} ""`'
             )
-        parse_addresses(settings.format if isinstance(settings, NotifySettings) else "", payload.spec.name, data)
+        _check_addresses(settings.format if isinstance(settings, NotifySettings) else "", payload.spec.name, data)
+
+
+def _check_addresses(format_: str, secret_name: str, data: bytes) -> None:
+    # only a secret that is in use already may have bytes that are no text
+    decode_text(data, f"secret {secret_name}")
+    parse_addresses(format_, secret_name, data)

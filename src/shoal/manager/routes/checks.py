@@ -14,6 +14,7 @@ from shoal.core.routes.view import find_config, find_secret
 from shoal.core.settings.service import HTTPS, HTTPS_AUTH, HTTPS_CERTIFICATE, HTTPS_MAINTENANCE
 from shoal.errors import InvalidArgument
 from shoal.language.stack_labels import NAMESPACE_LABEL
+from shoal.lib.user_text import as_utf8, decode_text
 from shoal.manager.routes.dns_account import check_dns_secret
 from shoal.model.objects import Config, Secret, Service
 from shoal.model.route_steps import MAX_PAGE_BYTES
@@ -51,7 +52,7 @@ def check_routes(view: View, spec: ServiceSpec) -> None:
             # logins that are in use already keep working
             stored = view.by_name(Service, spec.name)
             if label == HTTPS_AUTH.label and not (stored and secret.id in route_secret_ids(view, stored.spec)):
-                check_visible(secret.spec.data)
+                _check_new_logins(secret.spec.data)
         except InvalidArgument as error:
             raise InvalidArgument(f"service label {label}: secret {secret.spec.name}: {error.message}") from None
 
@@ -94,7 +95,7 @@ def _check_change(service: Service, label: str, routing: Routing, secret: Secret
     try:
         _check_data(label, routing, data)
         if label == HTTPS_AUTH.label:
-            check_visible(data)
+            _check_new_logins(data)
     except InvalidArgument as error:
         raise InvalidArgument(f"{use}, which can't take the new data: {error.message}") from None
 
@@ -102,7 +103,7 @@ def _check_change(service: Service, label: str, routing: Routing, secret: Secret
 def certificate_for(host: str, data: bytes) -> WebCertificate:
     """Return the certificate in a secret's data. Raises InvalidArgument if there is none for this name."""
     try:
-        certificate = read_bundle(data)
+        certificate = read_bundle(as_utf8(data))
     except InvalidArgument as error:
         raise InvalidArgument(
             f"{error.message}; it needs a chain and its key, as from `cat fullchain.pem key.pem`"
@@ -117,9 +118,13 @@ def _secrets_of(routing: Routing) -> dict[str, str]:
     return {label: name for label, name in names.items() if name}
 
 
+def _check_new_logins(data: bytes) -> None:
+    check_visible(decode_text(data, "its content").encode())
+
+
 def _check_data(label: str, routing: Routing, data: bytes) -> None:
     if label == HTTPS_AUTH.label:
-        logins_of(data, "")
+        logins_of(as_utf8(data), "")
     else:
         for host in routing.hosts:
             certificate_for(host, data)

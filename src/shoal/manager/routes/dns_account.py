@@ -5,12 +5,15 @@ from __future__ import annotations
 import importlib.util
 import re
 
+from shoal.core.data.backups.variables import read_variables
 from shoal.core.settings.setting import Labels
 from shoal.core.settings.swarm import ACME_DNS
 from shoal.errors import InvalidArgument
+from shoal.lib.user_text import decode_text, lenient_text
 from shoal.model.acme import DnsAccount
 from shoal.store.view import View
 
+_ORIGIN = "the secret of --acme-dns"
 # Without its keys, Route 53's library would use whichever credentials it finds on the leader's host.
 _REQUIRED = {
     "cloudflare": {"auth_token"},
@@ -33,6 +36,8 @@ def dns_account(view: View, setting: str) -> DnsAccount:
 def check_dns_setting(view: View, labels: Labels, before: Labels) -> None:
     """Check the swarm's new labels. Raises InvalidArgument."""
     if ACME_DNS.of(labels) not in ("", ACME_DNS.of(before)):
+        if (secret := view.secret_named(ACME_DNS.of(labels).partition(":")[2])) is not None:
+            decode_text(secret.spec.data, _ORIGIN)
         provider = dns_account(view, ACME_DNS.of(labels)).provider
         if importlib.util.find_spec(f"lexicon._private.providers.{provider}") is None:
             raise ACME_DNS.refusal(f"{provider} is not a provider of dns-lexicon, such as {', '.join(_REQUIRED)}")
@@ -45,16 +50,20 @@ def check_dns_secret(view: View, secret: object, data: bytes | None) -> None:
     if name and view.secret_named(name) is secret:
         if data is None:
             raise InvalidArgument(f"secret '{name}' is in use by the swarm's --acme-dns: name another one first")
+        decode_text(data, _ORIGIN)
         _parse(provider, data)
 
 
 def _parse(provider: str, data: bytes) -> DnsAccount:
     options = {}
-    for number, line in enumerate(map(str.strip, data.decode("utf-8-sig", "replace").splitlines()), 1):
-        if found := re.fullmatch(r"([\w-]+) *= *(.+)", line):
-            options[found[1].lower().replace("-", "_")] = found[2]
-        elif line and not line.startswith("#"):
-            raise ACME_DNS.refusal(f"line {number} of its secret is not OPTION=VALUE, such as auth_token=VALUE")
+    # a secret that is in use may have a comment in any encoding
+    for line in read_variables(lenient_text(data).encode(), _ORIGIN):
+        place = f"line {line.line_number} of its secret"
+        if not re.fullmatch(r"[\w-]+", line.name) or not line.value:
+            raise ACME_DNS.refusal(f"{place} is not OPTION=VALUE, such as auth_token=VALUE")
+        if line.ambiguity and line.literal.lstrip().startswith(("'", '"')):
+            raise ACME_DNS.refusal(f"{place} is ambiguous, since {line.ambiguity}: put the value in single quotes")
+        options[line.name.lower().replace("-", "_")] = line.value
     if missing := sorted(_REQUIRED.get(provider, set()) - options.keys()):
         raise ACME_DNS.refusal(f"for {provider}, its secret needs the line {missing[0]}=VALUE")
     return DnsAccount(provider=provider, resolver=options.pop("resolver", ""), options=options)

@@ -37,7 +37,9 @@ class Task:
         files = (each.name for each in SECRETS.glob(f"{ROLE_FILE_PREFIX}*"))
         self.role_passwords = {name.removeprefix(ROLE_FILE_PREFIX): _read_password(name, "roles") for name in files}
         secret = (SECRETS / "recipe-archive").read_bytes()
-        self.bucket = Bucket(secret)
+        # the node adds this if the secret has another encoding
+        converted = SECRETS / "recipe-archive.utf-8"
+        self.bucket = Bucket(converted.read_bytes() if converted.exists() else secret)
         self.archive = Archive(self.bucket, self.service)
         # Unlike the application's password, the archive's never changes, so members understand each other in an update.
         self.key = hashlib.pbkdf2_hmac("sha256", self.bucket.password.encode(), self.service.encode(), KEY_ROUNDS)
@@ -54,5 +56,5 @@ class Task:
 def _read_password(file_name: str, option: str) -> str:
     password = (SECRETS / file_name).read_text(errors="replace").rstrip("\n")
     if not password or not password.isprintable() or "\ufffd" in password:
-        raise Failure("the secret must have one line of text, without a carriage return", option)
+        raise Failure("the secret must have one line of UTF-8, without a carriage return or a byte-order mark", option)
     return password

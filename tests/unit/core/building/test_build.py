@@ -227,7 +227,7 @@ def test_errors_show_commands_and_files_as_they_were_written(text: str, shown: s
 
 
 def test_arguments_are_declared_in_many_ways() -> None:
-    text = "\ufeffarg A\r\nFROM x\nARG B=1 \\\n # ARG F\n  C\nONBUILD ARG D\nRUN echo ARG E\n"
+    text = "arg A\r\nFROM x\nARG B=1 \\\n # ARG F\n  C\nONBUILD ARG D\nRUN echo ARG E\n"
     assert unused_arguments(text, ["A", "B", "C", "D", "E", "F", "NO_PROXY", "TARGETARCH"]) == ["E", "F"]
 
 

@@ -86,3 +86,14 @@ def test_what_the_node_does_not_have_is_named() -> None:
 def test_half_a_character_is_refused() -> None:
     with pytest.raises(InvalidArgument, match="write the character itself"):
         files_of(rb'{{ "\ud800" }}')
+
+
+@pytest.mark.parametrize(("encoding", "count"), [("utf-8", 1), ("utf-8-sig", 2), ("utf-16", 2)])
+def test_the_recipe_gets_its_archive_in_utf_8_beside_the_original(encoding: str, count: int) -> None:
+    data, target = "A=Grüße".encode(encoding), ReferenceFileTarget(name="recipe-archive", uid="0", gid="0", mode=0o400)
+    spec = ContainerSpec(image="i", secrets=(SecretReference(secret_id="s", secret_name="backups", file=target),))
+    payloads = Payloads(secrets={"s": Secret(id="s", spec=SecretSpec(name="backups", data=data))})
+    assert [(file.path, file.content, file.mode) for file in container_files(spec, payloads, CONTEXT)] == [
+        ("/run/secrets/recipe-archive", data, 0o400),
+        ("/run/secrets/recipe-archive.utf-8", "A=Grüße".encode(), 0o400),
+    ][:count]

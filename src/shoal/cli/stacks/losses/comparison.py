@@ -59,6 +59,7 @@ from shoal.core.losses.moved_mounts import files_before_move
 from shoal.core.losses.storing import is_worth_recording, within_limits
 from shoal.core.losses.variables import lacking_variables, variable_losses
 from shoal.language.file_archive import PROJECT_FILE_LABEL
+from shoal.lib.user_text import lenient_text
 from shoal.model.containers.project_files import sent_files
 from shoal.model.containers.release_sources import ReleaseSources, SourceFiles
 from shoal.model.deployments import LiveRelease
@@ -214,7 +215,7 @@ class ReleaseComparison:
             local_payloads=[path for path in payload_sources(project, "file") if self._name_of(path) not in committed],
             local_env_files=self._local_env_files(),
             local_compose_files=[
-                on_disk(project, name).read_text(errors="replace") for name in self._on_disk(overrides)
+                lenient_text(on_disk(project, name).read_bytes()) for name in self._on_disk(overrides)
             ],
             deployed_from_files=deployed.variables_by_file,
         )

@@ -29,6 +29,7 @@ from shoal.core.project_files.merging import winner_of
 from shoal.core.project_files.repositories import is_git_name
 from shoal.core.project_files.signatures import FOLDER, content_of
 from shoal.errors import ShoalError
+from shoal.lib.user_files import read_user_text
 from shoal.model.base import replace
 from shoal.model.containers.project_files import NODE
 from shoal.model.containers.release_sources import SourceFiles
@@ -171,7 +172,7 @@ def files_of_contexts(
                 own_rules = read_rules(root, dockerfile)
                 rules.setdefault(name, []).append(own_rules)
                 if context == build.context:
-                    text = build.dockerfile or dockerfile.read_text(errors="replace")
+                    text = build.dockerfile or read_user_text(dockerfile)
                     copied.setdefault(name, []).extend(copied_patterns(text))
     for name, ignore_rules in rules.items():
         context_rules = _ContextRules(name, ignore_rules, copied.get(name, []), settings)

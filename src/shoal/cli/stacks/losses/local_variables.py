@@ -19,6 +19,7 @@ from shoal.compose.loading.project import Project
 from shoal.compose.stack import Stack
 from shoal.core.losses.variables import LocalVariables
 from shoal.lib.json_types import ReadOnlyJson
+from shoal.lib.user_text import lenient_text
 
 # It also matches some lines of a value that spans several. So only names that the project uses may be stored.
 _NAME = re.compile(r"^[\ufeff \t]*(?:export[ \t]+)?([\w.\-\[\]]+)[ \t]*(?:[=:]|\r?$)", re.MULTILINE)
@@ -114,7 +115,7 @@ def committed_variables(project: Project, files: Collection[str], committed: Col
             # a pipe can't be read again, and may have set any of them
             elsewhere |= project.inputs.given
             continue
-        variables = _NAME.findall(file.read_text(errors="replace"))
+        variables = _NAME.findall(lenient_text(file.read_bytes()))
         if name in committed:
             in_git.update(variables)
         else:

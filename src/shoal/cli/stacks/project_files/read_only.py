@@ -42,6 +42,7 @@ from shoal.language.file_archive import ARCHIVE_UID, PROJECT_FILE_LABEL, Entry, 
 from shoal.language.host_paths import is_within
 from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.lib.json_types import Json
+from shoal.lib.user_text import lenient_text
 from shoal.model.base import replace
 from shoal.model.containers.project_files import PROJECT, SentFiles
 from shoal.model.status.finding import listed
@@ -173,7 +174,7 @@ def _as_secret(
         stack.secrets[secret]["Data"] = base64.b64encode(data).decode()
         if not path.exists() and not is_emptied:
             click.echo(f"warning: {shown(name)} doesn't exist, so the folder is empty, as with Compose", err=True)
-        if any(is_encrypted((entry.content or b"").decode(errors="replace")) for entry in entries):
+        if any(is_encrypted(lenient_text(entry.content or b"")) for entry in entries):
             remedy = "decrypt it first, unless the service does that"
             click.echo(f"warning: {shown(name)} is still encrypted by SOPS; {remedy}", err=True)
     # a file that not everybody may read needs its owner

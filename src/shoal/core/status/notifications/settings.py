@@ -7,6 +7,7 @@ from urllib.parse import urlsplit
 
 from shoal.core.settings.swarm import HEARTBEAT, HEARTBEAT_INTERVAL, NOTIFY, NOTIFY_AFTER, NOTIFY_LOGS
 from shoal.errors import InvalidArgument
+from shoal.lib.user_text import decode_text, lenient_text, lines_of
 from shoal.model.base import Struct
 from shoal.model.objects import Cluster
 
@@ -73,7 +74,7 @@ def parse_addresses(format_: str, secret_name: str, data: bytes) -> list[str]:
     if format_ != APPRISE:
         return [parse_address(secret_name, data)]
     urls = []
-    for number, line in enumerate(map(str.strip, data.decode("utf-8-sig", "replace").splitlines()), start=1):
+    for number, line in enumerate(map(str.strip, lines_of(lenient_text(data))), start=1):
         if not line or line.startswith("#"):
             continue
         where = f"secret {secret_name}, line {number}"
@@ -91,8 +92,8 @@ def parse_addresses(format_: str, secret_name: str, data: bytes) -> list[str]:
 
 def parse_address(secret_name: str, data: bytes) -> str:
     """Return the URL in a secret. Raises InvalidArgument, without the URL."""
+    text = decode_text(data, f"secret {secret_name}").strip()
     try:
-        text = data.decode().strip()
         url = urlsplit(text)
         is_valid = url.scheme in ("http", "https") and bool(url.hostname) and url.port != 0
     except ValueError:

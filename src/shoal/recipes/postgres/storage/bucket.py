@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import base64
-import codecs
 import contextlib
 import hashlib
 import hmac
@@ -38,10 +37,9 @@ _NEEDED = ("RESTIC_REPOSITORY", "RESTIC_PASSWORD", "AWS_ACCESS_KEY_ID", "AWS_SEC
 
 
 def read_secret(content: bytes) -> dict[str, str]:
-    """Read it like `core/data/backups/variables.py`, which the image doesn't have."""
-    is_utf16 = content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
+    """Read UTF-8 like `core/data/backups/variables.py`, which the image doesn't have."""
     values = {}
-    for line in re.split(r"[\r\n]+", content.decode("utf-16" if is_utf16 else "utf-8-sig", errors="replace")):
+    for line in re.split(r"[\r\n]+", content.decode("utf-8-sig", errors="replace")):
         name, _, literal = line.partition("=")
         if value := _VALUE.fullmatch(literal.strip()):
             values[re.sub(r"^export\s+", "", name.strip())] = "".join(value.groups(""))
