@@ -62,3 +62,51 @@ def test_a_dead_receiver_holds_up_no_other_and_gets_its_messages_later(swarm, mo
     swarm.until(lambda: "notify" not in {each.kind for each in swarm.findings()})
     swarm.pass_seconds(5)
     assert swarm.webhooks.titles == {"tgram://b": both, "mailto://a": both}
+
+
+def is_undelivered(swarm):
+    return "notify" in {each.kind for each in swarm.findings()}
+
+
+def test_messages_that_are_always_refused_let_later_ones_pass_and_are_dropped(swarm, monkeypatch):
+    monkeypatch.setattr("shoal.manager.status.notifier.PASSED_LIFETIME_NS", 400 * 10**9)
+    notify(swarm, "--notify-after 5s")
+    swarm.webhooks.refused_words = {'"subject": "spam'}
+    for name in ("spam1", "spam2"):
+        swarm.create(name, "--env FLAW=crash:1")
+    swarm.pass_seconds(100)
+    swarm.hosts["h4"].power_off()
+    swarm.pass_seconds(45)
+    assert swarm.webhooks.told() == ["node h4 raised"]
+    assert is_undelivered(swarm)
+    swarm.pass_seconds(420)
+    assert not is_undelivered(swarm)
+
+
+def test_a_receiver_that_has_refused_everything_gets_it_in_order(swarm):
+    notify(swarm, "--notify-after 5s")
+    swarm.webhooks.refused_words = {""}
+    swarm.hosts["h4"].power_off()
+    swarm.until(lambda: is_undelivered(swarm))
+    swarm.switch_on(swarm.hosts["h4"])
+    swarm.pass_seconds(100)
+    swarm.webhooks.refused_words = set()
+    swarm.pass_seconds(70)
+    assert swarm.webhooks.told() == ["node h4 raised", "node h4 resolved"]
+
+
+def test_a_closed_mailbox_and_a_dead_url_cost_the_others_no_message_and_repeat_none(swarm, monkeypatch):
+    monkeypatch.setattr("shoal.manager.control.notify_checks.takes_copies", lambda _node: True)
+    monkeypatch.setattr("shoal.core.status.notifications.ledger.MAX_UNSENT", 1)
+    swarm.shoal("secret create alerts -", "mailto://a\ntgram://b")
+    swarm.shoal("swarm update --notify apprise:alerts --notify-after 5s")
+    swarm.webhooks.with_closed_mailbox, swarm.webhooks.down = {"mailto://a"}, {"tgram://b"}
+    swarm.hosts["h4"].power_off()
+    swarm.until(lambda: swarm.webhooks.titles)
+    swarm.switch_on(swarm.hosts["h4"])
+    swarm.pass_seconds(100)
+    assert swarm.webhooks.titles == {"mailto://a": ["Shoal: node raised", "Shoal: node resolved"]}
+    assert "URL 1 of alerts: a recipient was refused" in swarm.shoal("status", fails=True)
+    swarm.webhooks.with_closed_mailbox, swarm.webhooks.down = set(), set()
+    swarm.shoal("swarm test-notify")
+    assert not is_undelivered(swarm)

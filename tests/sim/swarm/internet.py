@@ -7,6 +7,7 @@ from collections.abc import Collection
 from typing import Any
 
 from shoal.errors import Unavailable
+from shoal.manager.status.refusals import MessageRefused, PartlyDelivered
 
 
 class Webhooks:
@@ -18,6 +19,10 @@ class Webhooks:
         # of Apprise's messages, by address
         self.titles: dict[str, list[str]] = {}
         self._bodies: list[bytes] = []
+        # messages with one of these words are refused
+        self.refused_words: set[str] = set()
+        # addresses of which a recipient refuses everything
+        self.with_closed_mailbox: set[str] = set()
 
     def told(self) -> list[str]:
         """Return the notifications that have arrived, such as `node h2 raised`."""
@@ -29,9 +34,13 @@ class Webhooks:
 
     async def post(self, address: str, request: Any) -> None:
         await self.ping(address)
+        if any(word.encode() in request.body for word in self.refused_words):
+            raise MessageRefused("the receiver answered with status 400")
         self._bodies.append(request.body)
         if request.is_for_apprise:
             self.titles.setdefault(address, []).append(json.loads(request.body)["title"])
+        if address in self.with_closed_mailbox:
+            raise PartlyDelivered("a recipient was refused")
 
 
 class Registry:

@@ -46,6 +46,8 @@ async def main():
     await web.TCPSite(runner, "127.0.0.1", 0, ssl_context=context).start()
     url = f"https://localhost:{runner.addresses[0][1]}"
     calls = post(url, WebhookRequest(body=b"", headers={})), archive(url), PluginClient("p", url)._post("M", b"")
+    message = WebhookRequest(body=b'{"body": "a"}', headers={}, is_for_apprise=True)
+    calls += (post(url.replace("https", "jsons"), message),)
     print(*[isinstance(each, Exception) for each in await asyncio.gather(*calls, return_exceptions=True)])
 
 asyncio.run(main())
@@ -70,4 +72,4 @@ def test_clients_of_other_servers_trust_the_authorities_of_the_host(tmp_path, is
     (tmp_path / "server.pem").write_text(sign_request(root, made.request, subject, time.time_ns(), 10**12) + made.key)
     (tmp_path / "trusted.pem").write_text((root if is_trusted else create_root(time.time_ns())).certificate)
     have_failed = run(CLIENTS, tmp_path / "server.pem", SSL_CERT_FILE=str(tmp_path / "trusted.pem"))
-    assert have_failed.split() == [str(not is_trusted)] * 3
+    assert have_failed.split() == [str(not is_trusted)] * 4

@@ -9,7 +9,8 @@ from shoal.errors import InvalidArgument
 from shoal.manager.control.notify_checks import check_notify_labels
 from shoal.manager.routes.checks import check_route_secret
 from shoal.manager.routes.dns_account import check_dns_setting, dns_account
-from shoal.model.actions import Create
+from shoal.model.actions import Create, Replace
+from shoal.model.base import replace
 from shoal.model.objects import Secret
 from shoal.model.specs import SecretSpec
 from tests.doubles.releasing import ReleasingSwarm
@@ -42,8 +43,10 @@ def test_a_dns_account(encoding, line):
 
 @pytest.mark.parametrize("encoding", [*ENCODINGS, "latin-1"])
 def test_logins(encoding):
-    swarm, data = with_secret("ann:horse", encoding)
+    swarm, data = with_secret("ann:horse", "utf-8")
     swarm.launch(routed("web", "a.test", auth="secret:s"))
+    data = data.decode().encode(encoding)
+    swarm.apply(Replace(object=replace(swarm.view.secret_named("s"), spec=SecretSpec(name="s", data=data))))
     service = swarm.view.service_named("web")
     assert routes_of(swarm.view, service)[0].logins == logins_of(b"ann:horse", service.id)
     checks(lambda: check_route_secret(swarm.view, swarm.view.secret_named("s"), data), encoding)

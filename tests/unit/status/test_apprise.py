@@ -16,6 +16,7 @@ from shoal.core.status.notifications.formats import render
 from shoal.core.status.notifications.ledger import Notification
 from shoal.core.status.notifications.settings import LOCAL_SCHEMES, parse_addresses
 from shoal.errors import InvalidArgument, Unavailable
+from shoal.manager.status.refusals import MessageRefused, PartlyDelivered
 from shoal.manager.status.webhook import post
 from tests.doubles.registry import Servers
 
@@ -26,6 +27,12 @@ REQUEST = render("apprise", Notification(id="1", state="raised", kind="crashes",
 class Mailbox:
     def __init__(self):
         self.envelopes = []
+
+    async def handle_RCPT(self, _server, _session, envelope, address, _options):  # noqa: N802
+        if address.startswith("bob@"):
+            return "550 no such user"
+        envelope.rcpt_tos.append(address)
+        return "250 OK"
 
     async def handle_DATA(self, _server, _session, envelope):  # noqa: N802
         self.envelopes.append(envelope)
@@ -121,3 +128,52 @@ for scheme in N_MGR.schemas():
 def test_a_new_version_of_apprise_brings_no_service_without_a_network():
     listed = subprocess.run([sys.executable, "-c", LIST_LOCAL_SERVICES], check=True, capture_output=True, text=True)
     assert {"syslog"} <= set(listed.stdout.split()) <= LOCAL_SCHEMES
+
+
+@pytest.mark.parametrize(
+    ("recipients", "error", "count"),
+    [
+        ("to=bob@example.com,ann@example.com", PartlyDelivered, 1),
+        ("to=ann@example.com&cc=bob@example.com", PartlyDelivered, 1),
+        ("to=bob@example.com", MessageRefused, 0),
+    ],
+)
+def test_a_closed_mailbox_is_told_from_a_mail_that_nobody_has(recipients, error, count):
+    mailbox = Mailbox()
+
+    async def run():
+        loop = asyncio.get_running_loop()
+        async with await loop.create_server(lambda: SMTP(mailbox, hostname="mail"), "127.0.0.1") as server:
+            await post(
+                f"mailto://127.0.0.1:{server.sockets[0].getsockname()[1]}?from=s@example.com&{recipients}", REQUEST
+            )
+
+    with pytest.raises(error):
+        asyncio.run(run())
+    assert len(mailbox.envelopes) == count
+
+
+def test_a_long_message_is_cut_and_reaches_the_user_that_takes_it():
+    lengths = []
+
+    async def answer(request):
+        lengths.append(len((await request.post())["longMessage"]))
+        return web.json_response({}, status=404 if request.path.endswith("bob") else 200)
+
+    async def run():
+        long = render(
+            "apprise", Notification(id="1", state="raised", kind="a", subject="", text=""), "", ["x" * 300] * 40
+        )
+        async with Servers() as servers:
+            await post(f"ncloud://{await servers.serve(answer)}/ann/bob", long)
+
+    with pytest.raises(PartlyDelivered):
+        asyncio.run(run())
+    assert len(lengths) == 2
+    assert max(lengths) <= 4000
+
+
+def test_slack_s_format_fits_into_discord():
+    notification = Notification(id="1", state="raised", kind="a", subject="", text="<" * 300)
+    text = json.loads(render("slack", notification, "", ["\N{FISH}" * 300] * 5).body)["text"]
+    assert 3990 < len(text.encode("utf-16-le")) <= 4000

@@ -7,15 +7,23 @@ the only result is the exit code.
 from __future__ import annotations
 
 import json
+import os
 import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Any
 
-UNKNOWN_URL, NOT_ACCEPTED = 3, 4
+UNKNOWN_URL, NOT_ACCEPTED, PARTLY_ACCEPTED = 3, 4, 5
 
 
 def main() -> int:
+    with _authorities_of_host():
+        return _send(*sys.stdin.buffer.read().decode().split("\n", 1))
+
+
+def _send(url: str, message: str) -> int:
     import apprise
 
-    url, message = sys.stdin.buffer.read().decode().split("\n", 1)
     # no parameter of a URL may read a file of the host, and no text is turned into an emoji
     asset = apprise.AppriseAsset(
         app_id="Shoal", app_desc="Shoal", allow_path="", allow_templates=False, interpret_emojis=False
@@ -23,9 +31,54 @@ def main() -> int:
     service = apprise.Apprise.instantiate(url, asset=asset)
     if service is None:
         return UNKNOWN_URL
+    if service.overflow_mode == apprise.OverflowMode.UPSTREAM:
+        service.overflow_mode = apprise.OverflowMode.TRUNCATE
+    reached = _watch_recipients(service)
     # Apprise escapes plain text for a service that takes HTML or Markdown
-    result = apprise.Apprise(service, asset=asset).notify(**json.loads(message), body_format=apprise.NotifyFormat.TEXT)
-    return 0 if result else NOT_ACCEPTED
+    if apprise.Apprise(service, asset=asset).notify(**json.loads(message), body_format=apprise.NotifyFormat.TEXT):
+        return 0
+    return PARTLY_ACCEPTED if reached else NOT_ACCEPTED
+
+
+def _watch_recipients(service: Any) -> list[object]:
+    """Return a list that gets an entry for each recipient who accepts. Apprise only says whether all of them did."""
+    import smtplib
+
+    reached: list[object] = []
+    mark_delivered, sendmail = service.mark_delivered, smtplib.SMTP.sendmail
+
+    def note_target(key: object, per_message: bool = False) -> None:
+        mark_delivered(key, per_message)
+        # that is something like an icon
+        if not per_message:
+            reached.append(key)
+
+    def note_mail(*arguments: Any, **options: Any) -> Any:
+        # with `cc`, one mail has several recipients, and this raises only if none of them accepts it
+        refused = sendmail(*arguments, **options)
+        reached.append(None)
+        return refused
+
+    service.mark_delivered = note_target
+    smtplib.SMTP.sendmail = note_mail  # type: ignore[method-assign]
+    return reached
+
+
+@contextmanager
+def _authorities_of_host() -> Iterator[None]:
+    """Apprise would trust only the list of the package certifi, which lacks private authorities and goes stale."""
+    import certifi
+
+    from shoal.lib.host_trust import host_authorities
+    from shoal.lib.system_calls import memfd_create
+
+    # in memory, since the message may be about a full disk
+    with os.fdopen(memfd_create("authorities"), "wb", buffering=0) as file:
+        if file.write(host_authorities(os.environ.get("REQUESTS_CA_BUNDLE"))):
+            path = os.environ["REQUESTS_CA_BUNDLE"] = f"/proc/self/fd/{file.fileno()}"
+            # some services ask for it directly
+            certifi.where = lambda: path
+        yield
 
 
 if __name__ == "__main__":

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import hashlib
 import time
-from collections import deque
-from collections.abc import Awaitable, Callable, Hashable, Sequence
+from collections import Counter, deque
+from collections.abc import Awaitable, Callable, Hashable, Iterable, Iterator, Sequence
 from functools import partial
 
 import structlog
@@ -14,7 +14,7 @@ from shoal.core.confinement import Confinement
 from shoal.core.history.incidents import Sighting, next_sightings, plan_incidents
 from shoal.core.settings.swarm import NOTIFY
 from shoal.core.status.notifications.formats import TEST, TaskOutput, WebhookRequest, render
-from shoal.core.status.notifications.ledger import UNSENT, Notification, plan_forgetting, plan_notifications
+from shoal.core.status.notifications.ledger import MISSED, UNSENT, Notification, plan_forgetting, plan_notifications
 from shoal.core.status.notifications.settings import after_ns_of, parse_address, parse_addresses, settings_of
 from shoal.core.status.survey import SURVEY_LOOP
 from shoal.errors import InvalidArgument, ShoalError, Unavailable
@@ -23,6 +23,7 @@ from shoal.lib.units import SECOND_NS
 from shoal.manager.background_work import BackgroundWork, Work
 from shoal.manager.reconciler import Reconciler, ReconcileResult, all_at_once
 from shoal.manager.status.findings import survey_store
+from shoal.manager.status.refusals import MessageRefused, PartlyDelivered
 from shoal.model.base import replace
 from shoal.model.objects import Secret, Task
 from shoal.model.status.finding import Finding
@@ -39,6 +40,10 @@ PAUSE_FACTOR = 200
 # without changes, only waiting times end
 IDLE_SECONDS = 15.0
 MAX_RETRY_SECONDS = 60.0
+# after so many, a message loses the task's output, and later ones may pass it
+MAX_REFUSALS = 3
+# the age at which a refused message is dropped, if its receiver has accepted a later one
+PASSED_LIFETIME_NS = 3600 * SECOND_NS
 
 Post = Callable[[str, WebhookRequest], Awaitable[None]]
 ReadOutput = Callable[[Task], Awaitable[TaskOutput]]
@@ -71,7 +76,7 @@ async def send_to(address: str, view: View, post: Post, notification: Notificati
         addresses = _addresses(view)
         if len(addresses) == 1 or address not in addresses:
             raise
-        raise Unavailable(f"URL {addresses.index(address) + 1} of {settings.secret_name}: {error.message}") from None
+        raise type(error)(f"URL {addresses.index(address) + 1} of {settings.secret_name}: {error.message}") from None
 
 
 def _digest(address: str) -> str:
@@ -91,7 +96,7 @@ async def _errors_of_sending(view: View, post: Post, notification: Notification)
 async def send(view: View, post: Post, notification: Notification) -> None:
     """Send what can't be stored. Raises ShoalError only if nobody has it, since a retry goes to all receivers."""
     errors = await _errors_of_sending(view, post, notification)
-    if len(errors) == len(_addresses(view)):
+    if len(errors) == len(_addresses(view)) and not any(isinstance(error, PartlyDelivered) for error in errors):
         raise errors[0]
 
 
@@ -112,6 +117,10 @@ class Notifier:
         self._accepted: dict[str, set[str]] = {}
         # those that have raised an unexpected error, and so let the later ones pass
         self._crashed_ids: set[str] = set()
+        # by a notification's id and an address's digest
+        self._refusals: Counter[tuple[str, str]] = Counter()
+        # by an address's digest, the newest id that it has accepted
+        self._newest_ids: dict[str, str] = {}
         self._pause_seconds = MIN_PAUSE_SECONDS
         self._sightings: dict[str, Sighting] = {}
         self._surveyed: tuple[list[Finding], Confinement] = [], Confinement()
@@ -175,6 +184,7 @@ class Notifier:
         self._accepted = {
             id_: {*self._accepted.get(id_, ()), *each.accepted_by} for id_, each in UNSENT.all(view).items()
         }
+        self._refusals = Counter({key: count for key, count in self._refusals.items() if key[0] in self._accepted})
         unsent_ids.sort(key=lambda id_: (id_ in self._crashed_ids, id_))
         try:
             addresses = _addresses(view)
@@ -182,35 +192,57 @@ class Notifier:
             # the delivery stores the error
             addresses = [""]
         # each receiver has its own queue, so that a dead one holds up no other
-        done = [(id_, addresses[0]) for id_ in unsent_ids if self._accepted[id_].issuperset(map(_digest, addresses))]
-        due: list[tuple[str, str]] = []
-        for address in addresses:
-            due += [(id_, address) for id_ in unsent_ids if _digest(address) not in self._accepted[id_]][:1]
+        digests = set(map(_digest, addresses))
+        done = [(id_, addresses[0], "") for id_ in unsent_ids if self._accepted[id_] >= digests]
+        due = [turn for address in addresses for turn in self._turns(unsent_ids, address)]
         secret = view.by_name(Secret, settings.secret_name)
-        # with this key, a corrected address is tried at once
+        # with this key, a corrected address is tried at once, and so is a new message behind a refused one
         return {
-            (id_, addresses.index(address), settings, secret and secret.meta.version): partial(
-                self._deliver, id_, address
+            (id_, addresses.index(address), settings, secret and secret.meta.version, later_id and unsent_ids[-1]): (
+                partial(self._take_turn, id_, address, later_id)
             )
-            for id_, address in done[:1] or due
+            for id_, address, later_id in done[:1] or due
         }
 
-    async def _deliver(self, id_: str, address: str) -> None:
+    def _turns(self, unsent_ids: list[str], address: str) -> Iterator[tuple[str, str, str]]:
+        """Yield the messages to try at an address, each with that and with the one to try if it is refused again."""
+        digest = _digest(address)
+        lacking = [id_ for id_ in unsent_ids if digest not in self._accepted[id_]]
+        passed = [id_ for id_ in lacking if self._is_passed(id_, digest)]
+        if queue := [id_ for id_ in lacking if id_ not in passed]:
+            first, *later = queue
+            is_stuck = self._refusals[first, digest] >= MAX_REFUSALS
+            yield (
+                first,
+                address,
+                min(later, key=lambda id_: self._refusals[id_, digest], default="") if is_stuck else "",
+            )
+        yield from ((id_, address, "") for id_ in passed[:1])
+
+    def _is_passed(self, id_: str, digest: str) -> bool:
+        return self._refusals[id_, digest] > 0 and id_ < self._newest_ids.get(digest, "")
+
+    async def _take_turn(self, id_: str, address: str, later_id: str) -> None:
+        """A later message is tried only right after a refusal, so that a receiver which returns gets all in order."""
+        if isinstance(await self._deliver(id_, address), MessageRefused) and later_id:
+            await self._deliver(later_id, address)
+
+    async def _deliver(self, id_: str, address: str) -> ShoalError | None:
+        """Return the error with which a message stays unsent."""
         # a deposed leader must not send what its successor sends
         await self._store.barrier()
         if (notification := UNSENT.get(self._store.view, id_)) is None:
-            return
+            return None
         try:
             addresses = _addresses(self._store.view)
             if address in addresses and _digest(address) not in self._accepted.get(id_, ()):
-                await self._send(notification, address)
-                self._accepted.setdefault(id_, set()).add(_digest(address))
+                await self._settle(notification, address)
         except ShoalError as error:
             if error.message != notification.error:
                 _log.warning("a notification could not be delivered, will retry", reason=error.message)
                 failed = replace(notification, error=error.message)
                 await self._store.update(lambda view: [UNSENT.put(view, id_, failed)] if UNSENT.get(view, id_) else [])
-            return
+            return error
         except Exception:
             self._crashed_ids.add(id_)
             raise
@@ -221,10 +253,37 @@ class Notifier:
             # or each new leader would repeat the whole queue to the receivers that work
             partly = replace(notification, accepted_by=tuple(sorted(accepted)))
             await self._store.update(lambda view: [UNSENT.put(view, id_, partly)] if UNSENT.get(view, id_) else [])
+        return None
+
+    async def _settle(self, notification: Notification, address: str) -> None:
+        """Send a message to one address, and note it unless it must be sent there again. Raises ShoalError then."""
+        id_, digest, missed = notification.id, _digest(address), None
+        try:
+            await self._send(notification, address)
+        except PartlyDelivered as error:
+            missed = replace(notification, error=error.message)
+        except MessageRefused as error:
+            is_old = self._store.clock.now_ns() - notification.at_ns >= PASSED_LIFETIME_NS
+            if not (is_old and self._is_passed(id_, digest)):
+                self._refusals[id_, digest] += 1
+                raise
+            _log.warning("a notification was dropped, since its receiver takes only others", reason=error.message)
+        self._accepted.setdefault(id_, set()).add(digest)
+        self._newest_ids[digest] = max(id_, self._newest_ids.get(digest, ""))
+        if missed is not None:
+            await self._store.update(lambda view: [MISSED.put(view, digest, missed)])
+        else:
+            await self._forget_missed(keeping=set(_addresses(self._store.view)) - {address})
+
+    async def _forget_missed(self, keeping: Iterable[str] = ()) -> None:
+        """End the finding about refused recipients, except for these addresses."""
+        if keys := MISSED.all(self._store.view).keys() - set(map(_digest, keeping)):
+            await self._store.update(lambda view: [MISSED.remove(view, key) for key in sorted(keys)])
 
     async def _send(self, notification: Notification, address: str) -> None:
         task, output = self._store.view.get(Task, notification.task_id), TaskOutput()
-        if task is not None and self._read_output is not None:
+        may_be_too_long = self._refusals[notification.id, _digest(address)] >= MAX_REFUSALS
+        if task is not None and self._read_output is not None and not may_be_too_long:
             output = await self._read_output(task)
         with_output = replace(notification, text=output.added_to(notification.text))
         await send_to(address, self._store.view, self._post, with_output, output.log)
@@ -236,3 +295,4 @@ class Notifier:
         test = Notification(id=f"{now_ns:020d}", state=TEST, kind=TEST, subject="swarm", text=text, at_ns=now_ns)
         if errors := await _errors_of_sending(self._store.view, self._post, test):
             raise Unavailable("; ".join(error.message for error in errors))
+        await self._forget_missed()

@@ -16,11 +16,13 @@ from shoal.core.status.notifications.formats import WebhookRequest
 from shoal.errors import Unavailable
 from shoal.lib.host_trust import host_context
 from shoal.manager.status import apprise_sender
+from shoal.manager.status.refusals import MessageRefused, PartlyDelivered
 
 TIMEOUT_SECONDS = 15.0
 # it needs some seconds to load on a small host
 APPRISE_SECONDS = 30.0
 MAX_ANSWER_BYTES = 100
+_BUSY_STATUSES = (408, 429)
 # Healthchecks answers with status 200 even for a check that doesn't exist
 _REFUSALS = (b"OK (not found)", b"OK (rate limited)", b'{"ok":false')
 
@@ -48,12 +50,17 @@ async def _run_apprise(url: str, message: bytes) -> None:
         with suppress(ProcessLookupError):
             process.kill()
         await process.wait()
-    reasons: dict[int | None, str] = {
-        apprise_sender.UNKNOWN_URL: f"Apprise can't use the URL of {service}: correct it in the secret",
-        apprise_sender.NOT_ACCEPTED: f"the receiver {service} cannot be reached, or refuses the message",
+    errors: dict[int | None, Unavailable] = {
+        apprise_sender.UNKNOWN_URL: Unavailable(f"Apprise can't use the URL of {service}: correct it in the secret"),
+        apprise_sender.NOT_ACCEPTED: MessageRefused(
+            f"the receiver {service} cannot be reached, or refuses the message"
+        ),
+        apprise_sender.PARTLY_ACCEPTED: PartlyDelivered(
+            f"the receiver {service} has refused some of the URL's recipients: remove those who have left"
+        ),
     }
     if process.returncode:
-        raise Unavailable(reasons.get(process.returncode, f"Apprise has failed for {service}"))
+        raise errors.get(process.returncode, Unavailable(f"Apprise has failed for {service}"))
 
 
 async def ping(address: str) -> None:
@@ -90,7 +97,8 @@ async def _call(method: str, address: str, request: WebhookRequest) -> bytes:
         reason = os.strerror(number) if number and number > 0 else type(error).__name__
         raise Unavailable(f"the receiver cannot be reached: {reason}") from None
     if not 200 <= status < 300:
-        raise Unavailable(f"the receiver answered with status {status}")
+        kind = MessageRefused if 400 <= status <= 500 and status not in _BUSY_STATUSES else Unavailable
+        raise kind(f"the receiver answered with status {status}")
     return body
 
 

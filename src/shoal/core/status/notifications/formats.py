@@ -22,6 +22,8 @@ MAX_TEXT_CHARACTERS = 700
 MAX_REMEDY_CHARACTERS = 300
 MAX_STEPS = 8
 MAX_NTFY_BYTES = 4095
+# Discord's limit. A receiver may count an emoji as two, as UTF-16 does.
+MAX_SLACK_CHARACTERS = 2000
 # Mattermost and Discord, which take Slack's format, find these even in plain text
 _MENTION = re.compile(r"@(?=(?:channel|here|all|everyone)\b)", re.IGNORECASE)
 
@@ -86,7 +88,10 @@ def render(format_: str, notification: Notification, swarm_id: str, log: Sequenc
     if format_ == "slack":
         escaped = lines.replace("&", "&amp;").replace("<", "&lt;").replace(">", "&gt;")
         quiet = _MENTION.sub("@\N{ZERO WIDTH SPACE}", escaped)
-        document = {"text": f"{title}\n{quiet}", "mrkdwn": False, "unfurl_links": False}
+        cut = f"{title}\n{quiet}".encode("utf-16-le", "replace")[: 2 * MAX_SLACK_CHARACTERS].decode(
+            "utf-16-le", "ignore"
+        )
+        document = {"text": cut, "mrkdwn": False, "unfurl_links": False}
     return WebhookRequest(headers=headers, body=json.dumps(document).encode())
 
 

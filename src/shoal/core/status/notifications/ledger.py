@@ -88,6 +88,8 @@ FIRST_KINDS = frozenset(
 LATER_ENTRIES = RecordKind("finding", Entry)
 # by their ids, which sort in the order in which they were made
 UNSENT = RecordKind("notification", Notification)
+# by the digest of a URL: its last message, if only some of its recipients have accepted that
+MISSED = RecordKind("missed-notification", Notification)
 
 
 def _records_for(key: str) -> RecordKind[Entry]:
@@ -115,7 +117,8 @@ def plan_notifications(view: RecordView, alerts: Iterable[Finding], after_ns: in
     present = {alert.key: alert for alert in alerts if alert.severity != RISK and alert.kind != kinds.NOTIFY}
     present |= _unannounced_outages(present, entries)
     unsent_count = len(view.records(UNSENT.topic))
-    actions: list[Action] = []
+    actions = _making_room(view) if unsent_count >= MAX_UNSENT else []
+    unsent_count -= len(actions)
     for key in sorted(entries.keys() | present.keys()):
         before = entries.get(key)
         alert = present.get(key)
@@ -149,6 +152,11 @@ def plan_notifications(view: RecordView, alerts: Iterable[Finding], after_ns: in
     return actions
 
 
+def _making_room(view: RecordView) -> list[Action]:
+    """A dead receiver loses its oldest message, if others have that: it must not keep them from getting new ones."""
+    return [UNSENT.remove(view, key) for key, each in sorted(UNSENT.all(view).items()) if each.accepted_by][:1]
+
+
 def _unannounced_outages(alerts: dict[str, Finding], entries: dict[str, Entry]) -> dict[str, Finding]:
     """An outage gets a message of its own if the message about its cause has said nothing of that service."""
     news: dict[str, Finding] = {}
@@ -163,7 +171,8 @@ def _unannounced_outages(alerts: dict[str, Finding], entries: dict[str, Entry]) 
 def plan_forgetting(view: RecordView) -> list[Action]:
     """Return actions that remove what is kept for notifications, after they were turned off."""
     actions = [_records_for(key).remove(view, key) for key in _entries(view)]
-    return (actions + [UNSENT.remove(view, key) for key in UNSENT.all(view)])[:MAX_ACTIONS]
+    actions += [kind.remove(view, key) for kind in (UNSENT, MISSED) for key in kind.all(view)]
+    return actions[:MAX_ACTIONS]
 
 
 def _observed(entry: Entry | None, alert: Finding | None, now_ns: int) -> Entry:
@@ -296,7 +305,7 @@ def _notification(id_: str, state: str, entry: Entry, alert: Finding, now_ns: in
 
 def delivery_finding(view: RecordView) -> Finding | None:
     """Return the alert that notifications can't carry: they don't arrive."""
-    unsent = UNSENT.all(view)
+    unsent = UNSENT.all(view) | MISSED.all(view)
     error = next((notification.error for notification in unsent.values() if notification.error), "")
     if not error:
         return None
