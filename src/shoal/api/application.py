@@ -27,6 +27,7 @@ from shoal.errors import ShoalError
 from shoal.language.stack_labels import AUTHOR_HEADER
 from shoal.model.tokens import TOKEN_AUTHORITY, token_name_of
 from shoal.rpc.begun_response import break_off_if_begun
+from shoal.rpc.unexpected_errors import unexpected_error_text
 from shoal.store.authors import writing_as
 
 if TYPE_CHECKING:
@@ -110,7 +111,7 @@ async def _respond_to_errors(request: web.Request, handler: Handler) -> web.Stre
         return error_response(400, "the connection was closed")
     except Exception as error:
         _log.exception("request failed", method=request.method, path=request.path)
-        return _fail(request, 500, f"{type(error).__name__}: {error}")
+        return _fail(request, 500, unexpected_error_text(error))
 
 
 def _fail(request: web.Request, status: int, message: str) -> web.StreamResponse:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import sys
 from typing import NoReturn
 
@@ -12,6 +13,7 @@ from shoal.cli.catalogue import TOP
 from shoal.cli.grammar import EXIT_FAILED, EXIT_USAGE, NEGATION, LazyGroup, WrongWords
 from shoal.errors import ShoalError
 
+MAX_ERROR_LINE_CHARACTERS = 4000
 EXIT_INTERRUPTED = 130
 
 COMMANDS: dict[str, tuple[str, str]] = {
@@ -130,6 +132,13 @@ def main(arguments: list[str] | None = None) -> NoReturn:
         # the reader has closed our output, as `head` does
         sys.stderr.close()
         sys.exit(EXIT_FAILED)
+    except OSError as error:
+        if error.errno not in (errno.ENOSPC, errno.EDQUOT):
+            raise
+        click.echo(
+            f"{error.filename or 'a file'} can't be written: this machine's disk is full; make room there", err=True
+        )
+        sys.exit(EXIT_FAILED)
     sys.exit(0)
 
 
@@ -139,6 +148,9 @@ def _error_text(error: ShoalError, words: list[str]) -> str:
     from shoal.client.connection import REFUSAL, RemoteError
 
     text = with_typed_flags(error.text if isinstance(error, RemoteError) else error.message, words)
+    # an error may quote a value of any length, and ends with its remedy
+    half = MAX_ERROR_LINE_CHARACTERS // 2
+    text = "\n".join(line if len(line) <= 2 * half else f"{line[:half]}…{line[-half:]}" for line in text.split("\n"))
     # commands that take several names may have failed for more than one
     return text.replace(REFUSAL, paint(REFUSAL, RED, sys.stderr))
 

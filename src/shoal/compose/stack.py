@@ -127,6 +127,7 @@ def make_stack(
     top = Cursor(project.values, "", Position())
     conversion = Conversion(name, problems or Problems(), project.warnings, builds=builds)
     _refuse_encrypted(top, conversion.problems)
+    _refuse_secret_references(top, conversion.problems)
     commands: dict[str, SecretCommand] = {}
     payloads = _payloads(conversion, top, partial(_data, read=read, project=project, warn=conversion.warn), commands)
     networks = _objects(conversion, top, "network", partial(_network, note=conversion.note))
@@ -180,6 +181,19 @@ def _refuse_encrypted(top: Cursor, problems: Problems) -> None:
     values = (value for each in objects if is_encrypted(str(each.value)) for value in encrypted_values(each))
     if (first := next(values, None)) is not None:
         problems.add(f"{first.where}: the value {STILL_ENCRYPTED}")
+
+
+def _refuse_secret_references(top: Cursor, problems: Problems) -> None:
+    """Uncloud replaces `secret://NAME` by a secret's value. Here, that very text would become the password."""
+    names = {f"secret://{name}": name for name in _section(top, "secrets")}
+    for service in _section(top, "services").values() if names else ():
+        variables = service.field("environment") if service.is_mapping else None
+        for variable in variables.fields().values() if variables is not None and variables.is_mapping else ():
+            if isinstance(variable.value, str) and (name := names.get(variable.value)):
+                problems.add(
+                    f"{variable.where}: {variable.value} would be the value itself; add `secrets: [{name}]` to the "
+                    f"service, and let it read /run/secrets/{name}, as with a variable such as POSTGRES_PASSWORD_FILE"
+                )
 
 
 def check_keys(project: Project, problems: Problems) -> None:

@@ -23,6 +23,7 @@ _REASONS = {
     errno.EIO: "fails",
 }
 _FREE_SPACE = "remove containers, images, volumes or other files there"
+ROOM_HINT = "`shoal system df` shows what takes the room"
 _REMEDIES = {
     errno.EROFS: "see the kernel's log for the reason, and mount it read-write again",
     errno.EIO: "see the kernel's log for the reason, and repair or replace the disk",
@@ -36,7 +37,8 @@ def lacks_space(error: BaseException) -> bool:
 
 def explain(place: str, number: int) -> str:
     """Return a message about the filesystem of `place` for an error number, with a remedy."""
-    return ": ".join(cause_and_remedy(place, number))
+    text = ": ".join(cause_and_remedy(place, number))
+    return text if number in _REMEDIES else f"{text}; {ROOM_HINT}"
 
 
 def cause_and_remedy(place: str, number: int) -> tuple[str, str]:

@@ -20,6 +20,8 @@ NANOSECONDS: dict[str, int] = {
     "m": 60_000_000_000,
     "h": 3_600_000_000_000,
 }
+# as in Go
+_MAX_DURATION_NS = 1 << 63
 _DURATION_PART = re.compile(r"(\d+(?:\.\d*)?|\.\d+)(ns|us|µs|ms|s|m|h)")
 _RFC3339 = re.compile(
     r"(\d{4}-\d\d-\d\d)(?:[Tt ](\d\d(?::\d\d(?::\d\d(?:\.(\d{1,9})\d*)?)?)?))?(Z|z|[+-]\d\d:\d\d)?", re.ASCII
@@ -44,6 +46,8 @@ def parse_duration_ns(text: str) -> int:
         position = part.end()
     if not rest or position != len(rest):
         raise ValueError(f'invalid duration "{text}": use numbers with units, such as 300ms, 10s or 1h30m')
+    if total > _MAX_DURATION_NS:
+        raise ValueError(f'invalid duration "{text}": use at most 2562047h')
     return sign * round(total)
 
 

@@ -1,4 +1,4 @@
-"""Reads a file that a user has named, up to a limit."""
+"""Reads the files and folders that a user has named, up to a limit."""
 
 from __future__ import annotations
 
@@ -9,6 +9,8 @@ from shoal.errors import InvalidArgument
 from shoal.lib.user_text import decode_text
 
 MAX_FILE_BYTES = 4 << 20
+# folders are read recursively, and Python's stack ends at 1,000 calls
+MAX_FOLDER_DEPTH = 256
 
 
 def read_limited(stream: BinaryIO, origin: str) -> bytes:
@@ -34,3 +36,12 @@ def read_user_bytes(path: str | Path, origin: str = "") -> bytes:
 def read_user_text(path: str | Path, origin: str = "") -> str:
     """Return a file's text. Raises like `read_user_bytes`."""
     return decode_text(read_user_bytes(path, origin), origin or str(path))
+
+
+def check_depth(root: str | Path, path: str) -> None:
+    """Raise InvalidArgument if a path, with slashes, is too far below the folder that is being read."""
+    if path.count("/") >= MAX_FOLDER_DEPTH:
+        top = Path(root, path.partition("/")[0])
+        raise InvalidArgument(
+            f"{top} has folders more than {MAX_FOLDER_DEPTH} levels deep: remove them, or leave it out"
+        )

@@ -29,6 +29,7 @@ from shoal.rpc.begun_response import break_off_if_begun
 from shoal.rpc.listener import Listener
 from shoal.rpc.tls import has_expired, identity_of
 from shoal.rpc.tunnel import TunnelEnd
+from shoal.rpc.unexpected_errors import unexpected_error_text
 
 _log = structlog.get_logger(__name__)
 
@@ -278,7 +279,7 @@ async def _return_errors(
     except Exception as error:
         _log.exception("a node's request failed", method=request.method, path=request.path)
         break_off_if_begun(request, str(error))
-        return _refuse(f"{type(error).__name__}: {error}", 500)
+        return _refuse(unexpected_error_text(error), 500)
 
 
 def _refuse(message: str, status: int, leader_address: str = "") -> web.Response:

@@ -1,5 +1,7 @@
 """Secrets whose values come from a password manager."""
 
+import os
+
 import pytest
 
 from shoal.model.objects import Secret
@@ -88,3 +90,24 @@ def test_a_command_runs_in_the_folder_of_its_file(team):
     ann = team.begin({"compose.yaml": compose({"secrets": ["key"]}, {"include": ["sub/c.yaml"]}), **included})
     team.deploy(ann / "site", "--allow-commands")
     assert stored(team) == b"right"
+
+
+def test_a_child_that_keeps_running_does_not_hold_the_deployment(team):
+    os.mkfifo(team.root / "gate")
+    # the child ends only when this end is closed
+    gate = os.open(team.root / "gate", os.O_RDWR)
+    try:
+        team.deploy(team.begin(files("sh -c 'exec 3<../gate; cat <&3 & echo value'")), "--allow-commands")
+    finally:
+        os.close(gate)
+    assert stored(team) == b"value"
+
+
+@pytest.mark.parametrize("use", [{"environment": ["PASSWORD=secret://key"]}, {"env_file": "env"}])
+def test_a_reference_of_uncloud_does_not_become_the_password(team, use):
+    file = compose(use, {"secrets": {"key": {"x-command": "echo value"}}})
+    output = team.deploy(
+        team.begin({"compose.yaml": file, "env": "PASSWORD=secret://key"}), "--allow-commands", fails=True
+    )
+    assert "PASSWORD: secret://key would be the value itself; add `secrets: [key]`" in output
+    assert team.replicas() == 0

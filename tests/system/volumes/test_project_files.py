@@ -111,6 +111,7 @@ def test_neither_an_image_nor_a_folder_gets_the_private_files_unasked(tmp_path):
             laptop.write({"compose.yaml": json.dumps(file), "jobs/env": "A=1", "dist/env": "B=1", "dist/db": "horse"})
 
         decide({"./jobs/env": "send"})
+        assert f"+ file {tmp_path}/shop/users.json is created" in laptop.shoal("stack", "plan", "--resolve-image=never")
         assert "./dist/db, ./dist/env: not sent" in laptop.deploy()
         assert laptop.inside("cat /jobs/env /dist/env; ls /dist").split() == ["A=1env", "large", "page"]
         decide({"./jobs": "node"})

@@ -1,6 +1,8 @@
 """A stream that fails is cut short, and has no second response in its body."""
 
 import asyncio
+import errno
+import socket
 
 import pytest
 from aiohttp import test_utils, web
@@ -32,3 +34,26 @@ def test_nothing_follows_the_data(middleware, error, length, body):
             return received
 
     assert asyncio.run(ask()).endswith(b"\r\n\r\n" + body)
+
+
+@pytest.mark.parametrize(
+    "error",
+    [
+        OSError(errno.ENOSPC, "No space left on device", "/data/images/tmp"),
+        ExceptionGroup("tasks", [OSError(errno.ENOSPC, "No space left on device")]),
+    ],
+)
+@pytest.mark.parametrize("middleware", [_respond_to_errors, _return_errors], ids=["API", "node port"])
+def test_a_full_disk_in_any_request_names_its_host_and_the_remedy(middleware, error):
+    async def fail(_request):
+        raise error
+
+    async def ask():
+        application = web.Application(middlewares=[middleware])
+        application.router.add_get("/", fail)
+        async with test_utils.TestClient(test_utils.TestServer(application)) as client, client.get("/") as response:
+            return await response.read()
+
+    answer = asyncio.run(ask())
+    assert f"on {socket.gethostname()} is full: remove ".encode() in answer
+    assert b"shoal system df" in answer

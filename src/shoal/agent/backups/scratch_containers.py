@@ -8,9 +8,11 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import ipaddress
 import os
 import secrets
 import stat
+import sys
 from collections.abc import AsyncIterator, Mapping
 from pathlib import Path
 
@@ -39,7 +41,8 @@ from shoal.model.volumes.calls import TrialService
 
 MAX_HEALTH_SECONDS = 3600.0
 # How long to wait for a TCP port, if the image declares one and if not. The images of PostgreSQL and MariaDB set up a
-# new database with a temporary server, which passes many health checks but has no port.
+# new database with a temporary server, which passes many health checks but has no port. That of MongoDB listens on
+# loopback only.
 LISTEN_SECONDS, UNDECLARED_LISTEN_SECONDS = 120.0, 10.0
 # a database may listen before it answers
 CHECK_RETRY_SECONDS = 20.0
@@ -225,14 +228,21 @@ async def remove_abandoned_trials(engine: RuncEngine, places: StagedCopies) -> N
 
 
 def _listens(pid: int) -> bool:
-    """Whether something listens on a TCP port in a process's network namespace. Blocking."""
+    """Whether something listens for other hosts on a TCP port in a process's network namespace. Blocking."""
     for table in ("tcp", "tcp6"):
         with contextlib.suppress(OSError):
-            if any(
-                line.split()[3] == _TCP_LISTEN for line in Path(f"/proc/{pid}/net/{table}").read_text().splitlines()
-            ):
+            rows = map(str.split, Path(f"/proc/{pid}/net/{table}").read_text().splitlines())
+            if any(row[3] == _TCP_LISTEN and not _is_loopback(row[1].partition(":")[0]) for row in rows):
                 return True
     return False
+
+
+def _is_loopback(digits: str) -> bool:
+    """The kernel prints an address as numbers of 32 bits, in the byte order of the host."""
+    words = (int(digits[start : start + 8], 16).to_bytes(4, sys.byteorder) for start in range(0, len(digits), 8))
+    address = ipaddress.ip_address(b"".join(words))
+    mapped = address.ipv4_mapped if isinstance(address, ipaddress.IPv6Address) else None
+    return (mapped or address).is_loopback
 
 
 def _fingerprints(directories: Mapping[str, Path]) -> dict[str, int]:

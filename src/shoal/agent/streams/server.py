@@ -16,6 +16,7 @@ from shoal.lib.supervise import cancel_and_wait
 from shoal.model.relay import MAX_INPUT_FRAMES, Failed, Input, InputEnded, KeepAlive, ToNode
 from shoal.rpc.link import Frames, LinkClosed
 from shoal.rpc.relay import BEAT_SECONDS, NodeEnd
+from shoal.rpc.unexpected_errors import unexpected_error_text
 
 _log = structlog.get_logger(__name__)
 
@@ -68,7 +69,7 @@ class StreamServer:
                 await end.send(Failed(status=error.status, message=error.message))
             except Exception as error:
                 _log.exception("a manager's request failed", call=type(call).__name__)
-                await end.send(Failed(status=500, message=f"{type(error).__name__}: {error}"))
+                await end.send(Failed(status=500, message=unexpected_error_text(error)))
 
     async def _handle(self, stream: Stream, call: ToNode) -> None:
         if isinstance(call, Input | InputEnded):

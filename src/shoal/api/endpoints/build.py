@@ -128,8 +128,9 @@ async def build_image(request: web.Request) -> web.StreamResponse:
             if first is not None:
                 await response.write(encode(first) + b"\r\n")
             try:
-                async for line in lines:
-                    await response.write(encode(line) + b"\r\n")
+                with refusing_clearly(directory):
+                    async for line in lines:
+                        await response.write(encode(line) + b"\r\n")
             except ShoalError as error:
                 await response.write(encode(failure_line(error.message)) + b"\r\n")
 

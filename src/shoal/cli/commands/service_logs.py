@@ -75,26 +75,38 @@ def _print_log(path: str, given: Mapping[str, Any], services: tuple[str, ...] = 
         if has_terminal:
             print_raw(response)
             return
-        names = _Names(client, given)
+        lines = _Lines(_Names(client, given), given)
         for stream, payload in read_frames(response):
-            line = payload if given["raw"] else _format(payload, names, given)
+            line = payload if given["raw"] else lines.format(stream, payload)
             target = sys.stderr if stream == STDERR else sys.stdout
             target.buffer.write(line)
             target.buffer.flush()
 
 
-def _format(payload: bytes, names: _Names, given: Mapping[str, Any]) -> bytes:
-    time, rest = payload.split(b" ", 1) if given["timestamps"] else (b"", payload)
-    details_text, _, message = rest.partition(b" ")
-    details = parse_details(details_text.decode(errors="replace"))
-    task = names.task(details)
-    kept = ",".join(f"{key}={value}" for key, value in sorted(details.items()) if not key.startswith(_PREFIX))
-    parts = [names.prefix(task).encode()]
-    if time:
-        parts.insert(0, time)
-    if given["details"]:
-        parts.append(kept.encode())
-    return b" ".join([*parts, message])
+class _Lines:
+    """Puts a prefix before each line. A long line arrives in pieces, of which only the last has a line end."""
+
+    def __init__(self, names: _Names, given: Mapping[str, Any]) -> None:
+        self._names, self._given = names, given
+        # by stream, the details of the task whose line hasn't ended
+        self._unfinished: dict[int, bytes] = {}
+
+    def format(self, stream: int, payload: bytes) -> bytes:
+        time, rest = payload.split(b" ", 1) if self._given["timestamps"] else (b"", payload)
+        details_text, _, message = rest.partition(b" ")
+        before = self._unfinished.pop(stream, None)
+        if not message.endswith(b"\n"):
+            self._unfinished[stream] = details_text
+        if before == details_text:
+            return message
+        details = parse_details(details_text.decode(errors="replace"))
+        parts = [self._names.prefix(self._names.task(details)).encode()]
+        if time:
+            parts.insert(0, time)
+        if self._given["details"]:
+            kept = (f"{key}={value}" for key, value in sorted(details.items()) if not key.startswith(_PREFIX))
+            parts.append(",".join(kept).encode())
+        return (b"" if before is None else b"\n") + b" ".join([*parts, message])
 
 
 class _Names:

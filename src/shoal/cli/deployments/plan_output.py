@@ -18,7 +18,7 @@ _MARKS = {CREATE: "+", UPDATE: "~", KEEP: " ", REMOVE: "-"}
 def show_plan(plan: PreparedDeployment) -> None:
     """Print a plan, and exit with 1 if the deployment would be refused."""
     for path, where in plan.findings.folders:
-        click.echo(f"+ folder {path} is created on {where}")
+        click.echo(f"+ {plan.kind_of(path)} {path} is created on {where}")
     for phrase in opened_ports(plan.current, plan.desired):
         click.echo(f"+ publishes {phrase}")
     _print_changes(plan.changes)

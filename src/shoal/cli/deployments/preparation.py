@@ -5,6 +5,7 @@ A plan takes the same steps as a deployment, except that it builds no images and
 
 from __future__ import annotations
 
+import posixpath
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple, NoReturn
@@ -96,10 +97,14 @@ class PreparedDeployment(NamedTuple):
         # nodes may be added or labelled later, so these tasks just wait
         self.warn(self.findings.shortages)
         for path, where in self.findings.folders:
-            kind = "file" if Path(local_path(path)).is_file() else "folder"
-            click.echo(f"Creating {kind} {path} on {where}")
+            click.echo(f"Creating {self.kind_of(path)} {path} on {where}")
         for notice in self.findings.notices:
             click.echo(notice)
+
+    def kind_of(self, path: str) -> str:
+        """Say what a node creates at a path. That may be where a colleague's checkout has it, and not this one."""
+        name = next((name for name, stored in self.desired.relative_folders.items() if stored == path), path)
+        return "file" if Path(local_path(posixpath.join(self.project.directory, name))).is_file() else "folder"
 
     def write(self, recording: Recording) -> dict[str, str]:
         """Carry out the changes, and return the ids of the stack's services by their names."""

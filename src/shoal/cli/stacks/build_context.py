@@ -17,7 +17,7 @@ from shoal.cli.stacks.git.view import GitView, followed, link_text
 from shoal.core.build.context_delta import HEADER, NEW, PIECE_BYTES, SUBDIRECTORY, Part
 from shoal.core.build.ignore import IGNORE_FILE, IgnoreRules, Verdict, check_patterns, read_patterns
 from shoal.errors import ShoalError
-from shoal.lib.user_files import read_user_text
+from shoal.lib.user_files import check_depth, read_user_text
 
 _TYPES = {
     stat.S_IFDIR: tarfile.DIRTYPE,
@@ -54,6 +54,7 @@ def included(context: Path, rules: IgnoreRules) -> Iterator[tuple[str, os.DirEnt
     """Yield what the rules let pass, with its path in the context, a directory before its content. Raises OSError."""
 
     def below(directory: str | Path, prefix: str, parent: Verdict) -> Iterator[tuple[str, os.DirEntry[str]]]:
+        check_depth(context, prefix)
         try:
             entries = sorted(os.scandir(directory), key=lambda entry: entry.name)
         except PermissionError:

@@ -14,7 +14,9 @@ import subprocess
 import sys
 import threading
 from collections.abc import Callable, Collection
+from contextlib import suppress
 from pathlib import Path
+from typing import BinaryIO
 
 import click
 
@@ -85,30 +87,18 @@ def _output_of(command: SecretCommand) -> bytes:
 
     # prompts use the terminal; the variables of `.env` are the project's, and don't count
     source = None if sys.stdin is not None and sys.stdin.isatty() else subprocess.DEVNULL
-    try:
-        process = subprocess.Popen(
-            command.words, cwd=_folder_of(command), stdin=source, stdout=subprocess.PIPE, bufsize=0
-        )
-    except OSError as error:
-        raise failure(f"can't be run ({error.strerror})") from None
-    output = bytearray()
-
-    def collect() -> None:
-        while (
-            process.stdout is not None and len(output) <= MAX_SECRET_BYTES and (piece := process.stdout.read(1 << 16))
-        ):
-            output.extend(piece)
-        if len(output) <= MAX_SECRET_BYTES:
-            process.wait()
-
-    reader = threading.Thread(target=collect, daemon=True)
-    with process:
+    reading, writing = os.pipe()
+    with os.fdopen(reading, "rb", buffering=0) as pipe:
         try:
-            reader.start()
-            reader.join(COMMAND_SECONDS)
-            is_late = reader.is_alive()
-        finally:
-            process.kill()
+            process = subprocess.Popen(command.words, cwd=_folder_of(command), stdin=source, stdout=writing)
+        except OSError as error:
+            os.close(writing)
+            raise failure(f"can't be run ({error.strerror})") from None
+        with process:
+            try:
+                output, is_late = _collect(process, pipe, writing)
+            finally:
+                process.kill()
     if len(output) > MAX_SECRET_BYTES:
         raise failure(f"has printed more than the {MAX_SECRET_BYTES:,} bytes of a secret")
     if is_late:
@@ -118,4 +108,25 @@ def _output_of(command: SecretCommand) -> bytes:
     if not output.strip():
         raise failure("has printed nothing")
     # most programs end their output with a line end, which is no part of the password
-    return bytes(output[:-2] if output.endswith(b"\r\n") else output.removesuffix(b"\n"))
+    return output[:-2] if output.endswith(b"\r\n") else output.removesuffix(b"\n")
+
+
+def _collect(process: subprocess.Popen[bytes], pipe: BinaryIO, writing: int) -> tuple[bytes, bool]:
+    """Return what a process prints until it ends, and whether it was late. This closes the pipe's end `writing`.
+
+    A child that it leaves running, such as a password manager's agent, keeps the pipe open. So a mark ends the output.
+    """
+    mark, late, output = os.urandom(16), threading.Event(), b""
+
+    def mark_the_end() -> None:
+        try:
+            process.wait(COMMAND_SECONDS)
+        except subprocess.TimeoutExpired:
+            late.set()
+        with suppress(OSError), os.fdopen(writing, "wb", buffering=0) as end:
+            end.write(mark)
+
+    threading.Thread(target=mark_the_end, daemon=True).start()
+    while mark not in output and len(output) <= MAX_SECRET_BYTES + len(mark) and (piece := pipe.read(1 << 16)):
+        output += piece
+    return output.partition(mark)[0], late.is_set()

@@ -16,6 +16,7 @@ from typing import NamedTuple
 
 from shoal.client.login_shell import PLAIN_SESSION, login_command, without_greeting
 from shoal.errors import InvalidArgument, ShoalError
+from shoal.lib.user_files import check_depth
 
 READ_BYTES = 256 << 10
 _TYPES = {
@@ -72,12 +73,13 @@ def _from_server(host: str, directory: str) -> Iterator[bytes]:
         raise ShoalError(f"{host}:{directory} {reason}")
 
 
-def _walk(directory: Path) -> Iterator[Path]:
-    with os.scandir(directory) as entries:
+def _walk(root: Path, prefix: str = "") -> Iterator[Path]:
+    check_depth(root, prefix)
+    with os.scandir(root / prefix) as entries:
         for entry in entries:
             yield Path(entry.path)
             if entry.is_dir(follow_symlinks=False):
-                yield from _walk(Path(entry.path))
+                yield from _walk(root, f"{prefix}{entry.name}/")
 
 
 def _survey(root: Path) -> tuple[int, int]:

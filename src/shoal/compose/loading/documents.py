@@ -120,6 +120,17 @@ class _BoundedLoader(yaml.SafeLoader):
                 return [gap[0]]
         return super().scan_plain_spaces(indent, start_mark)
 
+    def scan_flow_scalar(self, style: str) -> Any:
+        """JSON writes an emoji as the escapes of two surrogates, which PyYAML leaves apart."""
+        start = self.get_mark()
+        try:
+            token = super().scan_flow_scalar(style)
+            token.value = token.value.encode("utf-16-le", "surrogatepass").decode("utf-16-le")
+        except (ValueError, OverflowError):
+            problem = "an escape stands for no character; write the character itself"
+            raise yaml.MarkedYAMLError(problem=problem, problem_mark=start) from None
+        return token
+
     def compose_node(self, parent: yaml.Node | None, index: int) -> yaml.Node | None:
         self._count += 1
         # keys are nodes here, too

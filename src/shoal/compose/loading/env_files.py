@@ -10,8 +10,10 @@ from shoal.compose.loading.inputs import Inputs
 from shoal.compose.loading.interpolation import Variables
 from shoal.errors import InvalidArgument
 from shoal.language.confidential import looks_confidential
+from shoal.language.texts import ellipsis
 from shoal.lib.user_text import lines_of
 
+MAX_QUOTED_CHARACTERS = 80
 _EXPORT = re.compile(r"export[^\S\n]+")
 # `NAME: VALUE` is valid, too; a name alone takes its value from the environment
 _NAME = re.compile(r"(?P<name>[\w.\-\[\]]+)[^\S\n]*(?P<sign>[=:]|(?=\n|$))[^\S\n]*")
@@ -60,7 +62,7 @@ def parse_env_file(
             position = export.end()
         name = _NAME.match(text, position)
         if name is None:
-            written = text[position:].partition("\n")[0]
+            written = ellipsis(text[position:].partition("\n")[0], MAX_QUOTED_CHARACTERS)
             raise InvalidArgument(f'{file}:{line}: "{written}" is not of the form NAME=VALUE')
         if not name["sign"]:
             position = name.end()
@@ -130,6 +132,7 @@ def _value(text: str, start: int) -> tuple[str, bool, int]:
             end = text.find("\n", position)
             rest = text[position + 1 : end if end >= 0 else None].strip()
             if rest and not rest.startswith("#"):
+                rest = ellipsis(rest, MAX_QUOTED_CHARACTERS)
                 raise ValueError(f"{rest} follows the closing quote; write quotes within the value as \\{quote}")
             value = "".join(parts)
             return (value, True, position + 1) if quote == "'" else (_ESCAPE.sub(_unescape, value), False, position + 1)

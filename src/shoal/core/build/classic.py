@@ -30,6 +30,7 @@ from shoal.core.build.steps import Steps
 from shoal.errors import InvalidArgument, Unimplemented
 from shoal.language.image_reference import DEFAULT_TAG, parse_reference
 from shoal.language.platform import parse_platform
+from shoal.lib.disk_space import ROOM_HINT
 from shoal.model.base import Struct, replace
 
 Line = dict[str, Any]
@@ -275,6 +276,8 @@ def failure_line(text: str) -> Line:
             "file not found in build context or excluded by .dockerignore, or missing in the stage that it is copied "
             f"from: stat {_unquoted(missing[1])}: file does not exist"
         )
+    if "no space left on device" in text:
+        text += f": the disk of the node that builds is full; {ROOM_HINT}"
     failed = _FAILED_COMMAND.search(text)
     if failed is None:
         return {"errorDetail": {"message": text}, "error": text}

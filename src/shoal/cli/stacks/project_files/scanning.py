@@ -43,6 +43,7 @@ from shoal.core.project_files.signatures import (
 )
 from shoal.errors import InvalidArgument
 from shoal.language.file_archive import MAX_ENTRIES, MAX_UNPACKED_BYTES, Entry
+from shoal.lib.user_files import check_depth
 
 IGNORED, DATABASE, UNREADABLE = "git ignores it", "it is a database", "it can't be read"
 OUTSIDE, NO_GIT = "it is a link that leads outside", "only git can tell whether it is ignored"
@@ -216,6 +217,7 @@ class Scan:
             raise ValueError(f"{file} is neither a file nor a folder")
 
     def _inside(self, folder: Path, path: str, wanted: Unignored | None) -> Iterator[_Found]:
+        check_depth(self._given_root, path)
         with os.scandir(folder) as listing:
             children = sorted(listing, key=lambda child: child.name)
         if self._form is Form.WRITABLE:
