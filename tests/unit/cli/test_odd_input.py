@@ -6,6 +6,7 @@ import subprocess
 
 import pytest
 
+from shoal.cli.commands import cp
 from shoal.cli.commands.service_logs import _Lines, _Names
 from shoal.cli.main import main
 from shoal.cli.stacks.build_context import included
@@ -58,11 +59,13 @@ def test_a_file_without_an_end(tmp_path, capsys, line):
     assert "larger than 4 MiB" in refusal(capsys, "-H", f"unix://{tmp_path}/none", *line.split())
 
 
-def test_folders_beyond_the_stack_of_python(tmp_path):
+def test_folders_beyond_the_stack_of_python(tmp_path, monkeypatch):
     path = str(tmp_path)
     for _ in range(1100):
         os.mkdir(path := f"{path}/d")  # noqa: PTH102
     readers = [Scan(tmp_path, tmp_path, form).read for form in Form]
+    monkeypatch.setattr(cp, "_describe", lambda *_: {})
+    readers.append(lambda: cp._upload(None, "", str(tmp_path), "/to", False, False))
     try:
         for read in (*readers, lambda: list(included(tmp_path, IgnoreRules(()))), lambda: _survey(tmp_path)):
             with pytest.raises(InvalidArgument, match=f"^{tmp_path}/d has folders more than 256 levels deep"):

@@ -20,6 +20,7 @@ from shoal.cli.session import STATUS_NOT_FOUND, connect
 from shoal.client.connection import Client, RemoteError
 from shoal.errors import InvalidArgument, ShoalError
 from shoal.lib.json_types import Json
+from shoal.lib.user_files import check_depth
 
 # in Go's os.FileMode
 _DIRECTORY = 1 << 31
@@ -70,6 +71,7 @@ def _means_contents(path: str) -> bool:
 
 def _upload(client: Client, endpoint: str, source: str, target: str, follows_link: bool, gives_to_user: bool) -> None:
     def as_root(member: tarfile.TarInfo) -> tarfile.TarInfo:
+        check_depth(source, member.name.partition("/")[2])
         member.uid, member.gid, member.uname, member.gname = 0, 0, "", ""
         return member
 
