@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Coroutine
+from collections.abc import Coroutine, Iterable
 
 import structlog
 
@@ -31,6 +31,8 @@ _log = structlog.get_logger(__name__)
 MAX_CONCURRENT_REMOVALS = 4
 REPORT_BURST_SECONDS = 0.005
 MAX_RESUME_SECONDS = 2.0
+# a stalled disk or kernel must not keep a task from being replaced
+MAX_RELEASE_SECONDS = 1.0
 
 
 class Worker:
@@ -276,7 +278,15 @@ class Worker:
         self._in_flight, self._unreported = self._unreported, {}
         self._report_sequence += 1
         reports = tuple(TaskReport(task_id=id_, status=status) for id_, status in self._in_flight.items())
-        return ReportStatus(sequence=self._report_sequence, reports=reports)
+        report = ReportStatus(sequence=self._report_sequence, reports=reports)
+        await self._until_released(each.task_id for each in reports if each.status.state.is_terminal)
+        return report
+
+    async def _until_released(self, task_ids: Iterable[str]) -> None:
+        """Wait until ended tasks have left their networks: the leader gives their addresses away when it hears of it."""
+        runs = [run for task_id in task_ids if (run := self._running.get(task_id)) and not run.done()]
+        if runs:
+            await asyncio.wait(runs, timeout=MAX_RELEASE_SECONDS)
 
     def acknowledge(self, sequence: int) -> None:
         """Note that the manager has stored the report with this number."""

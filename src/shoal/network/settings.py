@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import base64
 import hashlib
+import re
 from ipaddress import IPv6Address
 
 from shoal.lib.ids import SHORT_ID_LENGTH
@@ -166,3 +167,8 @@ def kernel_names_of(daemon_id: str) -> KernelNames:
 def veth_name_of(task_id: str) -> str:
     """Return the name of the link that connects a task to a bridge."""
     return "v" + hashlib.sha256(task_id.encode()).hexdigest()[:12]
+
+
+def is_veth_name(name: str) -> bool:
+    """Tell whether a name is one of `veth_name_of`."""
+    return re.fullmatch("v[0-9a-f]{12}", name) is not None

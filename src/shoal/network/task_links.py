@@ -16,11 +16,12 @@ from shoal.errors import Unavailable
 from shoal.model.netstate import LinkOptions, Overlay, OverlayLink, PluginLink, PluginRoute, SandboxRequest
 from shoal.network.ingress.sandbox import IngressSandbox
 from shoal.network.kernel import namespace, rtnetlink, vlan
+from shoal.network.kernel.link_removal import delete_links
 from shoal.network.kernel.netlink import Message, Socket
 from shoal.network.overlay.sandboxes import OverlaySandboxes
 from shoal.network.overlay_state import is_ipv4, mac_of_addresses
 from shoal.network.records import EGRESS, TaskRecord
-from shoal.network.settings import veth_name_of
+from shoal.network.settings import is_veth_name, veth_name_of
 
 _log = structlog.get_logger(__name__)
 
@@ -48,7 +49,11 @@ class OpenNamespace(NamedTuple):
 
 
 class TaskLinks:
-    """Makes the links. They go with their namespace, except for those that belong to plugins."""
+    """Makes the links, and deletes them.
+
+    They can't be left to go with their namespace: a socket with unsent data keeps that for minutes, and its link would
+    answer for the next owner of its address.
+    """
 
     def __init__(self, ingress: IngressSandbox, sandboxes: OverlaySandboxes) -> None:
         self._ingress = ingress
@@ -119,6 +124,29 @@ class TaskLinks:
                 inside.links.execute([rtnetlink.move_link(index, self._ingress.host_netns, plugin.host_interface)])
             except OSError as error:
                 _log.warning("a plugin's link was not returned", link=plugin.host_interface, reason=str(error))
+
+    def delete_all(self, netns: int) -> None:
+        """Take a task's namespace off all networks, whatever its container has renamed."""
+        delete_links(netns, self._ingress.host_netns, lambda link: link.leads_outside)
+
+    def delete_port(self, task_id: str, network_id: str) -> None:
+        """Take a task off a network's bridge, if it is on one."""
+        message = rtnetlink.delete_link(veth_name_of(task_id))
+        if network_id == EGRESS:
+            self._ingress.sandbox_links.execute([message])
+        elif network_id in self._sandboxes:
+            self._sandboxes[network_id].links.execute([message])
+
+    def delete_stray_ports(self, task_ids: Iterable[str]) -> None:
+        """Take all other tasks off the bridges. Nothing else leads to a namespace whose last process has ended."""
+        kept = set(map(veth_name_of, task_ids))
+        for netns in (self._ingress.netns, *(self._sandboxes[each].netns for each in self._sandboxes.ids())):
+            delete_links(netns, self._ingress.host_netns, lambda link: is_veth_name(link.name) and link.name not in kept)
+
+    def has_only_ports(self, request: SandboxRequest) -> bool:
+        """Tell whether all links of a task end at a bridge, so that they can be deleted from there."""
+        overlays = (self._sandboxes[link.network_id].overlay for link in request.overlays)
+        return all(overlay is not None and overlay.has_bridge for overlay in overlays)
 
     def _announce(self, interface: str, inside: OpenNamespace) -> None:
         """Let a link tell its neighbours when it comes up: the last owner of its address may have had another MAC."""

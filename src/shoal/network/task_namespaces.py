@@ -64,7 +64,9 @@ class TaskNamespaces:
         """Take over the namespaces that an earlier daemon made, and remove incomplete ones."""
         for record in self._records.read_tasks():
             request = record.request
-            if record.complete and self._is_intact(record):
+            # also one that is removed at once: its links are deleted from inside
+            exists = request.host_network or self._files.adopt(request.task_id, record.inode)
+            if exists and record.complete and self._is_intact(record):
                 self.tasks[request.task_id] = record
                 if record.address:
                     # the link to the sandbox may have been replaced, and the route gone with it
@@ -78,14 +80,12 @@ class TaskNamespaces:
         request = record.request
         if request.host_network:
             return True
-        return (
-            not self._ingress.is_new
-            and all(self._sandboxes.exists(link.network_id) for link in request.overlays)
-            and self._files.adopt(request.task_id, record.inode)
-        )
+        has_networks = all(self._sandboxes.exists(link.network_id) for link in request.overlays)
+        return has_networks and not self._ingress.is_new
 
     def resume_changes(self) -> None:
         """Finish what an earlier daemon began to change. The overlay networks must be up."""
+        self._links.delete_stray_ports(self.tasks)
         for record in list(self.tasks.values()):
             if record.changing:
                 self._change_links(record)
@@ -163,14 +163,15 @@ class TaskNamespaces:
     def detach(self, task_id: str) -> None:
         """Remove a task's namespace. Does nothing if it has none."""
         self._forwarded.pop(task_id, None)
-        record = self.tasks.pop(task_id, None)
-        if record is not None:
-            self._remove(record)
+        if task_id in self.tasks:
+            self._remove(self.tasks[task_id])
+            del self.tasks[task_id]
 
     def entrust(self, task_id: str, pid: int) -> None:
         """Let the main process of a task's container keep its namespace. Does nothing if that isn't possible."""
         record = self.tasks.get(task_id)
-        if record is not None and not record.request.host_network:
+        # the next daemon finds a macvlan only through the mount, if the process has ended by then
+        if record is not None and not record.request.host_network and self._links.has_only_ports(record.request):
             try:
                 self._files.entrust(task_id, pid)
             except OSError as error:
@@ -485,6 +486,8 @@ class TaskNamespaces:
                 old = (record.names[key] for key in record.changing if key in record.names)
                 inside.links.execute([rtnetlink.delete_link(name) for name in old])
                 for network_id in record.changing:
+                    # the container may have renamed its end
+                    self._links.delete_port(request.task_id, network_id)
                     if network_id in wanted:
                         inside.links.execute(self._links.add(record, wanted[network_id], inside))
                 if EGRESS in record.changing and has_link:
@@ -514,11 +517,15 @@ class TaskNamespaces:
     def _remove(self, record: TaskRecord) -> None:
         request = record.request
         if not request.host_network:
+            # the next daemon must not adopt a namespace that has lost its links
+            self._records.write_task(replace(record, complete=False))
             self._give_back(record, request.overlays)
             # the address of a stopped task may belong to another one by now, and the routes with it
-            if record.address and all(other.address != record.address for other in self.tasks.values()):
+            others = (other for other in self.tasks.values() if other is not record)
+            if record.address and all(other.address != record.address for other in others):
                 self._delete_egress_routes(record)
-            # the kernel deletes the links with the namespace, many at once; deleting them here would take 30 ms each
+            with contextlib.suppress(FileNotFoundError):
+                self._links.delete_all(self._files.descriptor(request.task_id))
             self._files.remove(request.task_id)
         self._records.forget_task(request.task_id)
 

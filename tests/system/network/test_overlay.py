@@ -1,6 +1,8 @@
 import contextlib
+import os
 import random
 import threading
+from pathlib import Path
 
 import pytest
 
@@ -284,3 +286,51 @@ def test_a_container_waits_for_its_own_attachment_as_the_network_may_be_about_to
     assert not is_ready()
     hosts.emit(3, attachment("after-restart"))
     assert is_ready()
+
+
+@contextlib.contextmanager
+def kept_alive(path):
+    """Keep a namespace as a socket with unsent data does. Yields a path that leads there."""
+    with Path(path).open("rb") as file:
+        yield f"/proc/{os.getpid()}/fd/{file.fileno()}"
+
+
+def test_a_namespace_that_outlives_its_task_is_on_no_network(hosts):
+    paths = bring_up(hosts)
+    with kept_alive(paths["task-b"]) as old:
+        run("nsenter", f"--net={old}", "sh", "-ec", "ip link set eth0 down; ip link set eth0 name own up")
+        hosts[1].driver.call("detach", "task-b")
+        assert hosts.links(old) == {"lo"}
+        hosts.serve(hosts[1].attach("task-new", (BLUE["network_id"], "10.0.1.12/24")), "task-new")
+        for client in ("task-a", "task-c"):
+            assert names_in(hosts.ask(paths[client], "tcp", "10.0.1.12", 80, 10)) == {"task-new"}
+
+
+def test_a_renamed_link_leaves_its_network(hosts):
+    path = bring_up(hosts)["task-b"]
+    run("nsenter", f"--net={path}", "sh", "-ec", "ip link set eth0 down; ip link set eth0 name own up")
+    hosts[1].attach("task-b")
+    assert hosts.links(path) == {"lo", "eth1"}
+
+
+def test_the_next_daemon_deletes_the_links_of_a_namespace_that_it_cannot_find(hosts):
+    paths = bring_up(hosts)
+    with kept_alive(paths["task-b"]) as old:
+        hosts[1].driver.kill()
+        run("umount", "-l", str(Path(paths["task-b"]).resolve()))
+        hosts[1].drive()
+        assert hosts.links(old) == {"lo"}
+        assert hosts.links(paths["task-a"]) == {"lo", "eth0", "eth1"}
+
+
+@pytest.mark.parametrize("is_killed", [False, True])
+def test_a_macvlan_goes_with_its_task(hosts, is_killed):
+    lan = overlay("lan-network-00000", 5, vni=0, parent="eth0", mode="bridge")
+    hosts[1].driver.call("set_local_networks", [update(lan)])
+    with kept_alive(hosts[1].attach("task-m", (lan["network_id"], "10.0.5.5/24"), outside=False)) as old:
+        assert hosts.links(old) == {"lo", "eth0"}
+        if is_killed:
+            hosts[1].driver.kill()
+            hosts[1].drive()
+        hosts[1].driver.call("detach", "task-m")
+        assert hosts.links(old) == {"lo"}

@@ -100,6 +100,28 @@ def test_reports_are_sent_one_at_a_time_with_the_latest_status(tmp_path: Path) -
     run(tmp_path, body)
 
 
+def test_an_end_is_reported_once_the_task_has_left_its_networks(tmp_path: Path) -> None:
+    async def body(bench: Bench, worker: Worker, _database: TaskDatabase) -> None:
+        worker.handle(Assignments(sequence=1, complete=True, tasks=(task("t1"),), revisions=(revision(),)))
+        await bench.until(lambda: state_of(worker, "t1") == S.RUNNING)
+        may_detach, detach = asyncio.Event(), bench.network.detach
+
+        async def slow_detach(task_id: str) -> None:
+            await may_detach.wait()
+            await detach(task_id)
+
+        bench.network.detach = slow_detach
+        worker.handle(Assignments(sequence=2, tasks=(task("t1", desired_state=S.SHUTDOWN),)))
+        await bench.until(lambda: state_of(worker, "t1") == S.SHUTDOWN)
+        waiting = asyncio.create_task(worker.next_report())
+        await bench.until(lambda: bool(worker._in_flight))
+        assert not waiting.done(), "the leader would give its address away"
+        may_detach.set()
+        assert [report.status.state for report in (await waiting).reports] == [S.SHUTDOWN]
+
+    run(tmp_path, body)
+
+
 def test_restarted_node_works_without_a_manager(tmp_path: Path) -> None:
     async def main() -> None:
         bench = Bench()

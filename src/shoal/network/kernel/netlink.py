@@ -36,7 +36,7 @@ def nest(kind: int, *parts: bytes) -> bytes:
 
 def text(value: str) -> bytes:
     """Encode a string with its final NUL."""
-    return value.encode() + b"\0"
+    return os.fsencode(value) + b"\0"
 
 
 def attributes(data: bytes) -> Iterator[tuple[int, bytes]]:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import errno
 import ipaddress
+import os
 import socket
 import struct
 
@@ -25,7 +26,7 @@ from shoal.network.kernel.netlink import (
 
 NEWLINK, DELLINK, GETLINK, NEWADDR, DELADDR, GETADDR, NEWROUTE, DELROUTE, GETROUTE = 16, 17, 18, 20, 21, 22, 24, 25, 26
 UP = 1
-LINK_PARENT = 5
+LINK_PARENT, LINK_PARENT_NAMESPACE = 5, 37
 LINK_ADDRESS, LINK_NAME, LINK_MTU, LINK_MASTER, LINK_INFO, LINK_NAMESPACE_FD = 1, 3, 4, 10, 18, 28
 NEWLINKPROP, LINK_GROUP, LINK_PROPERTIES, LINK_ALTERNATIVE_NAME = 108, 27, 52, 53
 INFO_KIND, INFO_DATA, INFO_SLAVE_KIND, INFO_SLAVE_DATA, VETH_PEER, BRIDGE_PORT_ISOLATED = 1, 2, 4, 5, 1, 33
@@ -47,6 +48,13 @@ class HostLink(Struct):
 
     is_bridge: bool
     addresses: tuple[str, ...] = ()
+
+
+class ListedLink(Struct):
+    """A link of a namespace. `leads_outside`: its other end, or its parent, is in another namespace."""
+
+    name: str
+    leads_outside: bool
 
 
 def mac_of(address: str) -> bytes:
@@ -263,6 +271,15 @@ def links_in_groups(channel: Socket, groups: frozenset[int]) -> set[int]:
         if LINK_GROUP in values and struct.unpack("=I", values[LINK_GROUP])[0] in groups:
             found.add(struct.unpack_from("=i", body, 4)[0])
     return found
+
+
+def list_links(channel: Socket) -> list[ListedLink]:
+    """Return all links."""
+    found = (dict(attributes(body[16:])) for body in channel.dump(GETLINK, _link_body()))
+    return [
+        ListedLink(name=os.fsdecode(values[LINK_NAME].rstrip(b"\0")), leads_outside=LINK_PARENT_NAMESPACE in values)
+        for values in found
+    ]
 
 
 def has_default_route(channel: Socket) -> bool:
