@@ -144,7 +144,7 @@ def test_packets_are_as_long_as_the_path_allows(hosts):
     paths = bring_up(hosts)
     hosts.emit(2, update(short))
     limited = hosts[1].attach("task-s", (short["network_id"], "10.0.4.5/24"))
-    assert "mtu 1300" in run("nsenter", f"--net={limited}", "ip", "link", "show", "eth0").stdout
+    assert "mtu 1250" in run("nsenter", f"--net={limited}", "ip", "link", "show", "eth0").stdout
     assert "mtu 1450" in run("nsenter", f"--net={paths['task-a']}", "ip", "link", "show", "eth0").stdout
     assert hosts.ask_whole(paths["task-a"], TASKS["task-c"][1], 1450) == "1422"
     assert hosts.ask_whole(paths["task-a"], TASKS["task-c"][1], 1451) == "OSError"

@@ -38,6 +38,7 @@ class Underlay(Struct):
 
     local: str | None
     mtu_bytes: int
+    overhead_bytes: int
 
 
 def find(channel: Socket, own: str | None, peers: tuple[str, ...]) -> Underlay:
@@ -56,7 +57,7 @@ def find(channel: Socket, own: str | None, peers: tuple[str, ...]) -> Underlay:
     mtu_bytes = mtu_of(channel, index) if index else DEFAULT_MTU_BYTES
     reference = own or next(iter(peers), "0.0.0.0")  # noqa: S104 - stands for its family
     overhead = VXLAN_BYTES[4 if ipaddress.ip_address(reference).version == 4 else 6]
-    return Underlay(local=local, mtu_bytes=mtu_bytes - overhead)
+    return Underlay(local=local, mtu_bytes=mtu_bytes - overhead, overhead_bytes=overhead)
 
 
 def outside_mtu_bytes(channel: Socket, own_links: Callable[[], set[int]]) -> int:

@@ -52,6 +52,7 @@ from shoal.network.overlay_state import (
     OverlayState,
     apply_change,
     changed_services,
+    is_ipv4,
     own_address,
     peer_addresses,
     peers_on,
@@ -376,7 +377,9 @@ class OverlayNetworks:
         path = underlay.find(self._ingress.host_links, own_address(data_path, self._node_number), tuple(peers))
         path_bytes = encrypted_mtu_bytes(path.mtu_bytes) if overlay.encrypted else path.mtu_bytes
         # also without IPv6: a smaller link would drop the datagrams of nodes whose links were made earlier
-        mtu_bytes = overlay.mtu_bytes or max(path_bytes, underlay.MIN_MTU_BYTES)
+        mtu_bytes = max(path_bytes, underlay.MIN_MTU_BYTES)
+        if overlay.mtu_bytes:
+            mtu_bytes = _inside_tunnels(overlay, path.overhead_bytes)
         # raises if this node cannot encrypt: the network must not go out in the clear
         local = self.wireguard.connect(data_path, self._node_number, mtu_bytes) if overlay.encrypted else path.local
         config = VxlanConfig(
@@ -430,3 +433,11 @@ class OverlayNetworks:
             network = self._state.networks.get(network_id)
             if network is not None and network.overlay.encrypted:
                 yield network
+
+
+def _inside_tunnels(overlay: Overlay, vxlan_bytes: int) -> int:
+    """Return the MTU of a network whose option says what the link between the nodes carries, as it does in Docker."""
+    mtu_bytes = overlay.mtu_bytes - vxlan_bytes
+    if overlay.encrypted:
+        mtu_bytes = encrypted_mtu_bytes(mtu_bytes)
+    return mtu_bytes if all(map(is_ipv4, overlay.subnets)) else max(mtu_bytes, underlay.MIN_MTU_BYTES)
