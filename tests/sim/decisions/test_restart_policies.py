@@ -26,6 +26,13 @@ def test_shoal_waits_for_a_job(swarm):
     assert (len(swarm.journal), swarm.places("count")) == (10, [])
 
 
+def test_a_job_tries_each_completion_although_one_has_been_given_up(swarm):
+    counts = "--mode replicated-job --replicas 2 --max-concurrent 1 --restart-max-attempts 1"
+    swarm.create("failing", f"{counts} --env FLAW=crash:1")
+    swarm.pass_seconds(120)
+    assert [task["Status"]["State"] for task in swarm.get("/tasks")] == ["failed"] * 4
+
+
 @pytest.mark.parametrize("changes_leader", [False, True])
 def test_restart_delay_is_waited_for(swarm, changes_leader):
     swarm.create("slow", "--restart-delay 5m --env FLAW=crash:1")
