@@ -47,7 +47,7 @@ from shoal.engine.runtime.apparmor import with_apparmor
 from shoal.engine.runtime.cdi import device_names
 from shoal.engine.runtime.completion import complete
 from shoal.engine.runtime.freezer import is_frozen
-from shoal.engine.runtime.host import Host, read_host
+from shoal.engine.runtime.host import Host, check_cgroups, read_host
 from shoal.engine.runtime.log_options import keeps_log
 from shoal.engine.runtime.oci import arguments_of, check_config
 from shoal.engine.runtime.preparation import (
@@ -349,6 +349,7 @@ class RuncEngine:
         image = self.images.get(config.image_id or config.image)
         container_id = self._ids.new_hex()
         name = self._live.checked_name(config.name, container_id)
+        check_cgroups(self._layout.host)
         check_config(config, self._runtimes.host_for(runtime))
         if config.stop_signal:
             parse_signal(config.stop_signal)

@@ -9,6 +9,7 @@ import shutil
 import struct
 from pathlib import Path
 
+from shoal.errors import ShoalError
 from shoal.model.base import Struct
 
 CAPABILITIES = (
@@ -118,7 +119,7 @@ def read_host() -> Host:
     mask = int(status["CapEff"], 16) & int(status["CapBnd"], 16)
     held = frozenset(f"CAP_{name}" for bit, name in enumerate(CAPABILITIES) if mask >> bit & 1)
     v2 = (_CGROUP_ROOT / "cgroup.controllers").exists()
-    hierarchies = sorted(path for path in _CGROUP_ROOT.iterdir() if path.is_mount()) if not v2 else []
+    hierarchies = sorted(path for path in _CGROUP_ROOT.glob("*") if path.is_mount()) if not v2 else []
     return Host(
         machine=os.uname().machine,
         capabilities=held,
@@ -138,6 +139,15 @@ def read_host() -> Host:
         realtime_cgroups=next((str(path) for path in hierarchies if (path / "cpu.rt_runtime_us").exists()), ""),
         thermal_paths=tuple(sorted(map(str, _PROCESSORS.glob("cpu[0-9]*/thermal_throttle")))),
     )
+
+
+def check_cgroups(host: Host) -> None:
+    """Raise ShoalError if no container can run, because the daemon sees no cgroups."""
+    if not host.cgroup_mounts:
+        raise ShoalError(
+            f"containers need cgroups, but none are mounted at {_CGROUP_ROOT} for shoald: mount them "
+            f"(mount -t cgroup2 none {_CGROUP_ROOT}) and restart it. `ip netns exec` hides them: use `nsenter --net`"
+        )
 
 
 def stands_alone(path: str) -> bool:

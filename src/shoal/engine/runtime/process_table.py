@@ -16,8 +16,8 @@ DEFAULT_ARGUMENTS = "-ef"
 
 def pids_of(host: Host, cgroup: str) -> frozenset[int]:
     """Return the pids in a container's cgroup and its children. Blocking."""
-    mount = next((mount for mount in host.cgroup_mounts if mount.endswith("/pids")), host.cgroup_mounts[0])
-    return frozenset(pids_below(Path(mount + cgroup)))
+    mounts = [mount for mount in host.cgroup_mounts if mount.endswith("/pids")] or host.cgroup_mounts
+    return frozenset(pids_below(Path(mounts[0] + cgroup))) if mounts else frozenset()
 
 
 def run_ps(arguments: str, pids: frozenset[int]) -> ProcessTable:
