@@ -207,3 +207,18 @@ def test_rebalancing_says_why_an_uneven_service_stays(swarm):
     proposal = Proposals(view, swarm.store.clock.now_ns()).of(view.by_name(Service, "web"))
     assert proposal.obstacle.endswith("have failed on other nodes in the last five minutes")
     assert swarm.shoal("service rebalance logs").endswith("stay with their volumes and bind mounts\n")
+
+
+def test_a_rebalancing_outlasts_its_leader(swarm):
+    keep_hosts(swarm, 3)
+    swarm.promote("h2", "h3")
+    swarm.shoal("node update --availability pause h3")
+    swarm.create("web", "--replicas 6")
+    settle(swarm, 6)
+    swarm.shoal("node update --availability active h3")
+    swarm.shoal("service rebalance --detach web")
+    swarm.until(lambda: on_hosts(swarm) == [1, 2, 3])
+    swarm.pass_seconds(2)
+    swarm.change_leader()
+    settle(swarm, 6)
+    assert on_hosts(swarm) == [2, 2, 2]

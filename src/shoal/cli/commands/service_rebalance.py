@@ -11,6 +11,7 @@ import click
 from shoal.cli.grammar import command, flag
 from shoal.cli.project_names import service_argument
 from shoal.cli.session import connect
+from shoal.errors import ShoalError
 from shoal.language.texts import shorten_id
 
 POLL_SECONDS = 0.5
@@ -35,8 +36,10 @@ def rebalance(name: str, detach: bool | None, dry_run: bool | None) -> None:
         click.echo("nothing moves: the tasks are already spread as evenly as possible")
     if dry_run or detach or response["Hindrance"]:
         return
-    while client.get(path)["Rebalancing"]:
+    while (response := client.get(path))["Rebalancing"]:
         time.sleep(POLL_SECONDS)
+    if response["Hindrance"] and not response.get("WaitsForHindrance", True):
+        raise ShoalError(f"not all tasks of {name} have moved: {response['Hindrance']}")
 
 
 def _node(node: Mapping[str, Any]) -> str:

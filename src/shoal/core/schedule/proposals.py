@@ -22,7 +22,7 @@ from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
 from shoal.model.base import Struct, replace
 from shoal.model.objects import Node, Service, Task
-from shoal.model.states import TaskState
+from shoal.model.states import NodeState, TaskState
 
 # limit for previews; a service that needs more moves continues after these
 MAX_MOVES_SHOWN = 1_000
@@ -50,6 +50,9 @@ class Proposals:
             return Proposal(obstacle="the members of a quorum stay on their nodes")
         if self._stays_with_data(service):
             return Proposal(obstacle="its tasks stay with their volumes and bind mounts")
+        if any(node.status.state == NodeState.UNKNOWN for node in self._nodes.values()):
+            # without them, the tasks may look evenly spread
+            return Proposal(obstacle="not all nodes have reported to the leader yet", is_for_now=True)
         all_tasks = view.tasks_of_service(service.id)
         tasks, obstacle = unmet_requirements(service, all_tasks, self._nodes, view.revision_of)
         if obstacle or not tasks:
