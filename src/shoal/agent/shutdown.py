@@ -41,6 +41,7 @@ async def shut_down(agent: Agent, worker: Worker, stop_containers: Callable[[], 
     with contextlib.suppress(TimeoutError):
         async with asyncio.timeout(MAX_DRAIN_SECONDS):
             await worker.drain()
+    await worker.stop_dependents()
     await stop_containers()
     await _announce(agent, ShutdownStage.STOPPED, LEADER_SECONDS if has_leader or agent.session_id else 0.0)
 

@@ -15,6 +15,7 @@ from shoal.core.dispatch.session_pace import report_delay_factor
 from shoal.core.pruning.protected import NodeTasks
 from shoal.core.services.data_sources import reported_volumes
 from shoal.core.services.shared_storage import reported_shared_volumes
+from shoal.core.services.stop_order import needed_names, stop_rounds
 from shoal.core.tasks.container_config import NODE_ID_LABEL, TASK_NAME_LABEL
 from shoal.core.tasks.state_machine import MESSAGES
 from shoal.errors import ShoalError
@@ -78,6 +79,18 @@ class Worker:
         """Wait until the running tasks have finished their connections, each at most for its own limit."""
         running = [runner for runner in self._runners.values() if runner.status.state == TaskState.RUNNING]
         await gather(*(runner.drain() for runner in running))
+
+    async def stop_dependents(self) -> None:
+        """Stop the containers that depend on others of this node, in the reverse order of `depends_on`."""
+        running = [runner for runner in self._runners.values() if runner.status.state == TaskState.RUNNING]
+        labels = {runner.revision.spec.name: runner.revision.spec.labels for runner in running}
+        needed = {name: needed_names(own, lambda name: labels.get(name, {})) for name, own in labels.items()}
+        for names in stop_rounds(labels, lambda name: labels.get(name, {})):
+            dependents = {name for name in names if needed[name] & labels.keys()}
+            statuses = (runner.status.container for runner in running if runner.revision.spec.name in dependents)
+            # one that fails is tried again with all the others
+            stops = (self._parts.engine.stop(status.container_id) for status in statuses if status is not None)
+            await asyncio.gather(*stops, return_exceptions=True)
 
     async def ended_tasks(self) -> tuple[TaskReport, ...]:
         """Return the tasks that are wanted but have ended, be it in a reboot, or aren't ready."""
@@ -283,7 +296,7 @@ class Worker:
         return report
 
     async def _until_released(self, task_ids: Iterable[str]) -> None:
-        """Wait until ended tasks have left their networks: the leader gives their addresses away when it hears of it."""
+        """Wait until ended tasks have left their networks: the leader gives their addresses away at once."""
         runs = [run for task_id in task_ids if (run := self._running.get(task_id)) and not run.done()]
         if runs:
             await asyncio.wait(runs, timeout=MAX_RELEASE_SECONDS)

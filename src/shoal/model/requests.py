@@ -83,6 +83,15 @@ class DeploymentRequest(Spec):
     origins: ValueOrigins = ValueOrigins()
 
 
+class RemovalRequest(Spec):
+    """Body of `POST /shoal/removals/plan`: the ids of what a command would remove."""
+
+    services: tuple[str, ...] = ()
+    secrets: tuple[str, ...] = ()
+    configs: tuple[str, ...] = ()
+    networks: tuple[str, ...] = ()
+
+
 class StackCheckRequest(Spec):
     """Body of `POST /shoal/stacks/check`: the services and networks of a stack.
 

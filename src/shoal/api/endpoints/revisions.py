@@ -34,10 +34,11 @@ from shoal.lib.json_types import Json
 from shoal.lib.threads import PLANNING_THREADS
 from shoal.manager.control.dry_run.forecast import ServiceForecast, forecast_deployment, forecast_rollback
 from shoal.manager.control.dry_run.obstacles import StackCheck, check_stack
+from shoal.manager.control.dry_run.removal import forecast_removal
 from shoal.manager.lookup import find_service
 from shoal.manager.rebalance import check_replicated
 from shoal.model.actions import SITES_LEVEL
-from shoal.model.requests import DeploymentRequest, FitRequest, StackCheckRequest
+from shoal.model.requests import DeploymentRequest, FitRequest, RemovalRequest, StackCheckRequest
 from shoal.model.tokens import DEPLOY, READ, VIEW
 from shoal.store.view import View
 
@@ -163,6 +164,13 @@ def _deployment_view(view: View, body: DeploymentRequest, now_ns: int) -> Json:
     }
 
 
+async def preview_removal(request: web.Request) -> web.Response:
+    """Return what keeps objects from being removed, and what other stacks would lose."""
+    body = await read_body(request, RemovalRequest)
+    view, now_ns = await read_view(request), require_manager(request).store.clock.now_ns()
+    return json_response(await PLANNING_THREADS.run(forecast_removal, view.copy(), body, now_ns))
+
+
 async def preview_stack(request: web.Request) -> web.Response:
     """Return everything that keeps a stack from running, and where its folders would be created."""
     return json_response(await _check(request, await read_body(request, StackCheckRequest)))
@@ -199,6 +207,7 @@ def _forecast_view(forecast: ServiceForecast) -> Json:
 
 ROUTES = (
     Route("GET", "/shoal/stacks/outdated-nodes", outdated_nodes, DEPLOY),
+    Route("POST", "/shoal/removals/plan", preview_removal, DEPLOY),
     Route("POST", "/shoal/stacks/plan", preview_deployment, DEPLOY),
     Route("POST", "/shoal/stacks/check", preview_stack, DEPLOY),
     Route("POST", "/shoal/services/fit", preview_fit, DEPLOY),

@@ -26,7 +26,7 @@ from shoal.model.containers.project_files import (
 )
 from shoal.model.deployments import DeploymentStart
 from shoal.model.objects import Config, Network, Secret, Service
-from shoal.model.requests import DeploymentRequest, ExecRequest, StackCheckRequest, StackRunRequest
+from shoal.model.requests import DeploymentRequest, ExecRequest, RemovalRequest, StackCheckRequest, StackRunRequest
 from shoal.model.specs import ConfigSpec, NetworkSpec, SecretSpec, ServiceSpec
 from shoal.model.tokens import DEPLOY, Token
 from shoal.store.view import View
@@ -60,7 +60,10 @@ async def confine(request: web.Request, route: Route, view: View, scope: TokenSc
         _confine_images(request, noun, view, scope)
     elif noun == "metrics" and "*" not in scope.token.stacks:
         raise Refused("the metrics are of all stacks", [Need("/metrics", "stack", "'*'")])
-    if request.method == "POST" and route.path != CHECKED_BY_STORE:
+    if noun == "removals":
+        removed = _own_removals(await read_body(request, RemovalRequest), ScopedView(view, scope.owns))
+        await PLANNING_THREADS.run(_check_writes, view.copy(), scope.token, (), (), removed)
+    elif request.method == "POST" and route.path != CHECKED_BY_STORE:
         await check_body(request, route, view, scope)
 
 
@@ -151,6 +154,17 @@ async def check_body(request: web.Request, route: Route, view: View, scope: Toke
         _check_writes(view, scope.token, specs, names, removed)
     else:
         await PLANNING_THREADS.run(_check_writes, view.copy(), scope.token, specs, names, removed)
+
+
+def _own_removals(removal: RemovalRequest, own: View) -> list[str]:
+    """Return the names of the services. Raises NotFound for any object of another stack."""
+    for id_ in removal.secrets:
+        find_object(own, Secret, "secret", id_)
+    for id_ in removal.configs:
+        find_object(own, Config, "config", id_)
+    for id_ in removal.networks:
+        find_object(own, Network, "network", id_)
+    return [find_service(own, id_).spec.name for id_ in removal.services]
 
 
 def _check_writes(

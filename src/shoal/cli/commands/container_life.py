@@ -25,11 +25,11 @@ def _act(names: tuple[str, ...], action: str, query: Query | None = None) -> Non
     """Call an action of the API for each container, continuing after errors."""
     client = connect()
 
-    changed_services: dict[str, Json] = {}
+    services: dict[str, Json] = {}
 
     def act(name: str) -> None:
         if action in ("start", "stop", "restart") and (service := service_named(full_name(name))):
-            changed_services[name] = _change_service(service, action, query or {})
+            services[name] = service
             return
         for container in all_containers(name, on_this_node=action != "kill"):
             # stopping a container may take long
@@ -37,16 +37,35 @@ def _act(names: tuple[str, ...], action: str, query: Query | None = None) -> Non
                 pass
         click.echo(name)
 
-    def await_service(name: str) -> None:
-        from shoal.cli.containers.stopping import await_change
+    errors = _errors_of(names, act)
+    if services:
+        errors += _act_on_services(services, action, query or {})
+    fail_with(errors)
 
-        await_change(changed_services[name], action)
+
+def _act_on_services(services: dict[str, Json], action: str, query: Query) -> list[str]:
+    """Start, stop or restart services; return the errors."""
+    from shoal.cli.containers.stopping import await_change, change_service, is_stopped
+    from shoal.cli.services.stop_order import in_stop_order
+
+    if any(value is not None for value in query.values()):
+        click.echo("warning: a service's tasks stop with its own stop_signal and stop_grace_period", err=True)
+    changed: dict[str, Json] = {}
+
+    def change(name: str) -> None:
+        changed[name] = change_service(services[name], action)
+
+    def await_service(name: str) -> None:
+        await_change(changed.pop(name), action)
         click.echo(name)
 
-    # all changes come first, since a service may depend on one that is named later
-    errors = _errors_of(names, act)
-    errors += _errors_of(changed_services, await_service)
-    fail_with(errors)
+    # all starts come first, since a new task waits for the services that it depends on
+    starting = [name for name in services if action == "start" or (action == "restart" and is_stopped(services[name]))]
+    errors = _errors_of(starting, change)
+    for names in in_stop_order(connect(), {name: each for name, each in services.items() if name not in starting}):
+        errors += _errors_of(names, change)
+        errors += _errors_of(list(changed), await_service)
+    return errors
 
 
 def _errors_of(names: Iterable[str], act: Callable[[str], None]) -> list[str]:
@@ -62,14 +81,6 @@ def _errors_of(names: Iterable[str], act: Callable[[str], None]) -> list[str]:
         except ShoalError as error:
             errors.append(error.message)
     return errors
-
-
-def _change_service(service: Json, action: str, query: Query) -> Json:
-    from shoal.cli.containers.stopping import change_service
-
-    if any(value is not None for value in query.values()):
-        click.echo("warning: a service's tasks stop with its own stop_signal and stop_grace_period", err=True)
-    return change_service(service, action)
 
 
 @command("start", "CONTAINER [CONTAINER...]", "Start stopped containers")

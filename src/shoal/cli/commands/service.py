@@ -19,7 +19,6 @@ from shoal.cli.session import (
     connect,
     fail_with,
     filter_query,
-    for_each,
     print_inspected,
     print_list,
 )
@@ -60,9 +59,29 @@ service = LazyGroup(
 @command("rm", "SERVICE [SERVICE...]", "Remove services")
 @click.argument("names", metavar="SERVICE", nargs=-1, required=True)
 def remove(names: tuple[str, ...]) -> None:
-    """Remove services."""
-    client = connect()
-    for_each(names, lambda name: client.delete(f"/services/{name}"))
+    """Remove services, each after those that depend on it. Errors are reported at the end."""
+    from shoal.cli.services.removal import check_removal, remove_in_order
+
+    client, services, errors = connect(), {}, []
+    for name in names:
+        try:
+            services[name] = client.get(f"/services/{name}")
+        except RemoteError as error:
+            errors.append(error.text)
+
+    def delete(name: str) -> bool:
+        try:
+            client.delete(f"/services/{name}")
+        except RemoteError as error:
+            errors.append(error.text)
+            return False
+        click.echo(name)
+        return True
+
+    if services:
+        check_removal(client, {"service": [service["ID"] for service in services.values()]})
+        remove_in_order(client, services, delete)
+    fail_with(errors)
 
 
 def _replicas_text(item: Mapping[str, Any]) -> str:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from functools import partial
 
 import click
@@ -10,8 +11,9 @@ from shoal.cli.grammar import command, flag
 from shoal.cli.project_names import service_name
 from shoal.cli.services.converge import NotConverged, wait_until_converged
 from shoal.cli.services.sending import print_warnings
+from shoal.cli.services.stop_order import in_stop_order
 from shoal.cli.session import connect, fail_with
-from shoal.client.connection import RemoteError
+from shoal.client.connection import Client, RemoteError
 from shoal.core.settings.service import AUTOSCALE
 from shoal.errors import InvalidArgument
 from shoal.language.values import parse_scale
@@ -29,7 +31,7 @@ def scale(scales: tuple[str, ...], detach: bool | None) -> None:
         raise InvalidArgument(str(error)) from None
     client = connect()
     scaled, errors = [], []
-    for name, count in wanted:
+    for name, count in _dependents_first(client, wanted):
         try:
             found = client.change(f"/services/{service_name(name)}", partial(_scaled, name, count), always=True)
         except RemoteError as error:
@@ -46,6 +48,19 @@ def scale(scales: tuple[str, ...], detach: bool | None) -> None:
         except NotConverged as error:
             errors.append(f"{name}: {error.message}")
     fail_with(errors)
+
+
+def _dependents_first(client: Client, wanted: list[tuple[str, int]]) -> list[tuple[str, int]]:
+    """The leader keeps a service's last task running for those that it already knows to be stopping."""
+    if len(wanted) < 2 or all(count for _, count in wanted):
+        return wanted
+    services = {}
+    for name, _ in wanted:
+        # its error follows with its write
+        with suppress(RemoteError):
+            services[name] = client.get(f"/services/{service_name(name)}")
+    rounds = {name: number for number, names in enumerate(in_stop_order(client, services)) for name in names}
+    return sorted(wanted, key=lambda pair: rounds.get(pair[0], 0))
 
 
 def _scaled(name: str, count: int, spec: Json) -> Json:

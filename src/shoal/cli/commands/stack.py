@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-import time
 from collections import Counter
 from contextlib import suppress
+from functools import partial
 from typing import Any
 
 import click
@@ -19,7 +19,6 @@ from shoal.errors import ShoalError
 from shoal.language.stack_labels import NAMESPACE_LABEL
 
 _HERE = "shoal.cli.commands.stack"
-POLL_SECONDS = 0.2
 
 stack = LazyGroup(
     "stack",
@@ -101,33 +100,47 @@ def list_services(name: str | None, filter: tuple[str, ...], format: str | None,
 def remove(
     names: tuple[str, ...], detach: bool | None, wait: bool | None, volumes: bool | None, force: bool | None
 ) -> None:
-    """Remove services, secrets, configs and networks of stacks; errors are reported at the end."""
-    client, errors = connect(), []
+    """Remove services, secrets, configs and networks of stacks, unless any of them can't go."""
+    from shoal.cli.services.removal import check_removal, remove_in_order
+    from shoal.cli.services.stop_order import await_removed
+
+    client, errors = connect(), list[str]()
     if not names:
         # a script whose variable is empty must not remove the project
         names = (stack_name(None),)
         _confirm_removal(f"WARNING! This will remove the stack {names[0]}.", force=bool(force))
+    stacks = {name: {kind: found_by_stack(client, kind, name) for kind in KINDS} for name in names}
+    # one stack may use what another has
+    found = {kind: dict(sorted(pair for each in stacks.values() for pair in each[kind].items())) for kind in KINDS}
+    ids = {kind: [id_of(kind, item) for item in found[kind].values()] for kind in KINDS}
+    check_removal(client, ids, is_confirmed=bool(force))
     doomed = _confirmed_volumes(client, names, force=bool(force)) if volumes else {}
-    for name in names:
-        found = {kind: found_by_stack(client, kind, name) for kind in KINDS}
-        if not any(found.values()) and name not in doomed:
+
+    def delete(kind: str, item_name: str) -> bool:
+        click.echo(f"Removing {kind} {item_name}")
+        item_id = id_of(kind, found[kind][item_name])
+        try:
+            client.delete(f"/{kind}s/{item_id}")
+        except RemoteError as error:
+            errors.append(f"Failed to remove {kind} {item_id}: {error.text}")
+            return False
+        return True
+
+    remove_in_order(client, found["service"], partial(delete, "service"))
+    for kind in KINDS[1:]:
+        for item_name in found[kind]:
+            delete(kind, item_name)
+    for name, own in stacks.items():
+        if not any(own.values()) and name not in doomed:
             click.echo(f"Nothing found in stack: {name}", err=True)
-        for kind in KINDS:
-            for item_name, item in sorted(found[kind].items()):
-                click.echo(f"Removing {kind} {item_name}")
-                try:
-                    client.delete(f"/{kind}s/{id_of(kind, item)}")
-                except RemoteError as error:
-                    errors.append(f"Failed to remove {kind} {id_of(kind, item)}: {error.text}")
+        if errors and found_by_stack(client, "service", name):
+            continue
         # Docker and earlier versions keep no history
-        if not (errors and found_by_stack(client, "service", name)):
-            with suppress(RemoteError):
-                client.delete(f"/shoal/stacks/{name}/deployments")
+        with suppress(RemoteError):
+            client.delete(f"/shoal/stacks/{name}/deployments")
         if wait or detach is False or name in doomed:
-            while _has_live_tasks(client, {id_of("service", item) for item in found["service"].values()}):
-                # EXCEPTION to waiting on conditions: the API has no call that waits for tasks
-                time.sleep(POLL_SECONDS)
-        if name in doomed and not (errors and found_by_stack(client, "service", name)):
+            await_removed(client, {id_of("service", item) for item in own["service"].values()})
+        if name in doomed:
             for each in client.delete(f"/shoal/stacks/{name}/volumes", {"volume": tuple(doomed[name])}):
                 click.echo(f"Removed volume {each['Name']} on node {each['Node']}")
     fail_with(errors)
@@ -156,9 +169,3 @@ def _confirm_removal(warning: str, *, force: bool) -> None:
     except SystemExit:
         # a job in CI has nobody to answer, and must not seem to have cleaned up
         raise ShoalError("nothing was removed: answer y, or use --force") from None
-
-
-def _has_live_tasks(client: Client, service_ids: set[str]) -> bool:
-    """Whether removed services still have tasks on nodes that are up. No filter finds those of a removed service."""
-    down = {node["ID"] for node in client.get("/nodes") if node["Status"]["State"] == "down"}
-    return any(task["ServiceID"] in service_ids and task.get("NodeID") not in down for task in client.get("/tasks"))

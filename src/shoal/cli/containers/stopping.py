@@ -142,6 +142,10 @@ def _started(spec: Json) -> Json:
     return spec
 
 
+def is_stopped(service: Json) -> bool:
+    return _has_no_replicas(service["Spec"])
+
+
 def _has_no_replicas(spec: Json) -> bool:
     return bool(spec["Mode"].get("Replicated", {}).get("Replicas") == 0)
 

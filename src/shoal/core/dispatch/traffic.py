@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Container, Iterable
 
 from shoal.core.cluster.shutdown import has_said_goodbye, shutdown_stage
 from shoal.core.cluster.sick_nodes import stalled_node_ids
@@ -22,7 +22,9 @@ from shoal.model.objects import Node, Service, Task
 from shoal.model.states import HostState, ShutdownStage, TaskState
 
 
-def tasks_for_traffic(view: SwarmView, service_id: str, *, is_internal: bool = False) -> list[Task]:
+def tasks_for_traffic(
+    view: SwarmView, service_id: str, *, is_internal: bool = False, kept_ids: Container[str] = ()
+) -> list[Task]:
     """Return the tasks of a service as the network must see them. Connections to those that are left out are reset.
 
     A task whose node is away gets no new connections, unless it may still run and no other task could take them.
@@ -32,6 +34,7 @@ def tasks_for_traffic(view: SwarmView, service_id: str, *, is_internal: bool = F
         service_id: of the service, which may have been removed.
         is_internal: for traffic between containers. The last requests on a host that shuts down may still need the
             database beside them, whereas requests from outside have to cease.
+        kept_ids: tasks that must stop, but serve until those that depend on them have stopped.
     """
     tasks: list[Task] = []
     away: list[tuple[Task, Node]] = []
@@ -43,7 +46,7 @@ def tasks_for_traffic(view: SwarmView, service_id: str, *, is_internal: bool = F
         if node is not None and _is_away(node):
             away.append((task, node))
         else:
-            tasks.append(task)
+            tasks.append(replace(task, desired_state=TaskState.RUNNING) if task.id in kept_ids else task)
     stays_on_node = not is_internal and service is not None and INGRESS_POLICY.of(service.spec.labels) == "local"
     tasks = with_last_resorts_by_node(view, tasks) if stays_on_node else with_last_resorts(view, tasks)
     if len(tasks) > 1 and (stalled := stalled_node_ids(view)):

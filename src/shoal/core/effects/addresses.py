@@ -18,8 +18,8 @@ from shoal.model.stacks.effects import Effect, Evidence, Kind
 
 
 def address_effects(live: Release, wanted: Release) -> Iterator[Effect]:
-    before = {name: _addresses(spec) for name, spec in live.specs.items() if _may_answer(spec)}
-    after = {name: _addresses(spec) for name, spec in wanted.specs.items() if _may_answer(spec)}
+    before = {name: _addresses(spec) for name, spec in live.specs.items() if may_answer(spec)}
+    after = {name: _addresses(spec) for name, spec in wanted.specs.items() if may_answer(spec)}
     remaining = set[str]().union(*after.values())
     for name, addresses in after.items():
         earlier = before.get(name, {})
@@ -39,7 +39,7 @@ def address_effects(live: Release, wanted: Release) -> Iterator[Effect]:
             )
 
 
-def _may_answer(spec: ServiceSpec) -> bool:
+def may_answer(spec: ServiceSpec) -> bool:
     """A service that scales by load wakes up for a request."""
     return not is_replicated(spec) or replicas_of(spec) > 0 or AUTOSCALE.is_set(spec.labels)
 

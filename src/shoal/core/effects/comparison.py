@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from typing import NamedTuple
 
 from shoal.core.effects.addresses import address_effects, guard_effects
@@ -11,6 +11,7 @@ from shoal.core.effects.by_hand import changed_settings
 from shoal.core.effects.ledger import ValueEvidence
 from shoal.core.effects.mounts import mount_effects
 from shoal.core.effects.release import Release, ValueKey, image_of
+from shoal.core.effects.shared_names import SharedNetwork, name_effects
 from shoal.core.effects.values import value_effects
 from shoal.core.effects.wording import listed_names
 from shoal.core.services.defaults import replicas_of
@@ -33,6 +34,7 @@ class Circumstances(NamedTuple):
     values: Mapping[ValueKey, ValueEvidence] = {}
     by_hand: Mapping[str, ChangesByHand] = {}
     evidence: tuple[str, ...] = ()
+    network_of: Callable[[str], SharedNetwork] = lambda _id: SharedNetwork()
 
 
 def compare(live: Release, wanted: Release, known: Circumstances) -> list[Effect]:
@@ -42,6 +44,7 @@ def compare(live: Release, wanted: Release, known: Circumstances) -> list[Effect
         *_service_effects(live, wanted, "earlier" if is_way_back else "new"),
         *value_effects(live, wanted, known.values, is_way_back=is_way_back),
         *address_effects(live, wanted),
+        *name_effects(live, wanted, known.network_of),
         *guard_effects(live, wanted, known.by_hand),
         *mount_effects(live, wanted),
         *(_effect_on_changes_by_hand(name, changes) for name, changes in known.by_hand.items() if changes.lost),

@@ -27,6 +27,7 @@ _TABLE: tuple[tuple[tuple[Kind, ...], set[Evidence], Harm], ...] = (
     ((Kind.LOGIN_GOES, Kind.PROTECTION_ENDS, Kind.CHANGE_BY_HAND_GOES, Kind.COMMITS_GO), set(), Harm.POSSIBLE),
     ((Kind.ADDRESS_GOES, Kind.DATA_MOUNT_GOES), {Evidence.NAMED}, Harm.NONE),
     ((Kind.ADDRESS_GOES, Kind.DATA_MOUNT_GOES), set(), Harm.POSSIBLE),
+    ((Kind.SHARED_NAME_GOES,), {Evidence.MENTIONED}, Harm.POSSIBLE),
     ((Kind.OTHER_PROGRAM_ON_DATA,), {Evidence.WAY_BACK}, Harm.POSSIBLE),
     ((Kind.OTHER_PROGRAM_ON_DATA,), {Evidence.EARLIER}, Harm.POSSIBLE),
     # a secret or a config

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator
+from functools import partial
 
 from shoal.core.deployments import history
 from shoal.core.deployments.safe_updates import has_data
@@ -18,8 +19,10 @@ from shoal.core.effects.ledger import (
     values_from_local_files,
 )
 from shoal.core.effects.release import CONFIG, FILES, SECRET, Release, ValueKey, values_in_spec
+from shoal.core.effects.shared_names import SharedNetwork, name_effects
 from shoal.core.effects.wording import warning_text
 from shoal.core.losses.live import changed_by_hand, live_release
+from shoal.core.networks.kinds import is_overlay
 from shoal.core.services.kinds import is_meant_to_end
 from shoal.core.services.payload_versions import data_by_version
 from shoal.language.file_archive import PROJECT_FILE_LABEL
@@ -28,7 +31,7 @@ from shoal.manager.control.service_payloads import uses_of
 from shoal.model.actions import Action
 from shoal.model.containers.project_files import sent_files
 from shoal.model.deployments import VALUE_LEDGERS
-from shoal.model.objects import Config, Secret, Service
+from shoal.model.objects import Config, Network, Secret, Service
 from shoal.model.specs import ServiceSpec
 from shoal.model.stacks.effects import Effect, Evidence, ValueLedger, ValueOrigins
 from shoal.store.view import View
@@ -42,14 +45,14 @@ def effects_of_deployment(
     values = evidence_about_values(_ledger(before, stack), live, wanted, origins, _last_sender(before, stack))
     foreign = {key: ValueEvidence((Evidence.OF_OTHER_STACK,)) for key in values if _is_foreign(before, key, stack)}
     by_hand = changed_by_hand(before, _updates(live, wanted))
-    return compare(live, wanted, Circumstances(values | foreign, by_hand))
+    return compare(live, wanted, Circumstances(values | foreign, by_hand, network_of=partial(_network, after)))
 
 
 def effects_of_way_back(before: View, after: View, stack: str, *, is_of_hotfixes: bool = False) -> list[Effect]:
     live, wanted = _stack_release(before, stack), _stack_release(after, stack)
     by_hand = {} if is_of_hotfixes else changed_by_hand(before, _updates(live, wanted))
     values = values_from_local_files(_ledger(before, stack), live)
-    return compare(live, wanted, Circumstances(values, by_hand, (Evidence.WAY_BACK,)))
+    return compare(live, wanted, Circumstances(values, by_hand, (Evidence.WAY_BACK,), partial(_network, after)))
 
 
 def warnings_of_effects(view: View, service: Service, changed: Service, evidence: tuple[str, ...] = ()) -> list[str]:
@@ -60,9 +63,23 @@ def warnings_of_effects(view: View, service: Service, changed: Service, evidence
         for key, data in _replaced_data(view, service.spec)
         if wanted.values.get(key) == data
     }
-    return [
-        warning_text(effect) for effect in harmful(compare(live, wanted, Circumstances(earlier, evidence=evidence)))
-    ]
+    known = Circumstances(earlier, evidence=evidence, network_of=partial(_network, view))
+    return [warning_text(effect) for effect in harmful(compare(live, wanted, known))]
+
+
+def effects_of_removal(after: View, removed: Collection[Service]) -> list[Effect]:
+    """Return what other stacks lose. That the services' own addresses go is what the user has asked for."""
+    stacks = {service.spec.labels.get(NAMESPACE_LABEL, "") for service in removed} - {""}
+    kept = {service.spec.name: service.spec for stack in stacks for service in history.services_of(after, stack)}
+    live = Release({service.spec.name: service.spec for service in removed})
+    return list(name_effects(live, Release(kept), partial(_network, after)))
+
+
+def _network(view: View, network_id: str) -> SharedNetwork:
+    network = view.get(Network, network_id)
+    if network is None or not is_overlay(network):
+        return SharedNetwork()
+    return SharedNetwork(network.spec.name, _release(view, view.services_on(network_id)))
 
 
 def _replaced_data(view: View, spec: ServiceSpec) -> Iterator[tuple[ValueKey, bytes]]:

@@ -115,7 +115,7 @@ class NetworkControl:
 
         def plan(view: View) -> Planned[Network]:
             network = find_network(view, reference)
-            return Planned(_plan_removal(view, network, self._store.clock.now_ns()), network)
+            return Planned(plan_network_removal(view, network, self._store.clock.now_ns()), network)
 
         while True:
             try:
@@ -147,7 +147,7 @@ def _has_described(node: Node | None, claim: Subnets) -> bool:
     return node is not None and set(claim.subnets) <= set(node.description.routed_networks)
 
 
-def _plan_removal(view: View, network: Network, now_ns: int) -> list[Action]:
+def plan_network_removal(view: View, network: Network, now_ns: int) -> list[Action]:
     """Return the actions that remove a network, and give up the tasks that use it on nodes that are down."""
     name = network.spec.name
     if network.id in PREDEFINED:

@@ -176,22 +176,23 @@ class PayloadControl:
 
     async def remove(self, type_: type[Payload], reference: str, actor: str = "") -> None:
         """Remove a secret or config. Raises NotFound, InvalidArgument (a service uses it)."""
-        kind = kind_of(type_)
+        await self._store.update(lambda view: plan_payload_removal(view, type_, reference), actor)
 
-        def plan(view: View) -> Sequence[Action]:
-            payload = find_object(view, type_, kind, reference)
-            _check_unused(view, kind, payload.id, payload.spec.name)
-            check_notify_secret(view, payload, None)
-            check_repository_secret(view, payload, None)
-            check_route_secret(view, payload, None)
-            check_no_update_needs(
-                view,
-                f"{kind} '{payload.spec.name}'",
-                lambda spec: payload.id in (*versions_of(view, spec), *route_secret_ids(view, spec)),
-            )
-            return [Remove(kind=kind, id=payload.id, must_exist=True)]
 
-        await self._store.update(plan, actor)
+def plan_payload_removal(view: View, type_: type[Secret | Config], reference: str) -> Sequence[Action]:
+    """Raises NotFound, InvalidArgument (something uses it)."""
+    kind = kind_of(type_)
+    payload: Secret | Config = find_object(view, type_, kind, reference)
+    _check_unused(view, kind, payload.id, payload.spec.name)
+    check_notify_secret(view, payload, None)
+    check_repository_secret(view, payload, None)
+    check_route_secret(view, payload, None)
+    check_no_update_needs(
+        view,
+        f"{kind} '{payload.spec.name}'",
+        lambda spec: payload.id in (*versions_of(view, spec), *route_secret_ids(view, spec)),
+    )
+    return [Remove(kind=kind, id=payload.id, must_exist=True)]
 
 
 def kind_of(type_: type[Secret | Config]) -> Kind:

@@ -5,7 +5,7 @@ Only services affected by a batch of changes are recomputed. `session_feed.py` d
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Container, Iterable, Iterator
 
 from shoal.core.allocate.plan import requested_ingress_ports
 from shoal.core.cluster.shutdown import shutdown_stage
@@ -59,8 +59,10 @@ class NetworkChanges(Struct):
 class NetworkFeed:
     """The desired network state of all nodes, as of `version`."""
 
-    def __init__(self, store: Store) -> None:
+    def __init__(self, store: Store, kept_ids: Container[str] = ()) -> None:
+        """`kept_ids`: see `tasks_for_traffic`. Its owner changes it, and names the services to `update`."""
         self._store = store
+        self._kept_ids = kept_ids
         self._published: dict[str, Published] = {}
         self._overlays: dict[str, dict[str, OverlayService]] = {}
         self._networks_of_service: dict[str, frozenset[str]] = {}
@@ -149,8 +151,8 @@ class NetworkFeed:
             removed_service_ids=tuple(id_ for id_ in ordered if id_ not in services),
         )
 
-    def update(self, batch: ChangeBatch) -> NetworkChanges:
-        """Recompute what `batch` affects; return the differences."""
+    def update(self, batch: ChangeBatch, service_ids: Iterable[str] = ()) -> NetworkChanges:
+        """Recompute these services and what `batch` affects; return the differences."""
         view = self._store.view
         self.version = self._store.consensus.applied_index
         if batch.gap:
@@ -160,7 +162,7 @@ class NetworkFeed:
             tasks = (task.service_id for task in view.find(Task))
             affected = dict.fromkeys((*(service.id for service in view.find(Service)), *tasks))
         else:
-            affected = dict.fromkeys((*_services_of(view, batch), *self.left_out))
+            affected = dict.fromkeys((*_services_of(view, batch), *service_ids, *self.left_out))
         confinement = Confinement()
         network = ingress_network(view)
         encrypted = network is not None and is_encrypted(network)
@@ -242,7 +244,7 @@ class NetworkFeed:
             and not any(spec.task_template.networks for spec in _specs(view, service_id))
         ):
             return
-        tasks = tasks_for_traffic(view, service_id, is_internal=True)
+        tasks = tasks_for_traffic(view, service_id, is_internal=True, kept_ids=self._kept_ids)
         attached = (each.network_id for task in tasks for each in task.attachments if each.driver == OVERLAY_DRIVER)
         now: set[str] = set()
         for network_id in dict.fromkeys((*before, *targets, *attached)):

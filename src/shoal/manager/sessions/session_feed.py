@@ -29,6 +29,7 @@ from shoal.lib.supervise import cancel_and_wait
 from shoal.manager.reconciler import CRASH_RETRY_SECONDS
 from shoal.manager.sessions.network_feed import NetworkChanges, NetworkFeed
 from shoal.manager.sessions.removals import Removals
+from shoal.manager.sessions.stop_order import StopOrder
 from shoal.model.base import Struct, replace
 from shoal.model.objects import Node, Service, Task
 from shoal.model.states import NodeState, ShutdownStage, TaskState
@@ -45,6 +46,7 @@ SETTLED_SECONDS = 1.0
 IDLE_NODES_NOTIFIED_PER_SECOND = 200
 GATEWAYS_SECONDS = 10.0
 NETWORKS_SECONDS = 5.0
+STOP_ORDER_SECONDS = 5.0
 
 _log = structlog.get_logger(__name__)
 
@@ -127,13 +129,15 @@ class SessionFeed:
         self._store = store
         self._follower = store.follow("task", "service", "node", "cluster", "network", "secret", "config", "record")
         self._subscriptions: dict[str, set[Subscription]] = {}
-        self._network = NetworkFeed(store)
+        self._stop_order = StopOrder()
+        self._network = NetworkFeed(store, self._stop_order.waits)
         self.network_failures = self._network.failures
         self._removals = Removals()
         # the version of the network state that each node with a session has applied
         self._acknowledged: dict[str, int] = {}
         self._has_acknowledged = asyncio.Event()
         self._removal_began = asyncio.Event()
+        self._wait_began = asyncio.Event()
         # idle nodes that may lack addresses of others
         self._behind: dict[str, None] = {}
         # all other nodes with a session, so that a join costs nothing for each of the thousands that are behind anyway
@@ -187,7 +191,7 @@ class SessionFeed:
         task = with_folder_versions(self._store.view, task)
         if is_rehearsal(self._store.view):
             task = replace(task, variables=(*task.variables, REHEARSAL_VARIABLE))
-        if not task.is_wanted and self._removals.is_held(task.id):
+        if not task.is_wanted and (self._removals.is_held(task.id) or task.id in self._stop_order.waits):
             return replace(task, desired_state=TaskState.RUNNING, is_leaving=True)
         return task
 
@@ -233,6 +237,7 @@ class SessionFeed:
         """Read the store's feed until cancelled."""
         works = [
             asyncio.create_task(self._expire_removals(), name="removals"),
+            asyncio.create_task(self._expire_waits(), name="stop order"),
             asyncio.create_task(self._announce_peers(), name="peers"),
         ]
         try:
@@ -299,6 +304,15 @@ class SessionFeed:
                 self._removals.note(task_id, f"stopped without the acknowledgement of {names}")
                 self._notify_tasks((task_id,))
 
+    async def _expire_waits(self) -> None:
+        """Release tasks whose dependents are stuck."""
+        while True:
+            await self._wait_began.wait()
+            self._wait_began.clear()
+            while self._stop_order.waits:
+                await asyncio.sleep(STOP_ORDER_SECONDS)
+                self._read(self._follower.take())
+
     def _is_served_by_others(self, has_serving_task: Callable[[str], bool], task_id: str) -> bool:
         """Return whether other tasks answer in the place of this one. A primary has no successor until it stops."""
         view = self._store.view
@@ -316,8 +330,14 @@ class SessionFeed:
         return f"node {node.description.hostname or node_id}" if node is not None else f"node {node_id}"
 
     def _read(self, batch: ChangeBatch) -> None:
-        network_changes = self._network.update(batch)
+        released = self._stop_order.update(self._store.view, batch, self._store.clock.monotonic())
+        network_changes = self._network.update(batch, (task.service_id for task in released))
         self._update_removals(batch)
+        if self._stop_order.waits:
+            self._wait_began.set()
+        for task in released:
+            self._hold_if_serving(task)
+            self._notify_task(task.node_id, task.id)
         if batch.gap:
             self._notify_all(everything=True)
             # any of them may have got tasks
@@ -409,7 +429,7 @@ class SessionFeed:
 
     def _hold_if_serving(self, task: Task) -> None:
         """Hold a running task that must stop if any node balances traffic to it."""
-        if task.status.state != TaskState.RUNNING or task.is_wanted:
+        if task.status.state != TaskState.RUNNING or task.is_wanted or task.id in self._stop_order.waits:
             return
         awaited = self._nodes_that_balance_to(task)
         if awaited:

@@ -16,7 +16,7 @@ from shoal.core.data.volumes.moves.obstacles import late_obstacle, reason_to_wai
 from shoal.core.members.quorum import reason_to_keep_any
 from shoal.core.orchestrate.restart import STUCK_STOP_NS
 from shoal.core.services.data_sources import is_folder
-from shoal.core.services.update_order import stop_duration_ns
+from shoal.core.services.update_order import stop_all_ns
 from shoal.errors import Conflict, NotLeader, OutOfSequence, ShoalError, Unavailable
 from shoal.lib.backoff import Backoff
 from shoal.lib.units import SECOND_NS
@@ -246,7 +246,7 @@ class MoveDriver:
                     view, steps.tasks_to_await(view, move), self._work.ids.new, store.clock.now_ns()
                 ),
             )
-            limit_ns = max(stop_duration_ns(store.view.revision_of(task).spec) for task in tasks) + STUCK_STOP_NS
+            limit_ns = stop_all_ns(store.view.revision_of(task).spec for task in tasks) + STUCK_STOP_NS
 
             def reason(view: View) -> str:
                 left = steps.tasks_to_await(view, move)

@@ -14,6 +14,8 @@ class Kind(StrEnum):
     # what no row of the table of harm is about, such as a new image or a new address
     OTHER = "other"
     ADDRESS_GOES = "address-goes"
+    # on a network that services of other stacks are on
+    SHARED_NAME_GOES = "shared-name-goes"
     LOGIN_GOES = "login-goes"
     # an allow list, a maintenance page, a backup or a lease
     PROTECTION_ENDS = "protection-ends"
@@ -47,6 +49,8 @@ class Evidence(StrEnum):
     # about the command: it is a rollback, or it names the setting that it changes
     WAY_BACK = "way-back"
     NAMED = "named"
+    # the settings of another stack's service contain the name that goes
+    MENTIONED = "mentioned"
     # guesses about a lacking input
     SEEMS_GENERATED = "seems-generated"
     MAY_BE_MEANT = "may-be-meant"
@@ -66,6 +70,13 @@ class Effect(Spec):
     remedy: str = ""
     evidence: tuple[str, ...] = ()
     names: tuple[str, ...] = ()
+
+
+class RemovalPlan(Spec):
+    """Why objects can't be removed, and what removing them does to other stacks."""
+
+    obstacles: tuple[str, ...] = ()
+    effects: tuple[Effect, ...] = ()
 
 
 class ValueOrigins(Spec):

@@ -21,7 +21,7 @@ from shoal.core.data.volumes.moves.steps import plan_replacements
 from shoal.core.members.quorum import has_members, interrupting, reason_to_keep_any
 from shoal.core.orchestrate.plan import NewId
 from shoal.core.services.data_sources import is_folder, is_part_of, overlap
-from shoal.core.services.update_order import stop_duration_ns
+from shoal.core.services.update_order import stop_all_ns
 from shoal.core.settings.service import BACKUP_SKIP
 from shoal.core.tasks.data_texts import source_text
 from shoal.core.tasks.reachability import is_down
@@ -97,7 +97,7 @@ def _reason_to_leave_running(view: SwarmView, subject: Subject, node_id: str) ->
 
 
 def longest_stop_ns(view: SwarmView, volumes: tuple[str, ...], node_id: str) -> int:
-    return max((stop_duration_ns(view.revision_of(task).spec) for task in _writers(view, volumes, node_id)), default=0)
+    return stop_all_ns(view.revision_of(task).spec for task in _writers(view, volumes, node_id))
 
 
 def _refuse_outdated(view: SwarmView, homes: Homes, subject: Subject, service: Service, node_id: str) -> None:

@@ -1,0 +1,35 @@
+"""Tries a removal of several objects on a copy of the store, so that a command needn't stop half-way."""
+
+from __future__ import annotations
+
+import contextlib
+
+from shoal.manager.control.dry_run.stage import Stage
+from shoal.manager.control.effects import effects_of_removal
+from shoal.manager.control.networks import TasksRemain, plan_network_removal
+from shoal.manager.control.payloads import kind_of, plan_payload_removal
+from shoal.model.actions import Remove
+from shoal.model.objects import Config, Network, Secret, Service
+from shoal.model.requests import RemovalRequest
+from shoal.model.stacks.effects import RemovalPlan
+from shoal.store.view import View
+
+
+def forecast_removal(view: View, request: RemovalRequest, now_ns: int) -> RemovalPlan:
+    """Objects that don't exist are no obstacle: they are gone already."""
+    stage = Stage(view, now_ns)
+    services = [service for id_ in dict.fromkeys(request.services) if (service := view.get(Service, id_))]
+    stage.apply(Remove(kind="service", id=service.id) for service in services)
+    for kind, ids in ((Secret, request.secrets), (Config, request.configs)):
+        for id_ in ids:
+            with stage.refusable(kind_of(kind), id_):
+                if stage.view.get(kind, id_) is not None:
+                    stage.apply(plan_payload_removal(stage.view, kind, id_))
+    for network in filter(None, (view.get(Network, id_) for id_ in request.networks)):
+        # the removal waits for the tasks
+        with stage.refusable("network", network.id), contextlib.suppress(TasksRemain):
+            plan_network_removal(stage.view, network, now_ns)
+    return RemovalPlan(
+        obstacles=tuple(refusal.text for refusal in stage.refusals),
+        effects=tuple(effects_of_removal(stage.view, services)),
+    )
