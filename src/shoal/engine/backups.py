@@ -13,24 +13,28 @@ import os
 import re
 import shlex
 import tempfile
+import time
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from urllib.parse import quote, unquote
 
+from shoal.core.data.backups.keys import WRONG_PASSWORD, with_password
 from shoal.core.data.backups.repository import PASSWORD, sftp_server
 from shoal.engine.project_files.carried_ledgers import LEDGERS
 from shoal.engine.volumes.local_volumes import DATA, RECORD_FILE
 from shoal.engine.volumes.transfer.programs import Ended, require, result_of, started
 from shoal.engine.volumes.transfer.uploads import keeping_queues_short
 from shoal.errors import Conflict, NotFound, ShoalError
-from shoal.lib.units import parse_time_ns
-from shoal.model.backups import Repository, Snapshot
+from shoal.lib.units import SECOND_NS, parse_time_ns
+from shoal.model.backups import STATE, Repository, Snapshot
 from shoal.model.base import replace
 
 # the files in `_data` of snapshots that aren't of a volume's files
 DUMP_FILE, STATE_FILE = "dump", "swarm.backup"
-# Opens the state. restic encrypts both, so the state stays readable when the repository gets another password.
-STATE_KEY_FILE = "passphrase"
+# The repository's password opens the state. Until 0.8.0 it was saved beside it; such snapshots get it encrypted.
+STATE_KEY_FILE, SEALED_STATE_KEY_FILE = "passphrase", "sealed-passphrase"
+# in `restic key list`
+WORKERS_USER = "shoal-workers"
 TAG = "shoal"
 # restic keeps trying for many minutes if a server doesn't answer
 OPEN_SECONDS = 30.0
@@ -40,7 +44,7 @@ GRACE_SECONDS = 3.0
 SOME_FILES_UNREAD = 3
 MAX_DISCARD_ATTEMPTS, DISCARD_RETRY_SECONDS = 360, 20.0
 _PERCENT = re.compile(rb"\[[0-9:]+\] +([0-9]+\.[0-9]+)%")
-_PASSED_ON = re.compile(r"(?i:https?_proxy|no_proxy)|SSL_CERT_(FILE|DIR)")
+_PASSED_ON = re.compile(r"(?i:https?_proxy|no_proxy)|TZ|SSL_CERT_(FILE|DIR)")
 # S3 says of a wrong key that it "does not exist in our records"
 _ABSENT = re.compile(r"does not exist(?! in our records)|no such file or directory")
 # Since 0.18, restic repeats its first request for a quarter of an hour even after these answers.
@@ -62,13 +66,15 @@ class Restic:
         repository: where it is, and how to open it.
         scratch: a directory for restic's cache and temporary files.
         private: a directory for the key of SSH while it is used, on a filesystem in memory.
+        shown_address: what messages call the repository, if this is only a copy of its keys.
 
     Attributes:
         password: after `open`, the one that works.
     """
 
-    def __init__(self, repository: Repository, scratch: Path, private: Path) -> None:
+    def __init__(self, repository: Repository, scratch: Path, private: Path, shown_address: str = "") -> None:
         self._repository = repository
+        self._shown_address = shown_address or repository.address
         self._scratch = scratch
         self._private = private
         self.password = repository.password
@@ -102,7 +108,23 @@ class Restic:
             if "wrong password" not in ended.errors:
                 return ended
         remedy = repository.ambiguity or f"correct {PASSWORD}"
-        raise Conflict(f"wrong password for the repository {repository.address}: {remedy}")
+        raise Conflict(f"{WRONG_PASSWORD} {self._shown_address}: {remedy}")
+
+    async def add_password(self, password: str, creates: bool) -> None:
+        """Let another password open the repository too. Raises like `open`."""
+        await self.open(creates)
+        # restic tries only 20 keys, so none may be added twice
+        try:
+            await Restic(with_password(self._repository, password), self._scratch, self._private).open()
+        except Conflict as error:
+            if WRONG_PASSWORD not in error.message:
+                raise
+        else:
+            return
+        with tempfile.NamedTemporaryFile(dir=self._private, prefix="password-", buffering=0) as file:
+            file.write(password.encode())
+            await self.unlock()
+            await self._checked(["key", "add", f"--user={WORKERS_USER}", f"--new-password-file={file.name}"])
 
     async def unlock(self) -> None:
         """Remove the locks of restics that have died. Raises ShoalError, like all that follows."""
@@ -136,6 +158,7 @@ class Restic:
         swarm_id: str,
         is_live: bool = False,
         on_progress: Callable[[float], None] = lambda _share: None,
+        keeps_time: bool = False,
     ) -> Snapshot:
         """Save a directory; return the snapshot with its id. `is_live`: files may vanish meanwhile."""
 
@@ -147,6 +170,9 @@ class Restic:
         names = [name for name in (DATA, RECORD_FILE, LEDGERS) if (directory / name).exists()]
         # --force: like rsync, restic would trust timestamps
         words = ["backup", "--force", f"--host={swarm_id}", f"--tag={tags}", *names]
+        if keeps_time:
+            # restic reads it in the host's time zone
+            words.append(time.strftime("--time=%Y-%m-%d %H:%M:%S", time.localtime(snapshot.at_ns // SECOND_NS)))
         ended = await self._run(
             words, directory, harmless=b"no such file or directory" if is_live else b"", on_output=read_progress
         )
@@ -176,6 +202,16 @@ class Restic:
             # restic takes the snapshots that match any --tag
             chosen = [f"--host={swarm_id}", *(f"--tag={_tags(each)}" for each in alike), "--group-by=host"]
             await self._checked(["forget", "--quiet", "--prune", *chosen, *keep])
+
+    async def states_with_file(self, swarm_id: str, name: str) -> list[str]:
+        """Return the ids of a swarm's saved states whose data includes a file."""
+        chosen = [f"--host={swarm_id}", f"--tag={TAG},kind={STATE}"]
+        found = await self._checked(["find", "--no-lock", "--quiet", "--json", *chosen, f"/{DATA}/{name}"])
+        return [each["snapshot"] for each in json.loads(found)]
+
+    async def erase(self, snapshot_ids: Sequence[str]) -> None:
+        """Remove snapshots, and leave none of their data behind in files that others still need."""
+        await self._checked(["forget", "--quiet", "--prune", "--max-unused=0", "--", *snapshot_ids])
 
     async def size_bytes(self, snapshot_id: str) -> int:
         """Return how much a restore writes."""

@@ -12,20 +12,21 @@ from pathlib import Path
 
 from shoal.agent.backups.commands import run_command
 from shoal.agent.backups.consistent_copies import ConsistentCopies
+from shoal.agent.backups.passwords import add_password, exchange_key_files, seal_earlier_passphrases
 from shoal.agent.backups.restores import NodeRestores
 from shoal.agent.node_parts import NodeParts
 from shoal.agent.volumes.progress import ProgressMeter
 from shoal.agent.volumes.staging import StagedCopies
 from shoal.agent.volumes.users import plain_volume
 from shoal.core.services.data_sources import is_folder
-from shoal.engine.backups import DUMP_FILE, STATE_FILE, STATE_KEY_FILE, Restic
+from shoal.engine.backups import DUMP_FILE, STATE_FILE, Restic
 from shoal.engine.engine import RuncEngine
 from shoal.engine.volumes.local_volumes import DATA
 from shoal.engine.volumes.transfer.changes import usage_of
 from shoal.engine.volumes.transfer.rsync import passes_for
 from shoal.errors import Conflict, ShoalError
 from shoal.lib.threads import in_own_thread, write_in_thread
-from shoal.model.backups import DUMP, FILES, LIVE, Snapshot
+from shoal.model.backups import DUMP, FILES, LIVE, STATE, Snapshot
 from shoal.model.base import Done, replace
 from shoal.model.containers.container import TASK_ID_LABEL, RunStatus
 from shoal.model.volumes import calls
@@ -33,6 +34,8 @@ from shoal.rpc.relay import NodeEnd
 
 BackupCall = (
     calls.OpenRepository
+    | calls.AddPassword
+    | calls.ExchangeKeyFiles
     | calls.ListSnapshots
     | calls.SaveSnapshots
     | calls.ForgetSnapshots
@@ -77,6 +80,10 @@ class NodeBackups:
         return contextlib.nullcontext()
 
     async def _answer(self, end: NodeEnd, call: BackupCall) -> calls.DataResponse | None:
+        if isinstance(call, calls.ExchangeKeyFiles):
+            return calls.KeyFiles(files=await in_own_thread(exchange_key_files, Path(call.directory), call.added))
+        if isinstance(call, calls.AddPassword):
+            return await add_password(call, await self._places.scratch(), self._private)
         restic = Restic(call.repository, await self._places.scratch(), self._private)
         restores = NodeRestores(self._engine, self._parts, self._places, restic, self._meter)
         if not isinstance(call, calls.OpenRepository | calls.SaveSnapshots | calls.ForgetSnapshots):
@@ -94,6 +101,9 @@ class NodeBackups:
                 return await restores.rehearse(call)
             case calls.ForgetSnapshots():
                 await restic.forget(call.saved, call.swarm_id, call.keep, call.former_names)
+                if call.saved[0].kind == STATE:
+                    async with self._places.for_backup() as place:
+                        await seal_earlier_passphrases(restic, call.swarm_id, place)
             case calls.FetchSnapshot():
                 await restores.fetch(call)
         return None
@@ -121,9 +131,6 @@ class NodeBackups:
                 await self._dump(call, directories[0] / DATA / DUMP_FILE)
             else:
                 await write_in_thread((directories[0] / DATA / STATE_FILE).write_bytes, call.content)
-                await write_in_thread(
-                    (directories[0] / DATA / STATE_KEY_FILE).write_bytes, call.repository.password.encode()
-                )
             at_ns = self._parts.clock.now_ns()
             pairs = zip(directories, call.wanted, strict=True)
             saved = [

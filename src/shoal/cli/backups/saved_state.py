@@ -11,13 +11,15 @@ from typing import NamedTuple
 
 import click
 
+from shoal.agent.backups.passwords import passphrase_sealer
 from shoal.core.data.backups.origins import of_one_swarm
 from shoal.core.data.backups.repository import parse_repository
 from shoal.daemon.swarm.backup import open_backup
-from shoal.engine.backups import STATE_FILE, STATE_KEY_FILE, Restic
+from shoal.engine.backups import SEALED_STATE_KEY_FILE, STATE_FILE, STATE_KEY_FILE, Restic
 from shoal.errors import InvalidArgument, NotFound, ShoalError, Unauthenticated
 from shoal.lib.units import format_time
 from shoal.model.backups import STATE
+from shoal.raft.sealing import DecryptionFailed
 
 
 class SavedState(NamedTuple):
@@ -52,9 +54,14 @@ def fetch_state(file: str, snapshot_id: str, earlier_password: str) -> SavedStat
         newest = of_one_swarm(found, None)[-1]
         click.echo(f"Restoring snapshot {newest.id[:8]} of {format_time(newest.at_ns)[:19]} UTC.")
         content, candidates = await restic.read(newest.id, STATE_FILE), [earlier_password, *repository.passwords]
-        # earlier versions saved no passphrase
+        # only the states of some earlier versions have a passphrase beside them
         with contextlib.suppress(ShoalError):
             candidates.insert(0, (await restic.read(newest.id, STATE_KEY_FILE)).decode())
+        with contextlib.suppress(ShoalError):
+            sealed = await restic.read(newest.id, SEALED_STATE_KEY_FILE)
+            for password in tuple(filter(None, candidates)):
+                with contextlib.suppress(DecryptionFailed):
+                    candidates.insert(0, passphrase_sealer(password).open(sealed, b"").decode())
         return SavedState(_passphrase_of(content, filter(None, candidates)), content, repository_file)
 
     with tempfile.TemporaryDirectory() as scratch:

@@ -127,10 +127,10 @@ class Backups:
             await self._give_way_to_request(key)
             subject, ready = await self._await_readiness(key)
             node_id, settings = ready.node_id, subject.settings
-            repository = find_repository(self._store.view, settings.repository)
+            described = find_repository(self._store.view, settings.repository)
             async with (
                 self._locked(subject, node_id, state),
-                self._repositories.opened(repository, node_id, state, subject.backup_command) as opened,
+                self._repositories.opened(described, node_id, state, subject.backup_command) as (repository, opened),
             ):
                 names = subject.names
                 folders = await survey_folders(

@@ -16,6 +16,7 @@ from shoal.errors import Conflict, ShoalError
 from shoal.lib.locks import NamedLocks
 from shoal.manager.backups.repositories import Repositories
 from shoal.manager.backups.results import RETRY_SECONDS, store_result, with_reconnections
+from shoal.manager.backups.worker_access import repository_on
 from shoal.manager.volumes.nodes import follow_request, request_of_node
 from shoal.manager.volumes.scratch_services import subject_of, trial_service
 from shoal.manager.volumes.work import DataWork
@@ -65,6 +66,7 @@ class Rehearsals:
             repository = find_repository(work.store.view, subject_of(work.store.view, key).settings.repository)
             async with self._repositories.sharing(repository):
                 work.progress[progress_key] = Progress(text="opening the repository")
+                repository = await repository_on(work, node_id, repository)
                 found = await request_of_node(work, node_id, calls.ListSnapshots(repository=repository))
                 view = work.store.view
                 subject = subject_of(view, key)

@@ -12,6 +12,7 @@ from shoal.core.data.backups import known_repositories as known
 from shoal.errors import Conflict, NotFound
 from shoal.lib.locks import NamedLocks
 from shoal.manager.backups.results import store_result
+from shoal.manager.backups.worker_access import repository_on
 from shoal.manager.volumes.nodes import request_of_node
 from shoal.manager.volumes.work import DataWork
 from shoal.model.actions import DATA_LEVEL
@@ -63,8 +64,11 @@ class Repositories:
     @contextlib.asynccontextmanager
     async def opened(
         self, repository: Repository, node_id: str, state: BackupState, backup_command: str
-    ) -> AsyncIterator[calls.RepositoryOpened | None]:
-        """Have a node open a repository for a backup; None if its version can't say which it is. Raises ShoalError."""
+    ) -> AsyncIterator[tuple[Repository, calls.RepositoryOpened | None]]:
+        """Have a node open a repository for a backup. Raises ShoalError.
+
+        Yields the repository as that node may have it, and which one it has found; None if its version can't say.
+        """
         work, node = self._work, self._work.store.view.node(node_id)
         place = f"the repository {repository.address} on node {node_name(node, node_id)}"
         remedy = f"mount its storage or correct its address, or start anew with {backup_command} --new-repository"
@@ -72,18 +76,20 @@ class Repositories:
             if known.may_create(work.store.view, repository, state):
                 # two nodes that create it at once would give it two master keys
                 await creating.enter_async_context(self._opening[known.address_key(repository)])
+            creates = known.may_create(work.store.view, repository, state)
             try:
-                found = await self._open(repository, node_id, known.may_create(work.store.view, repository, state))
+                repository = await repository_on(work, node_id, repository, creates=creates)
+                found = await self._open(repository, node_id, creates)
             except NotFound:
                 raise Conflict(f"{place} is gone: {remedy}") from None
             if found is None:
-                yield None
+                yield repository, None
                 return
             if known.replaced_id(work.store.view, repository, node_id, found.id) and not known.accepts_any(state):
                 raise Conflict(f"{place} is not the one with the earlier backups: {remedy}")
             await self.remember(repository, node_id, found.id)
             await creating.aclose()
-            yield found
+            yield repository, found
 
     async def remember(self, repository: Repository, node_id: str, found_id: str) -> None:
         """Record that a repository exists, with its id if the node has reported one."""

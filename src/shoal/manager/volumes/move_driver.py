@@ -20,6 +20,7 @@ from shoal.core.services.update_order import stop_all_ns
 from shoal.errors import Conflict, NotLeader, OutOfSequence, ShoalError, Unavailable
 from shoal.lib.backoff import Backoff
 from shoal.lib.units import SECOND_NS
+from shoal.manager.backups.worker_access import repository_on
 from shoal.manager.volumes.archives import relay_upload
 from shoal.manager.volumes.nodes import (
     KeptStreams,
@@ -31,6 +32,7 @@ from shoal.manager.volumes.nodes import (
 from shoal.manager.volumes.scratch_services import subject_of, trial_service
 from shoal.manager.volumes.work import DataWork
 from shoal.model.actions import Action
+from shoal.model.backups import Repository
 from shoal.model.base import Call, Done, replace
 from shoal.model.objects import Revision
 from shoal.model.volumes import calls
@@ -203,8 +205,11 @@ class MoveDriver:
                 await self._streams.request(move.target_id, seal)
         return next(filter(None, flaws), "")
 
+    async def _repository_of(self, move: Move) -> Repository:
+        return await repository_on(self._work, move.target_id, find_repository(self._store.view, move.repository))
+
     async def _fetch(self, move: Move) -> None:
-        repository = find_repository(self._store.view, move.repository)
+        repository = await self._repository_of(move)
         for volume, snapshot_id in move.snapshots.items():
             if snapshot_id == move.dump_id:
                 continue
@@ -220,11 +225,11 @@ class MoveDriver:
 
     async def _load_dump(self, move: Move) -> tuple[str, ...]:
         """Return the slot's volumes that the load has not written to."""
-        view = self._store.view
+        repository, view = await self._repository_of(move), self._store.view
         call = calls.LoadDump(
             move_id=move.id,
             volumes=tuple(name for name, snapshot_id in move.snapshots.items() if snapshot_id == move.dump_id),
-            repository=find_repository(view, move.repository),
+            repository=repository,
             snapshot_id=move.dump_id,
             service=trial_service(view, subject_of(view, move.loader_key), self._work.ids.new()),
         )

@@ -18,6 +18,7 @@ from shoal.core.data.volumes.moves.groups import holders
 from shoal.core.data.volumes.moves.obstacles import conflicting_move, node_obstacle
 from shoal.errors import Conflict, NotFound, ShoalError
 from shoal.lib.supervise import gather
+from shoal.manager.backups.worker_access import repository_on
 from shoal.manager.lookup import find_node
 from shoal.manager.volumes.nodes import request_of_node, survey_folders
 from shoal.manager.volumes.work import DataWork
@@ -168,5 +169,5 @@ async def list_snapshots(work: DataWork, volume: str, secret: str, node_referenc
 
 
 async def _snapshots(work: DataWork, node_id: str, secret: str) -> tuple[Snapshot, ...]:
-    call = calls.ListSnapshots(repository=find_repository(work.store.view, secret))
+    call = calls.ListSnapshots(repository=await repository_on(work, node_id, find_repository(work.store.view, secret)))
     return (await request_of_node(work, node_id, call)).snapshots

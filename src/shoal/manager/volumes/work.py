@@ -7,6 +7,7 @@ from typing import NamedTuple
 
 from shoal.lib.clock import Clock
 from shoal.lib.ids import Ids
+from shoal.lib.locks import NamedLocks
 from shoal.manager.sessions.dispatcher import Dispatcher
 from shoal.manager.volumes.uploads import Upload
 from shoal.model.volumes.moves import Progress
@@ -26,6 +27,7 @@ class DataWork:
     Attributes:
         progress: of moves by their ids, and of backups by the keys of their records.
         uploads: of imports, by the ids of their moves.
+        adding_passwords: by the address of a repository.
         state_source: set by the manager; without it, the swarm's state can't be backed up.
     """
 
@@ -37,3 +39,4 @@ class DataWork:
         self.progress: dict[str, Progress] = {}
         self.state_source: StateSource | None = None
         self.uploads: dict[str, Upload] = {}
+        self.adding_passwords = NamedLocks()

@@ -101,6 +101,12 @@ class RepositoryOpened(Struct, tag="repository-opened"):
     password: str
 
 
+class KeyFiles(Struct, tag="key-files"):
+    """The config and the keys of a repository, by their paths in it. restic has encrypted them."""
+
+    files: dict[str, bytes] = {}
+
+
 class DumpLoaded(Struct, tag="dump-loaded"):
     """`written`: the volumes in which the database has stored it."""
 
@@ -286,6 +292,25 @@ class OpenRepository(Struct, Call[RepositoryOpened], tag="open-repository"):
     creates: bool = False
 
 
+class AddPassword(Struct, Call[KeyFiles], tag="add-password"):
+    """Lets a second password open a repository, unless it does. Only the leader's own node gets this.
+
+    With `key_files`, these stand for a repository on another node, and the answer has those that must be added there.
+    """
+
+    repository: Repository
+    password: str
+    creates: bool = False
+    key_files: dict[str, bytes] | None = None
+
+
+class ExchangeKeyFiles(Struct, Call[KeyFiles], tag="exchange-key-files"):
+    """Adds files to a repository in a directory of the node, and asks for all that it has of that kind."""
+
+    directory: str
+    added: dict[str, bytes] = {}
+
+
 class ListSnapshots(Struct, Call[SnapshotsFound], tag="list-snapshots"):
     """Asks what a repository holds."""
 
@@ -383,6 +408,8 @@ DataCall = (
     | LoadDump
     | RehearseRestore
     | OpenRepository
+    | AddPassword
+    | ExchangeKeyFiles
     | ListSnapshots
     | SaveSnapshots
     | ForgetSnapshots
@@ -403,6 +430,7 @@ DataResponse = (
     | Transferred
     | Working
     | RepositoryOpened
+    | KeyFiles
     | DumpLoaded
     | Rehearsed
     | StopWanted

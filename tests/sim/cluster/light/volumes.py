@@ -155,6 +155,11 @@ class Daemon:
     async def _open_repository(self, _call: calls.OpenRepository, *_: object) -> calls.RepositoryOpened:
         return calls.RepositoryOpened(id="1", password="p")
 
+    async def _add_password(self, *_: object) -> calls.KeyFiles:
+        return calls.KeyFiles()
+
+    _exchange_key_files = _add_password
+
     async def _rehearse_restore(self, call: calls.RehearseRestore, *_: object) -> calls.Rehearsed:
         return calls.Rehearsed(outcome="it starts")
 
