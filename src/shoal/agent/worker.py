@@ -15,9 +15,9 @@ from shoal.core.dispatch.session_pace import report_delay_factor
 from shoal.core.pruning.protected import NodeTasks
 from shoal.core.services.data_sources import reported_volumes
 from shoal.core.services.shared_storage import reported_shared_volumes
-from shoal.core.services.stop_order import needed_names, stop_rounds
 from shoal.core.tasks.container_config import NODE_ID_LABEL, TASK_NAME_LABEL
 from shoal.core.tasks.state_machine import MESSAGES
+from shoal.core.tasks.stop_order import needed_names, stop_rounds
 from shoal.errors import ShoalError
 from shoal.lib.backoff import Backoff
 from shoal.lib.supervise import cancel_and_wait, gather, supervise

@@ -8,7 +8,7 @@ from functools import cache
 
 from shoal.client.connection import Client
 from shoal.client.waiting import wait_for
-from shoal.core.services.stop_order import Labels, stop_rounds
+from shoal.core.tasks.stop_order import Labels, stop_rounds
 from shoal.lib.json_types import Json
 
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from shoal.core.services.defaults import STOP_GRACE_SECONDS, update_config
-from shoal.core.services.stop_order import stop_rounds
 from shoal.core.settings.service import BLUE_GREEN, STRATEGY, drain_time_ns
+from shoal.core.tasks.stop_order import stop_rounds
 from shoal.lib.units import SECOND_NS
 from shoal.model.rollouts import UpdateDefaults
 from shoal.model.specs import ServiceSpec

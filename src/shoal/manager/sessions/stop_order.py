@@ -13,10 +13,10 @@ from typing import NamedTuple
 
 from shoal.core.dispatch.ingress import is_serving
 from shoal.core.orchestrate.phase import is_under_way
-from shoal.core.services.stop_order import Labels, needed_names
 from shoal.core.services.update_order import stop_duration_ns
 from shoal.core.settings.service import DEPENDS_ON
 from shoal.core.tasks.reachability import is_down
+from shoal.core.tasks.stop_order import Labels, needed_names
 from shoal.lib.units import SECOND_NS
 from shoal.model.objects import Service, Task
 from shoal.model.states import TaskState

@@ -6,7 +6,7 @@ from itertools import pairwise
 
 import pytest
 
-from shoal.core.services.stop_order import stop_rounds
+from shoal.core.tasks.stop_order import stop_rounds
 from tests.sim.cluster.engine import slot_of
 
 ON_H2 = {"placement": {"constraints": ["node.hostname==h2"]}}
