@@ -31,7 +31,8 @@ from shoal.model.base import replace
 
 # the files in `_data` of snapshots that aren't of a volume's files
 DUMP_FILE, STATE_FILE = "dump", "swarm.backup"
-# The repository's password opens the state. Until 0.8.0 it was saved beside it; such snapshots get it encrypted.
+# The repository's password opens the state, and is saved beside it, so that the state stays readable after a change of
+# password. Once workers can read the repository, it is left out, and earlier snapshots get it encrypted.
 STATE_KEY_FILE, SEALED_STATE_KEY_FILE = "passphrase", "sealed-passphrase"
 # in `restic key list`
 WORKERS_USER = "shoal-workers"
@@ -110,17 +111,22 @@ class Restic:
         remedy = repository.ambiguity or f"correct {PASSWORD}"
         raise Conflict(f"{WRONG_PASSWORD} {self._shown_address}: {remedy}")
 
-    async def add_password(self, password: str, creates: bool) -> None:
-        """Let another password open the repository too. Raises like `open`."""
-        await self.open(creates)
-        # restic tries only 20 keys, so none may be added twice
+    async def is_opened_by(self, password: str) -> bool:
+        """Whether another password opens the repository too. Raises like `open`."""
         try:
             await Restic(with_password(self._repository, password), self._scratch, self._private).open()
         except Conflict as error:
             if WRONG_PASSWORD not in error.message:
                 raise
-        else:
-            return
+            return False
+        return True
+
+    async def admits_workers(self) -> bool:
+        keys = json.loads(await self._checked(["key", "list", "--no-lock", "--json"]))
+        return any(key.get("userName") == WORKERS_USER for key in keys)
+
+    async def admit_workers(self, password: str) -> None:
+        """Let their password open the repository too."""
         with tempfile.NamedTemporaryFile(dir=self._private, prefix="password-", buffering=0) as file:
             file.write(password.encode())
             await self.unlock()
@@ -182,15 +188,17 @@ class Restic:
             return replace(snapshot, id=saved[1].decode())
         if saved:
             # it lacks files, and must not be taken for the newest backup
-            await self._discard(saved[1].decode())
+            await self._run_alone(["forget", saved[1].decode()])
         raise ShoalError(f"restic could not save {snapshot.volume}: {ended.message}")
 
-    async def _discard(self, snapshot_id: str) -> None:
-        """Remove a snapshot, which restic refuses while other backups are uploading."""
+    async def _run_alone(self, words: Sequence[str]) -> Ended:
+        """Run a command that restic refuses while other backups are uploading."""
         for _ in range(MAX_DISCARD_ATTEMPTS):
-            if "already locked" not in (await self._run(["forget", snapshot_id])).errors:
-                return
+            ended = await self._run(words)
+            if "already locked" not in ended.errors:
+                break
             await asyncio.sleep(DISCARD_RETRY_SECONDS)
+        return ended
 
     async def forget(
         self, saved: Sequence[Snapshot], swarm_id: str, keep: Sequence[str], former_names: Sequence[str] = ()
@@ -203,15 +211,17 @@ class Restic:
             chosen = [f"--host={swarm_id}", *(f"--tag={_tags(each)}" for each in alike), "--group-by=host"]
             await self._checked(["forget", "--quiet", "--prune", *chosen, *keep])
 
-    async def states_with_file(self, swarm_id: str, name: str) -> list[str]:
-        """Return the ids of a swarm's saved states whose data includes a file."""
-        chosen = [f"--host={swarm_id}", f"--tag={TAG},kind={STATE}"]
-        found = await self._checked(["find", "--no-lock", "--quiet", "--json", *chosen, f"/{DATA}/{name}"])
+    async def states_with_file(self, name: str) -> list[str]:
+        """Return the ids of the saved states whose data includes a file."""
+        chosen = f"--tag={TAG},kind={STATE}"
+        found = await self._checked(["find", "--no-lock", "--quiet", "--json", chosen, f"/{DATA}/{name}"])
         return [each["snapshot"] for each in json.loads(found)]
 
     async def erase(self, snapshot_ids: Sequence[str]) -> None:
         """Remove snapshots, and leave none of their data behind in files that others still need."""
-        await self._checked(["forget", "--quiet", "--prune", "--max-unused=0", "--", *snapshot_ids])
+        ended = await self._run_alone(["forget", "--quiet", "--prune", "--max-unused=0", "--", *snapshot_ids])
+        if ended.code:
+            raise ShoalError(f"restic forget failed: {ended.message}")
 
     async def size_bytes(self, snapshot_id: str) -> int:
         """Return how much a restore writes."""

@@ -78,7 +78,7 @@ def test_a_worker_gets_a_password_of_its_own(lab: Lab, programs: Path, tmp_path:
     restic(repository, PASSWORD, "check")
 
 
-def test_the_state_of_an_earlier_version_loses_its_passphrase_and_still_opens(lab: Lab, tmp_path: Path) -> None:
+def test_earlier_states_lose_their_passphrases_before_a_worker_is_admitted(lab: Lab, tmp_path: Path) -> None:
     m1, repository, data = lab.node("m1"), tmp_path / "repository", tmp_path / "saved" / "_data"
     repository.mkdir()
     data.mkdir(parents=True)
@@ -91,11 +91,12 @@ def test_the_state_of_an_earlier_version_loses_its_passphrase_and_still_opens(la
     like_newest = (f"--host={newest['hostname']}", f"--tag={','.join(newest['tags'])}")
     restic(repository, PASSWORD, "backup", *like_newest, "--time=2020-01-02 03:04:05", "_data", place=data.parent)
 
-    m1.shoal("volume", "backup", "--swarm")
+    m1.shoal("volume", "backups", "--repository", "earlier", "--node", "w1")
     (earlier,) = [
         each for each in json.loads(restic(repository, PASSWORD, "snapshots", "--json")) if each["time"] < "2021"
     ]
     assert earlier["time"].startswith("2020-01-02T03:04:05")
     assert fetch_state(described(repository, PASSWORD), earlier["id"], "").passphrase == "the password of that time"
-    blob_id = hashlib.sha256(b"the password of that time").hexdigest()
-    assert blob_id not in restic(repository, PASSWORD, "list", "blobs")
+    m1.shoal("volume", "backup", "--swarm")
+    for password in (PASSWORD, "the password of that time"):
+        assert hashlib.sha256(password.encode()).hexdigest() not in restic(repository, PASSWORD, "list", "blobs")

@@ -7,6 +7,7 @@ import tempfile
 from collections.abc import Mapping
 from pathlib import Path
 
+from shoal.agent.volumes.staging import StagedCopies
 from shoal.core.data.backups.keys import derived_key
 from shoal.core.data.backups.repository import ADDRESS
 from shoal.engine.backups import SEALED_STATE_KEY_FILE, STATE_FILE, STATE_KEY_FILE, Restic
@@ -23,19 +24,30 @@ _KEY_FILE = re.compile(rf"{_CONFIG}|keys/[0-9a-f]{{64}}")
 _DIRECTORIES = ("data", "index", "keys", "locks", "snapshots")
 
 
-async def add_password(call: calls.AddPassword, scratch: Path, private: Path) -> calls.KeyFiles:
+async def add_password(call: calls.AddPassword, places: StagedCopies, private: Path) -> calls.KeyFiles:
     """Raises ShoalError."""
-    if call.key_files is None:
-        await Restic(call.repository, scratch, private).add_password(call.password, call.creates)
+    scratch, given = await places.scratch(), call.key_files
+    own = await in_own_thread(exchange_key_files, Path(call.repository.address), {}) if given else {}
+    # one common file shows that it is the same repository
+    if given is None or (own and not set(own.values()).isdisjoint(given.values())):
+        await _admit(Restic(call.repository, scratch, private), call, places)
         return calls.KeyFiles()
-    # restic needs no other files for that
+    # The repository is on another node's disk, so it has no state. restic needs none of its other files.
     with tempfile.TemporaryDirectory(dir=private, prefix="keys-") as directory:
-        exchange_key_files(Path(directory), call.key_files)
+        exchange_key_files(Path(directory), given)
         copy = replace(call.repository, variables=call.repository.variables | {ADDRESS: directory})
-        restic = Restic(copy, scratch, private, shown_address=call.repository.address)
-        await restic.add_password(call.password, call.creates)
+        await _admit(Restic(copy, scratch, private, shown_address=call.repository.address), call, places)
         files = exchange_key_files(Path(directory), {})
-    return calls.KeyFiles(files={name: content for name, content in files.items() if name not in call.key_files})
+    return calls.KeyFiles(files={name: content for name, content in files.items() if name not in given})
+
+
+async def _admit(restic: Restic, call: calls.AddPassword, places: StagedCopies) -> None:
+    await restic.open(call.creates)
+    # restic tries only 20 keys, so none may be added twice
+    if not await restic.is_opened_by(call.password):
+        await restic.unlock()
+        await seal_passphrases(restic, places)
+        await restic.admit_workers(call.password)
 
 
 def exchange_key_files(repository: Path, added: Mapping[str, bytes]) -> dict[str, bytes]:
@@ -55,26 +67,24 @@ def exchange_key_files(repository: Path, added: Mapping[str, bytes]) -> dict[str
 
 
 def passphrase_sealer(password: str) -> Sealer:
-    """Return what encrypts the passphrase of an earlier version's state. CPU-bound."""
+    """Return what encrypts the passphrase of an earlier state. CPU-bound."""
     return Sealer([derived_key(password, "passphrase")], SEALED_STATE_KEY_FILE.encode())
 
 
-async def seal_earlier_passphrases(restic: Restic, swarm_id: str, place: Path) -> None:
-    """Save this swarm's states again that have their passphrase beside them, as until 0.8.0. Raises ShoalError.
+async def seal_passphrases(restic: Restic, places: StagedCopies) -> None:
+    """Save the states again that have their passphrase beside them in the clear. Raises ShoalError.
 
-    It is the repository's password, and a worker can read every snapshot. `place` is an empty directory.
+    It is the repository's password, and a worker can read every snapshot.
     """
-    exposed_ids = await restic.states_with_file(swarm_id, STATE_KEY_FILE)
+    exposed_ids = await restic.states_with_file(STATE_KEY_FILE)
     if not exposed_ids:
         return
     sealer = await in_own_thread(passphrase_sealer, restic.password)
-    (place / DATA).mkdir()
-    for snapshot in (each for each in await restic.snapshots() if each.id in exposed_ids):
-        passphrase = sealer.seal(await restic.read(snapshot.id, STATE_KEY_FILE), b"")
-        for name, content in (
-            (STATE_FILE, await restic.read(snapshot.id, STATE_FILE)),
-            (SEALED_STATE_KEY_FILE, passphrase),
-        ):
-            await in_own_thread((place / DATA / name).write_bytes, content)
-        await restic.save(place, snapshot, swarm_id, keeps_time=True)
+    async with places.for_backup() as place:
+        (place / DATA).mkdir()
+        for snapshot in (each for each in await restic.snapshots() if each.id in exposed_ids):
+            passphrase = sealer.seal(await restic.read(snapshot.id, STATE_KEY_FILE), b"")
+            await in_own_thread((place / DATA / SEALED_STATE_KEY_FILE).write_bytes, passphrase)
+            await in_own_thread((place / DATA / STATE_FILE).write_bytes, await restic.read(snapshot.id, STATE_FILE))
+            await restic.save(place, snapshot, snapshot.swarm_id, keeps_time=True)
     await restic.erase(exposed_ids)

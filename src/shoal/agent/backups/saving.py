@@ -12,14 +12,14 @@ from pathlib import Path
 
 from shoal.agent.backups.commands import run_command
 from shoal.agent.backups.consistent_copies import ConsistentCopies
-from shoal.agent.backups.passwords import add_password, exchange_key_files, seal_earlier_passphrases
+from shoal.agent.backups.passwords import add_password, exchange_key_files, seal_passphrases
 from shoal.agent.backups.restores import NodeRestores
 from shoal.agent.node_parts import NodeParts
 from shoal.agent.volumes.progress import ProgressMeter
 from shoal.agent.volumes.staging import StagedCopies
 from shoal.agent.volumes.users import plain_volume
 from shoal.core.services.data_sources import is_folder
-from shoal.engine.backups import DUMP_FILE, STATE_FILE, Restic
+from shoal.engine.backups import DUMP_FILE, STATE_FILE, STATE_KEY_FILE, Restic
 from shoal.engine.engine import RuncEngine
 from shoal.engine.volumes.local_volumes import DATA
 from shoal.engine.volumes.transfer.changes import usage_of
@@ -83,7 +83,7 @@ class NodeBackups:
         if isinstance(call, calls.ExchangeKeyFiles):
             return calls.KeyFiles(files=await in_own_thread(exchange_key_files, Path(call.directory), call.added))
         if isinstance(call, calls.AddPassword):
-            return await add_password(call, await self._places.scratch(), self._private)
+            return await add_password(call, self._places, self._private)
         restic = Restic(call.repository, await self._places.scratch(), self._private)
         restores = NodeRestores(self._engine, self._parts, self._places, restic, self._meter)
         if not isinstance(call, calls.OpenRepository | calls.SaveSnapshots | calls.ForgetSnapshots):
@@ -101,9 +101,9 @@ class NodeBackups:
                 return await restores.rehearse(call)
             case calls.ForgetSnapshots():
                 await restic.forget(call.saved, call.swarm_id, call.keep, call.former_names)
-                if call.saved[0].kind == STATE:
-                    async with self._places.for_backup() as place:
-                        await seal_earlier_passphrases(restic, call.swarm_id, place)
+                # a leader of an earlier version may have saved some since
+                if call.saved[0].kind == STATE and await restic.admits_workers():
+                    await seal_passphrases(restic, self._places)
             case calls.FetchSnapshot():
                 await restores.fetch(call)
         return None
@@ -131,6 +131,9 @@ class NodeBackups:
                 await self._dump(call, directories[0] / DATA / DUMP_FILE)
             else:
                 await write_in_thread((directories[0] / DATA / STATE_FILE).write_bytes, call.content)
+                if not await restic.admits_workers():
+                    passphrase = call.repository.password.encode()
+                    await write_in_thread((directories[0] / DATA / STATE_KEY_FILE).write_bytes, passphrase)
             at_ns = self._parts.clock.now_ns()
             pairs = zip(directories, call.wanted, strict=True)
             saved = [

@@ -54,7 +54,7 @@ def fetch_state(file: str, snapshot_id: str, earlier_password: str) -> SavedStat
         newest = of_one_swarm(found, None)[-1]
         click.echo(f"Restoring snapshot {newest.id[:8]} of {format_time(newest.at_ns)[:19]} UTC.")
         content, candidates = await restic.read(newest.id, STATE_FILE), [earlier_password, *repository.passwords]
-        # only the states of some earlier versions have a passphrase beside them
+        # no passphrase is saved where workers could read it
         with contextlib.suppress(ShoalError):
             candidates.insert(0, (await restic.read(newest.id, STATE_KEY_FILE)).decode())
         with contextlib.suppress(ShoalError):

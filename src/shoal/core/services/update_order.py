@@ -2,11 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-
 from shoal.core.services.defaults import STOP_GRACE_SECONDS, update_config
 from shoal.core.settings.service import BLUE_GREEN, STRATEGY, drain_time_ns
-from shoal.core.tasks.stop_order import stop_rounds
 from shoal.lib.units import SECOND_NS
 from shoal.model.rollouts import UpdateDefaults
 from shoal.model.specs import ServiceSpec
@@ -42,10 +39,3 @@ def stop_duration_ns(spec: ServiceSpec) -> int:
     grace_ns = container.stop_grace_period if container is not None else None
     default_ns = round(STOP_GRACE_SECONDS * SECOND_NS)
     return drain_time_ns(spec.labels) + (default_ns if grace_ns is None else grace_ns)
-
-
-def stop_all_ns(specs: Iterable[ServiceSpec]) -> int:
-    """Return how long tasks may take to stop, of which some wait for those that depend on them."""
-    by_name = {spec.name: spec for spec in specs}
-    rounds = stop_rounds(by_name, lambda name: by_name[name].labels if name in by_name else {})
-    return sum(max(stop_duration_ns(by_name[name]) for name in names) for names in rounds)

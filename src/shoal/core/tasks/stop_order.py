@@ -4,7 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
 
+from shoal.core.services.update_order import stop_duration_ns
 from shoal.core.settings.service import DEPENDS_ON
+from shoal.model.specs import ServiceSpec
 
 Labels = Mapping[str, str]
 # by a service's name; empty if there is none
@@ -32,3 +34,11 @@ def stop_rounds(names: Iterable[str], labels_of: LabelsOf) -> list[list[str]]:
         for name in rounds[-1]:
             del left[name]
     return rounds
+
+
+def stop_all_ns(specs: Iterable[ServiceSpec]) -> int:
+    """Return how long tasks may take to stop, of which some wait for those that depend on them."""
+    tasks = list(specs)
+    labels = {spec.name: spec.labels for spec in tasks}
+    rounds = stop_rounds(labels, lambda name: labels.get(name, {}))
+    return sum(max(stop_duration_ns(spec) for spec in tasks if spec.name in names) for names in rounds)

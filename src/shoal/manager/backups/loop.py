@@ -246,7 +246,9 @@ class Backups:
         if subject.service is None and work.state_source is not None:
             pieces = await work.state_source.seal(call.repository.password)
             call = replace(call, content=b"".join([piece async for piece in pieces]))
-        async with stream_to(work, node_id) as end:
+        # the state's passphrase is saved with it unless workers are admitted, so that must not change meanwhile
+        no_admission = work.adding_passwords[address_key(call.repository)] if call.content else contextlib.nullcontext()
+        async with no_admission, stream_to(work, node_id) as end:
             await end.send(call)
             while isinstance(frame := await end.receive(), calls.StopWanted | calls.Working):
                 if isinstance(frame, calls.Working):

@@ -16,10 +16,10 @@ from shoal.errors import Conflict, ShoalError
 from shoal.lib.locks import NamedLocks
 from shoal.manager.backups.repositories import Repositories
 from shoal.manager.backups.results import RETRY_SECONDS, store_result, with_reconnections
-from shoal.manager.backups.worker_access import repository_on
 from shoal.manager.volumes.nodes import follow_request, request_of_node
 from shoal.manager.volumes.scratch_services import subject_of, trial_service
 from shoal.manager.volumes.work import DataWork
+from shoal.manager.volumes.worker_access import repository_on
 from shoal.model.actions import Action
 from shoal.model.backups import BACKUPS, Rehearsal
 from shoal.model.volumes import calls

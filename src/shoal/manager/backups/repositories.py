@@ -12,9 +12,9 @@ from shoal.core.data.backups import known_repositories as known
 from shoal.errors import Conflict, NotFound
 from shoal.lib.locks import NamedLocks
 from shoal.manager.backups.results import store_result
-from shoal.manager.backups.worker_access import repository_on
 from shoal.manager.volumes.nodes import request_of_node
 from shoal.manager.volumes.work import DataWork
+from shoal.manager.volumes.worker_access import repository_on
 from shoal.model.actions import DATA_LEVEL
 from shoal.model.backups import BackupState, Repository
 from shoal.model.objects import node_name

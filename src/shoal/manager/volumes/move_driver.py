@@ -16,11 +16,10 @@ from shoal.core.data.volumes.moves.obstacles import late_obstacle, reason_to_wai
 from shoal.core.members.quorum import reason_to_keep_any
 from shoal.core.orchestrate.restart import STUCK_STOP_NS
 from shoal.core.services.data_sources import is_folder
-from shoal.core.services.update_order import stop_all_ns
+from shoal.core.tasks.stop_order import stop_all_ns
 from shoal.errors import Conflict, NotLeader, OutOfSequence, ShoalError, Unavailable
 from shoal.lib.backoff import Backoff
 from shoal.lib.units import SECOND_NS
-from shoal.manager.backups.worker_access import repository_on
 from shoal.manager.volumes.archives import relay_upload
 from shoal.manager.volumes.nodes import (
     KeptStreams,
@@ -31,6 +30,7 @@ from shoal.manager.volumes.nodes import (
 )
 from shoal.manager.volumes.scratch_services import subject_of, trial_service
 from shoal.manager.volumes.work import DataWork
+from shoal.manager.volumes.worker_access import repository_on
 from shoal.model.actions import Action
 from shoal.model.backups import Repository
 from shoal.model.base import Call, Done, replace

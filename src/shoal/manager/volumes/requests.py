@@ -18,10 +18,10 @@ from shoal.core.data.volumes.moves.groups import holders
 from shoal.core.data.volumes.moves.obstacles import conflicting_move, node_obstacle
 from shoal.errors import Conflict, NotFound, ShoalError
 from shoal.lib.supervise import gather
-from shoal.manager.backups.worker_access import repository_on
 from shoal.manager.lookup import find_node
 from shoal.manager.volumes.nodes import request_of_node, survey_folders
 from shoal.manager.volumes.work import DataWork
+from shoal.manager.volumes.worker_access import repository_on
 from shoal.model.actions import Action, Replace
 from shoal.model.backups import Snapshot
 from shoal.model.base import replace

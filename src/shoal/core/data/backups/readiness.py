@@ -21,11 +21,11 @@ from shoal.core.data.volumes.moves.steps import plan_replacements
 from shoal.core.members.quorum import has_members, interrupting, reason_to_keep_any
 from shoal.core.orchestrate.plan import NewId
 from shoal.core.services.data_sources import is_folder, is_part_of, overlap
-from shoal.core.services.update_order import stop_all_ns
 from shoal.core.settings.service import BACKUP_SKIP
 from shoal.core.tasks.data_texts import source_text
 from shoal.core.tasks.reachability import is_down
 from shoal.core.tasks.silent_nodes import may_be_blip
+from shoal.core.tasks.stop_order import stop_all_ns
 from shoal.core.tasks.waits import (
     FOR_DAMAGED_DATA,
     FOR_MISSING_DATA,
