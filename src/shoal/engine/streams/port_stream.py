@@ -16,6 +16,8 @@ from shoal.model.containers.streams import Output
 
 CONNECT_SECONDS = 5.0
 READ_BYTES = 1 << 16
+# for a container without an address of its own
+OTHER_LOOPBACK = "127.0.0.2"
 
 
 class PortStream:
@@ -55,7 +57,24 @@ def _connect(container: Container, port: int) -> socket.socket:
     """The calling thread stays in the container's namespace."""
     with suppress(FileNotFoundError), Path(f"/proc/{container.state.pid}/ns/net").open("rb") as namespace:
         setns(namespace.fileno())
-        for address in ("127.0.0.1", "::1", *container.config.addresses):
-            with suppress(OSError):
-                return socket.create_connection((address.partition("/")[0], port), CONNECT_SECONDS)
+        for source, address in _ways_in(container):
+            try:
+                return socket.create_connection((address, port), CONNECT_SECONDS, (source, 0))
+            except TimeoutError:
+                # a later way might make the client look local
+                raise Conflict(f"TCP port {port} in {container.config.name} accepts no connection in time") from None
+            except OSError:
+                continue
     raise Conflict(f"nothing listens on TCP port {port} in {container.config.name}")
+
+
+def _ways_in(container: Container) -> list[tuple[str, str]]:
+    """Return the source and the destination of each attempt.
+
+    Databases let in clients at 127.0.0.1 and ::1 without a password, and every user of a laptop reaches a forwarded
+    port. So the client has the container's own address, even for a server that listens only on loopback.
+    """
+    own = [address.partition("/")[0] for address in container.config.addresses]
+    ipv4 = next((address for address in own if ":" not in address), OTHER_LOOPBACK)
+    ipv6 = next((address for address in own if ":" in address), "::1")
+    return [*((address, address) for address in own), (ipv4, "127.0.0.1"), (ipv6, "::1")]
