@@ -19,7 +19,7 @@ from shoal.agent.listening import PortWatch
 from shoal.agent.node_parts import NodeParts
 from shoal.agent.stamps import Writer
 from shoal.agent.task_checks import TaskChecks
-from shoal.agent.task_sandbox import as_host_ports, mesh_of, sandbox_request, with_service_names
+from shoal.agent.task_sandbox import as_host_ports, confined_if_rehearsed, mesh_of, sandbox_request, with_service_names
 from shoal.agent.volumes.expected import ExpectedData
 from shoal.agent.volumes.file_servers import served_plugin_volumes
 from shoal.agent.volumes.hidden_files import hidden_file_warnings
@@ -434,13 +434,11 @@ class TaskRunner:
 
     async def _attach(self, host_ports: tuple[PortConfig, ...]) -> tuple[SandboxRequest, Sandbox]:
         """Create the task's namespace; return the request and the result."""
-        local_attachments = await self._parts.own_networks.join(self.task, self.revision)
-        request = self._sandbox_request(host_ports, local_attachments)
+        local = await self._parts.own_networks.join(self.task, self.revision)
+        request = confined_if_rehearsed(self._sandbox_request(host_ports, local), self.task, self.revision.spec)
         sandbox = await self._parts.network.attach(request)
         self._is_attached = True
-        return request, replace(
-            sandbox, networks=with_service_names(sandbox.networks, local_attachments, self.revision)
-        )
+        return request, replace(sandbox, networks=with_service_names(sandbox.networks, local, self.revision))
 
     @contextlib.asynccontextmanager
     async def _through_gates(self, container: Container) -> AsyncIterator[None]:

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from shoal.core.cluster.recovery import REHEARSAL_VARIABLE
 from shoal.core.networks.endpoint_options import parse_link_options
 from shoal.core.networks.kinds import (
     BRIDGE_DRIVER,
     LINK_DRIVERS,
+    NO_DRIVER,
     OVERLAY_DRIVER,
     EgressNetwork,
     choose_egress,
@@ -13,6 +15,8 @@ from shoal.core.networks.kinds import (
 )
 from shoal.core.services.port_addresses import addresses_of
 from shoal.core.standalone.local_networks import service_names
+from shoal.errors import Conflict
+from shoal.language.stack_labels import RECIPE_LABEL
 from shoal.model.base import replace
 from shoal.model.containers.standalone import INGRESS_NAME
 from shoal.model.netstate import HostPort, JoinedNetwork, LinkOptions, OverlayLink, SandboxRequest
@@ -103,3 +107,23 @@ def sandbox_request(
         name_servers=name_servers,
         is_confined=mesh is not None and bool(internal) and all(internal),
     )
+
+
+def confined_if_rehearsed(request: SandboxRequest, task: Task, spec: ServiceSpec) -> SandboxRequest:
+    """Leave a rehearsed swarm's task no way out: it has the real secrets, and would send mail or take payments.
+
+    A recipe runs Shoal's own code, which needs its archive and knows of the rehearsal.
+
+    Raises:
+        Conflict: one of its networks is itself outside.
+    """
+    if REHEARSAL_VARIABLE not in task.variables or RECIPE_LABEL in spec.labels:
+        return request
+    for each in task.attachments:
+        if each.driver not in ("", NO_DRIVER, OVERLAY_DRIVER, BRIDGE_DRIVER) and not each.internal:
+            raise Conflict(
+                f"in a rehearsal, no task may reach the outside, which a network of the driver {each.driver} can't "
+                "prevent: give the service an overlay network instead"
+            )
+    answers = bool(request.ingress_address or request.host_ports)
+    return replace(request, outside=answers, is_confined=answers, default_network_id="", ipv6_network_id="")
