@@ -79,13 +79,14 @@ class Peer(Struct):
     """A node (possibly this one) to which packets for its tasks are sent.
 
     `wireguard_key`: its public key in base64; empty if it can't take part in encrypted networks. `wireguard_port`: its
-    UDP port for these.
+    UDP port for these. `other_sources`: behind NAT, its packets may arrive from these addresses instead.
     """
 
     node_number: int
     address: str
     wireguard_key: str = ""
     wireguard_port: int = WIREGUARD_PORT
+    other_sources: tuple[str, ...] = ()
 
 
 class DataPath(Struct):

@@ -66,6 +66,8 @@ class NodeDescription(Struct):
     certificate_issuer_public_key: bytes = b""
     # the address to which other nodes send packets for its tasks; empty: the address seen by the manager
     data_path_address: str = ""
+    # if no interface has that address, as behind NAT: those from which the nodes on the same side get its packets
+    inner_addresses: tuple[str, ...] = ()
     # public key in base64; empty: the node can't take part in encrypted networks
     wireguard_key: str = ""
     # UDP port for encrypted networks

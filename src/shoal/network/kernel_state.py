@@ -39,11 +39,12 @@ from shoal.model.netstate import (
 )
 from shoal.model.status.diagnosis import PathFacts, PortConflict
 from shoal.model.status.paths import MeasuredPath, PathsRead
+from shoal.network.firewall.data_path import DataPathRules, data_path_rules
 from shoal.network.firewall.entry_table import EntryTable
 from shoal.network.ingress.balancer import PortBalancer
 from shoal.network.ingress.gates import render_hold, without_ports
 from shoal.network.ingress.mesh import IngressMesh
-from shoal.network.ingress.mesh_state import DEFAULT_PORT, active_peers, desired_mesh
+from shoal.network.ingress.mesh_state import active_peers, desired_mesh
 from shoal.network.ingress.port_state import PortState, desired_ports
 from shoal.network.ingress.sandbox import IngressSandbox
 from shoal.network.kernel import nft, rtnetlink
@@ -127,12 +128,12 @@ class KernelState:
         record = DataPathRecord(node_number=self._settings.node_number, data_path=data_path)
         self._records.write_data_path(record)
         self._data_path = data_path
-        self._entry_table.set_data_path_port(self._data_path_port())
+        self._entry_table.set_data_path(self._data_path_rules())
         self._update_ingress()
 
-    def _data_path_port(self) -> int:
-        is_in_swarm = self._settings.node_number or self._data_path.peers
-        return (self._data_path.port or DEFAULT_PORT) if is_in_swarm else 0
+    def _data_path_rules(self) -> DataPathRules:
+        vnis = (overlay.vni for overlay in self.overlays.swarm_networks())
+        return data_path_rules(self._data_path, self._settings.node_number, vnis)
 
     def _update_ingress(self) -> int:
         """Update the mesh and published ports in the order that loses no packets; return the number of operations."""
@@ -208,13 +209,14 @@ class KernelState:
         if not self._settings.node_number:
             self._settings = replace(self._settings, node_number=known.node_number)
         # the administrator's rules come first: nothing may pass without them
-        self._entry_table.load(self._data_path_port(), is_gateway_running(self._exec_root))
+        self._entry_table.load(self._data_path_rules(), is_gateway_running(self._exec_root))
         self.tasks.adopt()
         self.ingress_state, self.gates = self._records.read_ingress(), self._records.read_gates()
         self.paths = self._records.read_paths().paths
         self._update_virtual_ips()
         self._announce_encrypted_mesh()
         self.overlays.start(self.tasks.networks(), self._settings.node_number)
+        self._entry_table.set_data_path(self._data_path_rules())
         self.tasks.resume_changes()
         for record in self.tasks.tasks.values():
             self._connect(record.request)
@@ -278,7 +280,11 @@ class KernelState:
                 self.set_data_path(update.data_path)
             if update.ingress is not None:
                 self.set_ingress(update.ingress)
-        self.overlays.change(update)
+        try:
+            self.overlays.change(update)
+        finally:
+            if any(each.overlay.vni < self._data_path.mesh_vni for each in update.overlays):
+                self._entry_table.set_data_path(self._data_path_rules())
 
     def set_ingress(self, state: IngressState) -> None:
         """Balance published ports to these backends."""

@@ -144,3 +144,43 @@ def test_a_port_of_another_program_is_reported_but_not_the_proxy(place):
         time.sleep(0.1)
     assert [each["port"] for each in driver.call("port_conflicts")] == ["5353/udp", "8080/tcp"]
     driver.call("close", True)
+
+
+SEND = """
+import socket, sys
+address, vni = sys.argv[1], int(sys.argv[2])
+made = socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET, socket.SOCK_DGRAM)
+made.settimeout(1)
+made.sendto(b"\\x08\\0\\0\\0" + vni.to_bytes(3) + bytes(20), (address, 7789))
+made.recv(200)
+"""
+
+
+def test_only_nodes_reach_the_port_of_vxlan(hosts):
+    """As above, a server stands in for VXLAN. The other nodes have no tasks, so the port stays free."""
+    driver = hosts.drive(1)
+    hosts.serve(hosts.hosts[1].path, "host", 7789, 7789)
+
+    def is_answered(address, vni=4096):
+        command = ("nsenter", f"--net={hosts.hosts[2].path}", sys.executable, "-c", SEND, address, str(vni))
+        return run(*command, check=False).returncode == 0
+
+    def tell(**own):
+        driver.call("set_data_path", {"port": 7789, "peers": [PEERS[0] | own]})
+
+    tell()
+    assert not is_answered(address_of(1))
+    assert not is_answered(address_6_of(1))
+    assert is_answered(address_of(1), vni=100), "another program's network"
+    low = {"network_id": "low", "name": "low", "vni": 100, "subnets": ["10.7.1.0/24"], "gateways": ["10.7.1.1"]}
+    driver.call("change", {"version": 1, "overlays": [{"overlay": low, "complete": True}]})
+    assert not is_answered(address_of(1), vni=100)
+
+    tell(other_sources=[address_of(2), address_6_of(2), "no address"])
+    assert is_answered(address_of(1))
+    assert is_answered(address_6_of(1))
+    driver.kill()
+    driver = hosts.drive(1)
+    assert is_answered(address_of(1))
+    tell()
+    assert not is_answered(address_of(1))

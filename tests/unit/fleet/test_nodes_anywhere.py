@@ -4,14 +4,17 @@ from __future__ import annotations
 
 import pytest
 
-from shoal.core.networks.encryption import admit_setting, with_encryption
+from shoal.core.dispatch.overlay import peer_of
+from shoal.core.networks.encryption import admit_setting, with_default_encryption, with_encryption
 from shoal.core.networks.keys import is_encrypted
 from shoal.core.settings.swarm import ENCRYPT_NETWORKS
 from shoal.errors import InvalidArgument
 from shoal.model.actions import RECORDS_LEVEL
 from shoal.model.base import replace
-from shoal.model.objects import Cluster, ManagerStatus, Network, Node
+from shoal.model.netstate import DataPath
+from shoal.model.objects import Cluster, ManagerStatus, Network, Node, NodeDescription, NodeStatus
 from shoal.model.specs import ClusterSpec, NetworkSpec
+from shoal.network.firewall.data_path import data_path_rules
 from shoal.network.wireguard.config import (
     WireGuardConfig,
     WireGuardPeer,
@@ -36,6 +39,27 @@ def config(**peer) -> WireGuardConfig:
 def test_the_setting_overrules_a_networks_options() -> None:
     assert is_encrypted(with_encryption(PLAIN, cluster("true")))
     assert with_encryption(PLAIN, cluster("false")) == PLAIN
+
+
+@pytest.mark.parametrize(
+    ("address", "labels", "encrypts"),
+    [
+        ("203.0.113.3", {}, True),
+        ("2001:db8::3", {}, True),
+        ("203.0.113.3", {ENCRYPT_NETWORKS.label: "false"}, False),
+        ("10.0.0.3", {ENCRYPT_NETWORKS.label: "true"}, True),
+        *((address, {}, False) for address in ("10.0.0.3", "100.64.0.3", "fd00::3", "127.0.0.1", "::1")),
+    ],
+)
+def test_a_swarm_on_a_public_address_encrypts_unless_told(address, labels, encrypts) -> None:
+    assert ENCRYPT_NETWORKS.of(with_default_encryption(ClusterSpec(labels=labels), address).labels) == encrypts
+
+
+def test_a_node_behind_nat_is_admitted_from_both_sides() -> None:
+    description = NodeDescription(data_path_address="203.0.113.3", inner_addresses=("10.0.0.3",))
+    peer = peer_of(Node(id="n", number=2, description=description, status=NodeStatus(address="203.0.113.9")))
+    sources = data_path_rules(DataPath(peers=(peer,)), 1, ()).sources
+    assert set(map(str, sources)) == {"203.0.113.3", "203.0.113.9", "10.0.0.3"}
 
 
 def test_the_setting_is_only_admitted_where_it_holds() -> None:

@@ -26,6 +26,7 @@ from shoal.errors import InvalidArgument, ShoalError
 from shoal.language.values import parse_external_ca, parse_int, parse_node_address, parse_positive_duration, parse_uint
 from shoal.lib.files import write_stream
 from shoal.lib.user_files import read_user_text
+from shoal.model.netstate import WIREGUARD_PORT
 
 _HERE = "shoal.cli.commands.swarm"
 DEFAULT_LISTEN_ADDRESS = "0.0.0.0:2377"
@@ -166,6 +167,8 @@ def init(**given: Any) -> None:
             raise RemoteError(f"{error.message} - specify one with --advertise-addr", error.http_status) from None
         raise
     click.echo(f"Swarm initialized: current node ({node_id}) is now a manager.\n")
+    if given[ENCRYPT_NETWORKS.key] is None and ENCRYPT_NETWORKS.of(client.get("/swarm")["Spec"].get("Labels") or {}):
+        click.echo(f"Its address is public, so networks are encrypted: open UDP {WIREGUARD_PORT} between the nodes.\n")
     _print_join_command(client, node_id, "worker")
     click.echo("To add a manager to this swarm, run 'shoal swarm join-token manager' and follow the instructions.\n")
     if given["autolock"]:

@@ -190,9 +190,10 @@ class Forming:
         if plan.hosts[0].step == "init":
             first.say("creating the swarm")
             request = {**(founding or {}), **request_of(plan.hosts[0]), "DataPathPort": self._wish.ports.data}
-            if plan.encrypts:
-                spec = request.get("Spec", {})
-                request["Spec"] = {**spec, "Labels": {**spec.get("Labels", {}), ENCRYPT_NETWORKS.label: "true"}}
+            # a refusal too, or the daemon would decide by its address
+            if plan.encrypts or self._wish.encrypts is not None:
+                spec, encrypts = request.get("Spec", {}), str(plan.encrypts).lower()
+                request["Spec"] = {**spec, "Labels": {**spec.get("Labels", {}), ENCRYPT_NETWORKS.label: encrypts}}
             first.shoal.post("/swarm/init", request)
             if plan.encrypts:
                 _undo_unless_encrypted(first)

@@ -165,6 +165,7 @@ def peer_of(node: Node) -> Peer | None:
         address=address,
         wireguard_key=node.description.wireguard_key,
         wireguard_port=node.description.wireguard_port,
+        other_sources=tuple(sorted({node.status.address, *node.description.inner_addresses} - {address, ""})),
     )
 
 

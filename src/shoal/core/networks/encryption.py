@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable
+from ipaddress import ip_address
 
 from shoal.core.cluster.feature_levels import check_swarm_has_level
+from shoal.core.fleet.hosts import is_private
 from shoal.core.networks.keys import is_encrypted
 from shoal.core.networks.kinds import ENCRYPTED_OPTION, is_overlay
 from shoal.core.settings.swarm import ENCRYPT_NETWORKS
@@ -12,6 +14,7 @@ from shoal.errors import InvalidArgument
 from shoal.model.actions import RECORDS_LEVEL
 from shoal.model.base import replace
 from shoal.model.objects import Cluster, Network, Node
+from shoal.model.specs import ClusterSpec
 
 
 def with_encryption(network: Network, cluster: Cluster) -> Network:
@@ -19,6 +22,14 @@ def with_encryption(network: Network, cluster: Cluster) -> Network:
     if not ENCRYPT_NETWORKS.of(cluster.spec.labels) or is_encrypted(network):
         return network
     return replace(network, spec=replace(network.spec, options={**network.spec.options, ENCRYPTED_OPTION: ""}))
+
+
+def with_default_encryption(spec: ClusterSpec, address: str) -> ClusterSpec:
+    """Return the spec of a new swarm whose first node has this address. Unless told, it encrypts if that is public."""
+    found = ip_address(address)
+    if ENCRYPT_NETWORKS.is_set(spec.labels) or is_private(address) or found.is_loopback or found.is_link_local:
+        return spec
+    return replace(spec, labels={**spec.labels, ENCRYPT_NETWORKS.label: "true"})
 
 
 def admit_setting(cluster: Cluster, networks: Iterable[Network], nodes: Collection[Node]) -> Cluster:

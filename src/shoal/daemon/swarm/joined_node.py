@@ -33,6 +33,7 @@ from shoal.daemon.swarm.joined_state import JoinedState
 from shoal.daemon.swarm.manager_host import ManagerHost
 from shoal.daemon.swarm.manager_links import ManagerLinks
 from shoal.daemon.swarm.node_runtime import NodeRuntime
+from shoal.daemon.swarm.own_addresses import inner_addresses
 from shoal.daemon.swarm.unlock_change import finish_change
 from shoal.errors import Forbidden, Locked, Unavailable
 from shoal.lib.disk import database_space
@@ -243,8 +244,8 @@ class JoinedNode:
         address = state.addresses.current(data_path_host(membership.data_path_address, membership.advertise_address))
         description = self._runtime.describe(state.credentials.describe())
         images = self._runtime.engine.images
-        description = replace(description, data_path_address=address, images=images.shared())
-        return replace(description, pulled_images=images.pulled(), ended_tags=images.ended_tags)
+        description = replace(description, data_path_address=address, inner_addresses=inner_addresses(address))
+        return replace(description, images=images.shared(), pulled_images=images.pulled(), ended_tags=images.ended_tags)
 
     @property
     def has_session(self) -> bool:

@@ -40,6 +40,14 @@ ROOT_TRIES = 5
 ROOT_RETRY_SECONDS = 2.0
 
 
+def founder_address(request: InitRequest) -> str:
+    """Return the address at which the first node gets the traffic of networks. Raises like `prepare_founding`."""
+    if request.data_path_addr:
+        return data_path(request.data_path_addr)
+    listen_host, listen_port = split_address_field("ListenAddr", request.listen_addr or DEFAULT_LISTEN_ADDRESS)
+    return split_address(advertise_address(request.advertise_addr, listen_host, listen_port))[0]
+
+
 def prepare_founding(
     request: InitRequest, layout: Layout, clock: Clock, ids: Ids
 ) -> tuple[SwarmMembership, tuple[Action, ...]]:

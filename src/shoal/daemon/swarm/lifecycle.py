@@ -12,12 +12,13 @@ from shoal.api.context import ManagerView
 from shoal.api.requests import LOCKED
 from shoal.ca.tokens import parse_unlock_key
 from shoal.core.bootstrap import check_init_request
+from shoal.core.networks.encryption import with_default_encryption
 from shoal.core.settings.swarm import ENCRYPT_NETWORKS
 from shoal.daemon.host.disk_watch import DiskWatch, is_full_disk_error, retry_when_writable, wait_until_writable
 from shoal.daemon.host.layout import SwarmMembership
 from shoal.daemon.settings.addresses import split_address
 from shoal.daemon.swarm.joined_node import JoinedNode
-from shoal.daemon.swarm.joining import JoinPlan, continue_alone, obtain_certificate, prepare_founding
+from shoal.daemon.swarm.joining import JoinPlan, continue_alone, founder_address, obtain_certificate, prepare_founding
 from shoal.daemon.swarm.node_runtime import NodeRuntime
 from shoal.daemon.swarm.restoring import back_up, restore
 from shoal.errors import Conflict, InvalidArgument, Locked, NotFound, ShoalError, Unavailable
@@ -176,9 +177,15 @@ class SwarmLifecycle:
             if request.force_new_cluster and self._member is not None:
                 return await self._continue_alone(request, self._member)
             self._require_no_swarm()
-            if ENCRYPT_NETWORKS.of(request.spec.labels) and not self._runtime.network.wireguard_key:
-                raise Unavailable(f"--encrypt-networks: this node cannot encrypt: {CANNOT_ENCRYPT}")
-            return await self._init(request)
+            spec = with_default_encryption(request.spec, await asyncio.to_thread(founder_address, request))
+            if ENCRYPT_NETWORKS.of(spec.labels) and not self._runtime.network.wireguard_key:
+                if spec == request.spec:
+                    raise Unavailable(f"--encrypt-networks: this node cannot encrypt: {CANNOT_ENCRYPT}")
+                raise Unavailable(
+                    f"a swarm on a public address encrypts its networks, but this node cannot: {CANNOT_ENCRYPT}; or "
+                    "accept traffic in the clear with shoal swarm init --encrypt-networks=false"
+                )
+            return await self._init(replace(request, spec=spec))
 
     async def restore_swarm(self, request: RestoreRequest, content: bytes) -> str:
         """Create a swarm from a backup, with this node as its only manager."""

@@ -7,6 +7,7 @@ interface replaces it. Where that can't work, as behind NAT, `shoal fleet up` na
 
 from __future__ import annotations
 
+import contextlib
 import ipaddress
 import socket
 from collections.abc import Callable
@@ -17,7 +18,7 @@ import msgspec
 from shoal.daemon.settings.addresses import interface_address
 from shoal.lib.files import write_atomically
 from shoal.network.kernel.netlink import ROUTE, Socket
-from shoal.network.kernel.underlay import index_with_address
+from shoal.network.kernel.underlay import index_with_address, outside_addresses
 
 
 def link_with_address(address: str) -> str:
@@ -33,6 +34,15 @@ def link_with_address(address: str) -> str:
         return ""
     finally:
         channel.close()
+
+
+def inner_addresses(address: str) -> tuple[str, ...]:
+    """Return the addresses from which this host sends, if none of its interfaces has the one that others know."""
+    if address and link_with_address(address):
+        return ()
+    with contextlib.suppress(OSError), contextlib.closing(Socket(ROUTE)) as channel:
+        return outside_addresses(channel)
+    return ()
 
 
 class OwnAddresses:

@@ -14,8 +14,7 @@ there: nobody else gets in through it, and containers get no further than to thi
 go out there, if the host forwards it at all: the containers' usual way out has none. direct_access.py has the
 exceptions.
 
-VXLAN believes whoever sends to its port, so containers may not. That holds for every destination, as a node accepts
-VXLAN on all of its addresses and the others know only one, and for replies, as a client can choose its own port.
+Only nodes reach the port of VXLAN (data_path.py).
 
 TCP segments of containers are limited to what the host's route to the other end carries. The MTU of a container's link
 can't do that alone: routes differ, the host's MTU may change, and an earlier version may have made the link. Nor can
@@ -26,6 +25,7 @@ Blocking: runs in the network's worker thread only.
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Collection
 from pathlib import Path
 
@@ -33,7 +33,8 @@ import structlog
 
 from shoal.errors import Unavailable
 from shoal.model.routes import HTTP_PORT, HTTPS_PORT
-from shoal.network.firewall import direct_access
+from shoal.network.firewall import data_path, direct_access
+from shoal.network.firewall.data_path import DataPathRules
 from shoal.network.firewall.direct_access import DirectAccess
 from shoal.network.ingress.balancer import RULES_MISSING
 from shoal.network.ingress.port_batches import port_key
@@ -61,7 +62,7 @@ def render_entry(
     has_ipv6: bool = True,
     access: DirectAccess | None = None,
     accepted_mark: tuple[int, int] | None = None,
-    data_path_port: int = 0,
+    data_path_rules: DataPathRules | None = None,
     gateway_address: str = "",
 ) -> str:
     """Return the ruleset that makes the table.
@@ -73,7 +74,7 @@ def render_entry(
         has_ipv6: False leaves out what a kernel without IPv6 may refuse.
         access: what other hosts reach at the addresses of containers.
         accepted_mark: value and mask of the mark with which they reach unpublished ports there.
-        data_path_port: the swarm's UDP port for VXLAN, 0 outside a swarm.
+        data_path_rules: who reaches the port of VXLAN.
         gateway_address: the host's IPv4 address to which ports 80 and 443 are translated; empty: no gateway has them.
     """
     link, address = f'"{names.host_link}"', names.entry_address
@@ -90,7 +91,8 @@ def render_entry(
   chain outgoing {{
   }}
 {admin_rules}
-{_render_gateway(names, gateway_address, has_ipv6)}{_render_data_path(names, data_path_port)}{entries}\
+{_render_gateway(names, gateway_address, has_ipv6)}\
+{data_path.render(names, data_path_rules or DataPathRules())}{entries}\
 {_render_segments(names)}  chain forward {{
     type filter hook forward priority -10; policy accept;
     {HANDSHAKE} jump fit_segments
@@ -135,18 +137,6 @@ def _render_segments(names: KernelNames) -> str:
     return f"  chain fit_segments {{\n{rules}  }}\n"
 
 
-def _render_data_path(names: KernelNames, port: int) -> str:
-    """Return the chain that keeps containers from the port of VXLAN, on this host and on others."""
-    if not port:
-        return ""
-    return f"""  chain data_path {{
-    type filter hook prerouting priority -300; policy accept;
-    udp dport {port} iifname "{names.host_link}" drop
-    udp dport {port} iifgroup {{ {names.open_group}, {names.internal_group} }} drop
-  }}
-"""
-
-
 class EntryTable:
     """Keeps the `entry` table in the kernel."""
 
@@ -156,21 +146,21 @@ class EntryTable:
         self._ports: frozenset[Port] = frozenset()
         self._has_ipv6 = False
         self._access = DirectAccess()
-        self._data_path_port = 0
+        self._data_path = DataPathRules()
         self._is_gateway_open = False
         self._read = b""
         self._rule_count = 0
 
-    def load(self, data_path_port: int | None = None, is_gateway_open: bool | None = None) -> None:
+    def load(self, data_path_rules: DataPathRules | None = None, is_gateway_open: bool | None = None) -> None:
         """Replace the table in one transaction. None: as before.
 
-        `data_path_port`: see `set_data_path_port`. `is_gateway_open`: a gateway listens on ports 80 and 443.
+        `is_gateway_open`: a gateway listens on ports 80 and 443.
 
         If nft refuses the administrator's file, the rules that are in force stay. If none are, containers cannot be
         reached from outside until the file is corrected, since it may have been meant to keep someone out.
         """
-        if data_path_port is not None:
-            self._data_path_port = data_path_port
+        if data_path_rules is not None:
+            self._data_path = data_path_rules
         if is_gateway_open is not None:
             self._is_gateway_open = is_gateway_open
         command = self._ingress.settings.nft_command
@@ -196,7 +186,7 @@ class EntryTable:
         names, mark = self._ingress.names, self._ingress.settings.accepted_mark
         gateway = self._ingress.addresses.host_link_address if self._is_gateway_open else ""
         return render_entry(
-            names, self._ports, admin_rules, self._has_ipv6, self._access, mark, self._data_path_port, gateway
+            names, self._ports, admin_rules, self._has_ipv6, self._access, mark, self._data_path, gateway
         )
 
     def repair(self) -> None:
@@ -225,15 +215,25 @@ class EntryTable:
             self._access = access
             self.load()
 
-    def set_data_path_port(self, port: int) -> None:
-        """Set the swarm's UDP port for VXLAN, 0 outside a swarm."""
-        if port != (before := self._data_path_port):
-            try:
-                self.load(port)
-            except BaseException:
-                # so that the same port does not count as closed when it comes again
-                self._data_path_port = before
-                raise
+    def set_data_path(self, rules: DataPathRules) -> None:
+        """Set who reaches the port of VXLAN."""
+        before = self._data_path
+        if rules == before:
+            return
+        if rules == before._replace(sources=rules.sources):
+            batch = Batch(self._ingress.names.entry_table, FAMILY_INET)
+            data_path.change_sources(batch, before.sources, rules.sources)
+            # if the table is gone or changed, all of it is loaded
+            with contextlib.suppress(OSError):
+                commit(self._ingress.host_rules, batch)
+                self._data_path = rules
+                return
+        try:
+            self.load(rules)
+        except BaseException:
+            # so that the same rules do not count as loaded when they come again
+            self._data_path = before
+            raise
 
     def remove(self) -> None:
         """Delete the table and the address."""

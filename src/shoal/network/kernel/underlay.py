@@ -21,6 +21,7 @@ from shoal.network.kernel.rtnetlink import (
     ROUTE_DESTINATION,
     ROUTE_DEVICE,
     SCOPE_UNIVERSE,
+    addresses_of,
 )
 
 ADDRESS_LOCAL, ADDRESS = 2, 1
@@ -73,6 +74,12 @@ def outside_mtu_bytes(channel: Socket, own_links: Callable[[], set[int]]) -> int
     headers = [struct.unpack_from("=BBBBI", body) for body in channel.dump(GETADDR, request)]
     indexes = {index for *_, scope, index in headers if scope == SCOPE_UNIVERSE} - {LOOPBACK_INDEX, *own_links()}
     return min((mtu_of(channel, index) for index in indexes), default=DEFAULT_MTU_BYTES)
+
+
+def outside_addresses(channel: Socket) -> tuple[str, ...]:
+    """Return the IPv4 addresses of the link with the default route."""
+    found = addresses_of(channel, _index_towards(channel, OUTSIDE_ADDRESS))
+    return tuple(address.partition("/")[0] for address in found if ":" not in address)
 
 
 def index_with_address(channel: Socket, address: str) -> int:
