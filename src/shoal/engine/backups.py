@@ -18,8 +18,7 @@ from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from urllib.parse import quote, unquote
 
-from shoal.core.data.backups.keys import WRONG_PASSWORD, with_password
-from shoal.core.data.backups.repository import PASSWORD, sftp_server
+from shoal.core.data.backups.repository import PASSWORD, WRONG_PASSWORD, sftp_server, with_password
 from shoal.engine.project_files.carried_ledgers import LEDGERS
 from shoal.engine.volumes.local_volumes import DATA, RECORD_FILE
 from shoal.engine.volumes.transfer.programs import Ended, require, result_of, started

@@ -21,10 +21,11 @@ def test_containers_stop_although_nothing_is_confirmed_and_no_request_ends(sessi
         leader_takes_shutdown=True,
         announce_shutdown=steps.append,
     )
-    worker = SimpleNamespace(stop=AsyncMock(), drain=asyncio.Event().wait)
+    worker = SimpleNamespace(stop=AsyncMock(), stop_dependents=AsyncMock(), drain=asyncio.Event().wait)
 
     async def stop_containers():
         worker.stop.assert_awaited()
+        worker.stop_dependents.assert_awaited()
         steps.append("containers")
 
     asyncio.run(asyncio.wait_for(shutdown.shut_down(agent, worker, stop_containers), 60))

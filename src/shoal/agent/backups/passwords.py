@@ -8,8 +8,7 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from shoal.agent.volumes.staging import StagedCopies
-from shoal.core.data.backups.keys import derived_key
-from shoal.core.data.backups.repository import ADDRESS
+from shoal.core.data.backups.repository import ADDRESS, derived_key
 from shoal.engine.backups import SEALED_STATE_KEY_FILE, STATE_FILE, STATE_KEY_FILE, Restic
 from shoal.engine.volumes.local_volumes import DATA
 from shoal.errors import InvalidArgument

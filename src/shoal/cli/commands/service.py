@@ -60,7 +60,7 @@ service = LazyGroup(
 @click.argument("names", metavar="SERVICE", nargs=-1, required=True)
 def remove(names: tuple[str, ...]) -> None:
     """Remove services, each after those that depend on it. Errors are reported at the end."""
-    from shoal.cli.deployments.removal import check_removal, remove_in_order
+    from shoal.cli.deployments.effects.removal import check_removal, remove_in_order
 
     client, services, errors = connect(), {}, []
     for name in names:

@@ -101,7 +101,7 @@ def remove(
     names: tuple[str, ...], detach: bool | None, wait: bool | None, volumes: bool | None, force: bool | None
 ) -> None:
     """Remove services, secrets, configs and networks of stacks, unless any of them can't go."""
-    from shoal.cli.deployments.removal import check_removal, remove_in_order
+    from shoal.cli.deployments.effects.removal import check_removal, remove_in_order
     from shoal.cli.services.stop_order import await_removed
 
     client, errors = connect(), list[str]()

@@ -179,10 +179,10 @@ class PayloadControl:
         await self._store.update(lambda view: plan_payload_removal(view, type_, reference), actor)
 
 
-def plan_payload_removal(view: View, type_: type[Secret | Config], reference: str) -> Sequence[Action]:
+def plan_payload_removal(view: View, type_: type[Payload], reference: str) -> Sequence[Action]:
     """Raises NotFound, InvalidArgument (something uses it)."""
     kind = kind_of(type_)
-    payload: Secret | Config = find_object(view, type_, kind, reference)
+    payload = find_object(view, type_, kind, reference)
     _check_unused(view, kind, payload.id, payload.spec.name)
     check_notify_secret(view, payload, None)
     check_repository_secret(view, payload, None)

@@ -73,7 +73,7 @@ class StopOrder:
         ]
         for id_ in over:
             del self.waits[id_]
-        return [task for id_ in over if (task := view.get(Task, id_)) is not None]
+        return list(filter(None, (view.get(Task, id_) for id_ in over)))
 
     def _begin_wait(self, view: View, task: Task, now: float) -> None:
         service = view.service(task.service_id)

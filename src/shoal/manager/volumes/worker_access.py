@@ -1,4 +1,4 @@
-"""Gives a node what it needs to open a repository. A worker gets a password of its own (core/data/backups/keys.py)."""
+"""Gives a node what it needs to open a repository. A worker gets a password of its own."""
 
 from __future__ import annotations
 
@@ -9,8 +9,8 @@ import structlog
 
 from shoal.core.cluster.feature_levels import has_level
 from shoal.core.cluster.recovery import is_rehearsal
-from shoal.core.data.backups.keys import WRONG_PASSWORD, for_workers
 from shoal.core.data.backups.known_repositories import address_key
+from shoal.core.data.backups.repository import WRONG_PASSWORD, for_workers
 from shoal.core.data.backups.subjects import find_repository
 from shoal.core.settings.service import BACKUP_REPOSITORY
 from shoal.errors import Conflict, InvalidArgument, NotFound, ShoalError, Unavailable, Unimplemented

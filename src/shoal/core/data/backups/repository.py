@@ -2,17 +2,23 @@
 
 restic runs as root on a node, so the secret may set only what says where the repository is and how to open it. Messages
 never quote a value.
+
+Only managers get the password, since it opens the swarm's saved state. restic lets any number of passwords open a
+repository, and workers get a second one, from which the first can't be found.
 """
 
 from __future__ import annotations
 
 import base64
+import hashlib
 import re
+from functools import lru_cache
 from typing import NamedTuple
 
 from shoal.core.data.backups.variables import Variable, read_variables, spellings
 from shoal.errors import InvalidArgument
 from shoal.model.backups import Repository
+from shoal.model.base import replace
 
 ADDRESS, PASSWORD = "RESTIC_REPOSITORY", "RESTIC_PASSWORD"
 SSH_KEY, SSH_KNOWN_HOSTS = "SSH_KEY_BASE64", "SSH_KNOWN_HOSTS"
@@ -36,6 +42,10 @@ _SFTP_FORMS = (
     re.compile(rf"sftp://{_USER}{_HOST}(?::(?P<port>[0-9]{{1,5}}))?/.+", re.ASCII),
     re.compile(rf"sftp:{_USER}{_HOST}:.+", re.ASCII),
 )
+WRONG_PASSWORD = "wrong password for the repository"  # noqa: S105
+# scrypt (RFC 7914), so that a guess costs as much as one at a saved state: about 100 ms, in 16 MiB
+_COST, _BLOCK_SIZE, _PARALLELISM = 1 << 14, 8, 2
+_KEY_BYTES = 32
 
 
 class SftpServer(NamedTuple):
@@ -131,3 +141,19 @@ def sftp_server(address: str) -> SftpServer | None:
             parts = found.groupdict("")
             return SftpServer(host=parts["host"].strip("[]"), user=parts["user"], port=parts.get("port", ""))
     return None
+
+
+@lru_cache(maxsize=64)
+def derived_key(password: str, purpose: str) -> bytes:
+    """CPU-bound: call it in a thread. It never changes, or each swarm would add another key to the repository."""
+    salt = f"shoal {purpose}".encode()
+    return hashlib.scrypt(password.encode(), salt=salt, n=_COST, r=_BLOCK_SIZE, p=_PARALLELISM, dklen=_KEY_BYTES)
+
+
+def for_workers(repository: Repository) -> Repository:
+    """Return a repository with the workers' password instead of its own. CPU-bound."""
+    return with_password(repository, derived_key(repository.password, "workers").hex())
+
+
+def with_password(repository: Repository, password: str) -> Repository:
+    return replace(repository, variables=repository.variables | {PASSWORD: password}, passwords=(), ambiguity="")

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import contextlib
 
+from shoal.errors import NotFound
 from shoal.manager.control.dry_run.stage import Stage
 from shoal.manager.control.effects import effects_of_removal
 from shoal.manager.control.networks import TasksRemain, plan_network_removal
-from shoal.manager.control.payloads import kind_of, plan_payload_removal
+from shoal.manager.control.payloads import plan_payload_removal
 from shoal.model.actions import Remove
 from shoal.model.objects import Config, Network, Secret, Service
 from shoal.model.requests import RemovalRequest
@@ -20,11 +21,12 @@ def forecast_removal(view: View, request: RemovalRequest, now_ns: int) -> Remova
     stage = Stage(view, now_ns)
     services = [service for id_ in dict.fromkeys(request.services) if (service := view.get(Service, id_))]
     stage.apply(Remove(kind="service", id=service.id) for service in services)
-    for kind, ids in ((Secret, request.secrets), (Config, request.configs)):
-        for id_ in ids:
-            with stage.refusable(kind_of(kind), id_):
-                if stage.view.get(kind, id_) is not None:
-                    stage.apply(plan_payload_removal(stage.view, kind, id_))
+    for id_ in request.secrets:
+        with stage.refusable("secret", id_), contextlib.suppress(NotFound):
+            plan_payload_removal(stage.view, Secret, id_)
+    for id_ in request.configs:
+        with stage.refusable("config", id_), contextlib.suppress(NotFound):
+            plan_payload_removal(stage.view, Config, id_)
     for network in filter(None, (view.get(Network, id_) for id_ in request.networks)):
         # the removal waits for the tasks
         with stage.refusable("network", network.id), contextlib.suppress(TasksRemain):
