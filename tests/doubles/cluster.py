@@ -7,6 +7,7 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
 
+from shoal import __version__
 from shoal.agent.agent import Agent
 from shoal.agent.database import TaskDatabase
 from shoal.agent.images import ImageSource
@@ -109,6 +110,7 @@ class FakeNode:
             hostname=f"h{number}",
             has_haproxy=True,
             feature_level=HIGHEST_FEATURE_LEVEL,
+            shoal_version=__version__,
             platform=Platform(architecture="x86_64", os="linux"),
             resources=Resources(nano_cpus=2_000_000_000, memory_bytes=1 << 32),
         )

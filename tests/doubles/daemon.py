@@ -6,6 +6,7 @@ from collections.abc import AsyncIterator, Sequence
 from pathlib import Path
 from types import SimpleNamespace
 
+from shoal import __version__
 from shoal.api.context import HostFacts
 from shoal.builder.kept_contexts import KeptContexts
 from shoal.ca.root import create_root
@@ -72,6 +73,7 @@ def describe(hostname: str = "h1") -> NodeDescription:
     return NodeDescription(
         hostname=hostname,
         feature_level=HIGHEST_FEATURE_LEVEL,
+        shoal_version=__version__,
         platform=Platform(architecture="x86_64", os="linux"),
         resources=Resources(nano_cpus=2_000_000_000, memory_bytes=8 << 30),
         engine_version="28.2.2",

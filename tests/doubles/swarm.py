@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 from itertools import count
 
+from shoal import __version__
 from shoal.core.services.defaults import is_job
 from shoal.core.tasks.listening import waiting_message
 from shoal.core.tasks.state_machine import Detail, Instruction, TaskEvent, advance, decide
@@ -146,7 +147,9 @@ class PureSwarm:
             spec=replace(NodeSpec(role="worker", availability=Availability.ACTIVE), **spec),
             status=NodeStatus(state=NodeState.READY),
             description=NodeDescription(
-                feature_level=HIGHEST_FEATURE_LEVEL, resources=Resources(nano_cpus=4_000_000_000, memory_bytes=1 << 33)
+                feature_level=HIGHEST_FEATURE_LEVEL,
+                shoal_version=__version__,
+                resources=Resources(nano_cpus=4_000_000_000, memory_bytes=1 << 33),
             ),
         )
         self.apply(Create(object=node))

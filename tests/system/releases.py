@@ -18,7 +18,7 @@ from shoal.model.base import replace
 from tests.system.daemon import REPOSITORY
 from tests.system.lab import nodes
 
-PREVIOUS = "defbe36e"
+PREVIOUS = "5a38c9d6"
 # the last without stamps on data, stored rollouts and archives
 BEFORE_STAMPS = "35c98a59"
 # the first with routes, backups and scaling

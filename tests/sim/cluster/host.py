@@ -7,6 +7,7 @@ import random
 from abc import ABC, abstractmethod
 from typing import TYPE_CHECKING, Any
 
+from shoal import __version__
 from shoal.agent.agent import Agent
 from shoal.errors import NotLeader, Unavailable
 from shoal.lib.clock import Clock
@@ -124,6 +125,7 @@ class Host(ABC):
             resources=Resources(nano_cpus=8_000_000_000, memory_bytes=8 << 30),
             engine_version="28.2.2",
             feature_level=HIGHEST_FEATURE_LEVEL,
+            shoal_version=__version__,
         )
 
     def _exit(self, process: Process) -> None:
