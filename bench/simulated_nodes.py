@@ -23,6 +23,7 @@ import msgspec
 import uvloop
 from aiohttp import ClientError, ClientSession, ClientTimeout, ClientWebSocketResponse, DummyCookieJar, TCPConnector
 
+from shoal import __version__
 from shoal.agent.agent import MAX_RETRY_SECONDS
 from shoal.ca.root import make_request
 from shoal.core.dispatch.overlay import changed_data_path, data_path_digest
@@ -30,7 +31,6 @@ from shoal.core.dispatch.session_pace import SIGNS_BEFORE_SILENCE, opening_secon
 from shoal.daemon.swarm.manager_links import DEFAULT_SILENCE_SECONDS, MANAGERS_NONE_TO_SPARE
 from shoal.lib.backoff import Backoff
 from shoal.lib.supervise import cancel_and_wait
-from shoal.model.actions import RECORDS_LEVEL
 from shoal.model.messages import (
     Assignments,
     EndSession,
@@ -70,7 +70,7 @@ class Node:
             hostname=f"fake{number}",
             platform=Platform(architecture="x86_64", os="linux"),
             resources=Resources(nano_cpus=64_000_000_000, memory_bytes=1 << 40),
-            feature_level=RECORDS_LEVEL,
+            shoal_version=__version__,
         )
         self._managers: list[str] = []
         self._last_manager = self._leader_hint = ""

@@ -1,7 +1,8 @@
 """Lists what other programs and other releases rely on: what users call, and what is stored or sent between nodes.
 
-`scripts/interface` adds today's entries to `interface.txt`, and `test_interface.py` fails when a listed one is gone.
-Entries are found in the code rather than named here, so that the same search works on the source of an older release.
+What is stored, or named in docs/reference/stability.md, stays: `scripts/interface` adds it to `interface.txt`. Messages
+between nodes must only suit the predecessor. Entries are found in the code rather than named here, so that the same
+search works on its source.
 """
 
 from __future__ import annotations
@@ -29,6 +30,16 @@ SOURCE = Path(shoal.__file__).parent
 
 # These modules store or send every struct that they define, through functions that take the type as an argument.
 _RECORD_MODULES = ("shoal.model.", "shoal.network.records", "shoal.network.names.messages")
+# Their structs are only sent, unless a stored one contains them.
+_MESSAGE_MODULES = (
+    "shoal.model.messages",
+    "shoal.model.monitoring",
+    "shoal.model.node_port",
+    "shoal.model.relay",
+    "shoal.model.routes",
+    "shoal.model.route_steps",
+    "shoal.model.volumes.calls",
+)
 _TEXTS = {
     "header": re.compile(r"X-Shoal-[\w-]+"),
     "label": re.compile(r"shoal\.(?!cli\.)[a-z][a-z.-]*[a-z]"),
@@ -46,6 +57,24 @@ def entries() -> set[str]:
         for record in _records(module, tree):
             found.update(_fields(msgspec.inspect.type_info(record), seen))
     return found
+
+
+def lasting(found: set[str]) -> set[str]:
+    """Leave out what only nodes send to each other."""
+    stored: set[str] = set()
+    seen: set[type] = set()
+    for module, tree in _modules():
+        for record in _records(module, tree):
+            stored.update(_stored_fields(msgspec.inspect.type_info(record), seen))
+    return {
+        entry for entry in found if entry in stored or not entry.startswith(("field", "record", "value", "node-port"))
+    }
+
+
+def _stored_fields(info: Any, seen: set[type]) -> Iterator[str]:
+    for member in getattr(info, "types", (info,)):
+        if getattr(member, "cls", type).__module__ not in _MESSAGE_MODULES:
+            yield from _fields(member, seen)
 
 
 def listed() -> set[str]:
@@ -155,4 +184,4 @@ def _fields(info: Any, seen: set[type]) -> Iterator[str]:
 
 
 if __name__ == "__main__":
-    LIST.write_text("".join(f"{entry}\n" for entry in sorted(listed() | entries())))
+    LIST.write_text("".join(f"{entry}\n" for entry in sorted(listed() | lasting(entries()))))

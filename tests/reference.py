@@ -82,7 +82,6 @@ The flags are those of `shoal service create` and `update`, and of `shoal swarm 
 removes a label, and `=false` switches a switch off. An update of the swarm that omits its labels keeps them. Write
 durations as `500ms`, `10s`, `5m` or `1h30m`. Every default can be written as a value, though one such as `none` may not
 be stored. Unknown labels and invalid values are refused by name. A change replaces no tasks unless the table says so.
-A label is refused while a manager's version is below its [feature level](../adr/0010-records-of-features.md).
 """
 SETTINGS_HEAD = """# Settings of `shoald`
 
@@ -201,14 +200,13 @@ def placeholder(field: re.Match[str]) -> str:
 def labels_page() -> str:
     parts, meanings = [LABELS_HEAD], tomllib.loads((FOLDER.parent / "label_meanings.toml").read_text())
     for title, table in (("A service", SERVICE), ("The swarm", SWARM)):
-        parts.append(f"\n## {title}\n\n| label | flag | default | meaning | level |\n|---|---|---|---|---|\n")
+        parts.append(f"\n## {title}\n\n| label | flag | default | meaning |\n|---|---|---|---|\n")
         assert meanings[table.owner].keys() <= table.keys(), "label_meanings.toml explains an unknown label"
         for label, each in table.items():
             meaning = meanings[table.owner].get(label, each.help) + (f". Needs `{each.needs}`" if each.needs else "")
             if each.replaces_tasks:
                 meaning += ". **Replaces tasks**" + ("" if each.replaces_tasks is True else f" {each.replaces_tasks}")
-            level = str(each.level) if each.level > 1 else ""
-            parts.append(row(code([label]), code(each.flag.split()), code(each.default.split()), meaning, level))
+            parts.append(row(code([label]), code(each.flag.split()), code(each.default.split()), meaning))
     return "".join(parts)
 
 

@@ -1,12 +1,29 @@
-"""Whatever a release offered, stored or sent stays: `interface.txt` lists it, and no entry may disappear."""
+"""What a release has stored or shown in its manual stays. Its messages must suit its successor."""
 
 import enum
+import os
+import subprocess
+import sys
 
 import msgspec
 import msgspec.inspect
 import pytest
 
 from tests import interface
+from tests.system.releases import PREVIOUS, extract
+
+# what the predecessor defines, but neither needs from this release nor sends to it
+UNUSED_BY_PREDECESSOR = {
+    "record type=hello",
+    "field type=hello protocol_max",
+    "field type=hello protocol_min",
+    "record type=line-said",
+    "field type=line-said line",
+    "field type=network-acknowledged ingress_version",
+    "field type=network-update ingress",
+    "field type=open-session ingress_version",
+    "route POST /shoal/services/fit",
+}
 
 
 @pytest.fixture(scope="module")
@@ -17,13 +34,21 @@ def today():
 def test_nothing_that_was_released_is_gone(today):
     gone = sorted(interface.listed() - today)
     assert not gone, (
-        "programs, stored data or older nodes rely on these; bring them back. "
+        "programs or stored data rely on these; bring them back. "
         "Only if nothing but the name of a Python class changed, change it in tests/interface.txt too"
     )
 
 
 def test_everything_new_is_listed(today):
-    assert not sorted(today - interface.listed()), "run scripts/interface"
+    assert not sorted(interface.lasting(today) - interface.listed()), "run scripts/interface"
+
+
+def test_nothing_that_the_predecessor_uses_is_gone(today, tmp_path):
+    extract(PREVIOUS, tmp_path, "src")
+    search = "from tests.interface import entries; print(*entries(), sep='\\n')"
+    environment = os.environ | {"PYTHONPATH": f"{tmp_path}/src:{interface.LIST.parents[1]}"}
+    found = subprocess.check_output([sys.executable, "-c", search], env=environment, text=True)
+    assert set(found.splitlines()) - today == UNUSED_BY_PREDECESSOR
 
 
 def fields_of(record):

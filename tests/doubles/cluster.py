@@ -20,7 +20,7 @@ from shoal.lib.clock import Clock, SystemClock
 from shoal.lib.ids import Ids
 from shoal.lib.supervise import cancel_and_wait
 from shoal.manager.leader import Leader
-from shoal.model.actions import HIGHEST_FEATURE_LEVEL, Create
+from shoal.model.actions import FEATURE_LEVEL, Create
 from shoal.model.messages import EndSession, NodeChanged
 from shoal.model.netstate import Connection, IngressState, NetworkChange, OverlayService, Sandbox, SandboxRequest
 from shoal.model.node_port import AttachResponse, Identity
@@ -109,7 +109,7 @@ class FakeNode:
         self.description = NodeDescription(
             hostname=f"h{number}",
             has_haproxy=True,
-            feature_level=HIGHEST_FEATURE_LEVEL,
+            feature_level=FEATURE_LEVEL,
             shoal_version=__version__,
             platform=Platform(architecture="x86_64", os="linux"),
             resources=Resources(nano_cpus=2_000_000_000, memory_bytes=1 << 32),

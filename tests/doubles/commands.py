@@ -16,7 +16,7 @@ from typing import NamedTuple
 
 import pytest
 
-from shoal.cli.deployments import earlier_managers, following, rollback, waiting
+from shoal.cli.deployments import following, rollback, waiting
 from shoal.cli.main import main
 from shoal.cli.services import converge
 from shoal.core.deployments.history import last_deployments
@@ -115,7 +115,7 @@ def commanded_swarm(
     directory: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> Iterator[CommandedSwarm]:
     swarm = CommandedSwarm(directory, capsys)
-    for module in (converge, earlier_managers, following, rollback, waiting):
+    for module in (converge, following, rollback, waiting):
         monkeypatch.setattr(
             module, "time", SimpleNamespace(sleep=swarm.skip_a_second, monotonic=swarm.daemon.clock.monotonic)
         )

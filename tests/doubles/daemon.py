@@ -24,7 +24,7 @@ from shoal.manager.deployments.turns import Turns
 from shoal.manager.group.root_change import Signer
 from shoal.manager.images.needed import images_to_keep
 from shoal.manager.sessions.remote_containers import RemoteContainers
-from shoal.model.actions import HIGHEST_FEATURE_LEVEL, Create
+from shoal.model.actions import FEATURE_LEVEL, Create
 from shoal.model.base import replace
 from shoal.model.containers.container import LogLine, LogOptions, RemoteManifest
 from shoal.model.containers.standalone import BRIDGE, HOST, NONE
@@ -72,7 +72,7 @@ ROOT = create_root(1_700_000_000_000_000_000)
 def describe(hostname: str = "h1") -> NodeDescription:
     return NodeDescription(
         hostname=hostname,
-        feature_level=HIGHEST_FEATURE_LEVEL,
+        feature_level=FEATURE_LEVEL,
         shoal_version=__version__,
         platform=Platform(architecture="x86_64", os="linux"),
         resources=Resources(nano_cpus=2_000_000_000, memory_bytes=8 << 30),

@@ -24,7 +24,7 @@ from shoal.manager.loops import reconcilers as loops
 from shoal.manager.rebalance import rebalancer
 from shoal.manager.reconciler import Reconciler
 from shoal.model.actions import (
-    HIGHEST_FEATURE_LEVEL,
+    FEATURE_LEVEL,
     Action,
     Create,
     LogEntry,
@@ -120,7 +120,7 @@ class PureSwarm:
             subnets=(subnet,),
             gateways=(subnet.replace("0/", "1/").partition("/")[0],),
         )
-        self.apply(Create(object=Cluster(id="c", founding_level=HIGHEST_FEATURE_LEVEL)), Create(object=network))
+        self.apply(Create(object=Cluster(id="c", founding_level=FEATURE_LEVEL)), Create(object=network))
         for number in range(1, node_count + 1):
             self.add_node(f"n{number}", number)
 
@@ -147,7 +147,7 @@ class PureSwarm:
             spec=replace(NodeSpec(role="worker", availability=Availability.ACTIVE), **spec),
             status=NodeStatus(state=NodeState.READY),
             description=NodeDescription(
-                feature_level=HIGHEST_FEATURE_LEVEL,
+                feature_level=FEATURE_LEVEL,
                 shoal_version=__version__,
                 resources=Resources(nano_cpus=4_000_000_000, memory_bytes=1 << 33),
             ),

@@ -128,7 +128,6 @@ class Agent:
         # as managers have last described it, in this session or an earlier one
         self._data_path = DataPath()
         self._stage = self.confirmed_stage = ShutdownStage.NONE
-        self.leader_takes_shutdown = False
         self._has_signed_off = False
         worker.stamps.on_change = self.report_description
 
@@ -234,12 +233,10 @@ class Agent:
             await cancel_and_wait(*self._open_streams)
             self._leads_since_ns = opened.leads_since_ns
         self.session_id = opened.session_id
-        self.leader_takes_shutdown = opened.takes_shutdown
         self._heartbeat_period_seconds = opened.heartbeat_period_seconds
         self._had_session = True
         backoff.reset()
         self._worker.report_all()
-        self._monitoring.takes_paths = opened.takes_paths
         for serve in self._monitoring.begin_session(link if opened.takes_upkeep else None):
             self._begin(supervise("monitoring", serve), "monitoring")
         # holds only the latest, which includes the earlier ones
@@ -256,8 +253,6 @@ class Agent:
             self._monitoring.begin_session(None)
             await cancel_and_wait(*tasks)
             await cancel_and_wait(*self._works)
-            if not self._leads_since_ns:
-                await cancel_and_wait(*self._open_streams)
         for task in done:
             task.result()
 
@@ -277,10 +272,8 @@ class Agent:
                 case Assignments():
                     self._worker.handle(message)
                 case NetworkUpdate():
-                    # managers of an older version send the routing mesh only
-                    change = message.change or NetworkChange(version=message.ingress.version, ingress=message.ingress)
-                    await self._network.change(self._with_data_path(change))
-                    acknowledged = NetworkAcknowledged(ingress_version=message.ingress.version, version=change.version)
+                    await self._network.change(self._with_data_path(message.change))
+                    acknowledged = NetworkAcknowledged(version=message.change.version)
                     if applied.full():
                         applied.get_nowait()
                     applied.put_nowait(acknowledged)

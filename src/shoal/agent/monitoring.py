@@ -28,19 +28,17 @@ class MonitoringPart(Protocol):
 
 
 class LeaderLink:
-    """Carries the parts' messages while the node has a session with a leader that knows them.
+    """Carries the parts' messages while the node has a session.
 
     Attributes:
         revisions: returns those of the node's tasks.
         tasks: returns these tasks, each with its revision.
-        takes_paths: the present leader knows `PathReport`.
     """
 
     def __init__(self) -> None:
         self.parts: list[MonitoringPart] = []
         self.revisions: Callable[[], Iterable[Revision]] = tuple
         self.tasks: Callable[[], Iterable[tuple[Task, Revision]]] = tuple
-        self.takes_paths = False
         self._link: Link | None = None
         self._request_ids = itertools.count(1)
         self._awaited: dict[int, asyncio.Future[NeededImages]] = {}

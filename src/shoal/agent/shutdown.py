@@ -28,8 +28,6 @@ _log = structlog.get_logger(__name__)
 LEADER_SECONDS = 10.0
 MAX_DRAIN_SECONDS = 30.0
 POLL_SECONDS = 0.05
-# a leader of an earlier version confirms nothing, and gets this long to tell the other nodes
-UNCONFIRMED_SECONDS = 2.0
 
 
 async def shut_down(agent: Agent, worker: Worker, stop_containers: Callable[[], Awaitable[None]]) -> None:
@@ -54,10 +52,6 @@ async def _announce(agent: Agent, stage: ShutdownStage, seconds: float) -> bool:
     while agent.confirmed_stage < stage:
         if agent.session_id:
             connected_at = loop.time()
-            if not agent.leader_takes_shutdown:
-                await agent.sign_off()
-                await asyncio.sleep(UNCONFIRMED_SECONDS)
-                return False
         if loop.time() >= min(began_at + seconds, connected_at + LEADER_SECONDS):
             _log.warning("no leader has confirmed the shutdown: requests may fail", stage=stage.name.lower())
             return bool(agent.session_id)

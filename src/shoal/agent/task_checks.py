@@ -106,7 +106,7 @@ class TaskChecks:
 
     def _change_to(self, status: TaskStatus) -> None:
         if status != self._status():
-            # managers of earlier versions must see a change too, or they would count versions differently
+            # a manager that doesn't know the changed field must see a change too, to count versions alike
             self._set_status(replace(status, timestamp_ns=status.timestamp_ns + 1))
 
     async def _await_confirmation(self, container_id: str) -> None:

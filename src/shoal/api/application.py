@@ -21,7 +21,6 @@ from shoal.api.requests import IS_FORWARDED, STALE, STALE_HEADER, actor_of, auth
 from shoal.api.responses import ENCODED_SERVICES, ENCODED_TASKS, JsonCache, error_response, unless_known
 from shoal.api.routing import API_VERSION, MIN_API_VERSION, Handler
 from shoal.api.streams import EVENT_LISTENERS, OPEN_STREAMS, cancel_streams
-from shoal.core.cluster.feature_levels import no_return_warning
 from shoal.engine.images.registry.user_agent import CLIENT
 from shoal.errors import ShoalError
 from shoal.language.stack_labels import AUTHOR_HEADER
@@ -36,6 +35,8 @@ if TYPE_CHECKING:
 _log = structlog.get_logger(__name__)
 
 MAX_BODY_BYTES = 4 << 20
+# a plan carries all services, secrets and configs of a stack at once
+MAX_PLAN_BYTES = 64 << 20
 # as in Docker: URLs carry build arguments and whole Dockerfiles, and headers the credentials of all registries
 _HEADER_LIMITS = {"max_line_size": 1 << 20, "max_field_size": 1 << 20}
 _VERSION = re.compile(r"(\d+)\.(\d+)")
@@ -56,7 +57,6 @@ def make_application(context: ApiContext, is_forwarded: bool = False, needs_toke
         _shorten_polls,
         _identify_caller(routes, needs_token),
         route_to_leader,
-        _warn_of_no_return,
     ]
     application = web.Application(client_max_size=MAX_BODY_BYTES, middlewares=middlewares, handler_args=_HEADER_LIMITS)
     application[CONTEXT] = context
@@ -93,12 +93,14 @@ async def _add_headers(request: web.Request, response: web.StreamResponse) -> No
 @web.middleware
 async def _respond_to_errors(request: web.Request, handler: Handler) -> web.StreamResponse:
     """Turn exceptions into error responses in Docker's format."""
+    if request.path.endswith("/shoal/stacks/plan"):
+        request = request.clone(client_max_size=MAX_PLAN_BYTES)
     try:
         return await handler(request)
     except ShoalError as error:
         return _fail(request, error.status, error.message)
     except web.HTTPRequestEntityTooLarge:
-        return error_response(413, f"the request's body is larger than {MAX_BODY_BYTES} bytes")
+        return error_response(413, f"the request's body is larger than {request.client_max_size} bytes")
     except (web.HTTPNotFound, web.HTTPMethodNotAllowed):
         return error_response(404, "page not found")
     except web.HTTPException as error:
@@ -144,18 +146,6 @@ async def _shorten_polls(request: web.Request, handler: Handler) -> web.StreamRe
     response = await handler(request)
     is_poll = request.method == "GET" and "If-None-Match" in request.headers and not request.app[IS_FORWARDED]
     return unless_known(request, response) if is_poll else response
-
-
-@web.middleware
-async def _warn_of_no_return(request: web.Request, handler: Handler) -> web.StreamResponse:
-    """Tell the client whose change raises the swarm's feature level."""
-    if request.method in ("GET", "HEAD") or (manager := request.app[CONTEXT].manager()) is None:
-        return await handler(request)
-    before = manager.store.view.cluster()
-    response = await handler(request)
-    if not response.prepared and (warning := no_return_warning(before, manager.store.view.cluster())):
-        response.headers["X-Shoal-Warning"] = warning
-    return response
 
 
 def _identify_caller(routes: RouteTable, needs_token: bool) -> Middleware:

@@ -207,7 +207,7 @@ def author_of(request: web.Request) -> str:
 
 
 def deployment_of(request: web.Request) -> str:
-    """Return an id that all requests of one command have; empty if an earlier version has forwarded the request.
+    """Return an id that all requests of one command have.
 
     `docker stack deploy` sends none, but it is one process, and keeps its connection.
     """

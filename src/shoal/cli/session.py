@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import json
 import sys
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from contextlib import closing, contextmanager
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import closing
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -39,21 +39,6 @@ def connect() -> Client:
         context.meta["client"] = context.with_resource(closing(Client(chosen_host(given), warn, chosen_tls(given))))
     client: Client = context.meta["client"]
     return client
-
-
-@contextmanager
-def needs_current_version() -> Iterator[None]:
-    """Explain the error of a daemon that doesn't know a request."""
-    try:
-        yield
-    except RemoteError as error:
-        if not is_unknown_request(error):
-            raise
-        raise ShoalError("the manager runs a version that doesn't have this command: upgrade it") from None
-
-
-def is_unknown_request(error: RemoteError) -> bool:
-    return error.message == "page not found"
 
 
 def confirm(warning: str, *, force: bool = False) -> None:

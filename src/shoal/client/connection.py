@@ -17,6 +17,7 @@ from shoal.client.author import author
 from shoal.client.dialing import Dialer, TlsFiles, make_dialer, split_hosts
 from shoal.client.exchange import Body, Response, exchange
 from shoal.errors import ShoalError
+from shoal.language.predecessor import why_too_old
 from shoal.language.stack_labels import AUTHOR_HEADER
 from shoal.lib.json_types import Json, ReadOnlyJson
 
@@ -58,6 +59,13 @@ class RemoteError(ShoalError):
     def text(self) -> str:
         """The message to print."""
         return f"{REFUSAL} {self.message}" if self.is_quoted else self.message
+
+
+class UnknownRequest(RemoteError):
+    """The daemon lacks a request of Shoal's own API: it is Docker's, or not upgraded yet."""
+
+    def __init__(self) -> None:
+        super().__init__("the manager runs a version that doesn't have this command: upgrade it", 404, is_quoted=False)
 
 
 class ApiResponse(NamedTuple):
@@ -105,6 +113,7 @@ class Client:
         self.write_headers: dict[str, str] = {}
         self._warn = warn
         self._name = name
+        self._is_version_checked = False
         self._host_header = "shoal" if host.startswith((UNIX_SCHEME, "ssh://")) else urlsplit(host).netloc
         self._timeout_seconds = SLOW_RESPONSE_SECONDS if name else RESPONSE_TIMEOUT_SECONDS
         self._idle: list[tuple[socket.socket, float]] = []
@@ -249,6 +258,9 @@ class Client:
     ) -> Response:
         given = {key: _query_text(value) for key, value in (query or {}).items() if value is not None}
         target = quote(path, safe="/@:+") + (f"?{urlencode(given, doseq=True)}" if given else "")
+        is_own_api = path.startswith("/shoal/") and not self._name
+        if is_own_api and not self._is_version_checked:
+            self._check_version()
         version = "" if self._name else f"/v{API_VERSION}"
         if method != "GET":
             headers = {AUTHOR_HEADER: quote(author(), safe="@", errors="replace"), **self.write_headers, **headers}
@@ -257,6 +269,8 @@ class Client:
             with self._reading(response):
                 found = _decode(response.read()) or f"{response.status} {response.reason}"
             message = str(found.get("message", found) if isinstance(found, dict) else found)
+            if is_own_api and message == "page not found":
+                raise UnknownRequest
             prefix = f"{self._name}: " if self._name else ""
             raise RemoteError(prefix + message, response.status, is_quoted=not prefix)
         if self._warn is not None and response.header(STALE_HEADER):
@@ -264,6 +278,13 @@ class Client:
         if self._warn is not None and (warning := response.header(WARNING_HEADER)):
             self._warn(warning)
         return response
+
+    def _check_version(self) -> None:
+        """Refuse a daemon that is older than the predecessor, before it misreads a request."""
+        for component in self.get("/version").get("Components", ()):
+            if component["Name"] == "Shoal" and (reason := why_too_old("the daemon", component["Version"])):
+                raise ShoalError(reason)
+        self._is_version_checked = True
 
     def _send(self, method: str, target: str, body: Body, headers: Headers, timeout_seconds: float | None) -> Response:
         is_read, may_fail_over = method in ("GET", "HEAD"), self._failover is not None

@@ -6,7 +6,7 @@ import threading
 from collections.abc import Callable
 from typing import Any
 
-# below the ten logins at a time that sshd accepts, which a host with an earlier version needs
+# below the ten logins at a time that sshd accepts, which a host with Docker needs
 MAX_AT_ONCE = 8
 
 

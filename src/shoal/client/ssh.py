@@ -27,7 +27,7 @@ END_SECONDS = 2.0
 
 
 class CommandDialer:
-    """Runs the command once for all connections; for Docker and earlier versions of Shoal, once for each.
+    """Runs the command once for all connections; for Docker, once for each.
 
     `may_prompt`: ssh may ask for a passphrase or about a host key. Otherwise, and with `quiet`, it shows nothing
     itself, and its complaints are part of the error.

@@ -93,8 +93,7 @@ def forecast_change(
     forecast: ReadOnlyJson, *, is_outside: bool = False, is_built: bool = False, passwords: Collection[str] = ()
 ) -> PlannedChange:
     """Return the change to an existing service from the manager's forecast. `is_built`: its image is built first."""
-    # managers of earlier versions run every job, and don't say so
-    is_run = forecast.get("IsRun", _is_job(forecast["After"]))
+    is_run = forecast["IsRun"]
     fields = differences(*masked(forecast["After"], forecast["Before"], passwords), has_defaults=False)
     if forecast["Kept"] and not forecast["Replaced"]:
         # the tasks stay, so their template is only spelled differently
@@ -144,7 +143,7 @@ def _is_job(spec: ReadOnlyJson) -> bool:
 def service_change(
     name: str, desired: ReadOnlyJson, current: ReadOnlyJson | None, passwords: Collection[str] = ()
 ) -> PlannedChange:
-    """Return the change to a service without a forecast: it is new, would be refused, or the manager makes none.
+    """Return the change to a service without a forecast: it is new, or would be refused.
 
     Args:
         name: its full name.

@@ -35,9 +35,8 @@ class Sources(NamedTuple):
 
     `is_built`: a stack's build has given it the name. `is_loaded`: the swarm has it, and it came another way.
     `pulled_digest`: the connected node has it from a registry. `runs_published`: the stack runs it, and not from
-    the swarm. `registry_digest` asks the registry; it returns an empty text if that fails. `knows_builds`: False if
-    the daemon is too old to tell a build from a published image. `digest_at_build`: what the registry had when the
-    image was built; None if that is unknown.
+    the swarm. `registry_digest` asks the registry; it returns an empty text if that fails. `digest_at_build`: what the
+    registry had when the image was built; None if that is unknown.
     """
 
     is_built: bool = False
@@ -45,7 +44,6 @@ class Sources(NamedTuple):
     pulled_digest: str = ""
     runs_published: bool = False
     registry_digest: Callable[[], str] = str
-    knows_builds: bool = True
     digest_at_build: str | None = None
 
 
@@ -62,17 +60,6 @@ class Choice(NamedTuple):
 
 def choose_image(image: str, policy: str, building: Building, sources: Sources) -> Choice:
     """Decide about a service that names an image. `building` is NOTHING if it has no build section."""
-    choice = _choice(image, policy, building, sources)
-    if building == Building.USUAL and not (choice.builds or sources.knows_builds):
-        warning = (
-            f"{image} isn't built, since the manager's version can't tell whether it is published or an earlier "
-            "build; to build it, use --build"
-        )
-        return choice._replace(warning=warning)
-    return choice
-
-
-def _choice(image: str, policy: str, building: Building, sources: Sources) -> Choice:
     may_build = building != Building.NOTHING
     if policy == BUILD:
         return Choice(builds=may_build)

@@ -7,11 +7,11 @@ from collections.abc import Collection
 
 from shoal.core.allocate.subnets import free_subnet
 from shoal.core.cluster.given_ids import check_node_id
-from shoal.core.networks.encryption import admit_setting, with_encryption
+from shoal.core.networks.encryption import check_setting, with_encryption
 from shoal.core.settings.swarm import SWARM
 from shoal.core.validation.swarm import certificate_expiry_ns
 from shoal.errors import InvalidArgument
-from shoal.model.actions import HIGHEST_FEATURE_LEVEL, Action, Create
+from shoal.model.actions import FEATURE_LEVEL, Action, Create
 from shoal.model.base import replace
 from shoal.model.netstate import DEFAULT_FIRST_VNI
 from shoal.model.node_port import JoinTokens
@@ -130,7 +130,8 @@ def first_actions(
         unlock_key=unlock_key,
         root_ca=root,
         join_tokens=tokens,
-        founding_level=HIGHEST_FEATURE_LEVEL,
+        feature_level=FEATURE_LEVEL,
+        founding_level=FEATURE_LEVEL,
         default_address_pool=pools,
         subnet_size=request.subnet_size or DEFAULT_SUBNET_SIZE,
         stateful_by_default=True,
@@ -145,7 +146,7 @@ def first_actions(
         previous_spec_version=0,
     )
     subnet = ipaddress.IPv4Network(free_subnet((), cluster, routed))
-    cluster = admit_setting(cluster, (), ())
+    check_setting(cluster, ())
     ingress = with_encryption(_ingress_network(network_id, subnet, first_vni), cluster)
     return (Create(object=cluster), Create(object=node), Create(object=ingress))
 

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import re
 
-from shoal.core.cluster.feature_levels import has_level
 from shoal.core.data.copies.damage import damage_obstacle
 from shoal.core.data.volumes.companions import Companions
 from shoal.core.data.volumes.first_decision import labelled_home
@@ -36,7 +35,6 @@ from shoal.core.view import SwarmView
 from shoal.errors import Conflict, InvalidArgument, NotFound
 from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.lib.units import SECOND_NS
-from shoal.model.actions import SITES_LEVEL
 from shoal.model.base import replace
 from shoal.model.containers.container import ATTACHED_LABEL, ONE_OFF_SERVICE_LABEL
 from shoal.model.containers.project_files import (
@@ -190,17 +188,14 @@ def _container(service: Service, container: ContainerSpec, request: RunRequest) 
 
 
 def _constraints(view: SwarmView, service: Service, mounts: tuple[Mount, ...], node_id: str) -> list[str]:
-    # an earlier version would start the command before its client is attached
-    constraints = [f"node.id!={node.id}" for node in view.nodes() if not has_level(node, SITES_LEVEL)]
     # a provider's disk is attached to one host at a time, and another host would take it from the service
     is_attached = any(map(is_shared_volume, mounts)) and is_sole_writer_elsewhere(service.spec)
     if not (is_attached or any(map(is_of_node, mounts))) or not node_id:
-        return constraints
+        return []
     node = view.node(node_id)
-    if node is None or is_down(node) or not has_level(node, SITES_LEVEL):
+    if node is None or is_down(node):
         raise Conflict(
-            f"the data of {service.spec.name} is on node {node_name(node, node_id)}, which is down or runs an earlier "
-            "version: start or upgrade it first"
+            f"the data of {service.spec.name} is on node {node_name(node, node_id)}, which is down: start it first"
         )
     return [f"node.id=={node_id}"]
 

@@ -106,7 +106,7 @@ def is_shown(row: TaskRow) -> bool:
     # one without a service attaches a standalone container to a network
     if not service_id or state in STOPPED:
         return False
-    # The leader ends such a task, but one of an earlier version doesn't, and without a majority there is none.
+    # The leader ends such a task, but without a majority there is none.
     return not (state in WITHOUT_NODE and desired_state in STOPPED)
 
 

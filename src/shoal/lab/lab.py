@@ -9,7 +9,6 @@ lab.down()
 from __future__ import annotations
 
 import os
-import shutil
 import signal
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -21,7 +20,7 @@ from shoal.errors import Conflict, NotFound, ShoalError, Unavailable
 from shoal.lab import image, kernel, shaping, swarm
 from shoal.lab.disk import require_disks
 from shoal.lab.links import ALL_NODES, PERFECT, links_between, links_without, with_links
-from shoal.lab.node import SHARED_IMAGES, LabNode, with_daemons
+from shoal.lab.node import LabNode, with_daemons
 from shoal.lab.plan import (
     DEFAULT_NAME,
     Direction,
@@ -409,7 +408,6 @@ def take_down(name: str) -> bool:
             for node in nodes:
                 node.erase()
             scratch = Path(state.scratch)
-            shutil.rmtree(scratch / SHARED_IMAGES, ignore_errors=True)
             if state.owns_scratch and scratch.exists():
                 scratch.rmdir()
         kernel.remove_namespaces(name)

@@ -40,8 +40,6 @@ COMMAND_SECONDS = 120.0
 PING_SECONDS = 5.0
 REQUEST_SECONDS = 60.0
 LOG_TAIL_LINES = 12
-# Each node has its own images. Only a lab that an earlier version made has this store, which its containers need.
-SHARED_IMAGES = "images"
 SOURCE = Path(shoal.__file__).resolve().parents[1]
 # variables that would make docker or shoal use another host than DOCKER_HOST, or another protocol
 FOREIGN_VARIABLES = ("SHOAL_HOST", "DOCKER_CONTEXT", "DOCKER_TLS_VERIFY", "DOCKER_CERT_PATH", "DOCKER_API_VERSION")
@@ -199,10 +197,8 @@ class LabNode:
             self.settings_path.write_text("{}\n")
         roots = ["--data-root", str(self.data_root), "--exec-root", str(self.exec_root)]
         roots += ["--config-file", str(self.settings_path)]
-        shared = Path(state.scratch) / SHARED_IMAGES
-        images = ["--image-root", str(shared)] if shared.exists() else []
         flags = [flag.replace("{root}", str(self.root)).replace("{network}", state.network) for flag in state.flags]
-        command = [*self._enter(), sys.executable, "-m", "shoal.daemon.main", *roots, *images, *flags]
+        command = [*self._enter(), sys.executable, "-m", "shoal.daemon.main", *roots, *flags]
         # don't check registries for newer versions of local images: a lab has no access to any
         environment = {**python_environment(), "DOCKER_SERVICE_PREFER_OFFLINE_IMAGE": "1"}
         # an interrupted reboot may have left it

@@ -9,7 +9,6 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any
 
-from shoal.core.cluster.feature_levels import can_store_records
 from shoal.core.cluster.recovery import is_rehearsal
 from shoal.core.confinement import may_hold
 from shoal.core.settings.service import BACKUP_REPOSITORY, FAILOVER, PRIMARY, QUORUM
@@ -195,7 +194,7 @@ class Leader:
         # it needs no waking: every loop plans afresh once a minute
         sources = (self.dispatcher.network_failures, *(loop.failures for loop in self.loops.values()))
         failures = {each.loop_name: each.all() for each in sources}
-        return ReconcileResult(actions=plan_loop_failures(view, failures) if can_store_records(view) else ())
+        return ReconcileResult(actions=plan_loop_failures(view, failures))
 
     async def stop(self) -> None:
         """Stop everything: the lead is lost, or the daemon stops."""

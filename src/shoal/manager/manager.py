@@ -14,7 +14,7 @@ from shoal.ca.tokens import make_join_token, make_unlock_key
 from shoal.core.dispatch.session_pace import tick_factor
 from shoal.core.tasks.reachability import is_down
 from shoal.core.validation.swarm import LOG_ENTRIES_FOR_SLOW_FOLLOWERS, SNAPSHOT_INTERVAL_ENTRIES
-from shoal.errors import NotFound, NotLeader, ShoalError, Unavailable, Unimplemented
+from shoal.errors import NotFound, NotLeader, ShoalError, Unavailable
 from shoal.lib.clock import Clock
 from shoal.lib.ids import Ids
 from shoal.lib.supervise import cancel_and_wait, supervise
@@ -436,7 +436,7 @@ class Manager:
             path = RELAY_PATH.format(id=node_id)
             frames = await self.dialer.open_frames(address, path, RELAY_TIMEOUT_SECONDS, may_stall=True)
             return ManagerEnd(frames, name)
-        except (Unavailable, Unimplemented, NotFound) as error:
+        except (Unavailable, NotFound) as error:
             raise Unavailable(f"node {name} cannot be reached: {error.message}") from error
 
     def streams_of(self, node_id: str) -> NodeStreams:

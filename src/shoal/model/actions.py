@@ -7,8 +7,6 @@ that write to the same task at the same time don't undo each other's changes.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-
 from shoal.model.base import Struct
 from shoal.model.objects import (
     Endpoint,
@@ -17,8 +15,6 @@ from shoal.model.objects import (
     NetworkAttachment,
     NodeDescription,
     NodeStatus,
-    Record,
-    Service,
     StoreObject,
     TaskStatus,
     UpdateStatus,
@@ -28,25 +24,8 @@ from shoal.model.specs import GenericResource
 from shoal.model.states import TaskState
 
 LOG_FORMAT = 1
-# the feature level of blue-green updates
-SWITCHING_LEVEL = 2
-# that of records, and of the features that keep their state in them
-RECORDS_LEVEL = 3
-# of nodes that check themselves, rehearse restores, load dumps and copy folders; only a rehearsal's log needs it
-DATA_LEVEL = 4
-# of nodes that know the options of routes, such as redirects and forward authentication
-SITES_LEVEL = 5
-# of nodes that know up to which time a service has saved its own data
-ARCHIVES_LEVEL = 6
-# of managers that carry deployments through; no log entry needs it
-DEPLOYMENTS_LEVEL = 7
-# of managers that know which data is replaceable
-REPLACEABLE_LEVEL = DEPLOYMENTS_LEVEL
-# of managers that prune after the verdict, and know the kinds of services; no log entry needs it
-VERDICTS_LEVEL = 8
-# of nodes that watch and report their paths; no log entry needs it
-PATHS_LEVEL = VERDICTS_LEVEL
-HIGHEST_FEATURE_LEVEL = VERDICTS_LEVEL
+# What a manager must know to apply this release's entries (docs/adr/0021). Nodes also report it to a leader of 0.8.
+FEATURE_LEVEL = 8
 
 
 class Create(Struct, tag="create"):
@@ -101,7 +80,7 @@ class PatchService(Struct, tag="patch-service"):
 
     `clear_update_status` removes the update status, for which None means unchanged. With `seen_version`, `rollout` is
     ignored unless the service still has that version. A `rollout` alone gives the service no new version and isn't in
-    the change feed: managers of earlier versions see no change, and must count versions alike.
+    the change feed: replayed logs must count versions as they did.
     """
 
     id: str
@@ -154,28 +133,3 @@ class LogEntry(Struct):
     feature_level: int = 1
     # the name that the actor claims, or that of its token
     author: str = ""
-
-
-def feature_level_of(actions: Iterable[Action]) -> int:
-    """Return the feature level that a member needs to apply `actions`."""
-    return max(map(_feature_level, actions), default=1)
-
-
-# a leader that ignored these would stop a majority, lead clients to a standby, or drop the address
-_TOPICS_OF_SITES = ("members", "primary", "floating-address", "token", "token-authority")
-
-
-def _feature_level(action: Action) -> int:
-    if isinstance(action, Create | Replace):
-        value = action.object
-        if isinstance(value, Record) and value.topic in _TOPICS_OF_SITES:
-            return SITES_LEVEL
-        return RECORDS_LEVEL if isinstance(value, Record) or (isinstance(value, Service) and _is_new(value)) else 1
-    if isinstance(action, Remove):
-        return RECORDS_LEVEL if action.kind == "record" else 1
-    return SWITCHING_LEVEL if isinstance(action, SwitchTraffic) else 1
-
-
-def _is_new(service: Service) -> bool:
-    """Whether an earlier version would run other tasks for a service, as it ignores some of its fields."""
-    return service.scaling is not None or service.awaits_start or service.ran_elsewhere

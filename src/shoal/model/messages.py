@@ -9,30 +9,18 @@ from __future__ import annotations
 
 from shoal.model.base import Struct
 from shoal.model.monitoring import FromLeader, FromNode
-from shoal.model.netstate import IngressState, NetworkChange
+from shoal.model.netstate import NetworkChange
 from shoal.model.node_port import ManagerAddress
 from shoal.model.objects import Config, Node, NodeDescription, Revision, Secret, Task, TaskStatus
 from shoal.model.states import ShutdownStage
 from shoal.model.volumes.stamps import NodeStamps
 
-PROTOCOL_MIN = 1
-PROTOCOL_MAX = 1
-
-
-class Hello(Struct, tag="hello"):
-    """Opens every link: the protocol versions that a side supports."""
-
-    protocol_min: int = PROTOCOL_MIN
-    protocol_max: int = PROTOCOL_MAX
-
 
 class OpenSession(Struct, tag="open-session"):
-    """From the agent: its identity and node. `ingress_version`: the version of the routing mesh it has (0: none).
+    """From the agent: its identity and node.
 
-    `serves_streams`: it supports `OpenStream`. `takes_overlays`: it supports `NetworkUpdate.change`. `pulls_ahead`: it
-    supports `PullImage`. `takes_path_changes`: it supports `NetworkChange.data_path_change`. `can_omit_heartbeats`: it
-    supports `SessionOpened.wants_heartbeats`. `accepts_any_label`: it ignores `shoal.` labels that it doesn't know.
-    `volumes`: see `Node`. `takes_upkeep`: it supports the messages of `model/monitoring.py`. `data_path_digest`: of
+    A leader of 0.8 needs the flags from `serves_streams` to `accepts_any_label` to be true. `volumes`: see `Node`.
+    `takes_upkeep`: it has the part that handles the messages of `model/monitoring.py`. `data_path_digest`: of
     the data path from its last session, which the leader leaves out if it is still the same. `shutdown`: see
     `DescribeNode`. `ended`: tasks that have ended although they are wanted, and must not get traffic again.
 
@@ -43,7 +31,6 @@ class OpenSession(Struct, tag="open-session"):
 
     node_id: str
     description: NodeDescription
-    ingress_version: int = 0
     serves_streams: bool = False
     takes_overlays: bool = False
     pulls_ahead: bool = False
@@ -66,9 +53,8 @@ class SessionOpened(Struct, tag="session-opened"):
     """From the dispatcher: the session and its heartbeat period in seconds. `NodeChanged` follows.
 
     `wants_heartbeats`: False if the manager asks for a sign of life itself when it has heard nothing for long.
-    `takes_upkeep`: both sides support the messages of `model/monitoring.py`. `takes_shutdown`: the leader supports
-    `DescribeNode.shutdown`. `takes_paths`: it supports `PathReport`. `leads_since_ns`: streams outlast a lost session
-    if the next one has the same value; 0 from leaders of earlier versions, which close them.
+    `takes_upkeep`: both sides handle the messages of `model/monitoring.py`. A node of 0.8 needs `takes_shutdown` and
+    `takes_paths` to be true. `leads_since_ns`: streams outlast a lost session if the next one has the same value.
     """
 
     session_id: str
@@ -84,8 +70,7 @@ class NodeChanged(Struct, tag="node-changed"):
     """From the dispatcher, first and on every change: the agent's own node, the managers, the trusted roots (PEM).
 
     `certificate_wanted`: the node must request a new certificate (because of a new role or root).
-    `manager_silence_seconds`: how long the manager may send nothing before the node looks for another one; 0 from
-    managers of older versions.
+    `manager_silence_seconds`: how long the manager may send nothing before the node looks for another one.
     """
 
     node: Node
@@ -94,7 +79,7 @@ class NodeChanged(Struct, tag="node-changed"):
     certificate_wanted: bool = False
     heartbeat_period_seconds: float = 0.0
     manager_silence_seconds: float = 0.0
-    # privileges that the swarm allows its services; None from managers of older versions
+    # privileges that the swarm allows its services
     allowed: tuple[str, ...] | None = None
     # the stage of the node's shutdown that the rest of the swarm has caught up with
     shutdown: ShutdownStage = ShutdownStage.NONE
@@ -138,19 +123,14 @@ class Assignments(Struct, tag="assignments"):
 
 
 class NetworkUpdate(Struct, tag="network-update"):
-    """From the dispatcher: the desired state of the node's network.
+    """From the dispatcher: the desired state of the node's network."""
 
-    `ingress` is for agents that don't support `change`; it is empty for the others.
-    """
-
-    ingress: IngressState = IngressState()
-    change: NetworkChange | None = None
+    change: NetworkChange
 
 
 class NetworkAcknowledged(Struct, tag="network-acknowledged"):
     """From the agent: kernel and DNS have everything up to this version."""
 
-    ingress_version: int = 0
     version: int = 0
 
 
@@ -219,8 +199,7 @@ class EndSession(Struct, tag="end-session"):
 
 
 Message = (
-    Hello
-    | OpenSession
+    OpenSession
     | SessionOpened
     | NodeChanged
     | Heartbeat

@@ -141,7 +141,7 @@ class NodeChecked(Struct, tag="node-checked"):
 
 
 class CheckNode(Struct, tag="check-node"):
-    """Answered by `NodeChecked`. Only sent to nodes that have `DATA_LEVEL`.
+    """Answered by `NodeChecked`.
 
     `served_elsewhere`: the addresses of routes whose requests only reach other gateways, which now judge their tasks.
     """
@@ -153,7 +153,7 @@ class NeededImages(Struct, tag="needed-images"):
     """The images of all stored revisions and deployments.
 
     `essential`: those that stay even on a full disk. `of_stacks`: also those of the stacks' histories, which a user's
-    prune keeps while there is room. An earlier version sends neither.
+    prune keeps while there is room.
     """
 
     request_id: int
@@ -167,7 +167,7 @@ class NeededImages(Struct, tag="needed-images"):
 
 
 class KeepImage(Struct, tag="keep-image"):
-    """Have the image `REPOSITORY@DIGEST` under that name. Only sent to nodes that list their pulled images."""
+    """Have the image `REPOSITORY@DIGEST` under that name."""
 
     name: str
     is_pulled: bool = False

@@ -10,7 +10,7 @@ from shoal.model.routes import GatewayChange
 
 # UDP; shoald can use another one
 WIREGUARD_PORT = 51820
-# as in Docker; nodes of earlier versions know no other
+# as in Docker
 DEFAULT_FIRST_VNI = 4096
 
 
@@ -32,7 +32,7 @@ class IngressPort(Struct):
     `affinity`: random (round robin), source (a client address stays with one task) or prefer-local. `policy`: cluster
     (every node answers) or local (only nodes with such tasks, and only with their own). `host_addresses`: the only
     addresses of the nodes on which it answers, if any are named. `other_backends`: tasks of revisions with another
-    target port. They are apart, or nodes of earlier versions would send to the wrong port. `prefers_near`: each node
+    target port. Nodes of 0.8 read them from this field. `prefers_near`: each node
     leaves out the tasks that are much further away than others.
     """
 
@@ -53,7 +53,7 @@ class IngressState(Struct):
 
     `endpoints`: every task with an address in the mesh and a node, even if it gets no new traffic: connections to a
     task that is being stopped survive. `encrypted`: traffic between nodes goes through WireGuard only.
-    `limited_ports`: those with `host_addresses`. They are apart, or nodes of earlier versions would open them to all.
+    `limited_ports`: those with `host_addresses`. Nodes of 0.8 read them from this field.
     `cut_off_tasks`: those of any network that a broken path cuts off from another service. A higher number is worse.
     """
 

@@ -143,6 +143,11 @@ class Node(Struct, tag="node"):
     volumes: tuple[str, ...] | None = None
     data_homes: tuple[DataHome, ...] = ()
 
+    @property
+    def has_described_itself(self) -> bool:
+        """False between its join and its first session."""
+        return bool(self.description.hostname)
+
 
 class VirtualIP(Struct):
     """A service's address on a network, in CIDR form."""
@@ -518,7 +523,7 @@ class Cluster(Struct, tag="cluster"):
     data_path_port: int = 4789
     # the routing mesh has this VXLAN id, and other networks count from it
     first_vni: int = DEFAULT_FIRST_VNI
-    # from `RECORDS_LEVEL` on: the highest of any entry so far, which every manager must know
+    # the highest of any entry so far, which every manager must know
     feature_level: int = 1
     # the highest level that the version knew which founded the swarm; 0 up to Shoal 0.4
     founding_level: int = 0

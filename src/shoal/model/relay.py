@@ -48,7 +48,7 @@ class KeepAlive(Struct, tag="still-there"):
 
 
 class ContainerFound(Struct, tag="container-found"):
-    """The current state of a container, without the contents of its files. Nodes of 0.4 send only `container`."""
+    """The current state of a container, without the contents of its files."""
 
     container: Container
     exec_ids: tuple[str, ...] = ()
@@ -60,12 +60,6 @@ class ExecFound(Struct, tag="exec-found"):
 
     record: ExecRecord
     container: Container
-
-
-class LogLineReply(Struct, tag="line-said"):
-    """A line of a log."""
-
-    line: LogLine
 
 
 class LogBatchReply(Struct, tag="lines-said"):
@@ -115,7 +109,7 @@ class PathsFound(Struct, tag="paths-found"):
 
     paths: tuple[str, ...]
     devices: tuple[str, ...] | None = None
-    # those that were asked for; None from a node of an earlier version
+    # those that were asked for; None if none were
     volumes: tuple[Volume, ...] | None = None
 
 
@@ -151,9 +145,9 @@ class InspectContainer(Struct, Call[ContainerFound], tag="inspect-container"):
 
 
 class ReadLogs(Struct, Call[LogBatchReply], tag="read-logs"):
-    """Answered until `Done` by `LogBatchReply` if the manager takes that, otherwise by `LogLineReply`.
+    """Answered until `Done` by `LogBatchReply`.
 
-    Nodes of older versions always answer by line.
+    A node of 0.8 needs `takes_batches` to be true.
     """
 
     task_id: str
@@ -297,7 +291,7 @@ class ReachManager(Struct, Call[Done], tag="reach-manager"):
 class ReadBlob(Struct, Call[BlobChunk], tag="read-blob"):
     """Asks for a blob of an image, from a position in bytes on. Answered by `BlobChunk` until `Done`.
 
-    `manifest_of`: instead of a digest, the name of the image whose manifest is wanted. Earlier versions refuse that.
+    `manifest_of`: instead of a digest, the name of the image whose manifest is wanted.
     """
 
     digest: str
@@ -346,7 +340,6 @@ ToNode = KnownCall | Input | InputEnded | CopyFrame
 Response = (
     ContainerFound
     | ExecFound
-    | LogLineReply
     | LogBatchReply
     | UsageSampled
     | UsageRead

@@ -152,11 +152,6 @@ class KernelNames(Struct):
         """The WireGuard link of encrypted networks, in a namespace of its own."""
         return f"shwg-{self.mark}"
 
-    @property
-    def legacy_wireguard_table(self) -> str:
-        """A table with which earlier versions protected encrypted networks."""
-        return f"{self.table}_secret"
-
 
 def kernel_names_of(daemon_id: str) -> KernelNames:
     """Return the names for a daemon. The mark is a hash, because the ids of daemons on one machine may begin alike."""

@@ -141,7 +141,9 @@ class TaskLinks:
         """Take all other tasks off the bridges. Nothing else leads to a namespace whose last process has ended."""
         kept = set(map(veth_name_of, task_ids))
         for netns in (self._ingress.netns, *(self._sandboxes[each].netns for each in self._sandboxes.ids())):
-            delete_links(netns, self._ingress.host_netns, lambda link: is_veth_name(link.name) and link.name not in kept)
+            delete_links(
+                netns, self._ingress.host_netns, lambda link: is_veth_name(link.name) and link.name not in kept
+            )
 
     def has_only_ports(self, request: SandboxRequest) -> bool:
         """Tell whether all links of a task end at a bridge, so that they can be deleted from there."""

@@ -54,6 +54,6 @@ class LostEntries:
 
     def _has_entry_of(self, heartbeat: Message) -> bool:
         if not heartbeat.log_term:
-            # the leader runs an earlier version, or has compacted the entry
+            # the leader has compacted the entry
             return heartbeat.commit <= self._raft.log.last_index()
         return self._raft.log.matches(heartbeat.log_term, heartbeat.commit)

@@ -35,7 +35,7 @@ DISKLESS_TYPES = frozenset(
 
 
 def is_voting_notice(message: Message) -> bool:
-    """Whether its sender is writing a vote. Without a term, the message does no harm in earlier versions."""
+    """Whether its sender is writing a vote."""
     return message.type is MessageType.HEARTBEAT_RESPONSE and not message.term
 
 

@@ -4,7 +4,7 @@ This must be deterministic, since every member applies the same entries and must
 here reads a clock, draws random numbers or depends on the order of a set: times, ids and random values are in the
 entry, and tables iterate in insertion order. The same holds for versions of Shoal: members of different versions apply
 the same log, also when a member replays it after an upgrade. New behaviour therefore needs a new action or field and a
-higher feature level (see `feature_level_of`), not a change to how existing entries apply.
+higher feature level, not a change to how existing entries apply.
 
 An entry applies completely or not at all.
 """
@@ -17,8 +17,7 @@ from shoal.core.allocate.subnets import overlapping
 from shoal.core.networks.kinds import PREDEFINED
 from shoal.errors import Conflict, InvalidArgument, NameConflict, NotFound, OutOfSequence, ShoalError
 from shoal.model.actions import (
-    HIGHEST_FEATURE_LEVEL,
-    RECORDS_LEVEL,
+    FEATURE_LEVEL,
     Action,
     Create,
     LogEntry,
@@ -48,6 +47,9 @@ from shoal.store.tables import Tables, address_key, kind_of, name_of, port_key, 
 
 KEPT_REVISIONS = 10
 
+# the levels below this one were never stored in the cluster, and a replayed entry must apply as it did
+FIRST_STORED_LEVEL = 3
+
 
 class StalePlan(Conflict):
     """The change claims something that was free when it was planned and is taken by now: plan it again."""
@@ -71,9 +73,9 @@ class Applied(Struct):
 
 def apply_entry(tables: Tables, entry: LogEntry, index: int) -> Applied:
     """Apply `entry` at raft index `index`. If a precondition fails, the tables stay unchanged."""
-    if entry.feature_level > HIGHEST_FEATURE_LEVEL:
+    if entry.feature_level > FEATURE_LEVEL:
         raise RuntimeError(
-            f"log entry {index} needs feature level {entry.feature_level}, this version knows {HIGHEST_FEATURE_LEVEL}: "
+            f"log entry {index} needs feature level {entry.feature_level}, this version knows {FEATURE_LEVEL}: "
             "upgrade this manager"
         )
     transaction = _Transaction(tables, entry, index)
@@ -81,7 +83,7 @@ def apply_entry(tables: Tables, entry: LogEntry, index: int) -> Applied:
         for action in entry.actions:
             transaction.run(action)
         transaction.prune_revisions()
-        if entry.feature_level >= RECORDS_LEVEL:
+        if entry.feature_level >= FIRST_STORED_LEVEL:
             transaction.raise_feature_level(entry.feature_level)
     except ShoalError as error:
         transaction.revert()
@@ -184,7 +186,7 @@ class _Transaction:
             changes["desired_state"] = action.desired_state
         if action.status is not None and action.status.state >= task.status.state:
             status = replace(action.status, applied_at_ns=self.at_ns)
-            # Managers of 0.6 don't see a cause. It is no change by itself, so that all agree on the task's version.
+            # A cause is no change by itself. That can't be altered, since replayed logs must count versions alike.
             if replace(status, applied_at_ns=task.status.applied_at_ns, cause=task.status.cause) != task.status:
                 changes |= {"status": status, "awaited_node_id": action.awaited_node_id}
                 changes |= dict.fromkeys(_times_reached(task, status), self.at_ns)
@@ -349,7 +351,7 @@ class _Transaction:
             self._put(revision)
 
     def raise_feature_level(self, level: int) -> None:
-        """Note in the swarm that its log needs this level from now on, so that no earlier version joins it."""
+        """Note in the swarm that its log needs this level from now on, so that no upgrade is undone below it."""
         for cluster in tuple(self.tables.clusters.rows.values()):
             if cluster.feature_level < level:
                 self._put(replace(cluster, feature_level=level), cluster.meta)

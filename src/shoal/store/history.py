@@ -40,7 +40,7 @@ _Key = tuple[str, str, str]
 
 
 class History:
-    """The last entries. They are part of every snapshot; an earlier version ignores them.
+    """The last entries. They are part of every snapshot.
 
     Attributes:
         complete_since_ns: every change and incident after this time is still here.

@@ -15,13 +15,11 @@ from typing import Generic, TypeVar, overload
 
 import msgspec
 
-from shoal.core.cluster.feature_levels import check_swarm_has_level
-from shoal.core.routes.levels import level_of_labels
 from shoal.errors import InvalidArgument, NotLeader, OutOfSequence, ShoalError, Unavailable
 from shoal.lib.clock import Clock
 from shoal.lib.locks import SharedLock
 from shoal.lib.threads import PLANNING_THREADS
-from shoal.model.actions import LOG_FORMAT, RECORDS_LEVEL, Action, LogEntry, feature_level_of
+from shoal.model.actions import FEATURE_LEVEL, LOG_FORMAT, Action, LogEntry
 from shoal.model.base import Struct, replace
 from shoal.model.events import Event, Successes
 from shoal.model.objects import Service, StoreObject, revision_id
@@ -247,15 +245,12 @@ class Store:
 
     def encode(self, actions: Sequence[Action], actor: str = "") -> bytes:
         """Return the data of an entry with these actions, to be carried by a raft membership change."""
-        level = max(feature_level_of(actions), level_of_labels(self.view, actions))
-        if level >= RECORDS_LEVEL:
-            check_swarm_has_level("this change", self.view.cluster(), self.view.managers(), level)
         data = self._encoder.encode(
             LogEntry(
                 actions=tuple(actions),
                 at_ns=self.clock.now_ns(),
                 actor=actor,
-                feature_level=level,
+                feature_level=FEATURE_LEVEL,
                 author=current_author(),
             )
         )

@@ -17,7 +17,7 @@ from shoal.ca.root import make_request
 from shoal.daemon.host.layout import SwarmMembership
 from shoal.daemon.swarm.credentials import Credentials
 from shoal.daemon.swarm.joining import prepare_founding
-from shoal.model.actions import HIGHEST_FEATURE_LEVEL
+from shoal.model.actions import FEATURE_LEVEL
 from shoal.model.node_port import CertificateCall
 from shoal.model.objects import Node
 from shoal.model.specs import ClusterSpec, DispatcherConfig, InitRequest, RaftConfig
@@ -129,7 +129,7 @@ class FullWorld(World):
         made = make_request()
         token = tokens.manager if is_manager else tokens.worker
         answer = await manager.authority.admit(
-            CertificateCall(request=made.request, token=token, feature_level=HIGHEST_FEATURE_LEVEL)
+            CertificateCall(request=made.request, token=token, feature_level=FEATURE_LEVEL)
         )
         Credentials(host.layout.certificate_files, host.clock).store(made.key, answer.certificate, answer.root)
         host.layout.write_membership(

@@ -13,7 +13,7 @@ from shoal.errors import NotLeader, Unavailable
 from shoal.lib.clock import Clock
 from shoal.lib.ids import Ids
 from shoal.lib.units import SECOND_NS
-from shoal.model.actions import HIGHEST_FEATURE_LEVEL
+from shoal.model.actions import FEATURE_LEVEL
 from shoal.model.base import replace
 from shoal.model.objects import NodeDescription
 from shoal.model.specs import Platform, Resources
@@ -124,7 +124,7 @@ class Host(ABC):
             platform=Platform(architecture="x86_64", os="linux"),
             resources=Resources(nano_cpus=8_000_000_000, memory_bytes=8 << 30),
             engine_version="28.2.2",
-            feature_level=HIGHEST_FEATURE_LEVEL,
+            feature_level=FEATURE_LEVEL,
             shoal_version=__version__,
         )
 

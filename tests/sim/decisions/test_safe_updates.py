@@ -48,16 +48,16 @@ def test_a_service_that_stack_deploy_has_created_guards_its_hotfixes(swarm):
 
 
 @pytest.mark.parametrize(("deploy", "count"), [({"replicas": 3}, 3), ({"mode": "global"}, 4)])
-def test_replicas_share_one_trial_in_which_only_one_gets_traffic(swarm, deploy, count):
+def test_replicas_share_one_trial_and_the_traffic_then_switches_at_once(swarm, deploy, count):
     release(swarm, site(1, deploy=deploy))
     with watching(swarm) as seen:
         assert 5 < seconds_of(swarm, site(2, deploy=deploy)) < 8
-    first, second = (min(at for at, releases in seen if releases.count(2) >= least) for least in (1, 2))
-    assert second - first > 4.7
+    assert min(at for at, releases in seen if 2 in releases) - seen[0][0] > 4.7
+    assert all(len(set(releases)) == 1 for _, releases in seen)
     assert answers(swarm) == [2] * count
     with watching(swarm) as seen:
         release(swarm, site(3, flaw="crash:4", deploy=deploy), fails=True)
-    assert max(releases.count(3) for _, releases in seen) == 1
+    assert max(releases.count(3) for _, releases in seen) == 0
     assert min(releases.count(2) for _, releases in seen) == count - 1
     assert len(swarm.places("shop_web")) == count
 

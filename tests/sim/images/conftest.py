@@ -70,7 +70,6 @@ def registry():
 def shop(registry, swarm, monkeypatch):
     shop = Shop(swarm, registry)
     monkeypatch.setattr("shoal.cli.stacks.build_images._build_unless_known", shop.build)
-    monkeypatch.setattr("shoal.cli.stacks.build_images._image_id", lambda _client, _image: "")
     monkeypatch.setattr("shoal.cli.stacks.sent_logins.resolve_image", shop.resolve)
     monkeypatch.setattr("shoal.cli.deployments.following.POLL_SECONDS", 1.0)
     return shop

@@ -243,7 +243,6 @@ def release_hosts(directory: Path) -> Iterator[Images]:
         "tests.sim.swarm.world.Host": host_type,
         "tests.sim.swarm.api._Manager.open_stream": open_stream,
         "shoal.cli.stacks.build_images._build_unless_known": build,
-        "shoal.cli.stacks.build_images._image_id": lambda _client, tag: images.digest_of(tag),
         "shoal.cli.stacks.sent_logins.resolve_image": images.resolve,
         "shoal.cli.stacks.project_files.uploads._upload": images.send,
         "shoal.cli.deployments.following.POLL_SECONDS": 1.0,

@@ -7,7 +7,6 @@ import subprocess
 import pytest
 
 from shoal.api.views.metrics import backup_families
-from shoal.core.cluster.feature_levels import check_swarm_settings
 from shoal.core.data.backups import schedule, subjects
 from shoal.core.data.backups.dump import dump_arguments
 from shoal.core.data.backups.findings import OVERDUE_NS, backup_findings, good_backups
@@ -22,7 +21,7 @@ from shoal.errors import Conflict, InvalidArgument, NotFound
 from shoal.model.actions import Remove, Replace
 from shoal.model.backups import BACKUPS, Snapshot
 from shoal.model.base import replace
-from shoal.model.objects import ManagerStatus, Secret
+from shoal.model.objects import Secret
 from shoal.model.specs import ClusterSpec, Placement
 from shoal.model.states import Availability, NodeState
 from shoal.model.volumes.moves import Move
@@ -129,10 +128,6 @@ def test_labels_of_the_swarm() -> None:
         subjects.check_swarm_backups(swarm.view, spec, before)
     with pytest.raises(InvalidArgument, match="for services only"):
         subjects.check_swarm_backups(swarm.view, ClusterSpec(labels=labels(command="x")), before)
-    swarm.downgrade("n1")
-    swarm.change_node("n1", manager_status=ManagerStatus(raft_id=1, address="a"))
-    with pytest.raises(InvalidArgument, match="manager n1 runs a version"):
-        check_swarm_settings(labels(keep="1"), swarm.view.cluster(), swarm.view.managers())
 
 
 def test_what_is_backed_up_under_which_name() -> None:

@@ -12,15 +12,12 @@ from shoal.core.data.backups.loading import after_load
 from shoal.core.data.backups.origins import in_order_of_saving, saving_id
 from shoal.core.data.backups.schedule import in_repository
 from shoal.core.data.backups.settings import backup_settings
-from shoal.core.services.earlier_versions import check_managers_know
 from shoal.core.settings.service import check_labels
 from shoal.errors import Conflict, InvalidArgument, NotFound
-from shoal.model.actions import RECORDS_LEVEL
 from shoal.model.backups import BACKUPS, DUMP, BackupState
 from shoal.model.base import replace
 from shoal.model.containers.container import TASK_ID_LABEL, ContainerConfig
 from shoal.model.containers.spec import Driver, Mount, VolumeOptions
-from shoal.model.objects import ManagerStatus
 from shoal.model.states import NodeState
 from tests.unit.backups.test_backups import DUMPED, HOUR, HOURLY, Scheduled, labels
 from tests.unit.backups.test_restores import restore, snapshot
@@ -73,10 +70,9 @@ def test_a_schedule_of_their_own(when: str, nights: list[bool]) -> None:
 
 
 def test_what_cannot_be_rehearsed_is_a_risk_with_its_remedy() -> None:
-    dumped, earlier, lost = Scheduled(labels=DUMPED), Scheduled(), Scheduled()
-    earlier.downgrade("n1")
+    dumped, lost = Scheduled(labels=DUMPED), Scheduled()
     lost.set_state("n1", NodeState.DOWN)
-    for swarm, remedy in ((dumped, "--backup-load"), (earlier, "upgrade it"), (lost, "--node")):
+    for swarm, remedy in ((dumped, "--backup-load"), (lost, "--node")):
         assert not night(swarm)
         assert [remedy in each.remedy for each in rehearsal_findings(swarm.view)] == [True]
 
@@ -92,16 +88,6 @@ def test_what_cannot_be_rehearsed_is_a_risk_with_its_remedy() -> None:
 def test_bad_labels(given: dict[str, str], text: str) -> None:
     with pytest.raises(InvalidArgument, match=text):
         check_labels(given) or backup_settings(given)
-
-
-def test_the_previous_release_is_never_left_to_take_a_dump_for_files() -> None:
-    swarm = DataSwarm(spec := spec_of(labels=LOADED))
-    description = replace(swarm.node("n1").description, feature_level=RECORDS_LEVEL)
-    swarm.change_node("n1", description=description, manager_status=ManagerStatus(raft_id=1, address="a"))
-    with pytest.raises(InvalidArgument, match="load: manager n1 runs a version"):
-        check_managers_know(spec, list(swarm.view.nodes()))
-    with pytest.raises(Conflict, match="can't load dumps"):
-        restore(swarm, snapshots=DUMPS)
 
 
 def test_a_rehearsal_takes_the_newest_backup_of_its_slot() -> None:

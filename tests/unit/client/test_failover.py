@@ -63,7 +63,7 @@ def test_a_change_goes_to_the_first_manager_that_can_make_it(seen, first):
 
 
 def test_without_any_leader_a_manager_still_answers(seen):
-    client_of("gone", "locked", "alone").get("/shoal/status")
+    client_of("gone", "locked", "alone").get("/nodes")
     assert seen == ["alone"]
 
 

@@ -34,7 +34,6 @@ EXCESSIVE: dict[str, tuple[dict[str, str], str]] = {
         "project expands",
     ),
 }
-SLOW = {"repeated includes", "a repeated env_file"}
 
 
 def load(files: dict[str, str]) -> Project:
@@ -46,9 +45,7 @@ def load(files: dict[str, str]) -> Project:
     return Loader(read, {}).load(["main"])
 
 
-@pytest.mark.parametrize(
-    "name", [pytest.param(name, marks=[pytest.mark.long] if name in SLOW else []) for name in EXCESSIVE]
-)
+@pytest.mark.parametrize("name", EXCESSIVE)
 def test_an_excessive_project_is_refused(name: str) -> None:
     files, reason = EXCESSIVE[name]
     with capped(), pytest.raises(InvalidArgument, match=reason):

@@ -6,6 +6,7 @@ from shoal.compose.plan import KEEP, UPDATE, differences, forecast_change, paylo
 
 SPEC = {"Mode": {"Replicated": {"Replicas": 1}}, "TaskTemplate": {"ContainerSpec": {"Image": "a"}}}
 NO_EFFECTS = {"Replaced": [], "Kept": [], "Stopped": [], "Started": 0, "Canaries": 0, "NewData": [], "Warnings": []}
+NO_EFFECTS["IsRun"] = False
 
 
 def change(after=SPEC, flags=None, **effects):

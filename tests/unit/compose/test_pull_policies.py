@@ -56,10 +56,3 @@ def test_the_spellings_of_policies():
         "services: {a: {image: i, pull_policy: every_2d3h}, b: {image: i, pull_policy: if_not_present}, c: {build: .}}"
     )
     assert named_images(Files({"c.yml": text}).project()) == {"a": "always", "b": "missing"}
-
-
-@pytest.mark.parametrize("policy", ["always", "missing", "never"])
-def test_a_build_that_an_earlier_manager_takes_for_published_is_skipped_with_a_warning(policy):
-    sources = Sources(pulled_digest="sha256:1", registry_digest=lambda: "sha256:1", knows_builds=False)
-    assert "use --build" in choose_image("app", policy, Building.USUAL, sources).warning
-    assert not choose_image("app", policy, Building.NOTHING, sources).warning

@@ -1,15 +1,11 @@
 """What the decisions make of nodes, records and settings that another version has left."""
 
-import pytest
-
-from shoal.core.cluster.feature_levels import check_may_join
 from shoal.core.deployments.earlier_versions import with_state
 from shoal.core.deployments.unreadable_schedules import schedule_findings, swarm_schedule_findings
-from shoal.errors import InvalidArgument
-from shoal.model.actions import RECORDS_LEVEL, Replace
+from shoal.model.actions import Replace
 from shoal.model.base import replace
 from shoal.model.deployments import DeploymentHead, DeploymentPhase
-from shoal.model.objects import Cluster, Service
+from shoal.model.objects import Service
 from tests.doubles.swarm import PureSwarm, service_spec
 
 UNKNOWN_ZONE = {
@@ -17,13 +13,6 @@ UNKNOWN_ZONE = {
     "shoal.backup.schedule": "0 3 * * *",
     "shoal.cron.timezone": "Mars/Base",
 }
-
-
-def test_a_node_that_would_have_another_mesh_may_not_join():
-    cluster = Cluster(id="c", first_vni=5000)
-    check_may_join(RECORDS_LEVEL, cluster)
-    with pytest.raises(InvalidArgument, match="--first-vxlan-id"):
-        check_may_join(RECORDS_LEVEL - 1, cluster)
 
 
 def test_a_deployment_without_a_verdict_counts_as_live():

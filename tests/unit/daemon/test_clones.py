@@ -35,7 +35,6 @@ def session(run_id: str = "first", error: Exception | None = None) -> dict[str, 
 
 CASES = {
     "beside the original": (READY, session(), THERE, {}, "clone"),
-    "of an earlier release": (READY, session(""), THERE, {"run_id": ""}, "clone"),
     "known clone, original off": (HOST_DOWN, {}, THERE, {"is_clone": True}, "clone"),
     "original hangs": (READY, session(error=Unavailable("silent")), THERE, {}, "waits"),
     "new leader": (AWAITED, {}, THERE, {}, "waits"),

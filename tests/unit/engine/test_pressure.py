@@ -76,16 +76,11 @@ def test_a_killed_child_is_reported(common: Path, monkeypatch, own_limit_hits, a
     assert bool(watching.problems()) == outlasts_task
 
 
-def test_an_adopted_container_gets_a_score_and_a_limit_on_processes(common: Path) -> None:
+def test_an_adopted_container_gets_a_limit_on_processes(common: Path) -> None:
     watching, limit = started(common), common / "app" / "pids.max"
     watching.note_start(replace(APP, config=replace(APP.config, pids_limit=9)), is_new=True)
     assert not limit.exists()
-    with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as process:
-        score = Path(f"/proc/{process.pid}/oom_score_adj")
-        inherited = int(score.read_text())
-        (common / "app" / "cgroup.procs").write_text(str(process.pid))
-        watching.note_start(APP, is_new=False)
-        assert int(score.read_text()) == (inherited or 900)
+    watching.note_start(APP, is_new=False)
     for cgroup in (common, common / "app"):
         (cgroup / "pids.current").write_text(limit.read_text())
     (problem,) = watching.problems()

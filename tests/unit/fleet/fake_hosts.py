@@ -14,7 +14,7 @@ from shoal.client.connection import Client, DaemonUnreachable, RemoteError
 from shoal.client.login_shell import OUTPUT_MARK
 from shoal.core.fleet.hosts import NOTES, Target
 from shoal.errors import ShoalError
-from shoal.model.actions import HIGHEST_FEATURE_LEVEL
+from shoal.model.actions import FEATURE_LEVEL
 
 # after a start, a daemon answers, then connects, and then its node is ready
 ANSWER_SECONDS, CONNECT_SECONDS, READY_SECONDS, BOOT_SECONDS = 2, 4, 6, 20
@@ -37,8 +37,11 @@ class Fleet:
             "/tasks": [],
             "/swarm/unlockkey": {"UnlockKey": "key"},
             "/networks/ingress": {"Options": {"encrypted": ""}},
+            "/shoal/status": {"Alerts": [], "Risks": [], "Unknown": []},
+            "/shoal/members": [],
+            "/shoal/host-failures": [],
             "/shoal/doctor": {"Findings": []},
-            "/shoal/swarm/levels": {"Known": HIGHEST_FEATURE_LEVEL, "Stored": 1},
+            "/shoal/swarm/levels": {"Known": FEATURE_LEVEL, "Stored": 1},
         }
 
     def _advance(self, seconds):
@@ -132,8 +135,6 @@ class FakeHost(Remote):
                 self.files[BOOT_ID] = str(self.fleet.now)
                 self._restart(f"reboot {self.name}", BOOT_SECONDS)
                 raise ShoalError("the connection has ended")
-            case [_, _, script, _] if "reboot-required" in script:
-                return "is required" * ("/run/reboot-required" in self.files)
             case [_, _, _, _, folder, name] if folder == NOTES:
                 self.files[f"{folder}/{name}"] = content.decode().strip()
             case [_, _, _, _, path]:
@@ -220,9 +221,8 @@ class FakeDaemon(Client):
             case ["swarm", "unlock"]:
                 assert (host.is_locked, body) == (True, {"UnlockKey": "key"})
                 host.is_locked = False
-            case ["swarm", "update"]:
-                fleet.spec = body
-                fleet.note("heartbeat")
+            case ["shoal", "nodes", _, "prepare-restart"]:
+                return {"WaitsFor": ""}
             case ["shoal", "swarm", "addresses"]:
                 for name, address in body["Addresses"].items():
                     fleet.hosts[name].known_address = address

@@ -40,17 +40,6 @@ def test_managers_join_before_workers_and_a_second_run_changes_nothing(fleet, pa
     assert up(fleet, "abc") == ["update c as manager"]
 
 
-def test_a_swarm_that_cannot_encrypt_does_not_pass_for_an_encrypted_one(fleet):
-    host, ingress = fleet.add("a"), fleet.answers["/networks/ingress"]
-    fleet.answers["/networks/ingress"] = {"Options": None}
-    with pytest.raises(ShoalError, match="can't encrypt every network"):
-        up(fleet, encrypts=True)
-    assert host.shoal.requests["/swarm/leave"][0] == {"force": True}
-    fleet.answers["/networks/ingress"] = ingress
-    assert up(fleet, encrypts=True) == ["init a as manager"]
-    assert Forming([host], Wish(managers=("a",))).plan().encrypts
-
-
 def test_a_migration_chooses_ids_addresses_and_settings(fleet):
     forming = Forming([host := fleet.add("a")], Wish(managers=("a",)), {"a": "10.9.9.9"})
     forming.form(forming.plan(), {"SubnetSize": 25}, {"a": "former"})
@@ -69,10 +58,6 @@ def test_only_a_slow_join_is_waited_for(formed, text, error):
 def test_hosts_with_new_addresses_are_told_each_others(formed):
     for host in formed.remotes:
         host.address = host.address.replace("10.0.", "10.7.")
-    formed.answers["/shoal/swarm/levels"] = None
-    with pytest.raises(ShoalError, match="can't be told addresses"):
-        up(formed)
-    formed.answers["/shoal/swarm/levels"] = {}
     up(formed)
     told = {"Addresses": {"a": "10.7.0.1", "b": "10.7.0.2", "c": "10.7.0.3"}}
     assert [host.shoal.requests["/shoal/swarm/addresses"][1] for host in formed.remotes] == [told] * 3

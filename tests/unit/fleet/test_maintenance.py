@@ -4,20 +4,19 @@ from __future__ import annotations
 
 import pytest
 
-from shoal.core.cluster.feature_levels import features_above, no_return_warning
 from shoal.core.cluster.restarts import GRANT_NS, RESTART_GRANTS, is_excused, plan_grant
+from shoal.core.cluster.versions import PREDECESSOR_LEVEL
 from shoal.core.fleet.forming import ExistingSwarm
 from shoal.core.fleet.hosts import EarlierVersion, parse_package, parse_survey
 from shoal.core.fleet.moving import are_present, at_present_address
 from shoal.core.fleet.rebooting import host_troubles, pauses, reboot_obstacles, swarm_troubles
 from shoal.core.fleet.undoing import NO_DAEMON, Levels, notes_on_undoing, plan_undo, state_obstacles
-from shoal.core.fleet.upgrading import with_own_heartbeat, with_raised_heartbeat
 from shoal.core.status.doctor.diagnosis import examine_swarm
 from shoal.core.status.doctor.host_diagnosis import examine_reboot, newer_kernel
 from shoal.core.status.doctor.problems import host_problems
-from shoal.model.actions import HIGHEST_FEATURE_LEVEL, PatchNode, Replace
+from shoal.model.actions import Replace
 from shoal.model.base import replace
-from shoal.model.objects import Cluster, RootCA, RootRotation
+from shoal.model.objects import RootCA, RootRotation
 from shoal.model.states import NodeState
 from shoal.model.status.diagnosis import PROBLEM, ManagerFacts, SwarmFacts
 from tests.unit.fleet.test_planning import PACKAGE, member, node, plan
@@ -27,10 +26,6 @@ from tests.unit.status.watched import WatchedSwarm
 def upgraded(name, earlier, present, is_pending=False, **more):
     note = EarlierVersion(version=earlier, level=5, is_pending=is_pending)
     return member(name, package_version=present, earlier=note, kept=(f"{earlier}.deb",), **more)
-
-
-def described(swarm, node_id, **fields):
-    swarm.apply(PatchNode(id=node_id, description=replace(swarm.view.node(node_id).description, **fields)))
 
 
 def test_only_the_last_upgrade_is_undone_however_far_it_or_its_undoing_got():
@@ -47,20 +42,19 @@ def test_only_the_last_upgrade_is_undone_however_far_it_or_its_undoing_got():
 
 
 def test_a_version_that_was_not_kept_must_be_given():
-    host = member("a", package_version="0.5.0")
+    host = member("a", package_version="0.9.1")
     assert "--package" in plan_undo([host], ()).obstacles[0]
     assert "its bundle" in plan_undo([upgraded("a", "1", "2", has_bundle=True)], ()).obstacles[0]
-    assert plan_undo([host], [PACKAGE]).level == 3
-    assert "is newer" in plan_undo([host], [parse_package("shoal_0.6.0_amd64.deb")]).obstacles[0]
+    assert plan_undo([host], [PACKAGE]).level == PREDECESSOR_LEVEL
+    assert "is newer" in plan_undo([host], [parse_package("shoal_0.10.0_amd64.deb")]).obstacles[0]
+    assert "no further than 0.8" in plan_undo([host], [parse_package("shoal_0.7.0_amd64.deb")]).obstacles[0]
 
 
 @pytest.mark.parametrize(
     ("managers", "is_pending", "refusal"),
     [
         ([Levels(known=6, stored=3)], False, ""),
-        ([Levels(known=6, stored=3), Levels(known=6, stored=5)], False, "tokens"),
-        ([Levels(known=3)], False, ""),
-        ([Levels(known=5)], False, "can't say"),
+        ([Levels(known=6, stored=3), Levels(known=6, stored=5)], False, "can't read"),
         ([], True, ""),
         ([], False, "no manager"),
     ],
@@ -71,28 +65,14 @@ def test_an_undo_needs_to_know_that_the_state_is_readable(managers, is_pending, 
     assert [refusal in each for each in found] == [True] * bool(refusal)
 
 
-def test_the_point_of_no_return_is_announced_before_and_when_it_is_passed():
-    limit, lack = notes_on_undoing([member("a"), member("b", kept=("0.2.deb",))], [PACKAGE], 3)
-    assert ("tokens" in limit, "a will need" in lack) == (True, True)
-    assert "no way back" in " ".join(notes_on_undoing([], [], 2))
-    before, after = Cluster(id="c", feature_level=3), Cluster(id="c", feature_level=5)
-    assert "Shoal 0.3 " in no_return_warning(before, after)
-    assert not any(no_return_warning(each, after) for each in (None, after, replace(before, founding_level=6)))
-
-
-def test_a_raised_heartbeat_is_taken_back_even_after_an_interruption():
-    spec = {"Labels": {"a": "b"}, "Dispatcher": {"HeartbeatPeriod": 7}}
-    raised = with_raised_heartbeat(with_raised_heartbeat(spec))
-    assert with_own_heartbeat(raised) == with_own_heartbeat(spec) == spec != raised
-    assert with_own_heartbeat({**raised, "Dispatcher": {"HeartbeatPeriod": 9}})["Dispatcher"] == {"HeartbeatPeriod": 9}
+def test_a_host_that_has_not_kept_its_version_is_named_before_the_upgrade():
+    way_back, lack = notes_on_undoing([member("a"), member("b", kept=("0.8.deb",))], [PACKAGE])
+    assert ("--undo" in way_back, "a will need" in lack) == (True, True)
 
 
 def test_a_grant_covers_the_workers_of_an_only_manager_and_runs_out():
     swarm = WatchedSwarm()
     swarm.promote(1)
-    described(swarm, "n1", feature_level=5)
-    assert not plan_grant(swarm.view, "n1", 0)
-    described(swarm, "n1", feature_level=HIGHEST_FEATURE_LEVEL)
     swarm.apply(*plan_grant(swarm.view, "n1", 0))
     swarm.set_state("n2", NodeState.UNKNOWN)
     assert {each.id for each in swarm.view.nodes() if is_excused(swarm.view, each, 1)} == {"n1", "n2"}
@@ -137,7 +117,7 @@ def test_a_rotation_waits_only_for_dead_nodes_with_the_old_root():
     swarm = WatchedSwarm()
     rotation = RootRotation(root=RootCA(certificate="", key=""), cross_signed="", public_key=b"new")
     swarm.apply(Replace(object=replace(swarm.view.cluster(), root_rotation=rotation)))
-    described(swarm, "n2", certificate_issuer_public_key=b"new")
+    swarm.change_node("n2", description=replace(swarm.node("n2").description, certificate_issuer_public_key=b"new"))
     for node_id in ("n2", "n3"):
         swarm.shut_down(node_id)
     assert [each.subject for each in swarm.findings() if each.kind == "rotation"] == ["n3"]
@@ -167,7 +147,3 @@ def test_doctor_names_the_new_address_and_blames_no_firewall_of_the_former():
     former = ManagerFacts(address="10.0.0.1:2377", refusal="no answer")
     (found,) = examine_swarm(SwarmFacts(own_address="10.0.0.21", stored_address="10.0.0.1", managers=(former,)))
     assert "to 10.0.0.21" in found.text
-
-
-def test_no_feature_shuts_out_a_version_that_knows_all() -> None:
-    assert features_above(HIGHEST_FEATURE_LEVEL) == []

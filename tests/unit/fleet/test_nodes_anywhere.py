@@ -5,14 +5,13 @@ from __future__ import annotations
 import pytest
 
 from shoal.core.dispatch.overlay import peer_of
-from shoal.core.networks.encryption import admit_setting, with_default_encryption, with_encryption
+from shoal.core.networks.encryption import check_setting, with_default_encryption, with_encryption
 from shoal.core.networks.keys import is_encrypted
 from shoal.core.settings.swarm import ENCRYPT_NETWORKS
 from shoal.errors import InvalidArgument
-from shoal.model.actions import RECORDS_LEVEL
 from shoal.model.base import replace
 from shoal.model.netstate import DataPath
-from shoal.model.objects import Cluster, ManagerStatus, Network, Node, NodeDescription, NodeStatus
+from shoal.model.objects import Cluster, Network, Node, NodeDescription, NodeStatus
 from shoal.model.specs import ClusterSpec, NetworkSpec
 from shoal.network.firewall.data_path import data_path_rules
 from shoal.network.wireguard.config import (
@@ -63,14 +62,12 @@ def test_a_node_behind_nat_is_admitted_from_both_sides() -> None:
 
 
 def test_the_setting_is_only_admitted_where_it_holds() -> None:
-    assert admit_setting(cluster("false"), [PLAIN], ()) == cluster("false")
-    assert admit_setting(cluster("true"), [], ()).feature_level == RECORDS_LEVEL
+    check_setting(cluster("false"), [PLAIN])
+    check_setting(cluster("true"), [])
     with pytest.raises(InvalidArgument, match="true or false"):
-        admit_setting(cluster("yes"), [], ())
+        check_setting(cluster("yes"), [])
     with pytest.raises(InvalidArgument, match="aren't encrypted: back"):
-        admit_setting(cluster("true"), [PLAIN], ())
-    with pytest.raises(InvalidArgument, match="upgrade or demote"):
-        admit_setting(cluster("true"), [], [Node(id="old", manager_status=ManagerStatus(raft_id=1, address="a:1"))])
+        check_setting(cluster("true"), [PLAIN])
 
 
 def test_a_learned_port_stays_until_the_peer_announces_another_place() -> None:

@@ -29,7 +29,7 @@ def test_workers_come_first_and_the_leader_last(formed, is_locked, capsys):
     assert not any(host.is_locked or f"{NOTES}/reboot" in host.files for host in formed.remotes)
     assert "/shoal/nodes/a/prepare-restart" in formed.hosts["b"].shoal.requests
     said = capsys.readouterr().out
-    assert said.startswith("Rebooting in this order: c, b, a\nThe managers' version can't say what will pause.\n")
+    assert said.startswith("Rebooting in this order: c, b, a\nc: nothing pauses\n")
     assert said.endswith("a: rebooting\na: serves again\nRebooted a, b, c.\n")
 
 
@@ -75,11 +75,9 @@ def test_only_the_hosts_that_need_it(formed, capsys):
     formed.answers["/shoal/doctor"] = {"Findings": (checks := [{"Check": "disk", "Level": "good"}])}
     run(formed, if_required=True)
     assert capsys.readouterr().out == "No host needs a reboot.\n"
-    formed.hosts["b"].files["/run/reboot-required"] = ""
-    run(formed, if_required=True)
     checks.append({"Check": Check.REBOOT, "Level": "note"})
     run(formed, if_required=True)
-    assert formed.events == ["reboot b", *ALL]
+    assert formed.events == ALL
 
 
 def test_a_dry_run_says_what_would_pause(formed, capsys):

@@ -4,7 +4,6 @@ import pytest
 
 from shoal.cli.fleet.upgrading import Options, undo, upgrade
 from shoal.core.fleet.hosts import NOTES
-from shoal.core.fleet.upgrading import with_raised_heartbeat
 from shoal.errors import ShoalError
 
 UPGRADED = ["backup", "install 2 on c", "install 2 on b", "install 2 on a"]
@@ -96,19 +95,9 @@ def test_nothing_is_undone_once_the_earlier_version_cannot_read_the_state(formed
     run(upgrade)
     formed.after["install 1 on c"] = lambda: formed.answers["/shoal/swarm/levels"].update(Stored=99)
     for events in (UNDONE[:2], []):
-        with pytest.raises(ShoalError, match="can't read the swarm's state"):
+        with pytest.raises(ShoalError, match="the earlier version can't read"):
             run(undo)
         assert formed.events == events
     formed.hosts["a"].kept.clear()
     with pytest.raises(ShoalError, match="a: hasn't kept Shoal 1"):
         run(undo)
-
-
-def test_earlier_versions_get_a_slow_heartbeat_for_each_restart(formed, run):
-    formed.answers |= {"/shoal/swarm/levels": None, "/shoal/swarm/session": None}
-    formed.hosts["b"].version, own = "0.4.0", formed.spec
-    assert run(upgrade)[1:4] == ["heartbeat", "install 2 on c", "heartbeat"]
-    assert formed.spec == own
-    formed.spec = with_raised_heartbeat(own)
-    run(upgrade)
-    assert formed.spec == own, "an interrupted run has left it"

@@ -9,7 +9,7 @@ from shoal.core.migrate.adoption import plan_adoption, preparation_of
 from shoal.errors import InvalidArgument
 from shoal.manager.control.service_plans import new_service
 from shoal.manager.loops.cron import plan_runs
-from shoal.model.actions import RECORDS_LEVEL, Remove, Replace, feature_level_of
+from shoal.model.actions import Remove, Replace
 from shoal.model.base import replace
 from shoal.model.containers.spec import Mount
 from shoal.model.migrate import Adoption, GivenSlot, Preparation
@@ -133,7 +133,6 @@ def test_a_completed_job_runs_with_its_next_update_and_holds_nobody_up(at_once: 
     swarm.settle()
     assert (swarm.tasks(job), len(swarm.running(web))) == ([], 1)
     assert service_status(swarm.service(job), (), frozenset())["CompletedTasks"] == (at_once or 0)
-    assert feature_level_of([Replace(object=swarm.service(job))]) == RECORDS_LEVEL
     swarm.update(job, lambda spec: spec)
     swarm.settle()
     assert len(swarm.running(job)) == 1

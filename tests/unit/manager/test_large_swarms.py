@@ -7,6 +7,7 @@ import time
 
 import pytest
 
+from shoal import __version__
 from shoal.ca.root import create_root, make_request
 from shoal.ca.tokens import make_join_token
 from shoal.lib.clock import SystemClock
@@ -31,7 +32,7 @@ from tests.unit.manager.test_life_of_a_service import spec
 
 async def connect(dispatcher, node_id):
     ours, theirs = make_pair()
-    await ours.send(OpenSession(node_id=node_id, description=NodeDescription()))
+    await ours.send(OpenSession(node_id=node_id, description=NodeDescription(shoal_version=__version__)))
     await dispatcher.serve(theirs, Identity(node_id=node_id, role=Role.WORKER, cluster_id="c"), "127.0.0.1")
 
 

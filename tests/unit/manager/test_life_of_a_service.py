@@ -6,16 +6,13 @@ import asyncio
 from collections import Counter
 from collections.abc import Awaitable, Callable
 from pathlib import Path
-from typing import Any
 
 import pytest
 
-from shoal.agent import agent
 from shoal.agent.images import ImageSource
 from shoal.model.actions import PatchNode, Remove, Replace
 from shoal.model.base import replace
 from shoal.model.containers.spec import ContainerSpec
-from shoal.model.messages import OpenSession
 from shoal.model.objects import Node, Revision, Service, Task
 from shoal.model.specs import (
     EndpointSpec,
@@ -261,15 +258,7 @@ def test_a_failing_update_pauses(tmp_path: Path) -> None:
     scenario(tmp_path, 1, body)
 
 
-@pytest.mark.parametrize("pulls_ahead", [True, False])
-def test_image_is_pulled_before_replacing_a_task_on_a_full_node(
-    tmp_path: Path, pulls_ahead: bool, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    def opening(**fields: Any) -> OpenSession:
-        return OpenSession(**(fields | {"pulls_ahead": pulls_ahead}))
-
-    monkeypatch.setattr(agent, "OpenSession", opening)
-
+def test_image_is_pulled_before_replacing_a_task_on_a_full_node(tmp_path: Path) -> None:
     async def body(cluster: FakeCluster) -> None:
         port = EndpointSpec(ports=(PortConfig(target_port=80, published_port=8080, publish_mode="host"),))
         update = UpdateConfig(parallelism=1, monitor=50_000_000)
@@ -284,13 +273,12 @@ def test_image_is_pulled_before_replacing_a_task_on_a_full_node(
             service = cluster.store.view.get(Service, id_)
             return service.update_status.state if service is not None and service.update_status is not None else None
 
-        if pulls_ahead:
-            await change(cluster, id_, with_image("nosuch"))
-            await cluster.until(lambda: state() == UpdateState.PAUSED, "it is paused")
-            assert [task.id for task in cluster.wanted_running(id_)] == [first]
-            refused = cluster.tasks(id_, TaskState.REJECTED)
-            assert [task.node_id for task in refused] == ["node1"]
-            assert refused[0].status.err.startswith("No such image: nosuch: ")
+        await change(cluster, id_, with_image("nosuch"))
+        await cluster.until(lambda: state() == UpdateState.PAUSED, "it is paused")
+        assert [task.id for task in cluster.wanted_running(id_)] == [first]
+        refused = cluster.tasks(id_, TaskState.REJECTED)
+        assert [task.node_id for task in refused] == ["node1"]
+        assert refused[0].status.err.startswith("No such image: nosuch: ")
         await change(cluster, id_, lambda old: replace(with_image("busybox")(old), labels={"a": "b"}))
         await change(cluster, id_, lambda old: replace(old, task_template=replace(old.task_template, force_update=1)))
         await cluster.until(lambda: state() == UpdateState.COMPLETED, "it is updated")

@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 from shoal.agent import agent as agent_module
-from shoal.errors import InvalidArgument, NotFound, Unavailable, Unimplemented
+from shoal.errors import InvalidArgument, NotFound, Unavailable
 from shoal.lib.clock import ManualClock
 from shoal.lib.ids import Ids
 from shoal.manager.lookup import find_container
@@ -26,7 +26,7 @@ from tests.doubles.consensus import make_store
 
 
 def begun(link: MemoryLink) -> NodeStreams:
-    streams = NodeStreams(link, Ids(), is_served=True)
+    streams = NodeStreams(link, Ids())
     streams.begin()
     return streams
 
@@ -87,8 +87,6 @@ def test_stream_requests_fail_if_the_node_does_not_open_one(monkeypatch: pytest.
         monkeypatch.setattr(streams_module, "OPEN_SECONDS", 0.01)
         with pytest.raises(Unavailable, match=r"did not open a stream within 0\.01 s"):
             await streams.open()
-        with pytest.raises(Unimplemented, match="upgrade it"):
-            await NodeStreams(ours, Ids(), is_served=False).open()
 
     asyncio.run(scenario())
 

@@ -11,7 +11,7 @@ from shoal.core.validation.swarm import prepare_cluster
 from shoal.errors import InvalidArgument
 from shoal.model.base import replace
 from shoal.model.floating_address import HOLDER_KEY, HOLDERS, AddressResponse, Holder
-from shoal.model.objects import ManagerStatus
+from shoal.model.objects import ManagerStatus, NodeDescription
 from shoal.model.specs import ClusterSpec, EndpointSpec, Placement, PortConfig, RestartPolicy
 from shoal.model.states import Availability
 from tests.doubles.swarm import job_spec, service_spec
@@ -62,7 +62,7 @@ def test_the_holder_stays_until_it_is_drained_and_no_fixed_address_is_taken():
     swarm.apply(HOLDERS.put(swarm.view, HOLDER_KEY, Holder(node_id="n2")))
     assert candidates(swarm.view) == ["n2", "n1", "n3"]
     swarm.set_availability("n2", Availability.DRAIN)
-    swarm.downgrade("n1")
+    swarm.change_node("n1", description=NodeDescription())
     assert candidates(swarm.view) == ["n3", "n2"]
     responses = {"n1": None, "n2": AddressResponse(id="", obstacle="no link")}
     assert choose_holder(swarm.view, "192.0.2.1", responses) == Holder(obstacle="on node n2, no link")

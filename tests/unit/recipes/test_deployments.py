@@ -72,7 +72,7 @@ def test_only_a_changed_password_gets_a_new_verifier(database, password, is_set)
 @pytest.mark.parametrize("content", [b"", b"secret\r\n\x01", b"\xff"])
 def test_a_password_is_one_line_of_text(site, content):
     (task.SECRETS / "recipe-password").write_bytes(content)
-    with pytest.raises(Failure, match="one line of text"):
+    with pytest.raises(Failure, match="one line of UTF-8"):
         site.restart()
 
 

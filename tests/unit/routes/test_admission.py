@@ -15,9 +15,9 @@ from shoal.core.settings.service import SERVICE
 from shoal.errors import InvalidArgument
 from shoal.manager.control.requests import Control
 from shoal.manager.control.service_plans import ServiceUpdate
-from shoal.model.actions import Create, PatchNode, Replace
+from shoal.model.actions import Create, Replace
 from shoal.model.base import replace
-from shoal.model.objects import ManagerStatus, Secret, Service
+from shoal.model.objects import Secret, Service
 from shoal.model.specs import EndpointSpec, NetworkAttachmentConfig, PortConfig, SecretSpec, ServiceSpec
 from shoal.store.store import Store
 from tests.doubles.consensus import slow_down
@@ -106,14 +106,10 @@ def test_a_rollback_takes_no_route_from_another_service() -> None:
         swarm.go_back(id_)
 
 
-def test_an_earlier_manager_and_a_node_without_haproxy_are_named() -> None:
+def test_a_node_without_haproxy_is_named() -> None:
     swarm = ReleasingSwarm()
     assert "node n1: install the package haproxy" in route_warnings(swarm.view, routed("a", "a"))[0]
     assert not route_warnings(swarm.view, service_spec())
-    old = replace(swarm.node("n1").description, feature_level=0)
-    swarm.apply(PatchNode(id="n1", description=old, manager_status=ManagerStatus(raft_id=1, address="")))
-    with pytest.raises(InvalidArgument, match="manager n1 runs a version"):
-        swarm.launch(routed("a", "a"))
 
 
 @pytest.mark.parametrize(

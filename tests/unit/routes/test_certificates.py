@@ -133,14 +133,13 @@ def test_findings_about_certificates(status: dict, level: str, said: str) -> Non
 
 def test_findings_about_nodes() -> None:
     swarm = PureSwarm(3)
-    for id_, changes in (("n1", {"feature_level": 0}), ("n2", {"gateway_error": "no HAProxy"})):
-        swarm.apply(PatchNode(id=id_, description=replace(swarm.node(id_).description, **changes)))
+    swarm.apply(PatchNode(id="n2", description=replace(swarm.node("n2").description, gateway_error="no HAProxy")))
     swarm.create(routed("shop", "a.test"))
     good = CertificateStatus(host="a.test", source="internal", certificate=valid(START_NS))
     assert not list(good_certificates([], START_NS))
     assert [each.text for each in good_certificates([good], START_NS)] == ["1 of 1 are in order"]
     (route,) = route_views(swarm.view, [good], survey_store(swarm.view, START_NS))
-    assert sorted(route["Errors"]) == ["routes on n1: it runs a version without routes", "routes on n2: no HAProxy"]
+    assert sorted(route["Errors"]) == ["routes on n2: no HAProxy"]
     silent = RouteTraffic(address="a", service_id="", service_name="", silent_task_ids=("t",))
     assert [each.text for each in examine_gateway("taken", [silent])] == [
         "taken",

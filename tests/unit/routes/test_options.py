@@ -14,7 +14,6 @@ from shoal.cli.services.labels import set_labels
 from shoal.compose.plan import CREATE, PlannedChange
 from shoal.core.dispatch.routes import routes_of
 from shoal.core.routes.admission import route_warnings, taken_routes
-from shoal.core.routes.changes import for_earlier_gateway
 from shoal.core.routes.guards import ended_guards
 from shoal.core.routes.labels import parse_routing
 from shoal.core.routes.preview import preview_routers
@@ -24,15 +23,14 @@ from shoal.core.settings.service import SERVICE
 from shoal.errors import InvalidArgument
 from shoal.manager.routes.checks import check_route_secret
 from shoal.manager.routes.dns_account import check_dns_setting
-from shoal.model.actions import SITES_LEVEL, Create, PatchNode, Remove, Replace
+from shoal.model.actions import Create, Remove
 from shoal.model.base import replace
-from shoal.model.objects import Config, ManagerStatus, Network, Service
-from shoal.model.routes import GatewayState
+from shoal.model.objects import Config, Network, Service
 from shoal.model.specs import ConfigSpec, NetworkAttachmentConfig
 from shoal.network.routes.steps import encode
 from tests.doubles.releasing import ReleasingSwarm, labelled
 from tests.doubles.swarm import service_spec
-from tests.unit.routes.test_admission import add_secret, for_traefik, routed, run
+from tests.unit.routes.test_admission import add_secret, for_traefik, routed
 from tests.unit.status.watched import WatchedSwarm
 
 ROUTER, LAN = "traefik.http.routers.web.", "traefik.http.middlewares.lan.ipallowlist.sourcerange"
@@ -191,38 +189,6 @@ def test_a_router_that_another_services_guard_has_hidden_is_refused() -> None:
     swarm.launch(for_traefik("inner", inner))
 
 
-@pytest.mark.parametrize("spec", [ASKING, BORROWER], ids=["label", "middleware"])
-def test_options_wait_for_the_upgrade_of_gateways_and_managers(spec) -> None:
-    swarm = ReleasingSwarm()
-    swarm.launch(DEFINER)
-    swarm.apply(Replace(object=replace(swarm.node("n1"), volumes=())))
-    old = replace(swarm.node("n1").description, feature_level=4, has_haproxy=True)
-    for role, status in (("node", None), ("manager", ManagerStatus(raft_id=1, address=""))):
-        swarm.apply(PatchNode(id="n1", description=old, manager_status=status))
-        with pytest.raises(InvalidArgument, match=f"{role} n1 runs a version"):
-            swarm.launch(spec)
-    add_secret(swarm, "users", "a:b")
-    swarm.launch(replace(BORROWER, labels=BORROWER.labels | DEFINER.labels | {"shoal.https.auth": "secret:users"}))
-    assert not served(swarm).steps
-
-
-def test_an_earlier_gateway_refuses_the_whole_host() -> None:
-    swarm, specs = ReleasingSwarm(), (ASKING, routed("site", "a.test"), routed("login", "b.test", compress="true"))
-    routes = [served(swarm, spec.name) for spec in specs if swarm.launch(spec)]
-    sent = for_earlier_gateway(GatewayState(routes={each.address: each for each in routes})).routes
-    assert {address: each.allowed for address, each in sent.items()} == {"a.test": (), "b.test": None}
-
-
-def test_an_option_keeps_earlier_managers_out() -> None:
-    async def test(store, control) -> None:
-        await control.create_service(routed("login", "b.test"))
-        assert store.view.cluster().feature_level < SITES_LEVEL
-        await control.create_service(ASKING)
-        assert store.view.cluster().feature_level == SITES_LEVEL
-
-    run(test)
-
-
 @pytest.mark.parametrize(
     ("setting", "data", "said"),
     [
@@ -244,7 +210,5 @@ def test_the_status_names_what_keeps_a_site_closed() -> None:
     swarm = WatchedSwarm()
     swarm.launch(ASKING)
     swarm.launch(routed("blog", "b.test", maintenance="true"))
-    swarm.change_node("n1", description=replace(swarm.node("n1").description, feature_level=4))
     assert "authentication service login doesn't exist" in swarm.shown()
-    assert "lacks options of the routes of blog" in swarm.shown()
     assert "it shows the maintenance page" in swarm.shown("risk")

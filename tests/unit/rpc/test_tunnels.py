@@ -10,6 +10,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from shoal import __version__
 from shoal.daemon.node_port import tunnels
 from shoal.errors import Forbidden, NotFound, Unavailable
 from shoal.model.actions import Create
@@ -62,7 +63,7 @@ def test_a_session_passes_through_a_manager_until_the_direct_path_is_back(tmp_pa
         async with broken_path(tmp_path, monkeypatch) as swarm:
             link = await swarm.dialer.open_link(swarm.target, "/session")
             assert link.intermediary == swarm.between
-            await link.send(OpenSession(node_id="w", description=NodeDescription()))
+            await link.send(OpenSession(node_id="w", description=NodeDescription(shoal_version=__version__)))
             assert isinstance(await link.receive(), SessionOpened)
             swarm.is_broken = False
             with contextlib.suppress(LinkClosed):

@@ -15,11 +15,10 @@ from shoal.core.settings.service import AUTOSCALE, CANARY, DEPENDS_ON, STATEFUL,
 from shoal.errors import InvalidArgument
 from shoal.manager.control.service_plans import promotion_of
 from shoal.manager.scaling import scaled_service
-from shoal.model.actions import PatchNode, Replace
+from shoal.model.actions import Replace
 from shoal.model.base import replace
 from shoal.model.containers.spec import Mount
 from shoal.model.monitoring import ServiceLoad
-from shoal.model.objects import ManagerStatus, NodeDescription
 from shoal.model.specs import (
     EndpointSpec,
     Limit,
@@ -281,12 +280,3 @@ def test_a_share_is_one_of_the_reservation_or_else_of_the_limit() -> None:
 def test_what_could_never_work_is_refused(spec: ServiceSpec, message: str) -> None:
     with pytest.raises(InvalidArgument, match=message):
         check_labels(spec.labels) or check_scaling(spec)
-
-
-def test_it_is_refused_while_a_manager_runs_an_earlier_release() -> None:
-    swarm = ReleasingSwarm()
-    member = ManagerStatus(raft_id=1, address="")
-    swarm.apply(PatchNode(id="n1", description=NodeDescription(), manager_status=member))
-    for labels in (BY_CPU, {"shoal.update.auto": "1h"}):
-        with pytest.raises(InvalidArgument, match="upgrade or demote that manager"):
-            swarm.launch(spec_with(labels))

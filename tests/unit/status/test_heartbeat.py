@@ -9,7 +9,6 @@ import re
 import pytest
 from aiohttp import web
 
-from shoal.core.cluster.feature_levels import check_swarm_settings
 from shoal.core.settings.swarm import HEARTBEAT, HEARTBEAT_INTERVAL, NOTIFY, NOTIFY_AFTER, NOTIFY_LOGS
 from shoal.core.status.majority import majority_notification
 from shoal.core.status.notifications import heartbeat
@@ -79,12 +78,8 @@ def test_bad_settings_are_refused_and_stored_ones_ignored(labels, message) -> No
     assert not swarm.findings()
 
 
-def test_a_heartbeat_needs_its_secret_and_managers_that_send_it() -> None:
+def test_a_heartbeat_needs_its_secret() -> None:
     swarm, labels = with_secret(), {HEARTBEAT.label: "hook"}
-    swarm.promote(1)
-    swarm.change_node("n1", description=replace(swarm.node("n1").description, feature_level=3))
-    with pytest.raises(InvalidArgument, match="upgrade or demote"):
-        check_swarm_settings(labels, swarm.view.cluster(), swarm.view.managers())
     swarm.label(labels)
     with pytest.raises(InvalidArgument, match="--notify-heartbeat"):
         check_notify_secret(swarm.view, swarm.view.get(Secret, "h"), None)

@@ -6,7 +6,6 @@ import json
 import pytest
 from aiohttp import web
 
-from shoal.core.cluster.feature_levels import check_swarm_settings
 from shoal.core.settings.swarm import NOTIFY, NOTIFY_AFTER
 from shoal.core.status.notifications import ledger
 from shoal.core.status.notifications.formats import TEST, WebhookRequest, render
@@ -23,9 +22,9 @@ from shoal.core.validation.swarm import prepare_cluster
 from shoal.errors import InvalidArgument, Unavailable
 from shoal.manager.control.notify_checks import check_notify_labels, check_notify_secret
 from shoal.manager.status.webhook import post
-from shoal.model.actions import Create, PatchNode, Replace
+from shoal.model.actions import Create, Replace
 from shoal.model.base import replace
-from shoal.model.objects import Cluster, ManagerStatus, NodeDescription, Secret
+from shoal.model.objects import Cluster, Secret
 from shoal.model.specs import ClusterSpec, SecretSpec
 from shoal.model.status.finding import Finding, undecided
 from tests.doubles.registry import Servers
@@ -213,9 +212,6 @@ def test_the_secret_must_exist_and_stay() -> None:
         check_notify_labels(swarm.view, labels)
     swarm.apply(Create(object=Secret(id="h", spec=SecretSpec(name="hook", data=b"http://127.0.0.1/"))))
     check_notify_labels(swarm.view, labels)
-    swarm.apply(PatchNode(id="n1", description=NodeDescription(), manager_status=ManagerStatus(raft_id=1, address="")))
-    with pytest.raises(InvalidArgument, match="runs a version that doesn't know it"):
-        check_swarm_settings(labels, swarm.view.cluster(), swarm.view.managers())
     swarm.apply(Replace(object=Cluster(id="c", spec=ClusterSpec(labels=labels))))
     for data, message in ((None, "turn them off"), (b"nonsense", "must contain the address")):
         with pytest.raises(InvalidArgument, match=message):

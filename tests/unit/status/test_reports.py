@@ -62,10 +62,9 @@ def test_a_firewall_is_a_failure_and_a_clock_is_a_risk() -> None:
 
 def test_what_cannot_be_seen_is_unknown() -> None:
     swarm = WatchedSwarm()
-    swarm.downgrade("n1")
     swarm.set_state("n2", NodeState.UNKNOWN)
     swarm.report("n3", Problem(kind="unchecked"))
-    assert [each.subject for each in swarm.findings("unknown")] == ["n1", "n2", "n3"]
+    assert [each.subject for each in swarm.findings("unknown")] == ["n2", "n3"]
     assert swarm.watch(400) == ["unchecked n3 raised"]
 
 

@@ -17,7 +17,7 @@ from shoal.core.history.timeline import count_incidents, count_routine, timeline
 from shoal.lib.clock import ManualClock
 from shoal.lib.supervise import cancel_and_wait
 from shoal.manager.status.findings import survey_store
-from shoal.model.actions import RECORDS_LEVEL, LogEntry, Remove, Replace
+from shoal.model.actions import LogEntry, Remove
 from shoal.model.base import replace
 from shoal.model.events import Successes
 from shoal.model.specs import RestartPolicy
@@ -38,7 +38,6 @@ class Night(WatchedSwarm):
     def __init__(self) -> None:
         self.history, self.sightings, self.author = History(), {}, ""
         super().__init__()
-        self.apply(Replace(object=replace(self.view.cluster(), feature_level=RECORDS_LEVEL)))
 
     def apply(self, *actions) -> None:
         self.index += 1

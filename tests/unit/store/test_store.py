@@ -8,9 +8,7 @@ import pytest
 from shoal.errors import Conflict, InvalidArgument, NameConflict, NotFound, OutOfSequence
 from shoal.lib.clock import ManualClock
 from shoal.model.actions import (
-    SWITCHING_LEVEL,
     Create,
-    LogEntry,
     PatchNode,
     PatchService,
     PatchTask,
@@ -217,8 +215,6 @@ def test_traffic_is_switched_at_one_index_or_not_at_all(spec_version: int, is_sw
         stopped_task_ids=("old", "gone"),
         update_status=done,
     )
-    entry = msgspec.msgpack.decode(store.encode([switch]), type=LogEntry)
-    assert (entry.feature_level, entry.actions) == (SWITCHING_LEVEL, (switch,))
     run(store, switch)
     found = {task.id: task for task in store.view.find(Task)}
     assert (found["old"].is_wanted, found["new"].withheld) == (not is_switched, not is_switched)

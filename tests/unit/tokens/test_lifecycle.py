@@ -8,10 +8,8 @@ import pytest
 
 from shoal.api.tokens.audit_notes import store_note
 from shoal.cli.daemon_address import chosen_host
-from shoal.core.cluster.feature_levels import check_may_manage
 from shoal.core.status.survey import survey
 from shoal.errors import InvalidArgument
-from shoal.model.actions import Replace
 from shoal.model.base import replace
 from shoal.model.tokens import AuditEntry
 from shoal.store.audit import MAX_ENTRIES, AuditTrail
@@ -57,21 +55,6 @@ async def test_expiry_is_announced_and_then_enforced(team):
         clock.advance(days * DAY_SECONDS)
         assert [each.severity for each in survey(team.store.view, clock.now_ns()) if each.kind == "token"] == severities
         assert (await client.call("GET", "/services")).status == status
-
-
-@with_team
-async def test_an_earlier_manager_prevents_tokens_and_cannot_return(team):
-    own = team.store.view.node(team.root.daemon.node_id)
-    await team.store.update(
-        lambda _: [Replace(object=replace(own, description=replace(own.description, feature_level=3)))]
-    )
-    assert (
-        "upgrade or demote" in (await team.root.call("POST", "/shoal/tokens", {"Name": "a", "Role": "admin"})).message
-    )
-    await team.store.update(lambda _: [Replace(object=own)])
-    await team.token()
-    with pytest.raises(InvalidArgument, match="upgrade it"):
-        check_may_manage("m2", 4, team.store.view.cluster())
 
 
 @with_team

@@ -50,9 +50,6 @@ class DataSwarm(PureSwarm):
     def change_node(self, node_id: str, **changes: object) -> None:
         self.apply(Replace(object=replace(self.node(node_id), **changes)))
 
-    def downgrade(self, node_id: str) -> None:
-        self.change_node(node_id, description=replace(self.node(node_id).description, feature_level=0))
-
     def work(self) -> bool:
         has_worked = super().work()
         for node in list(self.view.nodes()):

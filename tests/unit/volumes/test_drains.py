@@ -7,7 +7,6 @@ import pytest
 from shoal.core.data.volumes.moves.drain import RECORD_KEPT_NS, RETRY_NS, drain_findings, plan_drains
 from shoal.core.data.volumes.moves.outcome import tasks_left, tasks_waiting
 from shoal.core.status.doctor.finding_lines import as_check
-from shoal.model.objects import ManagerStatus
 from shoal.model.specs import Placement
 from shoal.model.states import Availability, NodeState
 from shoal.model.volumes.moves import MOVES, Move, Phase
@@ -62,17 +61,6 @@ def test_a_task_that_could_never_move_stops_and_waits(spec, node_count: int) -> 
     assert not plan(swarm)
     assert not tasks_left(swarm.view, swarm.node("n1"))
     assert tasks_waiting(swarm.view, swarm.node("n1")) == ["db.1"]
-
-
-@pytest.mark.parametrize("old", ["n1", "n3"])
-def test_so_does_one_on_an_earlier_release_or_under_such_a_manager(old: str) -> None:
-    swarm = DataSwarm(spec_of())
-    swarm.downgrade(old)
-    swarm.change_node("n3", manager_status=ManagerStatus(raft_id=1, address="a"))
-    swarm.set_availability("n1", Availability.DRAIN)
-    swarm.settle()
-    assert not plan(swarm)
-    assert "is drained" in swarm.reasons()[0]
 
 
 def test_after_a_failure_the_task_runs_on_and_another_node_is_tried_later() -> None:

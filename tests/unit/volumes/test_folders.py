@@ -16,10 +16,9 @@ from shoal.core.data.volumes.moves.steps import plan_failure
 from shoal.engine.volumes.transfer.folders import HostFolders
 from shoal.engine.volumes.transfer.staging import StagingArea
 from shoal.errors import Conflict, InvalidArgument
-from shoal.model.actions import RECORDS_LEVEL, Remove
+from shoal.model.actions import Remove
 from shoal.model.backups import DUMP, BackupState
 from shoal.model.base import replace
-from shoal.model.objects import ManagerStatus
 from shoal.model.states import NodeState
 from shoal.model.volumes.calls import FoldersFound, FoundFolder
 from shoal.model.volumes.moves import MOVES, Phase
@@ -100,21 +99,6 @@ def test_paths() -> None:
     assert restore(swarm, snapshots=RUN[:1]).volumes == ("data",), "earlier releases saved no folders"
 
 
-def test_nodes_of_earlier_releases_are_refused() -> None:
-    swarm = shop()
-    swarm.create(spec_of("tied", "other", labels={"home": "n1"}))
-    swarm.settle()
-    earlier = replace(swarm.node("n2").description, feature_level=RECORDS_LEVEL)
-    swarm.change_node("n2", description=earlier, manager_status=ManagerStatus(raft_id=2, address="a"))
-    for attempt in (
-        lambda: swarm.begin("n2"),
-        lambda: swarm.begin("n3", "other"),
-        lambda: restore(swarm, "n2", UPLOADS, RUN[::-1]),
-    ):
-        with pytest.raises(Conflict, match="node n2 runs a version"):
-            attempt()
-
-
 @pytest.mark.parametrize(
     ("folders", "repository", "reason"),
     [
@@ -159,9 +143,3 @@ def test_a_replaced_folder_is_kept_beside_the_new_one(tmp_path, copies_on) -> No
     folders.retire(str(path), 0)
     kept = {each.name: (each / "photo").read_text() for each in path.parent.iterdir()}
     assert kept == {"uploads.old-19700101-000000": "first", "uploads.old-19700101-000001": "second"}
-
-
-def test_a_backup_says_that_an_earlier_release_keeps_no_anonymous_volume() -> None:
-    swarm = shop()
-    swarm.downgrade("n1")
-    assert "any VOLUME of its image is not saved" in omissions_text(swarm.view, next(subjects(swarm.view)), {})

@@ -7,8 +7,7 @@ import pytest
 from shoal.core.containers.volume import anonymous_volumes, with_inherited, with_names
 from shoal.core.data.volumes.kept_from_pruning import needed_volumes
 from shoal.core.data.volumes.moves.obstacles import late_obstacle
-from shoal.errors import Conflict
-from shoal.model.actions import RECORDS_LEVEL, PatchTask, Remove, Replace
+from shoal.model.actions import PatchTask, Remove, Replace
 from shoal.model.base import replace
 from shoal.model.containers.container import ContainerConfig
 from shoal.model.containers.spec import Mount
@@ -64,9 +63,6 @@ def test_anonymous_volumes_move_with_their_task() -> None:
     spec = replace(spec, orchestration=replace(spec.orchestration, task_history_retention_limit=1))
     swarm.apply(Replace(object=replace(swarm.view.cluster(), spec=spec)))
     report_anonymous(swarm, "ab12")
-    swarm.change_node("n3", description=replace(swarm.node("n3").description, feature_level=RECORDS_LEVEL))
-    with pytest.raises(Conflict, match="node n3 runs a version that can't handle anonymous volumes"):
-        swarm.begin("n3")
     move = swarm.begin("n2")
     assert move.volumes == ("data", "ab12")
     swarm.stop(move)

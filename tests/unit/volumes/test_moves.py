@@ -142,7 +142,6 @@ REFUSALS = {
     "is on node n2 already": (spec_of(), lambda swarm: swarm.carry_out(swarm.begin("n2"))),
     "node n1 is down": (spec_of(), lambda swarm: swarm.set_state("n1", NodeState.DOWN)),
     "node n2 is not connected": (spec_of(), lambda swarm: swarm.set_state("n2", NodeState.UNKNOWN)),
-    "node n2 runs a version that can't": (spec_of(), lambda swarm: swarm.downgrade("n2")),
     "node n2 has more than 2000 volumes": (spec_of(), lambda swarm: swarm.change_node("n2", volumes=None)),
     "on n2: docker volume rm data": (spec_of(), lambda swarm: swarm.list_volumes("n2", add=["data"])),
     "not available for new tasks": (spec_of(), lambda swarm: swarm.set_availability("n2", Availability.PAUSE)),

@@ -6,12 +6,11 @@ import pytest
 
 from shoal.core.data.volumes.leases import certain_end_ns, expiry, lease_holders, renewal_period_ns
 from shoal.core.data.volumes.ordering import HEALTH_TIMEOUT_NS
-from shoal.core.services.earlier_versions import check_managers_know
 from shoal.core.validation.service import prepare_service, warnings_of
 from shoal.errors import InvalidArgument
 from shoal.model.actions import Create, PatchTask, Remove
 from shoal.model.base import replace
-from shoal.model.objects import ContainerStatus, ManagerStatus, Task, TaskStatus
+from shoal.model.objects import ContainerStatus, Task, TaskStatus
 from shoal.model.specs import UpdateConfig
 from shoal.model.states import NodeState, TaskState
 from tests.doubles.swarm import BAD_IMAGE, SECOND, service_spec
@@ -129,17 +128,6 @@ def test_without_a_lease_a_stateful_task_on_shared_storage_is_never_replaced() -
     swarm.pass_seconds(86_400)
     assert swarm.reasons()[0].startswith("waits for node n1, which is down but may still run the task before it")
     assert not holders(swarm)
-
-
-def test_a_new_lease_replaces_the_tasks_and_needs_a_node_that_knows_it() -> None:
-    swarm = DataSwarm(replace(SHARED, labels={"shoal.stateful.failover": "never"}), node_count=1)
-    swarm.downgrade("n1")
-    swarm.update("s-db", lambda _: SHARED)
-    swarm.pass_seconds(1)
-    assert swarm.reasons() == ["no suitable node (an earlier version would not stop it for a failover on 1 node)"]
-    manager = replace(swarm.node("n1"), manager_status=ManagerStatus(raft_id=1, address="a"))
-    with pytest.raises(InvalidArgument, match=r"shoal\.stateful\.failover: manager n1 runs a version"):
-        check_managers_know(SHARED, [manager])
 
 
 @pytest.mark.parametrize(

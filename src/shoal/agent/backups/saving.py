@@ -68,14 +68,12 @@ class NodeBackups:
         await end.send(response or Done())
 
     def _reporting(self, end: NodeEnd, call: BackupCall) -> contextlib.AbstractAsyncContextManager[None]:
-        """Report the progress in the form that the leader expects, which may run an earlier version."""
+        """Report the progress in the form that the leader expects."""
         if isinstance(call, calls.FetchSnapshot):
             return self._meter.reported(
                 end, lambda now: calls.Transferred(done_bytes=now.done_bytes, total_bytes=now.total_bytes)
             )
-        if isinstance(call, calls.LoadDump | calls.RehearseRestore) or (
-            isinstance(call, calls.SaveSnapshots) and call.is_open
-        ):
+        if isinstance(call, calls.LoadDump | calls.RehearseRestore | calls.SaveSnapshots):
             return self._meter.reported(end, lambda now: calls.Working(progress=now))
         return contextlib.nullcontext()
 
@@ -101,7 +99,7 @@ class NodeBackups:
                 return await restores.rehearse(call)
             case calls.ForgetSnapshots():
                 await restic.forget(call.saved, call.swarm_id, call.keep, call.former_names)
-                # a leader of an earlier version may have saved some since
+                # a leader of 0.8 may have saved some since, after an undone upgrade
                 if call.saved[0].kind == STATE and await restic.admits_workers():
                     await seal_passphrases(restic, self._places)
             case calls.FetchSnapshot():
@@ -109,8 +107,6 @@ class NodeBackups:
         return None
 
     async def _save(self, end: NodeEnd, restic: Restic, call: calls.SaveSnapshots) -> tuple[Snapshot, ...]:
-        if not call.is_open:
-            await restic.open(creates=True)
         await restic.unlock()
         kind, names = call.wanted[0].kind, [each.volume for each in call.wanted]
         await self._parts.stamps.refuse_damaged(set(names).difference(call.unchecked))

@@ -23,8 +23,7 @@ class PathReporter:
         try:
             while True:
                 self._watch.report_changed.clear()
-                if self._leader.takes_paths:
-                    await self._leader.send(replace(self._watch.report, intermediary_id=self.intermediary_id()))
+                await self._leader.send(replace(self._watch.report, intermediary_id=self.intermediary_id()))
                 await self._watch.report_changed.wait()
         finally:
             # a smaller MTU ends a session too, and must be found before this node counts as lost

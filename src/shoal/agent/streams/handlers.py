@@ -95,11 +95,7 @@ async def _inspect_container(stream: Stream, call: relay.InspectContainer) -> re
 async def _read_logs(stream: Stream, call: relay.ReadLogs) -> None:
     async with aclosing(stream.container(call.task_id).log_batches(call.options)) as batches:
         async for lines in batches:
-            if call.takes_batches:
-                await stream.end.send(relay.LogBatchReply(lines=tuple(lines)))
-                continue
-            for line in lines:
-                await stream.end.send(relay.LogLineReply(line=line))
+            await stream.end.send(relay.LogBatchReply(lines=tuple(lines)))
 
 
 async def _read_archived_logs(stream: Stream, call: relay.ReadArchivedLogs) -> None:

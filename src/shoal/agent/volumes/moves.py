@@ -181,9 +181,6 @@ class NodeMoves:
         if passes is None or copy_id != call.copy_id:
             passes = rsync.passes_for(source)
             self._passes[call.volume] = call.copy_id, passes
-        if isinstance(passes, rsync.FilePasses) and not call.with_ledgers:
-            # Shoal 0.6 would put an empty folder in its place
-            raise Conflict(f"{call.volume} is a single file: upgrade the managers and the new node to move it")
         if call.is_last and not passes.has_passed:
             # it would have to compare everything while the tasks are stopped
             raise Conflict("the daemon of one of the two nodes was restarted during the move")
@@ -195,11 +192,11 @@ class NodeMoves:
         if not call.is_last:
             return calls.PassEnded(flaw=await passes.through(connect, call.may_have_links, is_last=False))
         # no release may be written to the folder between its files and its ledgers
-        async with self._parts.gates.holding([call.volume] if call.with_ledgers else []):
+        async with self._parts.gates.holding([call.volume] if is_folder(call.volume) else []):
             with without_writers(self._engine, (call.volume,)):
                 flaw = await passes.through(connect, call.may_have_links, is_last=True)
             ledgers = self._engine.ledgers
-            if call.with_ledgers and (names := await in_own_thread(ledgers.names_for, call.volume)):
+            if is_folder(call.volume) and (names := await in_own_thread(ledgers.names_for, call.volume)):
                 await rsync.send_files(ledgers.directory, names, LEDGERS, connect)
         return calls.PassEnded(flaw=flaw)
 

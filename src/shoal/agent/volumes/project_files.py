@@ -23,7 +23,7 @@ async def fillings_of(parts: NodeParts, task: Task, revision: Revision) -> tuple
     for mount in container.mounts:
         if mount.type != "bind" or (files := sent.get(mount.target)) is None:
             continue
-        # a leader of Shoal 0.6 sends no versions
+        # the leader has no version of a folder that no deployment has recorded
         own_version = FolderVersion(files=files, since_ns=revision.meta.created_at_ns)
         version = task.folder_versions.get(mount.source, own_version)
         found.append(await _filling(parts, mount.source, mount.target, version))

@@ -8,11 +8,11 @@ from contextlib import aclosing
 
 from aiohttp import web
 
+from shoal.api.api_versions import create_request, inspect_reply, update_request
 from shoal.api.container_filters import FILTERS, filtered_containers
 from shoal.api.container_images import shown_image
 from shoal.api.container_lookup import open_container
 from shoal.api.context import CONTEXT, ApiContext
-from shoal.api.earlier_versions import create_request, inspect_reply, update_request
 from shoal.api.endpoints.unsupported import refuse_checkpoint
 from shoal.api.filters import parse_filters, parse_until, passes_labels
 from shoal.api.requests import flag, read_body

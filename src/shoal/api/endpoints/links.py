@@ -8,13 +8,11 @@ from shoal.api.node_queries import query_nodes
 from shoal.api.requests import read_view, require_manager
 from shoal.api.responses import json_response
 from shoal.api.routing import Route
-from shoal.core.cluster.feature_levels import has_level
 from shoal.core.networks.keys import is_encrypted
 from shoal.core.paths.links import Link, links_of
 from shoal.errors import InvalidArgument
 from shoal.lib.json_types import Json
 from shoal.manager.lookup import find_node, ingress_network
-from shoal.model.actions import PATHS_LEVEL
 from shoal.model.objects import node_name
 from shoal.model.status.paths import ReadPaths
 from shoal.model.tokens import ADMIN
@@ -32,12 +30,9 @@ async def list_links(request: web.Request) -> web.Response:
         raise InvalidArgument(f"node: in a swarm of this size, name between 1 and {MAX_NODES_ASKED} nodes")
     # the other ends know about a node that doesn't answer
     asked = nodes if len(nodes) <= MAX_NODES_ASKED else named
-    measuring = [node for node in asked if has_level(node, PATHS_LEVEL)]
     remote = require_manager(request).remote_containers
-    answers = await query_nodes(
-        measuring, lambda node_id: remote.request(node_id, ReadPaths()), RESPONSE_TIMEOUT_SECONDS
-    )
-    measured = {node.number: answers[node.id].paths for node in measuring if node.id in answers}
+    answers = await query_nodes(asked, lambda node_id: remote.request(node_id, ReadPaths()), RESPONSE_TIMEOUT_SECONDS)
+    measured = {node.number: answers[node.id].paths for node in asked if node.id in answers}
     mesh = ingress_network(view)
     links = links_of(nodes, measured, is_mesh_encrypted=mesh is not None and is_encrypted(mesh))
     named_ids = {node.id for node in named}

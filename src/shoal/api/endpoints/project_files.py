@@ -9,13 +9,11 @@ from aiohttp import web
 from shoal.api.requests import read_body, read_view, require_manager
 from shoal.api.responses import json_response
 from shoal.api.routing import Route
-from shoal.core.cluster.feature_levels import has_level
 from shoal.core.deployments.history import services_of
 from shoal.core.images.shared import file_images, holders
 from shoal.errors import InvalidArgument, ShoalError
 from shoal.language.host_paths import is_data_folder
 from shoal.lib.supervise import gather
-from shoal.model.actions import DEPLOYMENTS_LEVEL
 from shoal.model.base import replace
 from shoal.model.containers.project_files import MountAnswer, MountQuestions
 from shoal.model.objects import Node, node_name
@@ -28,14 +26,13 @@ LOOKING_SECONDS, READING_SECONDS = 5.0, 75.0
 
 
 async def compare_mounts(request: web.Request) -> web.Response:
-    """Return the nodes' answers, the images of files that are there, and nodes that are too old."""
+    """Return the nodes' answers, and the images of files that are there."""
     mounts, view = (await read_body(request, MountQuestions)).mounts, await read_view(request)
     for mount in mounts:
         if not is_data_folder(mount.source) or "\0" in mount.source:
             raise InvalidArgument(f"Source: {mount.source!r} can't hold the files of a project: use another folder")
     remote, nodes = require_manager(request).remote_containers, list(view.nodes())
-    outdated = [each for each in nodes if each.description.hostname and not has_level(each, DEPLOYMENTS_LEVEL)]
-    asked = [each for each in nodes if mounts and each.status.state == NodeState.READY and each not in outdated]
+    asked = [each for each in nodes if mounts and each.status.state == NodeState.READY]
 
     async def ask(node: Node) -> list[MountAnswer] | None:
         try:
@@ -55,8 +52,9 @@ async def compare_mounts(request: web.Request) -> web.Response:
         {
             "Mounts": [each for answer in answers for each in answer or ()],
             "Images": sorted(images),
-            "Outdated": sorted(node_name(each, each.id) for each in outdated),
             "Unanswered": sorted(node_name(node, node.id) for node in silent),
+            # the command of 0.8 reads it
+            "Outdated": [],
         }
     )
 

@@ -77,10 +77,9 @@ def _period_seconds(call: ReadUsage) -> int:
 
 
 async def _read_nodes(request: web.Request, nodes: Iterable[Node], call: ReadUsage) -> dict[str, UsageRead]:
-    """Return the answers that arrive in time. A node of an earlier version gives none, or only knows the last hour."""
+    """Return the answers that arrive in time."""
     remote = require_manager(request).remote_containers
-    responses = await query_nodes(nodes, lambda node_id: remote.request(node_id, call), RESPONSE_TIMEOUT_SECONDS)
-    return {node_id: each for node_id, each in responses.items() if each.period_seconds == _period_seconds(call)}
+    return await query_nodes(nodes, lambda node_id: remote.request(node_id, call), RESPONSE_TIMEOUT_SECONDS)
 
 
 def _usage_view(usage: UsageRead) -> Json:

@@ -23,12 +23,8 @@ from shoal.api.routing import Route, Scope
 from shoal.api.views.rebalance import proposal_view
 from shoal.api.views.service import service_spec_view
 from shoal.api.views.shared import time_text
-from shoal.core.cluster.feature_levels import has_level
 from shoal.core.losses.live import changed_by_hand
-from shoal.core.placement.nodes import survey
-from shoal.core.schedule.fit import plan_fit
 from shoal.core.schedule.proposals import Proposals
-from shoal.core.tasks.reachability import is_down
 from shoal.errors import InvalidArgument
 from shoal.lib.json_types import Json
 from shoal.lib.threads import PLANNING_THREADS
@@ -37,8 +33,7 @@ from shoal.manager.control.dry_run.obstacles import StackCheck, check_stack
 from shoal.manager.control.dry_run.removal import forecast_removal
 from shoal.manager.lookup import find_service
 from shoal.manager.rebalance import check_replicated
-from shoal.model.actions import SITES_LEVEL
-from shoal.model.requests import DeploymentRequest, FitRequest, RemovalRequest, StackCheckRequest
+from shoal.model.requests import DeploymentRequest, RemovalRequest, StackCheckRequest
 from shoal.model.tokens import DEPLOY, READ, VIEW
 from shoal.store.view import View
 
@@ -114,30 +109,6 @@ async def rebalance(request: web.Request) -> web.Response:
     return json_response(proposal_view(view, service, proposal))
 
 
-async def preview_fit(request: web.Request) -> web.Response:
-    """Return how many tasks of new or changed services would fit on the nodes, and which services would be rejected."""
-    body = await read_body(request, FitRequest)
-    check = await _check(request, StackCheckRequest(services=body.services, removed=body.removed))
-    refusals = {each.name: each.text for each in reversed(check.obstacles) if each.kind == "service"}
-    # unlike the check's figures, these are for the specs as they are, whose folders have no node yet
-    view = (await read_view(request)).copy()
-    found = await PLANNING_THREADS.run(
-        lambda: plan_fit(body.services, survey(view.nodes(), view, time.time_ns()), view)
-    )
-    return json_response(
-        [
-            {
-                "Name": fit.name,
-                "Wanted": fit.wanted,
-                "Placed": fit.placed,
-                "Explanation": fit.explanation,
-                "Refusal": refusals.get(fit.name, ""),
-            }
-            for fit in found
-        ]
-    )
-
-
 async def preview_deployment(request: web.Request) -> web.Response:
     """Return what a deployment would do to existing secrets, configs, services and tasks."""
     body = await read_body(request, DeploymentRequest)
@@ -182,10 +153,9 @@ async def _check(request: web.Request, body: StackCheckRequest) -> StackCheck:
     return await check_stack(view, manager.remote_containers, body, near_node_id, manager.store.clock.now_ns())
 
 
-async def outdated_nodes(request: web.Request) -> web.Response:
-    """Return the names of the nodes whose version can't mount the files of a project."""
-    nodes = (node for node in (await read_view(request)).nodes() if not is_down(node) and node.description.hostname)
-    return json_response(sorted(node.description.hostname for node in nodes if not has_level(node, SITES_LEVEL)))
+async def outdated_nodes(_request: web.Request) -> web.Response:
+    """The command of 0.8 takes a manager without this route for one that can't mount the files of a project."""
+    return json_response([])
 
 
 def _forecast_view(forecast: ServiceForecast) -> Json:
@@ -210,7 +180,6 @@ ROUTES = (
     Route("POST", "/shoal/removals/plan", preview_removal, DEPLOY),
     Route("POST", "/shoal/stacks/plan", preview_deployment, DEPLOY),
     Route("POST", "/shoal/stacks/check", preview_stack, DEPLOY),
-    Route("POST", "/shoal/services/fit", preview_fit, DEPLOY),
     Route("GET", "/shoal/services/{id}/rebalance", preview_rebalancing, READ),
     Route("POST", "/shoal/services/{id}/rebalance", rebalance, DEPLOY, Scope.LEADER),
     Route("GET", "/shoal/services/{id}/history", history, VIEW),

@@ -11,7 +11,6 @@ from shoal.api.requests import actor_of, flag, read_body, read_view, require_man
 from shoal.api.responses import empty_response, json_response
 from shoal.api.routing import Route, Scope
 from shoal.api.views.deployments import deployment_view, progress_view
-from shoal.core.cluster.feature_levels import can_store_records, manager_below_level
 from shoal.core.data.volumes.relative_folders import folder_paths, plan_folder_record
 from shoal.core.deployments import history
 from shoal.core.deployments.earlier_versions import with_state
@@ -28,7 +27,7 @@ from shoal.manager.deployments.requests import plan_beginning
 from shoal.manager.deployments.restoring import unused_project_files
 from shoal.manager.deployments.rollback import RollbackPlan, RollbackRequest, plan_rollback
 from shoal.manager.images.needed import obstacles_of_release
-from shoal.model.actions import DEPLOYMENTS_LEVEL, VERDICTS_LEVEL, Action
+from shoal.model.actions import Action
 from shoal.model.base import replace
 from shoal.model.deployments import (
     DEPLOYMENT_HEADS,
@@ -98,8 +97,9 @@ async def take_turn(request: web.Request) -> web.Response:
             "IsUnchecked": bool(own and own[-1].state.unchecked_sites),
             "Inputs": standing[-1].inputs if standing else (),
             "Origin": standing[-1].origin if standing else {},
-            "CanUndo": manager_below_level(view.cluster(), view.managers(), DEPLOYMENTS_LEVEL) is None,
-            "CanPrune": manager_below_level(view.cluster(), view.managers(), VERDICTS_LEVEL) is None,
+            # the command of 0.8 reads these two
+            "CanUndo": True,
+            "CanPrune": True,
             "Unguarded": [each.spec.name for each in services if not declaration_of(view, each).is_always_guarded],
         }
     )
@@ -131,7 +131,7 @@ async def begin(request: web.Request) -> web.Response:
         of_ledger = plan_ledger_before_writes(view, stack, request.app[CONTEXT].ids.new_hex())
         return Planned([*begun.actions, *of_ledger], begun.value)
 
-    number = await store.update_with_retries(plan) if can_store_records(await read_view(request)) else 0
+    number = await store.update_with_retries(plan)
     return json_response({"Number": number}, status=201)
 
 
@@ -219,9 +219,7 @@ async def roll_back(request: web.Request) -> web.Response:
     else:
         await require_manager(request).leader.sites.ask_before(view, stack)
         done = await store.update_many(plan, actor_of(request))
-    # a manager of Shoal 0.5 that became the leader would never reach a verdict
-    has_verdict = manager_below_level(view.cluster(), view.managers(), DEPLOYMENTS_LEVEL) is None
-    return json_response(done if has_verdict else replace(done, number=0))
+    return json_response(done)
 
 
 ROUTES = (

@@ -9,7 +9,6 @@ from shoal.api.findings import current_findings
 from shoal.api.requests import flag, read_view, require_manager
 from shoal.api.responses import empty_response, json_response
 from shoal.api.routing import Route, Scope
-from shoal.core.cluster.feature_levels import check_swarm_has_level
 from shoal.core.data.backups.external import saved_times
 from shoal.core.status.notifications.formats import TaskOutput
 from shoal.core.status.notifications.settings import heartbeat_of, settings_of
@@ -19,7 +18,6 @@ from shoal.lib.json_types import Json
 from shoal.lib.supervise import gather
 from shoal.lib.units import format_time, parse_duration_ns
 from shoal.manager.status.task_output import read_output
-from shoal.model.actions import DATA_LEVEL
 from shoal.model.objects import Node, Service, Task
 from shoal.model.status.finding import FAILURE, FOREVER_NS, RISK, UNKNOWN, Finding, Summary
 from shoal.model.status.kinds import KINDS
@@ -112,8 +110,7 @@ async def silence(request: web.Request) -> web.Response:
         duration_ns = None if flag(request, "accept") else parse_duration_ns(duration)
     except ValueError:
         raise InvalidArgument(f'"{duration}" is not a duration, such as 2h') from None
-    view, store = await read_view(request), require_manager(request).store
-    check_swarm_has_level("silencing a finding", view.cluster(), view.managers(), DATA_LEVEL)
+    store = require_manager(request).store
     findings = await current_findings(request)
     await store.update(lambda view: plan_silence(view, findings, kind, subject, duration_ns, store.clock.now_ns()))
     return empty_response()

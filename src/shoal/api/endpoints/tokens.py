@@ -14,7 +14,6 @@ from shoal.api.routing import Route, Scope
 from shoal.api.tokens.audit_notes import store_note
 from shoal.ca.token_certificates import issue_for_client
 from shoal.ca.web_certificates import create_authority
-from shoal.core.cluster.feature_levels import check_swarm_has_level
 from shoal.core.settings.swarm import API_PORT
 from shoal.core.tokens.lifecycle import new_token
 from shoal.errors import Forbidden, InvalidArgument, NotFound
@@ -41,8 +40,6 @@ async def create(request: web.Request) -> web.Response:
     """Create a token, and return its key this once."""
     body, view, store = await read_body(request, TokenRequest), await read_view(request), require_manager(request).store
     cluster, now_ns = require_cluster(view), store.clock.wall_ns()
-    # an earlier leader would carry out whatever is forwarded to it
-    check_swarm_has_level("tokens", None, view.managers(), API_PORT.level)
     own = view.node(request.app[CONTEXT].node_id)
     endpoint = body.endpoint or (host_of(own.manager_status.address) if own and own.manager_status else "")
     of_managers = {host_of(each.manager_status.address) for each in view.managers() if each.manager_status}

@@ -79,8 +79,6 @@ def _results(client: Client, name: str, awaited: dict[str, int], part: str = "")
         for answer in answers(client, "/shoal/backups"):
             if not awaited.keys() <= answer.keys():
                 raise ShoalError(f"{name} is no longer backed up")
-            if part and any(part not in answer[key] for key in awaited):
-                raise ShoalError("the new leader runs an earlier version: upgrade it, and try again")
             states = {key: answer[key][part] if part else answer[key] for key in awaited}
             for key in [each for each, results in awaited.items() if states[each]["Results"] > results]:
                 del awaited[key]
@@ -88,9 +86,7 @@ def _results(client: Client, name: str, awaited: dict[str, int], part: str = "")
                 yield states[key]
             if not awaited:
                 return
-            state = states[min(awaited)]
-            # leaders of earlier versions only have the text
-            progress = state.get("Progress") or {"Text": state["Doing"], "Current": 0, "Total": 0}
+            progress = states[min(awaited)]["Progress"]
             display.show(name, progress["Text"], progress["Current"], progress["Total"])
     finally:
         display.clear()

@@ -84,7 +84,7 @@ def _check_login(key: str, username: str, password: str) -> bool:
     try:
         connect().post("/auth", {"username": username, "password": password, "serveraddress": key})
     except (DaemonUnreachable, RemoteError) as error:
-        # earlier versions let only administrators ask
+        # a token that only views may not ask
         if isinstance(error, RemoteError) and error.http_status != HTTPStatus.FORBIDDEN:
             raise
         click.echo(f"warning: the login wasn't checked: {error.message}", err=True)

@@ -10,7 +10,7 @@ import click
 
 from shoal.cli.grammar import command
 from shoal.cli.project_names import service_argument
-from shoal.cli.session import connect, needs_current_version
+from shoal.cli.session import connect
 from shoal.client.local_listener import serve, splice
 from shoal.errors import InvalidArgument, ShoalError
 
@@ -33,7 +33,7 @@ def forward(name: str, ports: str) -> None:
     def handle(local: socket.socket) -> None:
         local.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         try:
-            with needs_current_version(), client.hijack(f"/shoal/containers/{name}/ports/{port}") as remote:
+            with client.hijack(f"/shoal/containers/{name}/ports/{port}") as remote:
                 splice(local, remote.connection, remote.read)
         except ShoalError as error:
             click.echo(f"a connection failed: {error.message}", err=True)

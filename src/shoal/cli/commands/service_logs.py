@@ -15,7 +15,7 @@ from shoal.cli.log_output import log_query, print_raw
 from shoal.cli.moments import SINCE_HELP
 from shoal.cli.project_names import service_argument, stack_and_rest
 from shoal.cli.screen import paint
-from shoal.cli.session import connect, needs_current_version
+from shoal.cli.session import connect
 from shoal.client.connection import Client, RemoteError
 from shoal.client.streams import STDERR, parse_details, read_frames
 from shoal.errors import InvalidArgument
@@ -61,8 +61,7 @@ def print_service_log(name: str, given: Mapping[str, Any]) -> None:
 def stack_logs(name: str | None, services: tuple[str, ...], **given: Any) -> None:
     """Show logs."""
     name, services = stack_and_rest(name, services, given)
-    with needs_current_version():
-        _print_log(f"/shoal/stacks/{name}/logs", given, services)
+    _print_log(f"/shoal/stacks/{name}/logs", given, services)
 
 
 def _print_log(path: str, given: Mapping[str, Any], services: tuple[str, ...] = (), has_terminal: bool = False) -> None:

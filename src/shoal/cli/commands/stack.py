@@ -12,7 +12,7 @@ import click
 from shoal.cli.commands.service import print_services, print_tasks
 from shoal.cli.grammar import LazyGroup, command, flag
 from shoal.cli.project_names import stack_name
-from shoal.cli.session import Column, confirm, connect, fail_with, filter_query, needs_current_version, print_list
+from shoal.cli.session import Column, confirm, connect, fail_with, filter_query, print_list
 from shoal.cli.stacks.objects import KINDS, found_by_stack, id_of
 from shoal.client.connection import Client, RemoteError
 from shoal.errors import ShoalError
@@ -135,7 +135,7 @@ def remove(
             click.echo(f"Nothing found in stack: {name}", err=True)
         if errors and found_by_stack(client, "service", name):
             continue
-        # Docker and earlier versions keep no history
+        # Docker keeps no history
         with suppress(RemoteError):
             client.delete(f"/shoal/stacks/{name}/deployments")
         if wait or detach is False or name in doomed:
@@ -151,8 +151,7 @@ def _confirmed_volumes(client: Client, stacks: tuple[str, ...], *, force: bool) 
     doomed: dict[str, list[str]] = {}
     lines = ["WARNING! This will remove these volumes with all their data:"]
     for name in stacks:
-        with needs_current_version():
-            volumes = client.get(f"/shoal/stacks/{name}/volumes")
+        volumes = client.get(f"/shoal/stacks/{name}/volumes")
         for each in volumes:
             if reason := each.get("KeptBecause"):
                 click.echo(f"Keeping {each['Name']}: {reason}")

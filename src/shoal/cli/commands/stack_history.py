@@ -11,7 +11,7 @@ from shoal.cli.grammar import command, flag
 from shoal.cli.project_names import stack_name
 from shoal.cli.screen import terminal_width
 from shoal.cli.services.findings import time_text
-from shoal.cli.session import Column, connect, needs_current_version, print_list
+from shoal.cli.session import Column, connect, print_list
 from shoal.cli.stacks.history_table import history_lines
 from shoal.language.values import parse_positive_duration, parse_uint
 from shoal.lib.json_types import Json
@@ -34,15 +34,13 @@ def history(name: str | None, format: str | None) -> None:  # noqa: A002
         Column("Author", "AUTHOR", lambda row: row["Author"]),
         Column("Changes", "CHANGES", changes),
         Column("Note", "NOTE", lambda row: row["Note"]),
-        # Shoal 0.5 sends none of these
-        Column("Outcome", "OUTCOME", lambda row: row.get("Outcome", "")),
-        Column("Commit", "COMMIT", lambda row: row.get("Commit", "")[:7] + "+uncommitted" * row.get("Uncommitted", 0)),
-        Column("Reason", "REASON", lambda row: printable_line(row.get("Reason", "")).removeprefix(f"{name}_")),
+        Column("Outcome", "OUTCOME", lambda row: row["Outcome"]),
+        Column("Commit", "COMMIT", lambda row: row["Commit"][:7] + "+uncommitted" * row["Uncommitted"]),
+        Column("Reason", "REASON", lambda row: printable_line(row["Reason"]).removeprefix(f"{name}_")),
         Column("Effects", "EFFECTS", _effects_text),
         Column("Obstacle", "OBSTACLE", _obstacle_text),
     ]
-    with needs_current_version():
-        rows = connect().get(f"/shoal/stacks/{name}/deployments")
+    rows = connect().get(f"/shoal/stacks/{name}/deployments")
     width = terminal_width()
     if format is not None or width is None:
         print_list(columns, rows, format)

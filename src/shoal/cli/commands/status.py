@@ -35,15 +35,13 @@ def status(all: bool, format: str | None, since: str | None, what_if: bool) -> N
     client = connect()
     found = client.get("/shoal/status")
     if query is not None:
-        found["Timeline"] = client.find("/shoal/timeline", query)
-        if found["Timeline"] is None:
-            raise ShoalError("--since: this manager's version records no incidents; upgrade it")
+        found["Timeline"] = client.get("/shoal/timeline", query)
     if found.get("HasHeartbeat") and found["HasLeader"]:
         # only the leader knows it, and may just have gone
         with contextlib.suppress(ShoalError):
             found["Heartbeat"] = client.get("/shoal/heartbeat")
     if what_if or (since is None and 1 < found["Nodes"] <= MAX_NODES_UNASKED):
-        # an earlier version can't tell
+        # the findings matter more than a hint that nobody has asked for
         with contextlib.suppress(*(() if what_if else (ShoalError,))):
             found["HostFailures"] = client.get("/shoal/host-failures")
     width = None if all or what_if or format else terminal_width()

@@ -16,7 +16,7 @@ import click
 
 from shoal.cli.commands.route import access_of
 from shoal.cli.grammar import LazyGroup, command, flag, flags
-from shoal.cli.session import connect, filter_query, needs_current_version
+from shoal.cli.session import connect, filter_query
 from shoal.client.connection import Client, RemoteError
 from shoal.client.exchange import CHUNK_BYTES
 from shoal.core.settings.service import HTTPS_TRAEFIK
@@ -297,16 +297,11 @@ def unlock_key(quiet: bool | None, rotate: bool | None) -> None:
 @_HISTORY
 def update(**given: Any) -> None:
     """Update the swarm; without flags, show the help."""
-    from shoal.model.actions import RECORDS_LEVEL
 
     if all(value in (None, ()) for value in given.values()):
         click.echo(click.get_current_context().get_help())
         return
     client = connect()
-    if any(each.level > RECORDS_LEVEL and given.get(each.key) for each in SWARM.values()):
-        # A leader that lacks this route would store such a setting, and ignore it.
-        with needs_current_version():
-            client.get("/shoal/heartbeat")
     query = {"rotateNetworkKeys": given["rotate_network_keys"] or None}
     found = client.change("/swarm", lambda spec: _change_spec(spec, given), query, always=True)
     was_locked = (found["Spec"].get("EncryptionConfig") or {}).get("AutoLockManagers")
@@ -504,8 +499,7 @@ def ca(**given: Any) -> None:
         raise InvalidArgument("--ca-cert, --ca-key and --cert-expiry are for the root of nodes: omit --authority")
     # a file that can't be read must not cost the tokens
     _with_new_root(found["Spec"], given)
-    with needs_current_version():
-        _rotate_other_authorities(client, chosen)
+    _rotate_other_authorities(client, chosen)
     if "nodes" not in chosen:
         return
     client.change("/swarm", lambda spec: _with_new_root(spec, given), always=True)

@@ -114,7 +114,6 @@ def audit(**given: Any) -> None:
         and parse_time_ns(each["Time"]) >= since_ns
     ]
     columns = [_column(key, key.upper()) for key in ("Actor", "Action", "Subject", "Fields")]
-    # managers of earlier versions don't count repeats
-    columns.append(Column("Count", "COUNT", lambda item: str(item.get("Count", 1))))
+    columns.append(Column("Count", "COUNT", lambda item: str(item["Count"])))
     columns.append(Column("By", "BY", lambda item: item.get("By", "")))
     print_list([_time_column("Time", "TIME"), *columns], entries, given["format"])

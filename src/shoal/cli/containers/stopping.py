@@ -14,7 +14,7 @@ import click
 from shoal.cli.services.converge import wait_until_converged
 from shoal.cli.services.progress import ENDED
 from shoal.cli.services.sending import print_warnings
-from shoal.cli.session import connect, needs_current_version
+from shoal.cli.session import connect
 from shoal.client.waiting import wait_for
 from shoal.core.settings.service import AUTOSCALE, DEPENDS_ON, has_schedule
 from shoal.core.settings.values import COMPLETED
@@ -89,8 +89,7 @@ def _has_ended(service: Json) -> bool:
 def _refuse_loss_by_restart(service: Json) -> None:
     """A restart in Compose keeps every file. The manager knows whether these tasks would keep their volumes."""
     name, plan = service["Spec"]["Name"], {"Services": [_restarted(copy.deepcopy(service["Spec"]))]}
-    with needs_current_version():
-        forecasts = connect().post("/shoal/stacks/plan", plan)["Services"]
+    forecasts = connect().post("/shoal/stacks/plan", plan)["Services"]
     if targets := [target for forecast in forecasts for target in forecast.get("EmptiedTargets", ())]:
         raise InvalidArgument(
             f"{name} would lose the volume at {targets[0]}, which has no name: give it one, or if its files aren't "

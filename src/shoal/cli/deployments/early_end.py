@@ -13,10 +13,8 @@ import click
 
 from shoal.cli.deployments.board import NOTED, Row
 from shoal.cli.deployments.effects.consent import has_person, says_yes
-from shoal.cli.session import is_unknown_request
 from shoal.client.author import author
-from shoal.client.connection import Client, RemoteError
-from shoal.errors import ShoalError
+from shoal.client.connection import Client
 from shoal.lib.json_types import Json
 
 STANDSTILL_SECONDS = 20
@@ -53,10 +51,5 @@ def undo_if_wanted(client: Client, stack: str, number: int) -> bool:
     click.echo(err=True)
     if not says_yes(f"Undo deployment {number} now?"):
         return False
-    try:
-        client.post(f"{path}/undo", query={"author": author()})
-    except RemoteError as error:
-        if is_unknown_request(error):
-            raise ShoalError(f"the leader's version can't do that: use `shoal rollback {stack}`") from None
-        raise
+    client.post(f"{path}/undo", query={"author": author()})
     return True

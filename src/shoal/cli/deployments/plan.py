@@ -1,8 +1,8 @@
 """Compares a stack with the swarm. The manager predicts which tasks a deployment would replace.
 
 Comparing specs here wouldn't do. For example, new data in a secret restarts its services, although their specs in the
-files are the same, and only the manager can compare that data. So the client compares specs only if it gets no
-forecast.
+files are the same, and only the manager can compare that data. So the client compares specs only for a service
+that the manager would refuse.
 """
 
 from __future__ import annotations
@@ -12,11 +12,9 @@ from typing import NamedTuple
 
 import msgspec
 
-from shoal.cli.session import STATUS_NOT_FOUND
 from shoal.cli.stacks.project_files.plan_lines import with_file_names
 from shoal.cli.stacks.sent_logins import SentLogins
 from shoal.cli.stacks.state import CurrentStack
-from shoal.client.connection import RemoteError
 from shoal.compose.plan import CREATE, KEEP, REMOVE, PlannedChange, forecast_change, payload_change, service_change
 from shoal.compose.stack import Stack
 from shoal.compose.wording import with_network_names
@@ -29,8 +27,6 @@ from shoal.model.base import replace
 from shoal.model.deployments import ChangesByHand, Remark
 from shoal.model.specs import ServiceSpec
 from shoal.model.stacks.effects import Effect, ValueOrigins
-
-STATUS_TOO_LARGE = 413
 
 
 class Plan(NamedTuple):
@@ -64,31 +60,26 @@ def plan_deploy(
     """
     names = _in_order(current, stack)
     forecast = _request_preview(current, stack, [specs[name] for name in names], removed, logins, origins)
-    current.unchanged_at = dict.fromkeys(forecast.get("Unchanged", ()), str(forecast.get("Time")))
+    current.unchanged_at = dict.fromkeys(forecast["Unchanged"], str(forecast["Time"]))
     changes = [PlannedChange(kind="service", name=name, action=REMOVE) for name in removed]
     for name in stack.networks:
         action = KEEP if name in current.by_kind["network"] else CREATE
         changes.append(PlannedChange(kind="network", name=name, action=action))
-    payloads = {(payload["Kind"], payload["Name"]): payload for payload in forecast.get("Payloads", ())}
+    payloads = {(payload["Kind"], payload["Name"]): payload for payload in forecast["Payloads"]}
     for kind, desired in (("secret", stack.secrets), ("config", stack.configs)):
         for name, body in desired.items():
             item = current.by_kind[kind].get(name)
             changes.append(payload_change(kind, body, item["Spec"] if item else None, payloads.get((kind, name))))
-    services = {predicted["Name"]: predicted for predicted in forecast.get("Services", ())}
-    by_hand = msgspec.convert(forecast.get("ChangedByHand", {}), dict[str, ChangesByHand])
+    services = {predicted["Name"]: predicted for predicted in forecast["Services"]}
+    by_hand = msgspec.convert(forecast["ChangedByHand"], dict[str, ChangesByHand])
     for name in names:
         change = replace(_service_change(current, stack, name, services.get(name)), by_hand=by_hand.get(name))
         changes.append(with_file_names(change, stack, files))
     changes += [
         forecast_change(predicted, is_outside=True) for name, predicted in services.items() if name not in specs
     ]
-    if "Effects" in forecast:
-        effects = msgspec.convert(forecast["Effects"], list[Effect])
-    else:
-        from shoal.cli.deployments.effects.earlier_managers import effects_without_manager
-
-        effects = effects_without_manager(current, specs, changes, forecast)
-    return Plan(changes, msgspec.convert(forecast.get("Refusals", []), list[Remark]), effects)
+    effects = msgspec.convert(forecast["Effects"], list[Effect])
+    return Plan(changes, msgspec.convert(forecast["Refusals"], list[Remark]), effects)
 
 
 def _request_preview(
@@ -99,7 +90,6 @@ def _request_preview(
     logins: SentLogins,
     origins: ValueOrigins,
 ) -> ReadOnlyJson:
-    """Return the manager's forecast; an empty one if its version makes none, or the request is too large."""
     auths = {}
     for spec in specs:
         for auth in logins.headers(spec["Labels"][IMAGE_LABEL]).values():
@@ -114,12 +104,7 @@ def _request_preview(
         "Stack": stack.name,
         "Origins": msgspec.to_builtins(origins),
     }
-    try:
-        forecast: ReadOnlyJson = current.client.post("/shoal/stacks/plan", body)
-    except RemoteError as error:
-        if error.http_status not in (STATUS_NOT_FOUND, STATUS_TOO_LARGE):
-            raise
-        return {}
+    forecast: ReadOnlyJson = current.client.post("/shoal/stacks/plan", body)
     return forecast
 
 

@@ -59,13 +59,12 @@ QUESTION, NOT_DEPLOYED = "Deploy anyway?", "nothing was deployed"
 
 
 class Request(NamedTuple):
-    """What a command asks for. `last`: what a manager of Shoal 0.6 tells about the live release."""
+    """What a command asks for."""
 
     options: StackOptions
     stack: str
     consent: Consent
     is_stack_named: bool = False
-    last: LiveRelease = LiveRelease()
 
 
 class PreparedDeployment(NamedTuple):
@@ -106,8 +105,7 @@ class PreparedDeployment(NamedTuple):
         name = next((name for name, stored in self.desired.relative_folders.items() if stored == path), path)
         return "file" if Path(local_path(posixpath.join(self.project.directory, name))).is_file() else "folder"
 
-    def write(self, recording: Recording) -> dict[str, str]:
-        """Carry out the changes, and return the ids of the stack's services by their names."""
+    def write(self, recording: Recording) -> None:
         services = (change.name for change in self.changes if change.kind == "service")
         written = [name for name in services if name not in self.current.unchanged_at]
         # otherwise, the next deployment would be told of the same losses, or of a hotfix that the files have now
@@ -117,7 +115,7 @@ class PreparedDeployment(NamedTuple):
         lines = lines_to_store(summary_lines(self.desired.name, self.effects))
         account = Account(self.comparison.sources, self.comparison.origins, lines)
         with recording.writing(self.project, self.desired, written, account, is_news=is_news):
-            return apply_changes(self.current, self.desired, self.specs, self.changes, self.logins)
+            apply_changes(self.current, self.desired, self.specs, self.changes, self.logins)
 
     def announce_ports(self) -> None:
         for phrase in opened_ports(self.current, self.desired):
@@ -136,7 +134,7 @@ def prepare_deployment(
     request: Request,
     *,
     will_deploy: bool = False,
-    build: Callable[[Client, Sequence[ImageBuild]], frozenset[str]] | None = None,
+    build: Callable[[Client, Sequence[ImageBuild]], None] | None = None,
 ) -> PreparedDeployment:
     """Compare the files with the swarm. Images are built and files are sent only if the caller `will_deploy`."""
     options, consent = request.options, request.consent
@@ -157,7 +155,7 @@ def prepare_deployment(
         if draft.builds and consent.asks:
             # a build takes long, and may fail for lack of these very files
             consent.obtain(effects, QUESTION, NOT_DEPLOYED)
-        current.renewed = (build or build_images)(current.client, draft.builds)
+        (build or build_images)(current.client, draft.builds)
     may_send = will_deploy and not is_stopped and not mount_obstacles
     for upload in draft.uploads:
         send_files(current, request.stack, desired.services, upload, is_plan=not may_send)
@@ -255,7 +253,7 @@ def _read_draft(request: Request, *, will_deploy: bool) -> _Draft:
     if invalid or problems.messages:
         raise_file_errors(problems, desired, findings.obstacles)
     uploads, mounts = [*uploads, *writable.uploads], copies | writable.contents
-    live = read_live_release(current.client, desired.name) or request.last
+    live = read_live_release(current.client, desired.name)
     undecided, warnings = private_file_remarks(mounts, deployed_mount_names(current, current.by_kind["service"]), live)
     findings, obstacles = findings._replace(warnings=[*findings.warnings, *warnings]), [*writable.obstacles, *undecided]
     return _Draft(

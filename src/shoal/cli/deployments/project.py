@@ -49,11 +49,11 @@ def deploy(request: Request, turn: Turn, given: Json, began_at: float) -> None:
     say(_opening_line(f"Deploying {stack} to {client.get('/info')['Name']}", checkout))
     board = Board(["build", *(project.values.get("services") or ())], quiet=quiet)
     plan = prepare_deployment(request, will_deploy=True, build=partial(_build, board, quiet))
-    to_prune = _pruned_after_verdict(plan) if turn.can_prune and not plan.refusals() else []
+    to_prune = [] if plan.refusals() else _pruned_after_verdict(plan)
     plan.announce()
     recording = Recording(client, turn, checkout, undoes_failure=True, to_prune=to_prune)
     try:
-        deployment = _write_and_follow(plan, recording, turn.last_number or 0, given)
+        deployment = _write_and_follow(plan, recording, turn.last_number, given)
     except (KeyboardInterrupt, ShoalError):
         if recording.number:
             say(f"This command has left deployment {recording.number}. {wording.goes_on(stack)}")
@@ -77,22 +77,21 @@ def _opening_line(opening: str, checkout: Checkout) -> str:
     return f'{start} "{ellipsis(checkout.subject, min(free_columns, SUBJECT_CHARACTERS))}"{end}'
 
 
-def _build(board: Board, quiet: bool, client: Client, builds: Sequence[ImageBuild]) -> frozenset[str]:
+def _build(board: Board, quiet: bool, client: Client, builds: Sequence[ImageBuild]) -> None:
     """Show the whole output only if a build fails."""
     if not builds:
-        return frozenset()
+        return
     services = ", ".join(build.service for build in builds)
     board.show([Row("build", f"building {services}")])
     output = LastLine(board, "build") if board.is_live and not quiet else io.StringIO()
     try:
         with redirect_stdout(output):
-            renewed = build_images(client, builds)
+            build_images(client, builds)
     except ShoalError:
         board.close([Row("build", "failed", FAILED)])
         click.echo(output.getvalue(), nl=False)
         raise
     board.close([Row("build", f"built {services}", DONE)])
-    return renewed
 
 
 def _pruned_after_verdict(plan: PreparedDeployment) -> list[str]:
@@ -144,7 +143,7 @@ def _write_and_follow(plan: PreparedDeployment, recording: Recording, last_numbe
     for name in recording.to_prune:
         if name in deployment["Returned"]:
             continue
-        if name not in deployment.get("ToPrune", recording.to_prune):
+        if name not in deployment["ToPrune"]:
             click.echo(f"Removing service {name}")
         elif deployment["Outcome"] in ("running", "failed"):
             click.echo(f"Service {name} is removed once this deployment is live")

@@ -62,7 +62,7 @@ class Recording:
         to_prune: Sequence[str] = (),
     ) -> None:
         self._client, self._turn, self._checkout, self._undoes_failure = client, turn, checkout, undoes_failure
-        self._awaits_verdict = awaits_verdict and turn.can_undo
+        self._awaits_verdict = awaits_verdict
         self.to_prune = to_prune
         self.number = 0
 
@@ -120,7 +120,7 @@ class Recording:
                 click.echo(f"warning: the swarm hasn't confirmed this deployment: {error.message}", err=True)
 
     def _begin(self, path: str, project: Project, stack: Stack, services: Sequence[str], account: Account) -> None:
-        """Get a number. `stack deploy` goes on without one, unless somebody else has changed the stack meanwhile."""
+        """Get a number. A plain `stack deploy` goes on without one, unless somebody else has changed the stack."""
         homes = (HOME.of(spec["Labels"]) for spec in stack.services.values() if HOME.is_set(spec["Labels"]))
         start = {
             "Author": author(),
@@ -144,12 +144,9 @@ class Recording:
         try:
             self.number = self._client.post(path, start)["Number"]
         except RemoteError as error:
-            if self._undoes_failure or error.http_status == HTTPStatus.CONFLICT:
+            if self._undoes_failure or self._awaits_verdict or error.http_status == HTTPStatus.CONFLICT:
                 raise
-            # an earlier version has no history at all
-            if error.http_status != HTTPStatus.NOT_FOUND:
-                warning = f"`stack rollback` won't be able to undo this deployment: {error.message}"
-                click.echo(f"warning: {warning}", err=True)
+            click.echo(f"warning: `stack rollback` won't be able to undo this deployment: {error.message}", err=True)
 
 
 def _declarations(project: Project, stack: Stack) -> Json:

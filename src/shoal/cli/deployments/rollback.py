@@ -20,11 +20,11 @@ from shoal.cli.deployments.effects.output import print_warnings as print_harm
 from shoal.cli.deployments.following import follow
 from shoal.cli.deployments.remarks import print_warnings
 from shoal.cli.deployments.waiting import print_left_waiting
-from shoal.cli.session import connect, needs_current_version
+from shoal.cli.session import connect
 from shoal.client.author import author
 from shoal.client.connection import Client
 from shoal.core.effects.harm import harmful
-from shoal.errors import InvalidArgument, ShoalError
+from shoal.errors import InvalidArgument
 from shoal.language.texts import age_text, ellipsis
 from shoal.lib.json_types import Json
 from shoal.lib.safe_text import printable_line
@@ -42,12 +42,9 @@ def roll_back_stack(given: Json, stack: str) -> None:
 
     def request(**more: object) -> Json:
         query = {"to": given["to"], "author": author(), "leaveOut": tuple(left_out), **more}
-        with needs_current_version():
-            return dict(client.post(f"/shoal/stacks/{stack}/rollback", query=query))
+        return dict(client.post(f"/shoal/stacks/{stack}/rollback", query=query))
 
     plan = request(dryRun=True)
-    if left_out and "Effects" not in plan:
-        raise ShoalError("--leave-out: the manager runs a version that can't do that: upgrade it")
     consent = Consent(is_given=bool(given["accept_losses"]), refuses=True, is_dry_run=bool(given["dry_run"]))
     click.echo(_opening_line(stack, plan, is_dry_run=bool(given["dry_run"])))
     if consent.asks and (spared := _ask_what_to_leave_out(plan)):
@@ -62,7 +59,7 @@ def roll_back_stack(given: Json, stack: str) -> None:
     unasked = [effect for effect in effects if not (consent.asks and _names_to_leave_out(effect))]
     consent.obtain(unasked, "Roll back anyway?", "nothing was rolled back")
     if not given["dry_run"]:
-        plan = request(after=plan.get("After"))
+        plan = request(after=plan["After"])
     is_complete = not any(step.get("Remedy") for step in plan["Services"])
     if not given["detach"] and not given["dry_run"]:
         try:
@@ -74,9 +71,7 @@ def roll_back_stack(given: Json, stack: str) -> None:
 
 
 def _opening_line(stack: str, plan: Json, *, is_dry_run: bool) -> str:
-    opening = (
-        f"{'Would roll' if is_dry_run else 'Rolling'} back {stack} to deployment {plan.get('Release', plan['To'])}"
-    )
+    opening = f"{'Would roll' if is_dry_run else 'Rolling'} back {stack} to deployment {plan['Release']}"
     details = []
     if plan.get("Commit"):
         details.append(f'commit {plan["Commit"][:7]} "{ellipsis(plan.get("CommitSubject", ""), SUBJECT_CHARACTERS)}"')
@@ -92,9 +87,8 @@ def _full_name(client: Client, stack: str, name: str) -> str:
 
 
 def _effects_of(plan: Json) -> list[Effect]:
-    """A manager of Shoal 0.7 tells none."""
     effects = []
-    for effect in msgspec.convert(plan.get("Effects", ()), list[Effect]):
+    for effect in msgspec.convert(plan["Effects"], list[Effect]):
         flags = " ".join(f"--leave-out {name}" for name in _names_to_leave_out(effect))
         effects.append(replace(effect, remedy=f"to keep that, add {flags}") if flags else effect)
     return effects
@@ -141,16 +135,10 @@ def _changes_services(plan: Json) -> bool:
 def _wait(client: Client, stack: str, plan: Json, given: Json, began_at: float, left_out: list[str]) -> bool:
     """Print the verdict, and return whether the stack works."""
     quiet = bool(given["quiet"])
-    number = plan["Number"] if "Number" in plan else _newest_with_verdict(client, stack)
-    if not number:
-        from shoal.cli.deployments.earlier_managers import wait_for_rollback
-
-        wait_for_rollback(client, stack, plan, given["timeout"], quiet=quiet)
-        return True
     names = [step["Name"].removeprefix(f"{stack}_") for step in plan["Services"]]
-    is_recorded = plan.get("IsRecorded", _changes_services(plan))
+    is_recorded = plan["IsRecorded"]
     board = Board(names, quiet=quiet or not is_recorded)
-    deployment = follow(client, stack, number, board, given["timeout"], prints_log=is_recorded)
+    deployment = follow(client, stack, plan["Number"], board, given["timeout"], prints_log=is_recorded)
     if is_recorded:
         print_warnings(stack, deployment)
     if quiet and deployment["Outcome"] == "failed":
@@ -158,9 +146,3 @@ def _wait(client: Client, stack: str, plan: Json, given: Json, began_at: float, 
     say(wording.rollback_verdict(stack, deployment, round(time.monotonic() - began_at), plan, left_out))
     has_returned = deployment["Outcome"] == "live" or (deployment["Phase"] == "undone" and not is_recorded)
     return has_returned and not deployment["Down"]
-
-
-def _newest_with_verdict(client: Client, stack: str) -> int:
-    """A manager of Shoal 0.6 judges a rollback, but doesn't tell its number. Earlier ones judge none."""
-    newest = client.get(f"/shoal/stacks/{stack}/deployments")[0]
-    return int(newest["Number"]) if "Outcome" in newest else 0

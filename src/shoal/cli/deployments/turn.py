@@ -14,30 +14,23 @@ from contextlib import contextmanager, suppress
 from typing import NamedTuple
 
 import click
-import msgspec
 
-from shoal.cli.session import is_unknown_request
 from shoal.client.author import author
-from shoal.client.connection import Client, RemoteError
+from shoal.client.connection import Client
 from shoal.errors import ShoalError
 from shoal.language.stack_labels import CHECKED_DEPLOYMENT
 from shoal.lib.json_types import Json
 from shoal.lib.safe_text import printable_line
-from shoal.model.deployments import ProjectOrigin
 
 POLL_SECONDS, RENEW_SECONDS, MAX_WAIT_SECONDS = 0.5, 4.0, 1800.0
 
 
 class Turn(NamedTuple):
-    """With the number, outcome, inputs and origin of the last deployment. A manager of Shoal 0.5 tells none."""
+    """With the number and outcome of the last deployment."""
 
     client_id: str
-    last_number: int | None = None
+    last_number: int = 0
     last_outcome: str = ""
-    inputs: tuple[str, ...] = ()
-    can_undo: bool = False
-    origin: ProjectOrigin = ProjectOrigin()
-    can_prune: bool = False
     # the services whose hotfixes have no guard yet
     unguarded: tuple[str, ...] = ()
     # the last deployment is live, but the check of its routes couldn't finish
@@ -51,9 +44,6 @@ def turn_for(client: Client, stack: str, timeout_ns: int | None, *, takes_over: 
     body = {"ClientID": client_id, "Author": author()}
     seconds = timeout_ns / 1e9 if timeout_ns else MAX_WAIT_SECONDS
     found = _wait(client, path, {**body, "TakesOver": takes_over}, stack, seconds)
-    if found is None:
-        yield Turn(client_id)
-        return
     is_over = threading.Event()
 
     def renew() -> None:
@@ -64,28 +54,19 @@ def turn_for(client: Client, stack: str, timeout_ns: int | None, *, takes_over: 
 
     threading.Thread(target=renew, daemon=True).start()
     try:
-        origin = msgspec.convert(found.get("Origin", {}), ProjectOrigin)
-        inputs, can_prune = tuple(found["Inputs"]), found.get("CanPrune", False)
-        unguarded = tuple(found.get("Unguarded", ()))
-        turn = Turn(client_id, found["Last"], found["Outcome"], inputs, found["CanUndo"], origin, can_prune, unguarded)
-        yield turn._replace(is_unchecked=found.get("IsUnchecked", False))
+        is_unchecked = found.get("IsUnchecked", False)
+        yield Turn(client_id, found["Last"], found["Outcome"], tuple(found["Unguarded"]), is_unchecked)
     finally:
         is_over.set()
         with suppress(ShoalError):
             client.delete(path, {"clientID": client_id})
 
 
-def _wait(client: Client, path: str, body: Json, stack: str, seconds: float) -> Json | None:
-    """Return the leader's answer once the turn is ours; None if its version has no turns."""
+def _wait(client: Client, path: str, body: Json, stack: str, seconds: float) -> Json:
+    """Return the leader's answer once the turn is ours."""
     deadline, announced = time.monotonic() + seconds, None
     while True:
-        try:
-            found: Json = client.post(path, body)
-        except RemoteError as error:
-            # a token for another stack gets the same status
-            if not is_unknown_request(error):
-                raise
-            return None
+        found: Json = client.post(path, body)
         if "WaitsFor" not in found:
             return found
         other = printable_line(found["WaitsFor"])

@@ -74,12 +74,8 @@ def print_left_waiting(stack: str) -> None:
 
 
 def _final_reports(deployment: Json, names: Collection[str]) -> dict[str, Json]:
-    """Once a deployment is live, only the present counts. A manager of Shoal 0.6 names just what is down."""
-    if "AllServices" in deployment:
-        reports = list(deployment["AllServices"])
-    else:
-        reports = [{"Name": name, "Condition": "passed", "Text": ""} for name in names]
-        reports += [{"Name": name, "Condition": "failed", "Text": why} for name, why in deployment["Down"].items()]
+    """Once a deployment is live, only the present counts."""
+    reports = list(deployment["AllServices"])
     if deployment["Outcome"] != "live":
         reports += deployment["Progress"]
     # the last report on a service counts

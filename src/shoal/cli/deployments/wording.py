@@ -166,14 +166,8 @@ def down_text(stack: str, deployment: Json) -> str:
     return "; ".join(down)
 
 
-def _sites(deployment: Json) -> list[Json]:
-    # a manager of Shoal 0.6 doesn't say which release answers
-    unknown = [{"Address": address, "Deployments": [0]} for address in deployment["Addresses"]]
-    return list(deployment.get("Sites", unknown))
-
-
 def _addresses_text(deployment: Json) -> str:
-    answering = [site["Address"] for site in _sites(deployment) if site["Deployments"]]
+    answering = [site["Address"] for site in deployment["Sites"] if site["Deployments"]]
     return f": {listed(answering, MAX_ADDRESSES)}" if answering else "."
 
 
@@ -205,7 +199,7 @@ def _visitors_text(deployment: Json) -> str:
     """Say which deployment answers where. After an undo, all that is no later than its goal counts as that goal."""
     goal = deployment["ReturnsTo"] if deployment["Phase"] == "undone" else 0
     addresses: dict[tuple[int, ...], list[str]] = {}
-    for site in _sites(deployment):
+    for site in deployment["Sites"]:
         numbers = tuple(sorted({max(number, goal) for number in site["Deployments"]}))
         addresses.setdefault(numbers, []).append(site["Address"])
     sentences = []

@@ -11,17 +11,15 @@ from shoal.cli.deployments.plan_output import show_plan
 from shoal.cli.deployments.policy import DeploymentPolicy
 from shoal.cli.deployments.preparation import Request, prepare_deployment
 from shoal.cli.deployments.recording import Recording
-from shoal.cli.deployments.stack import wait_without_undo
 from shoal.cli.deployments.turn import turn_for
+from shoal.cli.deployments.waiting import wait_for_verdict
 from shoal.cli.project_names import check_is_no_service, stack_name
 from shoal.cli.session import connect
 from shoal.cli.stacks.files import read_project
 from shoal.cli.stacks.git.checkout import paths_of, read_checkout
 from shoal.cli.stacks.options import stack_options
 from shoal.client.connection import DaemonUnreachable, RemoteError
-from shoal.errors import ShoalError
 from shoal.lib.json_types import Json
-from shoal.model.deployments import LiveRelease
 
 
 def plan(given: Json, name: str | None, policy: DeploymentPolicy) -> None:
@@ -42,21 +40,20 @@ def deploy(given: Json, name: str | None, policy: DeploymentPolicy) -> None:
             # the errors of the files come first, and need no swarm
             prepare_deployment(request)
             raise
-        request = request._replace(last=LiveRelease(inputs=turn.inputs, origin=turn.origin))
         if policy.undoes_failure:
-            if not turn.can_undo:
-                remedy = f"upgrade it, or use `shoal stack deploy --build --wait {stack}`"
-                raise ShoalError(f"a manager runs a version that can't undo a deployment: {remedy}")
             until_verdict.deploy(request, turn, given, began_at)
             return
         prepared = prepare_deployment(request, will_deploy=True)
         prepared.announce()
         checkout = read_checkout(prepared.project.directory, paths_of(prepared.project))
         recording = Recording(client, turn, checkout, undoes_failure=False, awaits_verdict=policy.waits)
-        service_ids = prepared.write(recording)
+        prepared.write(recording)
         prepared.announce_ports()
         if policy.waits and prepared.specs:
-            wait_without_undo(prepared, turn, recording.number, service_ids, given)
+            # if nothing was written, the verdict of the last deployment stands for this one
+            number, unchanged = recording.number or turn.last_number, prepared.current.unchanged_at
+            quiet = bool(given["quiet"])
+            wait_for_verdict(client, stack, number, prepared.specs, unchanged, given["timeout"], quiet=quiet)
 
 
 def _request(given: Json, name: str | None, policy: DeploymentPolicy, *, is_dry_run: bool) -> Request:

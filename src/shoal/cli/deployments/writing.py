@@ -54,7 +54,7 @@ def apply_changes(
     specs: Mapping[str, ReadOnlyJson],
     changes: list[PlannedChange],
     logins: SentLogins,
-) -> dict[str, str]:
+) -> None:
     """Apply changes, printing each step. If one fails, undo those before it.
 
     Args:
@@ -64,12 +64,10 @@ def apply_changes(
         changes: between the two states.
         logins: registry credentials for the nodes.
 
-    Returns: the ids of the stack's services, by name.
-
     Raises:
         ShoalError: a step failed.
     """
-    undo, touched = _Undo(), {}
+    undo = _Undo()
     present = {name: item["Spec"] for name, item in current.by_kind["service"].items()}
     try:
         for change in in_write_order(changes, present, specs):
@@ -80,13 +78,12 @@ def apply_changes(
             elif change.kind in {"secret", "config"}:
                 _write_payload(current, change, stack, undo)
             elif change.kind == "service" and not change.is_outside:
-                touched[change.name] = _write_service(current, specs[change.name], logins, undo)
+                _write_service(current, specs[change.name], logins, undo)
     except ShoalError as error:
         is_undone = undo.run()
         outcome = "the stack is as it was before" if is_undone else "the stack is incomplete"
         reason = error.text if isinstance(error, RemoteError) else error.message
         raise ShoalError(f"{reason}\n{outcome}") from error
-    return touched
 
 
 def _create(
@@ -141,19 +138,18 @@ def _restore_payload(client: Client, change: PlannedChange, item: ReadOnlyJson) 
         raise ShoalError("the earlier data of the secret is unknown; deploy it again from its file")
 
 
-def _write_service(current: CurrentStack, desired: ReadOnlyJson, logins: SentLogins, undo: _Undo) -> str:
-    """Create or update a service, unless it is unchanged, and return its id."""
+def _write_service(current: CurrentStack, desired: ReadOnlyJson, logins: SentLogins, undo: _Undo) -> None:
+    """Create or update a service, unless it is unchanged."""
     client, name = current.client, desired["Name"]
     if name in current.unchanged_at:
         click.echo(f"Keeping service {name}")
-        return str(current.by_kind["service"][name]["ID"])
+        return
     spec = with_ids(current, desired)
     item = current.by_kind["service"].get(name)
     headers = logins.headers(spec["Labels"][IMAGE_LABEL])
     if item is None:
-        made = _create(client, "service", name, spec, undo, headers)
-        print_warnings(made)
-        return str(made["ID"])
+        print_warnings(_create(client, "service", name, spec, undo, headers))
+        return
     click.echo(f"Updating service {name} (id: {item['ID']})")
     revision = _current_revision(client, item["ID"])
     replaced = client.change(f"/services/{item['ID']}", lambda _: spec, headers=headers, always=True)
@@ -162,7 +158,6 @@ def _write_service(current: CurrentStack, desired: ReadOnlyJson, logins: SentLog
         warning = f"this overwrites a change to {name} that was made meanwhile; see `shoal service history {name}`"
         click.echo(f"warning: {warning}", err=True)
     undo.add(f"Restoring service {name}", lambda: _restore_service(client, item["ID"], revision))
-    return str(item["ID"])
 
 
 def _current_revision(client: Client, service_id: str) -> int:

@@ -19,7 +19,6 @@ from shoal.core.fleet.forming import ExistingSwarm, FleetPlan, HostPlan, Wish, p
 from shoal.core.fleet.hosts import Host, Ports, is_private
 from shoal.core.fleet.moving import are_present, at_present_address
 from shoal.core.fleet.upgrading import node_trouble
-from shoal.core.networks.kinds import ENCRYPTED_OPTION
 from shoal.core.settings.swarm import API_PORT, ENCRYPT_NETWORKS
 from shoal.errors import ShoalError
 from shoal.lib.addresses import host_of, join_address
@@ -109,8 +108,6 @@ class Forming:
 
         def tell(host: Host) -> None:
             remote = self._remotes[host.name]
-            if remote.shoal.find("/shoal/swarm/levels") is None:
-                raise ShoalError(f"{host.name}: its version of Shoal can't be told addresses: install this one there")
             remote.shoal.post("/shoal/swarm/addresses", {"Addresses": addresses})
             wait_for(lambda: is_connected(remote), f"{host.name} to find the managers", JOIN_SECONDS)
 
@@ -195,8 +192,6 @@ class Forming:
                 spec, encrypts = request.get("Spec", {}), str(plan.encrypts).lower()
                 request["Spec"] = {**spec, "Labels": {**spec.get("Labels", {}), ENCRYPT_NETWORKS.label: encrypts}}
             first.shoal.post("/swarm/init", request)
-            if plan.encrypts:
-                _undo_unless_encrypted(first)
         # managers one by one, as each changes the majority
         for host in (each for each in plan.hosts if each.role == "manager"):
             self._enter(first, host, request_of(host))
@@ -243,16 +238,6 @@ def _admit_user(remote: Remote) -> None:
 
 def _addresses_of_managers(nodes: Sequence[Json]) -> dict[str, str]:
     return {node["ID"]: host_of(node["ManagerStatus"]["Addr"]) for node in nodes if node.get("ManagerStatus")}
-
-
-def _undo_unless_encrypted(founder: Remote) -> None:
-    """Earlier versions store the setting and ignore it. Their new swarm must not pass for an encrypted one."""
-    if ENCRYPTED_OPTION not in (founder.shoal.get("/networks/ingress")["Options"] or {}):
-        founder.shoal.post("/swarm/leave", query={"force": True})
-        raise ShoalError(
-            f"{founder.name}: its version of Shoal can't encrypt every network: install a newer one, "
-            "or accept traffic in the clear with --encrypt-networks=false"
-        )
 
 
 def show_plan(plan: FleetPlan) -> None:

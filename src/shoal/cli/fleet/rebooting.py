@@ -76,21 +76,17 @@ def _checks(remote: Remote) -> list[Json]:
 
 
 def _needs_reboot(remote: Remote) -> bool:
-    # the daemons of earlier versions don't look
-    is_marked = "is required" in remote.script("[ ! -e /run/reboot-required ] || echo is required")
-    return is_marked or any(each["Check"] == Check.REBOOT for each in _checks(remote))
+    return any(each["Check"] == Check.REBOOT for each in _checks(remote))
 
 
 def _swarm_troubles(api: Client) -> dict[str, str]:
-    alerts = (api.find("/shoal/status") or {}).get("Alerts", ())
-    return swarm_troubles(api.get("/services", {"status": True}), api.find("/shoal/members") or (), alerts)
+    alerts = api.get("/shoal/status")["Alerts"]
+    return swarm_troubles(api.get("/services", {"status": True}), api.get("/shoal/members"), alerts)
 
 
 def _show_plan(rolling: Rolling, ordered: Sequence[Host]) -> None:
     click.echo(f"Rebooting in this order: {', '.join(host.name for host in ordered)}")
-    if (failures := rolling.api.find("/shoal/host-failures")) is None:
-        click.echo("The managers' version can't say what will pause.")
-        return
+    failures = rolling.api.get("/shoal/host-failures")
     for host in ordered:
         for text in list(pauses(host, failures)) or ["nothing pauses"]:
             rolling.remotes[host.name].say(text)

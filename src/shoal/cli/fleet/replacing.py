@@ -38,7 +38,7 @@ def replace_node(
         click.echo(f"The swarm has no dead node {name}, and {new.name} has joined already.")
     else:
         if not force:
-            refuse(loss_obstacles(dead["ID"], api.find("/shoal/host-failures") or ()))
+            refuse(loss_obstacles(dead["ID"], api.get("/shoal/host-failures")))
         managers = (manager.name, new.name) if former_role(dead["Spec"]) == "manager" else (manager.name,)
         wish = Wish(managers=managers, packages=packages, encrypts=encrypts, keeps_firewalls=keeps_firewalls)
         forming = Forming([manager, new], wish)
@@ -59,7 +59,7 @@ def replace_node(
         forming.warn_of_web_ports()
     if examine(new):
         raise ShoalError(f"{new.name} has joined, but has the problems above. The same command continues.")
-    new.wait_while(lambda: _missing_members(api.find("/shoal/members") or []), "members", REBUILD_SECONDS)
+    new.wait_while(lambda: _missing_members(api.get("/shoal/members")), "members", REBUILD_SECONDS)
     click.echo("No service lacks a member.")
     if forming is not None:
         forming.fail_for_firewalls()

@@ -7,7 +7,7 @@ from functools import cached_property
 
 from shoal.cli.fleet.remote import Remote
 from shoal.cli.fleet.survey import is_connected, membership_of
-from shoal.client.connection import Client, RemoteError
+from shoal.client.connection import Client
 from shoal.client.waiting import wait_for
 from shoal.core.fleet.hosts import Host
 from shoal.core.fleet.upgrading import leader_last, node_trouble
@@ -55,16 +55,11 @@ class Rolling:
                 ) from error
 
     def wait_for_safe_moment(self, host: Host, *, reboots: bool = False) -> None:
-        """Wait until no quorum needs the host. Earlier versions have neither members nor a floating address."""
+        """Wait until no quorum needs the host."""
 
         def find_reason() -> str:
-            try:
-                path = f"/shoal/nodes/{host.membership.node_id}/prepare-restart"
-                return str(self.api.post(path, query={"reboot": reboots})["WaitsFor"])
-            except RemoteError as error:
-                if error.http_status != 404:
-                    raise
-                return ""
+            path = f"/shoal/nodes/{host.membership.node_id}/prepare-restart"
+            return str(self.api.post(path, query={"reboot": reboots})["WaitsFor"])
 
         self.remotes[host.name].wait_while(find_reason, "a safe moment", SAFE_MOMENT_SECONDS)
 

@@ -109,9 +109,8 @@ def _filters(text: str) -> Iterator[str]:
 
 
 def is_connected(remote: Remote) -> bool:
-    """Ask the node itself: the leader takes it for ready from before a restart. Earlier versions can't say."""
-    session = remote.shoal.find("/shoal/swarm/session")
-    return membership_of(remote).state == "active" if session is None else bool(session["Connected"])
+    """Ask the node itself: the leader takes it for ready from before a restart."""
+    return bool(remote.shoal.get("/shoal/swarm/session")["Connected"])
 
 
 def membership_of(remote: Remote) -> Membership:

@@ -17,16 +17,14 @@ from shoal.cli.fleet.notes import remove_note, write_note
 from shoal.cli.fleet.packages import install
 from shoal.cli.fleet.remote import Remote, on_each, refuse
 from shoal.cli.fleet.rolling import Rolling
-from shoal.cli.fleet.slow_restarts import granted_time, raised_heartbeat, restore_heartbeat
+from shoal.cli.fleet.slow_restarts import granted_time
 from shoal.cli.fleet.survey import is_connected, survey
-from shoal.core.cluster.restarts import GRANTS_LEVEL
 from shoal.core.fleet.forming import package_for
 from shoal.core.fleet.hosts import Host, Package
 from shoal.core.fleet.undoing import (
     NO_DAEMON,
     Levels,
     UndoPlan,
-    level_of_version,
     notes_on_undoing,
     plan_undo,
     state_obstacles,
@@ -59,7 +57,6 @@ def upgrade(remotes: Sequence[Remote], packages: Sequence[Package], options: Opt
     refuse(plan.obstacles)
     due = [host for host in hosts if host.name in plan.hosts]
     if not options.is_dry_run:
-        restore_heartbeat(rolling)
         for host in hosts:
             if host not in due and host.earlier is not None and host.earlier.is_pending:
                 _note_return(rolling.remotes[host.name], host.earlier.version, host.earlier.level)
@@ -71,17 +68,16 @@ def upgrade(remotes: Sequence[Remote], packages: Sequence[Package], options: Opt
     for host in due:
         rolling.remotes[host.name].say(f"from {host.package_version} to {Path(chosen[host.name].path).name}")
     click.echo(f"Upgrading in this order: {', '.join(plan.hosts)}")
-    click.echo("\n".join(notes_on_undoing(due, packages, min(levels.values()))))
+    click.echo("\n".join(notes_on_undoing(due, packages)))
     if options.is_dry_run:
         return
     _back_up(rolling.managers[0], options.backup, options.passphrase)
-    has_grants = min(levels.values()) >= GRANTS_LEVEL
 
     def upgrade_host(host: Host) -> None:
         remote = rolling.remotes[host.name]
         rolling.wait_for_safe_moment(host)
         write_note(remote, "pending", f"{host.package_version} {levels[host.name]}")
-        _change_version(rolling, host, chosen[host.name], has_grants)
+        _change_version(rolling, host, chosen[host.name])
         _note_return(remote, host.package_version, levels[host.name])
 
     rolling.in_turn(due, upgrade_host, "upgrade", "upgraded")
@@ -114,14 +110,13 @@ def undo(remotes: Sequence[Remote], packages: Sequence[Package], options: Option
     refuse(list(membership_obstacles(hosts, rolling.api.get("/nodes"))))
     if options.is_dry_run:
         return
-    restore_heartbeat(rolling)
 
     def undo_host(host: Host) -> None:
         package = plan.packages[host.name]
         rolling.wait_for_safe_moment(host)
         # somebody may have used a new feature meanwhile
         check_state()
-        _change_version(rolling, host, package, has_grants=plan.level >= GRANTS_LEVEL)
+        _change_version(rolling, host, package)
         _note_return(by_name[host.name], package.version, plan.level)
 
     if working := [host for host in due if host not in stranded]:
@@ -143,9 +138,8 @@ def _rescue(by_name: Mapping[str, Remote], stranded: Sequence[Host], plan: UndoP
 
 
 def _levels(remote: Remote) -> Levels:
-    if (found := remote.shoal.find("/shoal/swarm/levels")) is not None:
-        return Levels(known=found["Known"], stored=found["Stored"])
-    return Levels(known=level_of_version(remote.run("shoal", "--version").decode().split()[-1]))
+    found = remote.shoal.get("/shoal/swarm/levels")
+    return Levels(known=found["Known"], stored=found["Stored"])
 
 
 def _note_return(remote: Remote, earlier_version: str, its_level: int) -> None:
@@ -168,11 +162,11 @@ def _back_up(manager: Remote, path: Path, passphrase: str) -> None:
     click.echo(f"The swarm's state is in {path}" + ("." if passphrase else f", its passphrase in {key_path}."))
 
 
-def _change_version(rolling: Rolling, host: Host, package: Package, has_grants: bool) -> None:
+def _change_version(rolling: Rolling, host: Host, package: Package) -> None:
     remote, node_id = rolling.remotes[host.name], host.membership.node_id
     on_node = {"filters": {"node": [node_id]}}
     before = lasting_tasks(rolling.api.get("/tasks", on_node))
-    with granted_time(rolling, node_id) if has_grants else raised_heartbeat(rolling):
+    with granted_time(rolling, node_id):
         install(remote, package, rolling.return_seconds)
         rolling.wait_for_return(host)
     if (version := survey(remote).package_version) != package.version:

@@ -16,7 +16,6 @@ from shoal.lib.json_types import Json
 SHOAL_ROOT = "/var/lib/shoal"
 FIND_SHOAL = """
 command -v shoal >/dev/null || exit 0
-shoal --help | grep -qw migrate || { echo "its version of Shoal has no migrate: install a newer one" >&2; exit 1; }
 echo installed
 """
 # a rename needs one mount, not only one filesystem

@@ -1,4 +1,4 @@
-"""Prints the findings of `GET /shoal/status`. A daemon of an earlier version sends only `Alerts`."""
+"""Prints the findings of `GET /shoal/status`."""
 
 from __future__ import annotations
 

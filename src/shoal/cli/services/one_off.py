@@ -17,7 +17,6 @@ import click
 from shoal.cli.grammar import flag
 from shoal.cli.services.progress import ENDED
 from shoal.cli.services.sending import print_warnings
-from shoal.cli.session import needs_current_version
 from shoal.cli.terminal import NO_TTY, join_streams, terminal_and_input
 from shoal.client.connection import Client, RemoteError
 from shoal.client.waiting import wait_for
@@ -65,8 +64,7 @@ def one_off_request(words: tuple[str, ...], given: Json) -> Json:
 
 def run_one_off(client: Client, path: str, body: Json, headers: Mapping[str, str] | None = None) -> None:
     """Have the task created, and unless it is detached, exit with its code."""
-    with needs_current_version():
-        made = client.post(path, body, headers=headers)
+    made = client.post(path, body, headers=headers)
     print_warnings(made)
     if body["Detach"]:
         click.echo(made["Name"])

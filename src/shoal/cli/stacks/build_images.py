@@ -27,19 +27,15 @@ from shoal.language.image_reference import parse_reference
 from shoal.language.stack_labels import DEPLOYMENT_HEADER
 
 
-def build_images(client: Client, builds: Iterable[ImageBuild]) -> frozenset[str]:
-    """Build images one after the other; return those that are new or have changed.
+def build_images(client: Client, builds: Iterable[ImageBuild]) -> None:
+    """Build images one after the other.
 
     Raises:
         NotFound: a build needs a `docker` command with buildx, and there is none.
         ShoalError: a build failed; its output says why.
     """
-    changed: set[str] = set()
     for group in equal_builds(builds):
-        before = {build.image: _image_id(client, build.image) for build in group}
         _build_unless_known(client, group)
-        changed.update(image for image in before if _image_id(client, image) != before[image])
-    return frozenset(changed)
 
 
 def _build_unless_known(client: Client, group: list[ImageBuild]) -> None:
@@ -57,7 +53,7 @@ def _build_unless_known(client: Client, group: list[ImageBuild]) -> None:
 
 
 def _build(client: Client, build: ImageBuild) -> str:
-    """Return the image's id. Build directly, unless the build or the user needs buildx, or the node is too old."""
+    """Return the image's id. Build directly, unless the build or the user needs buildx."""
     from shoal.cli.stacks.direct_build import build_directly, flags_for_buildx
 
     special = flags_for_buildx(build)
@@ -74,7 +70,7 @@ def _build(client: Client, build: ImageBuild) -> str:
             "docker with docker-buildx, and don't set DOCKER_BUILDKIT=0; a token needs --role admin and "
             "DOCKER_BUILDKIT=1"
         )
-    return build_directly(client, build) or _build_with_docker(client, build)
+    return build_directly(client, build)
 
 
 def _docker_variables() -> dict[str, str]:
@@ -160,7 +156,3 @@ def _connection(client: Client) -> list[str]:
         flags += ["--tlsverify" if tls.verifies else "--tls", "--tlscacert", str(tls.authority)]
         flags += ["--tlscert", str(tls.certificate), "--tlskey", str(tls.key)]
     return flags
-
-
-def _image_id(client: Client, image: str) -> str:
-    return str((client.find(f"/images/{image}/json") or {}).get("Id", ""))

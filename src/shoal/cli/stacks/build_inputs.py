@@ -10,7 +10,6 @@ from http import HTTPStatus
 import click
 
 from shoal.cli.registry_logins import read_logins
-from shoal.cli.session import is_unknown_request
 from shoal.cli.stacks.build_context import content_parts, describe, included
 from shoal.cli.stacks.direct_build import LocalBuild, build_arguments, read_local_build
 from shoal.client.connection import Client, RemoteError
@@ -46,7 +45,7 @@ class BuildOffer:
         try:
             answer = self._client.post("/shoal/build/reuse", body, self._query, headers)
         except RemoteError as error:
-            if is_unknown_request(error) or error.http_status == HTTPStatus.FORBIDDEN:
+            if error.http_status == HTTPStatus.FORBIDDEN:
                 # the build itself says what a token lacks
                 return False
             raise

@@ -12,11 +12,9 @@ from typing import NamedTuple
 
 import msgspec
 
-from shoal.cli.session import STATUS_NOT_FOUND
 from shoal.client.connection import Client, RemoteError
 from shoal.compose.converting.folders import with_created_folders
 from shoal.compose.stack import Stack
-from shoal.core.settings.service import DEPENDS_ON
 from shoal.lib.json_types import Json
 from shoal.model.base import replace
 from shoal.model.deployments import Remark
@@ -57,12 +55,7 @@ def check_with_swarm(client: Client, stack: Stack, removed: Sequence[str]) -> tu
         "Folders": stack.folders,
         "Removed": removed,
     }
-    try:
-        response = client.post("/shoal/stacks/check", body)
-    except RemoteError as error:
-        if error.http_status != STATUS_NOT_FOUND:
-            raise
-        return _check_with_earlier_version(client, _for_earlier_version(stack), removed)
+    response = client.post("/shoal/stacks/check", body)
     services = dict(stack.services)
     folders: dict[tuple[str, str], None] = {}
     for planned in response["Folders"]:
@@ -78,8 +71,6 @@ def check_with_swarm(client: Client, stack: Stack, removed: Sequence[str]) -> tu
     obstacles = msgspec.convert(response["Obstacles"], list[Remark])
     obstacles += _empty_data_obstacles(stack, response)
     stack = replace(stack, services=services)
-    if "EarlierManager" in response:
-        stack = _for_earlier_version(stack)
     completed_runs = response.get("CompletedRuns", {})
     notices += [f"Running service {name} again: {reason}" for name, reason in completed_runs.items() if reason]
     return stack, StackCheckResult(
@@ -100,26 +91,8 @@ def missing_on_nodes(client: Client, stack: Stack, paths: Collection[str]) -> se
     except RemoteError as error:
         if error.http_status == HTTPStatus.FORBIDDEN:
             return set(paths)
-        if error.http_status == HTTPStatus.NOT_FOUND:
-            return set()
         raise
     return set(paths).intersection(response.get("MissingPaths", ()))
-
-
-def _check_with_earlier_version(client: Client, stack: Stack, removed: Sequence[str]) -> tuple[Stack, StackCheckResult]:
-    fits = client.post("/shoal/services/fit", {"Services": list(stack.services.values()), "Removed": removed})
-    obstacles = [Remark(name=fit["Name"], text=fit["Refusal"]) for fit in fits if fit.get("Refusal")]
-    return stack, StackCheckResult(obstacles, shortages=_shortages(fits))
-
-
-def _for_earlier_version(stack: Stack) -> Stack:
-    """Replace the condition `started`, which managers of earlier versions don't know, with the nearest they do."""
-    services = dict(stack.services)
-    for name, spec in stack.services.items():
-        if DEPENDS_ON.is_set(spec["Labels"]):
-            text = DEPENDS_ON.text(spec["Labels"]).replace(":started", ":running")
-            services[name] = spec | {"Labels": spec["Labels"] | {DEPENDS_ON.label: text}}
-    return replace(stack, services=services)
 
 
 def _shortages(fits: Sequence[Json]) -> list[Remark]:

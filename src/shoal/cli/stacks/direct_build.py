@@ -62,7 +62,7 @@ def flags_for_buildx(build: ImageBuild) -> list[str]:
 
 
 def build_directly(client: Client, build: ImageBuild) -> str:
-    """Build an image, and return its id; an empty text if the daemon is of an earlier version. Raises ShoalError."""
+    """Build an image, and return its id. Raises ShoalError."""
     logins, named = read_logins(), build.flags().get("--file", [""])[0]
     arguments = logins.proxy_arguments(client.host) | build_arguments(build)
     query = {**_query(build), "buildargs": arguments}
@@ -78,8 +78,8 @@ def build_directly(client: Client, build: ImageBuild) -> str:
     def post(body: Body) -> None:
         image_ids.append(_post(client, build, {**query, "kept": kept}, body, headers))
 
-    is_sent = send_difference(client, kept, partial(archive_parts, context, dockerfile.encode(), rules, view), post)
-    return image_ids[-1] if is_sent else ""
+    send_difference(client, kept, partial(archive_parts, context, dockerfile.encode(), rules, view), post)
+    return image_ids[-1]
 
 
 def read_local_build(build: ImageBuild) -> LocalBuild:
@@ -111,19 +111,16 @@ def check_ignore_files(build: ImageBuild) -> None:
 
 def send_difference(
     client: Client, kept: str, parts: Callable[[], Iterable[Part]], post: Callable[[Body], None]
-) -> bool:
-    """Post an archive without what the node has kept of the last one. Return False if its version can't do that."""
+) -> None:
+    """Post an archive without what the node has kept of the last one."""
     for attempts_left in reversed(range(ATTEMPTS)):
         digests = _known_digests(client, kept) if attempts_left else b""
-        if digests is None:
-            return False
         try:
             post(encode_delta(parts(), digests))
             break
         except RemoteError as error:
             if error.http_status != HTTPStatus.CONFLICT or not attempts_left:
                 raise
-    return True
 
 
 def _dockerfile(context: Path, named: str) -> Path:
@@ -159,15 +156,10 @@ def _query(build: ImageBuild) -> Query:
     }
 
 
-def _known_digests(client: Client, kept: str) -> bytes | None:
-    """Return the digests of the pieces that the node has kept; None if its version keeps none."""
-    try:
-        with client.stream("GET", "/shoal/build/pieces", {"kept": kept}) as response:
-            return response.read()
-    except RemoteError as error:
-        if error.http_status != HTTPStatus.NOT_FOUND:
-            raise
-        return None
+def _known_digests(client: Client, kept: str) -> bytes:
+    """Return the digests of the pieces that the node has kept."""
+    with client.stream("GET", "/shoal/build/pieces", {"kept": kept}) as response:
+        return response.read()
 
 
 def _post(client: Client, build: ImageBuild, query: Query, body: Body, headers: Headers) -> str:

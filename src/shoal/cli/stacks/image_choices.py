@@ -14,7 +14,6 @@ from typing import NamedTuple
 import click
 
 from shoal.cli.registry_logins import read_logins
-from shoal.cli.session import is_unknown_request
 from shoal.cli.stacks.objects import found_by_stack
 from shoal.cli.stacks.resolved_specs import specs_to_send
 from shoal.cli.stacks.sent_logins import SentLogins
@@ -148,8 +147,6 @@ def _sources(client: Client, image: str, deployed: Json | None, policy: str) -> 
     try:
         found = ask(image)
     except RemoteError as error:
-        if policy and is_unknown_request(error):
-            return _sources_in_earlier_version(client, image, deployed)
         if policy and error.http_status >= HTTPStatus.INTERNAL_SERVER_ERROR:
             # the image may well be there, and must then neither be built nor pulled
             raise
@@ -164,25 +161,10 @@ def _sources(client: Client, image: str, deployed: Json | None, policy: str) -> 
         pulled_digest=found["PulledDigest"],
         runs_published=runs_published,
         registry_digest=lambda: str(ask(image, asks_registry=True)["RegistryDigest"]),
-        digest_at_build=found.get("DigestAtBuild"),
+        digest_at_build=found["DigestAtBuild"],
     )
 
 
 def _has_run(client: Client, service: Json) -> bool:
     tasks = client.get("/tasks", {"filters": {"service": [service["ID"]]}})
     return any(task["Status"].get("ContainerStatus", {}).get("ContainerID") for task in tasks)
-
-
-def digest_in_earlier_version(client: Client, image: str) -> str:
-    """Such a daemon only tells whether an image can be had, from the swarm or from a registry. Empty if it can't."""
-    try:
-        found = client.get(f"/distribution/{image}/json", None, read_logins().headers(image))
-    except RemoteError:
-        return ""
-    return str(found["Descriptor"]["digest"])
-
-
-def _sources_in_earlier_version(client: Client, image: str, deployed: Json | None) -> Sources:
-    digest = digest_in_earlier_version(client, image)
-    has_run = deployed is not None and _has_run(client, deployed)
-    return Sources(pulled_digest=digest, runs_published=has_run, registry_digest=lambda: digest, knows_builds=False)

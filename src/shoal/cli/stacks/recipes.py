@@ -8,10 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from shoal.cli.session import is_unknown_request
-from shoal.cli.stacks.image_choices import digest_in_earlier_version
 from shoal.cli.stacks.state import CurrentStack
-from shoal.client.connection import Client, RemoteError
+from shoal.client.connection import Client
 from shoal.compose.builds import ImageBuild
 from shoal.compose.loading.project import Project
 from shoal.compose.object_names import declared_name
@@ -43,12 +41,7 @@ def recipe_builds(client: Client, project: Project, *, renews: bool) -> Iterator
 
 def _is_in_swarm(client: Client, image: str) -> bool:
     """Raises RemoteError: a manager that can't answer hasn't said that the image is missing."""
-    try:
-        found = client.get(f"/shoal/distribution/{image}/sources")
-    except RemoteError as error:
-        if not is_unknown_request(error):
-            raise
-        return bool(digest_in_earlier_version(client, image))
+    found = client.get(f"/shoal/distribution/{image}/sources")
     return bool(found["Built"] or found["Loaded"] or found["PulledDigest"])
 
 

@@ -16,7 +16,6 @@ from shoal.cli.services.progress import has_unfinished_run, is_job, may_stop_res
 from shoal.cli.services.sending import ResolvedImage, warn_of_missing_digest, with_platforms
 from shoal.cli.services.spec import familiar_image
 from shoal.cli.session import filter_query
-from shoal.cli.stacks.earlier_managers import needs_force
 from shoal.cli.stacks.sent_logins import SentLogins
 from shoal.cli.stacks.state import CurrentStack
 from shoal.client.parallel import in_parallel
@@ -90,7 +89,7 @@ def _spec_to_send(
         image = present["TaskTemplate"]["ContainerSpec"]["Image"]
     if present is not None and present["TaskTemplate"]["ContainerSpec"]["Image"] in (image, image.partition("@")[0]):
         had = (present["TaskTemplate"].get("Placement") or {}).get("Platforms")
-        # an earlier version set none, and deploying the same file again must change nothing
+        # the stored spec may have none, and deploying the same file again must change nothing
         if not platforms or not had:
             platforms = had
     # `platform` in the file comes first
@@ -100,10 +99,7 @@ def _spec_to_send(
     if is_only_here:
         template["ContainerSpec"]["PullOptions"] = {"IsBuilt": True}
     if present is not None:
-        is_renewed = is_only_here and needs_force(
-            current, desired["Name"], image, is_renewed=requested in current.renewed
-        )
-        is_forced = is_renewed or desired["Name"] in current.run_again or _needs_another_run(current, desired["Name"])
+        is_forced = desired["Name"] in current.run_again or _needs_another_run(current, desired["Name"])
         template["ForceUpdate"] = present["TaskTemplate"].get("ForceUpdate", 0) + is_forced
     return {**desired, "TaskTemplate": template}
 

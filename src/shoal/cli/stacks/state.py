@@ -7,9 +7,8 @@ from functools import partial
 
 import click
 
-from shoal.cli.session import STATUS_NOT_FOUND
 from shoal.cli.stacks.objects import KINDS, found_by_stack, name_of
-from shoal.client.connection import Client, RemoteError
+from shoal.client.connection import Client
 from shoal.client.parallel import in_parallel
 from shoal.compose.converting.folders import bind_mounts
 from shoal.compose.stack import Stack
@@ -30,7 +29,6 @@ class CurrentStack:
         built: names of images that are built for it.
 
     Attributes:
-        renewed: the built images whose content has changed.
         run_again: the completed migrations whose databases have other data now.
         unchanged_at: the services that need no write, each with the manager's time of that finding.
         obstacles: external objects that don't exist, names of networks that are taken, and changed template drivers.
@@ -42,7 +40,6 @@ class CurrentStack:
         self._name = stack.name
         self._about_files: Json | None = None
         self._silent_nodes: set[str] = set()
-        self.renewed: Collection[str] = frozenset()
         self.run_again: Collection[str] = ()
         self.obstacles: list[Remark] = []
         self.unchanged_at: dict[str, str] = {}
@@ -121,33 +118,21 @@ class CurrentStack:
 
     def compare_mounts(self, questions: list[Json]) -> list[Json]:
         """Return what the nodes say about the sources of these mounts."""
-        try:
-            found = self.client.post(f"/shoal/stacks/{self._name}/mounts", {"Mounts": questions})
-        except RemoteError as error:
-            if error.http_status != STATUS_NOT_FOUND:
-                raise
-            found = {"Mounts": [], "Images": [], "Outdated": ["all nodes"]}
-        for node in sorted(set(found.get("Unanswered", ())) - self._silent_nodes):
+        found = self.client.post(f"/shoal/stacks/{self._name}/mounts", {"Mounts": questions})
+        for node in sorted(set(found["Unanswered"]) - self._silent_nodes):
             unknown = "so it is unknown whether its services have changed files of this project"
             click.echo(f"warning: node {printable_line(node)} hasn't answered, {unknown}", err=True)
             self._silent_nodes.add(node)
         self._about_files = found
         return list(found["Mounts"])
 
-    def _of_files(self, key: str) -> list[str]:
-        """Return a part of any answer about mounts, and ask only if there has been none."""
-        if self._about_files is None:
-            self.compare_mounts([])
-        return list((self._about_files or {})[key])
-
-    def nodes_without_files(self) -> list[str]:
-        """Return the nodes whose version would start a task without the files of its project."""
-        return self._of_files("Outdated")
-
     @property
     def shared_images(self) -> list[str]:
         """The images with this stack's files that some node can still deliver."""
-        return self._of_files("Images")
+        # any answer about mounts lists them
+        if self._about_files is None:
+            self.compare_mounts([])
+        return list((self._about_files or {})["Images"])
 
     def id_of_payload(self, kind: str, name: str) -> str:
         """Return the id of a secret or config of the stack."""

@@ -18,7 +18,7 @@ import click
 from shoal.cli.grammar import command, flag
 from shoal.cli.node_lookup import resolve
 from shoal.cli.services.sending import print_warnings
-from shoal.cli.session import connect, needs_current_version
+from shoal.cli.session import connect
 from shoal.cli.volumes.compression import compressed
 from shoal.cli.volumes.progress import Display, follow_move, full_name, print_replaced, volume_path
 from shoal.cli.volumes.sources import Source, open_source
@@ -45,8 +45,7 @@ def import_volumes(words: tuple[str, ...], node: str | None) -> None:
     client = connect()
     try:
         sources = [open_source(each) for each in texts]
-        with needs_current_version():
-            begun = client.post("/shoal/volumes/import", {"Volumes": names, "Node": resolve(client, node or "")})
+        begun = client.post("/shoal/volumes/import", {"Volumes": names, "Node": resolve(client, node or "")})
         with _cancelled_on_failure(client, begun["ID"], names[0]):
             _upload(client, begun["ID"], names, sources)
     except OSError as error:
@@ -138,7 +137,6 @@ def export(name: str, as_is: bool | None, consistency: str | None, node: str | N
     client, standard_output = connect(), sys.stdout.buffer
     query = {"as-is": as_is, "consistency": consistency, "node": resolve(client, node or "")}
     with (
-        needs_current_version(),
         client.stream("POST", volume_path(name, "export"), query) as response,
         redirect_stdout(sys.stderr),
     ):

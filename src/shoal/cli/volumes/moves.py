@@ -10,7 +10,7 @@ import click
 
 from shoal.cli.grammar import command, flag
 from shoal.cli.node_lookup import resolve
-from shoal.cli.session import connect, needs_current_version
+from shoal.cli.session import connect
 from shoal.cli.volumes.progress import Display, answers, check_move, follow_move, is_over, volume_path
 from shoal.errors import InvalidArgument, ShoalError
 
@@ -69,8 +69,7 @@ def accept(name: str, always: bool | None, node: str | None) -> None:
     elif node:
         raise InvalidArgument("--always is about the copies on all nodes: leave out --node")
     else:
-        with needs_current_version():
-            (client.post if always else client.delete)(volume_path(name, "replaceable"))
+        (client.post if always else client.delete)(volume_path(name, "replaceable"))
     click.echo(name)
 
 

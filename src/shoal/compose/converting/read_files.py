@@ -1,7 +1,7 @@
 """Tells which files of a project a service only reads, although their mounts lack `:ro`.
 
-Shoal 0.5 has sent these read-only, so they need neither a node of their own nor the grant of a token, and that has to
-stay. The lists are closed: every other mount is filled and writable.
+These are sent read-only, so they need neither a node of their own nor the grant of a token.
+The lists are closed: every other mount is filled and writable.
 """
 
 from __future__ import annotations

@@ -89,7 +89,7 @@ class Extender:
         return posixpath.join(self._working_directory, folder)
 
     def _named_source(self, file: Cursor, naming: Source) -> Source:
-        """Compose looks in the project's folder. Earlier versions of Shoal looked beside the file that names it."""
+        """Look in the project's folder, as Compose does, and then beside the file that names it."""
         errors = []
         for folder in dict.fromkeys((naming.folder, posixpath.dirname(naming.file))):
             try:
@@ -110,7 +110,7 @@ class Extender:
 
 
 def with_optional_dependencies(service: Any, missing: Collection[str], warn: Callable[[str], None]) -> Any:
-    """Excuse inherited dependencies that the project lacks. Compose refuses them, but Shoal 0.7 has deployed them."""
+    """Excuse inherited dependencies that the project lacks. Compose refuses them, but nothing can wait for them."""
     dependencies = service.get("depends_on") if isinstance(service, Map) else None
     if not isinstance(dependencies, Map):
         return service

@@ -5,19 +5,16 @@ Whoever upgrades a host renews the grant for as long as that takes. It is stored
 
 from __future__ import annotations
 
-from shoal.core.cluster.feature_levels import manager_below_level
 from shoal.core.cluster.shutdown import shutdown_stage
 from shoal.core.view import SwarmView
 from shoal.lib.units import MINUTE_NS
-from shoal.model.actions import ARCHIVES_LEVEL, Action
+from shoal.model.actions import Action
 from shoal.model.base import Struct
 from shoal.model.objects import Node
 from shoal.model.records import RecordKind
 from shoal.model.states import NodeState
 
 GRANT_NS = 2 * MINUTE_NS
-# leaders below this level ignore grants
-GRANTS_LEVEL = ARCHIVES_LEVEL
 
 
 class RestartGrant(Struct):
@@ -30,8 +27,6 @@ RESTART_GRANTS = RecordKind("restart-grant", RestartGrant)
 
 def plan_grant(view: SwarmView, node_id: str, now_ns: int) -> list[Action]:
     """Give a node time to restart its daemon, and forget the grants that have run out."""
-    if manager_below_level(view.cluster(), view.nodes(), GRANTS_LEVEL) is not None:
-        return []
     expired = [key for key, grant in RESTART_GRANTS.all(view).items() if grant.until_ns <= now_ns and key != node_id]
     granted = RESTART_GRANTS.put(view, node_id, RestartGrant(until_ns=now_ns + GRANT_NS))
     return [granted, *(RESTART_GRANTS.remove(view, key) for key in expired)]

@@ -1,6 +1,6 @@
 """The status of a node whose host shuts down.
 
-The stage is stored as the cause of the state UNKNOWN. Managers of earlier versions apply that like any other status:
+The stage is stored as the cause of the state UNKNOWN. Managers apply that like any other status:
 they give the node no tasks, and mark it as down unless it returns.
 """
 

@@ -6,13 +6,11 @@ The choice is stored beside the spec, because a change of the spec would show in
 
 from __future__ import annotations
 
-from shoal.core.cluster.feature_levels import manager_below_level
 from shoal.core.networks.kinds import PREDEFINED_BY_NAME
 from shoal.core.services.data_sources import all_mounts, may_hold_data, runs_once
 from shoal.core.services.kinds import decide_kind, has_clients
 from shoal.core.settings.service import DEVICES, FAILOVER, HOME, PRIMARY, QUORUM, STATEFUL
 from shoal.core.view import SwarmView
-from shoal.model.actions import DEPLOYMENTS_LEVEL
 from shoal.model.base import replace
 from shoal.model.objects import Service
 from shoal.model.rollouts import UpdateDefaults
@@ -23,7 +21,7 @@ from shoal.model.stacks.deployed_services import DeployedService, ServiceKind
 def safe_defaults(view: SwarmView, service: Service, spec: ServiceSpec) -> UpdateDefaults:
     """Return the defaults for the update of a service to `spec`. `service.deployed` is that of the new spec."""
     deployed = service.deployed or DeployedService(may_start_first=True)
-    if not _gets_defaults(deployed, spec) or manager_below_level(view.cluster(), view.nodes(), DEPLOYMENTS_LEVEL):
+    if not _gets_defaults(deployed, spec):
         return UpdateDefaults.DOCKER
     if not _is_reached(deployed, spec) or not deployed.may_start_first:
         return UpdateDefaults.STOP_FIRST

@@ -10,7 +10,6 @@ from __future__ import annotations
 from collections import defaultdict
 
 from shoal.core.allocate.plan import ingress_ports
-from shoal.core.cluster.feature_levels import has_level
 from shoal.core.dispatch.ingress import is_serving
 from shoal.core.dispatch.traffic import surely_serves_outside, tasks_for_traffic
 from shoal.core.networks.kinds import OVERLAY_DRIVER
@@ -18,7 +17,6 @@ from shoal.core.paths.reports import ReportedPath, failing_paths, nodes_that_sti
 from shoal.core.services.stateful import has_no_data, has_own_heartbeat
 from shoal.core.settings.service import DEPENDS_ON, is_routed
 from shoal.core.view import SwarmView
-from shoal.model.actions import PATHS_LEVEL
 from shoal.model.objects import Service, Task
 from shoal.model.specs import ServiceSpec
 from shoal.model.status.paths import FROM_DATA, FROM_DEPENDENCY, FROM_EVERYTHING, FROM_SERVICE, PathState
@@ -168,7 +166,7 @@ def _probably_dead(view: SwarmView, failing: list[ReportedPath]) -> set[str]:
     reporting_ids = {reported.start.id for reported in failing}
     dead_ids = set()
     for _, end, path in failing:
-        is_quiet = end.id not in reporting_ids and has_level(end, PATHS_LEVEL)
+        is_quiet = end.id not in reporting_ids and end.has_described_itself
         is_host_silent = path.state == PathState.BROKEN and not path.is_encrypted
         if is_quiet and is_host_silent and not nodes_that_still_reach(view, end):
             dead_ids.add(end.id)

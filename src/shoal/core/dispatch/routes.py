@@ -43,7 +43,7 @@ def routes_of(view: RouteView, service: Service) -> tuple[HttpRoute, ...]:
     # the successor of an only task starts after that has drained
     is_draining = not serving and any(each.status.state == TaskState.RUNNING and not each.is_wanted for each in stored)
     wait_ns = routing.wait_ns + (drain_time_ns(service.spec.labels) if is_draining and routing.wait_ns else 0)
-    # a node of an earlier version doesn't say what the image exposes
+    # for a task whose stored status doesn't say what its image exposes
     exposed = next((task.status.exposed_port for task in serving if task.status.exposed_port), HTTP_PORT)
     logins = _logins(view, service, routing)
     steps = {step: _completed(view, service.spec, step) for step in routing.steps}
@@ -76,7 +76,7 @@ def routes_of(view: RouteView, service: Service) -> tuple[HttpRoute, ...]:
             ignored_paths=AUTOSCALE_IGNORE.of(service.spec.labels),
             is_asleep=is_asleep(service),
             is_text_prefix=options.is_text_prefix,
-            # a login alone needs no steps, so gateways of earlier versions enforce it too
+            # a login alone needs no steps, which spares its requests the script
             steps=tuple(steps[step] for step in options.steps) if options.steps != (Login(),) else (),
             hsts=options.hsts,
             compresses=options.compresses,

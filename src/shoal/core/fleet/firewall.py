@@ -174,7 +174,7 @@ def keeping_script(rules: Rules) -> str:
             own = printed([*_iptables_rules(rules), f"-I INPUT -j {_IPTABLES_CHAIN}"])
             edit = f"sed -e /{_IPTABLES_CHAIN}/d -e '/^[*]filter/r /dev/stdin' {place}"
             lines.append(replacing(place, f"{own} | {edit}"))
-    # on other hosts, Shoal 0.6 would leave old addresses in the included file
+    # other hosts don't load nftables.conf, so that file stays as it is
     is_included = bool(admissions) or OWN_FIREWALL in rules.firewalls
     return "\n".join([*lines, boot_script(loading, own_tables, admissions, is_included=is_included)])
 

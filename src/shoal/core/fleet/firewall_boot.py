@@ -8,8 +8,6 @@ from __future__ import annotations
 import shlex
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
-from shoal.core.fleet.hosts import NOTES
-
 # Shoal's own tables. Not in /etc/shoal, which a purge removes: nftables would then load none of the host's rules.
 TABLES_FILE = "/etc/shoal-fleet.nft"
 # A script, since only a script can leave out the rules for a chain of the administrator that isn't there.
@@ -52,10 +50,6 @@ if [ -e $conf ]; then
     grep -q '^[^#]*{TABLES_FILE}' $conf || printf '\\ninclude "%s"\\n' {TABLES_FILE} >>$conf
     sync $conf
 fi"""
-# Shoal 0.6 empties the filter and takes it out of the note, but doesn't know this script, whose addresses are then old.
-_YIELD_TO_EARLIER_VERSION = f"""if [ -e {NOTES}/firewall ] && ! grep -q '{FILTER_TABLE}' {NOTES}/firewall; then
-    nft delete table {FILTER_TABLE} 2>/dev/null; exit 0
-fi"""
 
 
 def boot_script(
@@ -69,7 +63,6 @@ def boot_script(
     preparing = "\n".join(_preparing_reloads(admissions))
     loader = [
         "PATH=$PATH:/usr/sbin:/sbin; status=0",
-        _YIELD_TO_EARLIER_VERSION,
         *(f"{command} || status=1" for command in loading),
         f'[ "$1" != {TRIAL_FLAG} ] || exit $status',
         preparing,

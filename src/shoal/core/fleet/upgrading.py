@@ -7,13 +7,9 @@ from collections.abc import Collection, Iterator, Sequence
 
 from shoal.core.fleet.forming import installation_obstacles, package_for
 from shoal.core.fleet.hosts import Host, Package
+from shoal.language.predecessor import why_too_old
 from shoal.lib.json_types import ReadOnlyJson
-from shoal.lib.units import MINUTE_NS
 from shoal.model.base import Struct
-
-# has the swarm's own heartbeat period while an upgrade has raised it; versions differ in the `shoal.` labels they take
-OWN_PERIOD_LABEL = "shoal-fleet.heartbeat"
-RAISED_HEARTBEAT_NS = 2 * MINUTE_NS
 
 
 class UpgradePlan(Struct):
@@ -33,6 +29,8 @@ def plan_upgrade(hosts: Sequence[Host], nodes: Sequence[ReadOnlyJson], packages:
         for host in due
         if (package := package_for(host, packages)) and numbers_of(package.version) < numbers_of(host.package_version)
     ]
+    installed = (host for host in due if host.package_version)
+    obstacles += filter(None, (why_too_old(f"{host.name}: it", host.package_version) for host in installed))
     obstacles += membership_obstacles(hosts, nodes)
     return UpgradePlan(hosts=tuple(host.name for host in leader_last(due, nodes)), obstacles=tuple(obstacles))
 
@@ -91,21 +89,3 @@ def lost_tasks(before: Collection[str], tasks: Sequence[ReadOnlyJson]) -> list[s
     """Return those of the tasks `before` that neither run nor have completed their work."""
     completed = {task["ID"] for task in tasks if task["Status"]["State"] == "complete"}
     return sorted(set(before) - lasting_tasks(tasks) - completed)
-
-
-def with_raised_heartbeat(spec: ReadOnlyJson) -> ReadOnlyJson:
-    """Return the swarm's spec with which leaders that know no grants wait for a slow restart."""
-    period_ns = spec["Dispatcher"]["HeartbeatPeriod"]
-    if period_ns >= RAISED_HEARTBEAT_NS:
-        return spec
-    labels = {**(spec.get("Labels") or {}), OWN_PERIOD_LABEL: str(period_ns)}
-    return {**spec, "Labels": labels, "Dispatcher": {"HeartbeatPeriod": RAISED_HEARTBEAT_NS}}
-
-
-def with_own_heartbeat(spec: ReadOnlyJson) -> ReadOnlyJson:
-    """Undo `with_raised_heartbeat`, unless somebody has chosen another period since."""
-    labels, period_ns = dict(spec.get("Labels") or {}), spec["Dispatcher"]["HeartbeatPeriod"]
-    if not (own := labels.pop(OWN_PERIOD_LABEL, "")).isdecimal():
-        return spec
-    period_ns = int(own) if period_ns == RAISED_HEARTBEAT_NS else period_ns
-    return {**spec, "Labels": labels, "Dispatcher": {"HeartbeatPeriod": period_ns}}

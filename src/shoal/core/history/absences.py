@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from shoal.core.history.incidents import may_record
 from shoal.core.history.records import ABSENCES
 from shoal.core.view import SwarmView
 from shoal.model.actions import Action
@@ -23,8 +22,7 @@ def plan_absences(view: SwarmView, node_id: str, reported: tuple[Absence, ...]) 
     absences = Absences(absences=tuple(each for each in reported if each.kind in TEXTS)[-MAX_ABSENCES:])
     if not absences.absences or absences == ABSENCES.get(view, node_id):
         return []
-    is_failure = any(each.kind != SHUTDOWN for each in reported)
-    return [ABSENCES.put(view, node_id, absences)] if may_record(view, is_failure=is_failure) else []
+    return [ABSENCES.put(view, node_id, absences)]
 
 
 def incident_of_absence(node_name: str, absence: Absence) -> Incident:

@@ -4,14 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
-from shoal.core.cluster.feature_levels import can_store_records
 from shoal.core.history.records import INCIDENTS
 from shoal.core.status.notifications.waits import waits_of
 from shoal.core.view import SwarmView
 from shoal.language.texts import ellipsis
 from shoal.lib.safe_text import without_passwords
 from shoal.lib.units import SECOND_NS
-from shoal.model.actions import RECORDS_LEVEL, Action
+from shoal.model.actions import Action
 from shoal.model.base import Struct, replace
 from shoal.model.status.finding import FAILURE, FOREVER_NS, RISK, UNKNOWN, Finding
 from shoal.model.status.incidents import Incident
@@ -73,16 +72,9 @@ def plan_incidents(view: SwarmView, sightings: Mapping[str, Sighting], now_ns: i
     for sighting in due[: max(0, MAX_OPEN - len(stored))]:
         is_failure = sighting.finding.severity == FAILURE
         # risks can last for ever, so they leave room for failures
-        if may_record(view, is_failure=is_failure) and (is_failure or len(stored) + len(actions) < MAX_OPEN // 2):
+        if is_failure or len(stored) + len(actions) < MAX_OPEN // 2:
             actions.append(INCIDENTS.put(view, sighting.finding.key, _begun(sighting)))
     return actions[:MAX_ACTIONS]
-
-
-def may_record(view: SwarmView, *, is_failure: bool) -> bool:
-    """The first record shuts managers of versions without records out, which only a failure is worth."""
-    cluster = view.cluster()
-    has_records = cluster is not None and cluster.feature_level >= RECORDS_LEVEL
-    return has_records or (is_failure and can_store_records(view))
 
 
 def _following(incident: Incident, sighting: Sighting | None, now_ns: int) -> Incident | None:

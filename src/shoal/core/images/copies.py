@@ -11,7 +11,7 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
-from shoal.core.images.holders import has_image, present_holders, takes_copies
+from shoal.core.images.holders import has_image, present_holders
 from shoal.core.services.constraint import may_run_on
 from shoal.core.view import SwarmView
 from shoal.language.image_reference import parse_reference
@@ -55,9 +55,7 @@ def lacking_copies(nodes: Sequence[Node], images: Iterable[NeededImage]) -> list
 
 def _missing_count(nodes: Sequence[Node], image: NeededImage) -> int:
     present = [node for node in _useful_nodes(nodes, image) if node.status.state != NodeState.DOWN]
-    # a node of an earlier version doesn't tell which images it has pulled
-    countable = [node for node in present if takes_copies(node) or not image.is_pulled]
-    return min(COPIES, len(countable)) - len(present_holders(countable, image.name))
+    return min(COPIES, len(present)) - len(present_holders(present, image.name))
 
 
 def _useful_nodes(nodes: Sequence[Node], image: NeededImage) -> Sequence[Node]:
@@ -115,7 +113,7 @@ def _candidates(view: SwarmView, nodes: Sequence[Node], image: NeededImage) -> l
         return is_drained, node.id not in with_tasks, not may_run, node.manager_status is None, node.number
 
     ready = (node for node in _useful_nodes(nodes, image) if node.status.state == NodeState.READY)
-    return sorted((node for node in ready if takes_copies(node) and not has_image(node, image.name)), key=rank)
+    return sorted((node for node in ready if not has_image(node, image.name)), key=rank)
 
 
 def next_look_ns(state: MissingCopy, now_ns: int) -> int | None:
@@ -154,14 +152,14 @@ def copy_findings(view: SwarmView) -> Iterator[Finding]:
             holder=f"only node {node_name(holders[0], holders[0].id)}" if holders else "no node that is up",
             image=parse_reference(name).familiar_name,
             users=users,
-            why=_reasons(view, state, has_holder=bool(holders)),
+            why=_reasons(view, state),
         )
         yield replace(finding, subject=finding.services[0])
 
 
-def _reasons(view: SwarmView, state: MissingCopy, *, has_holder: bool) -> str:
+def _reasons(view: SwarmView, state: MissingCopy) -> str:
     reasons = {node_id: f"couldn't take it ({failure.reason})" for node_id, failure in state.failures.items()}
     reasons = dict.fromkeys(state.asked, "is still fetching it") | reasons
     if not reasons:
-        return "the other nodes run an earlier version" if has_holder else "it can't be copied"
+        return "it can't be copied"
     return "; ".join(f"{node_name(view.node(node_id), node_id)} {reason}" for node_id, reason in reasons.items())

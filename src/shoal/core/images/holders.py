@@ -36,11 +36,6 @@ def spec_images(spec: ServiceSpec) -> list[SpecImage]:
     return [*found, *(SpecImage(f"{reference.name}@{digest}", True) for digest in dict.fromkeys(pulled))]
 
 
-def takes_copies(node: Node) -> bool:
-    """Whether a node's version lists its pulled images, and fetches an image when the leader asks."""
-    return node.description.pulled_images is not None
-
-
 def has_image(node: Node, name: str) -> bool:
     digest, description = name.partition("@")[2], node.description
     is_listed = any(digest in (image.digest, image.former_digest) for image in description.images)

@@ -1,6 +1,6 @@
 """Which nodes to ask for an image that its registry doesn't deliver. Pure.
 
-Nodes don't list pulled images by tag or id, and earlier versions not at all. So a manager asks when a pull has failed.
+Nodes don't list pulled images by tag or id. So a manager asks when a pull has failed.
 """
 
 from __future__ import annotations

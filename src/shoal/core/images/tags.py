@@ -11,7 +11,6 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Sequence
 
-from shoal.core.images.holders import has_image, takes_copies
 from shoal.core.images.shared import (
     digest_of,
     file_images,
@@ -169,16 +168,11 @@ def plan_tags(view: SwarmView, before: Node, description: NodeDescription, *, is
 
 
 def _with_ends(tag: Tag, name: str, before: Node, after: Node) -> Tag:
-    """A prune doesn't end a tag. A node of an earlier version doesn't say why it has lost one."""
+    """A prune doesn't end a tag."""
     for ended in after.description.ended_tags:
         if ended.name == name and ended not in before.description.ended_tags:
             gone = [image for image in tag.images if ended.digest in ("", image.digest)]
             tag = replace(_without(tag, gone), is_in_registry=tag.is_in_registry or not ended.digest)
-    if not takes_copies(after) and not any(_taggings([after], name)):
-        gone = [image for _, image in _taggings([before], name) if image in tag.images]
-        # unless it was pruned, it was removed or pushed
-        if any(has_image(after, f"{image.repository}@{image.digest}") for image in gone):
-            return replace(_without(tag, gone), is_in_registry=True)
     return tag
 
 

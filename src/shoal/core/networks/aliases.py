@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from shoal.core.cluster.feature_levels import can_store_records
 from shoal.core.services.data_sources import expanded_source
 from shoal.core.view import SwarmView
 from shoal.language.stack_labels import NAMESPACE_LABEL, is_short_name
@@ -81,7 +80,7 @@ def plan_late_aliases(view: SwarmView, changed: Service) -> list[Action]:
         for network_id, name in sorted(gained)
         if (earlier := _ranks_of_other_stacks(view, changed.spec, network_id, name))
     }
-    if not ranks or not can_store_records(view):
+    if not ranks:
         return []
     records = LATE_ALIASES.all(view)
     late = LateAliases(ranks=records.get(changed.id, LateAliases()).ranks | ranks)

@@ -2,18 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
+from collections.abc import Iterable
 from ipaddress import ip_address
 
-from shoal.core.cluster.feature_levels import check_swarm_has_level
 from shoal.core.fleet.hosts import is_private
 from shoal.core.networks.keys import is_encrypted
 from shoal.core.networks.kinds import ENCRYPTED_OPTION, is_overlay
 from shoal.core.settings.swarm import ENCRYPT_NETWORKS
 from shoal.errors import InvalidArgument
-from shoal.model.actions import RECORDS_LEVEL
 from shoal.model.base import replace
-from shoal.model.objects import Cluster, Network, Node
+from shoal.model.objects import Cluster, Network
 from shoal.model.specs import ClusterSpec
 
 
@@ -32,18 +30,12 @@ def with_default_encryption(spec: ClusterSpec, address: str) -> ClusterSpec:
     return replace(spec, labels={**spec.labels, ENCRYPT_NETWORKS.label: "true"})
 
 
-def admit_setting(cluster: Cluster, networks: Iterable[Network], nodes: Collection[Node]) -> Cluster:
-    """Return the cluster to store. With the setting, it admits no manager of a version that would ignore it.
-
-    Raises:
-        InvalidArgument: an invalid value, or the swarm has a network or a manager that breaks the setting's promise.
-    """
+def check_setting(cluster: Cluster, networks: Iterable[Network]) -> None:
+    """Refuse an invalid value, or the setting beside a network that isn't encrypted. Raises InvalidArgument."""
     if not ENCRYPT_NETWORKS.parse(cluster.spec.labels):
-        return cluster
-    check_swarm_has_level("--encrypt-networks", cluster, nodes)
+        return
     if plain := sorted(each.spec.name for each in networks if is_overlay(each) and not is_encrypted(each)):
         raise InvalidArgument(
             f"--encrypt-networks: a network can't be changed, and these aren't encrypted: {', '.join(plain)}; "
             "remove them, or create them again with --opt encrypted"
         )
-    return replace(cluster, feature_level=max(cluster.feature_level, RECORDS_LEVEL))

@@ -39,7 +39,7 @@ def plan_reaping(
     # each run of a scheduled service that isn't a job creates new tasks, one per slot
     limit = limit if runs is None else runs + 1
     if limit >= 0 and service is not None and (is_under_way(service) or is_halted(service)):
-        # people, and a leader of Shoal 0.4, find out from the tasks what has failed and what ran before
+        # people find out from the tasks what has failed and what ran before
         limit = max(limit, TASK_HISTORY_LIMIT)
     if limit >= 0:
         for members in places.values():

@@ -8,11 +8,10 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 from typing import NamedTuple
 
-from shoal.core.cluster.feature_levels import has_level
 from shoal.core.paths.peers import NEXT_PEERS
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
-from shoal.model.actions import PATHS_LEVEL, Action
+from shoal.model.actions import Action
 from shoal.model.objects import Node
 from shoal.model.records import RecordKind
 from shoal.model.states import NodeState
@@ -48,12 +47,12 @@ def _trouble(path: MeasuredPath) -> tuple[object, ...]:
 
 
 def plan_path_reports(view: SwarmView, received: Mapping[str, PathReport]) -> list[Action]:
-    """Store the latest reports. Drop those of nodes that were removed, or went back to a version that sends none."""
+    """Store the latest reports. Drop those of nodes that were removed."""
     stored = PATH_REPORTS.all(view)
     actions = []
     for node_id, report in {**stored, **received}.items():
         node = view.node(node_id)
-        is_kept = report != PathReport() and node is not None and has_level(node, PATHS_LEVEL)
+        is_kept = report != PathReport() and node is not None
         if is_kept and report != stored.get(node_id):
             actions.append(PATH_REPORTS.put(view, node_id, report))
         elif not is_kept and node_id in stored:
@@ -91,7 +90,7 @@ def nodes_that_still_reach(view: SwarmView, node: Node) -> list[Node]:
     others = [other for other in view.nodes() if other.id != node.id]
     if len(others) > NEXT_PEERS:
         return []
-    watching = [other for other in others if other.status.state == NodeState.READY and has_level(other, PATHS_LEVEL)]
+    watching = [other for other in others if other.status.state == NodeState.READY]
     return [other for other in watching if other.id not in complaining_ids]
 
 

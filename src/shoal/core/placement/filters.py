@@ -8,13 +8,11 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
-from shoal.core.cluster.feature_levels import has_level
 from shoal.core.placement.nodes import NodeInfo, survey
 from shoal.core.placement.resources import HostRequirements
 from shoal.core.services import constraint
 from shoal.core.services.constraint import Constraint
 from shoal.core.services.drivers import has_drivers
-from shoal.core.services.earlier_versions import is_of_earlier_version
 from shoal.core.view import SwarmView
 from shoal.language.platform import architecture_of
 from shoal.language.texts import size_text
@@ -27,7 +25,7 @@ from shoal.model.states import Availability, NodeState
 class Request(Struct):
     """The requirements of a group of identical tasks.
 
-    `is_encrypted`: they use an encrypted network. `has_port_addresses`: a port in host mode is limited to addresses.
+    `is_encrypted`: they use an encrypted network.
     """
 
     service_id: str
@@ -36,10 +34,6 @@ class Request(Struct):
     constraints: tuple[Constraint, ...] = ()
     platforms: tuple[Platform, ...] = ()
     is_encrypted: bool = False
-    has_port_addresses: bool = False
-    needs_lease: bool = False
-    # the feature level of its commands for readiness, a primary and an external backup
-    checks_level: int = 0
     drivers: tuple[tuple[str, str], ...] = ()
     max_replicas: int = 0
     spread: tuple[str, ...] = ()
@@ -94,14 +88,6 @@ def _encryption(request: Request, info: NodeInfo) -> bool:
     return not request.is_encrypted or bool(info.node.description.wireguard_key)
 
 
-def _port_addresses(request: Request, info: NodeInfo) -> bool:
-    return not request.has_port_addresses or not is_of_earlier_version(info.node)
-
-
-def _leases(request: Request, info: NodeInfo) -> bool:
-    return not request.needs_lease or has_level(info.node)
-
-
 def _host_ports(request: Request, info: NodeInfo) -> bool:
     return not any(info.host_ports[port] > 0 for port in request.needs.host_ports)
 
@@ -129,21 +115,6 @@ FILTERS: tuple[Filter, ...] = (
         name="encryption",
         check=_encryption,
         reason="no WireGuard for encrypted networks",
-    ),
-    Filter(
-        name="port addresses",
-        check=_port_addresses,
-        reason="an earlier version would publish its ports on all addresses",
-    ),
-    Filter(
-        name="leases",
-        check=_leases,
-        reason="an earlier version would not stop it for a failover",
-    ),
-    Filter(
-        name="checks",
-        check=lambda request, info: not request.checks_level or has_level(info.node, request.checks_level),
-        reason="an earlier version would not check for readiness or a primary",
     ),
     Filter(
         name="host ports",

@@ -6,15 +6,11 @@ from shoal.core.placement.filters import Request
 from shoal.core.placement.resources import needs_of
 from shoal.core.services import constraint
 from shoal.core.services.drivers import drivers_of
-from shoal.core.services.port_addresses import host_mode_addresses
-from shoal.core.settings.service import BACKUP_EXTERNAL, FAILOVER, PRIMARY, READY
 from shoal.model.objects import Revision, Service, Task
 from shoal.model.specs import ServiceSpec
 
 # after this many early failures of a slot on a node, others that are as good for the spread come first
 FAILURES_TO_AVOID = 2
-
-_CHECKS = (READY, PRIMARY, BACKUP_EXTERNAL)
 
 
 def request_for(task: Task, revision: Revision, service: Service | None) -> Request:
@@ -44,11 +40,6 @@ def request_of(
         constraints=constraint.parse(placement.constraints) if placement else (),
         platforms=placement.platforms if placement else (),
         is_encrypted=is_encrypted,
-        has_port_addresses=bool(host_mode_addresses(spec)),
-        needs_lease=bool(FAILOVER.of(spec.labels)),
-        checks_level=max(
-            (each.level for each in _CHECKS if each.label in spec.labels and each.is_set(spec.labels)), default=0
-        ),
         drivers=drivers_of(spec),
         max_replicas=placement.max_replicas if placement else 0,
         spread=tuple(preference.spread.spread_descriptor for preference in preferences if preference.spread),

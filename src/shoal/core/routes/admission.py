@@ -9,7 +9,6 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from shoal.core.networks.kinds import NO_DRIVER, PREDEFINED, driver_of
 from shoal.core.routes.addresses import WILDCARD, covers
 from shoal.core.routes.labels import ACME, ACME_BY_DNS, AUTOMATIC, Routing, parse_routing, routing_of
-from shoal.core.routes.levels import check_nodes_know
 from shoal.core.routes.references import broken_references, resolve, without_advice
 from shoal.core.routes.settings import RouteSettings, settings_of
 from shoal.core.routes.traefik.instances import check_same_instance
@@ -143,7 +142,6 @@ def _check_priorities(outer: Routing, outer_name: str, inner: Routing, inner_nam
 def check_beside(view: RouteView, spec: ServiceSpec, gone: Collection[str] = ()) -> None:
     """Check a spec against the swarm's other services, except those named in `gone`. Raises InvalidArgument."""
     routing = check_alone(spec, settings_of(view.cluster()))
-    check_nodes_know(view, spec)
 
     def staying(services: Iterable[Service]) -> Iterator[ServiceSpec]:
         return (each.spec for each in services if each.spec.name != spec.name and each.spec.name not in gone)

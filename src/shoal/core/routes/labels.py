@@ -68,7 +68,7 @@ class Routing(Struct):
     """`certificate`: as in the label. `canary_percent`: None: canaries get as much as other tasks.
 
     `login_secret`: the name of the secret with users and passwords, if any. `routers`: Traefik's, if the routes come
-    from them. `is_new`: it needs nodes with feature level 5.
+    from them.
     """
 
     routes: dict[Address, RouteOptions]
@@ -78,7 +78,6 @@ class Routing(Struct):
     login_secret: str
     is_logged: bool
     routers: list[traefik.Router]
-    is_new: bool
 
     @property
     def ports(self) -> dict[Address, int]:
@@ -142,9 +141,6 @@ def parse_routing(labels: Mapping[str, str], definitions: traefik.Definitions | 
         login_secret=HTTPS_AUTH.parse(labels).removeprefix(SECRET),
         is_logged=HTTPS_LOG.parse(labels),
         routers=routers,
-        is_new=HTTPS_CERTIFICATE.of(labels) == ACME_BY_DNS
-        or any(each.describe() or {*each.steps} - {Login()} for each in routes.values())
-        or (bool(routers) and traefik.needs_current_version(labels, routers)),
     )
 
 

@@ -24,20 +24,19 @@ class Setting(Generic[T]):
         default: as a user would write it.
         usage: the flag and the type in its help, such as `--drain duration`. A switch has no type.
         unset: the value without the label, if the default is only a word for that, such as `none`. The word isn't
-            stored, because earlier versions can't read it, unless it `stores_default`.
+            stored, unless it `stores_default`.
         needs: a setting without which this one has no effect.
-        level: the feature level that all managers must have (model/actions.py).
         replaces_tasks: whether a change does; or in words when it does (core/orchestrate/comparison.py).
         lazy: its feature validates it, and only while that feature is in use.
     """
 
     def __init__(
         self, table: Table, label: str, convert: Callable[[str], T], default: str, usage: str, help_text: str, *,
-        unset: Any = _NO_VALUE, stores_default: bool = False, needs: Setting[Any] | None = None, level: int = 1,
+        unset: Any = _NO_VALUE, stores_default: bool = False, needs: Setting[Any] | None = None,
         replaces_tasks: bool | str = False, lazy: bool = False,
     ) -> None:  # fmt: skip
         self.label, self.default, self.help = label, default, help_text
-        self.needs, self.level, self.replaces_tasks, self.lazy = needs, level, replaces_tasks, lazy
+        self.needs, self.replaces_tasks, self.lazy = needs, replaces_tasks, lazy
         self.flag, _, self.word = usage.partition(" ")
         self.key = self.flag.removeprefix("--").replace("-", "_")
         self.has_names = label.endswith(ANY_NAME)
@@ -119,7 +118,7 @@ class Table(dict[str, Setting[Any]]):
             each.parse(labels)
 
     def to_store(self, labels: Labels) -> dict[str, str]:
-        """Return labels in the spelling that earlier versions understand too."""
+        """Return labels in one spelling, so that an unchanged file changes nothing."""
         stored = dict(labels)
         for each in filter(None, map(self.get, labels)):
             text = labels[each.label]

@@ -45,7 +45,7 @@ def _port(text: str) -> int:
 ALLOW = Setting(SWARM, "shoal.allow", values.words, "none", "--allow string",
     "Host access that services may have (privileged,devices,host-pid,host-ipc)", unset=())
 ENCRYPT_NETWORKS = Setting(SWARM, "shoal.encrypt-networks", switch, "false", "--encrypt-networks",
-    "Encrypt the routing mesh and every overlay network", level=3)
+    "Encrypt the routing mesh and every overlay network")
 EXPECTED_NODES = Setting(SWARM, "shoal.expected-nodes", values.words, "none", "",
     "Ids that joining nodes may ask for; set by shoal migrate prepare", unset=())
 STATEFUL_BY_DEFAULT: Setting[bool | None] = Setting(SWARM, "shoal.stateful", switch, "auto", "--stateful-by-default",
@@ -54,27 +54,27 @@ FAILOVER_DELAY: Setting[int | None] = Setting(SWARM, "shoal.failover-delay", dur
     "--failover-delay duration", "How long tasks wait for a node that is down (auto: 20s with data, else 15s, "
     "but 0s if their service has no other task that serves and is no job)", unset=None)
 ADDRESS = Setting(SWARM, "shoal.address", _host_address, "none", "--address ip",
-    "Floating address, which one healthy node holds", unset="", level=5)
+    "Floating address, which one healthy node holds", unset="")
 ADDRESS_JOB = Setting(SWARM, "shoal.address.job", str, "none", "--address-job string",
-    "Job that tells a provider or DNS which node is the holder", unset="", level=5)
+    "Job that tells a provider or DNS which node is the holder", unset="")
 API_PORT = Setting(SWARM, "shoal.api-port", _port, "none", "--api-port port",
-    "Port on which managers serve the API to tokens (usually 2376)", unset=0, level=5)
+    "Port on which managers serve the API to tokens (usually 2376)", unset=0)
 BACKUP_ALL = Setting(SWARM, "shoal.backup.all", switch, "false", "--backup-all",
-    "Also back up all services' data to the swarm's repository, unless it opts out", level=4, lazy=True)
+    "Also back up all services' data to the swarm's repository, unless it opts out", lazy=True)
 SWARM_REPOSITORY = Setting(SWARM, "shoal.backup.repository", str, "none", "--backup-repository string",
-    "Secret that describes where backups of the swarm's state go", unset="", level=3)
+    "Secret that describes where backups of the swarm's state go", unset="")
 SWARM_SCHEDULE = Setting(SWARM, "shoal.backup.schedule", str, "none", "--backup-schedule string",
-    'Back up the swarm\'s state at these times ("0 3 * * *", @daily)', unset="", level=3)
+    'Back up the swarm\'s state at these times ("0 3 * * *", @daily)', unset="")
 SWARM_KEEP = Setting(SWARM, "shoal.backup.keep", values.retention, "7d,4w,6m", "--backup-keep list",
-    "Backups of the swarm's state to keep", level=3, lazy=True)
+    "Backups of the swarm's state to keep", lazy=True)
 NOTIFY = Setting(SWARM, "shoal.notify", _receiver, "none", "--notify string",
-    "Where alerts go: json:, slack:, ntfy: or apprise:, and a secret with the URL", unset=("", ""), level=3)
+    "Where alerts go: json:, slack:, ntfy: or apprise:, and a secret with the URL", unset=("", ""))
 NOTIFY_AFTER = Setting(SWARM, "shoal.notify.after", duration_ns("1s", "24h"), "1m", "--notify-after duration",
     "How long a node or tasks may be missing before a notification")
 NOTIFY_LOGS = Setting(SWARM, "shoal.notify.logs", switch, "false", "--notify-logs",
-    "Add the last lines of a failed task's log to notifications; they may hold secrets", level=4)
+    "Add the last lines of a failed task's log to notifications; they may hold secrets")
 HEARTBEAT = Setting(SWARM, "shoal.notify.heartbeat", matching("[^/]*", _NO_ADDRESS), "none",
-    "--notify-heartbeat string", "Secret with a URL to call regularly while the swarm works", unset="", level=4)
+    "--notify-heartbeat string", "Secret with a URL to call regularly while the swarm works", unset="")
 HEARTBEAT_INTERVAL = Setting(SWARM, "shoal.notify.heartbeat-interval", duration_ns("1s", "24h"), "1m",
     "--notify-heartbeat-interval duration", "Time between the calls of the heartbeat")
 ACME_EMAIL = Setting(SWARM, "shoal.acme.email", matching(r"[\w.+=-]+@[A-Za-z0-9.-]+", "{} is not an email address"),
@@ -88,7 +88,7 @@ ACME_ROOTS = Setting(SWARM, "shoal.acme.ca",
 ACME_DNS = Setting(SWARM, "shoal.acme.dns",
     matching(r"\w+:[A-Za-z0-9][\w.-]{0,63}", "it is invalid: use PROVIDER:SECRET, such as cloudflare:dns_token"),
     "none", "--acme-dns string", "DNS provider for wildcards and private hosts, and its secret (PROVIDER:SECRET)",
-    unset="", level=5)
+    unset="")
 TRUSTED_PROXIES = Setting(SWARM, "shoal.trusted-proxies", values.subnets, "none", "--trusted-proxies list",
     "Subnets of proxies whose forwarded headers routes believe", unset=())
 TRAEFIK_LABELS = Setting(SWARM, "shoal.traefik-labels", switch, "false", "--traefik-labels",

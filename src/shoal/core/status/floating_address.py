@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
-from shoal.core.cluster.feature_levels import has_level
 from shoal.core.cluster.shutdown import shutdown_stage
 from shoal.core.dispatch.cut_off_tasks import CutOffs
 from shoal.core.floating_address.job import address_job, address_settings, holder_of
@@ -16,7 +15,6 @@ from shoal.core.placement.filters import takes_tasks
 from shoal.core.status.reports import stored_problems
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
-from shoal.model.actions import SITES_LEVEL
 from shoal.model.findings import causes
 from shoal.model.floating_address import AddressResponse, Holder
 from shoal.model.objects import Node, node_name
@@ -54,7 +52,7 @@ def candidates(view: SwarmView, avoided_id: str = "") -> list[str]:
             node.id,
         )
 
-    return [node.id for node in sorted(view.nodes(), key=rank) if not is_down(node) and has_level(node, SITES_LEVEL)]
+    return [node.id for node in sorted(view.nodes(), key=rank) if not is_down(node) and node.has_described_itself]
 
 
 def choose_holder(view: SwarmView, address: str, responses: Mapping[str, AddressResponse | None]) -> Holder:

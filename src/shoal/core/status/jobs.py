@@ -8,7 +8,6 @@ stays. It ends when Tuesday's run has completed.
 
 from __future__ import annotations
 
-from shoal.core.cluster.feature_levels import manager_below_level
 from shoal.core.orchestrate.slots import Slot, group, has_no_place, is_dirty, should_restart
 from shoal.core.orchestrate.trial import has_failed
 from shoal.core.services.defaults import is_job, restart_policy
@@ -107,8 +106,8 @@ def plan_due_time(view: SwarmView, service: Service, due_ns: int, is_run: bool) 
 
 
 def _store(view: SwarmView, service_id: str, bad: BadRun | None) -> tuple[Action, ...]:
-    """Return the action that writes or removes the record, unless it is up to date or a manager is too old for it."""
-    if bad == BAD_RUNS.get(view, service_id) or manager_below_level(view.cluster(), view.nodes()) is not None:
+    """Return the action that writes or removes the record, unless it is up to date."""
+    if bad == BAD_RUNS.get(view, service_id):
         return ()
     if bad is None:
         return (BAD_RUNS.remove(view, service_id),)

@@ -10,13 +10,12 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from shoal.core.cluster.feature_levels import has_level
 from shoal.core.earlier_sentences import steps_in
 from shoal.core.status.failed_tasks import affecting, services_of
 from shoal.core.status.notifications.waits import Waits
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
-from shoal.model.actions import DATA_LEVEL, Action
+from shoal.model.actions import Action
 from shoal.model.base import Struct, replace
 from shoal.model.findings import causes
 from shoal.model.monitoring import Problem
@@ -25,7 +24,6 @@ from shoal.model.records import RecordKind
 from shoal.model.states import NodeState
 from shoal.model.status.finding import Finding
 from shoal.model.status.kinds import HOST, MEMORY, PATH, UNCHECKED
-from shoal.model.status.remedies import RemedyStep
 
 MAX_PROBLEMS = 100
 
@@ -109,8 +107,6 @@ def _unchecked(node: Node, problems: Iterable[Problem], waits: Waits, now_ns: in
         return
     if node.status.state != NodeState.READY:
         yield cause.about(node, since_ns, why=node.status.message or "it hasn't connected to the leader yet")
-    elif not has_level(node, DATA_LEVEL):
-        yield cause.about(node, since_ns, why="its version doesn't check itself", advice=[RemedyStep("upgrade it")])
     elif silence := next((problem for problem in problems if problem.kind == UNCHECKED), None):
         if now_ns - silence.since_ns >= waits.planned_ns:
             cause = causes.SILENT_NODE

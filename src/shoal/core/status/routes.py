@@ -8,13 +8,11 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
 
-from shoal.core.cluster.feature_levels import has_level
 from shoal.core.deployments.pruning import handover_partners
 from shoal.core.earlier_sentences import parse_closed_ports
 from shoal.core.orchestrate.ports.route_ports import routed_revisions
 from shoal.core.routes.findings import GATEWAY_RETRIES, CertificateStatus, certificate_finding
 from shoal.core.routes.labels import routing_of
-from shoal.core.routes.levels import has_new_routes
 from shoal.core.routes.references import broken_references
 from shoal.core.services.defaults import is_asleep, is_replicated, wanted_replicas
 from shoal.core.settings.service import HTTPS_MAINTENANCE, is_routed
@@ -35,7 +33,6 @@ from shoal.core.tasks.listening import (
 )
 from shoal.core.tasks.reachability import all_as_reachable, is_down
 from shoal.core.view import SwarmView
-from shoal.model.actions import SITES_LEVEL
 from shoal.model.base import replace
 from shoal.model.findings import causes
 from shoal.model.monitoring import FULL_GATEWAY, HANGING_TASK, Problem
@@ -294,24 +291,15 @@ def _certificate(status: CertificateStatus, services: tuple[str, ...], waits: Wa
 
 
 def _gateway(view: SwarmView, node: Node, services: tuple[str, ...]) -> Iterator[Finding]:
-    """Report a gateway that has an error, or is too old for the routes. `services`: all that have routes."""
+    """Report a gateway that has an error. `services`: all that have routes."""
     reported = (problem.text for problem in stored_problems(view, node.id) if problem.kind in (GATEWAY, FULL_GATEWAY))
     cause = node.description.gateway_error or next(reported, "")
-    remedy = GATEWAY_RETRIES
-    if services and not has_level(node):
-        cause, remedy = "it runs a version without routes", "upgrade it, or let no name point to it"
-    elif not cause and not has_level(node, SITES_LEVEL):
-        unsupported = sorted(service.spec.name for service in view.services() if has_new_routes(service.spec))
-        if unsupported:
-            cause = f"its version lacks options of the routes of {listed(unsupported)}"
-            remedy = "upgrade it"
     if cause:
         yield causes.BROKEN_GATEWAY.about(
             node,
             node.meta.updated_at_ns,
             why=cause,
-            outlook=remedy + affecting(services),
-            is_risk=not has_level(node),
+            outlook=GATEWAY_RETRIES + affecting(services),
             services=services,
             is_undecided=is_down(node),
         )

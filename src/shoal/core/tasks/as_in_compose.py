@@ -1,6 +1,6 @@
 """How the tasks of `shoal stack deploy` differ from Docker's, so that a file for Compose works. Pure.
 
-None of it is in their specs, since a change there would restart the stacks that earlier versions have deployed.
+None of it is in their specs, since a change there would restart the stacks that are deployed already.
 """
 
 from __future__ import annotations

@@ -88,7 +88,7 @@ def found_port(task: Task, open_ports: frozenset[int], open_for_ns: int) -> int:
 def unopened_ports(task: Task, spec: ServiceSpec) -> frozenset[int]:
     """Return the ports of a task's routes if it has opened none of them."""
     ports, listening = resolved(route_ports(spec), task), task.status.listening_ports
-    # a node of an earlier version doesn't say which port the image exposes
+    # until the task is prepared, nobody knows which port the image exposes
     has_none = listening == () if IMAGE_PORT in ports else listening is not None and ports.isdisjoint(listening)
     return ports if has_none else frozenset()
 

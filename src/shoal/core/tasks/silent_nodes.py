@@ -13,7 +13,6 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from shoal.core.cluster.feature_levels import can_store_records
 from shoal.core.cluster.shutdown import has_said_goodbye
 from shoal.core.services.stateful import failover_delay_ns
 from shoal.core.tasks.reachability import is_down
@@ -55,10 +54,7 @@ def is_lost(view: SwarmView, node: Node) -> bool:
     if has_said_goodbye(node):
         return True
     silence = NODE_SILENCES.get(view, node.id)
-    if silence is None:
-        # without records, the verdict would never come
-        return not can_store_records(view)
-    return silence.is_lost
+    return silence is not None and silence.is_lost
 
 
 def may_be_blip(view: SwarmView, node: Node) -> bool:

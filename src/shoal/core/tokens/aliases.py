@@ -68,7 +68,7 @@ class NewAliases:
         if not is_short_name(name, stack_of(self._view, spec), spec.name):
             return bool(holders) or not self._scope.owns_name(name)
         if holders:
-            # they keep the name, but the resolvers of earlier versions would share even a full one
+            # they keep the name, unless it is the full name of one of them
             return named in holders
         return any(self._finds_elsewhere(caller, name) for caller in callers)
 

@@ -106,7 +106,7 @@ def _normalise_task(task: TaskSpec) -> TaskSpec:
 def _normalise_resources(resources: ResourceRequirements | None) -> ResourceRequirements | None:
     if resources is None or resources.limits is None or resources.limits.pids >= 0:
         return resources
-    # -1 and 0 both mean no limit, but nodes of earlier versions know only 0
+    # -1 and 0 both mean no limit, and stored specs have 0
     return replace(resources, limits=replace(resources.limits, pids=0))
 
 

@@ -15,7 +15,7 @@ from shoal.engine.runtime.log_options import DRIVERS as LOG_DRIVERS
 from shoal.engine.runtime.programs import examine_runtime
 from shoal.lib.mounts import filesystem_of, read_mountinfo
 from shoal.lib.units import NANO_CPUS_PER_CPU
-from shoal.model.actions import HIGHEST_FEATURE_LEVEL
+from shoal.model.actions import FEATURE_LEVEL
 from shoal.model.base import Struct
 from shoal.model.containers.runtimes import CRUN, Runtime, RuntimeFacts
 from shoal.model.objects import NodeDescription, Plugin
@@ -104,7 +104,7 @@ def describe_node(
         ),
         engine_version=DOCKER_VERSION,
         shoal_version=__version__,
-        feature_level=HIGHEST_FEATURE_LEVEL,
+        feature_level=FEATURE_LEVEL,
         engine_labels=labels,
         wireguard_key=wireguard_key,
         wireguard_port=settings.wireguard_port,

@@ -10,7 +10,7 @@ import contextlib
 import stat
 from pathlib import Path
 
-# By name, since a root may be shared with other programs. Earlier versions left some of these open.
+# By name, since a root may be shared with other programs. They are closed at each start, whoever has opened them.
 _IN_DATA_ROOT = ("swarm", "images", "containers", "volumes", "plugins", "networks", "buildkit", "usage")
 _IN_EXEC_ROOT = ("network", "netns", "resolver", "plugins", "buildkit", "bundles", "secrets")
 

@@ -24,7 +24,6 @@ from shoal.agent.streams.handlers import handler_table
 from shoal.agent.streams.server import StreamServer
 from shoal.agent.swarm_images import SwarmImages
 from shoal.agent.worker import Worker
-from shoal.core.images.holders import takes_copies
 from shoal.core.pruning.protected import NodeTasks
 from shoal.daemon.host.layout import SwarmMembership
 from shoal.daemon.settings.addresses import data_path_host
@@ -308,7 +307,7 @@ class JoinedNode:
         images = self._runtime.engine.images
         if node is None or node.description.images != images.shared():
             return False
-        return not takes_copies(node) or node.description.ended_tags == images.ended_tags
+        return node.description.ended_tags == images.ended_tags
 
     async def _renew_expired(self, starting: Manager) -> None:
         await self._renewal.renew_expired(starting)

@@ -23,10 +23,9 @@ from shoal.errors import InvalidArgument, ShoalError, Unavailable
 from shoal.lib.backoff import Backoff
 from shoal.lib.supervise import cancel_and_wait, shielded, supervise
 from shoal.manager.group.consensus import ConsensusEngine
-from shoal.manager.images.earlier_managers import CopiesOnManagers
 from shoal.manager.manager import Manager
 from shoal.manager.volumes.work import StateSource
-from shoal.model.actions import HIGHEST_FEATURE_LEVEL
+from shoal.model.actions import FEATURE_LEVEL
 from shoal.model.node_port import JoinGroupCall, JoinGroupResponse, MemberHello
 from shoal.model.states import Role
 from shoal.raft.driver import RaftDriver, Transport
@@ -147,10 +146,7 @@ class ManagerHost:
         self._start_loops(manager)
 
     def _start_loops(self, manager: Manager) -> None:
-        images, node_id = self._state.runtime.engine.images, self._state.membership.node_id
-        copies = CopiesOnManagers(manager.store, images, node_id, self._links.obtain_image)
         loops: dict[str, Callable[[], Awaitable[None]]] = {
-            "image copies": copies.run,
             "autolock": partial(self._follow_unlock_key, manager),
             "port for tokens": partial(self._serve_tokens, manager),
         }
@@ -283,7 +279,7 @@ class ManagerHost:
             raft_id=membership.raft_id,
             address=address,
             uses_etcd=bool(membership.store.url),
-            feature_level=HIGHEST_FEATURE_LEVEL,
+            feature_level=FEATURE_LEVEL,
         )
 
     async def _join_at(self, call: JoinGroupCall, address: str) -> JoinGroupResponse:

@@ -29,7 +29,7 @@ _log = structlog.get_logger(__name__)
 T = TypeVar("T")
 A = TypeVar("A", bound=Struct)
 
-# in small swarms, and with managers of older versions
+# in small swarms, and before a manager has said otherwise
 DEFAULT_SILENCE_SECONDS = manager_silence_seconds(1)
 # with this many managers or fewer, the others have no quorum if one fails
 MANAGERS_NONE_TO_SPARE = 2
@@ -132,8 +132,8 @@ class ManagerLinks:
         return self._manager_silence_seconds if has_spare else math.inf
 
     def set_silence_timeout(self, seconds: float) -> None:
-        """Apply what the current manager says about its signs of life; 0 from managers of older versions."""
-        self._manager_silence_seconds = seconds or DEFAULT_SILENCE_SECONDS
+        """Apply what the current manager says about its signs of life."""
+        self._manager_silence_seconds = seconds
         # if the leader of a large swarm died, thousands of requests for tunnels would delay its successor
         self.dialer.paths.replaces_stalled_links = self._manager_silence_seconds <= DEFAULT_SILENCE_SECONDS
 

@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 
-from shoal.core.cluster.feature_levels import has_level
 from shoal.daemon.settings.addresses import split_address
 from shoal.daemon.swarm.joined_state import JoinedState
 from shoal.errors import Conflict, InvalidArgument, ShoalError, Unavailable
@@ -61,8 +60,6 @@ async def _confirm(manager: Manager, call: ReachManager) -> str:
 
     async def failure_of(node: Node) -> str:
         name = node_name(node, node.id)
-        if not has_level(node):
-            return f"node {name} runs a version that can't confirm it: upgrade that node"
         try:
             async with permits:
                 await manager.remote_containers.request(node.id, call)

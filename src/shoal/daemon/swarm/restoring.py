@@ -24,7 +24,7 @@ from shoal.lib.ids import Ids
 from shoal.manager.group.root_change import active_root, sign_locally
 from shoal.manager.lookup import require_cluster
 from shoal.manager.manager import Manager
-from shoal.model.actions import DATA_LEVEL, LogEntry, feature_level_of
+from shoal.model.actions import FEATURE_LEVEL, LogEntry
 from shoal.model.backups import Recovery
 from shoal.model.base import replace
 from shoal.model.node_port import ManagerAddress
@@ -103,9 +103,7 @@ def _recovered(opened: OpenedBackup, repository_file: bytes, is_rehearsal: bool,
     store.restore(opened.state)
     recovery = Recovery(swarm_id=f"{opened.head.cluster_id}.{runtime.ids.new()[:8]}", is_rehearsal=is_rehearsal)
     actions = tuple(plan_recovery(store.view, recovery, repository_file))
-    # a manager of an earlier version would make backups all the same, so a rehearsal admits none
-    level = DATA_LEVEL if is_rehearsal else feature_level_of(actions)
-    entry = LogEntry(actions=actions, at_ns=store.clock.now_ns(), feature_level=level)
+    entry = LogEntry(actions=actions, at_ns=store.clock.now_ns(), feature_level=FEATURE_LEVEL)
     result = store.apply(opened.head.index + INDEXES_SKIPPED, msgspec.msgpack.encode(entry))
     if isinstance(result, Exception):
         raise result

@@ -12,7 +12,7 @@ import { text, word } from "./texts.js";
 const CAUSES_SHOWN = 3;
 const ALERTS_SHOWN = 20;
 const OF_NODES = ["node", "disk", "gateway", "host", "unchecked"];
-// a daemon of an earlier version doesn't name the services of a finding
+// the subject of these kinds is a service
 const OF_SERVICES = ["release", "crashes", "replicas", "registry", "data", "backup"];
 const OTHER_SECTIONS = { Unknown: "findingsUnknown", Risks: "findingsRisks", Silenced: "findingsSilenced" };
 
@@ -35,7 +35,6 @@ export function causesAmong(alerts) {
   return alerts.filter((alert) => !summed.has(alert.ExplainedBy)).sort((one, other) => !one.Summary?.Visitors - !other.Summary?.Visitors);
 }
 
-// A daemon of an earlier version sends no steps.
 function remedy(alert) {
   const { Steps } = alert.Summary ?? alert;
   const step = ({ Text, Command }) => make("li", {}, withCode(Text), Command && copyable(Command));

@@ -17,7 +17,7 @@ export const loadAudit = () => load("/data/audit?last=200", 5, swarm.changes);
 export const loadHistory = () => load("/data/history", 5, swarm.changes);
 export const loadRoutes = () => load("/data/routes", 10, swarm.changes);
 
-// Docker and earlier versions don't tell, and refuse by themselves what isn't allowed.
+// Docker doesn't tell, and refuses by itself what isn't allowed.
 export function hasRole(role) {
   const roles = ["view", "read", "deploy", "admin"];
   return roles.indexOf(load("/data/role", 600).data?.Role ?? "admin") >= roles.indexOf(role);

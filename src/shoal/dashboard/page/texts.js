@@ -163,7 +163,7 @@ const TEXTS = {
   "link-small-packets-only": ["small packets only", "仅小包可通"],
   "link-broken": ["broken", "中断"],
   "link-unknown": ["unknown", "未知"],
-  nodeSilent: ["The node doesn't say what it uses: it is away, or runs an earlier version.", "该节点未报告用量：已离线，或版本较旧。"],
+  nodeSilent: ["The node doesn't say what it uses: it may be away.", "该节点未报告用量：可能已离线。"],
   noHistory: ["Nothing is recorded.", "没有记录。"],
   noLines: ["No lines.", "没有日志。"],
   noneFound: ["None.", "无。"],

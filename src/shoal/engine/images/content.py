@@ -73,7 +73,7 @@ class Content:
             root / "leases",
         ):
             make_private_directory(directory)
-        # images have set-uid programs; earlier versions left this directory open
+        # images have set-uid programs, so this directory is closed at each start
         root.chmod(0o700)
         self.index = Index(root / "index.sqlite")
 

@@ -131,7 +131,7 @@ class Index:
         for reference, image in self._connection.execute("SELECT reference, image_id FROM digests"):
             digests.setdefault(image, []).append(reference)
             self._names[reference] = image
-        # with the time, since any later tagging ends that, also by an earlier version
+        # with the time, since any later tagging ends that
         of_deployments = set(self._connection.execute("SELECT reference, tagged_at_ns FROM deployment_tags"))
         records, self._manifests = {}, {}
         for image, manifest, config, size in self._connection.execute("SELECT * FROM images"):

@@ -8,7 +8,6 @@ from __future__ import annotations
 import contextlib
 from pathlib import Path
 
-from shoal.core.containers.oom_score import oom_score_of
 from shoal.core.containers.pressure import (
     ALL_PROCESSES_SHARE,
     CONTAINER_PROCESSES_SHARE,
@@ -56,12 +55,10 @@ class HostReserve:
         return True
 
     def confine(self, container: Container, is_new: bool) -> None:
-        """Limit the processes of a running container. Give one that an earlier version has started its score."""
+        """Limit the processes of a running container."""
         cgroup, config = Cgroup(self._layout.host, self._layout.cgroup(container.id)), container.config
         has_own_limit = config.pids_limit or config.cgroup_parent
         if not has_own_limit and (
             is_new or not (cgroup.limit(PIDS) or is_full(cgroup.used(PIDS), self.processes_per_container))
         ):
             cgroup.set_limit(PIDS, self.processes_per_container)
-        if not is_new and not config.oom_score_adj and (score := oom_score_of(config)):
-            cgroup.change_oom_scores(0, score)

@@ -68,7 +68,7 @@ def with_apparmor(host: Host, enabled: Path = ENABLED, abi: Path = ABI) -> Host:
         return host
     text = profile_text(abi if abi.exists() else None)
     try:
-        # -K: don't use the cache; -r: replace a profile loaded by an earlier version
+        # -K: don't use the cache; -r: replace a profile that is loaded already
         done = subprocess.run(
             [PARSER, "-Kr"], input=text, capture_output=True, text=True, timeout=PARSER_SECONDS, check=False
         )

@@ -150,25 +150,23 @@ class Backups:
                 subject = replace(subject, omitted=(*subject.omitted, *unsuitable))
                 wanted = subject.snapshots(self._work.ids.new())
                 call = calls.SaveSnapshots(
-                    repository=replace(repository, passwords=(opened.password,) if opened else ()),
+                    repository=replace(repository, passwords=(opened.password,)),
                     swarm_id=saving_id(self._store.view),
                     wanted=tuple(replace(each, run_size=len(wanted)) for each in wanted),
                     consistency=settings.consistency,
                     stop_seconds=ready.stop_ns / SECOND_NS,
                     task_id=ready.task_id,
                     command=settings.command,
-                    is_open=opened is not None,
+                    is_open=True,
                     unchecked=sources_with_accepted_damage(self._store.view, names, node_id),
                 )
                 snapshots = await self._save(subject, node_id, call)
                 if snapshots is None:
                     continue
-                if opened is None:
-                    await self._repositories.remember(repository, node_id, "")
             warning = await self._apply_retention(subject, node_id, call)
             warning = warning or password_warning(repository, call.repository.password)
             warning = "; ".join(filter(None, (omissions_text(self._store.view, subject, unsuitable), warning)))
-            return _Saved(snapshots, address_key(repository), opened.id if opened else "", warning)
+            return _Saved(snapshots, address_key(repository), opened.id, warning)
 
     @contextlib.asynccontextmanager
     async def _locked(self, subject: Subject, node_id: str, state: BackupState) -> AsyncIterator[None]:
@@ -241,8 +239,6 @@ class Backups:
     async def _save(self, subject: Subject, node_id: str, call: calls.SaveSnapshots) -> tuple[Snapshot, ...] | None:
         """Return None if a job has begun during the first copy. The service isn't stopped under it."""
         work = self._work
-        if not call.is_open:
-            self._report(subject.key, "saving")
         if subject.service is None and work.state_source is not None:
             pieces = await work.state_source.seal(call.repository.password)
             call = replace(call, content=b"".join([piece async for piece in pieces]))

@@ -7,7 +7,6 @@ import contextlib
 from collections import Counter
 from collections.abc import AsyncIterator
 
-from shoal.core.cluster.feature_levels import has_level
 from shoal.core.data.backups import known_repositories as known
 from shoal.errors import Conflict, NotFound
 from shoal.lib.locks import NamedLocks
@@ -15,7 +14,6 @@ from shoal.manager.backups.results import store_result
 from shoal.manager.volumes.nodes import request_of_node
 from shoal.manager.volumes.work import DataWork
 from shoal.manager.volumes.worker_access import repository_on
-from shoal.model.actions import DATA_LEVEL
 from shoal.model.backups import BackupState, Repository
 from shoal.model.objects import node_name
 from shoal.model.volumes import calls
@@ -64,10 +62,10 @@ class Repositories:
     @contextlib.asynccontextmanager
     async def opened(
         self, repository: Repository, node_id: str, state: BackupState, backup_command: str
-    ) -> AsyncIterator[tuple[Repository, calls.RepositoryOpened | None]]:
+    ) -> AsyncIterator[tuple[Repository, calls.RepositoryOpened]]:
         """Have a node open a repository for a backup. Raises ShoalError.
 
-        Yields the repository as that node may have it, and which one it has found; None if its version can't say.
+        Yields the repository as that node may have it, and which one it has found.
         """
         work, node = self._work, self._work.store.view.node(node_id)
         place = f"the repository {repository.address} on node {node_name(node, node_id)}"
@@ -79,12 +77,10 @@ class Repositories:
             creates = known.may_create(work.store.view, repository, state)
             try:
                 repository = await repository_on(work, node_id, repository, creates=creates)
-                found = await self._open(repository, node_id, creates)
+                call = calls.OpenRepository(repository=repository, creates=creates)
+                found = await request_of_node(work, node_id, call)
             except NotFound:
                 raise Conflict(f"{place} is gone: {remedy}") from None
-            if found is None:
-                yield repository, None
-                return
             if known.replaced_id(work.store.view, repository, node_id, found.id) and not known.accepts_any(state):
                 raise Conflict(f"{place} is not the one with the earlier backups: {remedy}")
             await self.remember(repository, node_id, found.id)
@@ -92,15 +88,5 @@ class Repositories:
             yield repository, found
 
     async def remember(self, repository: Repository, node_id: str, found_id: str) -> None:
-        """Record that a repository exists, with its id if the node has reported one."""
+        """Record that a repository exists, with its id."""
         await store_result(self._work, lambda view: known.plan_found_repository(view, repository, node_id, found_id))
-
-    async def _open(self, repository: Repository, node_id: str, creates: bool) -> calls.RepositoryOpened | None:
-        work, node = self._work, self._work.store.view.node(node_id)
-        if node is not None and has_level(node, DATA_LEVEL):
-            call = calls.OpenRepository(repository=repository, creates=creates)
-            return await request_of_node(work, node_id, call)
-        if not creates:
-            # a node of an earlier version would create it for the backup, but not for a list
-            await request_of_node(work, node_id, calls.ListSnapshots(repository=repository))
-        return None

@@ -101,7 +101,7 @@ def plan_ledger_before_writes(view: View, stack: str, digest_key: str) -> list[A
 def plan_ledger_after_writes(view: View, stack: str, origins: ValueOrigins, author: str) -> list[Action]:
     ledger = _ledger(view, stack)
     if not ledger.digest_key:
-        # a leader of an earlier version has begun this deployment
+        # the stack was removed during the deployment
         return []
     return _plan_storing(view, stack, as_deployed(ledger, _stack_release(view, stack), origins, author))
 

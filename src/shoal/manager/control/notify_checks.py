@@ -4,9 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from shoal.core.images.holders import takes_copies
 from shoal.core.settings.swarm import HEARTBEAT, NOTIFY
-from shoal.core.status.notifications.settings import APPRISE, NotifySettings, heartbeat_of, parse_addresses, settings_of
+from shoal.core.status.notifications.settings import NotifySettings, heartbeat_of, parse_addresses, settings_of
 from shoal.errors import InvalidArgument
 from shoal.lib.user_text import decode_text
 from shoal.model.objects import Config, Secret
@@ -23,12 +22,6 @@ def check_notify_labels(view: View, labels: Mapping[str, str]) -> None:
                     f"there is no secret {name}: create it with the address to call (shoal secret create {name} -)"
                 )
             _check_addresses(format_, name, secret.spec.data)
-            # such a leader would notify nobody; both abilities came with one version
-            earlier = [node for node in view.managers() if not takes_copies(node)]
-            if format_ == APPRISE and earlier:
-                raise setting.refusal(
-                    f"manager {earlier[0].description.hostname} doesn't know apprise: upgrade it first"
-                )
 
 
 def check_notify_secret(view: View, payload: Secret | Config, data: bytes | None) -> None:

@@ -11,12 +11,6 @@ from typing import TypeVar
 
 import structlog
 
-from shoal.core.cluster.feature_levels import (
-    can_store_records,
-    check_may_manage,
-    check_swarm_has_level,
-    check_swarm_settings,
-)
 from shoal.core.data.backups.subjects import check_swarm_backups
 from shoal.core.data.volumes.relative_folders import plan_folder_record
 from shoal.core.data.volumes.reused_data import returning_data
@@ -29,7 +23,7 @@ from shoal.core.deployments.manual_changes import as_changed_by_hand
 from shoal.core.deployments.rollback_reach import further_rollback_warnings
 from shoal.core.migrate.adoption import plan_adoption
 from shoal.core.networks.aliases import plan_late_aliases
-from shoal.core.networks.encryption import admit_setting
+from shoal.core.networks.encryption import check_setting
 from shoal.core.networks.keys import order_rotation
 from shoal.core.one_off import next_release_spec, one_off_spec, origin_in_stack
 from shoal.core.scaling.specs import scaling_warnings
@@ -184,7 +178,7 @@ class Control:
             check_has_image(view, service.spec)
             # the next deployment would otherwise take a folder that this task creates for somebody else's
             record = plan_folder_record(view, stack, request.folders, request.filled, [spec])
-            actions = [Create(object=service), *(record if can_store_records(view) else ())]
+            actions = [Create(object=service), *record]
             return Planned(actions, (service, warnings))
 
         return await self._store.update(plan, actor)
@@ -194,7 +188,6 @@ class Control:
         service_id = self._ids.new()
 
         def plan(view: View) -> Planned[None]:
-            check_swarm_has_level("adopting a service", view.cluster(), view.managers())
             now_ns = self._clock.now_ns()
             service = new_service(view, service_id, adoption.spec, registry_auth, now_ns)
             return Planned(plan_adoption(view, service, adoption, self._ids.new, now_ns), None)
@@ -351,8 +344,6 @@ class Control:
                 managers = [each for each in view.managers() if each.spec.role == Role.MANAGER]
                 if len(managers) == 1:
                     raise InvalidArgument("attempting to demote the last manager of the swarm")
-            if node.spec.role == Role.WORKER and prepared.role == Role.MANAGER and node.description.hostname:
-                check_may_manage(f"node {node.description.hostname}", node.description.feature_level, view.cluster())
             latest = node.meta.version
             previous = latest - 1 if node.previous_spec_version is None else node.previous_spec_version
             if not previous < version <= latest:
@@ -421,7 +412,6 @@ class Control:
         def plan(view: View) -> Sequence[Action]:
             cluster = require_cluster(view)
             prepared = prepare_cluster(spec, cluster.spec)
-            check_swarm_settings(prepared.labels, cluster, view.managers())
             check_dns_setting(view, prepared.labels, cluster.spec.labels)
             check_notify_labels(view, prepared.labels)
             check_swarm_backups(view, prepared, cluster.spec)
@@ -434,7 +424,7 @@ class Control:
                 join_tokens=self._rotated_tokens(cluster, wanted),
                 unlock_key=self._next_unlock_key(cluster, prepared, wanted),
             )
-            changed = admit_setting(changed, view.find(Network), view.managers())
+            check_setting(changed, view.find(Network))
             if wanted.network_keys:
                 changed = order_rotation(changed, self._clock.now_ns())
             return [

@@ -33,7 +33,6 @@ from shoal.core.scaling.specs import as_stored, first_scaling, next_scaling
 from shoal.core.services import scheduled_runs
 from shoal.core.services.cron import check_missed
 from shoal.core.services.defaults import is_job, is_replicated, replicas_of, update_config
-from shoal.core.services.earlier_versions import check_managers_know
 from shoal.core.services.kinds import with_kind
 from shoal.core.services.payload_versions import data_by_version
 from shoal.core.services.privileges import check_allowed, parse_allowed, parse_privileges
@@ -435,7 +434,6 @@ def check_restorable(view: View, service: Service, spec: ServiceSpec) -> None:
         Forbidden: the swarm no longer allows its privileges.
     """
     check_privileges(view, spec)
-    check_managers_know(spec, view.managers())
     check_payloads(view, spec)
     check_versions(view, spec)
     check_routes(view, spec)
@@ -493,7 +491,6 @@ def _prepare(view: View, spec: ServiceSpec) -> ServiceSpec:
     if not SERVICE.keys().isdisjoint(prepared.labels):
         check_missed(prepared.labels, stored.spec.labels if stored is not None else {})
         check_privileges(view, prepared)
-        check_managers_know(prepared, view.managers())
         check_service_backups(view, prepared)
         check_scaling(prepared)
         check_following(prepared)

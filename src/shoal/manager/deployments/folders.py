@@ -6,14 +6,12 @@ The rules are in core/deployments/folder_versions.py.
 from __future__ import annotations
 
 from collections.abc import Hashable, Iterable, Mapping
-from contextlib import suppress
 from functools import partial
 
-from shoal.core.cluster.feature_levels import can_store_records
 from shoal.core.data.volumes.sharing import stack_label
 from shoal.core.deployments.folder_versions import current_folders, filled_sources, nodes_to_update
 from shoal.core.tasks.reachability import is_down
-from shoal.errors import Unavailable, Unimplemented
+from shoal.errors import Unavailable
 from shoal.manager.background_work import BackgroundWork, Work
 from shoal.manager.reconciler import Reconciler, ReconcileResult, each_key
 from shoal.manager.volumes.nodes import request_of_node
@@ -51,8 +49,6 @@ class Folders:
         )
 
     def _plan(self, view: View, stack: str, _now_ns: int) -> ReconcileResult:
-        if not can_store_records(view):
-            return ReconcileResult()
         folders, is_waiting = current_folders(view, stack), False
         for source, folder in folders.items():
             if folder.earlier is None and not folder.is_applied:
@@ -88,9 +84,7 @@ class Folders:
 
     async def _apply(self, stack: str, source: str, node_id: str, version: FolderVersion) -> float | None:
         try:
-            # a node of Shoal 0.6 writes files only when a task starts
-            with suppress(Unimplemented):
-                await request_of_node(self._work, node_id, ApplyFiles(source=source, version=version))
+            await request_of_node(self._work, node_id, ApplyFiles(source=source, version=version))
         except Unavailable:
             return RETRY_SECONDS
         self._applied[stack, source, node_id] = version.since_ns

@@ -51,7 +51,7 @@ class Turns:
         now_ns, known = self._clock.now_ns(), self._by_stack.get(stack)
         is_late_renewal = known is not None and known.client_id == client_id and known.is_given_back
         self._by_stack = {name: turn for name, turn in self._by_stack.items() if turn.expires_ns + LEASE_NS > now_ns}
-        # the client of an earlier version would never give it back
+        # a client without an id could never give it back
         if client_id and not is_late_renewal:
             self._by_stack[stack] = Turn(client_id=client_id, author=author, expires_ns=now_ns + LEASE_NS)
         return None

@@ -13,7 +13,6 @@ import structlog
 
 from shoal.ca.root import Subject
 from shoal.ca.tokens import parse_join_token
-from shoal.core.cluster.feature_levels import check_may_join, check_may_manage
 from shoal.core.cluster.given_ids import check_expected
 from shoal.core.validation.node import parse_availability
 from shoal.errors import Forbidden, InvalidArgument, NotLeader, Unavailable
@@ -61,9 +60,6 @@ class CertificateAuthority:
         self._require_leader()
         availability = parse_availability(call.availability or Availability.ACTIVE)
         role = self.role_of(call.token)
-        check_may_join(call.feature_level, require_cluster(self._store.view))
-        if role is Role.MANAGER:
-            check_may_manage("this node", call.feature_level, self._store.view.cluster())
         node_id = call.node_id or self._ids.new()
         self._check_given_id(call, self._store.view)
         # sign the certificate before writing anything, so that a bad request creates no node

@@ -11,7 +11,6 @@ from collections.abc import Awaitable, Callable, Hashable
 
 import structlog
 
-from shoal.core.cluster.feature_levels import check_may_manage
 from shoal.errors import Forbidden, NotLeader, ShoalError, Unavailable
 from shoal.lib.addresses import EVERYWHERE, host_of, join_address
 from shoal.manager.background_work import BackgroundWork, Work
@@ -65,7 +64,6 @@ class MemberControl:
         node = self._store.view.get(Node, identity.node_id)
         if node is None or node.spec.role != Role.MANAGER:
             raise Forbidden(f"node {identity.node_id} is not a manager of this swarm")
-        check_may_manage(f"node {node.id}", call.feature_level, self._store.view.cluster())
         port = call.address.rpartition(":")[2]
         address = join_address(seen_host, port) if host_of(call.address) in EVERYWHERE else call.address
         await self._check_reachable(address)

@@ -8,7 +8,7 @@ from functools import partial
 from shoal.core.confinement import Confinement
 from shoal.core.images import copies as rules
 from shoal.core.images.copies import MISSING_COPIES, NeededImage
-from shoal.core.images.holders import spec_images, takes_copies
+from shoal.core.images.holders import spec_images
 from shoal.core.images.pins import with_pins
 from shoal.core.images.shared import images_of
 from shoal.language.stack_labels import NAMESPACE_LABEL
@@ -29,7 +29,7 @@ HEAD_START_NS = SECOND_NS
 
 
 class ImageCopies:
-    """A listener of `NodeLinks`. It rests while a manager runs an earlier version: see `earlier_managers.py`."""
+    """A listener of `NodeLinks`."""
 
     def __init__(self, store: Store, links: NodeLinks) -> None:
         self._store, self._links = store, links
@@ -76,9 +76,7 @@ class ImageCopies:
 
     async def _prepare(self, _now_ns: int) -> None:
         clock, self._examining_seconds = self._store.clock, 0.0
-        if not all(map(takes_copies, self._store.view.managers())):
-            self._needed, self._are_needs_outdated = {}, True
-        elif self._are_needs_outdated:
+        if self._are_needs_outdated:
             began_at, confinement = clock.monotonic(), Confinement()
             self._needed = await self._store.view.examine(partial(images_to_copy, confinement=confinement))
             self._errors, self._examining_seconds = confinement.errors, clock.monotonic() - began_at
@@ -91,7 +89,7 @@ class ImageCopies:
         self._failures = {pair: reason for pair, reason in self._failures.items() if pair in asked}
         # an image that has only a tag would leave the node's list when that tag moves
         own = {name.partition("@")[2]: name for name, image in self._needed.items() if not image.is_pulled}
-        listed = ((node, image) for node in filter(takes_copies, view.nodes()) for image in node.description.images)
+        listed = ((node, image) for node in view.nodes() for image in node.description.images)
         held = {(node.id, own[image.digest]) for node, image in listed if image.digest in own}
         wanted = {(node_id, name) for node_id, name in asked | held if name in self._needed}
         unsent, self._sent = wanted - self._sent, wanted

@@ -6,7 +6,6 @@ import asyncio
 import contextlib
 import itertools
 
-from shoal.core.cluster.feature_levels import has_level
 from shoal.core.images.tags import TAGS
 from shoal.errors import ShoalError
 from shoal.lib.supervise import gather
@@ -15,7 +14,6 @@ from shoal.manager.sessions.monitoring import NodeLinks
 from shoal.model.base import replace
 from shoal.model.monitoring import CollectImages, FromNode, ImagesCollected, RequestNeededImages
 from shoal.model.objects import Node
-from shoal.model.states import NodeState
 from shoal.store.store import Store
 
 # less than clients wait for a response
@@ -78,8 +76,7 @@ class ImageNeeds:
         work = self._links.begin(node.id, request_collection)
         try:
             if work is None:
-                is_old = node.status.state == NodeState.READY and not has_level(node)
-                return ImagesCollected(hindrance="it runs an earlier version" if is_old else "it is not connected")
+                return ImagesCollected(hindrance="it is not connected")
             await asyncio.wait({work}, timeout=PRUNE_SECONDS)
             if awaited.done() and not awaited.cancelled():
                 return awaited.result()

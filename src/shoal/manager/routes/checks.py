@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from shoal.ca.web_certificates import read_bundle
-from shoal.core.cluster.feature_levels import check_swarm_has_level
 from shoal.core.deployments.pruning import handover_partners
 from shoal.core.routes.addresses import is_covered
 from shoal.core.routes.admission import check_beside, check_routers, mentions_routes
@@ -11,7 +10,7 @@ from shoal.core.routes.labels import Routing, routing_of
 from shoal.core.routes.logins import check_visible, logins_of
 from shoal.core.routes.traefik.routers import UndefinedMiddleware
 from shoal.core.routes.view import find_config, find_secret
-from shoal.core.settings.service import HTTPS, HTTPS_AUTH, HTTPS_CERTIFICATE, HTTPS_MAINTENANCE
+from shoal.core.settings.service import HTTPS_AUTH, HTTPS_CERTIFICATE, HTTPS_MAINTENANCE
 from shoal.errors import InvalidArgument
 from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.lib.user_text import as_utf8, decode_text
@@ -38,7 +37,6 @@ def check_routes(view: View, spec: ServiceSpec) -> None:
     routing = routing_of(spec.labels)
     if routing is None:
         return
-    check_swarm_has_level(HTTPS.subject, view.cluster(), view.managers())
     if name := _page_name(spec):
         if (config := find_config(view, spec, name)) is None:
             raise HTTPS_MAINTENANCE.refusal(f"there is no config {name}: create it first")

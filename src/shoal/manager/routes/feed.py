@@ -8,7 +8,6 @@ from shoal.core.confinement import UNCONFINED, Confinement
 from shoal.core.dispatch.routes import routes_of
 from shoal.core.routes.certificates import ACCOUNTS, CERTIFICATES
 from shoal.core.routes.labels import ACME, routing_of
-from shoal.core.routes.levels import has_new_routes
 from shoal.core.routes.settings import RouteSettings, settings_of
 from shoal.manager.routes.statuses import certificate_status
 from shoal.model.objects import Record, Service
@@ -86,7 +85,7 @@ class RouteFeed:
     def _update_service(self, view: View, service_id: str) -> bool:
         service = view.service(service_id)
         routes = routes_of(view, service) if service is not None else ()
-        if service is not None and has_new_routes(service.spec):
+        if service is not None and _refers_to_others(service):
             steps = (step for route in routes for step in route.steps)
             self._dependents[service_id] = {step.service_id for step in steps if isinstance(step, ForwardAuth)}
         else:
@@ -132,3 +131,9 @@ def _identity(view: View, host: str, settings: RouteSettings) -> HostIdentity:
         bundle=status.certificate.bundle if status.certificate is not None else "",
         thumbprint=account.thumbprint if account is not None else "",
     )
+
+
+def _refers_to_others(service: Service) -> bool:
+    """Whether routes may use another service's middlewares or tasks, or a config."""
+    routing = routing_of(service.spec.labels)
+    return routing is not None and bool(routing.routers or routing.steps)

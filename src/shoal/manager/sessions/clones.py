@@ -8,7 +8,6 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from shoal.core.cluster.clones import CLONES, Clone, move_wait_seconds
-from shoal.core.cluster.feature_levels import can_store_records
 from shoal.errors import ShoalError
 from shoal.manager.sessions.session import Session
 from shoal.model.actions import Action
@@ -40,10 +39,8 @@ class CloneGuard:
     async def refusal(self, node: Node, opening: OpenSession, address: str) -> EndSession | None:
         """Return why the host at `address` gets no session as this node; None if it does."""
         caller = Clone(node_id=node.id, address=address)
-        # an earlier version doesn't remember that it is a clone
-        is_recorded = not opening.run_id and CLONES.get(self._store.view, caller.key) is not None
         is_elsewhere = address != node.status.address
-        if opening.is_clone or (is_recorded and is_elsewhere) or await self._has_other_host(opening, is_elsewhere):
+        if opening.is_clone or await self._has_other_host(opening, is_elsewhere):
             self._note_refusal(caller)
             # otherwise it may be a late request of a daemon that has been restarted since
             if opening.is_clone or is_elsewhere:
@@ -82,7 +79,7 @@ class CloneGuard:
 
     async def _record(self, clone: Clone) -> None:
         view = self._store.view
-        if CLONES.get(view, clone.key) is None and can_store_records(view):
+        if CLONES.get(view, clone.key) is None:
             # its next request repeats a write that fails
             with contextlib.suppress(ShoalError):
                 await self._store.update(lambda fresh: [CLONES.put(fresh, clone.key, clone)])

@@ -26,6 +26,7 @@ from shoal.core.cluster.shutdown import LEFT_MESSAGE, connected_status, node_cau
 from shoal.core.dispatch.session_pace import manager_silence_seconds, opening_seconds
 from shoal.core.services.stateful import SILENCE_BEFORE_DOWN_NS, has_own_heartbeat
 from shoal.errors import Forbidden, NotFound, ShoalError
+from shoal.language.predecessor import why_too_old
 from shoal.lib.backoff import Backoff
 from shoal.lib.ids import Ids
 from shoal.lib.supervise import cancel_and_wait, supervise
@@ -48,7 +49,7 @@ from shoal.model.actions import PatchNode
 from shoal.model.base import replace
 from shoal.model.messages import EndSession, OpenSession
 from shoal.model.node_port import Identity
-from shoal.model.objects import Node, NodeStatus
+from shoal.model.objects import Node, NodeStatus, node_name
 from shoal.model.states import HostState, NodeCause, NodeState, ShutdownStage
 from shoal.rpc.link import Link, LinkClosed, LinkSilent, PeerHangs
 from shoal.store.store import MAX_ACTIONS_PER_ENTRY, Planned, Store
@@ -205,6 +206,10 @@ class Dispatcher:
             if (node := self._store.view.get(Node, identity.node_id)) is None:
                 await link.send(EndSession(reason=f"node {identity.node_id} is not part of this swarm", removed=True))
                 raise NotFound(f"node {identity.node_id} not found")
+            if reason := why_too_old(f"node {node_name(node, node.id)}", opening.description.shoal_version):
+                await self._note_refusal(node, reason)
+                await link.send(EndSession(reason=reason))
+                return
             if (refusal := await self._clones.refusal(node, opening, address)) is not None:
                 await link.send(refusal)
                 return
@@ -215,6 +220,12 @@ class Dispatcher:
             raise
         finally:
             link.close()
+
+    async def _note_refusal(self, node: Node, reason: str) -> None:
+        """Let `shoal status` say why a node stays away. Until it is down, it has its usual time to return."""
+        if node.status.message != reason and node.status.state != NodeState.READY:
+            patch = PatchNode(id=node.id, status=replace(node.status, message=reason))
+            await self._store.update(lambda view: [patch] if view.node(node.id) is node else [])
 
     async def _serve(self, link: Link, identity: Identity, address: str, opening: OpenSession) -> None:
         node_id = identity.node_id

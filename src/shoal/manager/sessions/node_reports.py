@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-from shoal.core.cluster.feature_levels import can_store_records
 from shoal.core.data.volumes.records import plan_stamps, plan_volume_list
 from shoal.core.images.tags import plan_tags
 from shoal.errors import OutOfSequence
 from shoal.model.actions import Action, PatchNode, PatchTask
 from shoal.model.base import replace
 from shoal.model.messages import DescribeNode, OpenSession, TaskReport
-from shoal.model.objects import NodeDescription, NodeStatus, Task
+from shoal.model.objects import NodeStatus, Task
 from shoal.store.store import Store
 from shoal.store.view import View
 
@@ -40,9 +39,10 @@ async def write_node_report(
         # before the status, so that no task is sent to data that has gone back in time
         records = plan_stamps(view, node_id, described.stamps)
         node = view.node(node_id)
-        if node is not None and can_store_records(view):
+        if node is not None:
             records = [*records, *plan_tags(view, node, description, is_in_session=isinstance(described, DescribeNode))]
-        if node is None or (node.volumes == volumes and _newer_fields(node.description) == _newer_fields(description)):
+        # a manager of 0.8 would take a patch of the inner addresses for no change, and count versions differently
+        if node is None or (node.volumes, node.description.inner_addresses) == (volumes, description.inner_addresses):
             return [*ends, *records, PatchNode(id=node_id, status=status, description=description)]
         changed = replace(node, volumes=volumes, description=description, status=status or node.status)
         return [*ends, *records, *plan_volume_list(view, node, changed)]
@@ -54,17 +54,3 @@ async def write_node_report(
         except OutOfSequence:
             if attempt == MAX_ATTEMPTS:
                 raise
-
-
-def _newer_fields(description: NodeDescription) -> tuple[object, ...]:
-    """Return what managers of earlier versions don't know. They would take a patch of it for no change (adr/0013)."""
-    return (
-        description.shoal_version,
-        description.feature_level,
-        description.has_haproxy,
-        description.gateway_error,
-        description.shared_volumes,
-        description.pulled_images,
-        description.ended_tags,
-        {(image.digest, image.tag, image.inputs) for image in description.images if image.is_of_deployment},
-    )

@@ -42,7 +42,6 @@ from shoal.model.relay import (
     ListChanges,
     ListProcesses,
     LogBatchReply,
-    LogLineReply,
     OutputChunk,
     PathsFound,
     ReadArchive,
@@ -137,8 +136,6 @@ class RemoteContainer:
             match await self._end.receive():
                 case LogBatchReply(lines=lines):
                     yield lines
-                case LogLineReply(line=line):
-                    yield (line,)
                 case Done():
                     return
                 case other:
@@ -294,7 +291,7 @@ class RemoteContainers:
         return end, await _request_or_close(end, call)
 
     async def request(self, node_id: str, call: Call[A]) -> A:
-        """Return a node's response. Raises Unavailable, Unimplemented (older version), or the node's refusal."""
+        """Return a node's response. Raises Unavailable, or the node's refusal."""
         async with self._open_end(node_id) as end:
             return await end.request(call)
 
@@ -303,13 +300,13 @@ class RemoteContainers:
         return await self.request(node_id, FindPaths(paths=tuple(paths)))
 
     async def find_volumes(self, node_id: str, patterns: Sequence[str]) -> tuple[Volume, ...] | None:
-        """Return a node's volumes with these names; None if its version doesn't say. Raises like `request`."""
+        """Return a node's volumes with these names. Raises like `request`."""
         return (await self.request(node_id, FindPaths(paths=(), volumes=tuple(patterns)))).volumes
 
     async def archived_logs(
         self, node_id: str, service_ids: tuple[str, ...], options: LogOptions
     ) -> AsyncIterator[tuple[ArchivedLine, ...]]:
-        """Yield the lines of a node's removed tasks. Raises Unavailable, Unimplemented (older version)."""
+        """Yield the lines of a node's removed tasks. Raises Unavailable."""
         async with self._open_end(node_id) as end:
             async for reply in end.replies(ReadArchivedLogs(service_ids=service_ids, options=options)):
                 yield reply.lines
@@ -319,7 +316,7 @@ class RemoteContainers:
     ) -> AsyncGenerator[bytes, None]:
         """Yield a blob of an image on a node, from a position on; see `ReadBlob`.
 
-        Raises Unavailable, NotFound, Unimplemented (older version).
+        Raises Unavailable, NotFound.
         """
         async with self._open_end(node_id) as end:
             async for chunk in end.replies(ReadBlob(digest=digest, offset=offset, manifest_of=manifest_of)):

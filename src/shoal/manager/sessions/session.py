@@ -15,9 +15,8 @@ from shoal.ca.root import issuer_of
 from shoal.core.dispatch.assign import SentAssignments, diff
 from shoal.core.dispatch.prefetch import upcoming_service
 from shoal.core.dispatch.session_pace import heartbeat_period_seconds, manager_silence_seconds
-from shoal.core.routes.changes import for_earlier_gateway, gateway_change
+from shoal.core.routes.changes import gateway_change
 from shoal.core.services.defaults import HEARTBEAT_PERIOD_NS
-from shoal.core.services.earlier_versions import is_new_label
 from shoal.core.settings.swarm import ALLOW
 from shoal.errors import ShoalError, Unavailable
 from shoal.lib.ids import Ids
@@ -30,7 +29,7 @@ from shoal.manager.sessions.node_reports import write_node_report
 from shoal.manager.sessions.session_feed import SessionChanges, SessionFeed, Subscription
 from shoal.manager.sessions.shutdowns import enter_stage
 from shoal.manager.sessions.streams import NodeStreams
-from shoal.model.actions import RECORDS_LEVEL, SITES_LEVEL, Action, PatchTask
+from shoal.model.actions import Action, PatchTask
 from shoal.model.base import replace
 from shoal.model.messages import (
     Assignments,
@@ -51,7 +50,7 @@ from shoal.model.messages import (
 )
 from shoal.model.monitoring import FromNode
 from shoal.model.netstate import DataPath, DataPathChange, IngressState, NetworkChange, OverlayUpdate
-from shoal.model.objects import Cluster, Meta, Node, NodeDescription, NodeStatus, Revision, Task, TaskStatus
+from shoal.model.objects import Cluster, Meta, Node, NodeDescription, NodeStatus, Task, TaskStatus
 from shoal.model.routes import GatewayState
 from shoal.model.states import Role, ShutdownStage, TaskState
 from shoal.rpc.link import Link, LinkClosed, may_be_network_fault
@@ -110,28 +109,22 @@ class Session:
         self.id = ids.new()
         self.run_id = opening.run_id
         self._feed = feed
-        self.streams = NodeStreams(link, ids, opening.serves_streams)
+        self.streams = NodeStreams(link, ids)
         self._store = store
         self._link = link
         self._node_id = opening.node_id
         self._certified_role = certified_role
         self._sent = SentAssignments()
         self._node_sent: NodeChanged | None = None
-        self._takes_overlays = opening.takes_overlays
-        self._takes_path_changes = opening.takes_path_changes
-        self._pulls_ahead = opening.pulls_ahead
         self._supports_monitoring = opening.takes_upkeep
-        self._accepts_any_label = opening.accepts_any_label
         self._pulls: set[str] = set()
         self._ingress_sent: IngressState | None = None
         self._data_path_sent = feed.network().find_data_path(opening.data_path_digest)
-        self._takes_routes = opening.description.feature_level >= RECORDS_LEVEL
-        self._runs_route_steps = opening.description.feature_level >= SITES_LEVEL
         # by service: the revision whose image the node was last told to fetch ahead
         self._prefetched: dict[str, int] = {}
         self._routes_sent: GatewayState | None = None
         # Whether the node sends heartbeats, and when it last sent something; the dispatcher watches that.
-        self.has_heartbeats = not (opening.can_omit_heartbeats and link.notices_silence)
+        self.has_heartbeats = not link.notices_silence
         self.heard_at = asyncio.get_running_loop().time()
         self._reports: asyncio.Queue[ReportStatus] = asyncio.Queue(MAX_REPORTS_QUEUED)
         self._announced_stage = opening.shutdown
@@ -140,7 +133,7 @@ class Session:
         self._ending: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 
     async def run(self, monitoring: NodeLinks | None = None) -> None:
-        """Serve the session until it ends. `monitoring` gets its messages, if the node knows them.
+        """Serve the session until it ends. `monitoring` gets its messages, if the node has that part.
 
         Raises:
             LinkClosed, LinkSilent: the link was closed, or the node went silent.
@@ -231,9 +224,8 @@ class Session:
         if assignments is not None:
             await self._link.send(assignments)
         await self._send_pulls(view, changes)
-        if self._pulls_ahead:
-            for message in self._prefetches(view, changes):
-                await self._link.send(message)
+        for message in self._prefetches(view, changes):
+            await self._link.send(message)
 
     def _prefetches(self, view: View, changes: SessionChanges) -> list[PullImage]:
         """Return the requests for new images of the services that the node runs. No task waits for their results."""
@@ -262,12 +254,8 @@ class Session:
         for task in found:
             if task is None or not self._must_pull(task) or task.id in self._pulls:
                 continue
-            if self._pulls_ahead:
-                self._pulls.add(task.id)
-                await self._link.send(PullImage(task_id=task.id, revision=view.revision_of(task)))
-            else:
-                # older versions pull the image only when the task is assigned: don't wait for them
-                await self._write_pulled(ImagePulled(task_id=task.id))
+            self._pulls.add(task.id)
+            await self._link.send(PullImage(task_id=task.id, revision=view.revision_of(task)))
 
     def _must_pull(self, task: Task) -> bool:
         is_requested = task.pull_node_id == self._node_id and not task.pulled
@@ -293,8 +281,6 @@ class Session:
         ingress = network.mesh if network.mesh is not self._ingress_sent else None
         data_path, data_path_change = self._data_path_update(changes, network, has_new_mesh=ingress is not None)
         self._ingress_sent = network.mesh
-        if not self._takes_overlays:
-            return NetworkUpdate(ingress=ingress) if ingress is not None else None
         before = frozenset[str]() if changes.everything else subscription.networks
         wanted = subscription.networks
         if changes.everything or changes.tasks:
@@ -306,11 +292,9 @@ class Session:
         removed = tuple(sorted(before - wanted))
         path_differs = data_path is not None or data_path_change is not None
         gateway = None
-        if self._takes_routes and network.routes.state is not self._routes_sent:
+        if network.routes.state is not self._routes_sent:
             sent, state = self._routes_sent, network.routes.state
             self._routes_sent = state
-            if not self._runs_route_steps:
-                sent, state = sent and for_earlier_gateway(sent), for_earlier_gateway(state)
             gateway = gateway_change(sent, state)
         if not (
             changes.everything or ingress is not None or gateway is not None or path_differs or overlays or removed
@@ -345,7 +329,7 @@ class Session:
         self._data_path_sent = after
         if after is before:
             return None, None
-        if before is None or changes.everything or not self._takes_path_changes:
+        if before is None or changes.everything:
             return after, None
         return None, network.data_path_change(before)
 
@@ -383,10 +367,7 @@ class Session:
             found = [view.get(Task, id_) for id_ in changes.tasks]
             wanted = tuple(task for task in found if task is not None and task.node_id == self._node_id)
             among = changes.tasks
-        message = diff(self._sent, [self._feed.as_sent(task) for task in wanted], view, among)
-        if message is None or self._accepts_any_label:
-            return message
-        return replace(message, revisions=tuple(map(_without_new_labels, message.revisions)))
+        return diff(self._sent, [self._feed.as_sent(task) for task in wanted], view, among)
 
     async def _receive(self, monitoring: NodeLinks | None) -> None:
         while True:
@@ -402,7 +383,7 @@ class Session:
                     self._announced_stage = message.shutdown
                     self._stage_announced.set()
                 case NetworkAcknowledged():
-                    self._feed.acknowledge(self._node_id, max(message.version, message.ingress_version))
+                    self._feed.acknowledge(self._node_id, message.version)
                 case ImagePulled():
                     await self._write_pulled(message)
                 case _ if monitoring and isinstance(message, FromNode):
@@ -443,12 +424,6 @@ class Session:
                 reports.append(self._reports.get_nowait())
             await self._store.batch(partial(self._patches, messages=reports))
             await self._link.send(StatusAcknowledged(sequence=reports[-1].sequence))
-
-
-def _without_new_labels(revision: Revision) -> Revision:
-    """Return a revision for a node of an earlier version, which could not stop a task with an unknown label."""
-    labels = {key: value for key, value in revision.spec.labels.items() if not is_new_label(key)}
-    return replace(revision, spec=replace(revision.spec, labels=labels))
 
 
 def heartbeat_seconds(view: View) -> float:

@@ -14,7 +14,6 @@ from itertools import islice
 
 import structlog
 
-from shoal.core.cluster.feature_levels import has_level
 from shoal.core.cluster.recovery import REHEARSAL_VARIABLE, is_rehearsal
 from shoal.core.cluster.shutdown import shutdown_stage
 from shoal.core.deployments.folder_versions import with_folder_versions
@@ -212,7 +211,7 @@ class SessionFeed:
 
     async def wait_for_gateways(self) -> None:
         """Wait until the nodes serve the routes that the store has now, or some have had enough time."""
-        await self._wait_for_acknowledgements(self.network().routes_version, GATEWAYS_SECONDS, has_level)
+        await self._wait_for_acknowledgements(self.network().routes_version, GATEWAYS_SECONDS)
 
     async def wait_for_networks(self) -> None:
         """Wait until the nodes have applied the network state that the store has now, or some have had enough time."""
@@ -220,15 +219,15 @@ class SessionFeed:
         # nodes acknowledge only what they are sent, and all of them are sent the mesh
         network.renew_mesh()
         self._notify_all()
-        await self._wait_for_acknowledgements(network.version, NETWORKS_SECONDS, lambda _node: True)
+        await self._wait_for_acknowledgements(network.version, NETWORKS_SECONDS)
 
-    async def _wait_for_acknowledgements(self, version: int, seconds: float, counts: Callable[[Node], bool]) -> None:
+    async def _wait_for_acknowledgements(self, version: int, seconds: float) -> None:
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(seconds):
                 while not all(
                     self._acknowledged.get(node.id, 0) >= version
                     for node in self._store.view.nodes()
-                    if _is_awaited(node) and counts(node)
+                    if _is_awaited(node)
                 ):
                     self._has_acknowledged.clear()
                     await self._has_acknowledged.wait()

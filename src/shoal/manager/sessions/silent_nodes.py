@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from shoal.core.cluster.feature_levels import can_store_records
 from shoal.core.tasks.silent_nodes import is_silent, plan_silences
 from shoal.manager.reconciler import Reconciler, ReconcileResult, all_at_once
 from shoal.model.messages import OpenSession
@@ -27,8 +26,6 @@ class SilenceRecorder:
 
     def _plan(self, view: View, now_ns: int) -> ReconcileResult:
         returned_ids, self._returned_ids = self._returned_ids, set()
-        if not can_store_records(view):
-            return ReconcileResult()
         actions, wake_at_ns = plan_silences(view, returned_ids, now_ns)
         return ReconcileResult(actions=actions, wake_at_ns=wake_at_ns)
 

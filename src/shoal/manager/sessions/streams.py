@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 
-from shoal.errors import NotFound, Unavailable, Unimplemented
+from shoal.errors import NotFound, Unavailable
 from shoal.lib.ids import Ids
 from shoal.model.messages import OpenStream, StreamRefused
 from shoal.rpc.link import Frames, Link
@@ -50,13 +50,11 @@ class NodeStreams:
     Args:
         link: carries the session.
         ids: generates the streams' secret ids.
-        is_served: whether the node's version supports streams.
     """
 
-    def __init__(self, link: Link, ids: Ids, is_served: bool) -> None:
+    def __init__(self, link: Link, ids: Ids) -> None:
         self._link = link
         self._ids = ids
-        self._is_served = is_served
         self._awaited: dict[str, asyncio.Future[NodeStream]] = {}
         self._open: set[NodeStream] = set()
         self._begun = asyncio.Event()
@@ -69,11 +67,8 @@ class NodeStreams:
         """Ask the node to open a stream, and wait for it.
 
         Raises:
-            Unimplemented: the node's version doesn't support streams.
             Unavailable: the node refuses or does not respond in time, or its session ends.
         """
-        if not self._is_served:
-            raise Unimplemented("the node's version of Shoal doesn't support streams to managers: upgrade it")
         stream_id = self._ids.new()
         awaited: asyncio.Future[NodeStream] = asyncio.get_running_loop().create_future()
         self._awaited[stream_id] = awaited

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
-from shoal.core.cluster.feature_levels import can_store_records
 from shoal.core.cluster.sick_nodes import DISK_FAULTS
 from shoal.core.status.nodes import FULL_DISKS
 from shoal.manager.reconciler import Reconciler, ReconcileResult, all_at_once
@@ -37,7 +36,7 @@ class DiskRecorder:
         actions = [*_changes(view, FULL_DISKS, full), *_changes(view, DISK_FAULTS, faults)]
         if not actions:
             self._reports.clear()
-        return ReconcileResult(actions=actions if actions and can_store_records(view) else ())
+        return ReconcileResult(actions=actions)
 
 
 def _changes(view: View, kind: RecordKind[Value], reported: Mapping[str, Value | None]) -> Iterator[Action]:

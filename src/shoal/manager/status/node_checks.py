@@ -7,7 +7,6 @@ import contextlib
 from dataclasses import dataclass
 from functools import partial
 
-from shoal.core.cluster.feature_levels import can_store_records, has_level
 from shoal.core.confinement import Confinement
 from shoal.core.history.absences import plan_absences
 from shoal.core.history.failed_requests import plan_request_incidents
@@ -31,7 +30,7 @@ from shoal.lib.units import SECOND_NS
 from shoal.manager.background_work import BackgroundWork
 from shoal.manager.reconciler import Reconciler
 from shoal.manager.sessions.monitoring import NodeLinks
-from shoal.model.actions import DATA_LEVEL, Action
+from shoal.model.actions import Action
 from shoal.model.monitoring import CheckNode, FromNode, NodeChecked, Problem, RouteCount
 from shoal.model.objects import Record
 from shoal.model.status.incidents import Absence
@@ -89,7 +88,7 @@ class NodeChecks:
     def on_session_opened(self, node_id: str) -> None:
         node = self._store.view.node(node_id)
         self._answers.pop(node_id, None)
-        if node is not None and has_level(node, DATA_LEVEL):
+        if node is not None:
             self._answers[node_id] = _Answers()
 
     def handle(self, node_id: str, message: FromNode) -> None:
@@ -121,8 +120,7 @@ class NodeChecks:
                 )
                 self._bypasses = next_bypasses(store.view, self._bypasses, counts_by_node, clock.monotonic())
             self.loop.failures.set_confined("streaks", confinement.errors)
-        if can_store_records(store.view):
-            await store.update(self._plan)
+        await store.update(self._plan)
         return self._pause_seconds()
 
     def _pause_seconds(self) -> float:
@@ -152,7 +150,7 @@ class NodeChecks:
 
     def _plan(self, view: View) -> list[Action]:
         now_ns, silent_before = self._store.clock.now_ns(), self._store.clock.monotonic() - SILENT_SECONDS
-        checked = {node.id for node in view.nodes() if has_level(node, DATA_LEVEL)}
+        checked = {node.id for node in view.nodes()}
         actions = [NODE_PROBLEMS.remove(view, node_id) for node_id in NODE_PROBLEMS.all(view) if node_id not in checked]
         reporters = map(ABSENCES.key_of, view.records(ABSENCES.topic))
         actions += [ABSENCES.remove(view, node_id) for node_id in reporters if view.node(node_id) is None]

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from shoal.core.cluster.feature_levels import can_store_records
 from shoal.core.paths.reports import plan_path_reports
 from shoal.manager.reconciler import Reconciler, ReconcileResult, all_at_once
 from shoal.model.monitoring import FromNode
@@ -30,4 +29,4 @@ class PathRecorder:
         actions = plan_path_reports(view, self._reports)
         if not actions:
             self._reports.clear()
-        return ReconcileResult(actions=actions if actions and can_store_records(view) else ())
+        return ReconcileResult(actions=actions)

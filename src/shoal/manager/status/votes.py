@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from shoal.core.cluster.feature_levels import can_store_records
 from shoal.core.cluster.sick_nodes import LOST_VOTES, LostVote
 from shoal.manager.group.consensus import ManagerGroup
 from shoal.manager.reconciler import Reconciler, ReconcileResult, all_at_once
@@ -35,6 +34,6 @@ class VoteRecorder:
         actions = [LOST_VOTES.put(view, node_id, LostVote()) for node_id in lost if node_id not in stored]
         actions += [LOST_VOTES.remove(view, node_id) for node_id in stored if node_id not in silent]
         return ReconcileResult(
-            actions=actions if actions and can_store_records(view) else (),
+            actions=actions,
             wake_in_seconds=POLL_SECONDS if len(managers) > 1 else None,
         )

@@ -7,13 +7,11 @@ import contextlib
 from collections.abc import AsyncIterator, Callable, Iterable
 from dataclasses import dataclass
 
-from shoal.core.cluster.feature_levels import has_level
 from shoal.core.services.data_sources import is_folder
-from shoal.errors import Conflict, Unavailable
+from shoal.errors import Unavailable
 from shoal.lib.free_pages import FREE_PAGES
 from shoal.lib.supervise import cancel_and_wait, gather
 from shoal.manager.volumes.work import DataWork
-from shoal.model.actions import DATA_LEVEL
 from shoal.model.base import Call, Done
 from shoal.model.objects import node_name
 from shoal.model.volumes import calls
@@ -23,13 +21,11 @@ from shoal.rpc.relay import A, ManagerEnd, expect
 
 @contextlib.asynccontextmanager
 async def stream_to(work: DataWork, node_id: str, *, ends_with_session: bool = False) -> AsyncIterator[ManagerEnd]:
-    """Provide a stream to a node. Raises Unavailable, or Conflict if its version doesn't know these requests."""
+    """Provide a stream to a node. Raises Unavailable."""
     node, session = work.store.view.node(node_id), work.dispatcher.session_of(node_id)
     name = node_name(node, node_id)
     if node is None or session is None:
         raise Unavailable(f"node {name} is not connected")
-    if not has_level(node):
-        raise Conflict(f"node {name} runs a version that can't move or back up volumes: upgrade it")
     stream = await session.streams.open()
     stream.ends_with_session = ends_with_session
     end = ManagerEnd(stream, name)
@@ -58,10 +54,9 @@ async def survey_folders(
     work: DataWork, node_id: str, names: Iterable[str], *, with_sizes: bool = False, allows_files: bool = False
 ) -> calls.FoldersFound:
     """Return those of these names that are paths on a node. Raises like `stream_to`."""
-    paths, node = tuple(filter(is_folder, names)), work.store.view.node(node_id)
-    if not paths or (node is not None and not has_level(node, DATA_LEVEL)):
-        obstacle = "its node runs a version that can't copy folders"
-        return calls.FoldersFound(folders=tuple(calls.FoundFolder(path=path, obstacle=obstacle) for path in paths))
+    paths = tuple(filter(is_folder, names))
+    if not paths:
+        return calls.FoldersFound(folders=())
     call = calls.SurveyFolders(paths=paths, with_sizes=with_sizes, allows_files=allows_files)
     return await request_of_node(work, node_id, call)
 

@@ -3,20 +3,18 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 
 import structlog
 
-from shoal.core.cluster.feature_levels import has_level
 from shoal.core.cluster.recovery import is_rehearsal
+from shoal.core.cluster.versions import check_upgraded
 from shoal.core.data.backups.known_repositories import address_key
 from shoal.core.data.backups.repository import WRONG_PASSWORD, for_workers
 from shoal.core.data.backups.subjects import find_repository
 from shoal.core.settings.service import BACKUP_REPOSITORY
-from shoal.errors import Conflict, InvalidArgument, NotFound, ShoalError, Unavailable, Unimplemented
+from shoal.errors import Conflict, InvalidArgument, NotFound, ShoalError, Unavailable
 from shoal.manager.volumes.nodes import request_of_node
 from shoal.manager.volumes.work import DataWork
-from shoal.model.actions import DATA_LEVEL
 from shoal.model.backups import Repository
 from shoal.model.base import replace
 from shoal.model.objects import node_name
@@ -38,10 +36,7 @@ async def repository_on(work: DataWork, node_id: str, repository: Repository, *,
         return repository
     limited = await asyncio.to_thread(for_workers, repository)
     try:
-        if node is not None and has_level(node, DATA_LEVEL):
-            await request_of_node(work, node_id, calls.OpenRepository(repository=limited))
-        else:
-            await request_of_node(work, node_id, calls.ListSnapshots(repository=limited))
+        await request_of_node(work, node_id, calls.OpenRepository(repository=limited))
     except (NotFound, Conflict) as error:
         if not (creates if isinstance(error, NotFound) else WRONG_PASSWORD in error.message):
             raise
@@ -72,12 +67,12 @@ async def _add_password(work: DataWork, node_id: str, call: calls.AddPassword) -
         raise Conflict("a rehearsal never writes to it: choose a manager with --node")
     own_id, address = work.state_source.node_id, call.repository.address
     if address.startswith("/"):
-        # The directory may be on the worker's own disk. One of an earlier version must share it with the leader.
-        with contextlib.suppress(Unimplemented):
-            found = await request_of_node(work, node_id, calls.ExchangeKeyFiles(directory=address))
-            added = await request_of_node(work, own_id, replace(call, key_files=found.files))
-            await request_of_node(work, node_id, calls.ExchangeKeyFiles(directory=address, added=added.files))
-            return
+        # The directory may be on the worker's own disk.
+        check_upgraded(work.store.view)
+        found = await request_of_node(work, node_id, calls.ExchangeKeyFiles(directory=address))
+        added = await request_of_node(work, own_id, replace(call, key_files=found.files))
+        await request_of_node(work, node_id, calls.ExchangeKeyFiles(directory=address, added=added.files))
+        return
     await request_of_node(work, own_id, call)
 
 

@@ -60,7 +60,7 @@ class ReleaseSources(Spec):
     variables_at_default: tuple[str, ...] = ()
     # those that the files asked for in some place, and didn't get there
     variables_without_value: tuple[str, ...] = ()
-    # only clients of Shoal 0.7 use it
+    # unused, but stored releases have it
     template_variables: tuple[str, ...] = ()
     # those whose value came from an env file, and not from the environment
     variables_from_files: tuple[str, ...] = ()

@@ -103,7 +103,7 @@ HOST_PROBLEM = Cause("host-problem", kinds.HOST, "{check} on {name}: {why}",
     over="{check} on {name}: the problem is gone", check="{check} on {name}", key="{id}/{check}", may_pass=True)
 _UNKNOWN_STATE = "the state of node {name}, its network and its routes is unknown: {why}"
 UNCHECKED_NODE = Cause("unchecked-node", kinds.UNCHECKED, _UNKNOWN_STATE,
-    meaning="A node hasn't connected to a new leader yet, doesn't answer, or its version doesn't check itself.",
+    meaning="A node hasn't connected to a new leader yet, or doesn't answer.",
     steps=(_DOCTOR,), severity=UNKNOWN, may_pass=True)
 SILENT_NODE = Cause("silent-node", kinds.UNCHECKED, _UNKNOWN_STATE,
     meaning="A node hasn't answered the leader's checks for 4 minutes.",
@@ -373,7 +373,7 @@ EXPOSED = Cause("exposed", kinds.EXPOSED,
     severity=RISK)
 SENT_REPOSITORY = Cause("sent-repository", kinds.GIT,
     "service {name} has a git repository at {paths}, and may serve its history and the token in its config",
-    meaning="A mount has the project's `.git`, which Shoal 0.6 and earlier sent with small read-only mounts.",
+    meaning="A mount has the project's `.git`.",
     steps=(RemedyStep("change any token or password that .git/config had where stack {stack} was deployed from, "
                       "as in CI"),
            RemedyStep("then deploy again with the current shoal command, which leaves .git out:",
@@ -450,8 +450,7 @@ BAD_CERTIFICATE = Cause("bad-certificate", kinds.CERTIFICATE, "certificate of {n
     steps=(RemedyStep("wait for its order, or", "shoal route renew {ordered}"),),
     over="the certificate of {name} no longer fails", check="certificate of {name}")
 BROKEN_GATEWAY = Cause("broken-gateway", kinds.GATEWAY, "node {name} doesn't serve all routes", reason="{why}",
-    meaning="A node's HAProxy is missing, can't start, doesn't answer or is at its limit of connections. Or the node's "
-    "version has no routes.",
+    meaning="A node's HAProxy is missing, can't start, doesn't answer or is at its limit of connections.",
     steps=(_DOCTOR, RemedyStep("{outlook}")),
     over="the gateway of node {name} no longer fails", check="routes on {name}", may_pass=True, fails_doctor=True)
 # fmt: on

@@ -1,6 +1,6 @@
 """What the swarm knows about a service of Shoal's deployments, beyond its spec.
 
-None of it is in the spec, because a change there would show in every stack that an earlier version has deployed.
+None of it is in the spec, because a change there would show in every stack that is deployed already.
 """
 
 from __future__ import annotations

@@ -29,7 +29,7 @@ class Summary(Struct):
 class Finding(Struct):
     """One condition of one subject, such as a service or a node. `Cause.about` makes it.
 
-    It repeats what its cause declares, because managers of earlier versions read it from the ledger of notifications.
+    It repeats what its cause declares, because the ledger of notifications keeps it.
 
     Attributes:
         cause, kind: one of `CAUSES`, and one of `KINDS`.

@@ -24,7 +24,7 @@ class RemedyStep(NamedTuple):
 
 
 def as_prose(steps: Iterable[RemedyStep]) -> str:
-    """Return a remedy in one line, as programs and earlier versions read it."""
+    """Return a remedy in one line, as programs read it."""
     return "; ".join(map(_clause, steps))
 
 

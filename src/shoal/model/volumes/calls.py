@@ -67,7 +67,7 @@ class Receiving(Struct, tag="receiving"):
     copy_id: str = ""
     may_have_links: bool = False
     is_adopted: bool = False
-    # Shoal 0.6 has no place for the ledgers of a project's files, or for a single file
+    # a leader of 0.8 needs this to be true for a folder
     takes_ledgers: bool = False
 
 
@@ -188,6 +188,7 @@ class SendCopy(Struct, Call[PassEnded], tag="send-copy"):
     volume: str
     may_have_links: bool
     is_last: bool = False
+    # a node of 0.8 needs this to be true for a folder
     with_ledgers: bool = False
 
 
@@ -321,8 +322,8 @@ class SaveSnapshots(Struct, Call[SnapshotsFound], tag="save-snapshots"):
     """Makes a backup. Answered by `SnapshotsFound`; before that by `StopWanted` if the consistency is `stop`.
 
     `wanted`: the snapshots to make, all of one kind. A dump is the output of `command` in the task; the swarm's state
-    is `content`. `stop_seconds`: how long the tasks may take to stop. `is_open`: the node has just answered
-    `OpenRepository`, so the leader also understands `Working`.
+    is `content`. `stop_seconds`: how long the tasks may take to stop. The node has just answered `OpenRepository`,
+    and one of 0.8 needs `is_open` to say so.
     """
 
     repository: Repository

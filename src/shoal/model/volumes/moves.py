@@ -8,7 +8,7 @@ from shoal.lib.units import SECOND_NS
 from shoal.model.base import Struct
 from shoal.model.records import RecordKind
 
-# In place of a snapshot's id: a client sends the data. Leaders of Shoal 0.4 find no repository, and end such a move.
+# In place of a snapshot's id: a client sends the data.
 UPLOAD = "upload"
 
 OLD_COPY_KEPT_NS = 24 * 3600 * SECOND_NS

@@ -17,7 +17,7 @@ exceptions.
 Only nodes reach the port of VXLAN (data_path.py).
 
 TCP segments of containers are limited to what the host's route to the other end carries. The MTU of a container's link
-can't do that alone: routes differ, the host's MTU may change, and an earlier version may have made the link. Nor can
+can't do that alone: routes differ, and the host's MTU may change. Nor can
 ICMP errors, which many networks drop.
 
 Blocking: runs in the network's worker thread only.

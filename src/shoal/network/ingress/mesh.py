@@ -181,11 +181,7 @@ class IngressMesh:
         self._index, self._mtu_bytes = found.index, mtu_bytes
         self._execute([rtnetlink.add_address(found.index, address, 32), rtnetlink.set_up(found.index)])
         self._actual = mesh_link.read_state(ingress.sandbox_links, found.index, link, settings.mesh_network)
-        range_start, _, bits = settings.mesh_network.partition("/")
-        # up to Shoal 0.5, the link had a route to the whole range instead
-        self._execute(
-            [*map(self._route_to, self._actual.remotes), rtnetlink.delete_route(range_start, int(bits), found.index)]
-        )
+        self._execute([*map(self._route_to, self._actual.remotes)])
         self._load(frozenset(self._actual.remotes))
 
     def _route_to(self, number: int) -> Message:

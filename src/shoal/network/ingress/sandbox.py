@@ -310,8 +310,6 @@ class IngressSandbox:
                 rtnetlink.add_address(uplink, self.addresses.sandbox_link_address, bits),
                 rtnetlink.set_up(uplink),
                 rtnetlink.set_default_route(uplink, self.addresses.host_link_address),
-                # earlier versions gave the bridge the address that belongs to the host
-                rtnetlink.delete_address(self.sandbox_bridge_index, self.addresses.gateway_address, 32),
                 rtnetlink.add_address(self.sandbox_bridge_index, gateway, 32),
                 rtnetlink.set_up(self.sandbox_bridge_index),
             ]

@@ -150,7 +150,7 @@ class NetworkTable:
         return merge(*(found[service_id] for service_id in self._holders(name, found)))
 
     def _holders(self, name: bytes, service_ids: Iterable[str]) -> Iterator[str]:
-        """Yield the services that answer to a name which they all have. A leader of an earlier version ranks none."""
+        """Yield the services that answer to a name which they all have."""
         alias = name.removeprefix(TASKS_PREFIX).decode()
         ranks = {each: dict(self._services[each].alias_ranks).get(alias, 0) for each in service_ids}
         oldest = min(ranks.values())

@@ -118,8 +118,6 @@ def _connect(ingress: IngressSandbox, overlay: Overlay, links: Socket, bridge_in
         return any(is_ipv4(gateway) for gateway, _ in pairs)
     has_ipv6 = not all(is_ipv4(gateway) for gateway, _ in pairs)
     namespace.write_sysctl(f"net/ipv6/conf/{name}/disable_ipv6", "0" if has_ipv6 else "1")
-    # earlier versions gave the bridge these addresses
-    links.execute([rtnetlink.delete_address(bridge_index, gateway, bits) for gateway, bits in pairs])
     names = ingress.names
     ingress.host_links.execute(
         [

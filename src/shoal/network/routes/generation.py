@@ -14,7 +14,6 @@ from pathlib import Path
 
 import msgspec
 
-from shoal.core.routes.changes import for_earlier_gateway
 from shoal.lib.files import make_private_directory, write_atomically
 from shoal.model.base import Struct, replace
 from shoal.model.routes import GatewayState, RouteTraffic
@@ -70,7 +69,8 @@ class Generation:
             record = msgspec.json.decode((directory / RECORD_FILE).read_bytes(), type=GenerationRecord)
         except (OSError, msgspec.DecodeError):
             return None
-        return cls(directory, record, refusals)
+        # without that pool, it can't run the steps that guard routes
+        return cls(directory, record, refusals) if record.slots.filters is not None else None
 
     def write_fixed_files(self, fixed_part: str, default_bundle: str) -> None:
         for name in (CHROOT_DIRECTORY, layout.CERTIFICATE_DIRECTORY):
@@ -86,9 +86,6 @@ class Generation:
 
     def write_files(self, state: GatewayState, keys: Collection[str]) -> Layout:
         """Assign slots to the routes with these keys, while slots last, and write their layout."""
-        if self.record.slots.filters is None:
-            state = for_earlier_gateway(state)
-            keys = [layout.key_of(route) for route in state.routes.values() if layout.is_safe(route)]
         self.record = replace(self.record, slots=layout.assigned(self.record.slots, keys, layout.filtered_keys(state)))
         wanted = self._without_refused(layout.lay_out(state, self.record.slots))
         certificates = {layout.certificate_file(host): bundle for host, bundle in wanted.certificates.items()}

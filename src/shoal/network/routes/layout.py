@@ -79,8 +79,7 @@ _WEBSOCKET_OPTIONS = f"source {WEBSOCKET_SOURCE} pool-max-conn 0"
 class Slots(Struct):
     """The slots of a process: how many it has, how many it has ever assigned, and those of the current routes.
 
-    A key is the id of a service with the address of a route. `filters`: the second pool; a process that an earlier
-    version has started has none, and runs no steps.
+    A key is the id of a service with the address of a route. `filters`: the second pool, which has no further one.
     """
 
     count: int

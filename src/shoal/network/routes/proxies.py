@@ -18,7 +18,6 @@ from pathlib import Path
 import structlog
 
 from shoal.ca.web_certificates import stand_in_bundle
-from shoal.core.routes.changes import for_earlier_gateway
 from shoal.errors import Unavailable
 from shoal.lib import cgroups
 from shoal.lib.files import make_private_directory
@@ -233,10 +232,6 @@ class Proxies:
         raise Unavailable(f"HAProxy doesn't start: see {self._place.directory / LOG_FILE}")
 
     def _update_retired(self, old: Generation, state: GatewayState, keys: Collection[str]) -> None:
-        if old.record.slots.filters is None and for_earlier_gateway(state) != state:
-            # its clients would be refused for as long as they stay connected
-            self._end(old)
-            return
         try:
             if not old.record.retired_at_seconds:
                 old.retire(time.monotonic())

@@ -10,7 +10,6 @@ import contextlib
 import random
 import time
 from collections.abc import Collection, Iterable
-from ipaddress import ip_address, ip_network
 from pathlib import Path
 
 import structlog
@@ -18,10 +17,9 @@ import structlog
 from shoal.errors import Unavailable
 from shoal.model.base import replace
 from shoal.model.netstate import DataPath
-from shoal.network.ingress import mesh_link
 from shoal.network.ingress.mesh_state import link_address
 from shoal.network.ingress.sandbox import IngressSandbox
-from shoal.network.kernel import namespace, nfnetlink, nft, rtnetlink, underlay
+from shoal.network.kernel import namespace, rtnetlink, underlay
 from shoal.network.wireguard import link as wireguard
 from shoal.network.wireguard.config import (
     VXLAN_OVERHEAD_BYTES,
@@ -88,7 +86,7 @@ class WireGuardMesh:
 
     def start(self) -> None:
         """Find out whether this node can encrypt, and load or make its key."""
-        self._remove_old_links()
+        self._remove_unmoved_link()
         try:
             implementation = wireguard.find_implementation(self._ingress.settings)
         except Unavailable as error:
@@ -194,25 +192,11 @@ class WireGuardMesh:
         self._keys.delete()
         self._implementation = self._private_key = ""
 
-    def _remove_old_links(self) -> None:
-        """Remove what is in the host's namespace: a link that was never moved, or the links of earlier versions.
-
-        Those versions sent the encrypted routing mesh from there, too, so its VXLAN must be made again. An
-        unencrypted one stays, as published ports depend on it.
-        """
+    def _remove_unmoved_link(self) -> None:
+        """Remove a link that is still in the host's namespace, because a daemon was killed before it had moved it."""
         ingress = self._ingress
-        names = ingress.names
-        if rtnetlink.link_index(ingress.host_links, names.wireguard_link):
-            mesh = mesh_link.read_link(ingress.sandbox_links, names.mesh_link)
-            if (
-                mesh is not None
-                and mesh.local
-                and ip_address(mesh.local) in ip_network(ingress.settings.wireguard_network)
-            ):
-                ingress.sandbox_links.execute([rtnetlink.delete_link(names.mesh_link)])
-            wireguard.delete(ingress.host_links, names.wireguard_link)
-        if nfnetlink.count_rules(ingress.host_rules, nfnetlink.FAMILY_INET, names.legacy_wireguard_table):
-            nft.load(ingress.settings.nft_command, nft.delete_table("inet", names.legacy_wireguard_table))
+        if rtnetlink.link_index(ingress.host_links, ingress.names.wireguard_link):
+            wireguard.delete(ingress.host_links, ingress.names.wireguard_link)
 
     def _start_handshakes(self, addresses: Iterable[str], attempt: int = 0) -> None:
         with namespace.entered(self._ingress.wireguard.netns, self._ingress.host_netns):

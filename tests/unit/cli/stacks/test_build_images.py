@@ -20,9 +20,6 @@ class Daemon:
         self.context, self.builds, self.by_docker = context, [], []
         self.refusals, self.lines = {"GET": [], "POST": []}, ['{"aux": {"ID": "1"}}']
 
-    def find(self, _path):
-        return {"Id": len(self.builds)}
-
     def post(self, *_):
         return {"IsReused": False, "Inputs": ""}
 
@@ -37,7 +34,7 @@ class Daemon:
             ImageBuild(service=name, image=name, arguments=("--tag", name, *words.split(), str(self.context)))
             for name, words in flags.items()
         ]
-        return building.build_images(self, builds)
+        building.build_images(self, builds)
 
 
 @pytest.fixture
@@ -54,7 +51,7 @@ def daemon(tmp_path, monkeypatch):
 def test_equal_sections_are_built_once_without_docker(daemon, monkeypatch):
     monkeypatch.setenv("GIVEN", "1")
     other = "--pull --build-arg GIVEN --build-arg ABSENT --build-arg A=b=c --target dev --cache-from x"
-    assert daemon.build(web="", other=other, worker="--tag more") == {"web", "other", "worker"}
+    daemon.build(web="", other=other, worker="--tag more")
     first, second = daemon.builds
     assert first["t"] == ("web", "worker", "more")
     assert (second["pull"], second["target"], second["buildargs"]) == (True, "dev", {"GIVEN": "1", "A": "b=c"})
@@ -71,15 +68,10 @@ def test_secrets_need_buildx(daemon, tmp_path, buildx):
     assert daemon.by_docker == (["web"] if buildx == "exit 0" else [])
 
 
-def test_an_earlier_daemon_is_left_to_docker(daemon):
-    daemon.refusals["GET"] = [404]
-    daemon.build(web="")
-    assert (daemon.by_docker, daemon.builds) == (["web"], [])
-
-
 def test_a_build_that_loses_a_race_is_sent_again(daemon):
     daemon.refusals["POST"] = [409, 409]
-    assert daemon.build(web="") == {"web"}
+    daemon.build(web="")
+    assert [each["t"] for each in daemon.builds] == [("web",)]
 
 
 @pytest.mark.parametrize("lines", [[], ['{"error": "no"}']])

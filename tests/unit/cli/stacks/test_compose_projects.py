@@ -149,7 +149,6 @@ def test_a_warning_about_many_services_takes_one_line(swarm, write):
 
 @pytest.fixture
 def disks(swarm, monkeypatch):
-    monkeypatch.setattr("shoal.cli.stacks.project_files.read_only._old_nodes", lambda _: "")
     return Disks(swarm, monkeypatch)
 
 

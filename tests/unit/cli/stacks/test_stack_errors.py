@@ -4,8 +4,6 @@ import re
 
 import pytest
 
-from shoal.client.connection import Client
-
 MISTAKES = """services:
   a:
     image: Not/Valid
@@ -95,14 +93,3 @@ def test_tasks_that_would_wait_for_a_node_are_no_obstacle_but_are_named(swarm):
     planned, deployed = swarm.stack("plan", text), swarm.stack("deploy", text)
     assert (planned.code, "! shop_a: 0 of 1 tasks have a node" in planned.out) == (0, True)
     assert (deployed.code, "warning: shop_a: 0 of 1 tasks have a node" in deployed.err) == (0, True)
-
-
-def test_a_daemon_of_an_earlier_release_is_asked_in_its_own_way(swarm, monkeypatch):
-    post = Client.post
-    monkeypatch.setattr(
-        Client, "post", lambda client, path, *more, **named: post(client, path.replace("/check", "/x"), *more, **named)
-    )
-    text = "services: {a: {image: good, depends_on: [b]}, b: {image: good, privileged: %s}}"
-    assert "shop_b: service label shoal.privileged" in swarm.stack("deploy", text % "true").err
-    assert swarm.stack("deploy", text % "false").code == 0
-    assert swarm.service(swarm.id_of("shop_a")).spec.labels["shoal.depends-on"] == "shop_b:running"

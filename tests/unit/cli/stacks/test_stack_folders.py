@@ -10,7 +10,7 @@ from shoal.errors import Unavailable
 from shoal.model.actions import PatchTask, Replace
 from shoal.model.base import replace
 from shoal.model.deployments import STACK_FOLDERS
-from shoal.model.objects import ManagerStatus, TaskStatus
+from shoal.model.objects import TaskStatus
 from shoal.model.relay import PathsFound
 from shoal.model.states import Availability, NodeState, TaskState
 
@@ -99,16 +99,10 @@ def test_services_that_share_data_get_one_node(swarm, disks):
     assert "0 to create, 0 to update" in swarm.stack("plan", file(*services)).out
 
 
-@pytest.mark.parametrize("away", ["down", "drained", "removed"])
+@pytest.mark.parametrize("away", ["down", "removed"])
 def test_a_folder_is_not_created_again_while_its_node_is_away(swarm, disks, away):
     deploy(swarm, DB)
-    if away == "drained":
-        # so that the drain can't move the folder
-        node = swarm.node("n1")
-        swarm.apply(Replace(object=replace(node, description=replace(node.description, feature_level=0))))
-        swarm.set_availability("n1", Availability.DRAIN)
-    else:
-        swarm.set_state("n1", NodeState.DOWN)
+    swarm.set_state("n1", NodeState.DOWN)
     if away == "removed":
         swarm.remove_node("n1")
     swarm.pass_seconds(600)
@@ -257,18 +251,6 @@ def test_a_file_may_be_written_by_a_service_that_starts_first(swarm, disks):
     assert deploy(swarm, init, app % "").code == 1
     assert "/srv/app/app.yml doesn't exist yet" in deploy(swarm, init, app % ", depends_on: [init]").err
     assert disks.having("/srv/app/app.yml") == []
-
-
-def test_with_a_manager_of_an_earlier_release_nothing_is_stored_that_it_would_fail_on(swarm, disks):
-    manager = ManagerStatus(raft_id=9, address="a")
-    swarm.apply(Replace(object=replace(swarm.node("n3"), manager_status=manager, volumes=None)))
-    refused = deploy(swarm, DB, "web: {image: good, ports: ['127.0.0.1:80:80']}")
-    assert "create it where the service should run, or upgrade manager n3" in refused.err
-    assert "shoal.port-addresses: manager n3 runs a version that doesn't know it" in refused.err
-    disks.paths["n1"].add("/srv/db")
-    assert deploy(swarm, DB, "web: {image: good, depends_on: [db]}").code == 0
-    labels = [swarm.service(swarm.id_of(name)).spec.labels for name in ("shop_db", "shop_web")]
-    assert ("shoal.home" in labels[0], labels[1]["shoal.depends-on"]) == (False, "shop_db:running")
 
 
 OBSTACLES = """services:

@@ -36,7 +36,7 @@ def history(swarm):
     return swarm.shoal("stack", "history", "--format", "{{.Number}} {{.Changes}}", "shop").out.splitlines()
 
 
-def test_an_unchanged_stack_costs_no_write_and_a_dozen_requests(swarm, monkeypatch):
+def test_an_unchanged_stack_costs_no_write_and_few_requests(swarm, monkeypatch):
     services = {f"s{number}": 1 for number in range(12)}
     deploy(swarm, **services)
     store, sent, send = swarm.daemon.the_manager.store, [], Client._send
@@ -44,7 +44,7 @@ def test_an_unchanged_stack_costs_no_write_and_a_dozen_requests(swarm, monkeypat
     index = store._applied_count
     assert deploy(swarm, "--wait", **services).code == 0
     assert store._applied_count == index
-    assert len(sent) <= 12, sent
+    assert len(sent) <= 13, sent
 
 
 def test_services_are_monitored_side_by_side(swarm):

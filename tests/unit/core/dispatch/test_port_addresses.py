@@ -5,7 +5,6 @@ import pytest
 from shoal.core.dispatch.ingress import publish
 from shoal.core.validation.service import prepare_service
 from shoal.errors import InvalidArgument
-from shoal.model.actions import Replace
 from shoal.model.base import replace
 from shoal.model.specs import EndpointSpec, PortConfig
 from tests.doubles.releasing import ReleasingSwarm, labelled
@@ -39,12 +38,9 @@ def test_each_port_of_the_mesh_has_its_own_addresses_and_a_change_replaces_no_ta
     assert [task.id for task in swarm.running(id_)] == [running[0].id]
 
 
-def test_a_port_in_host_mode_gets_new_tasks_but_none_on_a_node_that_would_ignore_the_limit():
+def test_a_port_in_host_mode_gets_new_tasks_for_another_address():
     swarm = ReleasingSwarm()
     id_ = swarm.launch(publishing("127.0.0.1:80", PortConfig(target_port=80, published_port=80, publish_mode="host")))
-    assert "an earlier version would publish its ports on all addresses" in swarm.tasks(id_)[0].status.err
-    swarm.apply(Replace(object=replace(swarm.node("n1"), volumes=())))
-    swarm.pass_seconds(60)
     (first,) = swarm.running(id_)
     swarm.send(id_, labelled(**{LABEL: "127.0.0.2:80"}))
     swarm.pass_seconds(60)

@@ -7,7 +7,6 @@ import pytest
 from shoal.core.images import tags
 from shoal.core.images.shared import as_chosen, choose_image, digest_of
 from shoal.language.image_reference import has_registry
-from shoal.manager.images.earlier_managers import copies_to_fetch, needed_images
 from shoal.model.containers.spec import ContainerSpec, PlatformImage, PullOptions
 from shoal.model.containers.swarm_images import SharedImage
 from shoal.model.objects import ManagerStatus, Node, NodeDescription, NodeStatus
@@ -95,21 +94,6 @@ def test_services_need_the_images_chosen_for_them():
     assert digests_for(spec("app", one), (two,)) == {digest(1)}
     assert digests_for(spec("app"), (one, two)) == {digest(2)}, "without a choice, the current image of that name"
     assert digests_for(ServiceSpec(), (one,)) == frozenset()
-    assert needed_images([spec("app", one), spec("app:1.0", two), spec("busybox")]) == {digest(1): APP, digest(2): APP}
-
-
-def test_two_managers_keep_each_image():
-    one = image(1)
-    needed = {digest(1): APP}
-
-    def fetching(*nodes: Node) -> list[str]:
-        return [each.id for each in nodes if copies_to_fetch(nodes, needed, each.id)]
-
-    assert fetching(node(1), node(2), node(3, one), node(4)) == ["n1"], "with the one that has it, two"
-    assert fetching(node(1), node(2), node(3), node(4, one, manages=False)) == ["n1", "n2"]
-    assert fetching(node(1, one), node(2, one), node(3)) == []
-    assert fetching(node(1, one, state=NodeState.DOWN), node(2, one), node(3)) == ["n3"], "a lost copy is replaced"
-    assert copies_to_fetch((node(1),), needed, "n1") == (f"{APP}@{digest(1)}",)
 
 
 def test_a_choice_survives_encoding():

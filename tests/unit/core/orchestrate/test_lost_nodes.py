@@ -6,7 +6,7 @@ import pytest
 
 from shoal.api.views.service import service_status
 from shoal.errors import InvalidArgument
-from shoal.manager.control.networks import TasksRemain, _plan_removal
+from shoal.manager.control.networks import TasksRemain, plan_network_removal
 from shoal.model.actions import Create, PatchTask, Remove
 from shoal.model.base import replace
 from shoal.model.objects import Network, TaskStatus
@@ -215,13 +215,13 @@ def test_a_network_waits_for_slow_tasks_but_not_for_lost_nodes(replicas) -> None
     swarm.set_state("n1", NodeState.DOWN)
     swarm.settle()
     with pytest.raises(InvalidArgument, match="in use by service web"):
-        _plan_removal(swarm.view, network, swarm.now_ns)
+        plan_network_removal(swarm.view, network, swarm.now_ns)
     swarm.apply(Remove(kind="service", id=id_))
     with pytest.raises(TasksRemain) as remaining:
-        _plan_removal(swarm.view, network, swarm.now_ns)
+        plan_network_removal(swarm.view, network, swarm.now_ns)
     assert remaining.value.stop_seconds >= 600
     swarm.settle()
-    swarm.apply(*_plan_removal(swarm.view, network, swarm.now_ns))
+    swarm.apply(*plan_network_removal(swarm.view, network, swarm.now_ns))
     swarm.settle()
     assert not swarm.tasks(id_)
 

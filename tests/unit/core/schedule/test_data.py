@@ -8,7 +8,6 @@ from shoal.api.views.task import shown_texts
 from shoal.core.data.volumes.findings import data_findings
 from shoal.core.data.volumes.records import plan_volume_list
 from shoal.core.services.data_sources import reported_volumes, sources_of
-from shoal.core.services.earlier_versions import check_managers_know
 from shoal.core.services.stateful import overlap_warning
 from shoal.core.status.doctor.finding_lines import as_check
 from shoal.core.validation.swarm import prepare_cluster
@@ -17,7 +16,7 @@ from shoal.model.actions import PatchNode, PatchTask, Remove, Replace
 from shoal.model.base import replace
 from shoal.model.containers.spec import Driver, Mount, VolumeOptions
 from shoal.model.containers.volume import Volume
-from shoal.model.objects import ManagerStatus, TaskStatus
+from shoal.model.objects import TaskStatus
 from shoal.model.specs import (
     ClusterSpec,
     EndpointSpec,
@@ -440,14 +439,6 @@ def test_start_first_on_a_volume_gets_a_warning() -> None:
     assert "both will write" in overlap_warning(SERVICES["start-first"])
     assert not overlap_warning(db())
     assert not overlap_warning(replace(db(VOLUME, 3), update_config=UpdateConfig(order="start-first")))
-
-
-def test_the_label_is_refused_while_a_manager_would_not_know_it() -> None:
-    old = replace(PureSwarm().node("n1"), manager_status=ManagerStatus(raft_id=1, address="a"))
-    with pytest.raises(InvalidArgument, match="manager n1 runs a version"):
-        check_managers_know(db(stateful=True), [old])
-    check_managers_know(db(), [old])
-    check_managers_know(db(stateful=True), [replace(old, volumes=()), replace(old, manager_status=None)])
 
 
 def test_settings_of_the_swarm_are_checked_and_survive_partial_updates() -> None:

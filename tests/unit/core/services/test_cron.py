@@ -139,7 +139,7 @@ def test_schedules_of_swarm_cronjob(schedule: str, following: str) -> None:
         ("CRON_TZ=Mars/Base * * * * *", 'schedule: "Mars/Base" is not a time zone'),
         ("CRON_TZ=UTC", "Wrong number of fields"),
         ("@every day", "or @every 90m"),
-        ("@every 9999999h", "too long"),
+        ("@every 9999999h", "at most"),
         ("@reboot", "such as @daily"),
         (", * * * *", "Bad minute"),
         ("0 0 * * 5#2/2", "Bad"),

@@ -5,7 +5,6 @@ from __future__ import annotations
 import pytest
 
 from shoal.core.schedule.dependencies import what_is_waited_for
-from shoal.core.services.earlier_versions import check_managers_know
 from shoal.core.settings.service import DEPENDS_ON
 from shoal.core.settings.values import Dependency
 from shoal.core.tasks.waits import (
@@ -17,7 +16,7 @@ from shoal.manager.control.service_plans import new_service
 from shoal.model.actions import Create, PatchTask, Remove
 from shoal.model.base import replace
 from shoal.model.containers.spec import HealthConfig
-from shoal.model.objects import ContainerStatus, ManagerStatus, TaskStatus
+from shoal.model.objects import ContainerStatus, TaskStatus
 from shoal.model.specs import RestartPolicy, UpdateConfig
 from shoal.model.states import Availability, NodeState, TaskState
 from tests.doubles.releasing import ReleasingSwarm, container, scaled
@@ -69,13 +68,6 @@ def test_the_label():
     for bad in ("db:sometimes", ":running"):
         with pytest.raises(InvalidArgument, match="use SERVICE or SERVICE:started or SERVICE:running or SERVICE:comp"):
             DEPENDS_ON.parse({LABEL: bad})
-
-
-def test_a_manager_of_an_earlier_release_never_gets_the_condition_started():
-    old = replace(ReleasingSwarm().node("n1"), manager_status=ManagerStatus(raft_id=1, address="a"))
-    check_managers_know(dependent("db:running"), [old])
-    with pytest.raises(InvalidArgument, match="with the condition started: manager n1 runs a version"):
-        check_managers_know(dependent("db:started"), [old])
 
 
 def test_started_does_not_wait_for_health_and_running_does():

@@ -41,7 +41,6 @@ EXCESSIVE = {
     "an unclosed action": "{{" + " " * 3_000_000,
     "only braces": "{{" * 1_000_000,
 }
-SLOW = {"many actions", "printing a map in loops", "searching variables", "comments without end"}
 
 
 def make_context() -> Context:
@@ -51,9 +50,7 @@ def make_context() -> Context:
     )  # fmt: skip
 
 
-@pytest.mark.parametrize(
-    "name", [pytest.param(name, marks=[pytest.mark.long] if name in SLOW else []) for name in EXCESSIVE]
-)
+@pytest.mark.parametrize("name", EXCESSIVE)
 def test_an_excessive_template_is_refused_briefly(name: str) -> None:
     with capped(), pytest.raises(InvalidArgument, match=r"^Env: .*(at most|exceeds|more than|unclosed)") as caught:
         expand(EXCESSIVE[name], make_context(), "Env")

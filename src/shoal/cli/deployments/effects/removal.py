@@ -8,8 +8,8 @@ import msgspec
 
 from shoal.cli.deployments.effects.consent import Consent
 from shoal.cli.services.stop_order import await_removed, in_stop_order
-from shoal.cli.session import fail_with, is_unknown_request
-from shoal.client.connection import Client, RemoteError
+from shoal.cli.session import fail_with
+from shoal.client.connection import Client, UnknownRequest
 from shoal.lib.json_types import Json
 from shoal.model.stacks.effects import RemovalPlan
 
@@ -20,11 +20,9 @@ def check_removal(client: Client, ids: Mapping[str, Sequence[str]], *, is_confir
     """Raise ShoalError if any of these objects, given by kind, can't go, or if a person doesn't accept the harm."""
     try:
         answer = client.post("/shoal/removals/plan", {f"{kind.capitalize()}s": each for kind, each in ids.items()})
-    except RemoteError as error:
-        # Docker, and earlier versions
-        if is_unknown_request(error):
-            return
-        raise
+    except UnknownRequest:
+        # Docker
+        return
     plan = msgspec.convert(answer, RemovalPlan)
     if plan.obstacles:
         fail_with([*plan.obstacles, NOTHING_REMOVED])

@@ -66,10 +66,8 @@ from shoal.model.deployments import LiveRelease
 from shoal.model.stacks.effects import Effect, ValueOrigins
 
 
-def read_live_release(client: Client, stack: str) -> LiveRelease | None:
-    """Return None if the manager is of Shoal 0.6 or earlier."""
-    found = client.find(f"/shoal/stacks/{stack}/release")
-    return None if found is None else msgspec.convert(found, LiveRelease)
+def read_live_release(client: Client, stack: str) -> LiveRelease:
+    return msgspec.convert(client.get(f"/shoal/stacks/{stack}/release"), LiveRelease)
 
 
 class ReleaseComparison:

@@ -61,11 +61,8 @@ def with_project_files(
     stack = replace(stack, services=copy.deepcopy(stack.services), secrets=dict(stack.secrets))
     sources = sorted(source for source, delivery in deliveries.items() if delivery.way is Way.COPY)
     uploads = []
-    obstacle = _old_nodes(current) if sources else ""
     for source in sources:
         try:
-            if obstacle:
-                raise ValueError(obstacle)
             is_emptied = deliveries[source] == EMPTIED
             scan = _scan(project, stack, source, Form.ARCHIVE)
             entries = _as_secret(project, stack, current, source, scan, is_emptied=is_emptied)
@@ -206,8 +203,6 @@ def deployed_secrets(current: CurrentStack, service: str) -> list[Json]:
 
 def _as_image(project: Project, stack: Stack, current: CurrentStack, source: str) -> Upload:
     """Take the mounts of a source out of the stack, and return what must be sent for them. Raises ValueError."""
-    if outdated := current.nodes_without_files():
-        raise ValueError(f"it is too large for the version on {listed(outdated)}")
     scan, name = _scan(project, stack, source, Form.IMAGE), _name(project, source)
     if not scan.read():
         raise ValueError(f"{TOO_LARGE}; put it into the image with build:")
@@ -238,15 +233,6 @@ def seems_only_read(project: Project, stack: Stack, source: str, mounts: list[Js
     except (OSError, ValueError, RuntimeError):
         return False
     return entries is not None and not looks_written(entries)
-
-
-def _old_nodes(current: CurrentStack) -> str:
-    """Return why no copies can be sent to this swarm; empty if all its nodes can unpack them."""
-    names = current.client.find("/shoal/stacks/outdated-nodes")
-    if names == []:
-        return ""
-    # None: even the manager is too old to say
-    return f"sending needs the current version on {', '.join(names or ['all nodes'])}"
 
 
 def _remove_mounts(stack: Stack, source: str) -> list[tuple[str, str]]:

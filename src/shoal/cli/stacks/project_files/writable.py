@@ -149,14 +149,6 @@ class WritableMounts:
         if not scan.has_files and not deployed and not self._sends_folders(question, scan, files):
             return
         self.warnings += [self._remark(question, text) for text in content.warnings]
-        if outdated := self._current.nodes_without_files():
-            text = f"{shown(name)} can't get the project's files before you upgrade {listed(outdated)}"
-            # a new folder can start empty, but deployed files would become outdated, and a single file be missing
-            if deployed or scan.root.is_file():
-                self.obstacles.append(self._remark(question, text))
-            else:
-                self.warnings.append(self._remark(question, text))
-            return
         # Other nodes may have a copy that a move has left behind. One without a ledger has yet to start a task.
         homes = self._current.nodes_of([service for service, _ in self._users(question)])
         is_news = all(sent.content != files.content for sent in deployed)

@@ -32,7 +32,7 @@ def new_import(view: SwarmView, move_id: str, volumes: tuple[str, ...], chosen: 
     if not volumes or any(overlap([name], volumes[:index]) for index, name in enumerate(volumes)):
         raise InvalidArgument("name each volume or folder once, and no folder that is inside another")
     for name in volumes:
-        check_replaceable(view, name)
+        check_replaceable(name)
         _check_is_on_disk(view, name)
         if chosen is None:
             _check_is_meant(view, name)

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from shoal.core.cluster.feature_levels import has_level
 from shoal.core.data.backups.anonymous_data import NAMING
 from shoal.core.data.backups.losses import refuse_after_loss
 from shoal.core.data.backups.subjects import Subject
@@ -33,7 +32,7 @@ from shoal.core.tasks.waits import (
 )
 from shoal.core.view import SwarmView
 from shoal.errors import Conflict, OutOfSequence
-from shoal.model.actions import DATA_LEVEL, Action
+from shoal.model.actions import Action
 from shoal.model.backups import PAUSE, STOP, BackupState
 from shoal.model.base import Struct
 from shoal.model.objects import Service, Task
@@ -138,9 +137,6 @@ def omissions_text(view: SwarmView, subject: Subject, unsuitable: Mapping[str, s
         for task in view.tasks_of_service(service.id):
             if task.slot != subject.slot or not task.is_wanted:
                 continue
-            node = view.node(task.node_id)
-            if node is not None and not has_level(node, DATA_LEVEL):
-                reasons["any VOLUME of its image"] = "its node's version empties it with each stop, so upgrade that"
             reasons |= dict.fromkeys(anonymous_targets(task, service.spec), f"it is an anonymous volume, so {NAMING}")
     return "; ".join(f"{path} is not saved: {reason}" for path, reason in reasons.items())
 

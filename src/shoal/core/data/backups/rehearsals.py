@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from shoal.core.cluster.feature_levels import has_level
 from shoal.core.data.backups.origins import of_complete_runs, of_one_swarm
 from shoal.core.data.backups.settings import CHECK_FILES
 from shoal.core.data.backups.subjects import Subject
@@ -23,10 +22,9 @@ from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
 from shoal.errors import NotFound
 from shoal.lib.units import SECOND_NS
-from shoal.model.actions import DATA_LEVEL
 from shoal.model.backups import BackupState, Snapshot
 from shoal.model.base import replace
-from shoal.model.objects import Node, node_name
+from shoal.model.objects import Node
 
 # less than seven days, so that it follows the nightly backup of the same weekday
 WEEKLY_NS = (7 * 24 - 12) * 3600 * SECOND_NS
@@ -75,14 +73,7 @@ def rehearsal_obstacle(subject: Subject, node: Node | None) -> str:
         return f"no command loads its dump: shoal service update --backup-load COMMAND {subject.name}"
     if node is None or is_down(node):
         return "its node is down or unknown: choose another with --node"
-    return version_obstacle(node)
-
-
-def version_obstacle(node: Node) -> str:
-    """Return why a node can't start an image on restored data; empty if it can."""
-    if has_level(node, DATA_LEVEL):
-        return ""
-    return f"node {node_name(node, node.id)} runs a version that can't load dumps or rehearse: upgrade it"
+    return ""
 
 
 def newest_run(snapshots: Sequence[Snapshot], subject: Subject, swarm_id: str) -> tuple[Snapshot, ...]:

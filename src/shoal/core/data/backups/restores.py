@@ -11,11 +11,9 @@ import shlex
 from collections.abc import Collection, Iterable, Sequence
 from posixpath import normpath
 
-from shoal.core.cluster.feature_levels import check_swarm_has_level
 from shoal.core.containers.volume import check_volume
 from shoal.core.data.backups.loading import loader_of
 from shoal.core.data.backups.origins import of_complete_runs, of_one_swarm
-from shoal.core.data.backups.rehearsals import version_obstacle
 from shoal.core.data.backups.subjects import Subject
 from shoal.core.data.copies.catalog import Catalog
 from shoal.core.data.copies.damage import damage_obstacle
@@ -23,7 +21,7 @@ from shoal.core.data.members.restored import has_other_data
 from shoal.core.data.volumes.homes import Homes
 from shoal.core.data.volumes.missing import MissingData
 from shoal.core.data.volumes.moves.groups import Group, group_of, has_volume, holders, tasks_using
-from shoal.core.data.volumes.moves.obstacles import level_obstacle, node_obstacle, placement_obstacle
+from shoal.core.data.volumes.moves.obstacles import node_obstacle, placement_obstacle
 from shoal.core.data.volumes.moves.requests import host_names, refuse_conflicting_move
 from shoal.core.data.volumes.sharing import bound_paths
 from shoal.core.earlier_sentences import says_started_empty
@@ -40,13 +38,12 @@ from shoal.model.volumes.calls import FoundFolder
 from shoal.model.volumes.moves import Move
 
 
-def check_replaceable(view: SwarmView, volume: str) -> None:
+def check_replaceable(volume: str) -> None:
     """Raises InvalidArgument."""
     if not is_folder(volume):
         check_volume(volume, {})
     elif not is_data_folder(volume):
         raise InvalidArgument(f"{volume} belongs to the system, so it isn't replaced: choose another folder")
-    check_swarm_has_level("restoring a volume", view.cluster(), view.nodes())
 
 
 def restore_nodes(view: SwarmView, volume: str, chosen: Node | None) -> tuple[Node | None, Node]:
@@ -55,7 +52,7 @@ def restore_nodes(view: SwarmView, volume: str, chosen: Node | None) -> tuple[No
     Raises:
         InvalidArgument, Conflict: the user has to choose a node, or another one.
     """
-    check_replaceable(view, volume)
+    check_replaceable(volume)
     # a volume that is missing belongs beside the others of its slots
     gone = MissingData(view, Homes(view)).named(volume)
     chosen_id = chosen.id if chosen is not None else None
@@ -128,7 +125,7 @@ def new_restore(
     # the snapshot for each volume that is replaced
     ids = {volume: chosen.id}
     if loader is not None:
-        _check_can_load(view, loader, volume, target)
+        _check_can_load(view, loader, volume)
         loaded = set(loader.volumes) - {folder.path for folder in folders if folder.obstacle}
         ids = dict.fromkeys(sorted(loaded) or [volume], chosen.id)
         draft = replace(draft, dump_id=chosen.id, loader_key=loader.key)
@@ -169,8 +166,6 @@ def _snapshot_ids(snapshots: Sequence[Snapshot], chosen: Snapshot) -> tuple[dict
 def _check_target(view: SwarmView, draft: Move, group: Group, restored: Collection[str], target: Node) -> None:
     """Raise Conflict unless a node can take the restored volumes now, and run their slots."""
     (volume,) = draft.volumes
-    if any(map(is_folder, restored)) and (obstacle := level_obstacle(view, (target,), "folders")):
-        raise Conflict(f"cannot restore volume {volume}: {obstacle}")
     refuse_conflicting_move(view, group.volumes, (target.id,))
     refuse_other_users(view, draft, restored, target)
     if draft.source_id == target.id:
@@ -191,15 +186,13 @@ def partial_restore_warnings(move: Move, chosen: Snapshot, snapshots: Iterable[S
     ]
 
 
-def _check_can_load(view: SwarmView, loader: Subject, volume: str, target: Node) -> None:
+def _check_can_load(view: SwarmView, loader: Subject, volume: str) -> None:
     if loader.service is not None and has_members(loader.service) and has_other_data(view, loader.service, loader.slot):
         raise Conflict(
             f"a dump in volume {volume} would set one member apart from the others: "
             f"restore it with --to {volume}_dump, and load the file `dump` through the primary; "
             "if the hosts of the others are lost, remove their nodes first"
         )
-    if obstacle := version_obstacle(target):
-        raise Conflict(f"cannot restore volume {volume}: {obstacle}")
 
 
 def folders_to_survey(view: SwarmView, volume: str, source_id: str, run: Iterable[Snapshot]) -> tuple[str, ...]:

@@ -15,7 +15,6 @@ from functools import cached_property
 from itertools import filterfalse
 from typing import NamedTuple
 
-from shoal.core.cluster.feature_levels import can_store_records
 from shoal.core.data.copies.care import Care, care_for
 from shoal.core.data.copies.earlier_managers import current_bindings, listed_bindings, with_lists, with_users
 from shoal.core.data.copies.generations import accepted, with_stamp
@@ -169,12 +168,11 @@ class Catalog:
 
     def plan(self, sources: Iterable[str] | None = None, changed_nodes: Iterable[Node] = ()) -> list[Action]:
         """Return the writes that store these records, or all that were read. An entry can write a node only once."""
-        view, can_store = self._view, can_store_records(self._view)
+        view = self._view
         if sources is None:
             sources = self._entries
         records = {source: self._record(source) for source in sources}
-        # without records, only the list of its former node leads to a host that has joined again
-        nodes = {node.id: node for node in view.nodes() if can_store or not is_down(node)}
+        nodes = {node.id: node for node in view.nodes()}
         nodes |= {node.id: node for node in changed_nodes}
         actions: list[Action] = [
             Replace(object=node, expected_version=node.meta.version)
@@ -182,7 +180,7 @@ class Catalog:
             if node is not view.node(node.id)
         ]
         for source, record in records.items():
-            if not can_store or record == self._stored(source):
+            if record == self._stored(source):
                 continue
             if record == _NO_RECORD:
                 actions.append(DATA_RECORDS.remove(view, source))

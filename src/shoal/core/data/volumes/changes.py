@@ -102,7 +102,7 @@ def _existing(
     pattern = _PLACEHOLDER.sub("*", wanted.name)
     for node in view.nodes():
         if node.id not in found:
-            # it is down or runs an earlier version, so go by what its tasks were to create
+            # it is away, so go by what its tasks were to create
             users = {task.service_id for task in view.tasks_of_node(node.id)}
             has_it = wanted.name in (node.volumes or ())
             for service_id, definition in stored.items():

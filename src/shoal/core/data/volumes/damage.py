@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from shoal.core.cluster.feature_levels import check_swarm_has_level, manager_below_level
 from shoal.core.data.copies.care import Care
 from shoal.core.data.copies.catalog import Catalog
 from shoal.core.data.copies.damage import wait_for_copy
@@ -25,7 +24,7 @@ from shoal.core.tasks.data_texts import source_text
 from shoal.core.tasks.waits import FOR_DAMAGED_DATA, wait_of, wait_steps
 from shoal.core.view import SwarmView
 from shoal.errors import InvalidArgument, NotFound
-from shoal.model.actions import REPLACEABLE_LEVEL, Action
+from shoal.model.actions import Action
 from shoal.model.findings import causes
 from shoal.model.objects import Node, Service, Task
 from shoal.model.states import TaskState
@@ -106,15 +105,13 @@ def plan_rebuilds(view: SwarmView, source: str) -> list[Action]:
         copy.damage == Damage.DETACHED and catalog.stamp(source, copy.node_id).is_rebuilt
         for copy in catalog.copies(source)
     )
-    may_store = manager_below_level(view.cluster(), view.nodes(), REPLACEABLE_LEVEL) is None
-    if is_rebuilt and may_store and catalog.care(source) == Care.ORDINARY:
+    if is_rebuilt and catalog.care(source) == Care.ORDINARY:
         return [REPLACEABLE_DATA.put(view, source, Replaceable(only_rebuilds=True))]
     return []
 
 
 def plan_replaceable(view: SwarmView, source: str, is_replaceable: bool, new_id: NewId, now_ns: int) -> list[Action]:
     """Accept all copies for good, or take that back. Raises NotFound, InvalidArgument."""
-    check_swarm_has_level("--always", view.cluster(), view.nodes(), REPLACEABLE_LEVEL)
     catalog = Catalog(view)
     copies = catalog.copies(source)
     if not copies:

@@ -85,7 +85,7 @@ def data_findings(view: SwarmView, wall_ns: int = 0) -> tuple[Finding, ...]:
             if not has_members(service):
                 lost += _left_behind(view, homes, service, slot, tasks)
         if lost:
-            # earlier versions know one such finding for each service, and would announce the end of any other key
+            # stored silences and notifications know the first such finding by the id of its service
             lost[0] = replace(lost[0], subject_id=service.id)
         found += lost
     return (*found, *extra_copy_findings(view, homes))

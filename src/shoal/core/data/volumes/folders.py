@@ -31,7 +31,6 @@ from shoal.core.placement.nodes import NodeInfo
 from shoal.core.placement.requests import request_of
 from shoal.core.services.constraint import may_run_on
 from shoal.core.services.data_sources import has_one_slot, has_slots, is_volume_name, keeps_data, runs_once, sources_of
-from shoal.core.services.earlier_versions import earlier_manager
 from shoal.core.services.label_proxies import is_site
 from shoal.core.settings.service import DEPENDS_ON, HOME, STATEFUL
 from shoal.core.tasks.as_in_compose import still_anonymous
@@ -87,10 +86,7 @@ class Folders:
         self._near_node_id = survey.near_node_id
         self._infos = infos
         self._homes = Homes(view)
-        self._earlier_manager = earlier_manager(view.nodes())
-        self._requested = frozenset(survey.creatable)
-        # without labels, nothing would keep a task with its folder
-        self._creatable = self._requested if self._earlier_manager is None else frozenset()
+        self._creatable = frozenset(survey.creatable)
         self.services: dict[str, ServiceFolders] = {}
         self.obstacles: list[Remark] = []
         self.warnings: list[Remark] = []
@@ -135,7 +131,7 @@ class Folders:
             self._warn(group[0], f"it can't run on the same node as {others}, so they won't see the same data")
             for spec in group:
                 self._plan_group([spec])
-        elif allowed and self._earlier_manager is None:
+        elif allowed:
             home_id = self._home_of(group, allowed, with_data)
             self._data_node_ids.append(home_id)
             for spec in group:
@@ -294,7 +290,7 @@ class Folders:
         new = self._new(spec, sources, is_node_away=len(self._found) < len(self._infos))
         created = [path for path in sources if path in new or path in kept]
         # a slot that went to another node would get an empty folder there, so it must wait for its own
-        is_bound = created and has_slots(spec) and self._earlier_manager is None and not STATEFUL.is_set(spec.labels)
+        is_bound = created and has_slots(spec) and not STATEFUL.is_set(spec.labels)
         self.services[spec.name] = ServiceFolders(
             name=spec.name,
             labels={STATEFUL.label: "true"} if is_bound else {},
@@ -336,12 +332,6 @@ class Folders:
             if home_id:
                 where = f"node {self._names([home_id])}, which has the service's data"
             return f"{path} exists on {self._names(holders)}, but not on {where}: copy it there"
-        if self._earlier_manager is not None and path in self._requested:
-            manager = node_name(self._earlier_manager, self._earlier_manager.id)
-            return (
-                f"{path} doesn't exist on any node: create it where the service should run, "
-                f"or upgrade manager {manager}, whose version can't keep a service with a new folder"
-            )
         if is_host_interface(path):
             return f"{path} doesn't exist on any node: provide it where the service should run, or remove the mount"
         return (
@@ -463,7 +453,7 @@ class Folders:
 
     def _created_so_far(self, spec: ServiceSpec) -> list[str]:
         """Return the sources that the running service creates, and still may. Changing that would replace its tasks."""
-        return [path for path in created_paths(self._deployed_spec(spec)) if path in self._requested]
+        return [path for path in created_paths(self._deployed_spec(spec)) if path in self._creatable]
 
 
 def _remark(spec: ServiceSpec, text: str, source: str) -> Remark:

@@ -43,7 +43,7 @@ def mounted_spec(view: SwarmView, spec: ServiceSpec) -> ServiceSpec:
 
 
 def reaches(node: Node, name: str, driver: str) -> bool:
-    """Whether a task on a node would get the shared volume of this name. A node of Shoal 0.6 doesn't say."""
+    """Whether a task on a node would get the shared volume of this name. One that hasn't said yet may."""
     reported = node.description.shared_volumes
     if name in (node.volumes or ()):
         return False

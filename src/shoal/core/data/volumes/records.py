@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
-from shoal.core.cluster.feature_levels import can_store_records
 from shoal.core.data.copies.catalog import Catalog
 from shoal.core.data.copies.earlier_managers import last_users
 from shoal.core.data.copies.provisional import may_have, remaining_bindings
@@ -159,7 +158,7 @@ def plan_stamps(view: SwarmView, node_id: str, report: NodeStamps | None) -> lis
     if report is None:
         return [NODE_STAMPS.remove(view, node_id)] if before is not None else []
     is_news = report != before if before is not None else bool(report.stamps)
-    if is_news and can_store_records(view):
+    if is_news:
         return [NODE_STAMPS.put(view, node_id, report)]
     return []
 

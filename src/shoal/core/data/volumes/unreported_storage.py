@@ -10,7 +10,6 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping
 
-from shoal.core.cluster.feature_levels import can_store_records
 from shoal.core.containers.volume import LOCAL_DRIVER
 from shoal.core.services.data_sources import all_mounts, driver_of
 from shoal.core.services.shared_storage import merely_named_volumes
@@ -76,7 +75,7 @@ def _remember(view: SwarmView, drivers: Mapping[str, str]) -> list[Action]:
         name: UnreportedVolume(driver=driver, local_node_ids=_local_node_ids(view, name))
         for name, driver in drivers.items()
     }
-    return [UNREPORTED_VOLUMES.put(view, name, record) for name, record in records.items() if can_store_records(view)]
+    return [UNREPORTED_VOLUMES.put(view, name, record) for name, record in records.items()]
 
 
 def _is_mounted(view: SwarmView, name: str) -> bool:

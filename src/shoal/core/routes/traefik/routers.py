@@ -36,11 +36,6 @@ _BALANCER_PREFIXES = ("healthcheck.", "responseforwarding.")
 _NOT_ABOUT_ROUTES = r"enable|(docker|swarm)\.|constraint(s?$|-label)|tags|port$|backend$|protocol$"
 _TRUE = ("true", "t", "1")
 _REDIRECTS = "it only redirects to HTTPS, as port 80 does"
-# in `label=value`: what releases below feature level 5 refuse, although it adds no option to a route
-_NEW_SPELLINGS = (
-    r"^traefik\.(port|backend|protocol|constraint(?!-label))|\.tls\.options=|\.service=.*@internal"
-    r"|\.rule=.*\b(?!Host\(|PathPrefix\()\w+\(|\.entrypoints=.*(insecure|secured|_secure|(?<![\w-])secure)"
-)
 
 # by name, each with its settings by the rest of their labels, in lower case
 Group = dict[str, Settings]
@@ -266,19 +261,6 @@ def routes_by_address(routers: list[Router]) -> dict[Address, RouteOptions]:
             if outer.restrictions - options.restrictions:
                 routes.setdefault(replace(address, path=address.path + EXACT), outer)
     return routes
-
-
-def needs_current_version(labels: Labels, routers: list[Router]) -> bool:
-    """Whether a manager below feature level 5 would fail to read these routers, and so drop their routes."""
-    settings, own = group_of(labels, "routers"), group_of(labels, "middlewares")
-    serving = [each for each in routers if not each.left_out]
-    used = [own.get(_own_name(n), {}) for each in serving for n in words(settings[each.name].get("middlewares", ""))]
-    return (
-        len({each.options.allowed for each in serving}) > 1
-        or any(each.borrowed for each in routers)
-        or not all(key.startswith(("redirectscheme.", "ip")) for each in used for key in each)
-        or any(re.search(_NEW_SPELLINGS, f"{label.lower()}={value}") for label, value in labels.items())
-    )
 
 
 def _rank(router: Router) -> tuple[bool, int]:

@@ -21,7 +21,6 @@ from shoal.core.networks.validate import prepare_network
 from shoal.core.placement.nodes import survey
 from shoal.core.routes.admission import taken_routes
 from shoal.core.schedule.fit import Fit, plan_fit, release_tasks
-from shoal.core.services.earlier_versions import check_managers_know, earlier_manager, is_new_label
 from shoal.core.settings.service import DEVICES
 from shoal.core.status.hidden_sites import proxy_remarks
 from shoal.core.tasks.container_config import check_placeholders
@@ -46,7 +45,7 @@ from shoal.manager.sessions.remote_containers import RemoteContainers
 from shoal.model.base import Spec, replace
 from shoal.model.containers.volume import Volume
 from shoal.model.deployments import Remark
-from shoal.model.objects import Network, Node, Service, node_name
+from shoal.model.objects import Network, Node, Service
 from shoal.model.relay import PathsFound
 from shoal.model.requests import StackCheckRequest
 from shoal.model.specs import ServiceSpec
@@ -54,7 +53,7 @@ from shoal.store.view import View
 
 
 class StackCheck(Spec):
-    """The result. `earlier_manager`: the name of a manager whose version lacks the newer labels, if there is one."""
+    """The result."""
 
     folders: tuple[ServiceFolders, ...]
     obstacles: tuple[Remark, ...]
@@ -62,10 +61,9 @@ class StackCheck(Spec):
     fits: tuple[Fit, ...]
     # the sources of bind mounts that none of the nodes has that have answered
     missing_paths: tuple[str, ...]
-    earlier_manager: str = ""
     # the volumes that no node has, and no service mounts so far
     new_volumes: tuple[str, ...] = ()
-    # also the waits: earlier clients know only this name, and apply whatever labels it has
+    # also the waits: the command applies whatever labels it has
     default_leases: tuple[DefaultProtection, ...] = ()
     # the services that have done their work, each with the reason to do it again, if there is one
     completed_runs: dict[str, str] = {}
@@ -193,14 +191,12 @@ def _judge(
     for name in request.removed:
         if (service := view.by_name(Service, name)) is not None:
             release_tasks(service, infos, view)
-    manager = earlier_manager(view.managers())
     return StackCheck(
         folders=tuple(folders.services.values()),
         obstacles=tuple(obstacles),
         warnings=tuple(folders.warnings),
         fits=tuple(plan_fit(homed, infos, view, encrypted)),
         missing_paths=tuple(sorted({path for spec in specs for path in bound_paths(spec)}.difference(*found.values()))),
-        earlier_manager=node_name(manager, manager.id) if manager is not None else "",
         has_other_files=has_other_files(view, specs),
     )
 
@@ -211,11 +207,6 @@ def _of_service(view: View, spec: ServiceSpec) -> Iterator[Remark]:
             check(view, spec)
         except ShoalError as error:
             yield Remark(name=spec.name, text=error.message, topic=topic)
-    for label in filter(is_new_label, spec.labels):
-        try:
-            check_managers_know(replace(spec, labels={label: spec.labels[label]}), view.managers())
-        except ShoalError as error:
-            yield Remark(name=spec.name, text=error.message, topic="label", detail=label)
 
 
 def _of_tasks(view: View, spec: ServiceSpec) -> Iterator[Remark]:

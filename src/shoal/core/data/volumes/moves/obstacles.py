@@ -6,9 +6,6 @@ stop of its tasks, as when a job is still running.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-
-from shoal.core.cluster.feature_levels import has_level
 from shoal.core.data.members.homes import nodes_of_other_members
 from shoal.core.data.volumes.moves.groups import Group, anonymous_beside, group_of, has_volume, must_finish, tasks_using
 from shoal.core.members.quorum import reason_to_keep_any
@@ -23,7 +20,6 @@ from shoal.core.settings.service import HOME, ONE_OFF
 from shoal.core.tasks.data_texts import removal_advice, source_text
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
-from shoal.model.actions import DATA_LEVEL
 from shoal.model.base import replace
 from shoal.model.objects import Node, Service, node_name
 from shoal.model.states import NodeState, TaskState
@@ -35,19 +31,8 @@ def node_obstacle(node: Node) -> str:
     name = node_name(node, node.id)
     if node.status.state != NodeState.READY:
         return f"node {name} is {'down' if node.status.state == NodeState.DOWN else 'not connected'}"
-    if not has_level(node):
-        return f"node {name} runs a version that can't move or back up volumes: upgrade it"
     if node.volumes is None:
         return f"node {name} has more than {MAX_VOLUMES_REPORTED} volumes, and doesn't list them: remove some"
-    return ""
-
-
-def level_obstacle(view: SwarmView, nodes: Iterable[Node], what: str) -> str:
-    """Return which of these nodes, or of the managers that may lead next, handles nothing but named volumes."""
-    managers = (node for node in view.nodes() if node.manager_status is not None and not is_down(node))
-    for node in (*nodes, *managers):
-        if not has_level(node, DATA_LEVEL):
-            return f"node {node_name(node, node.id)} runs a version that can't handle {what}: upgrade it"
     return ""
 
 
@@ -70,9 +55,6 @@ def placement_obstacle(view: SwarmView, group: Group, source_id: str, target: No
         spec = view.revision_of(task).spec
         if not has_slots(spec):
             return f"the global service {spec.name} uses the volume on its node: remove that service or its mount"
-    has_labelled_home = any(HOME.is_set(user.service.spec.labels) for user in group.users)
-    if has_labelled_home and (obstacle := level_obstacle(view, (), f"the move of a service with {HOME}")):
-        return obstacle
     info = survey([target], view, now_ns)[target.id]
     for user in group.users:
         service = user.service

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from shoal.core.cluster.feature_levels import has_level, manager_below_level
 from shoal.core.data.members.homes import nodes_of_other_members
 from shoal.core.data.volumes.companions import Companions
 from shoal.core.data.volumes.first_decision import Home
@@ -93,7 +92,7 @@ def drain_targets(view: SwarmView, service: Service, slot: int, node: Node) -> I
     for other in view.nodes():
         if other.id in taken:
             continue
-        is_open = other.spec.availability == Availability.ACTIVE and has_level(other) and other.id != node.id
+        is_open = other.spec.availability == Availability.ACTIVE and other.has_described_itself and other.id != node.id
         if is_open and may_run_on(service.spec, other) and not any(has_volume(view, other, name) for name in volumes):
             yield other
 
@@ -105,7 +104,7 @@ def leaves_by_move(view: SwarmView, service: Service, slot: int, node: Node) -> 
     move stops it.
     """
     spec = service.spec
-    if node.spec.availability != Availability.DRAIN or not is_replicated(spec) or not has_level(node):
+    if node.spec.availability != Availability.DRAIN or not is_replicated(spec):
         return False
     sources = sources_of(spec, service.id, slot)
     if sources and not keeps_data(mounted_spec(view, spec)):
@@ -120,8 +119,6 @@ def leaves_by_move(view: SwarmView, service: Service, slot: int, node: Node) -> 
         users = [writer for name in mounted_volumes(spec, service.id, slot) for writer in homes.writers_of(name)]
         if not users or not all(_moves_unasked(view, writer, 1) for writer in users):
             return _reads_what_moves(view, service, slot, node)
-    if manager_below_level(view.cluster(), view.nodes()) is not None:
-        return False
     moves = (move for move in MOVES.all(view).values() if move.source_id == node.id and not move.is_tidy)
     return any((spec.name, slot) in move.slots for move in moves) or any(drain_targets(view, service, slot, node))
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from shoal.core.cluster.feature_levels import check_swarm_has_level
 from shoal.core.data.copies.damage import damage_obstacle
 from shoal.core.data.volumes.moves.groups import (
     anonymous_beside,
@@ -14,12 +13,10 @@ from shoal.core.data.volumes.moves.groups import (
 )
 from shoal.core.data.volumes.moves.obstacles import (
     conflicting_move,
-    level_obstacle,
     name_obstacle,
     node_obstacle,
     placement_obstacle,
 )
-from shoal.core.services.data_sources import is_folder
 from shoal.core.view import SwarmView
 from shoal.errors import Conflict, InvalidArgument, NotFound
 from shoal.model.actions import Action
@@ -45,7 +42,6 @@ def source_of(view: SwarmView, volume: str, chosen: Node | None = None) -> Node:
 
 def new_move(view: SwarmView, move_id: str, volume: str, source: Node, target: Node, now_ns: int) -> Move:
     """Return the move of a volume and of all that belongs with it. Raises Conflict, InvalidArgument."""
-    check_swarm_has_level("moving a volume", view.cluster(), view.nodes())
     if source.id == target.id:
         raise Conflict(f"volume {volume} is on node {node_name(target, target.id)} already")
     group = group_of(view, (volume,), source.id)
@@ -53,13 +49,9 @@ def new_move(view: SwarmView, move_id: str, volume: str, source: Node, target: N
     volumes = tuple(name for name in group.volumes if has_volume(view, source, name))
     anonymous = anonymous_beside(view, volumes, source.id)
     refuse_conflicting_move(view, group.volumes, (source.id, target.id))
-    obstacle = node_obstacle(source) or node_obstacle(target)
-    if not obstacle and anonymous:
-        obstacle = level_obstacle(view, (target,), "anonymous volumes")
-    if not obstacle and any(map(is_folder, volumes)):
-        obstacle = level_obstacle(view, (source, target), "folders")
     obstacle = (
-        obstacle
+        node_obstacle(source)
+        or node_obstacle(target)
         or damage_obstacle(view, volumes, source.id)
         or name_obstacle(group.volumes, target)
         or placement_obstacle(view, group, source.id, target, now_ns)

@@ -14,7 +14,6 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 
-from shoal.core.cluster.feature_levels import can_store_records, has_level
 from shoal.core.data.volumes.named_storage import drivers_of_shared, mounted_spec, reaches
 from shoal.core.data.volumes.shared.file_servers import on_file_servers
 from shoal.core.services.constraint import may_run_on
@@ -70,8 +69,6 @@ def default_protections(
     `removed`: the services that its deployment prunes. `of_plugins`: volumes that plugins have, even if no node has
     used them yet.
     """
-    if not can_store_records(view):
-        return []
     replaced = {*removed, *(spec.name for spec in specs)}
     mounted = [as_mounted(mounted_spec(view, spec), of_plugins) for spec in specs]
     staying = [mounted_spec(view, other.spec) for other in view.services() if other.spec.name not in replaced]
@@ -99,7 +96,7 @@ def _protection(
     if served := on_file_servers(view, as_written, volumes):
         # even with one node: waiting costs nothing there, and the swarm may get a second
         return DefaultProtection(name=spec.name, labels=_WAIT, notice=_wait_notice(spec.name, served[0]))
-    if _suits_default_lease(spec) and sum(map(has_level, possible_nodes(view, as_written))) > 1:
+    if _suits_default_lease(spec) and sum(node.has_described_itself for node in possible_nodes(view, as_written)) > 1:
         return DefaultProtection(name=spec.name, labels=_LEASE, notice=_lease_notice(spec.name, volumes[0]))
     return None
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from shoal.api.earlier_versions import create_request, inspect_reply, update_request
+from shoal.api.api_versions import create_request, inspect_reply, update_request
 from shoal.errors import InvalidArgument
 from shoal.language.golang_json import decode_value
 from shoal.model.containers.requests import ContainerRequest, HostConfig

@@ -1,4 +1,4 @@
-"""Requests and replies about containers in earlier versions of the API, which lack some settings."""
+"""Requests and replies about containers in earlier versions of Docker's API, which lack some settings."""
 
 from __future__ import annotations
 

@@ -1,0 +1,70 @@
+"""A release works with its predecessor only, and uses nothing new until every node has it."""
+
+import asyncio
+
+import pytest
+
+from shoal import __version__
+from shoal.core.cluster.versions import check_upgraded, is_upgraded
+from shoal.errors import Conflict
+from shoal.language.predecessor import PREDECESSOR, release_of, why_too_old
+from shoal.lib.clock import SystemClock
+from shoal.lib.ids import Ids
+from shoal.manager.sessions.dispatcher import Dispatcher
+from shoal.model.actions import Create, PatchNode
+from shoal.model.base import replace
+from shoal.model.messages import EndSession, OpenSession
+from shoal.model.node_port import Identity
+from shoal.model.objects import ManagerStatus, Node, NodeDescription, NodeStatus
+from shoal.model.states import NodeState, Role
+from shoal.rpc.link import make_pair
+from tests.doubles.consensus import make_store
+from tests.doubles.swarm import PureSwarm
+
+
+def test_the_predecessor_is_the_release_before_this_one():
+    major, minor = release_of(__version__)
+    assert release_of(PREDECESSOR) == (major, minor - 1)
+
+
+@pytest.mark.parametrize("version", ["0.8.0", "0.8.3+1.ab", __version__, "0.10.0", "1.0.0"])
+def test_the_predecessor_and_later_releases_are_admitted(version):
+    assert not why_too_old("b", version)
+
+
+@pytest.mark.parametrize("version", ["0.7.0", "0.3.0", ""])
+def test_the_leader_refuses_an_older_node_and_notes_why(version):
+    async def check():
+        store, (ours, theirs) = make_store(SystemClock()), make_pair()
+        await store.update(lambda _: [Create(object=Node(id="b", status=NodeStatus(state=NodeState.UNKNOWN)))])
+        await ours.send(OpenSession(node_id="b", description=NodeDescription(shoal_version=version)))
+        await Dispatcher(store, Ids()).serve(theirs, Identity(node_id="b", role=Role.WORKER, cluster_id="c"), "")
+        answer = await ours.receive()
+        assert isinstance(answer, EndSession)
+        assert not answer.removed
+        assert f"install Shoal {PREDECESSOR} there first" in answer.reason
+        assert store.view.node("b").status.message == answer.reason
+
+    asyncio.run(check())
+
+
+@pytest.mark.parametrize(
+    ("is_manager", "state", "counts"),
+    [
+        (False, NodeState.READY, True),
+        (False, NodeState.UNKNOWN, True),
+        (False, NodeState.DOWN, False),
+        (True, NodeState.DOWN, True),
+    ],
+)
+def test_every_manager_counts_and_every_node_that_is_not_down(is_manager, state, counts):
+    swarm = PureSwarm(2)
+    assert is_upgraded(swarm.view)
+    old = replace(swarm.node("n2").description, hostname="n2", shoal_version=f"{PREDECESSOR}.0")
+    swarm.apply(PatchNode(id="n2", description=old, status=NodeStatus(state=state)))
+    if is_manager:
+        swarm.apply(PatchNode(id="n2", manager_status=ManagerStatus(raft_id=2, address="")))
+    assert is_upgraded(swarm.view) != counts
+    if counts:
+        with pytest.raises(Conflict, match=f"finish the upgrade first: n2 runs {PREDECESSOR}.0"):
+            check_upgraded(swarm.view)
