@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.suite.tiers import FEATURES, REAL_IN_CI
+from tests.suite.tiers import FEATURES
 
 ROOT = Path(__file__).resolve().parents[1]
 SOURCES = sorted((ROOT / "src").rglob("*.py"))
@@ -140,10 +140,3 @@ def test_pages_made_from_the_source_are_up_to_date() -> None:
 def test_the_test_of_each_feature_exists(prefix: str) -> None:
     name, _, function = prefix.partition("::")
     assert f"def {function}" in (ROOT / "tests" / name).read_text()
-
-
-@pytest.mark.parametrize("prefix", REAL_IN_CI)
-def test_each_real_test_of_ci_exists(prefix: str) -> None:
-    name, _, function = prefix.partition("::")
-    modules = [path for path in TESTS if str(path).startswith(f"{ROOT}/tests/{name}")]
-    assert any(f"def {function}" in path.read_text() for path in modules)

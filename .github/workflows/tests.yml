@@ -22,7 +22,7 @@ jobs:
     steps:
       - uses: actions/checkout@v5
         with:
-          # the tests of upgrades take earlier releases from the history
+          # the tests of upgrades take the previous release from the history
           fetch-depth: 0
           persist-credentials: false
       # scripts/setup takes rclone and Compose from conda-forge
@@ -38,7 +38,7 @@ jobs:
   gate:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
     runs-on: ubuntu-24.04
-    timeout-minutes: 180
+    timeout-minutes: 360
     steps:
       - uses: actions/checkout@v5
         with:

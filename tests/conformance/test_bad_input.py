@@ -19,7 +19,7 @@ from tests.system.left import left_on_machine
 from tests.system.registry import USERS, ImageDirectory, layer_tar, registry
 from tests.waiting import wait_for
 
-pytestmark = pytest.mark.root
+pytestmark = [pytest.mark.root, pytest.mark.ci]
 
 IMAGE_STORE = "size=32m"
 RUNNING = {"Image": "busybox", "Cmd": ["sleep", "1000"]}

@@ -14,7 +14,7 @@ from tests.conformance.conftest import SERVE_HOSTNAME
 from tests.system.daemon import running_daemon
 from tests.waiting import wait_for
 
-pytestmark = pytest.mark.root
+pytestmark = [pytest.mark.root, pytest.mark.ci]
 
 PEER = Path(__file__).parents[1] / "system" / "network" / "peer.py"
 WEB = ("busybox", "sh", "-c", SERVE_HOSTNAME)

@@ -27,6 +27,7 @@ from tests.conformance.replies.vectors import frames
 from tests.waiting import wait_for
 
 pytestmark = [
+    pytest.mark.ci,
     pytest.mark.root,
     # docker-py leaves connections of streams to the collector
     pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning"),

@@ -77,7 +77,6 @@ def plugin_pid(daemon):
     return int(next(daemon.exec_root.glob("plugins/*/pid")).read_text())
 
 
-@pytest.mark.long
 def test_install_and_upgrade_from_a_registry(daemon, docker, tmp_path):
     with registry(tmp_path, netns=daemon.netns) as address:
         name = f"{address}/me/disks"
@@ -175,7 +174,6 @@ def test_a_container_that_exits_while_the_daemon_is_away_is_caught_up_with(daemo
     assert plugin_pid(daemon) == pid
 
 
-@pytest.mark.long
 def test_a_mount_that_hangs_delays_nothing_else(docker, state):
     docker("volume", "create", "-d", "disks", "slow")
     os.mkfifo(state / "gate")
@@ -187,7 +185,6 @@ def test_a_mount_that_hangs_delays_nothing_else(docker, state):
         assert waiting.result() == "late\n"
 
 
-@pytest.mark.long
 def test_logs_arrive_completely_and_continue_after_a_crash_of_the_plugin(daemon, docker, state):
     assert "url is required" in docker("run", "--rm", "--log-driver=disks", "busybox", "true", check=False)
     flags = ("--log-driver=disks", "--log-opt=url=x")

@@ -14,6 +14,7 @@ from tests.waiting import wait_for
 replies = find_replies()
 description = replies.parent / "docker-api" / "v1.55.yaml" if replies is not None else None
 pytestmark = [
+    pytest.mark.ci,
     pytest.mark.root,
     pytest.mark.skipif(description is None, reason="no shared/vectors here, and no SHOAL_VECTORS"),
 ]

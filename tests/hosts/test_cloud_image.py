@@ -114,7 +114,6 @@ def pass_nights(machine: Machine) -> list[tuple[str, str]]:
     return answers
 
 
-@pytest.mark.long
 def test_the_tutorial_the_firewall_and_a_reboot(prepared_machine: Machine, tmp_path: Path) -> None:
     machine = prepared_machine
     machine.send(Path(buildkit.__file__), "/srv/buildkit.py")

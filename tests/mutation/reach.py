@@ -17,7 +17,7 @@ from tests.suite.source_tree import REPOSITORY
 PACKAGES = ("core", "compose", "recipes", "cli/fleet")
 SOURCE = REPOSITORY / "src" / "shoal"
 RECORDS = REPOSITORY / ".cache" / "mutation"
-MARKS = "not (root or long or search)"
+MARKS = "not (root or search)"
 # these run nothing of the packages in their own process
 WITHOUT_REACH = ("test_cluster_sim", "test_raft_sim", "test_slow_disks_sim", "/raft/", "/rpc/", "/etcd/")
 

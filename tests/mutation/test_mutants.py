@@ -19,7 +19,6 @@ def test_each_mutation_changes_one_line_into_other_valid_code():
         assert sum(old != new for old, new in zip(before.split("\n"), after.split("\n"), strict=True)) == 1
 
 
-@pytest.mark.long
 def test_only_the_test_of_a_line_catches_its_mutation():
     path, module = "cli/fleet/rebooting.py", "tests/unit/fleet/test_rebooting.py"
     (mutant,) = (each for each in mutants_of(path, sources()[path]) if "wait_for_safe_moment" in each.before)

@@ -1,9 +1,7 @@
 """Runs the checks and tests, after installing what they need. Further arguments go to pytest.
 
-Without a flag: formatting, lint, types, layers, documentation, most unit tests, the simulated swarm, and a real test of
-each feature. Tests marked `root` are left out for other users, and in a container without privileges.
-
-With SHOAL_TEST_RESULTS=DIRECTORY, a run can finish in parts: it leaves out what has passed with the same source tree.
+Without a flag: formatting, lint, types, layers, documentation, the unit tests, and a real test of each feature. Tests
+marked `root` are left out for other users, and in a container without privileges.
 """
 
 from __future__ import annotations
@@ -20,8 +18,6 @@ from typing import NamedTuple
 from shoal.lib.host_privileges import missing_privileges
 from tests.suite.changes import Dependencies, changed_files
 from tests.suite.gate.parts import Gate
-from tests.suite.gate.variants import has_variants
-from tests.suite.order import shard
 from tests.suite.programs import (
     CORES,
     NO_TESTS,
@@ -34,8 +30,9 @@ from tests.suite.programs import (
     run_pytest,
     variables_for_haproxy,
 )
+from tests.suite.shards import shard
 from tests.suite.source_tree import REPOSITORY
-from tests.suite.tiers import IN_CI, IN_GATE, REAL_FOLDERS, is_quick, may_be_default, may_be_in_ci
+from tests.suite.tiers import IN_CI, IN_GATE, REAL_FOLDERS, UNIT_FOLDER, may_be_default, may_be_in_ci
 
 # real tests mostly wait; `admission.py` keeps their daemons from starving
 REAL_PROCESSES = 3 * CORES
@@ -52,24 +49,20 @@ class Run(NamedTuple):
 
 
 RUNS = {
-    "default": Run("", "feature or quick", has_slow_checks=True),
-    "changed": Run("", "feature or not (long or search or hosts)", has_slow_checks=True),
+    "default": Run("", "feature or not real", has_slow_checks=True),
     "named": Run("", IN_GATE, has_slow_checks=True),
-    "quick": Run("formatting, lint, most unit tests and the simulated swarm; needs no root", "quick", "--quick"),
+    "quick": Run("formatting, lint and the unit tests; needs no root", "not root", "--quick", UNIT_FOLDER),
     "ci": Run("also all simulations and properties, and some more real tests", IN_CI, has_slow_checks=True),
     "gate": Run("all that a release needs", IN_GATE, "--gate"),
-    "variants": Run("only the real tests that vary a test of the gate", "search", "--gate"),
     "branches": Run("only the check that tests take the branches of core and compose", IN_CI, "--quick"),
     "search": Run("only thousands of further seeds, and the tests of the checkers", "search", "--quick"),
     "haproxy": Run("only the tests of routes, on Debian 13's HAProxy", "not hosts", "--gate", "tests/system/routes/"),
-    "hosts": Run("only virtual machines; SHOAL_TEST_ACCELERATOR=kvm is faster", "not quick", "--hosts", "tests/hosts/"),
+    "hosts": Run("only virtual machines; SHOAL_TEST_ACCELERATOR=kvm is faster", "real", "--hosts", "tests/hosts/"),
 }
 # each process takes seconds to collect all modules
 MAY_HAVE_TESTS = {
-    "quick": is_quick,
     "default": may_be_default,
     "ci": may_be_in_ci,
-    "variants": has_variants,
     "branches": lambda module: not module.startswith(REAL_FOLDERS),
     "search": lambda module: not module.startswith(REAL_FOLDERS),
 }
@@ -83,13 +76,13 @@ def parse_arguments() -> tuple[argparse.Namespace, list[str]]:
     for name, run in RUNS.items():
         if run.help:
             choice.add_argument(f"--{name}", dest="run", action="store_const", const=name, help=run.help)
-    parser.add_argument("--changed", action="store_true", help="only what your changes need; alone, no long tests")
+    parser.add_argument("--changed", action="store_true", help="only what your changes need; alone, of CI's tests")
     parser.add_argument("--since", default="", metavar="COMMIT", help="like --changed, instead of since origin/main")
-    parser.add_argument("--shard", type=shard, default=(1, 1), metavar="2/4", help="the second of four equal parts")
+    parser.add_argument("--shard", type=shard, default=(1, 1), metavar="2/4", help="the second of four parts")
     parser.add_argument("--list", action="store_true", help="print the modules to look for tests in, and run nothing")
     given, further = parser.parse_known_args()
     given.changed |= bool(given.since)
-    given.run = given.run or ("changed" if given.changed else "named" if further else "default")
+    given.run = given.run or ("ci" if given.changed else "named" if further else "default")
     return given, further
 
 
@@ -105,9 +98,6 @@ def arguments_of(given: argparse.Namespace) -> list[str]:
     arguments = ["--shard={}/{}".format(*given.shard)]
     if given.run == "search":
         arguments += ["--dist", "load", "--maxschedchunk=1"]
-    if results := os.environ.get("SHOAL_TEST_RESULTS"):
-        # the same tests have passed with the other HAProxy
-        arguments.append(f"--results={Path(results, 'haproxy') if given.run == 'haproxy' else results}")
     return arguments
 
 
@@ -117,8 +107,6 @@ def passes(given: argparse.Namespace, further: list[str], has_root: bool) -> boo
     arguments = ["-m", run.marks if has_root else f"({run.marks}) and not root", *arguments_of(given), *further]
     if given.run == "haproxy":
         os.environ.update(variables_for_haproxy())
-    else:
-        arguments.append("--record-durations")
     names_files = any(word.partition("::")[0].endswith(".py") or Path(word).is_dir() for word in further)
     real = [] if names_files else [each for each in modules if each.startswith(REAL_FOLDERS)]
     others = [each for each in modules if each not in real]
@@ -139,15 +127,15 @@ def passes(given: argparse.Namespace, further: list[str], has_root: bool) -> boo
 def passes_gate(given: argparse.Namespace, further: list[str]) -> bool:
     limits = {
         "tests that the changes don't need": given.changed,
-        "the other shards": given.shard[1] > 1,
+        "the shards other than {}/{}".format(*given.shard): given.shard[1] > 1,
         f"tests that {' '.join(further)} leaves out": further,
-        "tests that SHOAL_TEST_RESULTS has a result of": os.environ.get("SHOAL_TEST_RESULTS"),
     }
     left_out = [text for text, applies in limits.items() if applies]
     # a skip then fails, unless `skips.py` expects it
     os.environ["CI"] = "true"
     with tempfile.TemporaryDirectory() as scratch:
-        return Gate(modules_of(given), [*arguments_of(given), *further], left_out, Path(scratch)).passes()
+        gate = Gate(modules_of(given), [*arguments_of(given), *further], left_out, Path(scratch))
+        return gate.passes(is_first_shard=given.shard[0] == 1)
 
 
 def takes_branches(given: argparse.Namespace) -> bool:

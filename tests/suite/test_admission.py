@@ -24,12 +24,3 @@ def test_a_small_lab_does_not_overtake_a_large_one(tmp_path):
         with first.of(3):
             assert entered == [2], "a process that has places gets more at once, and only that one"
     wait_for(lambda: entered == [2, 9, 1], "both have had their turn")
-
-
-def test_spare_places_wait_for_spare_time(tmp_path, monkeypatch):
-    answers = [False, False, True]
-    monkeypatch.setattr("tests.suite.admission.SpareTime.is_enough", lambda _self: answers.pop(0))
-    with Admission(tmp_path, places=2, spare_places=2).of(2):
-        assert len(answers) == 3, "a certain place needs no spare time"
-        with Admission(tmp_path, places=2, spare_places=2).of(2):
-            assert not answers

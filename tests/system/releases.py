@@ -19,11 +19,6 @@ from tests.system.daemon import REPOSITORY
 from tests.system.lab import nodes
 
 PREVIOUS = "5a38c9d6"
-# the last without stamps on data, stored rollouts and archives
-BEFORE_STAMPS = "35c98a59"
-# the first with routes, backups and scaling
-WITH_BACKUPS = "6c2896be"
-BEFORE_BACKUPS = "eba292a1"
 # its data on disk has the first format number
 OLDEST = "a3799e8"
 

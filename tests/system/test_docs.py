@@ -80,7 +80,6 @@ def test_the_tutorial(run_page):
         run_page(DOCS / "tutorial" / "swarm.md", SHOAL_LAB=name)
 
 
-@pytest.mark.long
 def test_the_lab_tutorial(run_page):
     """In one shell, from top to bottom. Readers take their time; this repeats a command until it does as shown."""
     page = DOCS / "tutorial" / "lab.md"
@@ -126,7 +125,6 @@ def test_remote_access(run_page, tmp_path):
         )
 
 
-@pytest.mark.long
 def test_building(run_page, tmp_path):
     programs = tmp_path / "programs"
     programs.mkdir()
@@ -144,9 +142,7 @@ def lab():
         yield lab
 
 
-@pytest.mark.parametrize(
-    "name", ["deploy-a-stack", "rotate-a-secret", "deploy-from-ci", pytest.param("canary", marks=pytest.mark.long)]
-)
+@pytest.mark.parametrize("name", ["deploy-a-stack", "rotate-a-secret", "deploy-from-ci", "canary"])
 def test_how_to(name, run_page, lab):
     run_page(DOCS / "how-to" / f"{name}.md", DOCKER_HOST=lab.node("m1").host, SHOAL_LAB=lab.name)
 
@@ -171,6 +167,7 @@ def test_how_to_lose_a_majority_and_all(run_page, tmp_path):
         run_page(DOCS / "how-to" / "save-the-swarms-state.md", **place)
 
 
+@pytest.mark.ci
 def test_the_chinese_tutorial_runs_the_same_commands():
     def commands(page: str) -> list[str]:
         return [re.sub(r"\s+#(?! refused).*", "", block) for block in blocks(DOCS / "tutorial" / page)]
@@ -179,6 +176,7 @@ def test_the_chinese_tutorial_runs_the_same_commands():
 
 
 @pytest.mark.parametrize("page", sorted(DOCS.rglob("*.md")), ids=lambda page: str(page.relative_to(DOCS)))
+@pytest.mark.ci
 def test_links_lead_somewhere(page):
     for target in LINK.findall(page.read_text()):
         if "://" not in target:

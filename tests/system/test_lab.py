@@ -136,7 +136,6 @@ def test_an_interrupted_making_is_taken_away(place):
     assert left_of(name, scratch) == []
 
 
-@pytest.mark.long
 def test_what_can_befall_a_node():
     with running_lab(2, 1) as lab:
         first, second, worker = lab.nodes

@@ -18,7 +18,7 @@ from tests.system.lab import node_id, nodes, running_lab
 from tests.system.swarm import get, running
 from tests.waiting import wait_for
 
-pytestmark = [pytest.mark.root, pytest.mark.long]
+pytestmark = pytest.mark.root
 
 NO_LEADER = (
     "The swarm does not have a leader. It's possible that too few managers are online. "

@@ -10,7 +10,6 @@ from pathlib import Path
 import pytest
 
 # the build compiles the libraries for four versions of Python
-pytestmark = pytest.mark.long
 
 ROOT = Path(__file__).resolve().parents[2]
 NO_LIBRARIES = 3  # as packaging/build_package.py ends when the package index does not answer

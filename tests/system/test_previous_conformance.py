@@ -19,19 +19,10 @@ from tests.system.daemon import REPOSITORY
 from tests.system.releases import PREVIOUS, extract
 from tests.system.search_path import path_without
 
-pytestmark = [pytest.mark.root, pytest.mark.long]
+pytestmark = pytest.mark.root
 
-NEXT_DIFFERENCE = "# a driver that is not there is told at creation\n"
-WARNING_OF_ROLLBACK = (
-    "# a warning\n$ docker service rollback --detach job\n"
-    "service job goes back to revision 1, further than with Docker, which would leave it as it is because its last "
-    "update changed nothing; `shoal service rollback --to 2 job` undoes this\njob\n"
-)
 # wrong results and former wordings that those tests expect: the file, what it says, and what is right
-CORRECTIONS: tuple[tuple[str, str, str], ...] = (
-    ("differential/shoal.txt", NEXT_DIFFERENCE, WARNING_OF_ROLLBACK + NEXT_DIFFERENCE),
-    ("images/test_image_commands.py", '["Metadata"] == before', '["Metadata"] != before'),
-)
+CORRECTIONS: tuple[tuple[str, str, str], ...] = ()
 
 
 def changed_tests() -> set[str]:

@@ -11,10 +11,11 @@ import pytest
 
 from shoal import __version__
 from shoal.lab.node import LabNode
+from shoal.language.predecessor import PREDECESSOR
 from tests.system.asking import asking
 from tests.system.daemon import REPOSITORY
 from tests.system.lab import node_id, nodes, running_lab
-from tests.system.releases import BEFORE_BACKUPS, BEFORE_STAMPS, OLDEST, PREVIOUS, all_are_well, source_of, upgrade
+from tests.system.releases import OLDEST, PREVIOUS, all_are_well, source_of, upgrade
 from tests.system.swarm import create, get, running
 from tests.waiting import wait_for
 
@@ -62,18 +63,11 @@ class Writer:
 
 
 @pytest.mark.parametrize(
-    ("release", "new_leader"),
-    [
-        pytest.param(PREVIOUS, False, id="old leader"),
-        pytest.param(PREVIOUS, True, id="new leader", marks=pytest.mark.long),
-        pytest.param(BEFORE_STAMPS, False, id="0.4, old leader", marks=pytest.mark.long),
-        pytest.param(BEFORE_BACKUPS, False, id="early release, old leader", marks=pytest.mark.long),
-        pytest.param(BEFORE_BACKUPS, True, id="early release, new leader", marks=pytest.mark.long),
-    ],
+    "new_leader", [pytest.param(False, id="old leader", marks=pytest.mark.ci), pytest.param(True, id="new leader")]
 )
-def test_upgrade_under_load(tmp_path, release, new_leader):
+def test_upgrade_under_load(tmp_path, new_leader):
     """Under an old or a new leader: no task restarts, no request fails, and no acknowledged write is lost."""
-    with running_lab(3, 1, environment={"PYTHONPATH": str(source_of(release, tmp_path))}) as lab:
+    with running_lab(3, 1, environment={"PYTHONPATH": str(source_of(PREVIOUS, tmp_path))}) as lab:
         first, second, third, worker = lab.nodes
         managers = [first, second, third]
         first.docker("network", "create", "--driver", "overlay", "--attachable", "backend")
@@ -99,7 +93,7 @@ def test_upgrade_under_load(tmp_path, release, new_leader):
                 count = len(writer.acknowledged)
                 wait_for(lambda count=count: len(writer.acknowledged) > count + 5, "writes go on", 30)
             version = ("node", "ls", "--filter", "role=worker", "--format", "{{.ShoalVersion}}")
-            assert (shoal_of_today(first, *version) == "unknown\n") == (release == BEFORE_BACKUPS)
+            assert shoal_of_today(first, *version).startswith(f"{PREDECESSOR}.")
             upgrade(lab, worker)
             wait_for(lambda: shoal_of_today(first, *version) == f"{__version__}\n", "the worker's version", 60)
             wait_for(lambda: all_are_well(first), "every node is ready", 60)

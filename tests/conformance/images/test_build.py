@@ -30,7 +30,7 @@ from tests.system.left import left_on_machine
 from tests.system.search_path import path_without
 from tests.waiting import wait_for
 
-pytestmark = pytest.mark.root
+pytestmark = [pytest.mark.root, pytest.mark.ci]
 
 REAL = os.environ.get("SHOAL_TEST_BUILDKIT_HOST", "")
 DOCKERFILE = 'FROM busybox\nENV GREETING=hello\nCOPY name.txt /name.txt\nCMD ["cat", "/name.txt"]\n'

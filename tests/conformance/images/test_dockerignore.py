@@ -53,7 +53,7 @@ class Recorder(http.server.BaseHTTPRequestHandler):
         self.wfile.write(b"HTTP/1.0 200 OK\r\nApi-Version: 1.45\r\nContent-Length: 0\r\n\r\n")
 
 
-@pytest.mark.parametrize("count", [15, pytest.param(200, marks=pytest.mark.long)])
+@pytest.mark.parametrize("count", [15, 200])
 def test_beside_the_docker_command(tmp_path, count):
     """Without buildx it overlooks exceptions with wildcards in their directories, and always sends two files."""
     with socketserver.UnixStreamServer(str(tmp_path / "api"), Recorder) as server, contextlib.ExitStack() as stack:
@@ -67,7 +67,6 @@ def test_beside_the_docker_command(tmp_path, count):
             assert ours | {"Dockerfile", ".dockerignore"} == server.names, lines
 
 
-@pytest.mark.long
 @pytest.mark.skipif(shutil.which("buildctl") is None, reason="there is no BuildKit to compare with")
 def test_beside_buildkit(tmp_path):
     address = f"--addr=unix://{tmp_path}/api"

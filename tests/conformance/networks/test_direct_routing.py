@@ -78,7 +78,6 @@ def test_options_of_networks(node):
     assert "no name of an interface" in node.docker("network", "create", quoted, "bad", check=False).stderr
 
 
-@pytest.mark.long
 def test_a_link_with_a_chosen_name_passes_the_firewall_of_the_host(node):
     node.execute("nft", "table inet filter { chain forward { type filter hook forward priority 0; policy drop; }; }")
     far, name = Neighbour(node), serve_on(node, 70, "name=chosen0", "trusted_host_interfaces=far0")
@@ -87,7 +86,6 @@ def test_a_link_with_a_chosen_name_passes_the_firewall_of_the_host(node):
     assert far.address_of(name) == NODE
 
 
-@pytest.mark.long
 def test_the_setting_applies_to_running_containers(node):
     far, name = Neighbour(node), serve_on(node, 70)
     for flags in (("--allow-direct-routing",), ()):
@@ -99,7 +97,6 @@ def test_the_setting_applies_to_running_containers(node):
 
 
 @pytest.mark.parametrize("node", [("--bip", "10.76.0.1/24", "--default-gateway", "10.76.0.99")], indirect=True)
-@pytest.mark.long
 def test_another_host_as_the_gateway(node):
     node.docker("run", "-d", "--name", "web", "-p", "8076:80", *SERVE)
     assert "default via 10.76.0.99" in node.docker("exec", "web", "ip", "route").stdout

@@ -68,7 +68,6 @@ def test_a_plugin_connects_containers(daemon, docker, calls):
     assert [answer for _, answer in (*calls("DeleteEndpoint"), *calls("DeleteNetwork"))] == [None] * 4
 
 
-@pytest.mark.long
 def test_a_driver_may_choose_addresses_itself(docker, calls):
     docker("network", "create", "-d", "wires", "--ipam-driver", "null", "lan")
     docker("network", "create", "usual")
@@ -82,7 +81,6 @@ def test_a_driver_may_choose_addresses_itself(docker, calls):
     assert "name it with -d" in docker("network", "create", "--ipam-driver", "null", "other", check=False)
 
 
-@pytest.mark.long
 def test_a_plugin_chooses_the_addresses_of_a_bridge(daemon, docker, calls):
     docker("network", "create", "--ipam-driver", "wires", "lan")
     docker("run", "-d", "--name", "web", "--network", "lan", *SERVE)
@@ -100,7 +98,6 @@ def test_a_plugin_chooses_the_addresses_of_a_bridge(daemon, docker, calls):
     assert [answer for _, answer in calls("ReleasePool")] == [None]
 
 
-@pytest.mark.long
 def test_refusals_leave_nothing_behind(docker, calls):
     create = ("network", "create", "-d", "wires", "--ipam-driver", "wires")
     assert "no room for networks" in docker(*create, "-o", "fail=CreateNetwork", "lan", check=False)
@@ -113,8 +110,6 @@ def test_refusals_leave_nothing_behind(docker, calls):
     assert "omit --scope" in docker("network", "create", "-d", "wires", "--scope", "swarm", "other", check=False)
 
 
-@pytest.mark.long
-@pytest.mark.long
 def test_a_container_that_exits_without_a_daemon_is_released_later(daemon, docker, calls):
     docker("network", "create", "-d", "wires", "lan")
     docker("run", "-d", "--name", "web", "--network", "lan", *SERVE)

@@ -124,7 +124,10 @@ KEPT_VERSIONS = {"err-service-update-stale-version", "err-node-update-stale", "e
 OUTSIDE_SWARM = {"err-notswarm-services", "err-notswarm-swarm", "err-swarm-init-badjson", "info-left"}
 
 replies = find_replies()
-pytestmark = pytest.mark.skipif(replies is None, reason="no shared/vectors/docker-replies here, and no SHOAL_VECTORS")
+pytestmark = [
+    pytest.mark.skipif(replies is None, reason="no shared/vectors/docker-replies here, and no SHOAL_VECTORS"),
+    pytest.mark.ci,
+]
 names = sorted(path.stem for path in replies.glob("*.json")) if replies else []
 
 

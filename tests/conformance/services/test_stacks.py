@@ -44,6 +44,7 @@ def services(docker):
     return set(docker("stack", "services", "shop", "--format", "{{.Name}} {{.Replicas}}").splitlines())
 
 
+@pytest.mark.ci
 def test_a_stack_comes_changes_and_goes(docker, file):
     made = deploy(docker, file)
     for line in ("Creating network shop_default", "Creating network shop_front", "Creating service shop_web"):
@@ -83,6 +84,7 @@ def tasks_of(docker):
     return sorted(docker("stack", "ps", "shop", "-q", "--no-trunc", "--filter", "desired-state=running").split())
 
 
+@pytest.mark.ci
 def test_shoal_and_docker_make_the_same_of_a_file(daemon, docker, tmp_path):
     text = OWN.replace("networks:\n  front: {internal: true}\n", "") + "networks:\n  front: {internal: true}\n"
     (tmp_path / "stack.yml").write_text('version: "3.8"\n' + text)
@@ -246,7 +248,6 @@ def test_waiting_ends_when_the_time_is_up(daemon, tmp_path):
     daemon.shoal("stack", "rm", "--wait", "shop")
 
 
-@pytest.mark.long
 def test_waiting_notices_a_service_that_fails_while_another_is_starting(daemon, docker, tmp_path):
     common = "image: busybox, command: sleep 1000, stop_grace_period: 0s"
     (tmp_path / "stack.yml").write_text(f"""

@@ -101,7 +101,6 @@ def test_swarm_init_twice(docker):
     assert "This node is already part of a swarm" in refused
 
 
-@pytest.mark.long
 def test_a_registry_that_does_not_answer():
     with running_daemon(environment={"DOCKER_SERVICE_PREFER_OFFLINE_IMAGE": ""}) as daemon:
         daemon.import_busybox("127.0.0.1:5555/silent")

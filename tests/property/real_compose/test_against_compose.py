@@ -64,7 +64,6 @@ def test_many_generated_projects(judge):
     check_seeds(judge, range(int(first), int(end)))
 
 
-@pytest.mark.long
 def test_the_files_of_other_projects(judge, tmp_path):
     folder, failed = shutil.copytree(vectors_folder("compose"), tmp_path / "others"), {}
     files = sorted([*folder.rglob("*.yaml"), *folder.rglob("*.yml")])

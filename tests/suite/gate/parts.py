@@ -6,13 +6,11 @@ import random
 import subprocess
 import tempfile
 import time
-from collections import defaultdict
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from tests.suite.gate import report
-from tests.suite.gate.outcomes import Outcome, read_outcomes
+from tests.suite.gate.report import Outcome, read_outcomes, report
 from tests.suite.programs import (
     CORES,
     OTHER_PROCESSES,
@@ -31,28 +29,34 @@ REAL_PROCESSES = 7 * CORES
 NEW_SEEDS_SECONDS = 120
 MAX_SEED = 1_000_000_000
 ROUTES = "tests/system/routes/"
-FOR_OTHER_DAYS = "what --hosts, --search, --variants and --branches run"
+FOR_OTHER_DAYS = "what --hosts, --search and --branches run"
+CHECKS, WITHOUT_DAEMONS, REAL = "checks", "without daemons", "with daemons"
+HAPROXY, NEW_SEEDS = "routes on HAProxy 3", "new seeds"
 
 
 class Gate:
-    """`modules`: where to look for tests. `arguments`: for each pytest. `left_out`: why some tests don't run."""
+    """`modules`: where to look for tests. `arguments`: for each pytest. `left_out`: why some tests don't run.
+
+    Of several shards, only the first runs the checks and the new seeds.
+    """
 
     def __init__(self, modules: Sequence[str], arguments: Sequence[str], left_out: Sequence[str], scratch: Path):
         self._real = [each for each in modules if each.startswith(REAL_FOLDERS)]
         self._others = [each for each in modules if each not in self._real]
         self._arguments, self._scratch = arguments, scratch
         self._left_out = [FOR_OTHER_DAYS, *left_out]
-        self._parts: dict[str, list[Outcome]] = defaultdict(list)
+        self._parts: dict[str, list[Outcome]] = {
+            name: [] for name in (CHECKS, WITHOUT_DAEMONS, REAL, HAPROXY, NEW_SEEDS)
+        }
         self._faults: list[str] = []
         self._is_interrupted = False
 
-    def passes(self) -> bool:
+    def passes(self, *, is_first_shard: bool) -> bool:
         began_at, tree, description = time.monotonic(), tree_id(), _describe_tree()
         with ThreadPoolExecutor() as pool:
-            beside = [pool.submit(self._run_without_daemons), pool.submit(self._run_on_other_haproxy)]
+            beside = [pool.submit(self._run_without_daemons, is_first_shard), pool.submit(self._run_on_other_haproxy)]
             try:
-                arguments = ["-m", IN_GATE, *self._arguments, "--record-durations"]
-                self._run(self._real, REAL_PROCESSES, arguments, is_live=True)
+                self._run(self._real, REAL_PROCESSES, ["-m", IN_GATE, *self._arguments], REAL, is_live=True)
                 for each in beside:
                     each.result()
             except KeyboardInterrupt:
@@ -62,24 +66,29 @@ class Gate:
         if tree_id() != tree:
             self._faults.append("files have changed during the run")
         minutes = (time.monotonic() - began_at) / 60
-        print(f"\n{report.report(description, minutes, self._parts, self._left_out, self._faults)}", flush=True)
+        print(
+            f"\n{report(f'{description} (tree {tree})', minutes, self._parts, self._left_out, self._faults)}",
+            flush=True,
+        )
         results = {outcome.result for outcomes in self._parts.values() for outcome in outcomes}
         return not self._faults and "failed" not in results
 
-    def _run_without_daemons(self) -> None:
-        self._check(QUICK_CHECKS | SLOW_CHECKS)
-        self._run(self._others, OTHER_PROCESSES, ["-m", IN_GATE, *self._arguments])
-        self._try_new_seeds()
+    def _run_without_daemons(self, is_first_shard: bool) -> None:
+        if is_first_shard:
+            self._check(QUICK_CHECKS | SLOW_CHECKS)
+        self._run(self._others, OTHER_PROCESSES, ["-m", IN_GATE, *self._arguments], WITHOUT_DAEMONS)
+        if is_first_shard:
+            self._try_new_seeds()
 
     def _run_on_other_haproxy(self) -> None:
         if routes := [each for each in self._real if each.startswith(ROUTES)]:
-            self._run(routes, 1, ["-m", "not long"], report.HAPROXY, variables_for_haproxy())
+            self._run(routes, 1, self._arguments, HAPROXY, variables_for_haproxy())
 
     def _check(self, checks: dict[str, tuple[str, ...]]) -> None:
         for name, words in checks.items():
             began_at = time.monotonic()
             result = "failed" if failed_checks({name: words}) else "passed"
-            self._parts[report.CHECKS].append(Outcome(name, "", result, seconds=time.monotonic() - began_at))
+            self._parts[CHECKS].append(Outcome(name, result, seconds=time.monotonic() - began_at))
 
     def _try_new_seeds(self) -> None:
         """Run as many rounds as fit into the time, and at least one. Each round gives every random test a few seeds."""
@@ -89,7 +98,7 @@ class Gate:
         while modules and (began_at := time.monotonic()) + round_seconds < deadline:
             seed = random.SystemRandom().randrange(1, MAX_SEED)
             variables = {"SHOAL_SEED": str(seed)}
-            if not self._run(modules, CORES, ["-m", "seeded or hypothesis"], report.NEW_SEEDS, variables):
+            if not self._run(modules, CORES, ["-m", "seeded or hypothesis"], NEW_SEEDS, variables):
                 self._faults.append(f"new seeds: repeat the test with SHOAL_SEED={seed}")
                 return
             round_seconds = time.monotonic() - began_at
@@ -99,19 +108,18 @@ class Gate:
         modules: list[str],
         processes: int,
         arguments: list[str],
-        part: str = "",
+        part: str,
         variables: dict[str, str] | None = None,
         *,
         is_live: bool = False,
     ) -> bool:
-        """Run pytest once, and return whether it has passed. Without `part`, each test belongs to its own."""
+        """Run pytest once, and return whether it has passed."""
         if self._is_interrupted:
             raise KeyboardInterrupt
-        path = Path(tempfile.mkdtemp(dir=self._scratch), "outcomes")
-        code = run_pytest(modules, processes, [*arguments, f"--outcomes={path}"], is_live, variables)
+        path = Path(tempfile.mkdtemp(dir=self._scratch), "junit.xml")
+        code = run_pytest(modules, processes, [*arguments, f"--junitxml={path}"], is_live, variables)
         outcomes = read_outcomes(path)
-        for outcome in outcomes:
-            self._parts[part or report.part_of(outcome)].append(outcome)
+        self._parts[part] += outcomes
         if has_failed(code) and not any(outcome.result == "failed" for outcome in outcomes):
             self._faults.append(f"pytest has ended with {code}: see its output above")
         return not has_failed(code)

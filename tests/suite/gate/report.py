@@ -1,31 +1,37 @@
-"""The gate's report: the commit, each part's count and time, and what didn't run."""
+"""The gate's report: the tree, each part's count and time, and what didn't run."""
 
 from __future__ import annotations
 
+import xml.etree.ElementTree as ET
 from collections import Counter
 from collections.abc import Mapping, Sequence
-from pathlib import PurePosixPath
+from pathlib import Path
+from typing import NamedTuple
 
-from tests.suite.gate.outcomes import Outcome
-from tests.suite.tiers import REAL_FOLDERS, TIERS_OF_CI
-
-CI_WITHOUT_DAEMONS, CI_REAL, LONG = "CI without daemons", "CI with daemons", "long tests"
-UPGRADES, DRILL, MACHINE = "upgrades", "the drill", "virtual machine"
-CHECKS, HAPROXY, NEW_SEEDS = "checks", "routes on HAProxy 3", "new seeds"
-PARTS = (CHECKS, CI_WITHOUT_DAEMONS, CI_REAL, LONG, UPGRADES, DRILL, MACHINE, HAPROXY, NEW_SEEDS)
-WORDS_OF_UPGRADES = ("upgrade", "previous", "earlier")
 MAX_SHOWN_FAILURES = 20
 
 
-def part_of(outcome: Outcome) -> str:
-    module = PurePosixPath(outcome.test.partition("::")[0])
-    if outcome.tier in TIERS_OF_CI:
-        return CI_REAL if outcome.test.startswith(REAL_FOLDERS) else CI_WITHOUT_DAEMONS
-    if module.is_relative_to("tests/hosts"):
-        return MACHINE
-    if any(word in module.name for word in WORDS_OF_UPGRADES):
-        return UPGRADES
-    return DRILL if module.name == "test_drill.py" else LONG
+class Outcome(NamedTuple):
+    """`result`: passed, failed or skipped. `reason`: why it was skipped."""
+
+    test: str
+    result: str
+    reason: str = ""
+    seconds: float = 0.0
+
+
+def read_outcomes(junit_file: Path) -> list[Outcome]:
+    outcomes = []
+    for case in ET.parse(junit_file).iter("testcase") if junit_file.exists() else ():
+        result, reason = "passed", ""
+        if case.find("failure") is not None or case.find("error") is not None:
+            result = "failed"
+        elif (skip := case.find("skipped")) is not None and skip.get("type") != "pytest.xfail":
+            result, reason = "skipped", skip.get("message", "")
+        outcomes.append(
+            Outcome(f"{case.get('classname')}::{case.get('name')}", result, reason, float(case.get("time")))
+        )
+    return outcomes
 
 
 def report(
@@ -37,11 +43,11 @@ def report(
     lines = [
         f"gate: {'failed' if failures else 'good'}: {tree}, in {minutes:.0f} minutes",
         f"{'':20} {'passed':>7} {'failed':>7} {'skipped':>8} {'minutes':>8}  (tests overlap)",
-        *(_row(name, parts[name]) for name in PARTS if parts.get(name)),
+        *(_row(name, part) for name, part in parts.items() if part),
     ]
     reasons = Counter(outcome.reason for outcome in outcomes if outcome.result == "skipped")
     not_run = [
-        *(name for name in PARTS if not parts.get(name)),
+        *(name for name, part in parts.items() if not part),
         *left_out,
         *(f"{count} skipped: {reason}" for reason, count in sorted(reasons.items())),
     ]

@@ -26,7 +26,7 @@ from tests.system.volumes.ledger import (
 )
 from tests.waiting import wait_for
 
-pytestmark = [pytest.mark.root, pytest.mark.long]
+pytestmark = pytest.mark.root
 
 
 def stack_file(directory: Path, *names: str, volumes: tuple[str, ...] = ("data:/data",)) -> tuple[str, ...]:

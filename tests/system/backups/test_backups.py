@@ -27,7 +27,7 @@ from tests.system.volumes.ledger import (
 )
 from tests.waiting import wait_for
 
-pytestmark = [pytest.mark.root, pytest.mark.long]
+pytestmark = pytest.mark.root
 ON_W1 = ("--constraint", "node.hostname==w1")
 # The real rsync, after the lines of the file `gate`. It runs in the volume, and a change gives the next pass work.
 RSYNC = """#!/bin/sh

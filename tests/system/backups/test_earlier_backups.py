@@ -12,7 +12,7 @@ from tests.system.test_upgrade import shoal_of_today
 from tests.system.volumes.ledger import create_db, create_repository, files_of, task_of
 from tests.waiting import wait_for
 
-pytestmark = [pytest.mark.root, pytest.mark.long]
+pytestmark = pytest.mark.root
 
 
 # that release took quotes and spaces for a part of the password

@@ -18,7 +18,7 @@ from tests.system.swarm import get
 from tests.system.volumes.ledger import create_db, create_repository, files_of, findings, refusal, task_of
 from tests.waiting import wait_for
 
-pytestmark = [pytest.mark.root, pytest.mark.long]
+pytestmark = pytest.mark.root
 HEALTHY = ("--health-cmd", "test -e /data/log", "--health-interval", "500ms")
 LIVE = ("--backup-consistency", "live")
 

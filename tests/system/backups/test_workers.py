@@ -18,7 +18,7 @@ from shoal.lab.lab import Lab
 from tests.system.lab import running_lab
 from tests.system.volumes.ledger import create_db, create_repository, files_of, wait_for_log
 
-pytestmark = [pytest.mark.root, pytest.mark.long]
+pytestmark = pytest.mark.root
 PASSWORD = "only for managers"
 # the real restic, which notes the password that it gets, after the directory of its node
 RESTIC = """#!/bin/sh

@@ -30,14 +30,12 @@ def test_a_short_drill(tmp_path: Path) -> None:
     assert result.totals["heartbeats"]
 
 
-@pytest.mark.long
 def test_losses_and_lasting_failures(tmp_path: Path) -> None:
     plan = ["back_up", "move_data", "restore", "break_route", "switch_backup_method", "lose_disk", "lose_everything"]
     result = passed_drill(Setup(), plan, tmp_path)
     assert list(result.steps) == plan
 
 
-@pytest.mark.long
 @pytest.mark.logs_errors(*OF_SICK_DISKS)
 @pytest.mark.parametrize(("kind", "etcd_members"), [(FAULTS, 0), pytest.param("etcd", 3, marks=needs_etcd)])
 def test_faults_on_five_nodes(tmp_path: Path, kind: str, etcd_members: int) -> None:
@@ -46,14 +44,12 @@ def test_faults_on_five_nodes(tmp_path: Path, kind: str, etcd_members: int) -> N
     assert result.totals["reads by racing clients"] > 40
 
 
-@pytest.mark.long
 @pytest.mark.logs_errors(*OF_SICK_DISKS)
 def test_sick_hosts(tmp_path: Path) -> None:
     plan = [*TRIALS, "sick"]
     assert list(passed_drill(Setup(), plan, tmp_path).steps) == plan
 
 
-@pytest.mark.long
 def test_the_script_repeats_the_steps(tmp_path: Path) -> None:
     passed_drill(Setup(), ["release", "crash", "roll_back"], tmp_path)
     done = subprocess.run(["bash", "repeat.sh"], cwd=tmp_path, capture_output=True, text=True, check=True, timeout=600)
@@ -62,13 +58,11 @@ def test_the_script_repeats_the_steps(tmp_path: Path) -> None:
     assert releases[-1] == "0"
 
 
-@pytest.mark.long
 @pytest.mark.logs_errors(*OF_SICK_DISKS)
 def test_the_replicated_shop_survives_the_loss_of_any_host(tmp_path: Path) -> None:
     passed_drill(Setup(variant="replicated"), [*REPLICATED_STEPS, "power"], tmp_path)
 
 
-@pytest.mark.long
 def test_a_compose_project_takes_each_of_its_steps(tmp_path: Path) -> None:
     plan = sorted(PROJECT_STEPS, key=lambda name: name == "undo_release")
     assert list(passed_drill(Setup(variant="project"), plan, tmp_path).steps) == plan

@@ -19,7 +19,7 @@ from tests.system.releases import PREVIOUS, upgrade
 from tests.system.test_upgrade import leader_of
 from tests.waiting import wait_for
 
-pytestmark = [pytest.mark.root, pytest.mark.long]
+pytestmark = pytest.mark.root
 
 DEPLOY = "shoal stack deploy -c compose.yaml -c compose.backup.yaml -c jobs.yaml --wait --timeout 3m shop"
 WITH_TOKEN = 'nsenter --net="$OUTSIDE" env SHOAL_TOKEN="$(cat token)"'

@@ -21,11 +21,11 @@ from tests.system.daemon import write_shoal_program
 from tests.system.postgres.image import BUILT, needs_recipe_image, recipe_image
 from tests.system.postgres.site import PATIENCE_SECONDS, Site, running_storage
 from tests.system.postgres.test_renewal import STARTED
-from tests.system.releases import BEFORE_STAMPS, PREVIOUS, source_of, upgrade
+from tests.system.releases import PREVIOUS, source_of, upgrade
 from tests.system.test_upgrade import leader_of
 from tests.waiting import wait_for
 
-pytestmark = [pytest.mark.root, pytest.mark.long]
+pytestmark = pytest.mark.root
 
 WITH_TOKEN = 'nsenter --net="$OUTSIDE" env SHOAL_TOKEN="$(cat token)"'
 DEPLOY_FILES = "shoal stack deploy --wait --resolve-image never -c files.yaml files"
@@ -150,18 +150,15 @@ def restore_earlier_backups(swarm: Swarm) -> None:
     swarm.do("shoal volume rehearse shop_postgres-1")
 
 
-@pytest.mark.parametrize("release", [pytest.param(PREVIOUS, marks=needs_recipe_image), BEFORE_STAMPS])
-def test_no_row_is_lost_and_no_task_is_replaced(release: str, tmp_path: Path) -> None:
+@needs_recipe_image
+def test_no_row_is_lost_and_no_task_is_replaced(tmp_path: Path) -> None:
     with contextlib.ExitStack() as held:
-        stage = held.enter_context(running_stage(Setup(revision=release, variant="replicated"), disks_can_fail=False))
+        stage = held.enter_context(running_stage(Setup(revision=PREVIOUS, variant="replicated"), disks_can_fail=False))
         swarm = Swarm(stage)
-        # earlier releases have no `shoal deploy`
-        project = UpgradedProject(swarm.do, stage.shell.directory) if release == PREVIOUS else None
+        project = UpgradedProject(swarm.do, stage.shell.directory)
         fill(swarm)
-        if project:
-            project.create()
-        if release != BEFORE_STAMPS:
-            held.enter_context(recipe_database(stage, source_of(release, tmp_path)))
+        project.create()
+        held.enter_context(recipe_database(stage, source_of(PREVIOUS, tmp_path)))
         swarm.await_orders()
         began, rows = time.monotonic(), swarm.rows("files_[fvc]")
         # the bad release's task ends again and again
@@ -175,8 +172,7 @@ def test_no_row_is_lost_and_no_task_is_replaced(release: str, tmp_path: Path) ->
             assert sum(each.split()[1] in good_tasks for each in now) >= 2
             assert (swarm.rows("files_[fvc]"), swarm.do(UPDATE_STATE)) == (rows, "paused")
             swarm.do(f"visit blog.localhost / && within 20 {WITH_TOKEN} shoal service ls")
-            if project:
-                project.check()
+            project.check()
 
         leader = leader_of(list(stage.lab.nodes))
         for node in sorted(stage.lab.nodes, key=lambda each: each.name == leader.name):
@@ -187,8 +183,7 @@ def test_no_row_is_lost_and_no_task_is_replaced(release: str, tmp_path: Path) ->
         # the team's scripts run with the command that they have, and later with today's
         for _ in range(2):
             swarm.do(f"{DEPLOY} && {DEPLOY_FILES}")
-            if project:
-                project.deploy()
+            project.deploy()
             check_nothing_has_changed()
             write_shoal_program(stage.shell.directory / "bin")
 
@@ -197,8 +192,7 @@ def test_no_row_is_lost_and_no_task_is_replaced(release: str, tmp_path: Path) ->
         swarm.do("shoal stack rollback files && shoal exec files_sent env | grep EDITION=earlier")
 
         restore_earlier_backups(swarm)
-        if project:
-            project.go_back_and_on()
+        project.go_back_and_on()
         swarm.do(f"echo '{blog('httpd', '-f', '-v', '-h', '/www')}' >blog.yaml; {DEPLOY_BLOG} --wait")
         assert swarm.do(UPDATE_STATE) == "completed"
         stage.end_visits()

@@ -31,6 +31,8 @@ from tests.system.chaos.witness.rules import RULES, judge
 from tests.system.chaos.witness.visitor import read_news
 from tests.system.daemon import REPOSITORY
 
+pytestmark = pytest.mark.ci
+
 PAGE = Request(number=1, node="m1", scheme="https", is_order=False, began=10, ended=11, status=200, answer="old")
 ORDER = replace(PAGE, is_order=True)
 FAILED_PAGE, FAILED_ORDER = replace(PAGE, status=0), replace(ORDER, status=503)

@@ -74,7 +74,6 @@ class Releases:
         return wait_for(container, f"release {number} runs", 40)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("count", [18, 50])
 def test_releases_do_not_fill_the_disk_and_the_last_ten_can_return(tmp_path: Path, count: int) -> None:
     with daemon_with_small_image_root() as daemon:
@@ -114,7 +113,6 @@ def test_releases_do_not_fill_the_disk_and_the_last_ten_can_return(tmp_path: Pat
         assert daemon.docker("run", "--rm", "--network=none", "committed", "cat", "/release").stdout == str(count)
 
 
-@pytest.mark.long
 def test_a_pull_that_lacks_space_makes_some(tmp_path: Path) -> None:
     with daemon_with_small_image_root() as daemon, registry(tmp_path, netns=daemon.netns) as address:
         releases = Releases(daemon, tmp_path, address)

@@ -9,7 +9,7 @@ import pytest
 from tests.system.daemon import RunningDaemon, running_daemon
 from tests.waiting import wait_for
 
-pytestmark = [pytest.mark.root, pytest.mark.long]
+pytestmark = pytest.mark.root
 
 ADDRESSES = ("fd53:5::1", "fd53:5::2")
 

@@ -24,7 +24,6 @@ def expire(host, root, node_id, cluster_id, role):
     (files / "swarm-node.crt").write_text(sign_request(root, made.request, subject, time.time_ns(), -MINUTE_NS))
 
 
-@pytest.mark.long
 def test_it_elects_a_leader_and_takes_its_workers_back(tmp_path):
     root = create_root(time.time_ns())
     (tmp_path / "ca.pem").write_text(root.certificate)

@@ -114,7 +114,6 @@ def test_autolock():
         assert get(manager, "/info")["Swarm"]["LocalNodeState"] == "active"
 
 
-@pytest.mark.long
 def test_a_manager_that_was_down_while_the_unlock_key_was_rotated():
     with running_swarm(3, 0) as (first, _second, third):
         first.docker("swarm", "update", "--autolock=true")
@@ -150,7 +149,6 @@ def what_lies_open(host: LabNode) -> set[str]:
     }
 
 
-@pytest.mark.long
 def test_loss_of_quorum_and_a_new_cluster():
     with running_swarm(2, 1) as (first, second, worker):
         service = create(first, "web", ["sleep", "999"], replicas=3)

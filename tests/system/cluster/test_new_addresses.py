@@ -22,7 +22,6 @@ def move(node: LabNode) -> str:
     return address
 
 
-@pytest.mark.long
 def test_managers_and_workers_move() -> None:
     with running_lab(3, 1) as lab:
         first, _, third, worker = lab.nodes

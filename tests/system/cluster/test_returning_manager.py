@@ -40,7 +40,7 @@ def test_it_takes_a_snapshot_from_a_leader_that_it_knows_as_a_worker():
 
 @pytest.mark.parametrize(
     ("fault", "autolock"),
-    [("killed", False), *(pytest.param(fault, True, marks=pytest.mark.long) for fault in ("killed", "cut off"))],
+    [("killed", False), ("killed", True), ("cut off", True)],
 )
 def test_it_joins_again_if_it_was_demoted_and_promoted_meanwhile(fault, autolock, state_store):
     with running_lab(3, 0) as lab:

@@ -193,7 +193,6 @@ def test_an_image_is_sent_without_the_layers_that_are_there():
         assert "both source and target" in refused.stderr
 
 
-@pytest.mark.long
 @pytest.mark.logs_errors("images is full")
 def test_trouble_on_the_way_is_told_and_passes():
     with running_lab(managers=1, workers=1, **ASKING_REGISTRIES) as lab, contextlib.ExitStack() as mounts:

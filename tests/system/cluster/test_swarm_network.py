@@ -133,6 +133,7 @@ def swarm(lab: Lab) -> Iterator[tuple[Service, Service]]:
     manager.docker("network", "rm", "front")
 
 
+@pytest.mark.ci
 def test_names_and_virtual_addresses_everywhere(lab: Lab, swarm: tuple[Service, Service]) -> None:
     web, clients = swarm
     (virtual_ip,) = resolve(lab.node("m1"), clients.tasks()[0][0], "web") or {""}
@@ -148,6 +149,7 @@ def test_names_and_virtual_addresses_everywhere(lab: Lab, swarm: tuple[Service, 
                 assert names(from_task(pid, kind, virtual_ip, port, 40)) == set(served), (node.name, kind)
 
 
+@pytest.mark.ci
 def test_published_ports_on_every_node_keep_the_clients_address(lab: Lab, swarm: tuple[Service, Service]) -> None:
     web, _ = swarm
     with web.served() as served:
@@ -181,6 +183,7 @@ def test_a_client_is_answered_although_its_address_is_in_a_subnet_of_the_tasks(
         assert seen == {(name, address) for name in served}
 
 
+@pytest.mark.ci
 def test_a_dead_node_and_a_partition_leave_no_wrong_name(lab: Lab, swarm: tuple[Service, Service]) -> None:
     web, clients = swarm
     victim = next(node for _, node, _ in clients.tasks() if node.name == "w2")
@@ -215,6 +218,7 @@ def test_a_dead_node_and_a_partition_leave_no_wrong_name(lab: Lab, swarm: tuple[
             assert names(from_host(entry, "tcp", "127.0.0.1", 8080, 8)) == set(served), entry.name
 
 
+@pytest.mark.ci
 def test_an_encrypted_network_between_nodes_shows_nothing_on_the_wire(lab: Lab) -> None:
     try:
         find_implementation(NetworkSettings())

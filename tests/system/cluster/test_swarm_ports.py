@@ -13,7 +13,6 @@ from tests.waiting import wait_for
 pytestmark = pytest.mark.root
 
 
-@pytest.mark.long
 def test_a_swarm_with_vxlan_ids_of_its_own_shares_the_udp_port() -> None:
     with running_lab(1, 1) as lab:
         manager, worker = lab.nodes
@@ -37,7 +36,6 @@ def listens(node: LabNode, port: int) -> bool:
     return bool(node.execute("ss", "-Hltn", f"sport = {port}").stdout)
 
 
-@pytest.mark.long
 def test_managers_move_to_another_port_and_lose_no_node() -> None:
     with running_lab(2, 1) as lab:
         leader, follower, worker = lab.nodes

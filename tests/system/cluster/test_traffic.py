@@ -5,21 +5,18 @@ from __future__ import annotations
 import contextlib
 import subprocess
 import sys
-from pathlib import Path
 
 import pytest
 
 from shoal.lab.node import LabNode
 from tests.system.asking import asking
 from tests.system.lab import running_lab
-from tests.system.releases import all_are_well, source_of, upgrade
 from tests.system.routes.web import SETTLE_SECONDS, Web
 from tests.waiting import wait_for
 
 pytestmark = pytest.mark.root
 
 # it knows neither shutdowns nor the ports of revisions
-EARLIER_RELEASE = "6c2896be"
 SITE = ("--init", "busybox", "sh", "-c", "hostname >/tmp/index.html; exec httpd -fp ${PORT:-80} -h /tmp")
 # connects, and then only waits
 WAITER = """
@@ -65,10 +62,10 @@ def create_on(manager: LabNode, node: LabNode, *words: str) -> None:
     ("managers", "workers", "rebooted_name", "asked_name"),
     [
         pytest.param(1, 1, "m1", "w1", id="only manager"),
-        pytest.param(1, 1, "w1", "m1", id="worker", marks=pytest.mark.long),
-        pytest.param(2, 0, "m2", "m1", id="one of two managers", marks=pytest.mark.long),
-        pytest.param(3, 0, "m1", "m2", id="leader", marks=pytest.mark.long),
-        pytest.param(3, 0, "m3", "m2", id="follower", marks=pytest.mark.long),
+        pytest.param(1, 1, "w1", "m1", id="worker"),
+        pytest.param(2, 0, "m2", "m1", id="one of two managers"),
+        pytest.param(3, 0, "m1", "m2", id="leader"),
+        pytest.param(3, 0, "m3", "m2", id="follower"),
     ],
 )
 def test_a_reboot_costs_no_request(managers: int, workers: int, rebooted_name: str, asked_name: str) -> None:
@@ -98,20 +95,6 @@ def test_a_reboot_costs_no_request(managers: int, workers: int, rebooted_name: s
         assert [(bool(each.answers), each.failures()[:3]) for each in clients] == [(True, [])] * len(clients)
 
 
-@pytest.mark.long
-def test_a_host_leaves_the_traffic_under_a_leader_of_the_previous_release(tmp_path: Path) -> None:
-    with running_lab(1, 1, environment={"PYTHONPATH": str(source_of(EARLIER_RELEASE, tmp_path))}) as lab:
-        manager, worker = lab.nodes
-        upgrade(lab, worker)
-        wait_for(lambda: all_are_well(manager), "the worker is back", SETTLE_SECONDS)
-        manager.docker("service", "create", "--name=web", "--mode=global", "-p", "8080:80", *SITE)
-        with asking(manager.namespace, "127.0.0.1", 8080) as asked:
-            worker.shut_down()
-        assert asked.answers
-        assert asked.failures() == []
-
-
-@pytest.mark.long
 def test_a_last_task_answers_while_the_daemon_that_led_is_dead() -> None:
     with running_lab(3, 0) as lab:
         leader, other, _ = lab.nodes
@@ -131,7 +114,7 @@ def test_a_last_task_answers_while_the_daemon_that_led_is_dead() -> None:
         assert asked.failures() == []
 
 
-@pytest.mark.parametrize("is_stateful", [False, pytest.param(True, marks=pytest.mark.long)])
+@pytest.mark.parametrize("is_stateful", [False, True])
 def test_clients_that_only_wait_learn_that_their_task_is_dead(is_stateful: bool) -> None:
     with running_lab(1, 2) as lab, contextlib.ExitStack() as stack:
         manager, dying, outside = lab.nodes
@@ -167,18 +150,16 @@ def test_clients_that_only_wait_learn_that_their_task_is_dead(is_stateful: bool)
         assert greeting(source_port=7001), "the unanswered attempt is forgotten"
 
 
-@pytest.mark.long
-def test_another_target_port_costs_no_request_even_on_a_node_of_the_previous_release(tmp_path: Path) -> None:
-    with running_lab(1, 1, environment={"PYTHONPATH": str(source_of(EARLIER_RELEASE, tmp_path))}) as lab:
+def test_another_target_port_costs_no_request() -> None:
+    with running_lab(1, 1) as lab:
         manager, worker = lab.nodes
-        upgrade(lab, manager)
         flags = ("--update-order=start-first", "--rollback-order=start-first", "--constraint=node.role==manager")
         manager.shoal("service", "create", "--name=web", "--replicas=2", "-p", "8080:80", *flags, *SITE)
         wait_for(lambda: page(manager) and page(worker), "both nodes answer", SETTLE_SECONDS)
-        with asking(manager.namespace, "127.0.0.1", 8080) as new, asking(worker.namespace, "127.0.0.1", 8080) as old:
+        with asking(manager.namespace, "127.0.0.1", 8080) as near, asking(worker.namespace, "127.0.0.1", 8080) as far:
             manager.shoal(
                 "service", "update", "--publish-rm=80", "--publish-add=8080:8000", "--env-add=PORT=8000", "web"
             )
             manager.shoal("service", "rollback", "web")
-        assert new.failures() + old.failures() == []
-        assert len(set(new.texts())) == 6
+        assert near.failures() + far.failures() == []
+        assert len(set(near.texts())) == 6

@@ -70,7 +70,6 @@ def open_service(page: Page, name: str) -> None:
     page.find("h1", name)
 
 
-@pytest.mark.long
 def test_the_page_follows_updates_and_failing_nodes(lab: Lab, page: Page, web: str) -> None:
     page.wait(lambda: len(page.all(".task.running")) == 4, "four tasks run")
     before = page.wait(lambda: {each.get_attribute("id") for each in page.all(".task.running")}, "their ids")
@@ -240,7 +239,6 @@ def test_read_only_is_enforced_by_the_server(lab: Lab, page: Page, web: str) -> 
         assert spec(lab, web)["Mode"]["Replicated"]["Replicas"] == 4
 
 
-@pytest.mark.long
 def test_canaries_are_promoted(lab: Lab, page: Page) -> None:
     create(lab, "birds", "--replicas", "2", "--label", "shoal.update.canary=1", "busybox", "sleep", "1000")
     page.wait(lambda: len(page.all(".task.running")) == 2, "the tasks run")
@@ -253,7 +251,6 @@ def test_canaries_are_promoted(lab: Lab, page: Page) -> None:
     page.find("[data-entry=completed]")
 
 
-@pytest.mark.long
 def test_roles_and_faults_of_a_node(lab: Lab, page: Page) -> None:
     def press(action: str, command: str, state: str) -> None:
         page.click(f"[data-action={action}] button")

@@ -15,7 +15,7 @@ from shoal.model.status.kinds import KINDS
 from tests.system.dashboard.browser import Page, open_browser, running_dashboard
 from tests.system.dashboard.canned_swarm import ago, canned_swarm, node, service, task
 
-pytestmark = [pytest.mark.root, pytest.mark.long]
+pytestmark = pytest.mark.root
 
 MARKUP = "<img src=x onerror=alert(1)>"
 OF_SHOP = {"com.docker.stack.namespace": "shop"}
@@ -355,7 +355,7 @@ def test_every_kind_of_finding_is_shown_in_its_section(page: Page, answers: dict
     assert not page.all(".calm")
 
 
-def test_a_manager_of_an_earlier_release(page: Page, answers: dict[str, Any]) -> None:
+def test_a_manager_that_has_only_the_api_of_docker(page: Page, answers: dict[str, Any]) -> None:
     for path in of_shoal():
         del answers[path]
     samples = {

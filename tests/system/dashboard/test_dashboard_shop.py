@@ -5,20 +5,17 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Iterator
-from pathlib import Path
 
 import pytest
 
 from tests.system.dashboard.browser import Page, environment, open_browser, running_dashboard
 from tests.system.dashboard.troubled_shop import TroubledShop, running_shop
-from tests.system.lab import node_id, running_lab
-from tests.system.releases import BEFORE_BACKUPS, all_are_well, source_of, upgrade
 from tests.system.services.shop_witnesses import ask
 from tests.system.services.test_shop import SETTLE_SECONDS
 from tests.system.swarm import get
 from tests.waiting import wait_for
 
-pytestmark = [pytest.mark.root, pytest.mark.long]
+pytestmark = pytest.mark.root
 
 
 @pytest.fixture(scope="class")
@@ -111,25 +108,3 @@ class TestTheShop:
         assert page.all("[data-graph=Memory] .curve")
         # a rollback to the revision that failed would bring back its config
         assert "Replaces shop_app.1, shop_app.2, shop_app.3." in page.ask("rollback-to")
-
-
-def test_nodes_of_the_previous_release_keep_working(tmp_path: Path) -> None:
-    with running_lab(1, 1, environment={"PYTHONPATH": str(source_of(BEFORE_BACKUPS, tmp_path))}) as lab:
-        m1 = lab.node("m1")
-        words = ("--no-resolve-image", "--name", "web", "--mode", "global", "busybox", "sleep", "1000")
-        web = m1.docker("service", "create", "--quiet", *words).stdout.strip()
-        with running_dashboard(environment(lab)) as address, open_browser() as driver:
-            driver.get(address)
-            page = Page(driver)
-            page.find(".recent", "doesn't offer this")
-            page.open(f"service/{web}")
-            assert page.find("[data-graph=Memory] b").text != "0 B"
-
-            upgrade(lab, m1)
-            wait_for(lambda: all_are_well(m1), "the worker is back", SETTLE_SECONDS)
-            page.find(".usage", "not included: 1 (w1)")
-            page.open(f"node/{node_id(lab.node('w1'))}")
-            page.find(".usage", "runs an earlier version")
-            page.find(".heading .badge", "ready")
-            page.find(".present .badge", "running")
-            assert page.errors() == []

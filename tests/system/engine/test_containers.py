@@ -13,7 +13,7 @@ from shoal.model.containers.spec import BindOptions, Mount, TmpfsOptions, Ulimit
 from tests.system.engine.conftest import Ground, run_program
 from tests.waiting import until
 
-pytestmark = pytest.mark.root
+pytestmark = [pytest.mark.root, pytest.mark.ci]
 
 
 async def start(engine: RuncEngine, *command: str, name: str = "test", **changes: object) -> Container:

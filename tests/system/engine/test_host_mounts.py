@@ -19,7 +19,7 @@ from shoal.model.containers.streams import ExecConfig
 from tests.system.engine.conftest import Ground
 from tests.waiting import until
 
-pytestmark = pytest.mark.root
+pytestmark = [pytest.mark.root, pytest.mark.ci]
 
 
 def root_mounts(ground: Ground) -> list[str]:

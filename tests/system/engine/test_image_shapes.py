@@ -20,7 +20,7 @@ from tests.doubles.registry import MemoryRegistry, Servers, open_images
 from tests.system.registry import layer_tar
 from tests.zstd import zstd
 
-pytestmark = pytest.mark.root
+pytestmark = [pytest.mark.root, pytest.mark.ci]
 
 LAYER = layer_tar(("big", b"y\n" * 100_000))
 Body = Callable[[LocalImages, MemoryRegistry, str], Awaitable[None]]

@@ -17,7 +17,7 @@ from tests.system.engine.conftest import Ground, make_rootfs, run_program, strea
 from tests.system.registry import USERS, registry
 from tests.zstd import zstd
 
-pytestmark = pytest.mark.root
+pytestmark = [pytest.mark.root, pytest.mark.ci]
 
 
 async def say(engine: RuncEngine, image: str, *command: str) -> str:

@@ -22,7 +22,7 @@ from tests.doubles.registry import MemoryRegistry, Servers, TokenGate, open_imag
 from tests.system.registry import layer_tar
 from tests.system.registry_proxy import make_certificate
 
-pytestmark = pytest.mark.root
+pytestmark = [pytest.mark.root, pytest.mark.ci]
 
 BOB = RegistryCredentials(username="bob", password="secret")
 BOB_BASIC = "Basic Ym9iOnNlY3JldA=="

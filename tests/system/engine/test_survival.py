@@ -22,7 +22,7 @@ from shoal.model.containers.spec import Mount
 from tests.system.engine.conftest import Ground
 from tests.waiting import until
 
-pytestmark = pytest.mark.root
+pytestmark = [pytest.mark.root, pytest.mark.ci]
 
 COUNT = "i=0; while test $i -lt 3000; do i=$((i+1)); echo $i; test $((i % 100)) = 0 && sleep 0.03; done; exit 5"
 # counts until it is told to stop, so that it runs however long the kills take

@@ -16,7 +16,6 @@ from shoal.raft.sealing import DecryptionFailed, KeyFile, Sealer
 from tests.system.etcd.lab_etcd import LabEtcd
 from tests.system.etcd.server import needs_etcd
 from tests.system.lab import managers_in, running_lab
-from tests.system.releases import BEFORE_BACKUPS, source_of, upgrade
 from tests.system.swarm import get
 from tests.waiting import wait_for
 
@@ -59,7 +58,6 @@ def secrets_of(manager: LabNode) -> list[str]:
     return sorted(each["Spec"]["Name"] for each in get(manager, "/secrets"))
 
 
-@pytest.mark.long
 def test_it_is_replaced_once_all_managers_have_the_new_one(tmp_path: Path) -> None:
     etcd = LabEtcd()
     with running_lab(2, 1, etcd=etcd) as lab:
@@ -101,23 +99,3 @@ def test_it_is_replaced_once_all_managers_have_the_new_one(tmp_path: Path) -> No
         m1.docker("swarm", "unlock-key", "--rotate")
         wait_for(lambda: replacements(m1, m2, w1) == 2, "a new unlock key brings a new data key", 30)
         assert not opened_by(new, etcd, swarm_id)
-
-
-@pytest.mark.long
-def test_managers_of_the_previous_release_put_it_off(tmp_path: Path) -> None:
-    etcd = LabEtcd()
-    with running_lab(2, 0, etcd=etcd, environment={"PYTHONPATH": str(source_of(BEFORE_BACKUPS, tmp_path))}) as lab:
-        m1, m2 = lab.nodes
-        swarm_id, exposed = get(m1, "/swarm")["ID"], key_path(m1).read_bytes()
-        upgrade(lab, m2)
-        m1.restart()
-        wait_for(lambda: managers_in(m2).get("m2") == "Leader", "the upgraded one leads", 30)
-        m2.docker("swarm", "update", "--autolock")
-        unlock_key = get(m1, "/swarm/unlockkey")["UnlockKey"]
-        wait_for(lambda: f"the manager at {m1.address}" in m2.log(), "the leader names whom it waits for", 30)
-        m1.docker("secret", "create", "mixed", "-", input="value")
-        upgrade(lab, m1)
-        m1.docker("swarm", "unlock", input=unlock_key)
-        wait_for(lambda: replacements(m1, m2) == 1, "it is replaced", 30)
-        assert not opened_by(exposed, etcd, swarm_id)
-        assert secrets_of(m1) == ["mixed"]

@@ -251,7 +251,6 @@ def test_reading_anew_while_entries_are_written(shared: Etcd, tmp_path: Path) ->
     asyncio.run(scenario())
 
 
-@pytest.mark.long
 def test_etcd_that_fails_and_returns(tmp_path: Path) -> None:
     async def scenario(etcd: Etcd) -> None:
         async with group(etcd, tmp_path, 2) as managers:
@@ -320,7 +319,6 @@ def test_a_user_who_may_only_use_the_prefix(tmp_path: Path) -> None:
         asyncio.run(scenario(etcd))
 
 
-@pytest.mark.long
 def test_a_manager_that_has_missed_a_restore_of_etcd_does_not_keep_what_was_undone(tmp_path: Path) -> None:
     async def scenario(etcd: Etcd) -> None:
         (member,) = etcd.members

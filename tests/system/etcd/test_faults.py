@@ -105,7 +105,7 @@ def kill_majority(etcd: LabEtcd) -> Callable[[], None]:
 
 @pytest.mark.parametrize(
     "fault",
-    [kill_all, pytest.param(kill_majority, marks=pytest.mark.long), pytest.param(stop_all, marks=pytest.mark.long)],
+    [kill_all, kill_majority, stop_all],
 )
 def test_an_outage(place: Place, fault: Callable[[LabEtcd], Callable[[], None]]) -> None:
     before = place.containers()
@@ -122,7 +122,6 @@ def test_an_outage(place: Place, fault: Callable[[LabEtcd], Callable[[], None]])
     assert place.containers() == before
 
 
-@pytest.mark.long
 def test_each_member_can_fail_while_the_others_run(place: Place) -> None:
     for member in place.etcd.members:
         member.kill()
@@ -131,7 +130,6 @@ def test_each_member_can_fail_while_the_others_run(place: Place) -> None:
         place.etcd.wait_until_up()
 
 
-@pytest.mark.long
 def test_new_certificates_from_a_new_authority(place: Place) -> None:
     assert place.security is not None
     before = place.containers()
@@ -143,7 +141,6 @@ def test_new_certificates_from_a_new_authority(place: Place) -> None:
     assert place.containers() == before
 
 
-@pytest.mark.long
 def test_a_history_that_is_compacted_while_a_manager_sleeps(place: Place) -> None:
     first, second = place.managers
     second.freeze()
@@ -155,7 +152,6 @@ def test_a_history_that_is_compacted_while_a_manager_sleeps(place: Place) -> Non
     place.check_it_works()
 
 
-@pytest.mark.long
 def test_a_slow_etcd(place: Place) -> None:
     """Each member only runs a third of the time."""
     before = place.containers()
@@ -169,7 +165,6 @@ def test_a_slow_etcd(place: Place) -> None:
     assert place.containers() == before
 
 
-@pytest.mark.long
 def test_out_of_space() -> None:
     with running_place(1, "--quota-backend-bytes", str(QUOTA_BYTES)) as place:
         before, (member,) = place.containers(), place.etcd.members

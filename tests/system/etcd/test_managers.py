@@ -23,7 +23,6 @@ pytestmark = [pytest.mark.root, needs_etcd]
 ON_WORKERS = {"Constraints": ["node.role==worker"]}
 
 
-@pytest.mark.long
 def test_one_of_two_managers_is_enough() -> None:
     with running_lab(2, 1, etcd=LabEtcd()) as lab:
         m1, m2 = lab.node("m1"), lab.node("m2")
@@ -43,7 +42,6 @@ def test_one_of_two_managers_is_enough() -> None:
         assert len(nodes(m1)) == 3
 
 
-@pytest.mark.long
 def test_a_new_cluster_forgets_the_other_managers() -> None:
     with running_lab(2, 0, etcd=LabEtcd()) as lab:
         m1, m2 = lab.node("m1"), lab.node("m2")
@@ -88,7 +86,6 @@ def containers(lab: Lab) -> dict[str, set[str]]:
     return {node.name: set(node.docker("ps", "-q", "--no-trunc").stdout.split()) for node in lab.nodes}
 
 
-@pytest.mark.long
 def test_a_running_swarm_moves_out_of_etcd_and_back(tmp_path: Path) -> None:
     etcd = LabEtcd(security=Security(tmp_path))
     with running_lab(2, 1, etcd=etcd) as lab:
@@ -120,7 +117,6 @@ def test_a_running_swarm_moves_out_of_etcd_and_back(tmp_path: Path) -> None:
             unlock_key = m2.docker("swarm", "unlock-key", "-q").stdout.strip()
 
 
-@pytest.mark.long
 def test_a_backup_goes_into_the_other_store(tmp_path: Path) -> None:
     """The manager's host could be another one, so what runs on it does not count."""
     etcd, file, passphrase = LabEtcd(), str(tmp_path / "swarm.backup"), tmp_path / "passphrase"
@@ -143,7 +139,6 @@ def test_a_backup_goes_into_the_other_store(tmp_path: Path) -> None:
             assert len(before[worker.name]) == 2
 
 
-@pytest.mark.long
 @pytest.mark.logs_errors("etcd was restored from a backup")
 def test_an_etcd_that_was_restored_from_its_own_backup(tmp_path: Path) -> None:
     etcd = LabEtcd()

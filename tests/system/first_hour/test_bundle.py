@@ -11,7 +11,7 @@ from tests.system.fleet.hosts import routed, running_hosts
 from tests.system.fleet.test_fleet import serve_everywhere
 from tests.system.releases import PREVIOUS
 
-pytestmark = [pytest.mark.root, pytest.mark.long]
+pytestmark = pytest.mark.root
 
 ASK = "while [ ! -e /run/enough ]; do curl -sS -m 60 127.0.0.1:8080 2>&1; sleep 0.3; done"
 TASKS = "shoal service ps -q web"

@@ -10,7 +10,7 @@ from tests.system.daemon import REPOSITORY
 from tests.system.lab import name_for_lab
 from tests.waiting import wait_for
 
-pytestmark = [pytest.mark.root, pytest.mark.long]
+pytestmark = pytest.mark.root
 
 
 @pytest.mark.parametrize("version", ["3.11", "3.12", "3.13", "3.14", "3.15"])

@@ -21,7 +21,7 @@ from tests.system.first_hour.user import User, ordinary_user
 from tests.system.fleet.hosts import Host, routed, running_hosts
 from tests.system.fleet.laptop import DEFAULTS
 
-pytestmark = [pytest.mark.root, pytest.mark.long]
+pytestmark = pytest.mark.root
 
 SUBNETS = {"a": "10.78.1", "b": "10.78.2", "c": "10.78.3", "laptop": "10.78.4"}
 COMMANDS = [text for language, text in blocks() if language in ("", "sh", "bash")]

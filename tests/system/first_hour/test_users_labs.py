@@ -41,7 +41,6 @@ def test_the_lab_of_the_readme():
         assert_nothing_is_left(user)
 
 
-@pytest.mark.long
 def test_what_cannot_work_is_refused_by_name():
     with ordinary_user(has_ids=False) as user:
         assert "/etc/subuid" in user.run("shoal lab up --managers 1 --workers 0")
@@ -60,7 +59,6 @@ def test_what_cannot_work_is_refused_by_name():
         assert_nothing_is_left(user)
 
 
-@pytest.mark.long
 def test_a_lab_made_with_sudo_serves_its_user():
     with ordinary_user() as user:
         try:
@@ -74,7 +72,6 @@ def test_a_lab_made_with_sudo_serves_its_user():
         assert_nothing_is_left(user)
 
 
-@pytest.mark.long
 def test_nginx_postgresql_routes_and_udp():
     with ordinary_user() as user:
         shutil.copy(root_filesystem(), user.home / "root.tar")
@@ -104,7 +101,6 @@ def test_nginx_postgresql_routes_and_udp():
         assert_nothing_is_left(user)
 
 
-@pytest.mark.long
 def test_links_can_be_changed_without_root():
     with ordinary_user() as user:
         user.run("shoal lab up --managers 1 --workers 0; shoal lab link all all --delay 5ms")

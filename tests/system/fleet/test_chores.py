@@ -16,11 +16,11 @@ from shoal.lab.image import busybox_archive
 from tests.system.daemon import write_shoal_program
 from tests.system.fleet.hosts import Host, Hosts, routed, running_hosts
 from tests.system.fleet.test_fleet import PRIVATE, SERVE, answering, serve_everywhere
-from tests.system.releases import BEFORE_STAMPS, WITH_BACKUPS, source_of
+from tests.system.releases import PREVIOUS, source_of
 from tests.system.test_docs import DOCS
 from tests.waiting import wait_for
 
-pytestmark = [pytest.mark.root, pytest.mark.long]
+pytestmark = pytest.mark.root
 
 WAIT_SECONDS = 240
 CREATE = "shoal service create -q --no-resolve-image --stop-signal KILL --update-monitor 1s"
@@ -223,34 +223,16 @@ def one_host_of(revision: str, folder: Path) -> Iterator[Hosts]:
         yield hosts
 
 
-@pytest.mark.parametrize(
-    ("revision", "feature", "command"),
-    [
-        (
-            BEFORE_STAMPS,
-            "error-share",
-            "service update -d --no-resolve-image --https a.test --https-port 80 --https-error-share 9% db",
-        ),
-        (WITH_BACKUPS, "tokens", "token create --role admin --base64 ci"),
-    ],
-    ids=["0.4", "0.3"],
-)
-def test_an_upgrade_is_undone_until_a_new_feature_is_used(
-    tmp_path: Path, revision: str, feature: str, command: str
-) -> None:
-    with one_host_of(revision, tmp_path) as hosts:
+def test_an_upgrade_is_undone(tmp_path: Path) -> None:
+    with one_host_of(PREVIOUS, tmp_path) as hosts:
         host, undo = hosts["a"], ("fleet", "upgrade", "--undo", "a")
         spec, tasks = host.client.get("/swarm")["Spec"], host.run("shoal service ps -q db")
         (host.root / "before-start").write_text('[ "$(dpkg-query)" != "installed 2" ] || exit 0')
         hosts.laptop.shoal("fleet", "upgrade", "--timeout", "2s", "a", *hosts.package("2"), fails=True)
         hosts.laptop.shoal(*undo)
-        assert feature in hosts.laptop.shoal("fleet", "upgrade", "a", *hosts.package("3"))
+        hosts.laptop.shoal("fleet", "upgrade", "a", *hosts.package("3"))
         hosts.laptop.shoal(*undo)
         assert "already" in hosts.laptop.shoal(*undo)
         assert host.run("dpkg-query; shoal service ps -q db") == f"installed 1\n{tasks}"
         assert host.client.get("/swarm")["Spec"] == spec
-        hosts.laptop.shoal("fleet", "upgrade", "a", *hosts.package("3"))
-        assert "can't be undone any more" in host.run(f"shoal {command} 2>&1")
-        assert "can't read the swarm's state" in hosts.laptop.shoal(*undo, fails=True)
-        assert host.run("dpkg-query") == "installed 3\n"
         wait_for_rows(host)

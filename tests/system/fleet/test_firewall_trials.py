@@ -9,7 +9,7 @@ import pytest
 from tests.system.fleet.test_firewalls import reaches, site
 from tests.waiting import wait_for
 
-pytestmark = [pytest.mark.root, pytest.mark.long]
+pytestmark = pytest.mark.root
 KEEP_FIREWALL = """
 import sys
 from shoal.cli.fleet.firewall import ApiAccess, keep_firewalls
@@ -87,7 +87,7 @@ def test_old_rules_are_a_problem_only_if_a_boot_loads_them():
         assert "office" not in host.run("nft list tables")
 
 
-def test_a_line_after_the_include_of_an_earlier_version_still_opens_its_port():
+def test_a_line_after_the_include_still_opens_its_port():
     earlier = 'flush ruleset\\ninclude "/etc/shoal-fleet.nft"\\nadd rule inet fleet input tcp dport 9100 accept\\n'
     with one_host() as (host, _, keep_firewall):
         host.run(f"{ENABLE_NFTABLES}\nprintf '{earlier}' >/etc/nftables.conf")
@@ -108,11 +108,3 @@ def test_a_boot_loads_the_administrators_chain_and_its_admissions_wherever_it_is
             host.run("nft -f /etc/nftables.conf")
         host.run(f"echo 'flush ruleset; include \"/etc/shoal-fleet.nft\"' >/etc/nftables.conf\n{BOOT}")
         assert "inet host" not in host.run("nft -f /etc/nftables.conf; nft list tables")
-
-
-def test_a_boot_loads_no_addresses_that_an_earlier_version_has_left_behind():
-    with one_host() as (host, _, keep_firewall):
-        keep_firewall()
-        assert "fleet_ports" in host.run(f"{BOOT}; nft list tables")
-        host.run("""echo '{"firewalls": ["ufw"]}' >/var/opt/shoal/firewall""")
-        assert "fleet_ports" not in host.run(f"{BOOT}; nft list tables")

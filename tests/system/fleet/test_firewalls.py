@@ -8,7 +8,7 @@ import pytest
 from tests.system.fleet.hosts import OWN_ETC, routed, running_hosts
 from tests.waiting import wait_for
 
-pytestmark = [pytest.mark.root, pytest.mark.long]
+pytestmark = pytest.mark.root
 SUBNETS = {name: f"10.77.{number}" for number, name in enumerate(("a", "b", "c", "d", "laptop"), 1)}
 AS_AT_ORACLE = r"""mkdir -p /etc/iptables
 printf '%s\n' '*filter' ':INPUT ACCEPT [0:0]' '-A INPUT -m state --state RELATED,ESTABLISHED -j ACCEPT' \

@@ -11,7 +11,7 @@ import pytest
 from tests.system.fleet.test_firewalls import SUBNETS, reaches, site
 from tests.system.registry import USERS, ImageDirectory, registry
 
-pytestmark = [pytest.mark.root, pytest.mark.long]
+pytestmark = pytest.mark.root
 
 
 def push_site(directory, name, netns):

@@ -10,7 +10,7 @@ import pytest
 
 from shoal.lab.image import busybox_archive
 from tests.system.fleet.hosts import Host, Hosts, routed, running_hosts
-from tests.system.releases import BEFORE_BACKUPS, source_of
+from tests.system.releases import PREVIOUS, source_of
 from tests.waiting import wait_for
 
 pytestmark = pytest.mark.root
@@ -66,7 +66,6 @@ def test_hosts_are_checked_first_and_a_second_run_changes_nothing() -> None:
         assert "aren't encrypted: ingress" in hosts["a"].run("! shoal swarm update --encrypt-networks 2>&1")
 
 
-@pytest.mark.long
 def test_nodes_behind_nat_get_encrypted_networks_and_stay_reachable() -> None:
     with routed(ANYWHERE, NAT) as namespaces, running_hosts(namespaces, {"b": "203.0.113.2"}) as hosts:
         up = ("fleet", "up", "--manager", "a", "--worker", "b", *hosts.package())
@@ -94,12 +93,10 @@ def test_nodes_behind_nat_get_encrypted_networks_and_stay_reachable() -> None:
         wait_for(lambda: answering(hosts["a"]) == set("abc"), "every node's task answers", 60)
 
 
-@pytest.mark.long
 def test_an_upgrade_stops_at_a_failure_and_then_ends_without_a_failed_request(tmp_path: Path) -> None:
     with routed(PRIVATE) as namespaces, running_hosts(namespaces) as hosts:
-        previous = hosts.package("1", source_of(BEFORE_BACKUPS, tmp_path))
+        previous = hosts.package("1", source_of(PREVIOUS, tmp_path))
         up = ("fleet", "up", "--manager", "a", "--worker", "b", "--worker", "c", *previous)
-        assert "can't encrypt every network" in hosts.laptop.shoal(*up, "--encrypt-networks", fails=True)
         hosts.laptop.shoal(*up)
         hosts.laptop.shoal("fleet", "up", "--manager", "a", "--manager", "b", "--manager", "c")
         serve_everywhere(hosts)
@@ -126,7 +123,6 @@ def test_an_upgrade_stops_at_a_failure_and_then_ends_without_a_failed_request(tm
         hosts["a"].run(f"shoal swarm restore --passphrase-file {backup}.passphrase {backup}; shoal service ps web")
 
 
-@pytest.mark.long
 def test_an_upgrade_waits_for_a_node_that_is_only_listed_as_ready() -> None:
     with routed(PRIVATE) as namespaces, running_hosts(namespaces) as hosts:
         hosts.laptop.shoal("fleet", "up", "--manager", "a", "--worker", "b", "--worker", "c", *hosts.package())
@@ -145,7 +141,6 @@ def test_an_upgrade_waits_for_a_node_that_is_only_listed_as_ready() -> None:
             assert "Every node is upgraded" in upgrade.communicate()[0]
 
 
-@pytest.mark.long
 def test_a_user_with_sudo_will_do_and_one_without_is_told() -> None:
     accounts = """
         (cat /etc/passwd; echo me:*:4242:4242::/:/bin/sh) >/run/passwd; mount --bind /run/passwd /etc/passwd
@@ -161,7 +156,6 @@ def test_a_user_with_sudo_will_do_and_one_without_is_told() -> None:
         assert hosts["a"].client.get("/info")["Swarm"]["ControlAvailable"]
 
 
-@pytest.mark.long
 def test_a_new_host_replaces_a_dead_manager() -> None:
     with routed(PRIVATE | {"d": "10.77.4"}) as namespaces, running_hosts(namespaces) as hosts:
         hosts.laptop.shoal("fleet", "up", "--manager", "a", "--manager", "b", "--manager", "c", *hosts.package())
@@ -181,7 +175,6 @@ def test_a_new_host_replaces_a_dead_manager() -> None:
         assert "joined already" in hosts.laptop.shoal(*replace)
 
 
-@pytest.mark.long
 def test_an_upgrade_and_a_replacement_wait_for_the_members_of_a_quorum() -> None:
     with routed(PRIVATE | {"d": "10.77.4"}) as namespaces, running_hosts(namespaces) as hosts:
         hosts.laptop.shoal("fleet", "up", "--manager", "a", "--manager", "b", "--manager", "c", *hosts.package())

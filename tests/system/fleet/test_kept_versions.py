@@ -10,7 +10,7 @@ from shoal.core.fleet.hosts import NOTES, parse_survey
 from shoal.core.fleet.undoing import plan_undo
 from tests.system.fleet.hosts import routed, running_hosts
 
-pytestmark = [pytest.mark.root, pytest.mark.long]
+pytestmark = pytest.mark.root
 
 MAKE = {
     "deb": """

@@ -16,7 +16,7 @@ from tests.system.fleet.hosts import Hosts
 from tests.system.fleet.migrating import CREATE, SECRET, check_ledger, interrupt, migrate, start_ledger, wait_in_docker
 from tests.waiting import wait_for
 
-pytestmark = [pytest.mark.root, pytest.mark.long]
+pytestmark = pytest.mark.root
 
 
 @pytest.fixture

@@ -13,7 +13,7 @@ from tests.system.fleet.hosts import Hosts
 from tests.system.fleet.migrating import CREATE, check_ledger, interrupt, migrate, start_ledger, wait_in_docker
 from tests.waiting import wait_for
 
-pytestmark = [pytest.mark.root, pytest.mark.long]
+pytestmark = pytest.mark.root
 
 # what the node says after each step
 SWITCH_STEPS = ("created", "ports are held", "parked", "have stopped", "moved the volumes", "started", "tasks run")

@@ -46,7 +46,6 @@ def test_the_page_has_at_most_six_commands():
 
 
 @pytest.mark.root
-@pytest.mark.long
 def test_the_page(tmp_path):
     check_out(project := tmp_path / "shop")
     (overlay,) = re.findall(r"```yaml\n(.*?)```", PAGE.read_text(), re.DOTALL)

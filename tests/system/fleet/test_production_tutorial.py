@@ -24,7 +24,6 @@ def test_both_languages_have_the_same_commands():
 
 
 @pytest.mark.root
-@pytest.mark.long
 def test_the_production_tutorial(tmp_path):
     received = Received(tmp_path)
     with contextlib.ExitStack() as stack:

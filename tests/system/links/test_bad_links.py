@@ -7,7 +7,7 @@ from tests.system.links.site import ENTRANCES, FAILED, STATIC, Site
 from tests.waiting import wait_for
 
 pytestmark = pytest.mark.root
-NETWORKS = ["plain", pytest.param("encrypted", marks=pytest.mark.long)]
+NETWORKS = ["plain", "encrypted"]
 FLAGS = {"plain": "", "encrypted": "--opt encrypted"}
 
 
@@ -27,7 +27,6 @@ def test_traffic_avoids_a_path_without_udp_and_the_replica_that_it_cuts_off(netw
         assert site.heard("w2", "lost") == 0
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("networks", NETWORKS)
 def test_open_connections_and_the_daemons_adapt_to_a_smaller_mtu(networks):
     with running_lab(managers=1, workers=2) as lab:
@@ -45,7 +44,6 @@ def test_open_connections_and_the_daemons_adapt_to_a_smaller_mtu(networks):
         wait_for(lambda: site.links()["w1 w2 plain"]["MTU"] == "1500", "the repair is noticed", 90)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("networks", NETWORKS)
 def test_blips_reset_nothing(networks):
     with running_lab(managers=1, workers=2) as lab:
@@ -58,7 +56,6 @@ def test_blips_reset_nothing(networks):
         assert {link["Blips"] for link in site.links().values()} == {"2"}
 
 
-@pytest.mark.long
 def test_requests_stay_near_until_they_queue():
     with running_lab(managers=1, workers=2) as lab:
         site = Site(lab)
@@ -73,7 +70,6 @@ def test_requests_stay_near_until_they_queue():
         wait_for(lambda: "m1" in site.ask("w2", "port", STATIC), "a frozen task isn't the port's only one")
 
 
-@pytest.mark.long
 def test_no_path_is_broken_if_even_the_tunnels_filter_icmp():
     with running_lab(managers=1, workers=2) as lab:
         site = Site(lab)

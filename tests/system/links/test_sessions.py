@@ -11,7 +11,7 @@ from shoal.lab.processes import wait_until
 from tests.system.lab import node_id, nodes, running_lab
 from tests.system.swarm import create, running
 
-pytestmark = [pytest.mark.root, pytest.mark.long]
+pytestmark = pytest.mark.root
 
 
 @pytest.fixture

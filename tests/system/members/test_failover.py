@@ -114,7 +114,6 @@ def test_clients_follow_the_primary_and_the_floating_address(lab):
     wait_for(lambda: not holders(), "the end of the address", SECONDS)
 
 
-@pytest.mark.long
 def test_an_ipv6_address_is_announced_to_a_neighbour_that_knew_the_former_holder(lab):
     manager, outside = lab.nodes[0], kernel.enter(lab.name, kernel.BRIDGE_PART)
     kernel.run(*outside, "ip", "address", "add", "fd00:5::250/64", "dev", kernel.BRIDGE, "nodad")
@@ -130,7 +129,6 @@ def test_an_ipv6_address_is_announced_to_a_neighbour_that_knew_the_former_holder
     wait_for(lambda: mac in subprocess.check_output([*neighbour, "show", "fd00:5::99"], text=True), "the announcement")
 
 
-@pytest.mark.long
 def test_redis_with_sentinel_needs_only_the_labels():
     with running_lab(3, 0) as lab:
         manager = lab.nodes[0]

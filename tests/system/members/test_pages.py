@@ -10,7 +10,7 @@ from tests.system.members.patroni_image import OLD_SHOP
 from tests.system.releases import extract
 from tests.system.test_docs import blocks
 
-pytestmark = [pytest.mark.root, pytest.mark.long]
+pytestmark = pytest.mark.root
 LAST_WITH_STACK_IN_README = "526ead6d"
 
 

@@ -46,7 +46,6 @@ def rules_of(path):
         yield channel
 
 
-@pytest.mark.long
 def test_the_backends_of_a_virtual_address_change(place):
     # nothing listens at the virtual address itself, so a connection that isn't translated is refused
     for address in (*BACKENDS, VIRTUAL_IP):

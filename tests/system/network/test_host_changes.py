@@ -5,7 +5,7 @@ import pytest
 from tests.system.lab import running_lab
 from tests.waiting import wait_for
 
-pytestmark = [pytest.mark.root, pytest.mark.long]
+pytestmark = pytest.mark.root
 
 
 def test_a_client_of_a_vpn_is_answered_and_forwarding_comes_back():

@@ -45,7 +45,6 @@ def both(address, tcp_port=80, udp_port=53):
     return {f"tcp {address} {tcp_port}", f"udp {address} {udp_port}"}
 
 
-@pytest.mark.long
 def test_ingress_addresses_are_closed_to_containers(hosts):
     swarm = Swarm(hosts)
     swarm.publish(1, TASKS)
@@ -80,7 +79,6 @@ def test_a_task_on_internal_networks_only_answers(place):
     assert reached == both(CLIENT_ADDRESS), "the next task with that address gets out, though not to other tasks"
 
 
-@pytest.mark.long
 def test_a_task_on_internal_networks_answers_through_other_nodes(hosts):
     swarm = Swarm(hosts)
     swarm.drivers[2].call("attach", {"task_id": "task-2", "ingress_address": TASKS["task-2"][0], "is_confined": True})
@@ -130,7 +128,6 @@ def test_containers_cannot_send_to_the_port_of_vxlan(hosts):
         list(pool.map(check, listeners))
 
 
-@pytest.mark.long
 def test_a_port_of_another_program_is_reported_but_not_the_proxy(place):
     driver = place.drive()
     place.serve(place.host_path, "host", 8080, 5353)

@@ -10,7 +10,7 @@ from shoal.network.node import NodeNetwork
 from shoal.network.settings import NetworkSettings
 from tests.system.network.testbed import CLIENT_ADDRESS, HOST_ADDRESS, host_port, port, run
 
-pytestmark = pytest.mark.root
+pytestmark = [pytest.mark.root, pytest.mark.ci]
 
 MESH = {"task-a": "10.0.0.11", "task-b": "10.0.0.12", "task-c": "10.0.0.13"}
 REFUSED = "ConnectionRefusedError"

@@ -240,7 +240,7 @@ def test_a_daemon_that_is_killed_finds_everything_again(hosts):
     assert hosts[1].attach("task-a", (BLUE["network_id"], "10.0.1.11/24")) == client
 
 
-@pytest.mark.parametrize("rounds", [6, pytest.param(40, marks=pytest.mark.long)])
+@pytest.mark.parametrize("rounds", [6, 40])
 def test_killed_at_any_moment_it_heals(hosts, rounds):
     chance = random.Random(rounds)
     blue_link = BLUE["network_id"], "10.0.1.11/24"

@@ -7,7 +7,7 @@ import pytest
 
 from tests.system.network.testbed import CLIENT_ADDRESS, HOST_ADDRESS, host_port, run
 
-pytestmark = pytest.mark.root
+pytestmark = [pytest.mark.root, pytest.mark.ci]
 
 
 def routes(place):

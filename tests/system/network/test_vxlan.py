@@ -9,7 +9,7 @@ from shoal.network.kernel import namespace, rtnetlink, vxlan
 from shoal.network.kernel.netlink import ROUTE, Socket
 from tests.system.network.testbed import run
 
-pytestmark = pytest.mark.root
+pytestmark = [pytest.mark.root, pytest.mark.ci]
 
 MAC, OTHER_MAC = bytes.fromhex("02420a000105"), bytes.fromhex("02420a000106")
 

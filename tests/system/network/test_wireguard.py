@@ -287,23 +287,3 @@ def test_a_port_that_is_taken_is_said(hosts):
     with pytest.raises(AssertionError, match="wg syncconf"):
         hosts[1].attach("task-x", (SECRET["network_id"], "10.0.6.11/24"))
     assert not program_of(hosts[1])
-
-
-@pytest.mark.long
-@pytest.mark.parametrize("is_encrypted", [False, True])
-def test_the_link_of_an_earlier_release_takes_only_an_encrypted_mesh_with_it(hosts, is_encrypted):
-    for host in hosts.hosts:
-        host.drive()
-    hosts.emit(1, ingress={"version": 1, "encrypted": is_encrypted})
-    host = hosts[1]
-
-    def mesh_index():
-        sandbox = next((host.exec_root / "netns").glob("ingress-*"))
-        return json.loads(run("nsenter", f"--net={sandbox}", "ip", "-j", "link", "show", "ing0").stdout)[0]["ifindex"]
-
-    before = mesh_index()
-    host.driver.kill()
-    run("ip", "-n", host.host, "link", "add", link_of(host), "type", "bridge")
-    host.drive()
-    assert link_of(host) not in hosts.links(host.path)
-    assert (mesh_index() != before) == is_encrypted

@@ -62,7 +62,6 @@ def test_links_in_an_image_change_nothing_on_the_host(daemon, tmp_path):
     assert [(path.name, path.read_text()) for path in tmp_path.iterdir()] == [("ptmx", "of the host")]
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     ("link", "flags"),
     [
@@ -103,7 +102,6 @@ def test_a_running_container_cannot_lead_commands_below_proc(daemon):
     daemon.docker("rm", "-f", "swaps")
 
 
-@pytest.mark.long
 def test_deep_directories_are_measured_copied_and_removed(daemon):
     daemon.docker("run", "--name", "deep", "-v", "deep:/v", "busybox", "mkdir", "-p", f"/tmp/{DEEP}", f"/v/{DEEP}")
     for command in (

@@ -76,7 +76,6 @@ def run_and_compare(count: int) -> None:
         assert "level=error" not in daemon.log()
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("count", [100, 500])
 def test_containers_leave_nothing(count: int) -> None:
     run_and_compare(count)

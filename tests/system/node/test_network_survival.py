@@ -76,7 +76,6 @@ def bound_namespaces(daemon):
 
 
 # twelve kills a seed
-@pytest.mark.long
 @pytest.mark.parametrize("seed", range(4))
 def test_killed_while_networks_come_and_go(seed):
     chance = random.Random(seed)

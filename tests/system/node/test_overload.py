@@ -13,7 +13,7 @@ from tests.suite.admission import MACHINE, admitted
 from tests.system.lab import nodes, running_lab
 from tests.waiting import wait_for
 
-pytestmark = [pytest.mark.root, pytest.mark.long]
+pytestmark = pytest.mark.root
 
 
 def states_during(seconds: float, manager: LabNode) -> set[str]:

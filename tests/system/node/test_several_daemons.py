@@ -44,7 +44,6 @@ def fetch(daemon: RunningDaemon, port: int) -> str:
     return daemon.execute("curl", "-sS", "--max-time", "5", f"http://127.0.0.1:{port}", check=False).stdout
 
 
-@pytest.mark.long
 def test_daemons_share_a_machine_and_an_image_store() -> None:
     with tempfile.TemporaryDirectory(prefix="shoal-images-") as images, ExitStack() as stack:
         daemons = [stack.enter_context(running_daemon("--image-root", images)) for _ in range(DAEMONS)]

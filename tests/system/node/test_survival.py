@@ -79,7 +79,7 @@ def wait_for_convergence(daemon):
         time.sleep(0.2)
 
 
-@pytest.mark.parametrize("kills", [3, pytest.param(20, marks=pytest.mark.long)])
+@pytest.mark.parametrize("kills", [3, 20])
 def test_daemon_killed_under_load(kills):
     seed = random.SystemRandom().randrange(1 << 32)
     print(f"seed {seed}, {kills} kills")
@@ -143,7 +143,6 @@ def send_unheard(daemon, path, body=None):
     return thread
 
 
-@pytest.mark.long
 def test_daemon_killed_while_it_makes_or_leaves_a_swarm():
     """After each kill the node is either in a swarm that works or in none; a swarm left is left whole."""
     seed = random.SystemRandom().randrange(1 << 32)

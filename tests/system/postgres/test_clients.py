@@ -7,7 +7,7 @@ import pytest
 from tests.system.postgres.image import needs_recipe_image
 from tests.system.postgres.site import running_site
 
-pytestmark = [pytest.mark.root, pytest.mark.long, needs_recipe_image]
+pytestmark = [pytest.mark.root, needs_recipe_image]
 OPTIONS = {
     "parameters": {"wal_level": "logical", "default_transaction_isolation": "serializable"},
     "roles": {

@@ -11,7 +11,7 @@ from tests.system.postgres.image import BUILT, needs_recipe_image
 from tests.system.postgres.site import running_site
 from tests.system.test_docs import DOCS, blocks
 
-pytestmark = [pytest.mark.root, pytest.mark.long, needs_recipe_image]
+pytestmark = [pytest.mark.root, needs_recipe_image]
 STATE = """select string_agg(id::text, ',' order by id), left(current_setting('server_version'), 2),
   (select count(*) from pg_stat_replication where sync_state = 'sync') from orders"""
 # after each block: the orders, the version, and the synchronous standbys

@@ -15,7 +15,7 @@ from tests.system.daemon import REPOSITORY
 from tests.system.postgres.image import BUILT, matching_17, needs_recipe_image, recipe_image
 from tests.system.postgres.site import S3_REFUSES, S3_RETURNS, running_site
 
-pytestmark = [pytest.mark.root, pytest.mark.long, needs_recipe_image]
+pytestmark = [pytest.mark.root, needs_recipe_image]
 STARTED = "select pg_postmaster_start_time()"
 VERSION = "select left(current_setting('server_version'), 2)"
 

@@ -1,4 +1,4 @@
-"""A database of the previous release gets today's image, and keeps its archive."""
+"""A database with the first image of the recipe gets today's image, and keeps its archive."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tests.system.registry import registry
 from tests.system.releases import source_of
 
 FIRST_WITH_RECIPE = "526ead6d"
-pytestmark = [pytest.mark.root, pytest.mark.long, needs_recipe_image]
+pytestmark = [pytest.mark.root, needs_recipe_image]
 STARTED = "select pg_postmaster_start_time()"
 
 
@@ -46,7 +46,7 @@ def test_a_renewed_database_is_restored_to_a_time_before_the_renewal(tmp_path, t
     source = source_of(FIRST_WITH_RECIPE, tmp_path_factory.mktemp("previous"))
     with running_site(tmp_path, 1) as site:
         provide_images(site, source)
-        site.do(f"export PYTHONPATH={source}; {site.deployment('shop', {})}")
+        site.deploy("shop", {})
         started = site.sql("shop", f"create table t as select 1; {STARTED}")
         before = time_text(time.time())
         site.sql("shop", "insert into t values (2)")

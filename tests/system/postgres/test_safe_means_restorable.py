@@ -11,7 +11,6 @@ from tests.system.postgres.site import running_site
 pytestmark = [pytest.mark.root, pytest.mark.skipif(not RCLONE, reason="rclone is missing: install micromamba")]
 
 
-@pytest.mark.long
 def test_a_lost_segment_is_told_and_mended_and_a_copy_has_its_rows(tmp_path):
     with running_site(tmp_path, 1, is_trusted=False) as site:
         options = {"version": import_light_image(site)}

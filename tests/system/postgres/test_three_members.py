@@ -17,7 +17,7 @@ from tests.system.postgres.image import needs_recipe_image
 from tests.system.postgres.site import running_site
 from tests.system.test_docs import DOCS, blocks
 
-pytestmark = [pytest.mark.root, pytest.mark.long, needs_recipe_image]
+pytestmark = [pytest.mark.root, needs_recipe_image]
 ORDER = 'nsenter --net="$OUTSIDE" curl -fsS -m 5 -X PUT $NETWORK.1:8080/orders/'
 ALL_READY = (
     "shoal exec shop_db psql -Atc \"select count(*) from pg_stat_replication where state = 'streaming'\" | grep -x 2"
@@ -42,9 +42,7 @@ def move_from_the_old_example(site):
         "shoal exec shop_postgres psql -U postgres -c 'create role author login' -c 'create database blog owner author'"
     )
     site.do("shoal exec shop_postgres psql -U author blog -c 'create table posts as select 7'")
-    deploying, moving = blocks(DOCS / "how-to/survive-a-host.md") + blocks(
-        DOCS.parent / "changelog/earlier-versions.md"
-    )
+    deploying, moving = blocks(DOCS / "how-to/survive-a-host.md") + blocks(DOCS.parent / "changelog/0.5.0.md")
     site.do(moving)
     site.do(deploying)
     assert (orders(site), site.sql("shop", "table posts", "-U author blog")) == ({"1"}, "7")

@@ -31,7 +31,7 @@ from tests.waiting import wait_for
 # where scripts/setup --gate puts it
 CACHED = Path(__file__).parents[3] / ".cache" / "traefik" / "bin" / "traefik"
 TRAEFIK = os.environ.get("TRAEFIK") or shutil.which("traefik") or shutil.which(CACHED)
-pytestmark = [pytest.mark.root, pytest.mark.long, pytest.mark.skipif(not TRAEFIK, reason="TRAEFIK names no program")]
+pytestmark = [pytest.mark.root, pytest.mark.skipif(not TRAEFIK, reason="TRAEFIK names no program")]
 
 # They are defined by a service of their own. Each is the only middleware of the host with its name.
 MIDDLEWARES = {

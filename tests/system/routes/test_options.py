@@ -82,6 +82,7 @@ def site(tmp_path) -> Iterator[Site]:
         yield Site(gateway, port)
 
 
+@pytest.mark.ci
 def test_redirects_keep_the_rest_of_the_address(site: Site) -> None:
     site.serve({"redirect": "www.a.test=a.test, a.test/old=https://b.test/new", "auth": "secret:users"})
     for address, target in {"WWW.a.test./x?y=%0d{1}": "a.test/x?y=%0d{1}", "a.test/old/1": "b.test/new/1"}.items():
@@ -92,6 +93,7 @@ def test_redirects_keep_the_rest_of_the_address(site: Site) -> None:
         assert site.curl("--http1.1", "-XOPTIONS", "-HHost: www.a.test", "--request-target", target) in ("308", "400")
 
 
+@pytest.mark.ci
 def test_a_prefix_is_removed(site: Site) -> None:
     site.serve({"strip-prefix": "true"}, "a.test/api")
     seen = [site.ask(f"a.test/api{rest}", {"X-Forwarded-Prefix": "/x"}).seen for rest in ("", "?q", "/a%2Fb?q")]
@@ -99,6 +101,7 @@ def test_a_prefix_is_removed(site: Site) -> None:
     assert seen[0]["headers"]["x-forwarded-prefix"] == "/api"
 
 
+@pytest.mark.ci
 def test_headers_are_text(site: Site) -> None:
     text = "a; del map routes.map %[src] ${HOME} \\r\\n %0d%0aX: 1 \"'#|&,*="
     headers = {"request-header.X-A": text, "request-header.X-B": "", "response-header.X-C": text}
@@ -111,6 +114,7 @@ def test_headers_are_text(site: Site) -> None:
     assert site.ask().headers["strict-transport-security"] == "max-age=31536000"
 
 
+@pytest.mark.ci
 def test_compression_is_counted_and_spares_events(site: Site) -> None:
     site.serve({"compress": "true"})
     asked = (("a.test", GZIP), ("a.test", {}), ("a.test/events", GZIP), ("login.test", GZIP))
@@ -118,6 +122,7 @@ def test_compression_is_counted_and_spares_events(site: Site) -> None:
     assert [each.requests for each in site.gateway.generation.traffic(["s-web"])] == [3]
 
 
+@pytest.mark.ci
 def test_a_client_stays_with_its_task_until_that_goes(site: Site) -> None:
     *_, route = site.routes({"sticky": "true"})
     site.gateway.apply([route])
@@ -131,6 +136,7 @@ def test_a_client_stays_with_its_task_until_that_goes(site: Site) -> None:
     assert moved.headers["set-cookie"]
 
 
+@pytest.mark.ci
 def test_forward_authentication(site: Site) -> None:
     site.serve(site.verify)
     forged = {"Remote-User": "root", "Remote_Groups": "admins", "X-Forwarded-Uri": "/open", "X-Forwarded-Host": "x"}
@@ -155,6 +161,7 @@ def test_forward_authentication(site: Site) -> None:
         assert site.curl(protocol, "-HCookie: ann", f"-HX-Token: {'x' * 40_000}") == "200app"
 
 
+@pytest.mark.ci
 def test_a_visitor_cannot_contradict_or_extend_the_approval(site: Site) -> None:
     site.serve(site.verify)
     names = ("X-authentik-username", "X_Authentik_Groups", "X-Vouch-User", "X.Vouch_User", "Content-Type", "X-Own")
@@ -164,6 +171,7 @@ def test_a_visitor_cannot_contradict_or_extend_the_approval(site: Site) -> None:
 
 
 @pytest.mark.parametrize("proxies", [(), PROXIES])
+@pytest.mark.ci
 def test_a_visitor_cannot_name_the_host_even_through_a_proxy(site: Site, proxies) -> None:
     site.gateway.apply(site.routes({}), proxies)
     names = "X-Forwarded-Host X-Forwarded-Prefix X-Forwarded-Port Forwarded X_Forwarded_For X.Forwarded.Host X.Real.IP"
@@ -171,6 +179,7 @@ def test_a_visitor_cannot_name_the_host_even_through_a_proxy(site: Site, proxies
     assert (seen["x-forwarded-host"], "forged" in str(seen)) == ("a.test", False)
 
 
+@pytest.mark.ci
 def test_a_visitor_cannot_name_their_address_through_a_proxy(site: Site) -> None:
     site.gateway.apply(site.routes({}), PROXIES)
     clients = {
@@ -184,6 +193,7 @@ def test_a_visitor_cannot_name_their_address_through_a_proxy(site: Site) -> None
 
 
 @pytest.mark.parametrize("compresses", ["false", "true"])
+@pytest.mark.ci
 def test_a_stream_goes_both_ways_under_a_body_limit(site: Site, compresses: str) -> None:
     # the answers would exceed the limit if they counted too
     site.serve({"max-body": "25", "compress": compresses})
@@ -195,7 +205,6 @@ def test_a_stream_goes_both_ways_under_a_body_limit(site: Site, compresses: str)
                 assert received
 
 
-@pytest.mark.long
 def test_an_idle_connection_outlasts_a_balancers_minute(site: Site) -> None:
     site.serve({})
     with site.connect() as link:
@@ -206,6 +215,7 @@ def test_an_idle_connection_outlasts_a_balancers_minute(site: Site) -> None:
         assert select.select([link], [], [], 65) == ([], [], [])
 
 
+@pytest.mark.ci
 def test_a_crowded_gateway_keeps_only_the_connections_of_proxies(site: Site, tmp_path, monkeypatch) -> None:
     site.serve({})
     assert site.ask().headers["connection"] is None
@@ -217,12 +227,14 @@ def test_a_crowded_gateway_keeps_only_the_connections_of_proxies(site: Site, tmp
             assert Site(gateway, site.port).curl("--http2") == "200app"
 
 
+@pytest.mark.ci
 def test_forward_authentication_fails_closed(site: Site) -> None:
     for address, cookie in (("missing:80", "ann"), (f"login:{free_port()}", "ann"), (*site.verify.values(), "crash")):
         site.serve({"forward-auth": address, "wait": "0s"})
         assert site.ask("a.test", {"Cookie": cookie})[::2] == (503, b"The authentication service doesn't answer.\n")
 
 
+@pytest.mark.ci
 def test_a_request_waits_for_the_authentication_service(site: Site) -> None:
     *_, route = site.routes(site.verify)
     site.gateway.apply([replace(route, steps=(replace(route.steps[0], addresses=()),))])
@@ -233,13 +245,7 @@ def test_a_request_waits_for_the_authentication_service(site: Site) -> None:
         assert waiting.result().status == 200
 
 
-def test_a_process_of_an_earlier_release_refuses_what_it_cannot_guard(site: Site) -> None:
-    generation = site.gateway.generation
-    generation.record = replace(generation.record, slots=replace(generation.record.slots, filters=None))
-    site.serve(site.verify, "a.test/admin")
-    assert [site.ask(each, ANN).status for each in ("a.test/admin", "login.test")] == [403, 200]
-
-
+@pytest.mark.ci
 def test_wrong_passwords_count_against_the_rate_limit(site: Site) -> None:
     site.serve({"rate-limit": "3/24h", "auth": "secret:users"}, "a.test,b.test")
     assert [site.ask("a.test", login(f"ann:{each}")).status for each in ("secret", "x", "y")] == [200, 401, 401]
@@ -249,6 +255,7 @@ def test_wrong_passwords_count_against_the_rate_limit(site: Site) -> None:
 
 
 @pytest.mark.parametrize("limit", [100, 500_000])
+@pytest.mark.ci
 def test_bodies_are_limited_with_and_without_a_length(site: Site, limit: int) -> None:
     site.serve({"max-body": str(limit), "compress": str(limit == 100)})
     for protocol, upload in itertools.product(("--http1.1", "--http2"), (("--data-binary", "@-"), ("-XPOST", "-T-"))):
@@ -261,6 +268,7 @@ def test_bodies_are_limited_with_and_without_a_length(site: Site, limit: int) ->
     assert site.curl(*waiting, data=bytes(limit + 1)) == "413"
 
 
+@pytest.mark.ci
 def test_the_maintenance_page_comes_after_the_guards(site: Site) -> None:
     site.serve({"maintenance": "config:page", "auth": "secret:users"})
     assert (site.ask().status, site.ask("a.test", login("ann:secret"))[::2]) == (401, (503, PAGE))
@@ -268,6 +276,7 @@ def test_the_maintenance_page_comes_after_the_guards(site: Site) -> None:
     assert b"maintenance" in site.ask().body
 
 
+@pytest.mark.ci
 def test_a_process_that_starts_from_the_files_has_the_options(site: Site, tmp_path) -> None:
     options = {"maintenance": "config:page", "protocol": "https", "compress": "true", "max-body": "1m"}
     routes = site.routes(site.verify | options)
@@ -278,12 +287,14 @@ def test_a_process_that_starts_from_the_files_has_the_options(site: Site, tmp_pa
         assert send(gateway.port, "a.test", ANN).body == PAGE
 
 
+@pytest.mark.ci
 def test_tasks_that_speak_https(site: Site) -> None:
     with running_application(site.gateway.generation.directory / layout.DEFAULT_CERTIFICATE) as port:
         site.serve({"protocol": "https", "port": str(port)})
         assert site.ask().seen["port"] == port
 
 
+@pytest.mark.ci
 def test_hashes_from_htpasswd(site: Site) -> None:
     # the examples in Apache's manual, "Password Formats"
     users = (
@@ -298,7 +309,6 @@ def test_hashes_from_htpasswd(site: Site) -> None:
         assert [site.ask("a.test", login(each)).status for each in tried] == [200, 401, 401, 401]
 
 
-@pytest.mark.long
 def test_changes_lose_no_request_and_let_nobody_in(site: Site) -> None:
     guards = (site.verify, {"auth": "secret:users"})
     others = ({}, {"compress": "true", "hsts": "true"}, {"max-body": "1m", "sticky": "true"}, {"rate-limit": "99999/s"})
@@ -324,6 +334,7 @@ def test_changes_lose_no_request_and_let_nobody_in(site: Site) -> None:
 
 
 @pytest.mark.parametrize(("proxies", "counts"), [((), (3, 1)), (PROXIES, (0, 0))])
+@pytest.mark.ci
 def test_requests_of_an_unlisted_proxy_are_counted_on_both_ports(site: Site, proxies: tuple, counts: tuple) -> None:
     site.gateway.apply(site.routes({}), proxies)
     for headers in ({}, {"X-Forwarded-For": "203.0.113.1"}):

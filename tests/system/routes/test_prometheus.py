@@ -17,7 +17,7 @@ from tests.system.routes.web import Web, app_words
 from tests.waiting import wait_for
 
 PROMETHEUS = shutil.which("prometheus", path=f"{REPOSITORY}/.cache/prometheus/bin:{os.environ['PATH']}")
-pytestmark = [pytest.mark.root, pytest.mark.long, pytest.mark.skipif(not PROMETHEUS, reason="needs prometheus")]
+pytestmark = [pytest.mark.root, pytest.mark.skipif(not PROMETHEUS, reason="needs prometheus")]
 
 
 def test_every_panel_of_the_board_has_data(tmp_path) -> None:

@@ -15,7 +15,7 @@ from hypothesis import strategies as st
 from tests.system.free_ports import free_port
 from tests.system.routes.loopback import TRUSTING, routes_for, running, running_haproxy
 
-pytestmark = [pytest.mark.root, pytest.mark.long]
+pytestmark = pytest.mark.root
 
 PRIVATE = b"the private page"
 NGINX = """daemon off; master_process off; pid nginx.pid; events {}

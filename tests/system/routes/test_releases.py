@@ -15,7 +15,7 @@ from tests.system.routes.web import MOUNTED, SETTLE_SECONDS, Web, app_words, hap
 from tests.system.swarm import get
 from tests.waiting import wait_for
 
-pytestmark = [pytest.mark.root, pytest.mark.long]
+pytestmark = pytest.mark.root
 
 HOST = "shop.example.com"
 REQUESTS, REQUESTS_AFTER_STEP = 12_000, 1000

@@ -101,6 +101,7 @@ def test_one_label_makes_every_node_answer_once_its_ports_are_free(without_route
     assert "Uid:\t0" not in Path(f"/proc/{haproxy_pid(worker)}/status").read_text()
 
 
+@pytest.mark.ci
 def test_protocols_and_redirects(web: Web) -> None:
     assert [web.ask("https://shop.test/", each).version for each in ("--http1.1", "--http2")] == ["1.1", "2"]
     moved = web.ask("http://shop.test/a?b=%0d%0a")
@@ -118,6 +119,7 @@ def test_requests_share_connections_to_tasks_that_started_after_the_proxy(web: W
     assert len(set(ports)) < 100
 
 
+@pytest.mark.ci
 def test_forwarded_headers_are_believed_only_from_listed_proxies(web: Web) -> None:
     forged = ("X-Forwarded-For: 9.9.9.9, 192.0.2.7", "X-Forwarded-Host: evil", "Forwarded: for=1", "X_Real_IP: 1")
     words = [word for header in forged for word in ("-H", header)]
@@ -139,6 +141,7 @@ def test_forwarded_headers_are_believed_only_from_listed_proxies(web: Web) -> No
     wait_for(lambda: headers()["x-forwarded-for"] == client, "the proxy is no longer believed")
 
 
+@pytest.mark.ci
 def test_requests_wait_for_a_task_that_listens_and_no_path_leads_around_the_guards(web: Web, tmp_path: Path) -> None:
     web.manager.shoal("secret", "create", "users", "-", input="ann:pass: w\u00f6rd\r\n")
     web.manager.docker("network", "create", "-d", "overlay", "--internal", "back")
@@ -228,6 +231,7 @@ def test_a_certificate_from_a_secret_is_replaced_with_its_data(web: Web) -> None
     web.manager.shoal("service", "rm", "team")
 
 
+@pytest.mark.ci
 def test_a_certificate_is_ordered_and_a_name_that_points_elsewhere_is_reported(web: Web) -> None:
     with running_pebble(web.manager, web.lab.node("w1")) as pebble:
         web.trust(pebble.issuing_root())
@@ -248,7 +252,6 @@ def test_a_certificate_is_ordered_and_a_name_that_points_elsewhere_is_reported(w
         web.manager.shoal("swarm", "update", "--acme-directory", "")
 
 
-@pytest.mark.long
 def test_a_wildcard_is_ordered_through_dns(web: Web) -> None:
     command = web.manager.command_line(sys.executable, str(Path(name_server.__file__)))
     log = web.lab.scratch / "names.log"
@@ -292,7 +295,6 @@ def test_a_task_that_listens_on_its_host_name_behind_forward_authentication(web:
     web.manager.shoal("service", "rm", "next")
 
 
-@pytest.mark.long
 def test_the_plan_for_traefiks_labels_comes_true(web: Web) -> None:
     shared = "--label=traefik.http.middlewares.login.basicauth.users=ann:{SHA}VBPuJHI7uixaa6LQGWx4s+5GKNE="
     own = ("enable=true", "http.routers.wiki.rule=Host(`wiki.test`)", "http.routers.wiki.middlewares=login")

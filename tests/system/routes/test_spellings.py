@@ -19,7 +19,7 @@ from shoal.model.routes import HttpRoute, RouteTarget
 from shoal.network.routes import configuration, layout
 from tests.system.routes.loopback import TRUSTING, running_haproxy
 
-pytestmark = pytest.mark.root
+pytestmark = [pytest.mark.root, pytest.mark.ci]
 
 OPEN, LOGIN, ALLOW = {}, {"logins": ()}, {"allowed": ("192.0.2.0/24",)}
 ROUTES = {

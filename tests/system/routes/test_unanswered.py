@@ -22,7 +22,7 @@ from tests.system.dashboard.browser import open_browser
 from tests.system.routes.loopback import Gateway, routes_for, running_haproxy
 from tests.waiting import wait_for
 
-pytestmark = pytest.mark.root
+pytestmark = [pytest.mark.root, pytest.mark.ci]
 
 RESET_ON_CLOSE = (socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
 LAST_WORDS = {

@@ -11,7 +11,6 @@ from shoal.lab.image import busybox_archive
 from tests.system.daemon import running_daemon
 from tests.system.lab import running_lab
 from tests.system.registry import ImageDirectory, registry
-from tests.system.releases import BEFORE_BACKUPS, all_are_well, source_of, upgrade
 from tests.system.scaling.rising_load import rise_and_fall
 from tests.system.swarm import get, init_swarm, running
 from tests.waiting import wait_for
@@ -19,7 +18,6 @@ from tests.waiting import wait_for
 pytestmark = pytest.mark.root
 
 
-@pytest.mark.long
 def test_a_load_that_rises_fivefold_is_met_and_given_up_without_a_failed_request() -> None:
     with running_lab(1, 2) as lab:
         manager = lab.node("m1")
@@ -35,7 +33,6 @@ def test_a_load_that_rises_fivefold_is_met_and_given_up_without_a_failed_request
         assert "Last step:" in manager.shoal("service", "autoscale", "web").stdout
 
 
-@pytest.mark.long
 def test_a_service_follows_its_tag_but_not_to_what_has_failed(tmp_path: Path) -> None:
     with running_daemon() as daemon:
         init_swarm(daemon)
@@ -72,29 +69,3 @@ def test_a_service_follows_its_tag_but_not_to_what_has_failed(tmp_path: Path) ->
         assert "can't follow" in daemon.shoal("doctor", check=False).stdout
         assert has(good, "completed")
         assert "auto-update" in daemon.docker("events", "--since=1", f"--until={time.time()}", "--format=json").stdout
-
-
-@pytest.mark.long
-def test_nodes_of_the_previous_release_get_nothing_that_they_do_not_know(tmp_path: Path) -> None:
-    with running_lab(2, 1, environment={"PYTHONPATH": str(source_of(BEFORE_BACKUPS, tmp_path))}) as lab:
-        first, second, worker = lab.nodes
-        labels = {"shoal.autoscale": "3-4", "shoal.autoscale.cpu": "0.05", "shoal.autoscale.down-after": "10s"}
-        spec = {"Name": "web", "Labels": labels, "TaskTemplate": {"ContainerSpec": {"Image": "busybox"}}}
-        upgrade(lab, second)
-        wait_for(lambda: all_are_well(second), "an old manager and a new one", 60)
-        assert second.request("POST", "/services/create", spec)[0] == 400
-        assert [each["Kind"] for each in get(second, "/shoal/status")["Alerts"]] == []
-        upgrade(lab, first)
-        wait_for(lambda: all_are_well(second), "new managers and an old worker", 60)
-
-        busy = ["sh", "-c", "while :; do timeout 0.1 sh -c 'while :; do :; done'; sleep 0.4; done"]
-        spec["TaskTemplate"]["ContainerSpec"] |= {"Args": busy, "StopGracePeriod": 0}
-        # a restarted node stays ready, and says only with its next session which release it runs
-        web = wait_for(lambda: first.request("POST", "/services/create", spec)[1].get("ID"), "it is accepted")
-        wait_for(lambda: len(running(first, web)) == 4, "it grows by what the new nodes measure", 60)
-        assert get(worker, "/containers/json")
-        pruned = first.request("POST", "/shoal/images/prune")[1]
-        assert [each["Hindrance"] for each in pruned] == ["", "", "it runs an earlier version"]
-        first.docker("service", "rm", "web")
-        wait_for(lambda: not get(worker, "/containers/json"), "the old node stops its task")
-        assert "session lost" not in worker.log().rpartition("container started")[2]

@@ -13,7 +13,7 @@ from tests.system.scaling.sleepers import create_sleeper, is_asleep, request
 from tests.system.swarm import get, running
 from tests.waiting import wait_for
 
-pytestmark = [pytest.mark.root, pytest.mark.long]
+pytestmark = pytest.mark.root
 
 PROGRAMS = """mkdir -p /www/cgi-bin; cd /www; touch health page
 printf '#!/bin/sh\\necho; head -c $CONTENT_LENGTH | wc -c' > cgi-bin/count

@@ -9,7 +9,6 @@ import pytest
 
 from shoal.lab.node import LabNode
 from tests.system.lab import running_lab
-from tests.system.releases import BEFORE_BACKUPS, all_are_well, source_of, upgrade
 from tests.system.swarm import get
 from tests.waiting import wait_for
 
@@ -79,21 +78,3 @@ def test_a_compose_file_runs_unchanged(tmp_path):
         assert "RELEASE=one" in json.loads(worker.docker("inspect", container).stdout)[0]["Config"]["Env"]
         assert deploy(manager, tmp_path, "two", IN_MESH).returncode == 0
         wait_for(lambda: page(manager, "127.0.0.1") == "one\ntwo\n", "each migration has run once")
-
-
-@pytest.mark.long
-def test_nodes_of_the_previous_release_open_no_port_and_still_run_the_stack(tmp_path):
-    with running_lab(1, 1, environment={"PYTHONPATH": str(source_of(BEFORE_BACKUPS, tmp_path))}) as lab:
-        manager, worker = lab.nodes
-        refused = deploy(manager, tmp_path, "one", IN_MESH)
-        assert (refused.returncode, get(manager, "/services")) == (1, [])
-        upgrade(lab, manager)
-        wait_for(lambda: all_are_well(manager), "every node is ready", 60)
-        for release, text in (("one", "one\n"), ("two", "one\ntwo\n")):
-            # the worker's resolver doesn't let a task find itself yet
-            done = deploy(manager, tmp_path, release, IN_MESH, checked="127.0.0.1")
-            assert done.returncode == 0, done.stderr
-            wait_for(lambda text=text: page(manager, "127.0.0.1") == text, "loopback answers")
-        assert {page(one, address_of(other)) for one in lab.nodes for other in lab.nodes} == {""}
-        upgrade(lab, worker)
-        wait_for(lambda: page(worker, "127.0.0.1") == "one\ntwo\n", "the upgraded node answers, too", 60)

@@ -65,14 +65,12 @@ def test_a_one_off_task_passes_on_every_byte_and_its_exit_code(laptop):
     assert laptop.lab.node("m1").docker("service", "ls", "--format", "{{.Name}}").stdout.split() == ["shop_web"]
 
 
-@pytest.mark.long
 def test_a_console_and_a_command_that_is_missing(laptop):
     with on_terminal("shoal", "service", "run", "-it", "shop_web", "sh", environment=laptop.environment) as terminal:
         check_shell(terminal)
     assert "nonsense" in laptop.run("! shoal service run shop_web nonsense")
 
 
-@pytest.mark.long
 def test_a_one_off_task_ends_when_its_laptop_vanishes(laptop):
     with laptop.start("exec shoal service run shop_web sh -c 'echo up; sleep 9999'") as process:
         assert process.stdout.readline() == "up\n"
@@ -98,7 +96,6 @@ def test_a_forward_carries_a_pool_of_connections(laptop):
             assert stack.enter_context(connection.makefile("rb")).read().endswith(b"first\n")
 
 
-@pytest.mark.long
 def test_a_failure_shows_its_log_which_outlives_its_tasks(laptop):
     broken = "sed -i 's/exec httpd/exit 3; httpd/' compose.yaml; echo second >www/index.html"
     assert "  web | second" in laptop.run(f"{broken}; {DEPLOY}", code=1)

@@ -8,15 +8,13 @@ import time
 import pytest
 
 from tests.system.dashboard.browser import Page, environment, open_browser, running_dashboard
-from tests.system.lab import node_id, nodes, running_lab
-from tests.system.releases import all_are_well, source_of, upgrade
+from tests.system.lab import node_id, running_lab
 from tests.system.swarm import get, running, tasks_of
 from tests.waiting import wait_for
 
 pytestmark = pytest.mark.root
 
 # the last release in which tasks did not stay with their data
-BEFORE_HOMES = "eba292a1"
 QUICK = ("--detach", "--no-resolve-image", "--update-monitor", "100ms", "--restart-delay", "0s")
 # notes each start and end in its volume, and takes a moment to stop
 WRITER = "echo start >>/data/log; trap 'sleep 1; echo end >>/data/log; exit' TERM; sleep 999 & wait"
@@ -90,51 +88,3 @@ def test_a_task_returns_to_its_volume_and_waits_for_it():
             driver.get(address)
             for place in (".node .notice", "#attention [data-alert=data]", "[data-entry=without-data]"):
                 Page(driver).find(place, notice)
-
-
-@pytest.mark.long
-def test_a_swarm_of_the_last_release_learns_where_its_data_is(tmp_path):
-    with running_lab(3, 2, environment={"PYTHONPATH": str(source_of(BEFORE_HOMES, tmp_path))}) as lab:
-        m1, m2, m3 = managers = [lab.node(f"m{number}") for number in (1, 2, 3)]
-        db = create_db(m1)
-        seen = [next_task(m1, db)]
-
-        def update(*flags: str) -> None:
-            m1.docker("service", "update", *QUICK, "--force", *flags, "db")
-            seen.append(next_task(m1, db, *seen))
-            assert seen[-1]["NodeID"] == seen[0]["NodeID"]
-
-        def is_led_by(*some) -> bool:
-            return any(nodes(m1)[node_id(each)]["ManagerStatus"].get("Leader") for each in some)
-
-        for manager in (m1, m2):
-            upgrade(lab, manager)
-            wait_for(lambda: all_are_well(m1), "every node is ready", 60)
-        if not is_led_by(m1, m2):
-            m3.freeze()
-            wait_for(lambda: m1.request("GET", "/nodes")[0] == 200 and is_led_by(m1, m2), "a new manager leads", 60)
-            m3.thaw()
-            wait_for(lambda: all_are_well(m1), "every node is ready", 60)
-
-        # a new leader with an old follower and old workers
-        update()
-        m1.docker("volume", "create", "other")
-        for node in lab.nodes:
-            m1.docker("node", "update", "--label-add", "a=b", node.name)
-        versions = [{id_: node["Version"] for id_, node in nodes(each).items()} for each in managers]
-        assert versions[0] == versions[1] == versions[2]
-        assert "starts elsewhere without the data" in findings(m1, "note")[0]
-        refused = m1.docker("service", "update", "--detach", "--label-add", "shoal.stateful=true", "db", check=False)
-        assert "manager m3 runs a version that doesn't know it" in refused.stderr
-
-        upgrade(lab, m3)
-        wait_for(lambda: all_are_well(m1), "every node is ready", 60)
-        # the old worker can stop a task that has the label
-        update("--label-add", "shoal.stateful=true")
-        update()
-        for worker in ("w1", "w2"):
-            upgrade(lab, lab.node(worker))
-            wait_for(lambda: all_are_well(m1), "every node is ready", 60)
-        m1.docker("service", "rm", "db")
-        db = create_db(m1)
-        assert log_of(lab, next_task(m1, db)) == ["start", "end"] * len(seen) + ["start"]

@@ -13,7 +13,7 @@ from tests.system.releases import PREVIOUS, all_are_well, source_of, upgrade
 from tests.system.swarm import get
 from tests.waiting import wait_for
 
-pytestmark = [pytest.mark.root, pytest.mark.long]
+pytestmark = pytest.mark.root
 SERVER = {"init": True, "restart": "always", "command": ["sleep", "9999"], "environment": ["KEY"]}
 GIT = "git -c user.name=Ann -c user.email=ann@localhost"
 

@@ -6,7 +6,7 @@ from tests.system.daemon import running_daemon
 from tests.system.swarm import init_swarm
 from tests.waiting import wait_for
 
-pytestmark = [pytest.mark.root, pytest.mark.long]
+pytestmark = pytest.mark.root
 
 
 def test_it_is_no_way_out_of_an_internal_network_and_a_conflict_is_reported():

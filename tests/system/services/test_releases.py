@@ -45,9 +45,7 @@ def test_releases_rollbacks_and_drains_of_a_slow_starter_cost_no_request() -> No
         assert asked.failures() == []
 
 
-@pytest.mark.parametrize(
-    "flags", [("--no-resolve-image",), pytest.param((), marks=pytest.mark.long)], ids=["tag", "digest"]
-)
+@pytest.mark.parametrize("flags", [("--no-resolve-image",), ()], ids=["tag", "digest"])
 def test_another_node_rolls_back_to_the_image_that_ran_when_the_registry_is_gone(tmp_path: Path, flags) -> None:
     def publish(text: str) -> str:
         worker.docker("run", "--name=build", "busybox", "sh", "-c", f"echo {text} >/www/index.html")

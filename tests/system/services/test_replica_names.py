@@ -120,7 +120,6 @@ def test_a_global_service_loses_no_request_once_a_dead_node_is_down(lab: Lab) ->
         wait_for(lambda: nodes(manager)[dead_id]["Status"]["State"] == "ready", "the node is back")
 
 
-@pytest.mark.long
 def test_an_etcd_of_three_replicas_forms_and_keeps_its_data_through_an_update(tmp_path: Path) -> None:
     file = tmp_path / "compose.yaml"
     file.write_text(ETCD)

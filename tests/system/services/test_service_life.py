@@ -111,7 +111,6 @@ def test_another_leader_goes_on(lab: Lab) -> None:
     other.docker("service", "rm", "web", "often")
 
 
-@pytest.mark.long
 def test_tasks_move_to_a_node_that_has_returned(lab: Lab) -> None:
     m1 = lab.node("m1")
     m1.docker("node", "update", "--availability", "drain", "m3")

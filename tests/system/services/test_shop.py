@@ -181,7 +181,6 @@ def check_step(shop: Shop, witnesses: Witnesses, name: str, step: Callable[[], N
     assert [shop.node_of(task).name for task in shop.tasks("db")] == [shop.home.name], name
 
 
-@pytest.mark.long
 def test_no_acknowledged_order_is_lost(tmp_path: Path) -> None:
     with running_lab(managers=3, workers=2) as lab:
         # on one node only: the others get them from the swarm

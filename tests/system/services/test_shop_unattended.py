@@ -14,7 +14,7 @@ from tests.system.status.webhook_receiver import URL, Received
 from tests.system.swarm import get
 from tests.waiting import wait_for
 
-pytestmark = [pytest.mark.root, pytest.mark.long]
+pytestmark = pytest.mark.root
 
 # so low that the witnesses' orders exceed it
 SCALES = '      labels:\n        shoal.autoscale: 2-4\n        shoal.autoscale.cpu: "0.001"\n'

@@ -14,7 +14,7 @@ from tests.system.status.test_notifications import ROOMY, alerts
 from tests.system.status.webhook_receiver import URL, Received
 from tests.waiting import wait_for
 
-pytestmark = [pytest.mark.root, pytest.mark.long]
+pytestmark = pytest.mark.root
 
 SERVER = """mkdir -p /w/cgi-bin; echo hello >/w/index.html; cd /w/cgi-bin
 printf '#!/bin/sh\nprintf "HTTP/1.0 500 Broken\\\\r\\\\n\\\\r\\\\n"' >broken

@@ -85,7 +85,6 @@ def leader_of(lab: Lab, manager: LabNode) -> LabNode:
     return lab.node(next(leaders)["Description"]["Hostname"])
 
 
-@pytest.mark.long
 @pytest.mark.logs_errors("volumes is full")
 def test_each_kind_is_told_exactly_once_across_a_change_of_leader(tmp_path: Path) -> None:
     received = Received(tmp_path)

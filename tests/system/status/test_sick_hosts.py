@@ -64,7 +64,6 @@ def test_a_leak_kills_its_own_workers_and_is_named() -> None:
         assert len(node.docker("service", "ps", "-q", "db").stdout.split()) == 1
 
 
-@pytest.mark.long
 def test_a_leak_that_stops_short_of_a_kill_stalls_nobody_for_long() -> None:
     with running_lab(1, 0) as lab:
         (node,) = lab.nodes
@@ -80,7 +79,6 @@ def test_a_leak_that_stops_short_of_a_kill_stalls_nobody_for_long() -> None:
         assert len(node.docker("service", "ps", "-q", "db").stdout.split()) == 1
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("condition", ["stalled", "read-only"])
 @pytest.mark.logs_errors(*OF_SICK_DISKS)
 def test_an_only_manager_reports_its_own_disk(tmp_path: Path, condition: str) -> None:
@@ -111,7 +109,6 @@ def frozen(node: LabNode) -> Iterator[None]:
         subprocess.run(["fsfreeze", "--unfreeze", node.data_root], check=True)
 
 
-@pytest.mark.long
 @pytest.mark.logs_errors(*OF_SICK_DISKS)
 def test_a_frozen_disk_and_a_folder_without_inodes() -> None:
     with running_lab(1, 1) as lab:
@@ -140,7 +137,6 @@ def test_a_frozen_disk_and_a_folder_without_inodes() -> None:
         await_alert(manager, f"{folder} is full (it has no inodes left)")
 
 
-@pytest.mark.long
 def test_a_pause_of_the_only_manager_moves_no_task() -> None:
     with running_lab(1, 1) as lab:
         manager, worker = lab.nodes
@@ -154,7 +150,6 @@ def test_a_pause_of_the_only_manager_moves_no_task() -> None:
         assert worker.docker("ps", "-q").stdout == before
 
 
-@pytest.mark.long
 def test_nodes_connect_to_a_leader_that_was_elected_on_slow_disks() -> None:
     with running_lab(3, 0, has_disks=True) as lab:
         first, second, third = lab.nodes
@@ -170,7 +165,6 @@ def test_nodes_connect_to_a_leader_that_was_elected_on_slow_disks() -> None:
         wait_for(has_settled, "the others go on", 2 * PATIENCE_SECONDS)
 
 
-@pytest.mark.long
 def test_a_container_on_an_overlay_waits_for_its_swarm_after_a_power_cut() -> None:
     with running_lab(1, 0) as lab:
         (node,) = lab.nodes

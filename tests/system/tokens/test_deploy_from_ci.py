@@ -84,7 +84,6 @@ def lab(tmp_path_factory):
         yield lab
 
 
-@pytest.mark.long
 def test_the_shop_is_deployed_released_and_rolled_back(lab, tmp_path):
     for image in ("nginx:1.28", "python:3.13", "postgres:17"):
         import_stand_in(lab.node("m1"), image)
@@ -100,7 +99,6 @@ def test_the_shop_is_deployed_released_and_rolled_back(lab, tmp_path):
     job.run("shoal status && shoal stack rm shop")
 
 
-@pytest.mark.long
 def test_a_backup_is_made_before_a_migration(lab, tmp_path):
     leader, repository = lab.node("m1"), f"RESTIC_REPOSITORY={tmp_path}/repository\nRESTIC_PASSWORD=phrase\n"
     (tmp_path / "repository").mkdir()

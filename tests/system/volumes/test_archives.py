@@ -82,7 +82,6 @@ def test_an_import_that_breaks_off_changes_nothing(lab: Lab) -> None:
     assert not list(w1.data_root.glob("volumes/.copies/unfinished/*"))
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("victim", ["client", "w1", "m1"])
 def test_an_import_whose_client_node_or_leader_is_killed_changes_nothing(lab: Lab, victim: str) -> None:
     m2, w1 = lab.node("m2"), lab.node("w1")
@@ -130,7 +129,6 @@ def test_a_preview_is_migrated_and_then_removed_with_its_data(lab: Lab, tmp_path
     assert not get(m2, "/shoal/status")["Alerts"]
 
 
-@pytest.mark.long
 def test_a_new_folder_is_its_users_and_an_anonymous_volume_is_a_risk_once_it_has_files(
     lab: Lab, tmp_path: Path
 ) -> None:

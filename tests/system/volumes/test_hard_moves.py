@@ -6,16 +6,13 @@ import os
 import re
 import subprocess
 import sys
-from pathlib import Path
 
 import pytest
 
 from tests.system.lab import running_lab
-from tests.system.releases import BEFORE_BACKUPS, all_are_well, source_of, upgrade
 from tests.system.volumes.ledger import (
     QUICK,
     create_db,
-    create_repository,
     files_of,
     findings,
     listed,
@@ -25,7 +22,7 @@ from tests.system.volumes.ledger import (
 )
 from tests.waiting import wait_for
 
-pytestmark = [pytest.mark.root, pytest.mark.long]
+pytestmark = pytest.mark.root
 
 
 def test_a_drain_that_fails_leaves_the_task_running() -> None:
@@ -70,39 +67,3 @@ def test_the_old_copy_serves_when_the_new_node_is_lost() -> None:
         m1.docker("service", "update", *QUICK, *back, "db")
         wait_for(lambda: m1.docker("ps", "-q").stdout, "it runs on the old node", 90)
         wait_for_log(m1, ["start", "end", "start"])
-
-
-def test_nodes_of_the_previous_release_get_nothing_that_they_cannot_take(tmp_path: Path) -> None:
-    with running_lab(2, 2, environment={"PYTHONPATH": str(source_of(BEFORE_BACKUPS, tmp_path))}) as lab:
-        m1, m2, w1, w2 = (lab.node(name) for name in ("m1", "m2", "w1", "w2"))
-
-        def upgraded(*nodes) -> None:
-            for node in nodes:
-                upgrade(lab, node)
-                wait_for(lambda: m1.request("GET", "/nodes")[0] == 200 and all_are_well(m1), "all are ready", 60)
-
-        upgraded(m1, w1)
-        create_repository(m1, "backups", tmp_path)
-        flags = ("--label", "shoal.backup.repository=backups", "--mount", "src=data,dst=/data", "--name", "db")
-        assert m1.docker("service", "create", *QUICK, *flags, "busybox", check=False).returncode
-        assert m1.shoal("volume", "move", "data", "w1", check=False).returncode
-
-        upgraded(m2)
-        w1.docker("volume", "create", "data")
-        wait_for(lambda: listed(m1), "the swarm knows the volume")
-        create_db(m1, "--stateful", "--backup-repository", "backups")
-        assert "node w2 runs a version that can't move" in refusal(m1, "volume", "move", "data", "w2")
-        old = ("--constraint", "node.hostname==w2")
-        create_db(m1, *old, "--backup-repository", "backups", "--on-drain", "wait", name="old", volume="old")
-        assert "node w2 runs a version that can't" in refusal(m1, "volume", "backup", "old")
-        m1.shoal("service", "create", *QUICK, "--name", "shared", *old, "--failover", "30s", "busybox", "sleep", "999")
-
-        def says(text: str) -> bool:
-            return text in m1.docker("service", "ps", "--no-trunc", "--format", "{{.Error}}", "shared").stdout
-
-        wait_for(lambda: says("an earlier version would not stop it"), "it gets no node")
-        upgraded(w2)
-        wait_for(lambda: says("keeper was started by an earlier version"), "the old keeper is refused", 60)
-        m1.shoal("volume", "move", "data", "w2")
-        wait_for_log(w2, ["start", "end", "start"])
-        m1.shoal("volume", "backup", "old")

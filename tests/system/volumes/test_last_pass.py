@@ -139,7 +139,7 @@ def set_clock_back(monkeypatch):
     monkeypatch.setattr(changes, "time", clock)
 
 
-@pytest.mark.parametrize("seed", [*range(4), *(pytest.param(each, marks=pytest.mark.long) for each in range(4, 120))])
+@pytest.mark.parametrize("seed", [*(pytest.param(each, marks=pytest.mark.ci) for each in range(4)), *range(4, 120)])
 def test_random_writers_during_the_earlier_passes(tmp_path, runs, monkeypatch, seed):
     copy = planted(tmp_path, is_local=seed % 4 != 1)
     if seed % 5 == 2:
@@ -151,7 +151,7 @@ def test_random_writers_during_the_earlier_passes(tmp_path, runs, monkeypatch, s
     assert_exact(copy, runs)
 
 
-@pytest.mark.parametrize("seed", [0, *(pytest.param(each, marks=pytest.mark.long) for each in range(1, 20))])
+@pytest.mark.parametrize("seed", [pytest.param(0, marks=pytest.mark.ci), *range(1, 20)])
 def test_random_writes_while_the_clock_is_set_back(tmp_path, runs, monkeypatch, seed):
     copy = planted(tmp_path)
     with contextlib.ExitStack() as stack:
@@ -166,6 +166,7 @@ def test_random_writes_while_the_clock_is_set_back(tmp_path, runs, monkeypatch, 
 
 
 @pytest.mark.parametrize("share", [0.25, 0], ids=["watched", "without inotify"])
+@pytest.mark.ci
 def test_directories_that_were_swapped_only_while_rsync_ran(tmp_path, runs, monkeypatch, share):
     @contextlib.contextmanager
     def swapped():
@@ -180,6 +181,7 @@ def test_directories_that_were_swapped_only_while_rsync_ran(tmp_path, runs, monk
 
 
 @pytest.mark.parametrize("is_local", [True, False])
+@pytest.mark.ci
 def test_unchanged_files_are_left_alone_even_beside_hard_links(tmp_path, runs, monkeypatch, is_local):
     copy = planted(tmp_path, is_local)
     os.link(copy.source / "b/x", copy.source / "a/link")
@@ -193,6 +195,7 @@ def test_unchanged_files_are_left_alone_even_beside_hard_links(tmp_path, runs, m
     assert (copy.target / "a/a/y").stat().st_ctime_ns == before
 
 
+@pytest.mark.ci
 def test_an_unknown_filesystem_is_compared_as_a_whole(tmp_path, runs, monkeypatch):
     monkeypatch.setattr(changes, "_LOCAL_FILESYSTEMS", frozenset())
     copy = planted(tmp_path)
@@ -200,6 +203,7 @@ def test_an_unknown_filesystem_is_compared_as_a_whole(tmp_path, runs, monkeypatc
     assert not assert_exact(copy, runs)
 
 
+@pytest.mark.ci
 def test_a_mapped_file_on_a_tmpfs(runs, monkeypatch):
     monkeypatch.setattr(changes, "MARGIN_NS", 0)
     with tempfile.TemporaryDirectory(dir="/dev/shm") as folder:

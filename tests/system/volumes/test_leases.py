@@ -45,7 +45,6 @@ def test_a_hanging_daemon_does_not_keep_its_task_alive(tmp_path: Path) -> None:
         assert writers(tmp_path / "log") == [first["ID"], second["ID"]]
 
 
-@pytest.mark.long
 def test_a_lease_outlasts_short_faults_and_ends_with_long_ones(tmp_path: Path) -> None:
     with running_lab(3, 2) as lab:
         m1, log = lab.node("m1"), tmp_path / "log"

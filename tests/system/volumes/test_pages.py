@@ -17,7 +17,7 @@ from tests.system.volumes.ledger import QUICK, listed
 from tests.system.volumes.test_shop_data import run_block
 from tests.waiting import wait_for
 
-pytestmark = [pytest.mark.root, pytest.mark.long]
+pytestmark = pytest.mark.root
 
 # without a key, so that a row which is loaded twice shows
 INSERT = "'create table if not exists orders (number int); insert into orders values ({})'"

@@ -18,7 +18,7 @@ from shoal.engine.volumes.transfer.changes import usage_of
 from shoal.errors import ShoalError
 from tests.system.volumes import trees
 
-pytestmark = pytest.mark.root
+pytestmark = [pytest.mark.root, pytest.mark.ci]
 PASS_SECONDS = 30
 
 

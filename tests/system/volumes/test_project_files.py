@@ -78,7 +78,6 @@ def test_a_failed_release_takes_its_files_along_and_leaves_those_of_the_service(
         assert re.search(r"would lose node \w+'s version of ./users.json", laptop.deploy(code=1))
 
 
-@pytest.mark.long
 def test_files_outlast_a_prune_a_backup_and_a_restore(tmp_path):
     with running_lab(1, 1) as lab:
         m1, laptop = lab.node("m1"), Laptop(lab.node("m1"), tmp_path)

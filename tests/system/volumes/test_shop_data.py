@@ -30,7 +30,7 @@ from tests.system.test_docs import blocks
 from tests.system.volumes.ledger import listed
 from tests.waiting import wait_for
 
-pytestmark = [pytest.mark.root, pytest.mark.long]
+pytestmark = pytest.mark.root
 
 IMAGES = ("nginx:1.28", "python:3.13", "postgres:17")
 MOVES = 4

@@ -10,7 +10,7 @@ import pytest
 
 from shoal.lab.node import LabNode
 from tests.system.lab import running_lab
-from tests.system.releases import BEFORE_STAMPS, PREVIOUS, all_are_well, source_of, upgrade
+from tests.system.releases import PREVIOUS, all_are_well, source_of, upgrade
 from tests.system.swarm import get
 from tests.system.volumes.ledger import create_db, create_repository, files_of, refusal, task_of, wait_for_log
 from tests.waiting import wait_for
@@ -31,6 +31,7 @@ def start_db(manager: LabNode) -> None:
     manager.shoal("service", "scale", "--detach", "db=1")
 
 
+@pytest.mark.ci
 def test_a_task_waits_for_older_or_emptied_data_until_it_is_back_or_accepted() -> None:
     with running_lab(1, 0) as lab:
         m1 = lab.node("m1")
@@ -55,11 +56,9 @@ def test_a_task_waits_for_older_or_emptied_data_until_it_is_back_or_accepted() -
         assert not alarms(m1)
 
 
-@pytest.mark.long
-@pytest.mark.parametrize("release", [BEFORE_STAMPS, PREVIOUS])
-def test_an_upgrade_restarts_nothing_and_alarms_nobody(tmp_path: Path, release: str) -> None:
+def test_an_upgrade_restarts_nothing_and_alarms_nobody(tmp_path: Path) -> None:
     (repository := tmp_path / "repository").mkdir()
-    with running_lab(3, 1, environment={"PYTHONPATH": str(source_of(release, tmp_path))}) as lab:
+    with running_lab(3, 1, environment={"PYTHONPATH": str(source_of(PREVIOUS, tmp_path))}) as lab:
         m1, m2, m3, w1 = map(lab.node, ("m1", "m2", "m3", "w1"))
         create_repository(m1, "backups", repository)
         create_db(m1, "--home", "w1", "--backup-repository", "backups")
