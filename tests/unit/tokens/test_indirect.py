@@ -264,6 +264,20 @@ async def test_a_protected_service_is_neither_automated_nor_removed(team):
 
 
 @with_team
+async def test_a_removal_is_planned_only_for_what_the_token_may_remove(team):
+    client = await team.token()
+
+    async def status_of(kind, spec):
+        body = {kind.capitalize(): [await team.create(kind, spec)]}
+        return (await client.call("POST", "/shoal/removals/plan", body)).status
+
+    assert await status_of("services", service(**MORE)) == 403
+    for kind in ("services", "networks", "secrets", "configs"):
+        assert await status_of(kind, spec_of(kind, "shop", "own")) == 200
+        assert await status_of(kind, spec_of(kind, "bank", "other")) == 404
+
+
+@with_team
 async def test_the_store_checks_writes_that_no_request_names(team):
     client = await team.token()
     assert (await client.call("POST", "/networks/create", spec_of("networks", "shop", "new"))).status == 201
