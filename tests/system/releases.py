@@ -19,8 +19,6 @@ from tests.system.daemon import REPOSITORY
 from tests.system.lab import nodes
 
 PREVIOUS = "5a38c9d6"
-# its data on disk has the first format number
-OLDEST = "a3799e8"
 
 
 def extract(revision: str, folder: Path, *paths: str) -> None:

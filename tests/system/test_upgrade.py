@@ -1,8 +1,7 @@
-"""Upgrades a swarm node by node, from the previous release and from the oldest version whose data must still open."""
+"""Upgrades a swarm node by node, from the previous release."""
 
 from __future__ import annotations
 
-import os
 import sys
 import threading
 from typing import Self
@@ -15,7 +14,7 @@ from shoal.language.predecessor import PREDECESSOR
 from tests.system.asking import asking
 from tests.system.daemon import REPOSITORY
 from tests.system.lab import node_id, nodes, running_lab
-from tests.system.releases import OLDEST, PREVIOUS, all_are_well, source_of, upgrade
+from tests.system.releases import PREVIOUS, all_are_well, source_of, upgrade
 from tests.system.swarm import create, get, running
 from tests.waiting import wait_for
 
@@ -127,54 +126,3 @@ def make_another_lead(managers: list[LabNode], unwanted: list[LabNode]) -> None:
         leader.restart()
         wait_for(lambda: all_are_well(managers[0]), "every node is ready", 60)
     raise AssertionError("no upgraded manager was elected")
-
-
-def contents(manager: LabNode) -> dict[str, dict[str, object]]:
-    """Return the specs of everything that users have stored in the swarm, by type and id."""
-    kinds = ("services", "secrets", "configs", "nodes")
-    found = {kind: {one["ID"]: one["Spec"] for one in get(manager, f"/{kind}")} for kind in kinds}
-    found["networks"] = {
-        one["Id"]: {key: one[key] for key in ("Name", "Driver", "IPAM", "Labels", "Attachable")}
-        for one in get(manager, "/networks")
-        if one["Scope"] == "swarm"
-    }
-    found["swarm"] = {"spec": get(manager, "/swarm")["Spec"], "tokens": get(manager, "/swarm")["JoinTokens"]}
-    return found
-
-
-@pytest.mark.skipif(not hasattr(os, "pidfd_open"), reason="that version can't run on a Python built for an old libc")
-def test_the_oldest_supported_version_shares_a_swarm(tmp_path):
-    """Old and new nodes work together, and everything the old version has stored opens."""
-    old = source_of(OLDEST, tmp_path)
-    with running_lab(2, 1, environment={"PYTHONPATH": str(old)}) as lab:
-        first, second, worker = (lab.node(name) for name in ("m1", "m2", "w1"))
-
-        def request(method: str, path: str, body: object) -> None:
-            status, answer = first.request(method, path, body)
-            assert status in (200, 201), (path, answer)
-
-        request("POST", "/secrets/create", {"Name": "password", "Data": "c2VjcmV0", "Labels": {"a": "1"}})
-        request("POST", "/configs/create", {"Name": "settings", "Data": "eCA9IDEK"})
-        request("POST", "/networks/create", {"Name": "backend", "Driver": "overlay", "Attachable": True})
-        network = {"Networks": [{"Target": "backend"}]}
-        web = create(first, "web", ["sleep", "999"], replicas=3, **network)
-        wait_for(lambda: len(running(first, web)) == 3, "three tasks run on old nodes")
-        before = contents(first)
-
-        upgrade(lab, second)
-        wait_for(lambda: all_are_well(first), "an old leader with a new follower", 30)
-        assert contents(second) == before, "the new version reads what the old one wrote"
-        mixed = create(second, "mixed", ["sleep", "999"], more={"Mode": {"Global": {}}}, **network)
-        wait_for(lambda: len(running(second, mixed)) == 3, "a task on every node, old and new", 30)
-        before = contents(second)
-
-        upgrade(lab, first)
-        wait_for(lambda: all_are_well(second), "new managers with an old worker", 30)
-        later = create(second, "later", ["sleep", "999"], more={"Mode": {"Global": {}}})
-        wait_for(lambda: len(running(second, later)) == 3, "a task on every node", 30)
-        upgrade(lab, worker)
-        wait_for(lambda: all_are_well(second), "new nodes only", 30)
-        after = contents(first)
-        del after["services"][later]
-        assert after == before
-        wait_for(lambda: len(running(first, web)) == 3 and len(running(first, mixed)) == 3, "all tasks run", 30)

@@ -1,4 +1,4 @@
-"""What the first release with backups has saved can be restored, after an upgrade and on a new host."""
+"""What each release has saved in a repository can be restored on a new host."""
 
 from __future__ import annotations
 
@@ -6,45 +6,28 @@ from pathlib import Path
 
 import pytest
 
+from tests.saved import ROWS, WITH_REPOSITORIES, repository_settings, unpack
 from tests.system.lab import running_lab
-from tests.system.releases import WITH_BACKUPS, all_are_well, source_of, upgrade
-from tests.system.test_upgrade import shoal_of_today
-from tests.system.volumes.ledger import create_db, create_repository, files_of, task_of
-from tests.waiting import wait_for
+from tests.system.volumes.ledger import files_of, task_of
 
 pytestmark = pytest.mark.root
 
 
-# that release took quotes and spaces for a part of the password
-@pytest.mark.parametrize("password", ['"in quotes"', "with a space "])
-def test_volumes_and_state_are_restored(tmp_path: Path, password: str) -> None:
-    repository, settings = tmp_path / "repository", tmp_path / "backups.env"
-    repository.mkdir()
-    with running_lab(1, 0, environment={"PYTHONPATH": str(source_of(WITH_BACKUPS, tmp_path))}) as lab:
-        node = lab.node("m1")
-        settings.write_text(create_repository(node, "backups", repository, password))
-        create_db(node, "--backup-repository", "backups")
-        (files_of(node) / "row").write_text("saved")
-        node.shoal("swarm", "update", "--backup-repository", "backups")
-        node.shoal("volume", "backup", "data")
-        node.shoal("volume", "backup", "--swarm")
-        written = set(repository.glob("snapshots/*"))
-
-        (files_of(node) / "row").write_text("later")
-        upgrade(lab, node)
-        wait_for(lambda: all_are_well(node), "the node is ready", 60)
-        shoal_of_today(node, "volume", "rehearse", "data")
-        shoal_of_today(node, "volume", "restore", "data")
-        assert (files_of(node) / "row").read_text() == "saved"
-    for path in set(repository.glob("snapshots/*")) - written:
-        path.unlink()
-
+@pytest.mark.parametrize("version", WITH_REPOSITORIES)
+def test_volumes_and_state_are_restored(tmp_path: Path, version: str) -> None:
+    unpack(version, tmp_path)
+    settings = tmp_path / "backups.env"
+    settings.write_text(repository_settings(tmp_path / "repository"))
     with running_lab(1, 0) as lab:
         node = lab.node("m1")
         node.docker("swarm", "leave", "--force")
         addresses = ("--advertise-addr", node.address, "--listen-addr", "0.0.0.0:2377")
         node.shoal("swarm", "restore", "--repository", *addresses, str(settings))
-        node.shoal("volume", "restore", "--node", "self", "data")
-        task_of(node)
-        assert (files_of(node) / "row").read_text() == "saved"
-        node.shoal("volume", "backup", "data")
+        node.shoal("node", "rm", "--force", "w1")
+        # the images weren't saved, and this machine's busybox may be another
+        node.shoal("service", "update", "--detach", "--force", "--image", "busybox", "shop_db")
+        node.shoal("volume", "restore", "--node", "self", "shop_data")
+        task_of(node, "shop_db")
+        assert (files_of(node, "shop_data") / "rows").read_text() == ROWS
+        node.shoal("volume", "backup", "shop_data")
+        node.shoal("volume", "rehearse", "shop_data")
