@@ -34,7 +34,4 @@ class KeeperDeadlines:
 
     async def _request(self, container_id: str, **fields: object) -> None:
         if "error" in await self._keeper.request("deadline", repeat=True, id=container_id, **fields):
-            raise Conflict(
-                "this node's keeper was started by an earlier version, and can't enforce leases or pauses: "
-                f"reboot the node, or end that process (kill {self._keeper.pid}); containers keep running"
-            )
+            raise Conflict(self._keeper.outdated_text("leases and pauses"))

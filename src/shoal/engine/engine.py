@@ -58,7 +58,7 @@ from shoal.engine.runtime.preparation import (
     run_request,
     stop_signal_of,
 )
-from shoal.engine.runtime.programs import NodeRuntimes, refuse_if_unknown
+from shoal.engine.runtime.programs import NodeRuntimes
 from shoal.engine.runtime.root import rootfs
 from shoal.engine.runtime.root.bind_sources import foreign_sources, prepare_binds, source_on_host
 from shoal.engine.runtime.root.socket_mounts import renew_socket_mounts
@@ -89,7 +89,7 @@ from shoal.model.containers.container import (
     WaitCondition,
 )
 from shoal.model.containers.project_files import Filling
-from shoal.model.containers.runtimes import Runtimes
+from shoal.model.containers.runtimes import RUNC, Runtimes
 from shoal.model.containers.spec import DNSConfig
 
 _log = structlog.get_logger(__name__)
@@ -294,7 +294,8 @@ class RuncEngine:
     @property
     def runtimes(self) -> Runtimes:
         """The runtimes that new containers can have."""
-        return self._runtimes.available(self._keeper.knows_runtimes)
+        keeper = self._keeper
+        return self._runtimes.available(keeper.outdated_text("other runtimes") if keeper.is_outdated else "")
 
     @property
     def runtime_version(self) -> str:
@@ -573,8 +574,8 @@ class RuncEngine:
     async def _prepare_run(self, container: Container) -> dict[str, Any]:
         """Prepare a run and return the request for the keeper."""
         runtime = find_runtime(self._runtimes.chosen, container.config.runtime)
-        if not self._keeper.knows_runtimes:
-            refuse_if_unknown(runtime, container.config.runtime)
+        if self._keeper.is_outdated and runtime.command != (RUNC,):
+            raise Conflict(self._keeper.outdated_text(f"runtime {container.config.runtime}"))
         volumes = await self.volumes.mounts.acquire(container)
         forward = await open_receiver(container, self._plugin_logs, self._keeper)
 

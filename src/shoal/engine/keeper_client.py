@@ -42,9 +42,6 @@ _MAX_SOCKET_PATH_BYTES = 107
 
 OnEvent = Callable[[dict[str, Any]], None]
 OnHello = Callable[[dict[str, Any]], None]
-OLD_KEEPER = (
-    "containers still run under an earlier Shoal's keeper, which doesn't support it, until shoald starts without any"
-)
 
 
 class KeeperClient:
@@ -78,11 +75,15 @@ class KeeperClient:
         self._crashes = 0
         self._heard_at = 0.0
         self.pid = 0
-        # a keeper that an earlier version started runs every container with runc
-        self.knows_runtimes = True
-        # and forwards logs only as datagrams, to syslog or journald
-        self.knows_log_streams = True
-        self.knows_splunk = True
+        # it has outlived upgrades, and runs every container with runc, and forwards logs only as datagrams
+        self.is_outdated = False
+
+    def outdated_text(self, feature: str) -> str:
+        """Return the refusal of something that this keeper is too old for."""
+        return (
+            f"this node's keeper was started by an earlier version, and doesn't support {feature}: "
+            f"reboot the node, or end that process (kill {self.pid}); containers keep running"
+        )
 
     async def start_up(self, *, has_containers: bool) -> None:
         """Connect, starting the keeper if necessary. Raises Unavailable if it doesn't come up.
@@ -294,9 +295,7 @@ class KeeperClient:
         event = message.get("event")
         if event == "hello":
             self.pid = int(message["pid"])
-            self.knows_runtimes = bool(message.get("knows_runtimes"))
-            self.knows_log_streams = bool(message.get("knows_log_streams"))
-            self.knows_splunk = bool(message.get("knows_splunk"))
+            self.is_outdated = not message.get("knows_splunk")
             if not _shares_mounts(self.pid):
                 _log.error(
                     "the keeper runs in another mount namespace and will not see this daemon's mounts",

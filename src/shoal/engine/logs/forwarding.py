@@ -11,7 +11,7 @@ from typing import Any
 
 from shoal.engine.keeper.log_collector import LogCollector
 from shoal.engine.keeper.log_connection import LogConnection
-from shoal.engine.keeper_client import OLD_KEEPER, KeeperClient
+from shoal.engine.keeper_client import KeeperClient
 from shoal.engine.logs.plugin_logs import PluginLogs
 from shoal.engine.logs.tags import log_tag
 from shoal.engine.runtime.log_options import forwards, log_details, log_settings, needs_plugin
@@ -45,8 +45,8 @@ async def open_receiver(container: Container, plugin_logs: PluginLogs, keeper: K
         return None
     settings = await (plugin_logs.open(container) if needs_plugin(config) else in_own_thread(_settings, container))
     needs_streams = settings["kind"] not in ("journald", "syslog") or settings["is_stream"]
-    if (needs_streams and not keeper.knows_log_streams) or (settings["kind"] == "splunk" and not keeper.knows_splunk):
-        raise Conflict(f"log driver {config.log_driver} is not available with these options yet: {OLD_KEEPER}")
+    if needs_streams and keeper.is_outdated:
+        raise Conflict(keeper.outdated_text(f"log driver {config.log_driver} with these options"))
     return settings
 
 

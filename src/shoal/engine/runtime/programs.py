@@ -6,11 +6,9 @@ import re
 import subprocess
 
 from shoal.core.containers.runtimes import find_runtime
-from shoal.engine.keeper_client import OLD_KEEPER
 from shoal.engine.runtime.host import Host
 from shoal.engine.runtime.root.rootfs import ContainerLayout
 from shoal.engine.runtime.trial import try_runtime
-from shoal.errors import Conflict
 from shoal.model.base import replace
 from shoal.model.containers.runtimes import CRUN, RUNC, Runtime, RuntimeFacts, Runtimes
 
@@ -46,12 +44,6 @@ def _output_of(runtime: Runtime, word: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run(command, capture_output=True, text=True, check=False, timeout=EXAMINATION_SECONDS)
 
 
-def refuse_if_unknown(runtime: Runtime, name: str) -> None:
-    """Raise Conflict if an earlier Shoal's keeper doesn't know a runtime."""
-    if runtime.command != (RUNC,):
-        raise Conflict(f"runtime {name} is not available yet: {OLD_KEEPER}")
-
-
 class NodeRuntimes:
     """The runtimes that new containers can have, and what the host allows with each of them."""
 
@@ -73,12 +65,12 @@ class NodeRuntimes:
     def chosen(self, chosen: Runtimes) -> None:
         self._chosen = chosen
 
-    def available(self, keeper_knows_runtimes: bool) -> Runtimes:
-        """Return the runtimes that containers can have at present."""
+    def available(self, obstacle: str) -> Runtimes:
+        """Return the runtimes that containers can have at present. `obstacle`: why only runc works, if so."""
         chosen = self.chosen
-        if keeper_knows_runtimes or chosen.default == RUNC:
+        if not obstacle or chosen.default == RUNC:
             return chosen
-        return replace(chosen, default=RUNC, reason=f"{chosen.default} has to wait: {OLD_KEEPER}")
+        return replace(chosen, default=RUNC, reason=f"{chosen.default} has to wait: {obstacle}")
 
     def has_examined(self, runtime: Runtime) -> bool:
         """Whether the program is known, so that the other methods don't run it."""
