@@ -7,7 +7,7 @@ import pytest
 
 from shoal.model.base import replace
 from shoal.model.deployments import DEPLOYMENTS
-from tests.sim.losses.team import POINTER, commit, compose, git, is_quiet, write
+from tests.sim.losses.team import commit, compose, git, is_quiet, write
 from tests.sim.losses.test_losses import WORKER, building, with_variables
 
 IGNORED = {".gitignore": "local.php\n.env\n"}
@@ -195,14 +195,12 @@ def test_a_copy_without_git_passes_the_guards_on_and_names_what_it_removes(team)
     assert (is_quiet(output), "Removes ./site/new" in output) == (True, True)
 
 
-def test_a_release_of_shoal_0_6_gets_its_guards_without_a_change(team):
+def test_a_release_without_sources_gets_its_guards_without_a_change(team):
     ann = deployed_with_settings(team)
     view = team.swarm.store.view
     for key, deployment in DEPLOYMENTS.all(view).items():
         team.swarm.apply(DEPLOYMENTS.put(view, key, replace(deployment, sources=None)))
     bob = team.clone("bob")
-    write(bob, {"site/logo.png": POINTER})
-    assert "git lfs pull" in team.deploy(bob, "--dry-run")
     team.swarm.journal.clear()
     assert (is_quiet(team.deploy(ann)), team.swarm.journal) == (True, [])
     assert "./site/local.php" in team.deploy(bob, fails=True)

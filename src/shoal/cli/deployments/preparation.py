@@ -44,7 +44,7 @@ from shoal.compose.converting.aliases import scoped_name
 from shoal.compose.converting.pre_start import dropped_steps, steps_of
 from shoal.compose.loading.project import Project
 from shoal.compose.loading.selection import is_switched_on
-from shoal.compose.plan import KEEP, UPDATE, PlannedChange
+from shoal.compose.plan import KEEP, PlannedChange
 from shoal.compose.problems import Problems, without_repeats
 from shoal.compose.pull_policies import Building
 from shoal.compose.stack import Stack, with_deployed_values
@@ -165,8 +165,6 @@ def prepare_deployment(
     files = {} if will_deploy else comparison.file_changes
     plan = plan_deploy(current, desired, specs, logins, removed=draft.removed, files=files, origins=comparison.origins)
     effects = [*plan.effects, *effects]
-    if any(change.kind == "service" and change.action == UPDATE for change in plan.changes):
-        effects += comparison.possible_losses
 
     findings = _findings_about_changes(draft, plan.changes, mount_obstacles)
     # The manager's dry run would repeat these obstacles. A real deployment gets its errors from the writes.

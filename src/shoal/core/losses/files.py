@@ -91,14 +91,6 @@ def unfetched_losses(unfetched: Mapping[str, str]) -> Iterator[Effect]:
             yield loss_of(what.format(listed_paths(paths)), f"run `{command}`, or let CI fetch that")
 
 
-def possible_unfetched_losses(unfetched: Mapping[str, str]) -> Iterator[Effect]:
-    """For a release of Shoal 0.6, which didn't store whether git had fetched everything."""
-    for effect in unfetched_losses(unfetched):
-        yield loss_of(
-            f"{effect.loss}, unless the last deployment lacked that too", effect.remedy, Evidence.MAY_BE_MEANT
-        )
-
-
 def mount_losses(name: str, deployed: SourceFiles, here: LocalFiles, comparison: Comparison) -> Iterator[Effect]:
     """Yield an effect for every file that a mount loses. Those that didn't come from git may be harmful."""
     deployer = deployer_of(comparison.live)

@@ -65,8 +65,7 @@ def compose_file_losses(
         )
         yield loss_of(what, "name the same files with -c, or as COMPOSE_FILE in .env")
     elif missing:
-        # Shoal 0.6 didn't store whether git had the file
-        yield loss_of(lacked, "get a copy", Evidence.MAY_BE_MEANT if live.sources is None else NO_EVIDENCE)
+        yield loss_of(lacked, "get a copy", NO_EVIDENCE)
     elif left_out:
         what = f"the settings of {', '.join(left_out)}, which the last deployment had"
         yield loss_of(what, evidence=Evidence.MAY_BE_MEANT)

@@ -58,7 +58,7 @@ def _outermost(paths: Iterable[str]) -> tuple[str, ...]:
 def is_worth_recording(live: LiveRelease, sources: ReleaseSources, origin: ProjectOrigin) -> bool:
     """Whether the same services now have other sources, as when a file that was deployed has been committed since."""
     if live.sources is None:
-        # Shoal 0.6 has stored nothing, and the next checkout may be the one that lacks something
+        # nothing is stored, and the next checkout may be the one that lacks something
         return bool(live.number) and _needs_more_than_clone(sources)
     is_named_anew = origin.are_files_named and not live.origin.are_files_named
     return is_named_anew or _beyond_commit(live.sources) != _beyond_commit(sources)

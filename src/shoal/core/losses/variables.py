@@ -39,8 +39,7 @@ def lacking_variables(live: LiveRelease, here: LocalVariables, *, reads_committe
     taken_away = set(live.inputs).difference(here.given)
     as_before = set(sources.variables_without_value) - taken_away
     defaulted = set(live.inputs).intersection(here.defaulted).difference(sources.variables_at_default)
-    # Shoal 0.6 didn't store whether a value was the default, or came from git
-    found = dict.fromkeys(defaulted, Evidence.MAY_BE_MEANT if live.sources is None else NO_EVIDENCE)
+    found = dict.fromkeys(defaulted, NO_EVIDENCE)
     found |= dict.fromkeys(set(live.inputs).intersection(here.empty), Evidence.MAY_BE_MEANT)
     # other clients record no inputs, so the services' values count too
     found |= dict.fromkeys(set(live.inputs).intersection(here.unset).union(here.shortened), NO_EVIDENCE)

@@ -22,7 +22,7 @@ def may_have_file(live: LiveRelease, mount: str, path: str, deployed_mounts: Col
     path = unicodedata.normalize("NFC", path)
     releases = (live, *live.partly_live)
     lists = [pair for release in releases if release.sources for pair in release.sources.mounts.items()]
-    # Shoal 0.6 has recorded no files
+    # no files were recorded
     is_unrecorded = mount in deployed_mounts and all(name != mount for name, _ in lists)
     return is_unrecorded or any(name != path and _may_list(files, path) for name, files in lists)
 

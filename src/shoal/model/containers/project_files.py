@@ -38,7 +38,7 @@ class SentFiles(Spec):
     mount. `owner`: the user and group in the checkout. `winners`: PROJECT or NODE, by path.
 
     `owners` and `modes`: by path, only those that somebody has set on purpose. An owner also counts for what is below
-    its path, and goes before the task's user; None if Shoal 0.6 has sent the files. The image has the modes too, and
+    its path, and goes before the task's user; None is the same as none. The image has the modes too, and
     they are here for a checkout that lacks them.
     """
 

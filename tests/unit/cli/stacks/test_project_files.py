@@ -7,12 +7,8 @@ import subprocess
 
 import pytest
 
-from shoal.cli.stacks.project_files import writable
-from shoal.cli.stacks.project_files.earlier_versions import with_deployed_modes
-from shoal.cli.stacks.project_files.folder_content import Content
 from shoal.cli.stacks.project_files.scanning import Scan
 from shoal.cli.stacks.project_files.writable import WritableMounts
-from shoal.core.project_files.signatures import digest_of
 from shoal.engine.project_files.filled_mount import FilledMount
 from shoal.language.file_archive import Entry, pack
 from shoal.model.containers.project_files import Filling, SentFiles
@@ -160,27 +156,6 @@ def test_a_small_mount_has_the_name_that_shoal_0_6_gave_it(project):
     assert _secret_names(project) == [f"shop_files-{pack(entries)[1][:16]}"]
 
 
-def test_an_image_that_would_now_fit_into_a_secret_stays_until_it_changes(project, monkeypatch):
-    project.write({"app/a": "1"})
-    with monkeypatch.context() as earlier:
-        earlier.setattr("shoal.cli.stacks.project_files.scanning.MAX_ENTRIES", 1)
-        project.deploy(mount="./app:/srv:ro")
-    assert "Keeping service" in project.deploy(mount="./app:/srv:ro").out
-    project.write({"app/a": "2"})
-    project.deploy(mount="./app:/srv:ro")
-    assert _secret_names(project)
-
-
-@pytest.mark.parametrize(("content", "is_kept"), [("server {}", True), ("#!/bin/sh", False)])
-def test_files_from_windows_are_sent_again_only_if_one_is_a_program(tmp_path, monkeypatch, content, is_kept):
-    (tmp_path / "a").write_text(content)
-    (tmp_path / "a").chmod(0o666)
-    monkeypatch.setattr("shoal.cli.windows.IS_WINDOWS", True)
-    entries, deployed = [Entry("", 0o755, content.encode())], [Entry("", 0o644, content.encode())]
-    assert with_deployed_modes(entries, tmp_path / "a", deployed.__eq__) == (deployed if is_kept else entries)
-    assert with_deployed_modes(entries, tmp_path / "a", lambda _: False) == entries
-
-
 def test_no_link_on_the_node_leads_out(tmp_path):
     for name in ("set", "outside", "app"):
         (tmp_path / name).mkdir()
@@ -312,7 +287,7 @@ def test_another_umask_restarts_nothing(project, mount, umask):
     assert ("Keeping service" in done.out, done.err) == (True, "")
 
 
-def test_empty_folders_that_shoal_0_6_left_out_wait_for_the_users_word(project, monkeypatch):
+def test_empty_folders_of_a_mount_in_use_wait_for_the_users_word(project, monkeypatch):
     project.write({"app/logs/.gitkeep": "", "../node/PG_VERSION": "17"})
     with monkeypatch.context() as earlier:
         earlier.setattr(WritableMounts, "_sends_folders", lambda *_: False)
@@ -322,22 +297,6 @@ def test_empty_folders_that_shoal_0_6_left_out_wait_for_the_users_word(project, 
     assert not project.deploy({"./app": "node"}).err
     project.deploy({"./app": "send"})
     assert sorted(each.name for each in project.folder.iterdir()) == ["PG_VERSION", "logs"]
-
-
-def test_an_owner_that_shoal_0_6_left_out_waits_for_the_next_change(project, monkeypatch):
-    def as_before(_project, scan, question, _deployed):
-        return Content(SentFiles(name=question.name, content=digest_of(scan.files)), scan.files, [])
-
-    project.write({"app/uploads/a": "1"})
-    _give_away(monkeypatch, "uploads")
-    with monkeypatch.context() as earlier:
-        earlier.setattr(writable, "content_to_send", as_before)
-        project.deploy()
-    done = project.deploy()
-    assert ("Keeping service" in done.out, "the owner of ./app/uploads" in done.err) == (True, True)
-    project.write({"app/b": "1"})
-    project.deploy()
-    assert project.disks.uploads["app"].files.owners == {"uploads": (33, 33)}
 
 
 def test_a_prepared_folder_that_git_does_not_have_is_named_when_it_goes(project):

@@ -181,9 +181,8 @@ def test_a_deployment_without_changes_is_recorded_only_for_other_sources(deploye
 
 
 @pytest.mark.parametrize(("sources", "is_news"), [(ReleaseSources(), False), (ReleaseSources(mounts={"m": KEY}), True)])
-def test_a_release_of_shoal_0_6_is_recorded_anew_if_a_clone_would_lack_something(sources, is_news):
+def test_a_release_without_sources_is_recorded_anew_if_a_clone_would_lack_something(sources, is_news):
     assert is_worth_recording(LiveRelease(number=1), sources, ProjectOrigin()) == is_news
-    assert [harm_of(loss) for loss in files.possible_unfetched_losses({"a.png": files.LFS})] == [WARN]
 
 
 @pytest.mark.parametrize(

@@ -121,15 +121,6 @@ def test_a_committed_variable_is_lost_if_its_file_is_not_read():
     assert [harm_of(loss) for loss in losses] == [REFUSE]
 
 
-def test_what_shoal_0_6_has_recorded_refuses_no_more_than_it_did():
-    live = LiveRelease(inputs=("KEY",), origin=origin("a override"))
-    losses = [
-        *variable_losses(live, lacking_variables(live, LocalVariables(defaulted=["KEY"]))),
-        *inputs.compose_file_losses(live, origin("a"), ["a"], is_same_sender=False),
-    ]
-    assert [harm_of(loss) for loss in losses] == [WARN, WARN]
-
-
 def test_the_loader_notes_how_a_variable_gets_its_value():
     noted = Inputs()
     for name, value in {"SAME": "1", "OTHER": "2", "EMPTY": "", "UNSET": None}.items():

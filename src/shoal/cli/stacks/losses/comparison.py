@@ -151,7 +151,7 @@ class ReleaseComparison:
 
     def _missing_mounts(self) -> list[str]:
         """Return those that had files, are gone from the disk, and have no list here to be compared with."""
-        # Shoal 0.6 and other clients record no files
+        # other clients record no files
         unrecorded = [name for name in self._emptied_mounts if name not in self._deployed.mounts]
         # a single file that is missing here is looked for on the nodes
         mounted = {mount["Source"] for spec in self._stack.services.values() for mount in bind_mounts(spec)}
@@ -282,14 +282,6 @@ class ReleaseComparison:
         for name in self._missing_mounts():
             yield files.missing_mount_loss(name, live)
         yield from files.edit_losses(edits, live)
-
-    def possible_losses(self) -> list[Effect]:
-        """Return what a release of Shoal 0.6 may lose, if this deployment changes it."""
-        if self.live.sources is not None or not self.live.number:
-            return []
-        lists = (*self._mounts.values(), *self._contexts.values(), self._settings)
-        unfetched = {path: reason for here in lists for path, reason in here.files.unfetched.items()}
-        return list(files.possible_unfetched_losses(unfetched))
 
     def file_changes(self) -> dict[str, FileChanges]:
         """Return the changed files of each mount whose deployed files are known."""

@@ -22,7 +22,6 @@ class ComparisonOutcome(NamedTuple):
     sources: ReleaseSources | None
     is_news: bool = False
     losses: Sequence[Effect] = ()
-    possible_losses: Sequence[Effect] = ()
     file_changes: Mapping[str, FileChanges] = {}
     origins: ValueOrigins = ValueOrigins()
 
@@ -38,8 +37,7 @@ def compare_release(
             losses += compare_with(release).losses(is_stack_named=is_stack_named)
         sources = comparison.sources()
         is_news = comparison.is_news(sources)
-        possible_losses, file_changes = comparison.possible_losses(), comparison.file_changes()
-        return ComparisonOutcome(sources, is_news, losses, possible_losses, file_changes, comparison.origins())
+        return ComparisonOutcome(sources, is_news, losses, comparison.file_changes(), comparison.origins())
     except Exception as error:
         # the texts of other errors may quote a value
         reason = str(error) if isinstance(error, OSError) else type(error).__name__

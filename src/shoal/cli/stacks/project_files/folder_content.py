@@ -67,11 +67,6 @@ def content_to_send(project: Project, scan: Scan, question: MountQuestion, deplo
     # Docker creates missing folders as root
     plain_users = {0, *(plain.st_uid for plain in _plain_statuses(project))}
     own = rights_on_purpose(scan.files, scan.owners, plain_users, umask)
-    sent_by_earlier_version = [sent for sent in deployed if sent.owners is None]
-    for earlier in sent_by_earlier_version:
-        for signatures in (scan.files, with_usual_modes(scan.files, umask)):
-            if _digest(signatures, winners, {}) == earlier.content:
-                return Content(earlier, signatures, _postponed_owners(name, own, earlier))
     before = Rights(deployed[0].owners or {}, deployed[0].modes) if deployed else Rights({}, {})
     lacking = lacking_rights(own, before, scan.files)
     rights = rights_to_send(own, lacking, winners)
@@ -80,7 +75,7 @@ def content_to_send(project: Project, scan: Scan, question: MountQuestion, deplo
         # a key may have to stay private, so files lose their own modes only to restart nothing
         signatures = with_folder_modes(scan.files, rights.modes, umask)
     status = scan.root.stat()
-    # The empty path is the folder itself. Shoal 0.6 didn't store whether its owner was set on purpose, so that stays.
+    # The empty path is the folder itself. Unless its owner was set on purpose, a colleague's user changes nothing.
     is_owner_kept = bool(deployed) and "" not in before.owners
     plain_owner = deployed[0].owner if is_owner_kept else (status.st_uid, status.st_gid)
     files = SentFiles(
@@ -104,13 +99,6 @@ def _digest(signatures: Mapping[str, str], winners: Mapping[str, str], owners: M
     choices = {f"/{path}": winner for path, winner in winners.items()}
     ids = {f"//{path}": f"{user}:{group}" for path, (user, group) in owners.items()}
     return digest_of({**signatures, **choices, **ids})
-
-
-def _postponed_owners(name: str, own: Rights, earlier: SentFiles) -> list[str]:
-    """What Shoal 0.6 has sent stays as it is, so that an upgrade restarts nothing."""
-    paths = [shown(name, path) for path, owner in own.owners.items() if owner != earlier.owner]
-    text = f"the owner of {listed(paths, PATHS_NAMED)} is only sent with the next change of a file in {shown(name)}"
-    return [text] if paths else []
 
 
 def _warnings(name: str, own: Rights, lacking: Rights, sent: Rights) -> list[str]:

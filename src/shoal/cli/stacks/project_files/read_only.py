@@ -17,14 +17,14 @@ from pathlib import Path
 
 import click
 
-from shoal.cli.stacks.project_files.earlier_versions import (
-    is_deployed_as_image,
-    with_deployed_modes,
-    with_deployed_repositories,
-)
 from shoal.cli.stacks.project_files.folder_content import checkout_umask
 from shoal.cli.stacks.project_files.private_files import withheld_files
 from shoal.cli.stacks.project_files.scanning import OMITTED, PRIVATE, REPOSITORY, Form, Scan
+from shoal.cli.stacks.project_files.served_repositories import (
+    has_repositories_in_image,
+    is_deployed_as_image,
+    with_deployed_repositories,
+)
 from shoal.cli.stacks.project_files.uploads import TOO_LARGE, MountContent, Upload, deployed_files, shown
 from shoal.cli.stacks.state import CurrentStack
 from shoal.cli.windows import local_path
@@ -157,12 +157,12 @@ def _as_secret(
     if taken is not scan:
         entries = taken.entries() or []
     if path.exists():
-        entries = with_deployed_modes(entries, path, is_deployed)
         entries = _without_umask(entries, checkout_umask(project), is_deployed)
     data, digest = pack(entries)
     if len(data) >= MAX_SECRET_BYTES:
         return None
-    if path.exists() and is_deployed_as_image(_scan(project, stack, source, Form.IMAGE), deployed_files(current, name)):
+    deployed = deployed_files(current, name)
+    if path.exists() and has_repositories_in_image(_scan(project, stack, source, Form.IMAGE), deployed):
         return None
     _warn_of_repositories(scan, name, is_kept=taken is not scan)
     secret = _secret_name(stack, digest)

@@ -219,7 +219,7 @@ class WritableMounts:
         choice = _choices_within(self._stack.file_choices, self._own_path(question.name)).get("")
         if question.source not in self._current.bound_paths() or choice in (SEND, PROJECT):
             return True
-        # In use already, perhaps by a database. Shoal 0.6 has sent nothing for it, and an upgrade must restart nothing.
+        # In use already, perhaps by a database, whose owners and modes must stay as they are.
         missing = {path for answer in self._differences(question, scan.files, None) for path in answer.different}
         paths = [shown(question.name, path) for path in sorted(missing | with_rights)]
         if choice != NODE and paths:
