@@ -9,6 +9,8 @@ from collections.abc import Callable, Iterator, Sequence
 from itertools import count
 
 from shoal import __version__
+from shoal.core.images.tags import plan_tags
+from shoal.core.migrations import missing_facts
 from shoal.core.services.defaults import is_job
 from shoal.core.tasks.listening import waiting_message
 from shoal.core.tasks.state_machine import Detail, Instruction, TaskEvent, advance, decide
@@ -36,6 +38,7 @@ from shoal.model.actions import (
 )
 from shoal.model.base import replace
 from shoal.model.containers.spec import ContainerSpec
+from shoal.model.containers.swarm_images import SharedImage
 from shoal.model.objects import (
     Cluster,
     JobStatus,
@@ -61,7 +64,7 @@ from shoal.model.specs import (
     ServiceSpec,
     TaskSpec,
 )
-from shoal.model.states import Availability, NodeState, TaskState
+from shoal.model.states import Availability, NodeState, TaskCause, TaskState
 from shoal.store.apply import apply_entry
 from shoal.store.events import EventRing
 from shoal.store.tables import Tables
@@ -157,6 +160,12 @@ class PureSwarm:
     def node(self, id_: str) -> Node:
         return self.tables.nodes.rows[id_]
 
+    def list_images(self, id_: str, *images: SharedImage) -> None:
+        """Let a node report its images, as a leader stores that."""
+        description = replace(self.node(id_).description, images=images)
+        tags = plan_tags(self.view, self.node(id_), description, is_in_session=True)
+        self.apply(*tags, PatchNode(id=id_, description=description))
+
     def set_availability(self, id_: str, availability: Availability) -> None:
         node = self.node(id_)
         self.apply(Replace(object=replace(node, spec=replace(node.spec, availability=availability))))
@@ -202,6 +211,9 @@ class PureSwarm:
             job_status=next_run(service, self.now_ns),
         )
         self.apply(Replace(object=changed))
+        # a request would store the rollout together with the spec
+        if derived := missing_facts.rollouts(self.view):
+            self.apply(*derived)
 
     def patch_service(self, id_: str, **changes: object) -> None:
         self.apply(PatchService(id=id_, spec_version=self.service(id_).spec_version, **changes))  # type: ignore[arg-type]
@@ -329,7 +341,7 @@ class PureSwarm:
         container = self.view.revision_of(task).spec.task_template.container_spec
         ports = self.listening.get(container.image) if container is not None else None
         if ports is not None and task.ports_timeout_ns is None and (missing := set(task.awaited_ports) - set(ports)):
-            return replace(task.status, message=waiting_message(missing))
+            return replace(task.status, message=waiting_message(missing), cause=TaskCause.NOT_LISTENING)
         return replace(started, listening_ports=ports)
 
     def round(self, until_ns: int | None = None) -> bool:

@@ -9,8 +9,8 @@ from typing import NamedTuple
 
 import structlog
 
-from shoal.core.data.copies.earlier_stamps import as_loaded, as_saved
 from shoal.core.data.copies.stamps import Occasion, begins_generation, leaves_mark, next_generation, with_present_damage
+from shoal.core.migrations.node_files import migrated_stamp
 from shoal.core.services.data_sources import MAX_VOLUMES_REPORTED, is_part_of
 from shoal.engine.protocol import Engine
 from shoal.errors import Conflict, NotFound
@@ -44,7 +44,7 @@ class DataStamps:
         self._engine = engine
         self._disk = engine.volumes.stamps
         self._clock = clock
-        self._stamps = {each.source: as_loaded(each) for each in self._disk.load()}
+        self._stamps = {each.source: migrated_stamp(each) for each in self._disk.load()}
         self._writers: dict[str, Writer] = {}
         self._locks = NamedLocks()
         self._looks: set[asyncio.Task[None]] = set()
@@ -150,12 +150,12 @@ class DataStamps:
             if before is None or leaves_mark(occasion):
                 is_marked = await self._disk.mark(source, local.stamp.generation)
                 local = replace(local, marked_generation=local.stamp.generation if is_marked else 0)
-            await self._disk.save(as_saved(local))
+            await self._disk.save(local)
             self._stamps[source] = local
         elif before is not None and local != before:
             # damage counts even if the disk is too full to note it
             self._stamps[source] = local
-            await self._disk.save(as_saved(local))
+            await self._disk.save(local)
         elif local.stamp.damage == Damage.MISSING and local.stamp.generation + MISSING_KEPT_NS < now_ns:
             del self._stamps[source]
             await self._disk.forget(source)

@@ -7,6 +7,7 @@ from collections.abc import Collection
 
 from shoal.core.allocate.subnets import free_subnet
 from shoal.core.cluster.given_ids import check_node_id
+from shoal.core.migrations.table import progress_of_new_swarm
 from shoal.core.networks.encryption import check_setting, with_encryption
 from shoal.core.settings.swarm import SWARM
 from shoal.core.validation.swarm import certificate_expiry_ns
@@ -148,7 +149,7 @@ def first_actions(
     subnet = ipaddress.IPv4Network(free_subnet((), cluster, routed))
     check_setting(cluster, ())
     ingress = with_encryption(_ingress_network(network_id, subnet, first_vni), cluster)
-    return (Create(object=cluster), Create(object=node), Create(object=ingress))
+    return (Create(object=cluster), Create(object=node), Create(object=ingress), progress_of_new_swarm())
 
 
 def _ingress_network(network_id: str, subnet: ipaddress.IPv4Network, vni: int) -> Network:

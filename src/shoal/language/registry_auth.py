@@ -33,7 +33,7 @@ def registry_of(image: str) -> str:
 def auth_for_image(header: str, image: str) -> str:
     """Return a stored header, unless it names another registry than the image's.
 
-    Versions up to 0.4.0 kept a login when the image moved, and such specs are still in stores and backups.
+    A revision never changes, so one that has kept a login when its image moved can't be corrected in the store.
     """
     address = next((value for key, value in decode_auth(header).items() if key.lower() == "serveraddress"), None)
     return "" if address and _host(str(address)) != registry_of(image) else header

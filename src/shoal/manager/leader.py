@@ -31,6 +31,7 @@ from shoal.manager.loops.cron import cron
 from shoal.manager.loops.floating_address import FloatingAddress
 from shoal.manager.loops.network_keys import network_keys
 from shoal.manager.loops.one_offs import OneOffs
+from shoal.manager.migrations import migrations
 from shoal.manager.rebalance import rebalancer
 from shoal.manager.reconciler import Reconciler, ReconcileResult, all_at_once
 from shoal.manager.routes import acme_server
@@ -111,8 +112,7 @@ class Leader:
         is_host_up: IsHostUp | None = None,
         outside: ExternalCalls | None = None,
     ) -> None:
-        self.member_control = member_control
-        self._store = store
+        self.member_control, self._store = member_control, store
         outside = outside or ExternalCalls()
         self.links = links = NodeLinks()
         self.dispatcher = Dispatcher(store, ids, is_host_up, links)
@@ -157,6 +157,7 @@ class Leader:
             member_control.loop if member_control else None,
             VoteRecorder(store, member_control.group, links).loop if member_control else None,
             rotation,
+            migrations(store),
             Reconciler("loop failures", store, store.clock, ("cluster",), plan=all_at_once(self._plan_failures)),
         )
         self.loops = {loop.name: loop for loop in table if loop is not None}

@@ -26,7 +26,8 @@ from shoal.manager.group.consensus import ConsensusEngine
 from shoal.manager.group.membership import MemberControl
 from shoal.manager.group.raft_transport import RaftTransport, is_refused
 from shoal.manager.group.root_change import Signer, root_rotation
-from shoal.manager.leader import Leader
+from shoal.manager.leader import RESUME_SECONDS, Leader
+from shoal.manager.migrations import migrate_at_election
 from shoal.manager.sessions.remote_containers import RemoteContainers
 from shoal.manager.sessions.session import max_silence_seconds
 from shoal.manager.sessions.streams import NodeStreams
@@ -353,6 +354,9 @@ class Manager:
     async def _follow_leadership(self) -> None:
         while True:
             await self.raft.wait_for_leadership(True)
+            if not await migrate_at_election(self.store):
+                await asyncio.sleep(RESUME_SECONDS)
+                continue
             member_control = MemberControl(self.store, self.raft, self._check_reachable)
             rotation = root_rotation(self.store, lambda root: make_join_token(root, self._ids))
             self._leader = Leader(

@@ -20,7 +20,7 @@ class ServiceChange(Struct):
     after: ServiceSpec | None = None
     # if `before` was still on trial or had failed: what last worked
     stable: ServiceSpec | None = None
-    # what was known about the service with `before`; None up to Shoal 0.6
+    # what was known about the service with `before`; None: nothing
     deployed: DeployedService | None = None
     # a person had changed `before` since a deployment wrote it
     had_manual_change: bool = False
@@ -63,7 +63,7 @@ class DeploymentState(Struct):
     phase_since_ns: int = 0
     # this stays after a rollback, which can itself be rolled back
     was_live: bool = False
-    # the command that writes it; empty for that of an earlier version
+    # the command that writes it; empty if unknown
     client_id: str = ""
     # the leader undoes it with no more rights than this caller has
     actor: str = ""
@@ -131,17 +131,17 @@ class DeploymentHead(Struct):
     has_uncommitted_files: bool = False
     # the names of the variables and optional env files that gave its project a value
     inputs: tuple[str, ...] = ()
-    # what it declares about its services; see model/stacks/deployed_services.py. `awaited` is None up to Shoal 0.6
+    # what it declares about its services; see model/stacks/deployed_services.py. `awaited`: None if unknown
     may_finish: tuple[str, ...] = ()
     awaited: tuple[str, ...] | None = None
     exposed_ports: dict[str, tuple[int, ...]] = {}
     image_ports: dict[str, tuple[int, ...]] = {}
     guards_updates: bool = False
     origin: ProjectOrigin = ProjectOrigin()
-    # the services of its files, and the files that it gives their folders; empty up to Shoal 0.6
+    # the services of its files, and the files that it gives their folders; empty if unknown
     members: tuple[str, ...] = ()
     folders: dict[str, SentFiles] = {}
-    # of a rollback: the deployment whose release it has brought back; 0 up to Shoal 0.7
+    # of a rollback: the deployment whose release it has brought back; 0 if unknown
     restored_number: int = 0
     # its client has shown the effects, so the writes needn't warn of them
     has_shown_effects: bool = False
@@ -160,7 +160,7 @@ class StackDeployment(DeploymentHead):
     """A deployment or a rollback. It is stored before its first write, so an interrupted one can be undone too."""
 
     changes: dict[str, ServiceChange] = {}
-    # None up to Shoal 0.6
+    # None if its client has not worked them out
     sources: ReleaseSources | None = None
     # the lines that say what it does
     effects: tuple[str, ...] = ()

@@ -108,7 +108,7 @@ class Problem(Struct):
     is_risk: bool = False
     since_ns: int = 0
     lasted_ns: int = 0
-    # Nodes up to 0.6 send these only in words: the steps in `remedy`, and a task's closed ports in `text`.
+    # the steps of `remedy`, and the closed ports that `text` names
     steps: tuple[RemedyStep, ...] = ()
     ports: tuple[int, ...] = ()
 

@@ -76,13 +76,13 @@ class NodeDescription(Struct):
     routed_networks: tuple[str, ...] = ()
     # the images that other nodes can get from this one, newest first
     images: tuple[SharedImage, ...] = ()
-    # `REPOSITORY@DIGEST` of those that registries have delivered; None: unknown, as up to Shoal 0.7
+    # `REPOSITORY@DIGEST` of those that registries have delivered; None: unknown
     pulled_images: tuple[str, ...] | None = None
     # the latest since the daemon's start
     ended_tags: tuple[EndedTag, ...] = ()
-    # the drivers of its volumes of plugins and file servers, by their names; None: unknown, as up to Shoal 0.6
+    # the drivers of its volumes of plugins and file servers, by their names; None: unknown
     shared_volumes: dict[str, str] | None = None
-    # empty: the node, or a manager that stored this, is older than 0.3.0
+    # empty if it has not said
     shoal_version: str = ""
     # the highest that its version knows (see `model/actions.py`); 0: it is one that doesn't say
     feature_level: int = 0
@@ -97,7 +97,7 @@ class NodeStatus(Struct):
     state: NodeState = NodeState.UNKNOWN
     message: str = ""
     address: str = ""
-    # Only counts while it is DOWN. It must never change alone: managers of earlier versions would see no change.
+    # Only counts while it is DOWN. It must never change alone: replayed logs must count versions alike.
     host: HostState = HostState.LOST
     # a `NodeCause`, if one fits; `message` has the same in words
     cause: str = ""
@@ -111,7 +111,7 @@ class ManagerStatus(Struct):
 
 
 class DataHome(Struct):
-    """A firm `Binding` in the form that managers up to Shoal 0.5 read and write."""
+    """The former shape of a firm `Binding`. Only `core/migrations` reads it."""
 
     service_name: str
     slot: int
@@ -125,11 +125,10 @@ class Node(Struct, tag="node"):
     """A node of the swarm. `number` (1 to 65,535) is part of its interface names and addresses in the data plane.
 
     `previous_spec_version` is the node's version when its current spec replaced the one before: clients that saw a
-    newer version know the current spec. It is None if an earlier version wrote the node.
+    newer version know the current spec. None: unknown.
 
-    `volumes` names the volumes whose data is on the node; None if it hasn't said. That and `data_homes` only change
-    by `Replace`: managers of earlier versions would take a patch of them for no change, and count versions differently.
-    `data_homes` repeats a part of the records of data for those managers (`core/data/copies/earlier_managers.py`).
+    `volumes` names the volumes whose data is on the node; None if it hasn't said. Only `core/migrations` reads
+    `data_homes`.
     """
 
     id: str
@@ -219,7 +218,7 @@ class Service(Struct, tag="service"):
     previous_spec_version: int = 0
     endpoint: Endpoint = Endpoint()
     update_status: UpdateStatus | None = None
-    # read it through `core/orchestrate/phase.py`, since managers of earlier versions drop it or leave it behind
+    # read it through `core/orchestrate/phase.py`, since it may be missing or outdated
     rollout: Rollout | None = None
     # chosen when a deployment writes it; see core/deployments/safe_updates.py
     update_defaults: UpdateDefaults = UpdateDefaults.DOCKER
@@ -230,8 +229,7 @@ class Service(Struct, tag="service"):
     last_due_ns: int = 0
     # set once later specs have come and gone without running: the previous one itself, as its revision may be dropped
     previous_spec: ServiceSpec | None = None
-    # the revision that Docker would roll back to, where the previous spec is an earlier one; 0: they agree, or a
-    # manager of Shoal 0.7 or earlier has written the service last
+    # the revision that Docker would roll back to, where the previous spec is an earlier one; 0: they agree, or unknown
     passed_over_version: int = 0
     # it was scaled to this while a release was on trial; an automatic rollback doesn't undo that
     scaled_replicas: int | None = None
@@ -254,7 +252,7 @@ class Service(Struct, tag="service"):
     # until the next deployment writes it
     withdrawn: Withdrawn | None = None
     manual_change: ManualChange | None = None
-    # None unless a deployment of Shoal 0.7 or later has written it
+    # None until a deployment of Shoal has stored it
     deployed: DeployedService | None = None
 
     @property
@@ -286,7 +284,7 @@ class Revision(Struct, tag="revision"):
     spec_version: int
     spec: ServiceSpec
     meta: Meta = Meta()
-    # empty if the swarm itself has written it, or an earlier version
+    # empty if the swarm itself has written it, or if that is unknown
     author: str = ""
     # see `LogEntry.author`
     claimed_author: str = ""
@@ -345,7 +343,7 @@ class TaskStatus(Struct):
     saved_until_ns: int = 0
     saving_error: str = ""
     overrules_saved_times: bool = False  # that run has printed the time and failed, so other tasks' times are void
-    saving_remarks: tuple[str, ...] | None = None  # of its last good run; None before that, and from nodes up to 0.5
+    saving_remarks: tuple[str, ...] | None = None  # of its last good run; None before that
     # what it waits for before it starts; `err` has the same in words
     wait: Wait | None = None
     # ports that it closed soon after its start: no successor waits for them, but their clients are refused
@@ -504,7 +502,7 @@ class RootRotation(Struct):
 
     root: RootCA
     cross_signed: str
-    # as nodes report it once they have a certificate of the new root; Shoal 0.4 didn't store it
+    # as nodes report it once they have a certificate of the new root; empty: unknown
     public_key: bytes = b""
 
 
@@ -525,12 +523,12 @@ class Cluster(Struct, tag="cluster"):
     first_vni: int = DEFAULT_FIRST_VNI
     # the highest of any entry so far, which every manager must know
     feature_level: int = 1
-    # the highest level that the version knew which founded the swarm; 0 up to Shoal 0.4
+    # the highest level that the version knew which founded the swarm; 0: unknown
     founding_level: int = 0
     # nodes with an older key for encrypted networks create a new one; the time is when that was last requested
     network_key_generation: int = 0
     network_keys_ordered_at_ns: int = 0
-    # true for swarms founded by a version that has stateful services; a label of the swarm overrides it
+    # true from the founding or from a migration on; a label of the swarm overrides it
     stateful_by_default: bool = False
 
 

@@ -59,9 +59,12 @@ class RecordKind(Generic[Value]):
 
     def put(self, view: RecordView, key: str, value: Value) -> Action:
         """Return the action that stores a value. It fails if the record has changed since `view`."""
-        record = Record(id=self._id(key), topic=self.topic, data=msgspec.msgpack.encode(value))
-        before = view.record(record.id)
-        return Create(object=record) if before is None else Replace(object=record, expected_version=before.meta.version)
+        created, before = self.create(key, value), view.record(self._id(key))
+        return created if before is None else Replace(object=created.object, expected_version=before.meta.version)
+
+    def create(self, key: str, value: Value) -> Create:
+        """Return the action that stores the first value of a key."""
+        return Create(object=Record(id=self._id(key), topic=self.topic, data=msgspec.msgpack.encode(value)))
 
     def remove(self, view: RecordView, key: str) -> Action:
         """Return the action that removes a record, if there is one. It fails if the record has changed since `view`."""

@@ -7,7 +7,6 @@ from typing import NamedTuple, TypeVar
 
 import msgspec
 
-from shoal.core.earlier_sentences import parse_scaling_trigger
 from shoal.core.history.absences import incident_of_absence
 from shoal.core.history.records import ABSENCES, INCIDENTS, REQUEST_INCIDENTS
 from shoal.core.orchestrate.comparison import is_same_release
@@ -128,10 +127,10 @@ def _of_service(old: Service | None, new: Service, view: View) -> Iterable[tuple
             yield "completed", {"revision": revision["revision"]}
     if is_scaled:
         reason = ""
-        # a leader of 0.6 drops the trigger of a scaling that it doesn't change
+        # a replayed log of Shoal 0.6 has the trigger only in the reason, after the numbers: "1 to 2: TRIGGER"
         before = old.scaling and replace(old.scaling, trigger="")
         if new.scaling and replace(new.scaling, trigger="") != before:
-            reason = new.scaling.trigger or parse_scaling_trigger(new.scaling.reason)
+            reason = new.scaling.trigger or new.scaling.reason.partition(": ")[2]
         yield "scaled", {"from": str(wanted_replicas(old)), "to": str(wanted_replicas(new)), "text": reason}
 
 

@@ -10,7 +10,6 @@ from pathlib import Path
 import click
 
 import shoal
-from shoal.core.earlier_sentences import steps_in
 from shoal.model.findings.cause import CAUSES
 from shoal.model.status.remedies import as_prose
 from shoal.model.status.waits import WaitKind
@@ -25,12 +24,6 @@ def test_every_wait_has_a_test():
 def test_every_cause_has_a_test():
     tests = "".join(path.read_text() for path in Path(__file__).parents[1].glob("*/test_*findings.py"))
     assert [name for name in CAUSES if f'"{name}"' not in tests] == []
-
-
-def test_the_remedy_of_a_node_becomes_steps():
-    prose = "open it: ufw allow 4789/udp; then run `a; b`; `ss -l` names it"
-    assert [each.command for each in steps_in(prose)] == ["ufw allow 4789/udp", "a; b", ""]
-    assert as_prose(steps_in(prose)) == prose
 
 
 def texts_in(node: ast.AST, is_remedy: bool = False) -> Iterator[str]:

@@ -183,7 +183,7 @@ def test_a_drain_moves_the_writer_and_a_reboot_is_waited_for(swarm):
     assert not witness.overlaps
 
 
-def test_an_earlier_lease_stays_and_restarts_nothing_but_is_reported(swarm):
+def test_a_default_lease_that_no_migration_has_seen_restarts_nothing_but_is_reported(swarm):
     witness = Witness(swarm)
     deploy(swarm, volume=NFS, db=database(labels=EARLIER_LEASE))
     swarm.change_leader()

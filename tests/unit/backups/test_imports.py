@@ -164,7 +164,7 @@ def test_an_import_does_not_replace_a_volume_of_that_name_which_another_service_
     swarm = DataSwarm(spec_of("agent", replicas=None))
     # the node hasn't listed its volume yet, and global services have no slots that would expect it there
     for node in ("n2", "n3"):
-        swarm.change_node(node, volumes=(), data_homes=())
+        swarm.change_node(node, volumes=())
     with pytest.raises(Conflict, match="service agent uses another one of that name on node n2"):
         begin(swarm, "data", node="n2")
 

@@ -59,7 +59,7 @@ def first(request: InitRequest, routed: tuple[str, ...] = ()) -> tuple[Cluster, 
         "10.0.0.1:2377",
         routed=routed,
     )
-    cluster, node, network = (action.object for action in actions if isinstance(action, Create))
+    cluster, node, network, _progress = (action.object for action in actions if isinstance(action, Create))
     assert isinstance(cluster, Cluster)
     assert isinstance(node, Node)
     assert isinstance(network, Network)

@@ -1,10 +1,8 @@
 """What the decisions make of nodes, records and settings that another version has left."""
 
-from shoal.core.deployments.earlier_versions import with_state
 from shoal.core.deployments.unreadable_schedules import schedule_findings, swarm_schedule_findings
 from shoal.model.actions import Replace
 from shoal.model.base import replace
-from shoal.model.deployments import DeploymentHead, DeploymentPhase
 from shoal.model.objects import Service
 from tests.doubles.swarm import PureSwarm, service_spec
 
@@ -13,11 +11,6 @@ UNKNOWN_ZONE = {
     "shoal.backup.schedule": "0 3 * * *",
     "shoal.cron.timezone": "Mars/Base",
 }
-
-
-def test_a_deployment_without_a_verdict_counts_as_live():
-    state = with_state(DeploymentHead(stack="shop", number=1, at_ns=5, author="", is_finished=True)).state
-    assert (state.phase, state.was_live, state.phase_since_ns) == (DeploymentPhase.LIVE, True, 5)
 
 
 def test_backups_whose_schedule_cannot_be_read_are_reported():

@@ -11,6 +11,7 @@ from aiohttp import ClientPayloadError, ClientSession, web
 
 from shoal.core.images.lending import digest_as_tag
 from shoal.core.images.shared import as_chosen
+from shoal.core.migrations import missing_facts
 from shoal.daemon.node_port.image_registry import BLOB_PATH, MANIFEST_PATH, ImageRegistry
 from shoal.engine.images.formats import sha256
 from shoal.errors import NotFound, Unavailable
@@ -103,6 +104,7 @@ async def ask(images, remote, nodes, chosen, requests, is_behind=False, **of_tas
     async def catch_up():
         if store.view.get(Task, task.id) is None:
             await store.update(lambda _view: [Create(object=each) for each in (*nodes, revision, task)])
+            await store.update(missing_facts.tags)
 
     if is_behind:
         store.barrier = catch_up

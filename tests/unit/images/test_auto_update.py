@@ -16,7 +16,6 @@ from shoal.engine.images.registry.tag_lookup import TagLookup
 from shoal.errors import InvalidArgument, NotFound
 from shoal.language.stack_labels import IMAGE_LABEL
 from shoal.lib.units import parse_time_ns
-from shoal.model.actions import PatchNode
 from shoal.model.base import replace
 from shoal.model.containers.swarm_images import SharedImage
 from shoal.model.specs import ServiceSpec, UpdateConfig
@@ -85,7 +84,7 @@ def test_an_image_without_a_registry_follows_its_tag() -> None:
             repository="docker.io/library/app", tag="latest", digest=digest, architecture="amd64", os="linux",
             tagged_at_ns=at_ns,
         )  # fmt: skip
-        swarm.apply(PatchNode(id="n1", description=replace(swarm.node("n1").description, images=(image,))))
+        swarm.list_images("n1", image)
 
     def digest() -> str:
         return rules.own_digest(swarm.view, swarm.service(id_))

@@ -5,7 +5,6 @@ from __future__ import annotations
 import pytest
 
 from shoal.core.images.shared import images_of
-from shoal.model.actions import PatchNode
 from shoal.model.base import replace
 from shoal.model.containers.spec import Driver, Mount, VolumeOptions
 from shoal.model.containers.swarm_images import SharedImage
@@ -20,7 +19,7 @@ def build(swarm: ReleasingSwarm, digest: str) -> None:
     image = SharedImage(repository="docker.io/library/app", tag="latest", digest=digest, tagged_at_ns=swarm.now_ns)
     description = swarm.node("n1").description
     untagged = (replace(each, tag="") for each in description.images)
-    swarm.apply(PatchNode(id="n1", description=replace(description, images=(image, *untagged))))
+    swarm.list_images("n1", image, *untagged)
 
 
 def rebuilt(name: str, *, is_job: bool = False) -> tuple[ReleasingSwarm, str]:
@@ -77,7 +76,7 @@ def listed(swarm: ReleasingSwarm, node_id: str, digest: str, tag: str, architect
     image = SharedImage(
         repository="docker.io/library/app", tag=tag, digest=digest, architecture=architecture, tagged_at_ns=swarm.now_ns
     )
-    swarm.apply(PatchNode(id=node_id, description=replace(swarm.node(node_id).description, images=(image,))))
+    swarm.list_images(node_id, image)
     swarm.pass_seconds(60)
 
 
@@ -87,7 +86,7 @@ def test_a_restart_takes_the_image_for_a_further_platform() -> None:
     arm_node = swarm.node("n2").description
     listed(swarm, "n2", TWO, "latest")
     id_ = swarm.launch(service_spec("web", 2, "app:latest"))
-    swarm.apply(PatchNode(id="n1", description=replace(swarm.node("n1").description, images=arm_node.images)))
+    swarm.list_images("n1", *arm_node.images)
     assert not swarm.send(id_, forced)
     assert {image.digest for image in images_of(swarm.view.service(id_).spec)} == {ONE, TWO}
 

@@ -7,7 +7,6 @@ import pytest
 from shoal.core.data.backups.external import after_report, external_findings
 from shoal.core.data.backups.inventory import NOT_YET, inventory
 from shoal.core.data.copies.damage import wait_for_copy
-from shoal.core.earlier_sentences import parse_wait
 from shoal.core.tasks.waits import wait_message
 from shoal.lib.units import SECOND_NS
 from shoal.model.objects import TaskStatus
@@ -111,5 +110,5 @@ def test_remarks_and_an_old_image_of_a_recipe_are_risks(monkeypatch, age_days, t
 def test_the_advice_for_its_damaged_data_is_not_a_restore(source, advice):
     swarm = MemberSwarm(**EXTERNAL)
     copy = DataCopy(node_id="n1", hostname="a", damage=Damage.OLDER, service_ids=(swarm.member(1).service_id,))
-    message = wait_message(wait := wait_for_copy(swarm.view, source, copy))
-    assert (advice in message, "volume restore" in message, parse_wait(message)) == (True, False, wait)
+    message = wait_message(wait_for_copy(swarm.view, source, copy))
+    assert (advice in message, "volume restore" in message) == (True, False)

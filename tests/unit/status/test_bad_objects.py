@@ -9,6 +9,7 @@ from msgspec.structs import force_setattr
 
 from shoal.core.confinement import UNCONFINED, Confinement
 from shoal.core.data.backups.schedule import plan_backups
+from shoal.core.migrations.table import progress_of_new_swarm
 from shoal.core.placement.nodes import survey
 from shoal.core.status.loops import MAX_OBJECTS_PER_LOOP, Failing, loop_findings, plan_loop_failures
 from shoal.core.status.notifications.ledger import UNSENT, plan_notifications
@@ -75,6 +76,7 @@ def spoil(service) -> Labels:
 async def new_store():
     store, model = make_store(LoopClock()), PureSwarm(1).view
     await store.update(lambda _: [Create(object=each) for kind in (Cluster, Network, Node) for each in model.all(kind)])
+    await store.update(lambda _: [progress_of_new_swarm()])
     return store
 
 

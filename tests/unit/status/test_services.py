@@ -14,7 +14,7 @@ from shoal.model.actions import PatchTask, Remove
 from shoal.model.backups import BACKUPS, BackupState
 from shoal.model.base import replace
 from shoal.model.specs import Limit, Placement, ResourceRequirements, RestartPolicy, UpdateConfig
-from shoal.model.states import Availability, NodeState, TaskState
+from shoal.model.states import Availability, NodeState, TaskCause, TaskState
 from tests.doubles.releasing import container, forced, labelled, template
 from tests.doubles.swarm import BAD_IMAGE, SECOND, job_spec, service_spec
 from tests.unit.status.watched import WatchedSwarm, site
@@ -49,9 +49,8 @@ def test_nothing_is_resolved_in_a_crash_loop(delay_seconds) -> None:
 def test_running_out_of_memory_names_the_limit() -> None:
     swarm = WatchedSwarm(service_spec(resources=ResourceRequirements(limits=Limit(memory_bytes=8 << 20))))
     (task,) = swarm.running("s-web")
-    swarm.apply(
-        PatchTask(id=task.id, status=replace(task.status, state=TaskState.FAILED, err="exit (137): OOM killed"))
-    )
+    killed = replace(task.status, state=TaskState.FAILED, err="exit (137): OOM killed", cause=TaskCause.OUT_OF_MEMORY)
+    swarm.apply(PatchTask(id=task.id, status=killed))
     assert swarm.watch(100) == ["crashes web raised"]
     assert "memory limit of 8 MiB" in swarm.shown()
 

@@ -13,11 +13,10 @@ from shoal.core.tasks.container_config import trial_config
 from shoal.core.tasks.payload_files import Payloads
 from shoal.model.actions import PatchTask
 from shoal.model.base import replace
-from shoal.model.containers.container import KILLED_BELOW_LIMIT
 from shoal.model.containers.spec import Mount
 from shoal.model.monitoring import DiskFault, DiskReport
 from shoal.model.specs import Limit, ResourceRequirements
-from shoal.model.states import TaskState
+from shoal.model.states import TaskCause, TaskState
 from tests.doubles.releasing import container
 from tests.doubles.swarm import service_spec
 from tests.unit.status.watched import WatchedSwarm
@@ -72,11 +71,13 @@ def test_a_shortage_names_victims_and_users_and_never_advises_to_limit_the_datab
     assert sorted(swarm.watch(70)) == ["host n2 raised", "memory n1 resolved", "memory web raised"]
 
 
-@pytest.mark.parametrize(("limit_bytes", "error"), [(0, "OOM killed"), (99 * MIB, KILLED_BELOW_LIMIT)])
-def test_the_victim_of_a_shortage_is_not_blamed(limit_bytes, error) -> None:
+@pytest.mark.parametrize(
+    ("limit_bytes", "cause"), [(0, TaskCause.OUT_OF_MEMORY), (99 * MIB, TaskCause.KILLED_BELOW_LIMIT)]
+)
+def test_the_victim_of_a_shortage_is_not_blamed(limit_bytes, cause) -> None:
     swarm = WatchedSwarm(service_spec(resources=ResourceRequirements(limits=Limit(memory_bytes=limit_bytes))))
     (task,) = swarm.running("s-web")
-    swarm.apply(PatchTask(id=task.id, status=replace(task.status, state=TaskState.FAILED, err=error)))
+    swarm.apply(PatchTask(id=task.id, status=replace(task.status, state=TaskState.FAILED, err="killed", cause=cause)))
     (finding,) = swarm.findings()
     assert "its node ran out of memory" in finding.text
     assert "--limit-memory" not in finding.remedy

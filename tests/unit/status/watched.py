@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from shoal.core.cluster.shutdown import MESSAGES
+from shoal.core.cluster.shutdown import connected_status
 from shoal.core.status import silences
 from shoal.core.status.jobs import plan_outcome
 from shoal.core.status.notifications.ledger import UNSENT, plan_notifications
@@ -12,7 +12,7 @@ from shoal.manager.status.findings import survey_store
 from shoal.model.actions import PatchNode, Replace
 from shoal.model.base import replace
 from shoal.model.monitoring import Problem
-from shoal.model.objects import ManagerStatus, NodeStatus
+from shoal.model.objects import ManagerStatus
 from shoal.model.specs import (
     ClusterSpec,
 )
@@ -55,9 +55,8 @@ class WatchedSwarm(DataSwarm, ReleasingSwarm):
 
     def shut_down(self, node_id: str) -> None:
         self.silent.add(node_id)
-        self.apply(
-            PatchNode(id=node_id, status=NodeStatus(state=NodeState.DOWN, message=MESSAGES[ShutdownStage.STOPPED]))
-        )
+        stopped = replace(connected_status(ShutdownStage.STOPPED, ""), state=NodeState.DOWN)
+        self.apply(PatchNode(id=node_id, status=stopped))
 
     def promote(self, count: int) -> None:
         for number in range(1, count + 1):

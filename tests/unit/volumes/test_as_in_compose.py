@@ -155,7 +155,8 @@ def test_a_task_that_docker_would_have_killed_is_reported_at_once(labels, severi
     swarm = deployed(replace(service_spec("db"), labels=labels))
     swarm.set_image("s-db", "next")
     starting = next(tasks[0] for _ in swarm.rounds() if (tasks := swarm.tasks("s-db", TaskState.STARTING)))
-    report(swarm, starting, err=wait_message(new_wait(WaitKind.HEALTH, "db", limit="10m")))
+    wait = new_wait(WaitKind.HEALTH, "db", limit="10m")
+    report(swarm, starting, err=wait_message(wait), wait=wait)
     found = {each.kind: each for each in survey(swarm.view, swarm.now_ns) if "health check" in each.text}
     assert [(each.severity, each.patience_ns) for each in found.values()] == [(severity, 0)] * 2
     assert not found["update"].may_pass

@@ -138,7 +138,7 @@ def test_another_volume_of_the_same_name_is_left_alone() -> None:
 def test_a_slot_that_has_started_empty_gets_all_of_its_volumes_back() -> None:
     swarm = DataSwarm(spec_of("db", "data", "wal", labels={"stateful": "false"}), node_count=1)
     lose_disk(swarm, "data", "wal")
-    note_backup(swarm, lost_at_ns=swarm.now_ns + 1, loss=swarm.running("s-db")[0].data_notice)
+    note_backup(swarm, lost_at_ns=swarm.now_ns + 1, has_started_empty=swarm.running("s-db")[0].starts_empty)
     assert restore(swarm).volumes == ("data", "wal")
 
 

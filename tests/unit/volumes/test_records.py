@@ -229,18 +229,6 @@ def test_an_older_clone_does_not_take_the_place_of_its_original() -> None:
     assert "on node n3 has gone back in time" in swarm.reasons()[0]
 
 
-def test_an_upgrade_builds_the_record_and_a_leader_of_the_earlier_release_is_followed() -> None:
-    swarm = stamped()
-    before = swarm.tasks("s-db")
-    swarm.apply(DATA_RECORDS.remove(swarm.view, "data"), *records.plan_stamps(swarm.view, "n1", None))
-    swarm.settle()
-    assert (states(swarm), swarm.tasks("s-db"), texts(swarm)) == ({"n1": "current"}, before, "")
-    (home,) = swarm.node("n1").data_homes
-    swarm.change_node("n1", data_homes=(), volumes=())
-    swarm.change_node("n2", data_homes=(replace(home, rank=swarm.index),), volumes=("data",))
-    assert [copy.node_id for copy in Catalog(swarm.view).copies("data")] == ["n2"]
-
-
 @pytest.mark.parametrize(("daemon_id", "generations"), [("another", (10,)), ("d1", ())])
 def test_another_host_does_not_pass_for_a_removed_node(daemon_id, generations) -> None:
     swarm = stamped()
@@ -260,7 +248,7 @@ def test_the_entry_that_assigns_a_task_binds_its_slot_until_it_starts_or_fails(s
     swarm.create(spec_of())
     while swarm.decide(("orchestrator", "allocator", "scheduler")):
         pass
-    assert (bindings(swarm), swarm.node("n1").data_homes) == ([("n1", True, True)], ())
+    assert bindings(swarm) == [("n1", True, True)]
     if starts:
         swarm.settle()
         assert bindings(swarm) == [("n1", True, False)]
@@ -272,22 +260,9 @@ def test_the_entry_that_assigns_a_task_binds_its_slot_until_it_starts_or_fails(s
         assert "data" in swarm._loops["home recorder"].keys_of_change(swarm.view, removal)
 
 
-def test_the_record_wins_over_the_lists_and_mends_them() -> None:
-    swarm = stamped()
-    listed = swarm.node("n1").data_homes
-    swarm.change_node("n1", data_homes=())
-    swarm.change_node("n2", data_homes=listed, volumes=("data",))
-    assert Catalog(swarm.view).node_id("db", 1, "data") == "n1"
-    swarm.settle()
-    assert (swarm.node("n1").data_homes, swarm.node("n2").data_homes) == (listed, ())
-
-
-@pytest.mark.parametrize("is_listed", [True, False])
-def test_what_an_earlier_leader_has_placed_is_bound_before_its_task_is_deleted(is_listed) -> None:
+def test_a_task_without_a_binding_is_bound_before_it_is_deleted() -> None:
     swarm = stamped()
     swarm.apply(DATA_RECORDS.put(swarm.view, "data", replace(DATA_RECORDS.get(swarm.view, "data"), bindings=())))
-    if not is_listed:
-        swarm.change_node("n1", data_homes=())
     swarm.scale("s-db", 0)
     while swarm.decide(("orchestrator", "reaper")) | swarm.work():
         pass

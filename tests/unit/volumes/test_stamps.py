@@ -165,7 +165,9 @@ def test_files_that_go_between_tasks_are_missed_every_time_also_with_an_earlier_
     for _ in range(3):
         host.run_task()
         (local,) = host.stamps._disk.load()
-        asyncio.run(host.stamps._disk.save(replace(local, marked_generation=0, may_be_empty=may_be_empty)))
+        asyncio.run(
+            host.stamps._disk.save(replace(local, marked_generation=0, is_marked=True, may_be_empty=may_be_empty))
+        )
         (host.path / "rows").unlink()
         assert host.damage() == damage
         assert host.stamps._stamps[host.source].marked_generation == local.marked_generation

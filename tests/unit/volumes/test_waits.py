@@ -2,25 +2,12 @@
 
 from __future__ import annotations
 
-import pytest
-
-from shoal.core.earlier_sentences import parse_wait
 from shoal.core.status.planned import has_planned_work, is_unplaceable
-from shoal.core.tasks.waits import new_wait, wait_message, wait_of
+from shoal.core.tasks.waits import wait_of
 from shoal.model.base import replace
 from shoal.model.states import NodeState
 from shoal.model.status.waits import Wait, WaitKind
 from tests.unit.volumes.swarm import DataSwarm, spec_of
-
-DETAILS = "node,obstacle,service,place,command,others,other,writer,old,new,task,condition,slot,limit,step,damage,repair"
-DETAILS += ",removal"
-
-
-@pytest.mark.parametrize("kind", WaitKind)
-def test_a_wait_of_which_only_the_message_was_stored_is_recognized(kind) -> None:
-    message = wait_message(new_wait(kind, "data", options="--node NODE ", **dict.fromkeys(DETAILS.split(","), "{x}")))
-    parsed = parse_wait(message)
-    assert (parsed.kind, wait_message(parsed)) == (kind, message)
 
 
 def test_the_kind_decides_whatever_the_message_says() -> None:

@@ -13,7 +13,6 @@ from shoal.api.routing import Route, Scope
 from shoal.api.views.deployments import deployment_view, progress_view
 from shoal.core.data.volumes.relative_folders import folder_paths, plan_folder_record
 from shoal.core.deployments import history
-from shoal.core.deployments.earlier_versions import with_state
 from shoal.core.deployments.phases import OUTCOMES
 from shoal.core.deployments.release_steps import running_steps
 from shoal.core.deployments.transitions import can_be_undone, plan_end_of_writes, state_after_request_to_undo
@@ -65,7 +64,7 @@ async def show_progress(request: web.Request) -> web.Response:
     if (head := DEPLOYMENT_HEADS.get(view, f"{stack}/{number}")) is None:
         raise NotFound(f"stack {stack} has no deployment {number}: see `shoal stack history {stack}`")
     now_ns = require_manager(request).store.clock.now_ns()
-    show = partial(progress_view, deployment=with_state(head), now_ns=now_ns, with_all_services=flag(request, "all"))
+    show = partial(progress_view, deployment=head, now_ns=now_ns, with_all_services=flag(request, "all"))
     return json_response(await view.examine(show))
 
 

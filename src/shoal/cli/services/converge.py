@@ -25,7 +25,6 @@ from shoal.cli.services.progress import (
     update_state,
 )
 from shoal.client.connection import Client
-from shoal.core.earlier_sentences import parse_wait
 from shoal.core.settings.service import SCHEDULE, has_schedule
 from shoal.core.tasks.waits import FOR_DAMAGED_DATA, FOR_MISSING_DATA
 from shoal.errors import ShoalError
@@ -225,7 +224,7 @@ class ServiceWatch:
             elif text not in self._announced:
                 # at once and even with --quiet, since the wait may go on for minutes
                 self._announced.add(text)
-                if (wait := slot.wait or parse_wait(slot.error)) is not None and wait.kind in _ANNOUNCED_WAITS:
+                if slot.wait is not None and slot.wait.kind in _ANNOUNCED_WAITS:
                     click.echo(f"warning: {text}", err=True)
 
     def _all_tasks(self) -> list[Json]:

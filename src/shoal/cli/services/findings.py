@@ -11,14 +11,13 @@ import click
 
 from shoal.cli.screen import RED, paint, terminal_width
 from shoal.client.connection import Client
-from shoal.core.earlier_sentences import steps_in
 from shoal.errors import ShoalError
 from shoal.language.texts import age_text
 from shoal.lib.json_types import Json
 from shoal.lib.safe_text import printable_line
 from shoal.lib.units import SECOND_NS, parse_time_ns
 from shoal.model.status.finding import RISK
-from shoal.model.status.remedies import RemedyStep
+from shoal.model.status.remedies import RemedyStep, single_step
 
 HEADINGS = {"Unknown": "Unknown:", "Risks": "Risks:", "Silenced": "Silenced or accepted:"}
 
@@ -51,7 +50,7 @@ def _entry(finding: Json, summary: Json, width: int, *, is_red: bool) -> Iterato
         yield from wrapped(text, width, "  ")
     yield from (f"  | {printable_line(line)}" for line in finding.get("Log", ()))
     steps = [RemedyStep(each["Text"], each["Command"]) for each in (summary or finding).get("Steps", ())]
-    for step in steps or steps_in(finding["Remedy"]):
+    for step in steps or single_step(finding["Remedy"]):
         yield from wrapped(step.text, width, "  -> ")
         if step.command:
             # never wrapped, so that it can be pasted

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple
 
-from shoal.core.earlier_sentences import EARLIER_LISTENS_ELSEWHERE, parse_wait, says_awaiting_promotion
 from shoal.core.settings.service import CANARY, STRATEGY
 from shoal.core.tasks.waits import FOR_DEPENDENCY
 from shoal.lib.json_types import ReadOnlyJson
@@ -60,8 +59,7 @@ def promotion_awaited(service: ReadOnlyJson) -> str:
     """Return the message of an update that awaits the promotion of its canaries, else an empty string."""
     status = service.get("UpdateStatus") or {}
     message = str(status.get("Message", ""))
-    is_awaited = status.get("AwaitsPromotion") or says_awaiting_promotion(message)
-    return message if status.get("State") == "paused" and is_awaited else ""
+    return message if status.get("State") == "paused" and status.get("AwaitsPromotion") else ""
 
 
 def update_state(service: ReadOnlyJson) -> str:
@@ -100,7 +98,7 @@ def indefinite_wait_reason(tasks: Sequence[ReadOnlyJson], failed_services: Colle
     for task in tasks:
         error = str(task["Status"].get("Err", ""))
         if task["Status"]["State"] == "pending" and _RANK.get(task["DesiredState"], 0) <= _DONE:
-            wait = _reported_wait(task["Status"]) or parse_wait(error) or Wait(kind="")
+            wait = _reported_wait(task["Status"]) or Wait(kind="")
             is_for_node = wait.kind in (WaitKind.DATA_NODE, WaitKind.UNREACHABLE_WRITER)
             if is_for_node or (wait.kind in FOR_DEPENDENCY and wait.subject in failed_services):
                 return error
@@ -235,7 +233,7 @@ def _is_newer(one: ReadOnlyJson, other: ReadOnlyJson) -> bool:
 
 
 def _reported_wait(status: ReadOnlyJson) -> Wait | None:
-    """Return what a task waits for. Managers up to 0.6 say that only in its error."""
+    """Return what a task waits for."""
     wait = status.get("Wait")
     return Wait(kind=wait["Kind"], subject=wait["Subject"]) if wait else None
 
@@ -243,8 +241,7 @@ def _reported_wait(status: ReadOnlyJson) -> Wait | None:
 def _slot(name: str, task: ReadOnlyJson) -> Slot:
     status = task["Status"]
     message = status.get("Message", "") if status["State"] == "starting" else ""
-    listens_elsewhere = status.get("ListensElsewhere") or EARLIER_LISTENS_ELSEWHERE in message
-    error = status.get("Err") or (message if listens_elsewhere else "")
+    error = status.get("Err") or (message if status.get("ListensElsewhere") else "")
     return Slot(name, status["State"], error, _reported_wait(status))
 
 

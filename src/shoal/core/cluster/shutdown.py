@@ -6,7 +6,6 @@ they give the node no tasks, and mark it as down unless it returns.
 
 from __future__ import annotations
 
-from shoal.core.earlier_sentences import parse_node_cause
 from shoal.model.objects import Node, NodeStatus
 from shoal.model.states import NodeCause, NodeState, ShutdownStage
 
@@ -26,17 +25,13 @@ _CAUSES = {
 _STAGES: dict[str, ShutdownStage] = {cause: stage for stage, cause in _CAUSES.items()}
 
 
-def node_cause(node: Node) -> str:
-    return node.status.cause or parse_node_cause(node.status.message)
-
-
 def shutdown_stage(node: Node | None) -> ShutdownStage:
-    return _STAGES.get(node_cause(node), ShutdownStage.NONE) if node is not None else ShutdownStage.NONE
+    return _STAGES.get(node.status.cause, ShutdownStage.NONE) if node is not None else ShutdownStage.NONE
 
 
 def has_said_goodbye(node: Node) -> bool:
     """Whether a node shuts down or has left the swarm, so that its absence is neither a pause nor a broken link."""
-    return bool(shutdown_stage(node)) or node_cause(node) == NodeCause.LEFT
+    return bool(shutdown_stage(node)) or node.status.cause == NodeCause.LEFT
 
 
 def connected_status(stage: ShutdownStage, address: str) -> NodeStatus:

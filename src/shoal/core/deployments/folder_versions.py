@@ -54,7 +54,7 @@ def filled_sources(spec: ServiceSpec) -> dict[str, SentFiles]:
     try:
         by_target = sent_files(container.labels)
     except InvalidArgument:
-        # only an earlier version has let such a label pass, and the service's tasks say what is wrong with it
+        # a stored label may be invalid, and the service's tasks say what is wrong with it
         return {}
     binds = [mount for mount in container.mounts if mount.type == "bind"]
     return {mount.source: by_target[mount.target] for mount in binds if mount.target in by_target}
@@ -154,7 +154,7 @@ def _as_known(view: SwarmView, stored: FilledFolder | None, user: _User, changed
     """Return a folder's note of which files a service names, and since when."""
     service = user.service
     if stored is None:
-        # As after an upgrade. An earlier Shoal has written the files of the newest revision that has started a task.
+        # Without a record, the nodes have the files of the newest revision that has started a task.
         started = filter(has_started, view.tasks_of_service(service.id))
         changed_at_ns = max((view.revision_of(task).meta.created_at_ns for task in started), default=0)
     elif (known := stored.users.get(service.id)) is not None and known.content == user.files.content:

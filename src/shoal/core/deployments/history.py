@@ -10,7 +10,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from shoal.core.deployments.earlier_versions import with_state
 from shoal.core.images.pins import images_that_ran, with_pins
 from shoal.core.orchestrate.comparison import is_same_spec
 from shoal.core.services.kinds import as_observed
@@ -51,24 +50,24 @@ def _records_of(view: SwarmView, stack: str) -> list[Record]:
 
 def history_of(view: SwarmView, stack: str) -> list[StackDeployment]:
     """Return the stored deployments, oldest first."""
-    return [with_state(DEPLOYMENTS.decode(record)) for record in _records_of(view, stack)]
+    return [DEPLOYMENTS.decode(record) for record in _records_of(view, stack)]
 
 
 def heads_of(view: SwarmView, stack: str) -> list[DeploymentHead]:
-    return [with_state(DEPLOYMENT_HEADS.decode(record)) for record in _records_of(view, stack)]
+    return [DEPLOYMENT_HEADS.decode(record) for record in _records_of(view, stack)]
 
 
 def heads_by_stack(view: SwarmView) -> dict[str, list[DeploymentHead]]:
     """Like `heads_of`, for all stacks in one pass."""
     heads: dict[str, list[DeploymentHead]] = {}
     for record in sorted(view.records(DEPLOYMENTS.topic), key=_number_of):
-        heads.setdefault(stack_of_record(record), []).append(with_state(DEPLOYMENT_HEADS.decode(record)))
+        heads.setdefault(stack_of_record(record), []).append(DEPLOYMENT_HEADS.decode(record))
     return heads
 
 
 def last_deployment(view: SwarmView, stack: str) -> DeploymentHead | None:
     records = _records_of(view, stack)
-    return with_state(DEPLOYMENT_HEADS.decode(records[-1])) if records else None
+    return DEPLOYMENT_HEADS.decode(records[-1]) if records else None
 
 
 def has_shown_effects(view: SwarmView, spec: ServiceSpec) -> bool:
@@ -80,7 +79,7 @@ def has_shown_effects(view: SwarmView, spec: ServiceSpec) -> bool:
 def last_deployments(view: SwarmView) -> list[DeploymentHead]:
     oldest_first = sorted(view.records(DEPLOYMENTS.topic), key=_number_of)
     last_by_stack = {stack_of_record(record): record for record in oldest_first}
-    return [with_state(DEPLOYMENT_HEADS.decode(record)) for record in last_by_stack.values()]
+    return [DEPLOYMENT_HEADS.decode(record) for record in last_by_stack.values()]
 
 
 def with_specs(view: SwarmView, head: DeploymentHead) -> StackDeployment:

@@ -1,7 +1,7 @@
 """Chooses how a service is updated where its Compose file doesn't say. Pure.
 
 The defaults hold key by key: with `update_config: {monitor: 10s}`, a site still starts first and is still rolled back.
-The choice is stored beside the spec, because a change of the spec would show in every stack of an earlier version.
+The choice is stored beside the spec, because a change of the spec would show in the plan of an unchanged file.
 """
 
 from __future__ import annotations
@@ -53,7 +53,7 @@ def _is_reached(deployed: DeployedService, spec: ServiceSpec) -> bool:
 
 
 def has_always_started_first(spec: ServiceSpec) -> bool:
-    """Whether Shoal 0.6 had a default for this spec. Any other deployed service may rely on stopping first."""
+    """Whether a deployment starts this spec first by default. Any other service may rely on stopping first."""
     return spec.update_config is None and has_clients(spec) and not runs_once(spec)
 
 

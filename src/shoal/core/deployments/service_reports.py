@@ -11,7 +11,6 @@ from enum import StrEnum
 
 from shoal.core.deployments.crashes import SETTLED_NS, Crashes
 from shoal.core.deployments.manual_changes import has_other_release_since
-from shoal.core.earlier_sentences import parse_blamed_task
 from shoal.core.members.primary import primary_of
 from shoal.core.members.quorum import has_majority, has_members
 from shoal.core.orchestrate.phase import (
@@ -229,11 +228,10 @@ class ServiceReporter:
         return [task for task in self._crashes.ended if task in self._present and not task.is_wanted]
 
     def _failed_update(self, reason: str) -> ServiceReport:
-        """Report a rollout's failure. If its reason names a task, say what has happened to that task."""
+        """Report a rollout's failure. If it blames a task, say what has happened to that task."""
         tasks = {task.id: task for task in self._tasks}
         rollout = stored_rollout(self._service)
         blamed = rollout.blamed if rollout is not None else None
-        blamed = blamed or parse_blamed_task(reason, tasks)
         if blamed is None or blamed.id not in tasks:
             return self._as(Condition.FAILED, reason)
         named = tasks[blamed.id]

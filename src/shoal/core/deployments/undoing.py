@@ -16,13 +16,12 @@ from shoal.core.deployments.release_steps import has_yet_to_begin
 from shoal.core.deployments.safe_updates import has_data
 from shoal.core.deployments.service_reports import Condition
 from shoal.core.deployments.verdict import reports_on
-from shoal.core.earlier_sentences import EARLIER_RUNS_ONCE
 from shoal.core.orchestrate.comparison import is_same_but_reached_otherwise, is_same_but_restarted
 from shoal.core.orchestrate.phase import FINISHED, is_rollback, phase_of
 from shoal.core.orchestrate.slots import is_dirty
 from shoal.core.orchestrate.trial import has_started
 from shoal.core.services.data_sources import overlap, written_mounts
-from shoal.core.services.declarations import earlier_declaration
+from shoal.core.services.declarations import recorded_declaration
 from shoal.core.services.kinds import as_observed, decide_kind
 from shoal.core.services.scheduled_runs import has_scheduled_runs
 from shoal.core.settings.service import STATEFUL
@@ -36,8 +35,8 @@ KEEPS_DATA = "keeps the new release, which may have changed its data"
 KEEPS_DATA_WITH_EARLIER_FILES = f"{KEEPS_DATA}, but a folder that it shares has the earlier files again"
 RUNS_ONCE = "isn't undone, because it runs once"
 CANCELLED = "is cancelled, and runs with the next deployment"
-# the reasons are stored, also by earlier versions
-RUNS_ONCE_REASONS = (RUNS_ONCE, CANCELLED, EARLIER_RUNS_ONCE)
+# the reasons are stored, so rewording one takes a migration
+RUNS_ONCE_REASONS = (RUNS_ONCE, CANCELLED)
 CHANGED_MEANWHILE = "isn't undone, because somebody has changed it meanwhile"
 WAS_BROKEN = "isn't undone, because it didn't work before either"
 
@@ -167,8 +166,8 @@ def would_run_again(view: SwarmView, service: Service | None, change: ServiceCha
     if change.deployed is not None:
         kind = change.deployed.kind
     elif change.before is not None:
-        # Shoal 0.6 has recorded no kind
-        facts = present or DeployedService(declaration=earlier_declaration(view, change.before))
+        # no deployment had written the service, so it had no kind
+        facts = present or DeployedService(declaration=recorded_declaration(view, change.before))
         kind = decide_kind(change.before, facts)
     if kind == ServiceKind.UNDECIDED and present is not None:
         kind = present.kind

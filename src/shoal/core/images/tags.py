@@ -3,13 +3,11 @@
 Say `app` is built on A, and then on B. The leader records each tagging when it is reported, so `app` means B's image,
 whatever the two clocks say. It still does after B is pruned or removed, for as long as any node has a copy. Without a
 copy, the tag is *lost*: it never means A's image again, unless somebody tags that anew.
-
-Taggings that no record accounts for date from an earlier version. Only among those do the nodes' clocks decide.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator
 
 from shoal.core.images.shared import (
     digest_of,
@@ -17,7 +15,6 @@ from shoal.core.images.shared import (
     images_by_digest,
     images_of,
     known_images,
-    newest_by_platform,
     platform_text,
 )
 from shoal.core.view import SwarmView
@@ -43,7 +40,7 @@ def find_images(view: SwarmView, reference: str) -> tuple[SharedImage, ...]:
     if (wanted := _parsed(reference)) is None:
         return ()
     nodes = list(view.nodes())
-    tagged = _held(_tag_of(view, wanted, nodes).images, nodes)
+    tagged = _held(_tag_of(view, wanted).images, nodes)
     if not wanted.digest or digest_of(tagged) == wanted.digest:
         return tagged
     return images_by_digest(known_images(nodes), wanted)
@@ -63,8 +60,8 @@ def lost_tag(view: SwarmView, reference: str) -> str:
     if (wanted := _parsed(reference)) is None or wanted.digest:
         return ""
     nodes = list(view.nodes())
-    tag = _tag_of(view, wanted, nodes)
-    with_older = [node for node, _ in _taggings(nodes, wanted.canonical)]
+    tag = _tag_of(view, wanted)
+    with_older = [node for node, _ in taggings(nodes, wanted.canonical)]
     if tag.is_in_registry or not with_older or _held(tag.images, nodes):
         return ""
     name, holder = wanted.familiar, node_name(with_older[0], with_older[0].id)
@@ -76,10 +73,8 @@ def lost_tag(view: SwarmView, reference: str) -> str:
 
 def held_tags(view: SwarmView) -> dict[str, tuple[SharedImage, ...]]:
     """Return what each tag means, by its canonical name. A lost tag has no images."""
-    nodes, stored = list(view.nodes()), TAGS.all(view)
-    names = {*stored, *(tag_name(image) for image in known_images(nodes) if image.tag)}
-    tags = {name: _settled(stored.get(name, Tag()), name, nodes) for name in sorted(names)}
-    return {name: _held(tag.images, nodes) for name, tag in tags.items() if not tag.is_in_registry}
+    nodes = list(view.nodes())
+    return {name: _held(tag.images, nodes) for name, tag in sorted(TAGS.all(view).items()) if not tag.is_in_registry}
 
 
 def known_builds(view: SwarmView, name: str) -> list[SharedImage]:
@@ -98,9 +93,8 @@ def _parsed(reference: str) -> Reference | None:
         return None
 
 
-def _tag_of(view: SwarmView, reference: Reference, nodes: Sequence[Node]) -> Tag:
-    name = f"{reference.name}:{reference.tag}"
-    return _settled(TAGS.get(view, name) or Tag(), name, nodes) if reference.tag else Tag()
+def _tag_of(view: SwarmView, reference: Reference) -> Tag:
+    return TAGS.get(view, f"{reference.name}:{reference.tag}") or Tag()
 
 
 def _held(images: Iterable[SharedImage], nodes: Collection[Node]) -> tuple[SharedImage, ...]:
@@ -108,19 +102,11 @@ def _held(images: Iterable[SharedImage], nodes: Collection[Node]) -> tuple[Share
     return tuple(image for image in images if image.digest in listed)
 
 
-def _taggings(nodes: Iterable[Node], name: str) -> Iterator[tuple[Node, SharedImage]]:
+def taggings(nodes: Iterable[Node], name: str) -> Iterator[tuple[Node, SharedImage]]:
     return ((node, image) for node in nodes for image in node.description.images if tag_name(image) == name)
 
 
-def _settled(tag: Tag, name: str, nodes: Iterable[Node]) -> Tag:
-    """Return a tag that also accounts for what nodes have reported to a leader of an earlier version."""
-    unseen = {node.id: image for node, image in _taggings(nodes, name) if tag.seen.get(node.id) != image.tagged_at_ns}
-    for image in newest_by_platform(unseen.values()):
-        tag = _meaning(tag, image)
-    return replace(tag, seen=tag.seen | {node_id: image.tagged_at_ns for node_id, image in unseen.items()})
-
-
-def _meaning(tag: Tag, image: SharedImage) -> Tag:
+def meaning(tag: Tag, image: SharedImage) -> Tag:
     """Return a tag that means this image on the image's platform."""
     replaced = [each for each in tag.images if platform_text(each) == platform_text(image)]
     images = sorted((image, *(each for each in tag.images if each not in replaced)), key=platform_text)
@@ -151,7 +137,7 @@ def plan_tags(view: SwarmView, before: Node, description: NodeDescription, *, is
     stored = TAGS.all(view)
     tags = dict(stored)
     for name in sorted(names):
-        tag = _with_ends(_settled(stored.get(name, Tag()), name, nodes), name, before, after)
+        tag = _with_ends(stored.get(name, Tag()), name, before, after)
         if image := tagged.get(name):
             tag = _with_tagging(tag, before, image, is_in_session=is_in_session)
         tags[name] = replace(tag, seen={node_id: at_ns for node_id, at_ns in tag.seen.items() if view.node(node_id)})
@@ -189,5 +175,5 @@ def _with_tagging(tag: Tag, node: Node, image: SharedImage, *, is_in_session: bo
         is_new = not tag.is_in_registry and platform_text(image) not in map(platform_text, tag.images)
     else:
         is_new = seen_ns is None or image.tagged_at_ns > seen_ns
-    tag = _meaning(tag, image) if is_new else tag
+    tag = meaning(tag, image) if is_new else tag
     return replace(tag, seen=tag.seen | {node.id: image.tagged_at_ns})

@@ -12,7 +12,14 @@ from typing import TypeVar
 
 from shoal.core.services.defaults import restart_policy
 from shoal.core.services.port_addresses import host_mode_addresses
-from shoal.core.settings.service import SERVICE, is_routed
+from shoal.core.settings.service import (
+    DEFAULT_WAIT_LABEL,
+    FAILOVER,
+    SERVICE,
+    has_default_lease,
+    is_routed,
+    waits_for_host,
+)
 from shoal.language.image_reference import has_registry
 from shoal.model.base import Spec, replace
 from shoal.model.containers.spec import ConfigReference, ContainerSpec, DNSConfig, SecretReference
@@ -77,7 +84,10 @@ def differ_by_labels(old: ServiceSpec, new: ServiceSpec) -> bool:
     """Whether the labels of two specs make different containers."""
     if old.labels == new.labels:
         return False
-    if any(each.of(old.labels) != each.of(new.labels) for each in _REPLACING):
+    # A task may keep a default lease while its service waits for the host: no other task starts when that runs out.
+    keeps_lease = has_default_lease(old.labels) and DEFAULT_WAIT_LABEL in new.labels and waits_for_host(new.labels)
+    replacing = (each for each in _REPLACING if not (keeps_lease and each is FAILOVER))
+    if any(each.of(old.labels) != each.of(new.labels) for each in replacing):
         return True
     # only with routes do tasks get an address in the routing mesh
     return is_routed(old.labels) != is_routed(new.labels) or host_mode_addresses(old) != host_mode_addresses(new)

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Mapping
 
+from shoal.core.orchestrate.phase import rollout_of
 from shoal.core.orchestrate.plan import NewId, Plan
 from shoal.core.orchestrate.restart import Restarts, plan_orphans
 from shoal.core.orchestrate.rollout import RolloutStep
-from shoal.core.orchestrate.rollout_adoption import rollout_of
 from shoal.core.orchestrate.slot_release import fields_of_new_slots
 from shoal.core.orchestrate.slots import RevisionOf, Slot, group, should_restart
 from shoal.core.orchestrate.spares import set_apart
@@ -48,7 +48,7 @@ def plan(
     constraints = constraint.parse(placement.constraints) if placement else ()
     slots = group(tasks, by_node=True)
     updatable, unavailable = _sort_slots(result, slots, nodes, constraints)
-    rollout = rollout_of(service, tasks, revision_of)
+    rollout = rollout_of(service)
     context = replace(
         make_update_context(service, rollout, updatable, nodes, revision_of, now_ns, lookups),
         unavailable=unavailable,

@@ -1,6 +1,6 @@
 """The phases of a rollout: the table of transitions, and Docker's `UpdateStatus` as a view of them.
 
-The view is stored beside the rollout, because managers of Shoal 0.4 and earlier read and write nothing else.
+The view is stored beside the rollout, because Docker's API and the events show it.
 """
 
 from __future__ import annotations
@@ -117,7 +117,7 @@ def without_verdicts(rollout: Rollout) -> Rollout:
 
 
 def status_of(rollout: Rollout) -> UpdateStatus | None:
-    """Return what clients, and managers of earlier versions, see of a rollout."""
+    """Return what clients see of a rollout."""
     if rollout.phase not in _VIEWS:
         return None
     state, promotion = _VIEWS[rollout.phase]
@@ -152,11 +152,33 @@ def storing(service: Service, rollout: Rollout) -> PatchService:
 
 
 def stored_rollout(service: Service) -> Rollout | None:
-    """Return a service's rollout, unless a manager of an earlier version has gone on without it."""
+    """Return a service's rollout, unless its spec or its status has gone on without it."""
     rollout = service.rollout
     if rollout is None or rollout.candidate_version != service.as_running.spec_version:
         return None
     return rollout if status_of(rollout) == service.update_status else None
+
+
+def rollout_of(service: Service) -> Rollout:
+    return stored_rollout(service) or rollout_from_status(service)
+
+
+def rollout_from_status(service: Service) -> Rollout:
+    """Return the rollout of a service that has none stored, such as a new one."""
+    status, phase = service.update_status, shown_phase(service)
+    rollout = Rollout(phase=phase, first_version=service.spec_version, candidate_version=service.spec_version)
+    if status is None:
+        return rollout
+    return replace(
+        rollout,
+        is_trusted=phase == Phase.ROLLING_BACK,
+        is_promoted=phase == Phase.SPREADING,
+        spares_a_slot=phase == Phase.AWAITING_PROMOTION,
+        started_at_ns=status.started_at_ns,
+        completed_at_ns=status.completed_at_ns,
+        message=status.message,
+        cause=status.cause,
+    )
 
 
 def shown_phase(service: Service) -> Phase:

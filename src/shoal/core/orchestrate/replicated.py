@@ -13,11 +13,11 @@ from itertools import islice
 
 from shoal.core.members.guard import MajorityGuard
 from shoal.core.members.quorum import has_members
+from shoal.core.orchestrate.phase import rollout_of
 from shoal.core.orchestrate.plan import MAX_NEW_SLOTS, NewId, Plan
 from shoal.core.orchestrate.rebalance import plan_incoming_tasks
 from shoal.core.orchestrate.restart import Restarts, plan_orphans, stop_deadline
 from shoal.core.orchestrate.rollout import RolloutStep
-from shoal.core.orchestrate.rollout_adoption import rollout_of
 from shoal.core.orchestrate.slot_release import fields_of_new_slots, release_ranks
 from shoal.core.orchestrate.slots import RevisionOf, Slot, group, is_node_gone, should_restart
 from shoal.core.orchestrate.spares import set_apart
@@ -63,7 +63,7 @@ def plan(
     tasks = tuple(task for task in tasks if task.slot not in steady)
     plan_orphans(result, tasks, nodes, now_ns)
     tasks, spares = set_apart(tasks)
-    rollout = rollout_of(service, tasks, revision_of)
+    rollout = rollout_of(service)
     filled = _keep_filled(result, group(tasks, by_node=False, nodes=nodes), revision_of)
     surplus = len(steady) + len(filled) - wanted
     context = make_update_context(service, rollout, filled, nodes, revision_of, now_ns, lookups, in_order)

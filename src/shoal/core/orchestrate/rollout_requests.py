@@ -11,10 +11,9 @@ from shoal.core.orchestrate.phase import (
     UNPROMOTED,
     Event,
     advance,
-    stored_rollout,
+    rollout_of,
     storing,
 )
-from shoal.core.orchestrate.rollout_adoption import rollout_from_status, rollout_of
 from shoal.core.orchestrate.slots import RevisionOf, group, is_dirty
 from shoal.core.orchestrate.trial import has_succeeded, judge
 from shoal.core.services.data_sources import has_slots, writes_data
@@ -49,7 +48,7 @@ class CurrentRelease:
         self._nodes = nodes
         self._revision_of = revision_of
         self._now_ns = now_ns
-        self._rollout = rollout_of(service, tasks, revision_of)
+        self._rollout = rollout_of(service)
         self.is_stable = self._is_stable()
 
     def _is_stable(self) -> bool:
@@ -175,7 +174,7 @@ def as_rollback(
 
 def promotion(service: Service, now_ns: int) -> PatchService:
     """Return the action that continues an update beyond its canaries."""
-    rollout = stored_rollout(service) or rollout_from_status(service)
+    rollout = rollout_of(service)
     return storing(service, advance(rollout, Event.PROMOTE, now_ns, PROMOTED_MESSAGE))
 
 

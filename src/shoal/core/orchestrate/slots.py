@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from shoal.core.orchestrate.comparison import comparable_endpoint, comparable_template, differ_by_labels
 from shoal.core.services import constraint
 from shoal.core.services.defaults import Restart, replicas_of, restart_policy
-from shoal.core.settings.service import QUORUM
+from shoal.core.settings.service import FAILOVER, QUORUM
 from shoal.core.tasks.waits import wait_of
 from shoal.core.view import SwarmView
 from shoal.model.base import replace
@@ -218,7 +218,9 @@ def is_dirty(task: Task, service: Service, revision_of: RevisionOf, node: Node |
         new.endpoint_spec
     ):
         return True
-    if differ_by_labels(old, new):
+    # only a task that runs may keep a lease that its service has given up: any other would wait for it for ever
+    awaits_former_lease = task.status.state < TaskState.RUNNING and FAILOVER.of(old.labels) != FAILOVER.of(new.labels)
+    if awaits_former_lease or differ_by_labels(old, new):
         return True
     if old.task_template == new.task_template:
         return False

@@ -144,7 +144,7 @@ def _measure_slot(
     context: UpdateContext, slot: Slot, task: Task, verdict: Verdict, before: SlotTrial | None, has_passed: bool
 ) -> SlotProgress:
     fresh = SlotTrial(place=slot.place, verdict=verdict)
-    # a leader of Shoal 0.4 stores no trial for the tasks that it starts
+    # a task may have become ready without a stored trial
     is_recent = task.ready_since_ns >= max(context.rollout.started_at_ns, context.now_ns - watch_ns(context.config))
     is_long_past = before is None and verdict == Verdict.PASSED and not is_recent
     if is_long_past or has_done_its_work(task, context.service):

@@ -37,7 +37,7 @@ class Ledger(Struct):
     left: tuple[str, ...] = ()
     # a task that may write has started on it, so the files have their owner
     is_claimed: bool = False
-    # the path of the mount; Shoal 0.6 didn't note it
+    # the path of the mount; if it is empty, only the hash in the name of the ledger's file tells
     source: str = ""
     # it has come with a move or a restore, and no files have been written since
     has_arrived: bool = False

@@ -20,7 +20,7 @@ _TAKEN_BACK = (DeploymentPhase.UNDOING, DeploymentPhase.UNDONE)
 def declaration_of(view: SwarmView, service: Service) -> Declaration:
     if service.deployed is not None:
         return service.deployed.declaration
-    return earlier_declaration(view, service.spec)
+    return recorded_declaration(view, service.spec)
 
 
 def new_declaration(view: SwarmView, spec: ServiceSpec) -> Declaration | None:
@@ -31,8 +31,8 @@ def new_declaration(view: SwarmView, spec: ServiceSpec) -> Declaration | None:
     return _declared_by(view, newest, spec.name)
 
 
-def earlier_declaration(view: SwarmView, spec: ServiceSpec) -> Declaration:
-    """Return the declaration of a service that Shoal 0.6 has written, and so has stored without one."""
+def recorded_declaration(view: SwarmView, spec: ServiceSpec) -> Declaration:
+    """Return what the stack's deployments declare about a service that is stored without a declaration."""
     having = [each for each in _newest_first(view, spec) if not each.members or spec.name in each.members]
     standing = next((each for each in having if each.state.phase not in _TAKEN_BACK), None)
     if standing is None:

@@ -16,7 +16,7 @@ whenever a spec is written, and stored with the service. The first row that fits
 
 from __future__ import annotations
 
-from shoal.core.services.declarations import earlier_declaration
+from shoal.core.services.declarations import recorded_declaration
 from shoal.core.services.defaults import is_job, restart_policy, update_config
 from shoal.core.services.scheduled_runs import has_scheduled_runs
 from shoal.core.settings.service import KIND, is_routed
@@ -97,7 +97,7 @@ def as_observed(view: SwarmView, service: Service, now_ns: int, *, is_replaced: 
     `is_replaced`: its release ends now. A task that is still running then will never show whether it would have ended.
     """
     spec, tasks = service.spec, view.tasks_of_service(service.id)
-    facts = service.deployed or DeployedService(declaration=earlier_declaration(view, spec))
+    facts = service.deployed or DeployedService(declaration=recorded_declaration(view, spec))
     if has_scheduled_runs(spec) or is_job(spec) or facts.declaration.is_awaited:
         return with_kind(facts, spec)
     has_completed = any(task.status.state == TaskState.COMPLETE for task in tasks)

@@ -49,7 +49,7 @@ ENCRYPT_NETWORKS = Setting(SWARM, "shoal.encrypt-networks", switch, "false", "--
 EXPECTED_NODES = Setting(SWARM, "shoal.expected-nodes", values.words, "none", "",
     "Ids that joining nodes may ask for; set by shoal migrate prepare", unset=())
 STATEFUL_BY_DEFAULT: Setting[bool | None] = Setting(SWARM, "shoal.stateful", switch, "auto", "--stateful-by-default",
-    "Let tasks that own a volume wait for its node (true in new swarms)", unset=None)
+    "Let tasks that own a volume wait for its node (auto: true)", unset=None)
 FAILOVER_DELAY: Setting[int | None] = Setting(SWARM, "shoal.failover-delay", duration_ns(), "auto",
     "--failover-delay duration", "How long tasks wait for a node that is down (auto: 20s with data, else 15s, "
     "but 0s if their service has no other task that serves and is no job)", unset=None)

@@ -10,7 +10,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from shoal.core.earlier_sentences import steps_in
 from shoal.core.status.failed_tasks import affecting, services_of
 from shoal.core.status.notifications.waits import Waits
 from shoal.core.tasks.reachability import is_down
@@ -119,7 +118,7 @@ def _host(node: Node, problem: Problem) -> Finding:
         problem.since_ns,
         check=problem.about,
         why=problem.text,
-        advice=problem.steps or steps_in(problem.remedy),
+        advice=problem.steps,
         is_risk=problem.is_risk,
         is_undecided=node.status.state != NodeState.READY,
     )
@@ -136,7 +135,7 @@ def _memory(node: Node, problem: Problem) -> Finding:
         node=name,
         place=f"service {service} on node {name}" if service else f"node {name}",
         why=problem.text,
-        advice=problem.steps or steps_in(problem.remedy),
+        advice=problem.steps,
         is_risk=problem.is_risk,
         services=(service,) if service else (),
         is_undecided=node.status.state != NodeState.READY,
@@ -157,7 +156,7 @@ def _path(view: SwarmView, node: Node, peer: Node, problem: Problem) -> Finding:
         ends=f"{one} and {other}",
         why=problem.text,
         affected=affecting(services),
-        advice=problem.steps or steps_in(problem.remedy),
+        advice=problem.steps,
         services=services,
         is_undecided=any(end.status.state != NodeState.READY for end in ends),
     )

@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 
 from shoal.core.deployments.pruning import handover_partners
-from shoal.core.earlier_sentences import parse_closed_ports
 from shoal.core.orchestrate.ports.route_ports import routed_revisions
 from shoal.core.routes.findings import GATEWAY_RETRIES, CertificateStatus, certificate_finding
 from shoal.core.routes.labels import routing_of
@@ -167,7 +166,7 @@ def _still_closed(
             continue
         ports = resolved(target_ports(revision_of(task).spec).values(), task)
         are_targets_known = is_routed(service.spec.labels) and IMAGE_PORT not in ports
-        is_target_closed = not ports.isdisjoint(problem.ports or parse_closed_ports(problem.text))
+        is_target_closed = not ports.isdisjoint(problem.ports)
         if is_target_closed or not are_targets_known:
             found[task.id] = problem
     return found

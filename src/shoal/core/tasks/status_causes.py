@@ -1,15 +1,14 @@
-"""What the error or the message of a task is about, whichever version has reported it. Pure."""
+"""What the error or the message of a task is about. Pure."""
 
 from __future__ import annotations
 
-from shoal.core.earlier_sentences import parse_task_cause
 from shoal.model.containers.container import ExitStatus
 from shoal.model.objects import TaskStatus
 from shoal.model.states import TaskCause
 
 
 def has_cause(status: TaskStatus, *causes: TaskCause) -> bool:
-    return (status.cause or parse_task_cause(status)) in causes
+    return status.cause in causes
 
 
 def awaits_port(status: TaskStatus) -> bool:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import shlex
 from typing import NamedTuple
 
-from shoal.core.earlier_sentences import parse_wait
 from shoal.core.tasks.data_texts import removal_advice, removal_steps, source_text, way_out
 from shoal.model.objects import Task
 from shoal.model.states import TaskState
@@ -196,7 +195,7 @@ def wait_steps(wait: Wait) -> list[RemedyStep]:
     steps = []
     for text, command, loss in _MEANINGS[wait.kind].steps:
         step = RemedyStep(_filled(text, wait), _filled(command, wait), loss)
-        # the messages have these two commands in one clause, which earlier versions parse
+        # the messages have these two commands in one clause
         steps += removal_steps(step.text, wait.subject) if step.command == removal_advice(wait.subject) else [step]
     return steps
 
@@ -210,7 +209,7 @@ def wait_of(task: Task, *kinds: WaitKind) -> Wait | None:
     """Return what a task waits for, if that is one of `kinds`. Without `kinds`, return any wait."""
     if not task.is_wanted or task.status.state >= TaskState.RUNNING or not task.status.err:
         return None
-    wait = task.status.wait or parse_wait(task.status.err)
+    wait = task.status.wait
     return wait if wait is not None and wait.kind in (kinds or _MEANINGS) else None
 
 

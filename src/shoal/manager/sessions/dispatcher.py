@@ -22,7 +22,7 @@ from itertools import islice
 import structlog
 
 from shoal.core.cluster.restarts import is_excused
-from shoal.core.cluster.shutdown import LEFT_MESSAGE, connected_status, node_cause, shutdown_stage
+from shoal.core.cluster.shutdown import LEFT_MESSAGE, connected_status, shutdown_stage
 from shoal.core.dispatch.session_pace import manager_silence_seconds, opening_seconds
 from shoal.core.services.stateful import SILENCE_BEFORE_DOWN_NS, has_own_heartbeat
 from shoal.errors import Forbidden, NotFound, ShoalError
@@ -330,7 +330,9 @@ class Dispatcher:
     def _is_expected(self, node_id: str) -> bool:
         node = self._store.view.node(node_id)
         return (
-            node is not None and node.status.state == NodeState.UNKNOWN and node_cause(node) == NodeCause.LEADER_CHANGED
+            node is not None
+            and node.status.state == NodeState.UNKNOWN
+            and node.status.cause == NodeCause.LEADER_CHANGED
         )
 
     async def _wait_for_arrivals(self, node_id: str) -> None:

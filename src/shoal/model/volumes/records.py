@@ -24,7 +24,7 @@ class DataCopy(Struct):
     Attributes:
         hostname, daemon_id: of the node, which the record outlives.
         former_node_ids: the ids that its host had before it left the swarm and joined again.
-        users: its firm bindings, repeated for managers of Shoal 0.5.
+        users: only `core/migrations` reads it.
         generation, service_ids: from the last stamp that was in order; 0 if there was none.
         is_accepted: a person has asked for whatever is there, so the next generation counts without a comparison.
         is_emptied_in_use: its only damage is that it became empty while a task ran.
@@ -60,13 +60,13 @@ class Binding(Struct):
     Attributes:
         source: the name of a volume, or the path of a bind mount.
         rank: a raft index. Of a slot's firm bindings, the highest is in force, and the others lead to outdated copies.
-        waits: the slot would rather wait than start without this data. None if an earlier manager has bound it.
+        waits: the slot would rather wait than start without this data. None until that is decided.
         task_id: the task that was sent there, until it has used the data.
         home_label: the value that `shoal.home` had for its last task.
         former_homes: values of that label which mean this node, since a move has brought the data here.
         is_restored: the data has come from a backup or was chosen, so a user has given up the earlier copies.
         restored_at_ns: when the last restore or import began; 0 if none is known.
-        stack: that of the service, or empty if it is in none. None if an earlier manager has bound it.
+        stack: that of the service, or empty if it is in none. None until it was seen with its service.
     """
 
     source: str
@@ -93,7 +93,7 @@ class DataRecord(Struct):
 
 
 class Replaceable(Struct):
-    """Says that a person has accepted later changes. Managers of Shoal 0.5 would drop a field of the record."""
+    """Says that a person has accepted later changes."""
 
     only_rebuilds: bool = False
 

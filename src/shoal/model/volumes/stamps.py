@@ -8,7 +8,7 @@ from shoal.model.base import Struct
 
 # A leader that has missed more generations than this can't tell whether they follow its own, and assumes that they do.
 GENERATIONS_KEPT = 8
-# In `Task.refused_damage`. It is no `Damage`, since Shoal 0.5 couldn't decode a report with a further one.
+# In `Task.refused_damage`. It is no `Damage`: a stamp has `EMPTIED`, and a flag beside that.
 EMPTIED_IN_USE = "emptied-in-use"
 
 
@@ -103,7 +103,7 @@ class LocalStamp(Struct):
         marked_generation: the one in its extended attribute; 0 if it has none.
         settled_write: one since that mark, which is old enough to survive a power cut.
         is_in_use: a task was writing there when the node last looked.
-        is_marked, expects_files, may_be_empty: for Shoal 0.5 (`core/data/copies/earlier_stamps.py`).
+        is_marked, expects_files, may_be_empty: only `core/migrations` reads them.
         written_inode: of another directory, which has newer data than this one.
     """
 

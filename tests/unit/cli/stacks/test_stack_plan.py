@@ -8,7 +8,6 @@ import pytest
 
 from shoal.core.images.shared import digest_of
 from shoal.core.images.tags import find_images
-from shoal.model.actions import PatchNode
 from shoal.model.base import replace
 from shoal.model.containers.container import RemoteManifest
 from shoal.model.containers.swarm_images import SharedImage
@@ -72,9 +71,10 @@ class Files:
 def build(swarm, number):
     """Build the tag `app` again, on a node."""
     image = SharedImage(repository="docker.io/library/app", tag="latest", digest=f"sha256:{number:064d}")
+    image = replace(image, tagged_at_ns=number + 1)
     description = swarm.node("n1").description
     older = (replace(each, tag="") for each in description.images)
-    swarm.apply(PatchNode(id="n1", description=replace(description, images=(image, *older))))
+    swarm.list_images("n1", image, *older)
     digest = digest_of(find_images(swarm.view, "app"))
     swarm.daemon.remote["app:latest"] = RemoteManifest(digest=digest, media_type="", platforms=())
 

@@ -6,6 +6,7 @@ import pytest
 
 from shoal.core.images import tags
 from shoal.core.images.shared import as_chosen, choose_image, digest_of
+from shoal.core.migrations import missing_facts
 from shoal.language.image_reference import has_registry
 from shoal.model.containers.spec import ContainerSpec, PlatformImage, PullOptions
 from shoal.model.containers.swarm_images import SharedImage
@@ -41,17 +42,18 @@ def node(number: int, *images: SharedImage, manages: bool = True, state: NodeSta
     )
 
 
-def without_records(known):
+def migrated(known):
     nodes = [node(number, each) for number, each in enumerate(known)]
-    return SimpleNamespace(nodes=lambda: nodes, record=lambda _id: None)
+    written = missing_facts.tags(SimpleNamespace(nodes=lambda: nodes, record=lambda _id: None))
+    return SimpleNamespace(nodes=lambda: nodes, record={each.object.id: each.object for each in written}.get)
 
 
 def find_images(known, reference):
-    return tags.find_images(without_records(known), reference)
+    return tags.find_images(migrated(known), reference)
 
 
 def digests_for(spec, known):
-    return tags.digests_for(without_records(known), spec)
+    return tags.digests_for(migrated(known), spec)
 
 
 def test_a_tag_from_an_earlier_version_refers_to_the_image_tagged_last():

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from shoal.core.migrations import missing_facts
 from shoal.core.orchestrate.phase import phase_of, storing
 from shoal.errors import NotFound
 from shoal.manager.control.service_plans import promotion_of, rolled_back_to
@@ -240,6 +241,7 @@ def test_a_rollout_is_derived_without_touching_a_task_or_the_status(begin):
     swarm, id_ = begin(3)
     status, tasks = swarm.service(id_).update_status, wanted_ids(swarm, id_)
     swarm.apply(Replace(object=replace(swarm.service(id_), rollout=None)))
+    swarm.apply(*missing_facts.rollouts(swarm.view))
     swarm.pass_seconds(10)
     assert (swarm.service(id_).update_status, wanted_ids(swarm, id_)) == (status, tasks)
     send(swarm, id_, scaled(4))

@@ -27,7 +27,7 @@ from shoal.model.specs import (
     RestartPolicy,
     UpdateConfig,
 )
-from shoal.model.states import Availability, NodeState, TaskState
+from shoal.model.states import Availability, NodeState, TaskCause, TaskState
 from shoal.model.volumes.records import DATA_RECORDS
 from tests.doubles.swarm import BAD_IMAGE, PureSwarm, job_spec, service_spec
 
@@ -415,7 +415,7 @@ def test_a_host_that_joins_again_gets_its_task_back() -> None:
 
 def test_tasks_from_before_an_upgrade_are_not_deleted_before_their_home_is_recorded() -> None:
     swarm, id_ = started(db())
-    swarm.apply(Replace(object=replace(swarm.node("n1"), data_homes=())), Remove(kind="service", id=id_))
+    swarm.apply(Remove(kind="service", id=id_))
     swarm.apply(DATA_RECORDS.remove(swarm.view, "data"))
     while swarm.decide(("orchestrator", "reaper")) | swarm.work():
         pass
@@ -487,7 +487,7 @@ def test_a_task_that_takes_over_its_predecessors_room_is_guarded_too() -> None:
 
 def test_a_task_that_does_not_wait_leaves_a_node_that_has_lost_its_folder() -> None:
     swarm, id_ = started(db(BIND))
-    refusal = TaskStatus(state=TaskState.REJECTED, err="bind source path does not exist")
+    refusal = TaskStatus(state=TaskState.REJECTED, err="no such path", cause=TaskCause.MISSING_BIND_SOURCE)
     swarm.apply(PatchTask(id=swarm.running(id_)[0].id, status=refusal))
     swarm.settle()
     assert "the data is on node n1" in swarm.running(id_)[0].data_notice

@@ -7,7 +7,6 @@ swarm remembers the id of the repository at each address, and only a person may 
 from __future__ import annotations
 
 from shoal.core.data.backups.repository import parse_repository
-from shoal.core.earlier_sentences import EARLIER_MOVED_TEXT
 from shoal.core.view import SwarmView
 from shoal.errors import InvalidArgument
 from shoal.model.actions import Action
@@ -75,7 +74,7 @@ def with_address_warning(state: BackupState, secret: Secret | None) -> BackupSta
         return state
     if state.repository_address not in ("", address):
         return replace(state, warning=MOVED_TEXT)
-    if state.warning in (MOVED_TEXT, EARLIER_MOVED_TEXT):
+    if state.warning == MOVED_TEXT:
         return replace(state, warning="")
     return state
 

@@ -24,7 +24,6 @@ from shoal.core.data.volumes.moves.groups import Group, group_of, has_volume, ho
 from shoal.core.data.volumes.moves.obstacles import node_obstacle, placement_obstacle
 from shoal.core.data.volumes.moves.requests import host_names, refuse_conflicting_move
 from shoal.core.data.volumes.sharing import bound_paths
-from shoal.core.earlier_sentences import says_started_empty
 from shoal.core.members.quorum import has_members
 from shoal.core.services.data_sources import is_folder
 from shoal.core.tasks.reachability import is_down
@@ -227,7 +226,7 @@ def _also_lost(view: SwarmView, group: Group, run: dict[str, str], filled: set[s
 def _has_started_empty(state: BackupState) -> bool:
     """Whether a slot has gone on without its data, and neither a backup nor a restore has settled that."""
     is_unsettled = state.lost_at_ns > max(state.succeeded_at_ns, state.restored_at_ns)
-    return is_unsettled and (state.has_started_empty or says_started_empty(state.loss))
+    return is_unsettled and state.has_started_empty
 
 
 def refuse_other_users(view: SwarmView, draft: Move, volumes: Iterable[str], target: Node) -> None:

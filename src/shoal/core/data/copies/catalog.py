@@ -16,15 +16,14 @@ from itertools import filterfalse
 from typing import NamedTuple
 
 from shoal.core.data.copies.care import Care, care_for
-from shoal.core.data.copies.earlier_managers import current_bindings, listed_bindings, with_lists, with_users
 from shoal.core.data.copies.generations import accepted, with_stamp
 from shoal.core.data.copies.provisional import may_have, remaining_bindings
 from shoal.core.tasks.reachability import is_down
 from shoal.core.tasks.waits import FOR_MISSING_DATA, wait_of
 from shoal.core.view import SwarmView
-from shoal.model.actions import Action, Replace
+from shoal.model.actions import Action
 from shoal.model.base import replace
-from shoal.model.objects import DataHome, Node, node_name
+from shoal.model.objects import Node, node_name
 from shoal.model.states import TaskState
 from shoal.model.volumes.records import DATA_RECORDS, NODE_STAMPS, Binding, CopyState, DataCopy, DataRecord
 from shoal.model.volumes.stamps import REPLACEMENTS, Damage, NodeStamps, Stamp
@@ -52,7 +51,7 @@ class Catalog:
         """Return the names of all volumes and the paths of all folders that may have copies."""
         stored = map(DATA_RECORDS.key_of, self._view.records(DATA_RECORDS.topic))
         stamped = (source for report in self._reports.values() for source in report.stamps)
-        return sorted({*stored, *stamped, *self._listed})
+        return sorted({*stored, *stamped})
 
     # -- bindings
 
@@ -106,9 +105,7 @@ class Catalog:
         return [binding for source in self.sources() for binding in self.firm_bindings_on(source, node_id)]
 
     def firm_bindings_of_service(self, service_name: str) -> list[Binding]:
-        sources = set(DATA_RECORDS.keys_mentioning(self._view, service_name))
-        for listed in self._listed.values():
-            sources.update(home.source for _, home in listed if home.service_name == service_name)
+        sources = DATA_RECORDS.keys_mentioning(self._view, service_name)
         return [binding for binding in self.firm_bindings(*sorted(sources)) if binding.service_name == service_name]
 
     # -- copies
@@ -166,26 +163,17 @@ class Catalog:
         self._entry(source).copies[node_id] = accepted(self.copy_on(source, node_id), self.stamp(source, node_id))
         del self._copies_with_states[source]
 
-    def plan(self, sources: Iterable[str] | None = None, changed_nodes: Iterable[Node] = ()) -> list[Action]:
-        """Return the writes that store these records, or all that were read. An entry can write a node only once."""
-        view = self._view
-        if sources is None:
-            sources = self._entries
-        records = {source: self._record(source) for source in sources}
-        nodes = {node.id: node for node in view.nodes()}
-        nodes |= {node.id: node for node in changed_nodes}
-        actions: list[Action] = [
-            Replace(object=node, expected_version=node.meta.version)
-            for node in with_lists(nodes.values(), records)
-            if node is not view.node(node.id)
-        ]
-        for source, record in records.items():
+    def plan(self, sources: Iterable[str] | None = None) -> list[Action]:
+        """Return the writes that store these records, or all that were read."""
+        actions = []
+        for source in dict.fromkeys(self._entries if sources is None else sources):
+            record = self._record(source)
             if record == self._stored(source):
                 continue
             if record == _NO_RECORD:
-                actions.append(DATA_RECORDS.remove(view, source))
+                actions.append(DATA_RECORDS.remove(self._view, source))
             else:
-                actions.append(DATA_RECORDS.put(view, source, record))
+                actions.append(DATA_RECORDS.put(self._view, source, record))
         return actions
 
     def _record(self, source: str) -> DataRecord:
@@ -195,7 +183,7 @@ class Catalog:
             for binding in history:
                 if binding.is_provisional or binding.node_id in self._copies(source):
                     kept.append(binding)
-        return with_users(DataRecord(copies=self.copies(source), bindings=tuple(kept)))
+        return DataRecord(copies=self.copies(source), bindings=tuple(kept))
 
     # -- bringing a record up to date
 
@@ -207,7 +195,7 @@ class Catalog:
         if source not in self._entries:
             record = self._stored(source)
             entry = self._entries[source] = _Entry({copy.node_id: copy for copy in record.copies}, {})
-            for binding in current_bindings(self._view, record, self._listed.get(source, [])):
+            for binding in record.bindings:
                 entry.slots.setdefault((binding.service_name, binding.slot), []).append(binding)
             entry.slots.update(
                 {slot: remaining_bindings(self._view, bindings) for slot, bindings in entry.slots.items()}
@@ -298,10 +286,6 @@ class Catalog:
                 if (wait is not None and wait.subject == source) or (is_starting_there and task.data_notice):
                     return True
         return False
-
-    @cached_property
-    def _listed(self) -> dict[str, list[tuple[str, DataHome]]]:
-        return listed_bindings(self._view)
 
     @cached_property
     def _reports(self) -> dict[str, NodeStamps]:

@@ -64,8 +64,7 @@ def with_present_damage(local: LocalStamp, found: Directory, daemon_id: str, is_
         was_in_use = local.stamp.is_emptied_in_use
     else:
         # After a power cut no end was recorded, so the task still counts as running.
-        # A directory that Shoal 0.5 allowed to be empty counts as in use too, so that its task doesn't begin to wait.
-        was_in_use = is_in_use or local.is_in_use or local.may_be_empty
+        was_in_use = is_in_use or local.is_in_use
     stamp = replace(local.stamp, damage=damage, is_emptied_in_use=was_in_use and damage == Damage.EMPTIED)
     if damage:
         stamp = replace(stamp, is_rebuilt=damage in REPLACEMENTS and found.has_files)

@@ -9,15 +9,14 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 
 from shoal.core.data.copies.catalog import Catalog
-from shoal.core.data.copies.earlier_managers import last_users
-from shoal.core.data.copies.provisional import may_have, remaining_bindings
+from shoal.core.data.copies.provisional import Use, may_have, remaining_bindings, use_by
 from shoal.core.data.members.homes import members_of
 from shoal.core.data.volumes.first_decision import should_wait
 from shoal.core.data.volumes.sharing import stack_label
 from shoal.core.services.data_sources import is_volume_name, keeps_data, planned_slots, sources_of
 from shoal.core.settings.service import HOME
 from shoal.core.view import SwarmView
-from shoal.model.actions import Action
+from shoal.model.actions import Action, Replace
 from shoal.model.base import replace
 from shoal.model.objects import Node, Service, Task
 from shoal.model.volumes.records import NODE_STAMPS, REPLACEABLE_DATA, Binding
@@ -70,10 +69,10 @@ def overriding_binding(view: SwarmView, catalog: Catalog, name: str, slot: int, 
 
 
 def update_bindings(view: SwarmView, catalog: Catalog, service_id: str) -> set[str]:
-    """Follow changed labels, and bind the tasks that an earlier manager has placed. Return what the tasks have used."""
+    """Follow changed labels, and bind the tasks that have used data without a binding. Return what they used."""
     if not any(keeps_data(revision.spec) for revision in view.revisions_of(service_id)):
         return set()
-    used = last_users(view, service_id)
+    used = _last_users(view, service_id)
     for task, source in used:
         spec, node_id = view.revision_of(task).spec, catalog.holder(source, task.node_id)
         key = (spec.name, task.slot, source)
@@ -85,6 +84,21 @@ def update_bindings(view: SwarmView, catalog: Catalog, service_id: str) -> set[s
         catalog.set_history(*key, history)
     update_waits(view, catalog, service_id)
     return {source for _, source in used}
+
+
+def _last_users(view: SwarmView, service_id: str) -> list[tuple[Task, str]]:
+    """Return the task that got furthest with each source of each slot."""
+    uses = []
+    for task in view.tasks_of_service(service_id):
+        for source in sources_of(view.revision_of(task).spec, service_id, task.slot):
+            use = use_by(view, task, source.name)
+            if use != Use.NONE:
+                uses.append((use, task.meta.created_version, task.id, source.name, task))
+    # of tasks that got equally far, the newest is sorted last and so remains
+    furthest = {}
+    for *_, name, task in sorted(uses):
+        furthest[task.slot, name] = (task, name)
+    return list(furthest.values())
 
 
 def update_waits(view: SwarmView, catalog: Catalog, service_id: str) -> None:
@@ -149,7 +163,8 @@ def plan_volume_list(view: SwarmView, before: Node, after: Node) -> list[Action]
             bindings = catalog.firm_bindings_on(source, before.id)
             given_up += [binding for binding in bindings if not view.service_named(binding.service_name)]
     catalog.release(*given_up)
-    return catalog.plan((binding.source for binding in given_up), [after])
+    written = Replace(object=after, expected_version=before.meta.version)
+    return [written, *catalog.plan(binding.source for binding in given_up)]
 
 
 def plan_stamps(view: SwarmView, node_id: str, report: NodeStamps | None) -> list[Action]:

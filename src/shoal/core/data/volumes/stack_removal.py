@@ -72,7 +72,7 @@ def _reason_to_keep(view: SwarmView, stack: str, volume: Volume) -> str:
 
 
 def _is_of_stack(binding: Binding, stack: str) -> bool:
-    """A name is ambiguous: `shop_x_db` may be of `shop_x`. But an earlier version has left no more of a service."""
+    """A name is ambiguous: `shop_x_db` may be of `shop_x`. But no more is known if the binding names no stack."""
     return binding.service_name.startswith(f"{stack}_") if binding.stack is None else binding.stack == stack
 
 

@@ -106,13 +106,18 @@ def with_kept_protection(view: SwarmView, service: Service, spec: ServiceSpec) -
     stored, spec = service.spec, _with_kept_lease(view, service.spec, spec)
     ends_lease = has_default_lease(stored.labels) and not FAILOVER.of(spec.labels)
     if ends_lease and on_file_servers(view, spec):
-        return replace(spec, labels=_WAIT | _without_lease(spec))
+        return with_wait_for_lease(spec)
     if not _keeps_wait(view, stored, spec):
         return spec
     if DEFAULT_WAIT_LABEL not in stored.labels and waits_for_host(spec.labels):
         return spec  # the mark would make a change of an unchanged file
     kept = {DEFAULT_WAIT_LABEL: "true"} if FAILOVER.of(spec.labels) else _WAIT
     return replace(spec, labels=kept | spec.labels)
+
+
+def with_wait_for_lease(spec: ServiceSpec) -> ServiceSpec:
+    """Return a spec that waits for its host instead of having a default lease."""
+    return replace(spec, labels=_WAIT | _without_lease(spec))
 
 
 def with_present_wait(view: SwarmView, service: Service, earlier: ServiceSpec) -> ServiceSpec:

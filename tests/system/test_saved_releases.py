@@ -1,0 +1,69 @@
+"""Today's daemons start on the directories that an earlier release has left."""
+
+from __future__ import annotations
+
+import shutil
+
+import pytest
+
+from shoal import __version__
+from shoal.lab.lab import Lab
+from shoal.lab.node import LabNode
+from tests.saved import ROWS, WITH_VOLUMES, unpack
+from tests.system.lab import nodes, running_lab
+from tests.system.releases import PREVIOUS, all_are_well, source_of, upgrade
+from tests.system.swarm import get, running, tasks_of
+from tests.system.volumes.ledger import create_db, node_of, task_of
+from tests.waiting import wait_for
+
+pytestmark = pytest.mark.root
+
+
+@pytest.mark.parametrize("version", WITH_VOLUMES)
+def test_all_nodes_start_at_once(tmp_path, monkeypatch, version):
+    answers = unpack(version, tmp_path)
+    monkeypatch.setattr("shoal.lab.lab.choose_network", lambda _taken: answers["network"])
+
+    def put_disks_in(lab: Lab) -> None:
+        for node in lab.nodes:
+            node.root.mkdir()
+            shutil.move(tmp_path / node.name, node.data_root)
+
+    with running_lab(1, 1, prepare=put_disks_in) as lab:
+        manager, worker = lab.nodes
+        versions = ("node", "ls", "--format", "{{.ShoalVersion}}")
+        wait_for(lambda: manager.shoal(*versions, check=False).stdout.split() == [__version__] * 2, "both connect", 60)
+        wait_for(lambda: all_are_well(manager), "both are ready", 60)
+        assert nodes(manager).keys() == {node["ID"] for node in answers["nodes"]}
+        assert {each["ID"]: each["Spec"]["Name"] for each in get(manager, "/services")} == {
+            each["ID"]: each["Spec"]["Name"] for each in answers["services"]
+        }
+        # the images weren't saved, and this machine's busybox may be another
+        for name in ("shop_db", "shop_web"):
+            manager.shoal("service", "update", "--force", "--image", "busybox", "--update-monitor", "1s", name)
+
+        task = task_of(manager, "shop_db")
+        container = task["Status"]["ContainerStatus"]["ContainerID"]
+        assert (
+            worker.docker("exec", container, "cat", "/data/rows", "/run/secrets/password").stdout == f"{ROWS}secret\n"
+        )
+        assert {each.get("NodeID") for each in tasks_of(manager, task["ServiceID"])} <= {task["NodeID"], None}
+        assert not (manager.data_root / "volumes/shop_data").exists()
+        wait_for(lambda: len(running(manager, get(manager, "/services/shop_web")["ID"])) == 2, "shop_web runs", 60)
+
+
+def test_data_that_moves_between_an_upgrade_and_its_undo_stays_where_it_went(tmp_path):
+    with running_lab(1, 1, environment={"PYTHONPATH": str(source_of(PREVIOUS, tmp_path))}) as lab:
+        manager, _ = lab.nodes
+        task = create_db(manager)
+        # a restart brings the lab's release back
+        for change in (lambda node: upgrade(lab, node), LabNode.restart, lambda node: upgrade(lab, node)):
+            for node in lab.nodes:
+                change(node)
+            wait_for(lambda: all_are_well(manager), "both are ready", 60)
+            assert task_of(manager)["ID"] == task["ID"]
+            (target,) = {node.name for node in lab.nodes} - {node_of(lab, manager, task).name}
+            manager.shoal("volume", "move", "data", target)
+            manager.shoal("service", "update", "--force", "db")
+            task = task_of(manager)
+            assert node_of(lab, manager, task).name == target
