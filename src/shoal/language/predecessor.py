@@ -7,6 +7,8 @@ import re
 from shoal import __version__
 
 PREDECESSOR = "0.8"
+# the highest feature level of a log entry that it can apply
+PREDECESSOR_LEVEL = 8
 
 
 def release_of(version: str) -> tuple[int, ...]:

@@ -21,7 +21,7 @@ def slot_key(service_name: str, slot: int) -> str:
 class Repository(Struct):
     """A restic repository. `variables` are restic's own; the key and the known hosts are the files of ssh.
 
-    The password in `variables` is all that follows the `=`, which is how nodes of earlier versions take it.
+    The password in `variables` is all that follows the `=`, as in repositories that early releases have created.
     `passwords`: those to try instead, beginning with the one that the user means. `ambiguity`: why it is not certain
     which that is, so that no repository may be created with it.
     """

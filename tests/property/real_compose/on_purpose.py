@@ -79,7 +79,7 @@ def _is_port_in_two_spellings(text: str, difference: Difference) -> object:
 TABLE = (
     Row(
         "a project that only Compose refuses",
-        "Shoal accepts what `docker stack deploy` or its own earlier versions did, such as a cycle of dependencies, "
+        "Shoal accepts what `docker stack deploy` does and a little more, such as a cycle of dependencies, "
         "and merges spellings that Compose can't",
         example(web("depends_on: [web]")),
         lambda _text, difference: difference.path == ONLY_COMPOSE_REFUSES,
@@ -189,7 +189,7 @@ TABLE = (
     ),
     Row(
         "default names of different styles, such as `compose.yaml` with `docker-compose.override.yml`",
-        "Shoal reads what its earlier versions did, and a warning names Compose's choice",
+        "Shoal reads only the override of the file's own style, and a warning names Compose's choice",
         Sample({"compose.yaml": web("user: a"), "docker-compose.override.yml": web("user: b")}),
     ),
     Row(

@@ -41,12 +41,9 @@ def test_what_one_leader_could_not_deliver_is_told_once_by_the_next(swarm):
     assert swarm.webhooks.told() == ["node h4 raised", "node h4 resolved"]
 
 
-def test_a_dead_receiver_holds_up_no_other_and_gets_its_messages_later(swarm, monkeypatch):
+def test_a_dead_receiver_holds_up_no_other_and_gets_its_messages_later(swarm):
     swarm.promote("h2", "h3")
     swarm.shoal("secret create alerts -", "mailto://a\ntgram://b")
-    assert "upgrade it first" in swarm.shoal("swarm update --notify apprise:alerts", fails=True)
-    # simulated hosts describe themselves as Shoal 0.7 does
-    monkeypatch.setattr("shoal.manager.control.notify_checks.takes_copies", lambda _node: True)
     swarm.shoal("swarm update --notify apprise:alerts")
     swarm.webhooks.down = {"mailto://a"}
     swarm.hosts["h4"].power_off()
@@ -96,7 +93,6 @@ def test_a_receiver_that_has_refused_everything_gets_it_in_order(swarm):
 
 
 def test_a_closed_mailbox_and_a_dead_url_cost_the_others_no_message_and_repeat_none(swarm, monkeypatch):
-    monkeypatch.setattr("shoal.manager.control.notify_checks.takes_copies", lambda _node: True)
     monkeypatch.setattr("shoal.core.status.notifications.ledger.MAX_UNSENT", 1)
     swarm.shoal("secret create alerts -", "mailto://a\ntgram://b")
     swarm.shoal("swarm update --notify apprise:alerts --notify-after 5s")

@@ -4,7 +4,6 @@ import base64
 
 import pytest
 
-from shoal.cli.deployments import plan
 from shoal.client.connection import Client
 from shoal.dashboard.forecast import stack_forecast
 from tests.sim.effects.shop import SCENARIOS, Shop
@@ -194,17 +193,6 @@ def test_an_update_through_the_api_warns_if_it_brings_withdrawn_data_back(shop, 
     service["Spec"]["TaskTemplate"]["ForceUpdate"] = 1
     answer = Client().post("/services/shop_web/update", service["Spec"], {"version": service["Version"]["Index"]})
     assert "secret shop_payment_key again" in " ".join(answer["Warnings"])
-
-
-@pytest.mark.parametrize("name", ["a lost route", "a lost mount"])
-def test_the_client_compares_the_specs_if_the_manager_tells_no_effects(shop, monkeypatch, name):
-    def as_in_shoal_0_7(*arguments):
-        return {key: value for key, value in request_preview(*arguments).items() if key != "Effects"}
-
-    request_preview = plan._request_preview
-    monkeypatch.setattr(plan, "_request_preview", as_in_shoal_0_7)
-    assert is_quiet(shop.deploy(shop.with_variables(RELEASE="2")))
-    assert SCENARIOS[name].word in shop.deploy(SCENARIOS[name].prepare(shop)).partition("production loses")[2]
 
 
 def test_the_dashboard_shows_the_effects_of_a_rollback(shop):

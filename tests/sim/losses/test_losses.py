@@ -273,14 +273,6 @@ def test_a_project_in_a_folder_may_be_built_from_the_top(images, team):
     assert "changes that ann@" in team.deploy(team.clone("bob") / "ops")
 
 
-def test_a_manager_of_shoal_0_6_still_guards_what_it_knows(team, monkeypatch):
-    monkeypatch.setattr("shoal.cli.deployments.preparation.read_live_release", lambda *_: None)
-    ann = team.begin({"compose.yaml": compose({"command": "serve $KEY"})})
-    write(ann, {".env": "KEY=1"})
-    team.deploy(ann)
-    assert "the value of KEY" in team.deploy(team.clone("bob"), fails=True)
-
-
 def test_a_plan_lists_the_files(team):
     ann = team.begin({"site/old": "", "site/same": ""})
     team.deploy(ann)

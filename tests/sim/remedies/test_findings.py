@@ -456,7 +456,7 @@ def test_a_route_without_its_authentication(swarm, reader):
 
 def test_a_route_that_another_service_has(swarm, reader):
     swarm.start("web", ROUTED)
-    # an earlier version has stored both
+    # as in a restored backup that has both
     with mock.patch("shoal.manager.control.service_plans.check_routes"):
         swarm.start("twin", ROUTED)
     reader.finds("taken-route")

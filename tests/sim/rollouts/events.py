@@ -72,8 +72,6 @@ class Events:
         for node_id in sorted({task.node_id for task in tasks}):
             yield Event(f"{node_id} goes silent", partial(self._set_nodes, [node_id], NodeState.DOWN))
         yield Event("the leader changes", partial(self._set_nodes, ready, NodeState.UNKNOWN))
-        if getattr(self._world.service, "rollout", None) is not None:
-            yield Event("a manager of Shoal 0.4 drops the rollout", self._drop_rollout)
 
     def _requests(self) -> Iterator[Event]:
         world, spec, sight = self._world, self._world.service.spec, self._world.sight()
@@ -127,10 +125,6 @@ class Events:
             world.ledger = world.ledger._replace(is_troubled=True)
         world.apply(*(PatchNode(id=node_id, status=NodeStatus(state=state)) for node_id in node_ids))
         world.settle()
-
-    def _drop_rollout(self) -> None:
-        self._world.apply(Replace(object=replace(self._world.service, rollout=None)))
-        self._world.settle()
 
     def _send(self, change: Change, rollback: str = "") -> None:
         world = self._world

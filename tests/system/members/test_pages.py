@@ -1,4 +1,4 @@
-"""What users have copied: the stack in the README of Shoal 0.5, and the replicated shop."""
+"""What users have copied: a stack that the README once had, and the replicated shop."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The shop on three members, which it reaches from the example of Shoal 0.4. The drill has the faults."""
+"""The shop on three members, which it reaches by importing from a Patroni of its own. The drill has the faults."""
 
 from __future__ import annotations
 

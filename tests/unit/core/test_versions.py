@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from shoal import __version__
-from shoal.core.cluster.versions import check_upgraded, is_upgraded
+from shoal.core.versions import check_upgraded, is_upgraded
 from shoal.errors import Conflict
 from shoal.language.predecessor import PREDECESSOR, release_of, why_too_old
 from shoal.lib.clock import SystemClock

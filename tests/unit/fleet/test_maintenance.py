@@ -5,7 +5,6 @@ from __future__ import annotations
 import pytest
 
 from shoal.core.cluster.restarts import GRANT_NS, RESTART_GRANTS, is_excused, plan_grant
-from shoal.core.cluster.versions import PREDECESSOR_LEVEL
 from shoal.core.fleet.forming import ExistingSwarm
 from shoal.core.fleet.hosts import EarlierVersion, parse_package, parse_survey
 from shoal.core.fleet.moving import are_present, at_present_address
@@ -14,6 +13,7 @@ from shoal.core.fleet.undoing import NO_DAEMON, Levels, notes_on_undoing, plan_u
 from shoal.core.status.doctor.diagnosis import examine_swarm
 from shoal.core.status.doctor.host_diagnosis import examine_reboot, newer_kernel
 from shoal.core.status.doctor.problems import host_problems
+from shoal.language.predecessor import PREDECESSOR_LEVEL
 from shoal.model.actions import Replace
 from shoal.model.base import replace
 from shoal.model.objects import RootCA, RootRotation

@@ -83,7 +83,7 @@ def test_a_job_has_failed_until_a_run_succeeds(spec) -> None:
     swarm = WatchedSwarm(spec)
     swarm.finish(swarm.running("s-job")[0], 3)
     assert swarm.watch(10) == ["job job raised"]
-    assert not ENTRIES.all(swarm.view), "an earlier version would announce its end"
+    assert not ENTRIES.all(swarm.view)
     swarm.send("s-job", forced)
     assert swarm.watch(20) == []
     assert swarm.shown() == "job job has failed: task: non-zero exit (3)"

@@ -146,7 +146,7 @@ def test_a_running_task_gets_no_marks_but_a_step_back_after_a_power_cut_is_notic
         os.utime(each, (1, 1))
     host.pass_minutes(2)
     assert os.getxattr(host.path, stamp_files.ATTRIBUTE) == mark
-    assert not host.stamps._disk.load()[0].is_marked, "Shoal 0.5 would take the mark for an old one"
+    assert not host.stamps._disk.load()[0].is_marked
     os.utime(file, (2, 2)) if is_older else file.unlink()
     assert host.damage() == (Damage.OLDER if is_older else "")
 

@@ -4,11 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 
-from shoal.core.cluster.versions import PREDECESSOR_LEVEL
 from shoal.core.fleet.forming import package_for
 from shoal.core.fleet.hosts import EarlierVersion, Host, Membership, Package
 from shoal.core.fleet.upgrading import numbers_of
-from shoal.language.predecessor import PREDECESSOR, release_of
+from shoal.language.predecessor import PREDECESSOR, PREDECESSOR_LEVEL, release_of
 from shoal.model.base import Struct
 
 NO_DAEMON = Membership(state="unknown")

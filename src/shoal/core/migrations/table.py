@@ -11,8 +11,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import NamedTuple
 
-from shoal.core.cluster.versions import is_upgraded
 from shoal.core.migrations import bindings, missing_facts, sentences, unsafe_defaults
+from shoal.core.versions import is_upgraded
 from shoal.core.view import SwarmView
 from shoal.model.actions import Action
 from shoal.model.base import Struct

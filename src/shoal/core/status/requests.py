@@ -46,8 +46,7 @@ MAX_STORED_AGE_NS = 15 * SECOND_NS
 class FailingRoute(Struct):
     """`has_lasted`: requests have failed for long enough to tell people.
 
-    `failed` of the `requests` from `since_ns` to `last_ns` have, most of them at `task_id` if that is set. A leader of
-    an earlier version stores none of these four.
+    `failed` of the `requests` from `since_ns` to `last_ns` have, most of them at `task_id` if that is set.
     """
 
     service_id: str

@@ -7,11 +7,11 @@ import asyncio
 import structlog
 
 from shoal.core.cluster.recovery import is_rehearsal
-from shoal.core.cluster.versions import check_upgraded
 from shoal.core.data.backups.known_repositories import address_key
 from shoal.core.data.backups.repository import WRONG_PASSWORD, for_workers
 from shoal.core.data.backups.subjects import find_repository
 from shoal.core.settings.service import BACKUP_REPOSITORY
+from shoal.core.versions import check_upgraded
 from shoal.errors import Conflict, InvalidArgument, NotFound, ShoalError, Unavailable
 from shoal.manager.volumes.nodes import request_of_node
 from shoal.manager.volumes.work import DataWork

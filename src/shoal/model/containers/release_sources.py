@@ -39,7 +39,7 @@ class ReleaseSources(Spec):
 
     # a digest that tells one clone from another; empty without git
     checkout_id: str = ""
-    # as in `ValueOrigins`; empty up to Shoal 0.7
+    # as in `ValueOrigins`; may be missing in a stored release
     sender: str = ""
     committed_at_seconds: int = 0
     # git's id of all the commit's files, which a squashed commit has too

@@ -152,8 +152,8 @@ class Daemon:
         self._host.volumes.lose(name)
         self._agent.report_description()
 
-    async def _open_repository(self, _call: calls.OpenRepository, *_: object) -> calls.RepositoryOpened:
-        return calls.RepositoryOpened(id="1", password="p")
+    async def _open_repository(self, call: calls.OpenRepository, *_: object) -> calls.RepositoryOpened:
+        return calls.RepositoryOpened(id="1", password=call.repository.password)
 
     async def _add_password(self, *_: object) -> calls.KeyFiles:
         return calls.KeyFiles()

@@ -114,7 +114,7 @@ def password_warning(repository: Repository, working_password: str) -> str:
         return ""
     return (
         "the repository's real password includes quotes, spaces or a comment from its line. Shoal finds it, but restic "
-        "alone doesn't: once all nodes are upgraded, set the plain one with restic key passwd"
+        "alone doesn't: set the plain one with restic key passwd"
     )
 
 

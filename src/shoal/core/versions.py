@@ -9,9 +9,6 @@ from shoal.errors import Conflict
 from shoal.language.predecessor import release_of
 from shoal.model.objects import Node, node_name
 
-# the highest feature level of a log entry that the predecessor can apply
-PREDECESSOR_LEVEL = 8
-
 
 def outdated_node(view: SwarmView) -> Node | None:
     """Return a manager, or a worker that isn't down, which doesn't run this release yet."""
