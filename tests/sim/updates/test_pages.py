@@ -34,11 +34,32 @@ def test_a_site_with_uploads_and_a_hotfix_switch_at_once_too(swarm):
     assert releases_in_turn(seen) == [{1}, {2}, {3}]
 
 
-def test_a_release_that_fails_its_trial_gets_no_visitor(swarm):
-    deploy(swarm, web=site(1, deploy={"replicas": 3}))
+@pytest.mark.parametrize("replicas", [2, 3, 5])
+@pytest.mark.parametrize("start_seconds", [0.1, 4, 15])
+def test_a_release_that_its_visitors_crash_leaves_old_tasks_to_return_to(swarm, replicas, start_seconds):
+    def web(release):
+        spec = site(release, deploy={"replicas": replicas})
+        spec["environment"].append(f"LISTENS_IN={start_seconds}")
+        return spec
+
+    def visit():
+        if 2 in answers(swarm) and not crashes:
+            crashes.append(loop.call_later(3, crash, context=loop.neutral))
+        loop.call_later(0.1, visit, context=loop.neutral)
+
+    def crash():
+        for host in swarm.hosts.values():
+            for run in [run for run in host.engine.runs.values() if "RELEASE=2" in run.config.env]:
+                host.engine.exit(run, 1)
+
+    deploy(swarm, web=web(1))
+    loop, crashes = swarm.world.loop, []
+    visit()
     with watching(swarm) as seen:
-        deploy(swarm, web=site(2, "crash:3", deploy={"replicas": 3}), fails=True)
-    assert releases_in_turn(seen) == [{1}]
+        deploy(swarm, web=web(2), fails=True)
+    assert [each for each in releases_in_turn(seen) if each] == [{1}, {2}, {1}]
+    # only until the gateway hears of the crash
+    assert sum(not releases for _, releases in seen) < 5
 
 
 def test_the_new_release_takes_over_if_the_old_tasks_die(swarm):

@@ -7,6 +7,7 @@ from itertools import pairwise
 import pytest
 
 from shoal.core.tasks.stop_order import stop_rounds
+from shoal.errors import InvalidArgument
 from tests.sim.cluster.engine import slot_of
 
 ON_H2 = {"placement": {"constraints": ["node.hostname==h2"]}}
@@ -110,3 +111,15 @@ def test_a_cycle_stops_together():
         ["c", "b", "a", "web"], lambda name: {"shoal.depends-on": needs[name]} if name in needs else {}
     )
     assert rounds == [["web"], ["b", "a"], ["c"]]
+
+
+def test_a_worker_that_cannot_be_stopped_keeps_its_database(swarm, monkeypatch):
+    def refuse(service):
+        if service["Spec"]["Name"] == "shop_worker":
+            raise InvalidArgument("it would lose a volume")
+
+    runs = deploy_shop(swarm)
+    monkeypatch.setattr("shoal.cli.containers.stopping._refuse_loss_by_stop", refuse)
+    assert "shop_db keeps running" in swarm.shoal("stop shop_db shop_pool shop_worker", fails=True)
+    swarm.pass_seconds(30)
+    assert not any(run.ended_at for run in runs.values())

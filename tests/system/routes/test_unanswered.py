@@ -51,6 +51,10 @@ class Task(socketserver.StreamRequestHandler):
         path = path.partition(";")[0]
         if path == "/waits":
             self.server.may_answer.wait()
+        if path == "/breaks-off":
+            self.wfile.write(b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nok\r\n")
+            self.server.may_answer.wait()
+            return False
         if path == "/resets":
             self.connection.setsockopt(*RESET_ON_CLOSE)
             self.rfile.close()
@@ -182,3 +186,16 @@ def test_an_upload_that_its_task_abandons_is_sent_once(site: Site, protocol: str
     site.wait_until_idle()
     assert site.task.paths == ["/", "/abandons"]
     assert {(each.path, each.status) for each in site.failures()} == {("/abandons", 502)}
+
+
+@pytest.mark.parametrize("options", OPTIONS, ids=["plain", "options"])
+@pytest.mark.parametrize("protocol", ["--http2", "--http1.1"])
+def test_a_response_that_breaks_off_does_not_pass_for_a_whole_one(site: Site, protocol: str, options: dict) -> None:
+    if protocol == "--http2" and "HAProxy version 2." in subprocess.check_output(["haproxy", "-v"], text=True):
+        pytest.xfail("docs/known-faults.md")
+    site.serve(options)
+    fixed = ["-skN", "--noproxy", "*", "-m60", "--connect-to", f"::127.0.0.1:{site.gateway.port}"]
+    with subprocess.Popen(["curl", *fixed, protocol, "https://a.test/breaks-off"], stdout=subprocess.PIPE) as curl:
+        assert curl.stdout.read(2) == b"ok"
+        site.task.may_answer.set()
+        assert curl.wait() != 0

@@ -62,7 +62,12 @@ def _act_on_services(services: dict[str, Json], action: str, query: Query) -> li
     # all starts come first, since a new task waits for the services that it depends on
     starting = [name for name in services if action == "start" or (action == "restart" and is_stopped(services[name]))]
     errors = _errors_of(starting, change)
-    for names in in_stop_order(connect(), {name: each for name, each in services.items() if name not in starting}):
+    stopping = {name: each for name, each in services.items() if name not in starting}
+    for names in in_stop_order(connect(), stopping):
+        if errors and action == "stop":
+            # a worker that couldn't be stopped must keep its database
+            errors += [f"{name} keeps running, since a service before it wasn't stopped" for name in names]
+            continue
         errors += _errors_of(names, change)
         errors += _errors_of(list(changed), await_service)
     return errors

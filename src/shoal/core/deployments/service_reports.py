@@ -353,7 +353,7 @@ class ServiceReporter:
         if not is_held_back or not any(self._now_ns - task.meta.updated_at_ns > RECONSIDER_NS for task in stopping):
             return ""
         seconds = drain_time_ns(self._service.spec.labels) // SECOND_NS
-        return f"the old task is stopping; its connections get {seconds} s ({DRAIN.label})"
+        return f"the old task is stopping; its connections get up to {seconds} s ({DRAIN.label})"
 
     def _obstacle(self, task: Task) -> str:
         """Return why a task doesn't work yet, the most specific reason first; empty if it is just starting."""

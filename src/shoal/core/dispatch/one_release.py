@@ -2,46 +2,37 @@
 
 A page names files that only its own release has, such as a stylesheet. If two releases answered in turn, many pages
 would get 404 for them. So the traffic stays with the old tasks until more new ones work, and then all of it switches.
+Spares count too, so that visitors meet the new release while its trial lasts and the old tasks still run.
 """
 
 from __future__ import annotations
 
 from shoal.core.dispatch.ingress import is_serving
-from shoal.core.members.quorum import has_members
 from shoal.core.orchestrate.comparison import is_same_but_restarted
 from shoal.core.orchestrate.phase import is_under_way
+from shoal.core.orchestrate.spares import set_apart
+from shoal.core.orchestrate.traffic_switch import switches_at_once
 from shoal.core.paths.reports import failing_paths
-from shoal.core.settings.service import CANARY, PRIMARY, STRATEGY, is_routed
 from shoal.core.view import SwarmView
 from shoal.model.base import replace
 from shoal.model.objects import Service, Task
-from shoal.model.rollouts import UpdateDefaults
 from shoal.model.specs import ServiceSpec
 
 
 def with_one_release(view: SwarmView, service: Service, tasks: list[Task], *, is_internal: bool) -> list[Task]:
     """Return some tasks of a service. Those of any release but the one with most serving tasks are withheld."""
-    if not is_under_way(service) or not _switches_at_once(service, is_internal=is_internal):
+    if not is_under_way(service) or not switches_at_once(service, is_internal=is_internal):
         return tasks
-    releases = _ids_by_release(view, sorted(filter(is_serving, tasks), key=lambda task: task.spec_version))
+    spare_ids = {task.id for task in set_apart(view.tasks_of_service(service.id))[1]}
+    with_spares = (replace(task, withheld=False) if task.id in spare_ids else task for task in tasks)
+    releases = _ids_by_release(view, sorted(filter(is_serving, with_spares), key=lambda task: task.spec_version))
     # across a broken path, any task may be the only one that a node reaches
     if len(releases) < 2 or failing_paths(view):
         return tasks
     # of two equal ones, the older release comes first, and so keeps the traffic
     chosen_ids = max(releases, key=len)
-    withheld_ids = set().union(*releases) - chosen_ids
-    return [replace(task, withheld=True) if task.id in withheld_ids else task for task in tasks]
-
-
-def _switches_at_once(service: Service, *, is_internal: bool) -> bool:
-    labels = service.spec.labels
-    has_own_rule = has_members(service) or any(setting.is_set(labels) for setting in (STRATEGY, CANARY, PRIMARY))
-    if has_own_rule:
-        return False
-    if is_internal:
-        # Such a service has no data. The tasks of any other may have to find each other by name.
-        return service.update_defaults == UpdateDefaults.START_FIRST
-    return is_routed(labels) or service.update_defaults != UpdateDefaults.DOCKER
+    able_ids = set().union(*releases)
+    return [replace(task, withheld=task.id not in chosen_ids) if task.id in able_ids else task for task in tasks]
 
 
 def _ids_by_release(view: SwarmView, tasks: list[Task]) -> list[set[str]]:

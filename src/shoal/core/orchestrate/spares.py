@@ -1,6 +1,7 @@
 """Starts the candidate in the other slots during its trial, so that all monitoring periods pass at the same time.
 
-Such a task is a spare. It gets no traffic, and it is no part of its slot until the update takes it as the successor.
+Such a task is a spare. It is no part of its slot until the update takes it as the successor. Until then, it gets
+traffic only together with its whole release (`core/dispatch/one_release.py`).
 A spare that has failed or found no room is dropped. Its slot then gets an ordinary successor, with a full period.
 """
 

@@ -16,6 +16,7 @@ from shoal.core.orchestrate.plan import NewId, Plan, task_label
 from shoal.core.orchestrate.rebalance import is_incoming
 from shoal.core.orchestrate.slot_release import has_stable, trial_size
 from shoal.core.orchestrate.slots import Slot, has_no_place
+from shoal.core.orchestrate.traffic_switch import keeps_last_old_task
 from shoal.core.orchestrate.trial import has_done_its_work
 from shoal.core.orchestrate.update_context import UpdateContext
 from shoal.core.orchestrate.update_progress import Standing, UpdateProgress, places_of
@@ -190,6 +191,8 @@ def _keep_one_task(plan: Plan, context: UpdateContext, slot: Slot) -> None:
             plan.stop(filter(context.is_dirty, wanted), "it was rolled back before it ran")
         return
     best = max(reversed(running), key=lambda task: (task.is_ready, not context.is_dirty(task)))
+    if context.rollout.phase not in HALTED and keeps_last_old_task(context, slot, best):
+        return
     if context.is_dirty(best) and context.rollout.phase not in HALTED:
         # its successor may still come to work, but the tasks of superseded releases give up
         wanted = list(filter(context.is_dirty, wanted))

@@ -17,7 +17,7 @@ from shoal.model.states import TaskState
 IDLE_MS = 500
 # while nobody else serves, how long a stream holds its task, and the rate above which it is a download
 STREAM_SECONDS = 3.0
-MAX_STREAM_BYTES_PER_SECOND = 20_000
+MAX_STREAM_BYTES_PER_SECOND = 500
 
 
 def drain_seconds(spec: ServiceSpec, task: Task) -> float:

@@ -296,9 +296,8 @@ class Session:
             sent, state = self._routes_sent, network.routes.state
             self._routes_sent = state
             gateway = gateway_change(sent, state)
-        if not (
-            changes.everything or ingress is not None or gateway is not None or path_differs or overlays or removed
-        ):
+        has_news = ingress is not None or gateway is not None or path_differs or overlays or removed
+        if not (has_news or changes.everything or changes.needs_acknowledgement):
             return None
         change = NetworkChange(
             version=network.version,

@@ -61,6 +61,7 @@ class SessionChanges(Struct):
     tasks: frozenset[str] = frozenset()
     node: bool = False
     peers: bool = False
+    needs_acknowledgement: bool = False
     services: dict[str, frozenset[str]] = {}
 
 
@@ -72,6 +73,7 @@ class Subscription:
         self.tasks: set[str] = set()
         self.node = False
         self.peers = False
+        self.needs_acknowledgement = False
         # the overlay networks sent to the node; maintained by the session
         self.networks: frozenset[str] = frozenset()
         self._services: dict[str, set[str]] = {}
@@ -111,9 +113,10 @@ class Subscription:
             tasks=frozenset(self.tasks),
             node=self.node,
             peers=self.peers,
+            needs_acknowledgement=self.needs_acknowledgement,
             services=services,
         )
-        self.everything = self.node = self.peers = False
+        self.everything = self.node = self.peers = self.needs_acknowledgement = False
         self.tasks.clear()
         self._services.clear()
         self._wake.clear()
@@ -423,7 +426,8 @@ class SessionFeed:
         new = change.new
         if not isinstance(new, Task) or new.status.state > TaskState.RUNNING:
             self._removals.forget_task(change.id)
-        elif not isinstance(change.old, Task) or is_serving(change.old):
+        elif not isinstance(change.old, Task) or (change.old.is_ready and change.old.is_wanted):
+            # a spare may have had traffic although it is withheld
             self._hold_if_serving(new)
 
     def _hold_if_serving(self, task: Task) -> None:
@@ -433,6 +437,11 @@ class SessionFeed:
         awaited = self._nodes_that_balance_to(task)
         if awaited:
             self._removals.begin(task.id, self._network.version, awaited, asyncio.get_running_loop().time())
+            # if an update has taken the task's traffic earlier, nothing else makes these nodes acknowledge this version
+            for node_id in awaited:
+                for subscription in self._subscriptions.get(node_id, ()):
+                    subscription.needs_acknowledgement = True
+                    subscription.wake()
             self._removal_began.set()
 
     def _nodes_that_balance_to(self, task: Task) -> list[str]:
