@@ -22,7 +22,6 @@ UNUSED_BY_PREDECESSOR = {
     "field type=network-acknowledged ingress_version",
     "field type=network-update ingress",
     "field type=open-session ingress_version",
-    "route POST /shoal/services/fit",
 }
 
 

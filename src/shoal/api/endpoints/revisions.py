@@ -24,6 +24,8 @@ from shoal.api.views.rebalance import proposal_view
 from shoal.api.views.service import service_spec_view
 from shoal.api.views.shared import time_text
 from shoal.core.losses.live import changed_by_hand
+from shoal.core.placement.nodes import survey
+from shoal.core.schedule.fit import plan_fit
 from shoal.core.schedule.proposals import Proposals
 from shoal.errors import InvalidArgument
 from shoal.lib.json_types import Json
@@ -33,7 +35,7 @@ from shoal.manager.control.dry_run.obstacles import StackCheck, check_stack
 from shoal.manager.control.dry_run.removal import forecast_removal
 from shoal.manager.lookup import find_service
 from shoal.manager.rebalance import check_replicated
-from shoal.model.requests import DeploymentRequest, RemovalRequest, StackCheckRequest
+from shoal.model.requests import DeploymentRequest, FitRequest, RemovalRequest, StackCheckRequest
 from shoal.model.tokens import DEPLOY, READ, VIEW
 from shoal.store.view import View
 
@@ -135,6 +137,30 @@ def _deployment_view(view: View, body: DeploymentRequest, now_ns: int) -> Json:
     }
 
 
+async def preview_fit(request: web.Request) -> web.Response:
+    """Return how many tasks of new or changed services would fit on the nodes, and which services would be rejected."""
+    body = await read_body(request, FitRequest)
+    check = await _check(request, StackCheckRequest(services=body.services, removed=body.removed))
+    refusals = {each.name: each.text for each in reversed(check.obstacles) if each.kind == "service"}
+    # unlike the check's figures, these are for the specs as they are, whose folders have no node yet
+    view = (await read_view(request)).copy()
+    found = await PLANNING_THREADS.run(
+        lambda: plan_fit(body.services, survey(view.nodes(), view, time.time_ns()), view)
+    )
+    return json_response(
+        [
+            {
+                "Name": fit.name,
+                "Wanted": fit.wanted,
+                "Placed": fit.placed,
+                "Explanation": fit.explanation,
+                "Refusal": refusals.get(fit.name, ""),
+            }
+            for fit in found
+        ]
+    )
+
+
 async def preview_removal(request: web.Request) -> web.Response:
     """Return what keeps objects from being removed, and what other stacks would lose."""
     body = await read_body(request, RemovalRequest)
@@ -177,6 +203,7 @@ def _forecast_view(forecast: ServiceForecast) -> Json:
 
 ROUTES = (
     Route("GET", "/shoal/stacks/outdated-nodes", outdated_nodes, DEPLOY),
+    Route("POST", "/shoal/services/fit", preview_fit, DEPLOY),
     Route("POST", "/shoal/removals/plan", preview_removal, DEPLOY),
     Route("POST", "/shoal/stacks/plan", preview_deployment, DEPLOY),
     Route("POST", "/shoal/stacks/check", preview_stack, DEPLOY),

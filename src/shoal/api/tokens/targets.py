@@ -139,7 +139,7 @@ async def check_body(request: web.Request, route: Route, view: View, scope: Toke
         specs, removed = [*plan.services, *plan.secrets, *plan.configs], plan.removed
         if plan.stack and not scope.covers(plan.stack):
             raise Refused(f"stack {plan.stack[:64]}", [Need("Stack", "stack", plan.stack[:64])])
-    elif route.path == "/shoal/stacks/check":
+    elif route.path in ("/shoal/stacks/check", "/shoal/services/fit"):
         check = await read_body(request, StackCheckRequest)
         specs, removed = [*check.services, *check.networks], check.removed
     elif route.path == "/shoal/stacks/{name}/mounts":

@@ -119,3 +119,16 @@ def test_a_plan_may_be_larger_than_other_requests(swarm):
     assert swarm.stack("deploy", file, "--resolve-image", "never", "--detach").code == 0
     swarm.pass_seconds(1)
     assert "0 to create, 0 to update" in swarm.stack("plan", file, "--resolve-image", "never").out
+
+
+def test_the_fit_has_the_refusals_of_the_same_check(swarm):
+    def spec(name, **more):
+        template = {"ContainerSpec": {"Image": "good"}}
+        return {"Name": name, "TaskTemplate": template, "Mode": {"Replicated": {"Replicas": 2}}, **more}
+
+    port = {"Ports": [{"TargetPort": 80, "PublishedPort": 8080}]}
+    body = {"Services": [spec("one", EndpointSpec=port), spec("two", EndpointSpec=port), spec("no name")]}
+    one, two, invalid = Client(f"unix://{swarm.socket}").post("/shoal/services/fit", body)
+    assert (one["Wanted"], one["Placed"], one["Refusal"]) == (2, 2, "")
+    assert "already published by service one" in two["Refusal"]
+    assert "name" in invalid["Refusal"]
