@@ -10,13 +10,17 @@ from shoal.language.predecessor import release_of
 from shoal.model.objects import Node, node_name
 
 
+def is_outdated(node: Node) -> bool:
+    return release_of(node.description.shoal_version) < release_of(__version__)
+
+
 def outdated_node(view: SwarmView) -> Node | None:
     """Return a manager, or a worker that isn't down, which doesn't run this release yet."""
     for node in view.nodes():
         # a worker that has only just joined has no tasks, and has yet to name its version
         is_present_worker = not is_down(node) and node.has_described_itself
         counts = node.manager_status is not None or is_present_worker
-        if counts and release_of(node.description.shoal_version) < release_of(__version__):
+        if counts and is_outdated(node):
             return node
     return None
 

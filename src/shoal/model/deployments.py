@@ -223,6 +223,8 @@ class DeploymentStart(Spec):
     origin: ProjectOrigin = ProjectOrigin()
     sources: ReleaseSources | None = None
     effects: tuple[str, ...] | None = None
+    # the command of 0.8 sends `.env` with its folder
+    withholds_private_files: bool = False
 
 
 class DeploymentEnd(Spec):

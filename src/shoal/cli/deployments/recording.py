@@ -140,6 +140,7 @@ class Recording:
             "Origin": msgspec.to_builtins(origin_of(project, self._checkout)),
             "Sources": msgspec.to_builtins(account.sources),
             "Effects": account.effects,
+            "WithholdsPrivateFiles": True,
         }
         try:
             self.number = self._client.post(path, start)["Number"]

@@ -14,8 +14,9 @@ from shoal.core.deployments.phases import Event, advance
 from shoal.core.deployments.site_checks import with_earlier_standard, with_statuses_before
 from shoal.core.deployments.transitions import MAX_TEXT_CHARACTERS, verdict_so_far
 from shoal.core.effects.wording import lines_to_store
-from shoal.core.losses.live import with_known_repository
+from shoal.core.losses.live import live_release, with_known_repository
 from shoal.core.orchestrate.phase import is_rollback, is_unfinished
+from shoal.core.project_files.private import returning_files
 from shoal.core.services.kinds import is_meant_to_end
 from shoal.core.services.scheduled_runs import has_scheduled_runs
 from shoal.errors import Conflict
@@ -40,6 +41,8 @@ def plan_beginning(
     last = history.last_deployment(view, stack)
     if last is not None and start.after not in (None, last.number):
         raise Conflict(f"nothing was deployed, because {last.author} has changed stack {stack} meanwhile: deploy again")
+    if not start.withholds_private_files and (paths := returning_files(live_release(view, stack), start.sources)):
+        raise Conflict(f"nothing was deployed, because this command would send {paths[0]} with its folder: upgrade it")
     record, actions = new_record(view, stack, start.services, start.author, now_ns), list[Action]()
     state = DeploymentState(
         phase_since_ns=now_ns,
