@@ -16,7 +16,7 @@ from typing import Any
 
 from aiohttp import web
 
-from shoal.client.connection import Client, RemoteError
+from shoal.client.connection import Client, RemoteError, UnknownRequest
 from shoal.dashboard.actions import ACTIONS, LAB_ACTIONS, Action, fill
 from shoal.dashboard.details import service_details, service_tasks
 from shoal.dashboard.forecast import forecast, stack_forecast
@@ -254,7 +254,7 @@ async def _respond(read: Callable[[], object]) -> web.Response:
     try:
         return web.json_response(await asyncio.to_thread(read), dumps=_compact)
     except RemoteError as error:
-        is_lacking = error.http_status == HTTPStatus.NOT_FOUND and error.message.endswith("page not found")
+        is_lacking = isinstance(error, UnknownRequest)
         return web.json_response({"error": error.message, "isLacking": is_lacking}, status=error.http_status)
 
 

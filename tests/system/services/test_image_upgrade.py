@@ -58,7 +58,7 @@ def test_no_task_restarts_and_a_rollback_reaches_the_earlier_images(tmp_path):
             in_ci(old, "deploy")
         worker.docker("swarm", "leave")
         manager.docker("node", "rm", "--force", "w1")
-        wait_for(lambda: "tool:1" in manager.docker("images", "--format={{.Repository}}:{{.Tag}}").stdout, "the tag")
+        wait_for(lambda: manager.ask("GET", "/distribution/tool:1/json").status == 200, "the tag stays")
         before = tasks()
 
         upgrade(lab, manager)
