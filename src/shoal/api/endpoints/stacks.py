@@ -94,9 +94,9 @@ async def take_turn(request: web.Request) -> web.Response:
             "Last": heads[-1].number if heads else 0,
             "Outcome": OUTCOMES[own[-1].state.phase] if own else "",
             "IsUnchecked": bool(own and own[-1].state.unchecked_sites),
+            # only the command of 0.8 reads these four
             "Inputs": standing[-1].inputs if standing else (),
             "Origin": standing[-1].origin if standing else {},
-            # the command of 0.8 reads these two
             "CanUndo": True,
             "CanPrune": True,
             "Unguarded": [each.spec.name for each in services if not declaration_of(view, each).is_always_guarded],
@@ -117,7 +117,7 @@ def _author(request: web.Request, claimed: str) -> str:
 
 
 async def begin(request: web.Request) -> web.Response:
-    """Record the services that a deployment is about to write; return its number, or 0 if managers are too old."""
+    """Record the services that a deployment is about to write, and return its number."""
     body, store = await read_body(request, DeploymentStart), require_manager(request).store
     stack, author = request.match_info["name"], _author(request, body.author)
     start = replace(body, author=author)
