@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
+from shoal.model.volumes.kinds import Sighting
 from shoal.model.volumes.stamps import Directory, LocalStamp
 
 
@@ -16,6 +17,9 @@ class FakeStampDisk:
         self.has_files: Callable[[str], bool] = lambda _source: False
         self.stored: dict[str, LocalStamp] = {}
         self.marks: dict[str, int] = {}
+        self.databases: dict[str, Sighting] = {}
+        # by mount point
+        self.locks: dict[str, str] = {}
 
     def load(self) -> list[LocalStamp]:
         return list(self.stored.values())
@@ -31,6 +35,14 @@ class FakeStampDisk:
             has_files=has_files,
             has_entries=has_files,
         )
+
+    async def find_databases(
+        self, source: str, mounted_at: Sequence[tuple[int, str]], known: Sighting, is_thorough: bool
+    ) -> Sighting:
+        return self.databases.get(source, Sighting())
+
+    async def held_locks(self, mounted_at: Sequence[tuple[int, str]]) -> frozenset[str]:
+        return frozenset(self.locks.get(target, "") for _, target in mounted_at) - {""}
 
     async def mark(self, source: str, generation: int) -> bool:
         self.marks[source] = generation

@@ -14,7 +14,15 @@ from shoal.errors import InvalidArgument, ShoalError
 from shoal.lib.threads import in_own_thread
 from shoal.model.base import Done
 from shoal.model.migrate import TakeoverCall
-from shoal.model.volumes.calls import ApplyFiles, CompareMounts, DataCall, GrantLeases, MountsCompared, OfferLeases
+from shoal.model.volumes.calls import (
+    ApplyFiles,
+    CompareMounts,
+    DataCall,
+    GrantLeases,
+    LookAtData,
+    MountsCompared,
+    OfferLeases,
+)
 from shoal.rpc.relay import NodeEnd
 
 if TYPE_CHECKING:
@@ -36,6 +44,9 @@ class DataRequests:
         """Answer a request. Raises ShoalError."""
         if isinstance(call, OfferLeases | GrantLeases):
             await handle_leases(self._parts, end, receive)
+            return
+        if isinstance(call, LookAtData):
+            await end.send(await self._parts.stamps.sight(call))
             return
         if isinstance(call, CompareMounts):
             await end.send(await in_own_thread(self._compare, call))

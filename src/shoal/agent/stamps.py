@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Callable, Collection, Iterable, Mapping
+import math
+from collections.abc import Callable, Collection, Coroutine, Iterable, Mapping
 from typing import NamedTuple
 
 import structlog
 
+from shoal.agent.sightings import new_sighting
 from shoal.core.data.copies.stamps import Occasion, begins_generation, leaves_mark, next_generation, with_present_damage
 from shoal.core.migrations.node_files import migrated_stamp
 from shoal.core.services.data_sources import MAX_VOLUMES_REPORTED, is_part_of
@@ -20,6 +22,7 @@ from shoal.lib.supervise import cancel_and_wait
 from shoal.lib.units import SECOND_NS
 from shoal.model.base import replace
 from shoal.model.containers.spec import Mount
+from shoal.model.volumes.calls import DataSeen, LookAtData
 from shoal.model.volumes.stamps import Damage, LocalStamp, NodeStamps, Stamp
 
 _log = structlog.get_logger(__name__)
@@ -35,6 +38,7 @@ class Writer(NamedTuple):
     service_id: str
     container_id: str
     mounts: Mapping[str, Mount]
+    since_seconds: float = 0.0
 
 
 class DataStamps:
@@ -64,6 +68,7 @@ class DataStamps:
                 for source in sorted({*written, *self._stamps}):
                     await self._look(source, Occasion.RUNNING)
                 self._announce(before)
+                await self.sight(LookAtData(sources=tuple(written)))
                 await asyncio.sleep(STAMP_PERIOD_SECONDS)
         finally:
             await cancel_and_wait(*self._looks)
@@ -72,6 +77,30 @@ class DataStamps:
         """Look at those that have a stamp."""
         await self._look_at((each for each in sources if each in self._stamps), Occasion.CHECK)
         return {each: self._stamps[each].stamp for each in sources if each in self._stamps}
+
+    async def sight(self, call: LookAtData) -> DataSeen:
+        """Find out what those hold that have a stamp, and report it."""
+        sources = [each for each in call.sources if each in self._stamps and each not in self._hanging]
+        looks = {self._start_look(self._sight(each, call.is_thorough), each) for each in sources}
+        if looks:
+            await asyncio.wait(looks, timeout=None if call.is_thorough else MAX_LOOK_SECONDS)
+        return DataSeen(sightings={each: self._stamps[each].stamp.sighting for each in sources if each in self._stamps})
+
+    async def _sight(self, source: str, is_thorough: bool) -> None:
+        writers = [each for each in self._writers.values() if source in each.mounts]
+        settled_at_seconds = max((each.since_seconds for each in writers), default=math.inf) + STAMP_PERIOD_SECONDS
+        is_settled = settled_at_seconds <= self._clock.boot_seconds()
+        with contextlib.suppress(OSError, NotFound, KeyError):
+            known, mounts = self._stamps[source].stamp.sighting, self._mounts_of(source, writers)
+            found = await new_sighting(
+                self._disk, source, mounts, known, is_settled=is_settled, is_thorough=is_thorough
+            )
+            if found != known:
+                async with self._locks[source]:
+                    local = self._stamps[source]
+                    local = self._stamps[source] = replace(local, stamp=replace(local.stamp, sighting=found))
+                    self.on_change()
+                    await self._disk.save(local)
 
     async def refuse_damaged(self, sources: Collection[str]) -> None:
         """Raises Conflict. The leader knows only what this node saw when it last looked."""
@@ -89,7 +118,7 @@ class DataStamps:
 
     def resume(self, task_id: str, writer: Writer) -> None:
         if writer.mounts:
-            self._writers[task_id] = writer
+            self._writers[task_id] = writer._replace(since_seconds=self._clock.boot_seconds())
 
     async def end(self, task_id: str) -> None:
         if (writer := self._writers.get(task_id)) is not None:
@@ -123,13 +152,18 @@ class DataStamps:
 
         if source in self._hanging and occasion in (Occasion.CHECK, Occasion.RUNNING):
             return
-        looking = asyncio.create_task(look(), name=f"stamp of {source}")
-        self._looks.add(looking)
-        looking.add_done_callback(self._looks.discard)
+        looking = self._start_look(look(), source)
         await asyncio.wait({looking}, timeout=MAX_LOOK_SECONDS)
         if not looking.done():
             _log.warning("a volume or folder doesn't answer", source=source)
             self._hanging.add(source)
+
+    def _start_look(self, look: Coroutine[None, None, None], source: str) -> asyncio.Task[None]:
+        """A look gets a task of its own, so that nobody has to wait for a disk that hangs."""
+        looking = asyncio.create_task(look, name=f"stamp of {source}")
+        self._looks.add(looking)
+        looking.add_done_callback(self._looks.discard)
+        return looking
 
     async def _update(self, source: str, occasion: Occasion, service_id: str) -> None:
         writers = [each for each in self._writers.values() if source in each.mounts]

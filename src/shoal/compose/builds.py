@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import posixpath
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 
@@ -107,6 +108,26 @@ def image_builds(
         if not only_unnamed or name not in named or name in also:
             add(name, ())
     return tuple(found.values())
+
+
+def build_sources(project: Project) -> dict[str, str]:
+    """Return what each service's image is built from, in words that are the same in every checkout.
+
+    Targets and arguments don't count, as they give variants of one program. A service may name the image of another's
+    build.
+    """
+    services = project.values.get("services") or {}
+    sources = {}
+    for name, service in services.items():
+        if build := service.get("build"):
+            context = build["context"]
+            place = context if is_remote(context) else posixpath.relpath(context, project.directory)
+            dockerfile = build.get("dockerfile_inline") or posixpath.normpath(build.get("dockerfile") or "Dockerfile")
+            # the address of a repository may have a password
+            sources[name] = hashlib.sha256(f"{place}\n{dockerfile}".encode()).hexdigest()[:16]
+    by_image = {services[name].get("image") or built_name(project.name, name): each for name, each in sources.items()}
+    users = {name: by_image[each["image"]] for name, each in services.items() if each.get("image") in by_image}
+    return users | sources
 
 
 def with_bases(builds: Sequence[ImageBuild], services: Iterable[str]) -> list[ImageBuild]:

@@ -36,6 +36,7 @@ from shoal.model.containers.project_files import Filling
 from shoal.model.containers.streams import AttachOptions, ContainerStats, ExecConfig, ExecRecord, Output, ProcessTable
 from shoal.model.containers.swarm_images import EndedTag, SharedImage
 from shoal.model.containers.volume import Volume, VolumeRequest, VolumeUsage
+from shoal.model.volumes.kinds import Sighting
 from shoal.model.volumes.stamps import Directory, LocalStamp
 
 if TYPE_CHECKING:
@@ -217,6 +218,14 @@ class StampDisk(Protocol):
 
         `mounted_at`: the processes that should have it mounted, each with the path.
         """
+
+    async def find_databases(
+        self, source: str, mounted_at: Sequence[tuple[int, str]], known: Sighting, is_thorough: bool
+    ) -> Sighting:
+        """Look for databases in a sample of a directory, or in all of it if `is_thorough`."""
+
+    async def held_locks(self, mounted_at: Sequence[tuple[int, str]]) -> frozenset[str]:
+        """Return a text for each lock that the containers of these processes hold below these paths."""
 
     async def mark(self, source: str, generation: int) -> bool:
         """Attach a generation to the directory itself, durably; return whether its filesystem allows that."""

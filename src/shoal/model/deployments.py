@@ -136,6 +136,7 @@ class DeploymentHead(Struct):
     awaited: tuple[str, ...] | None = None
     exposed_ports: dict[str, tuple[int, ...]] = {}
     image_ports: dict[str, tuple[int, ...]] = {}
+    builds: dict[str, str] = {}
     guards_updates: bool = False
     origin: ProjectOrigin = ProjectOrigin()
     # the services of its files, and the files that it gives their folders; empty if unknown
@@ -220,6 +221,7 @@ class DeploymentStart(Spec):
     awaited: tuple[str, ...] | None = None
     exposed_ports: dict[str, tuple[int, ...]] = {}
     image_ports: dict[str, tuple[int, ...]] = {}
+    builds: dict[str, str] = {}
     origin: ProjectOrigin = ProjectOrigin()
     sources: ReleaseSources | None = None
     effects: tuple[str, ...] | None = None

@@ -33,6 +33,7 @@ from shoal.lib.threads import PLANNING_THREADS
 from shoal.manager.control.dry_run.forecast import ServiceForecast, forecast_deployment, forecast_rollback
 from shoal.manager.control.dry_run.obstacles import StackCheck, check_stack
 from shoal.manager.control.dry_run.removal import forecast_removal
+from shoal.manager.control.sightings import look_before_update
 from shoal.manager.lookup import find_service
 from shoal.manager.rebalance import check_replicated
 from shoal.model.requests import DeploymentRequest, FitRequest, RemovalRequest, StackCheckRequest
@@ -175,6 +176,7 @@ async def preview_stack(request: web.Request) -> web.Response:
 
 async def _check(request: web.Request, body: StackCheckRequest) -> StackCheck:
     view, manager = await read_view(request), require_manager(request)
+    await look_before_update(manager.store, manager.remote_containers, body.services)
     near_node_id = request.app[CONTEXT].node_id
     return await check_stack(view, manager.remote_containers, body, near_node_id, manager.store.clock.now_ns())
 

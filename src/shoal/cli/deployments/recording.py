@@ -21,6 +21,7 @@ from shoal.cli.deployments.turn import Turn
 from shoal.cli.stacks.git.checkout import Checkout, origin_of
 from shoal.client.author import author
 from shoal.client.connection import Client, RemoteError
+from shoal.compose.builds import build_sources
 from shoal.compose.converting.aliases import scoped_name
 from shoal.compose.loading.project import Project
 from shoal.compose.stack import Stack
@@ -159,7 +160,8 @@ def _declarations(project: Project, stack: Stack) -> Json:
         name = scoped_name(stack.name, key)
         if name in stack.services and (ports := _tcp_ports(service.get("expose"))):
             exposed[name] = ports
-    return {"MayFinish": stack.may_finish, "Awaited": sorted(awaited), "ExposedPorts": exposed}
+    builds = {scoped_name(stack.name, key): build for key, build in build_sources(project).items()}
+    return {"MayFinish": stack.may_finish, "Awaited": sorted(awaited), "ExposedPorts": exposed, "Builds": builds}
 
 
 def _image_ports(client: Client, project: Project, stack: Stack, written: Sequence[str]) -> dict[str, list[int]]:

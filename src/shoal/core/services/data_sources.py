@@ -9,12 +9,12 @@ from functools import lru_cache
 
 from shoal.core.containers.volume import ANONYMOUS, LOCAL_DRIVER
 from shoal.core.services.defaults import is_job, is_replicated, replicas_of, restart_policy, wanted_replicas
+from shoal.core.services.mount_names import names_of_mount
 from shoal.core.services.placeholders import Context, expand_name
 from shoal.core.settings.service import BACKUP_SETTINGS, HOME, ONE_OFF, has_shared_folders
 from shoal.core.settings.setting import Setting
 from shoal.errors import InvalidArgument
-from shoal.language.host_paths import is_data_folder, is_host_interface, is_within, mount_point
-from shoal.language.stack_labels import NAMESPACE_LABEL
+from shoal.language.host_paths import is_data_folder, is_host_interface, is_within
 from shoal.model.base import Struct
 from shoal.model.containers.spec import Driver, Mount
 from shoal.model.containers.volume import Volume
@@ -144,9 +144,7 @@ def may_hold_data(mount: Mount) -> bool:
 def is_listed_in(setting: Setting[tuple[str, ...]], spec: ServiceSpec, mount: Mount) -> bool:
     """Whether a service has a mount in a label: by its mount point, its source, or its name in the file."""
     words = set(map(posixpath.normpath, setting.of(spec.labels)))
-    in_file = mount.source.removeprefix(f"{spec.labels.get(NAMESPACE_LABEL)}_")
-    names = ("all", mount_point(mount.target), mount.source, in_file)
-    return not words.isdisjoint(posixpath.normpath(each) for each in names if each)
+    return not words.isdisjoint(names_of_mount(spec, mount))
 
 
 def has_own_backup(spec: ServiceSpec) -> bool:

@@ -52,6 +52,7 @@ def _declared_by(view: SwarmView, deployment: DeploymentHead, name: str) -> Decl
         exposed_ports=deployment.exposed_ports.get(name) or deployment.image_ports.get(name, ()),
         are_ports_of_image=name in deployment.image_ports,
         is_always_guarded=_guards_updates(deployment),
+        build=deployment.builds.get(name, ""),
     )
 
 

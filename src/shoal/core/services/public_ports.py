@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from ipaddress import ip_address
 
+from shoal.core.services.database_images import image_name_of
 from shoal.core.services.port_addresses import addresses_of
 from shoal.model.findings import causes
 from shoal.model.objects import Service
@@ -17,7 +18,6 @@ _DATABASES = {
     5984: "CouchDB", 6379: "Redis", 6432: "PgBouncer", 7687: "Neo4j", 9042: "Cassandra", 9200: "Elasticsearch",
     11211: "Memcached", 26257: "CockroachDB", 27017: "MongoDB",
 }  # fmt: skip
-# these have no port that is meant for the public, whatever its number
 _IMAGES = frozenset({"postgres", "postgresql", "postgis", "mysql", "mariadb", "redis", "valkey", "mongo", "memcached"})
 
 
@@ -30,8 +30,8 @@ def public_ports(spec: ServiceSpec) -> Iterator[PortConfig]:
 
 def database_at(spec: ServiceSpec, port: PortConfig) -> str:
     """Return the name of the database that a port seems to lead to, or nothing."""
-    container = spec.task_template.container_spec
-    image = (container.image if container else "").partition("@")[0].rpartition("/")[2].partition(":")[0]
+    image = image_name_of(spec)
+    # these have no port that is meant for the public, whatever its number
     return _DATABASES.get(port.target_port, image if image in _IMAGES else "")
 
 

@@ -85,6 +85,8 @@ SHARED_DATA = Setting(SERVICE, "shoal.shared-data", switch, "false", "--shared-d
 REPLACEABLE = Setting(SERVICE, "shoal.replaceable", values.mounts, "none", "",
     "Mounts that may be emptied or replaced at any time (all, or /cache,/spool)", unset=(),
     replaces_tasks=True)
+VOLUME_KIND = Setting(SERVICE, "shoal.volume-kind", values.volume_kinds, "none", "",
+    "What its mounts hold: files, database or other, for all or for each (uploads=files,/data=other)", unset=())
 HOME = Setting(SERVICE, "shoal.home", str, "none", "--home string",
     "Id or host name of the node that has the service's data", unset="")
 

@@ -6,11 +6,13 @@ Every command imports this module, so slow imports are local.
 from __future__ import annotations
 
 import math
+import posixpath
 import re
 from collections.abc import Callable
 from typing import TYPE_CHECKING, NamedTuple
 
 from shoal.lib.units import parse_duration_ns
+from shoal.model.volumes.kinds import VolumeKind
 
 if TYPE_CHECKING:
     from shoal.model.containers.container import Device
@@ -95,6 +97,17 @@ def mounts(text: str) -> tuple[str, ...]:
                 "list names or mount points with commas between them, or write all"
             )
     return words(text)
+
+
+def volume_kinds(text: str) -> tuple[tuple[str, VolumeKind], ...]:
+    """Mounts, each with its kind."""
+    found = []
+    for word in words(text):
+        name, _, kind = (part.strip() for part in word.rpartition("="))
+        if kind not in tuple(VolumeKind):
+            raise ValueError(f'"{kind}" is no kind of volume: write files, database or other, as in uploads=files')
+        found += [(posixpath.normpath(mount), VolumeKind(kind)) for mount in mounts(name or "all")]
+    return tuple(found)
 
 
 def command(text: str) -> str:

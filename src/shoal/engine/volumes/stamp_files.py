@@ -16,11 +16,13 @@ import msgspec
 
 from shoal.core.services.data_sources import is_folder
 from shoal.engine.volumes.local_volumes import LocalVolumes
+from shoal.engine.volumes.sightings import find_databases, held_locks
 from shoal.lib.disk import syscalls
 from shoal.lib.disk.set_aside import read_records
 from shoal.lib.files import make_private_directory, sync_directory, write_atomically
 from shoal.lib.threads import in_own_thread
 from shoal.model.base import replace
+from shoal.model.volumes.kinds import Sighting
 from shoal.model.volumes.stamps import Directory, LocalStamp, Write
 
 ATTRIBUTE = "trusted.shoal.stamp"
@@ -42,6 +44,15 @@ class StampFiles:
 
     async def inspect(self, source: str, mounted_at: Sequence[tuple[int, str]], sampled: bytes) -> Directory:
         return await in_own_thread(self._inspect, source, mounted_at, sampled)
+
+    async def find_databases(
+        self, source: str, mounted_at: Sequence[tuple[int, str]], known: Sighting, is_thorough: bool
+    ) -> Sighting:
+        path = self._path(source)
+        return await in_own_thread(find_databases, path, mounted_at, known, is_thorough) if path else known
+
+    async def held_locks(self, mounted_at: Sequence[tuple[int, str]]) -> frozenset[str]:
+        return await in_own_thread(held_locks, mounted_at)
 
     async def mark(self, source: str, generation: int) -> bool:
         return await in_own_thread(self._mark, source, generation)

@@ -70,18 +70,13 @@ def plan_beginning(
         cut_short = last if before.phase == DeploymentPhase.REPLACED else None
     state = with_baseline(view, stack, state, now_ns, never_worked=never_worked, cut_short=cut_short)
     record = replace(
-        record,
+        _with_declarations(record, start),
         state=with_statuses_before(state, answers),
         home_id=start.home_id if view.node(start.home_id) else "",
         commit=start.commit[:MAX_TEXT_CHARACTERS],
         commit_subject=start.commit_subject[:MAX_TEXT_CHARACTERS],
         has_uncommitted_files=start.has_uncommitted_files,
         inputs=start.inputs,
-        may_finish=start.may_finish,
-        awaited=start.awaited,
-        exposed_ports=start.exposed_ports,
-        image_ports=start.image_ports,
-        guards_updates=start.undoes_failure,
         origin=with_known_repository(view, stack, start.origin),
         sources=start.sources,
         members=(*start.services, *start.unchanged),
@@ -91,6 +86,18 @@ def plan_beginning(
     if start.undoes_failure:
         actions += plan_guards(view, start.unchanged, now_ns)
     return Planned([*actions, *history.plan_storing(view, record)], record.number)
+
+
+def _with_declarations(record: StackDeployment, start: DeploymentStart) -> StackDeployment:
+    return replace(
+        record,
+        may_finish=start.may_finish,
+        awaited=start.awaited,
+        exposed_ports=start.exposed_ports,
+        image_ports=start.image_ports,
+        builds=start.builds,
+        guards_updates=start.undoes_failure,
+    )
 
 
 def new_record(view: View, stack: str, names: tuple[str, ...], author: str, now_ns: int) -> StackDeployment:

@@ -33,6 +33,8 @@ class Declaration(Struct):
     are_ports_of_image: bool = False
     # Shoal has created it, or `shoal deploy` has written it, so the safe defaults hold for every update
     is_always_guarded: bool = False
+    # the context and the Dockerfile from which its stack builds its image; empty if it doesn't
+    build: str = ""
 
 
 class DeployedService(Struct):

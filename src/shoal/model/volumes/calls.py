@@ -15,6 +15,7 @@ from shoal.model.containers.project_files import (
 )
 from shoal.model.migrate import EnginesFound, TakeoverCall
 from shoal.model.objects import Config, Revision, Secret, Task
+from shoal.model.volumes.kinds import Sighting
 from shoal.model.volumes.moves import Progress
 
 # Unacknowledged pieces of a copy in each direction. With their acknowledgements they fit into a stream's inbox.
@@ -377,6 +378,19 @@ class MountsCompared(Struct, tag="mounts-compared"):
     mounts: tuple[MountAnswer, ...]
 
 
+class DataSeen(Struct, tag="data-seen"):
+    """By the volume's name or the folder's path."""
+
+    sightings: dict[str, Sighting]
+
+
+class LookAtData(Struct, Call[DataSeen], tag="look-at-data"):
+    """Asks what volumes and folders hold now. `is_thorough`: the node lists every directory."""
+
+    sources: tuple[str, ...]
+    is_thorough: bool = False
+
+
 class CompareMounts(Struct, Call[MountsCompared], tag="compare-mounts"):
     """Asks how the files of a project compare with those of the mounts that the node has."""
 
@@ -419,6 +433,7 @@ DataCall = (
     | TakeoverCall
     | CompareMounts
     | ApplyFiles
+    | LookAtData
 )
 CopyFrame = CopyPiece | CopyPieceTaken
 DataResponse = (
@@ -438,4 +453,5 @@ DataResponse = (
     | SnapshotsFound
     | EnginesFound
     | MountsCompared
+    | DataSeen
 )

@@ -5,6 +5,7 @@ from __future__ import annotations
 from enum import StrEnum
 
 from shoal.model.base import Struct
+from shoal.model.volumes.kinds import Sighting
 
 # A leader that has missed more generations than this can't tell whether they follow its own, and assumes that they do.
 GENERATIONS_KEPT = 8
@@ -40,6 +41,7 @@ class Stamp(Struct):
         is_emptied_in_use: the damage is that it became empty while a task ran.
         emptied_generation: the last with which a task has gone on after that.
         is_rebuilt: the last damage was another directory in its place, and that had files.
+        sighting: what it holds.
     """
 
     generations: tuple[int, ...] = ()
@@ -50,6 +52,7 @@ class Stamp(Struct):
     is_emptied_in_use: bool = False
     emptied_generation: int = 0
     is_rebuilt: bool = False
+    sighting: Sighting = Sighting()
 
     @property
     def generation(self) -> int:

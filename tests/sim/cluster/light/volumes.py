@@ -72,6 +72,9 @@ class Daemon:
         if isinstance(call, calls.OfferLeases):
             await handle_leases(self._parts, end, receive)
             return
+        if isinstance(call, calls.LookAtData):
+            await end.send(await self._parts.stamps.sight(call))
+            return
         await self._work(0.3)
         may_fail = not isinstance(call, calls.DiscardCopies | calls.RetireVolumes)
         if may_fail and self._world.has_errors and self._host.chance.random() < ERROR_SHARE:

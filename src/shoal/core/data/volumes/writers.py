@@ -11,7 +11,6 @@ one stack file, and share their data on purpose.
 
 from __future__ import annotations
 
-import re
 from collections.abc import Collection, Iterator, Sequence
 from functools import cached_property
 
@@ -32,6 +31,7 @@ from shoal.core.services.data_sources import (
     runs_once,
     written_mounts,
 )
+from shoal.core.services.database_images import image_name_of, is_database_server
 from shoal.core.services.dependency_graph import awaits_completion
 from shoal.core.services.shared_storage import export_of, storage_of
 from shoal.core.settings.service import SHARED_DATA
@@ -49,8 +49,6 @@ from shoal.model.deployments import Remark
 from shoal.model.objects import Service, Task, node_name
 from shoal.model.specs import ServiceSpec
 from shoal.model.status.waits import Wait, WaitKind
-
-_DATABASE = re.compile(r"postgres|postgis|pgvector|timescale|mysql|mariadb|percona|mongo|redis|valkey")
 
 
 class Rival(Struct):
@@ -261,7 +259,7 @@ def _is_similar(new: ServiceSpec, old: ServiceSpec, has_same_target: bool) -> bo
     is_same_program = (image, command) == (old_image, old_command)
     if not stack_label(new) and not stack_label(old):
         # whoever creates a service by hand names its volume on purpose, but no database server can share one
-        return is_same_program and bool(_DATABASE.search(image))
+        return is_same_program and is_database_server(new)
     if runs_once(new) or runs_once(old):
         return is_same_program
     if stack_label(new) == stack_label(old):
@@ -325,9 +323,7 @@ def _name_of(source: str, mount: Mount) -> str:
 def _program(spec: ServiceSpec) -> tuple[str, tuple[str, ...]]:
     """Return the image without registry and version, and the command."""
     container = spec.task_template.container_spec or ContainerSpec()
-    without_digest = container.image.partition("@")[0]
-    name_and_tag = without_digest.rpartition("/")[2]
-    return name_and_tag.partition(":")[0], (*container.command, *container.args)
+    return image_name_of(spec), (*container.command, *container.args)
 
 
 def _short_name(spec: ServiceSpec) -> str:

@@ -1,0 +1,185 @@
+"""Decides what a volume or folder holds. Updates, undos, backups and one-off tasks all ask here (adr/0022). Pure.
+
+For example, `web` and `worker` come from one build and both write to `uploads`. So their program copes with a second
+writer, and the volume holds *files*: a new task may start beside the old one. If the node then sees PostgreSQL's files
+there, it is a *database*, whatever the services say.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Iterator
+from functools import cached_property
+from typing import NamedTuple
+
+from shoal.core.data.copies.catalog import Catalog
+from shoal.core.data.volumes.one_copy import keeps_one_copy
+from shoal.core.data.volumes.sharing import asks_for_copies, stack_label
+from shoal.core.services.data_sources import (
+    all_mounts,
+    expanded_source,
+    has_one_slot,
+    is_of_node,
+    is_part_of,
+    may_hold_data,
+    planned_slots,
+)
+from shoal.core.services.database_images import image_name_of, is_database_server, repository_of
+from shoal.core.services.declarations import declaration_of, new_declaration
+from shoal.core.services.mount_names import names_of_mount
+from shoal.core.settings.service import AUTOSCALE, ONE_OFF, QUORUM, VOLUME_KIND
+from shoal.core.versions import is_upgraded
+from shoal.core.view import SwarmView
+from shoal.language.host_paths import is_within, mount_point
+from shoal.model.base import Struct, replace
+from shoal.model.containers.spec import Mount
+from shoal.model.objects import Service
+from shoal.model.specs import ServiceSpec
+from shoal.model.volumes.kinds import Sighting, VolumeKind
+from shoal.model.volumes.records import NODE_STAMPS
+from shoal.model.volumes.stamps import NodeStamps
+
+# a database server shares its socket there, and keeps no data
+_SOCKET_DIRECTORIES = ("/run", "/var/run", "/tmp")  # noqa: S108
+
+
+class KindDecision(Struct):
+    """`reason` follows the word "because". `is_certain`: a node has seen it, so no label changes it."""
+
+    kind: VolumeKind
+    reason: str
+    has_database_file: bool = False
+    is_stated: bool = False
+    is_certain: bool = False
+
+    @property
+    def can_be_copied_live(self) -> bool:
+        return self.kind == VolumeKind.FILES and not self.has_database_file
+
+
+class _User(NamedTuple):
+    service: Service
+    mount: Mount
+
+
+def decide_volume_kind(view: SwarmView, source: str) -> KindDecision:
+    """To ask about many volumes, keep one `VolumeKinds`."""
+    return VolumeKinds(view).of(source)
+
+
+class VolumeKinds:
+    """The kinds in one state of the swarm. `specs` are about to replace the stored ones of their names."""
+
+    def __init__(self, view: SwarmView, specs: Iterable[ServiceSpec] = ()) -> None:
+        self._view = view
+        self._specs = {spec.name: spec for spec in specs}
+
+    def of(self, source: str) -> KindDecision:
+        sightings = [report.stamps[source].sighting for report in self._reports if source in report.stamps]
+        decision = self._decide(source, sightings)
+        return replace(decision, has_database_file=any(sighting.database_file for sighting in sightings))
+
+    def written_by(self, spec: ServiceSpec) -> dict[str, KindDecision]:
+        """Return the kinds of all volumes and folders that a service can write to."""
+        service = self._as_service(spec)
+        return {source: self.of(source) for source, mount in named_mounts(service) if may_hold_data(mount)}
+
+    def _decide(self, source: str, sightings: list[Sighting]) -> KindDecision:
+        if any(sighting.server_directory for sighting in sightings):
+            reason = "its node has seen a database server's files in it"
+            return KindDecision(kind=VolumeKind.DATABASE, reason=reason, is_certain=True)
+        if stated := self._stated(source):
+            return stated
+        if server := self._database_server(source):
+            reason = f"{server.name} writes to it, and {image_name_of(server)} is a database server"
+            return KindDecision(kind=VolumeKind.DATABASE, reason=reason)
+        sharing = self._sharing(source)
+        if not sharing:
+            return KindDecision(kind=VolumeKind.OTHER, reason="no two tasks of one program write to it")
+        if any(sighting.has_lasting_lock for sighting in sightings):
+            return KindDecision(kind=VolumeKind.OTHER, reason="a task holds a lock in it")
+        if not is_upgraded(self._view):
+            return KindDecision(kind=VolumeKind.OTHER, reason="nodes of the earlier release don't say what it holds")
+        return KindDecision(kind=VolumeKind.FILES, reason=sharing)
+
+    def _stated(self, source: str) -> KindDecision | None:
+        """If labels disagree, the most careful one counts."""
+        stated = {stated_kind(service.spec, mount): service for service, mount in self._users.get(source, ())}
+        for kind in VolumeKind:
+            if kind in stated:
+                return KindDecision(kind=kind, reason=f"a label of {stated[kind].spec.name} says so", is_stated=True)
+        return None
+
+    def _database_server(self, source: str) -> ServiceSpec | None:
+        """A folder also has the data of the servers that mount a folder inside it."""
+        for name, users in self._users.items():
+            if not is_part_of(name, [source]):
+                continue
+            for service, mount in users:
+                is_for_sockets = any(is_within(mount_point(mount.target), each) for each in _SOCKET_DIRECTORIES)
+                is_server = is_database_server(service.spec) or QUORUM.of(service.spec.labels)
+                if is_server and may_hold_data(mount) and not is_for_sockets:
+                    return service.spec
+        return None
+
+    def _sharing(self, source: str) -> str:
+        """Return which tasks of one program a Compose file lets write there together; empty if there are none."""
+        users = self._users.get(source, ())
+        writers = {
+            service.spec.name: service for service, mount in users if may_hold_data(mount) and stack_label(service.spec)
+        }
+        for service, mount in users:
+            if service.spec.name in writers and self.is_shared_by_replicas(service.spec, mount):
+                return f"the replicas of {service.spec.name} write to it together"
+        if len(writers) < 2:
+            return ""
+        programs = {name: self._programs(service) for name, service in writers.items()}
+        counts = Counter(program for of_service in programs.values() for program in of_service)
+        alike = sorted(name for name, of_service in programs.items() if any(counts[each] > 1 for each in of_service))
+        return f"{' and '.join(alike)} have one image or build, and write to it together" if alike else ""
+
+    def is_shared_by_replicas(self, spec: ServiceSpec, mount: Mount) -> bool:
+        """Whether several tasks of a service can write to one copy."""
+        has_several = not has_one_slot(spec) or AUTOSCALE.is_set(spec.labels)
+        if not has_several or not may_hold_data(mount) or "{{" in mount.source:
+            return False
+        if not is_of_node(mount):
+            return True
+        return not asks_for_copies(spec) and keeps_one_copy(self._view, Catalog(self._view), spec)
+
+    def _programs(self, service: Service) -> set[tuple[str, str]]:
+        """Return the image and the build of a service, each with its stack. A release may change their tags."""
+        declaration = new_declaration(self._view, service.spec) or declaration_of(self._view, service)
+        stack = stack_label(service.spec)
+        return {(stack, name) for name in (repository_of(service.spec), declaration.build) if name}
+
+    def _as_service(self, spec: ServiceSpec) -> Service:
+        return replace(self._view.service_named(spec.name) or Service(id=spec.name), spec=spec)
+
+    @cached_property
+    def _users(self) -> dict[str, list[_User]]:
+        stored = (service for service in self._view.services() if service.spec.name not in self._specs)
+        users: dict[str, list[_User]] = {}
+        for service in (*stored, *map(self._as_service, self._specs.values())):
+            if all_mounts(service.spec) and not ONE_OFF.is_set(service.spec.labels):
+                for source, mount in named_mounts(service):
+                    users.setdefault(source, []).append(_User(service, mount))
+        return users
+
+    @cached_property
+    def _reports(self) -> list[NodeStamps]:
+        return list(NODE_STAMPS.all(self._view).values())
+
+
+def named_mounts(service: Service) -> Iterator[tuple[str, Mount]]:
+    """Yield the volumes and folders that the slots of a service mount, each under its name."""
+    for mount in all_mounts(service.spec):
+        slots = planned_slots(service) if "{{" in mount.source else range(1)
+        names = dict.fromkeys(expanded_source(mount.source, service.spec, service.id, slot) for slot in slots)
+        yield from ((name, mount) for name in names if name)
+
+
+def stated_kind(spec: ServiceSpec, mount: Mount) -> VolumeKind | None:
+    """Return what a service's label says about one of its mounts. An entry for that mount goes before `all`."""
+    stated = dict(VOLUME_KIND.of(spec.labels))
+    return next((stated[name] for name in names_of_mount(spec, mount) if name in stated), None)

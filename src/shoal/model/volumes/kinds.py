@@ -1,0 +1,29 @@
+"""What a volume or folder holds (adr/0022)."""
+
+from __future__ import annotations
+
+from enum import StrEnum
+
+from shoal.model.base import Struct
+
+
+class VolumeKind(StrEnum):
+    """In the order of the care that they get, most first."""
+
+    DATABASE = "database"
+    OTHER = "other"
+    FILES = "files"
+
+
+class Sighting(Struct):
+    """What a node has seen in a volume or folder. Paths are relative to it, and empty if there is no such thing.
+
+    Attributes:
+        server_directory: has the files of a database server.
+        database_file: of a database without a server, such as SQLite.
+        has_lasting_lock: a task has held one lock for several seconds.
+    """
+
+    server_directory: bytes = b""
+    database_file: bytes = b""
+    has_lasting_lock: bool = False
