@@ -6,7 +6,7 @@ It fulfils `engine.protocol`. A container's process is a future that a test comp
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from pathlib import Path
 from types import SimpleNamespace
@@ -14,7 +14,7 @@ from typing import Any
 
 from shoal.core.containers.defaults import with_log_and_limits
 from shoal.core.containers.health import check_of
-from shoal.core.containers.volume import check_volume, volume_requests
+from shoal.core.containers.volume import ANONYMOUS, KEPT, check_volume, volume_requests
 from shoal.core.standalone.restart import will_restart
 from shoal.engine.events import NodeEvents
 from shoal.engine.live import amended_container
@@ -234,6 +234,7 @@ class FakeVolumes:
         self._records: dict[str, Volume] = {}
         self.stamps = FakeStampDisk()
         self.copies_root = Path("/nonexistent")
+        self.move_files: Callable[[str, str], None] = lambda _former_name, _name: None
 
     async def create(self, request: VolumeRequest) -> Volume:
         """Add a record."""
@@ -267,6 +268,22 @@ class FakeVolumes:
     def warnings(self, config: ContainerConfig) -> tuple[str, ...]:
         """Warn like the real volumes."""
         return volume_warnings(config, self._records.values())
+
+    async def has_written_files(self, name: str, container: Container, target: str) -> bool:
+        """Go by what the stamps see."""
+        return self.stamps.has_files(name)
+
+    async def keep(self, name: str, labels: Mapping[str, str]) -> None:
+        """Change a record."""
+        volume = await self.get(name)
+        others = {key: value for key, value in volume.labels.items() if key != ANONYMOUS}
+        self._records[name] = replace(volume, labels={**others, **labels, KEPT: ""})
+
+    async def take_over(self, former_name: str, name: str, labels: Mapping[str, str]) -> None:
+        """Replace a record."""
+        await self.create(VolumeRequest(name=name, labels=dict(labels)))
+        self.move_files(former_name, name)
+        del self._records[former_name]
 
     async def usage(self) -> tuple[VolumeUsage, ...]:
         """Return no sizes."""

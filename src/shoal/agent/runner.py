@@ -20,12 +20,13 @@ from shoal.agent.node_parts import NodeParts
 from shoal.agent.stamps import Writer
 from shoal.agent.task_checks import TaskChecks
 from shoal.agent.task_sandbox import as_host_ports, confined_if_rehearsed, mesh_of, sandbox_request, with_service_names
+from shoal.agent.volumes.anonymous import AnonymousVolumes
 from shoal.agent.volumes.expected import ExpectedData
 from shoal.agent.volumes.file_servers import served_plugin_volumes
 from shoal.agent.volumes.hidden_files import hidden_file_warnings
 from shoal.agent.volumes.project_files import filling_warnings, fillings_of
 from shoal.core.containers.hosts import with_host_gateway
-from shoal.core.containers.volume import accompanying_volumes, anonymous_volumes, data_of, with_inherited
+from shoal.core.containers.volume import data_of, with_inherited, with_undeclared_volume
 from shoal.core.data.copies.stamps import stamped_mounts
 from shoal.core.data.volumes.leases import EXPIRED_TEXT
 from shoal.core.dispatch.routes import exposed_port
@@ -38,7 +39,7 @@ from shoal.core.standalone.network import port_conflict
 from shoal.core.status.failed_tasks import failing_output
 from shoal.core.tasks.container_config import container_config, task_name
 from shoal.core.tasks.state_machine import Detail, Instruction, TaskEvent, advance, decide
-from shoal.core.tasks.status_causes import exit_cause, killed_text
+from shoal.core.tasks.status_causes import exit_cause, exit_text, killed_text
 from shoal.core.tasks.waits import (
     wait_message,
 )
@@ -48,13 +49,13 @@ from shoal.lib.supervise import cancel_and_wait
 from shoal.lib.units import SECOND_NS
 from shoal.model.base import replace
 from shoal.model.containers.container import (
-    KILLED_BELOW_LIMIT,
     RESOLVER_ADDRESS,
     Container,
     ExitStatus,
     HealthStatus,
     RunStatus,
 )
+from shoal.model.containers.spec import Mount
 from shoal.model.netstate import Sandbox, SandboxRequest
 from shoal.model.node_port import AttachResponse
 from shoal.model.objects import ContainerStatus, Revision, Task, TaskStatus
@@ -71,7 +72,6 @@ MAX_RETRY_SECONDS = 8.0
 DATA_POLL_SECONDS = 1.0
 # a task that takes longer is waiting for a plugin or a server, and lets the next one begin
 MAX_PERMIT_SECONDS = 10.0
-UNHEALTHY_TEXT = "dockerexec: unhealthy container"
 SHUT_DOWN_TEXT = "task: stopped because its node was shut down"
 
 
@@ -106,6 +106,7 @@ class TaskRunner:
         self._is_attached = False
         self._ports = PortWatch(revision.spec, parts.network.listening_ports, lambda: self.task, self._set)
         self._checks = TaskChecks(parts, revision.spec, lambda: self.status, self._set)
+        self._volumes = AnonymousVolumes(parts, revision.spec, lambda: self.task, self._set, self._stamp)
         self._permit: asyncio.TimerHandle | None = None
         self._desired_changed = asyncio.Event()
         self._unwanted = asyncio.Event()
@@ -154,8 +155,11 @@ class TaskRunner:
         elif self.task.is_leaving or not self.task.is_wanted:
             self._parts.stopping.add(self._name)
 
-    def limit_drain(self, sent: Task) -> None:
-        """Take over how long the task may drain, even if it is draining already."""
+    def follow(self, sent: Task) -> None:
+        """Take over what depends on the service's current spec, even if the task is draining already."""
+        if sent.keeps_volumes is not None:
+            self.task = replace(self.task, keeps_volumes=sent.keeps_volumes)
+            self._volumes.wake()
         if sent.drain_ns is not None:
             self.task = replace(self.task, drain_ns=sent.drain_ns, ends_streams_early=sent.ends_streams_early)
 
@@ -165,6 +169,7 @@ class TaskRunner:
             await self._run()
         finally:
             self._release_permit()
+            await self._volumes.stop_watching()
 
     async def _run(self) -> None:
         backoff = Backoff(RETRY_FIRST_SECONDS, MAX_RETRY_SECONDS)
@@ -240,6 +245,7 @@ class TaskRunner:
             payloads = await self._while_wanted(parts.payloads.for_container(spec))
             image_id = await self._while_wanted(parts.images.find(self.revision, self.task))
             await self._await_data()
+            await self._volumes.take_over(is_starting=False)
             fillings = await self._while_wanted(fillings_of(parts, self.task, self.revision))
             await self._acquire_permit()
             host_ports = self._settle_host_ports()
@@ -249,7 +255,7 @@ class TaskRunner:
             request, sandbox = await self._attach(host_ports)
             task = replace(self.task, hostname=socket.gethostname() if request.host_network else self.status.hostname)
             config = container_config(task, self.revision, parts.node_id, parts.description, image_id, payloads)
-            config = replace(config, fillings=fillings)
+            config = with_undeclared_volume(replace(config, fillings=fillings), parts.engine.images.get(image_id))
             host_address = "127.0.0.1" if request.host_network else parts.network.host_address()
             config = replace(
                 config,
@@ -270,9 +276,7 @@ class TaskRunner:
             await self._while_wanted(parts.engine.prepare_fillings(container.id))
         hidden = await hidden_file_warnings(parts.engine, container) if self.task.follows_compose else []
         self._set(replace(self.status, warning="; ".join((*parts.engine.volumes.warnings(container.config), *hidden))))
-        if anonymous := anonymous_volumes(container.config):
-            unused = tuple(sorted(accompanying_volumes(container.config)))
-            self._set(replace(self.status, anonymous_volumes=anonymous, unused_volumes=unused))
+        self._volumes.note(container)
         if is_routed(self.revision.spec.labels):
             image = parts.engine.images.of_container(container.image_id)
             port = exposed_port(image.exposed_ports)
@@ -292,11 +296,13 @@ class TaskRunner:
             await self._await_data()
             async with self._through_gates(container):
                 await self._acquire_start_permit()
-                await self._parts.stamps.begin(self.task.id, self._as_writer(container))
+                await self._volumes.take_over(is_starting=True)
+                await self._stamp(container.id)
                 if not self._is_attached:
                     # the host may have rebooted since the container was created, which removes the namespace
                     await self._attach(self.status.host_ports)
                 container = await self._parts.engine.start(container.id)
+        self._volumes.watch(container.id)
         if container.config.fillings and (
             left := await asyncio.to_thread(filling_warnings, self._parts, container.config)
         ):
@@ -335,8 +341,9 @@ class TaskRunner:
             return
         await self._entrust(container)
         # an earlier version may have started it
-        anonymous, served = anonymous_volumes(container.config), served_plugin_volumes(container)
-        self._set(replace(self.status, anonymous_volumes=anonymous, served_plugin_volumes=served))
+        self._volumes.note(container)
+        self._volumes.watch(container.id)
+        self._set(replace(self.status, served_plugin_volumes=served_plugin_volumes(container)))
         if self.status.image is None:
             self._set(replace(self.status, image=self._parts.images.pin(self.revision, container.image_id)))
         is_unhealthy = False
@@ -347,7 +354,7 @@ class TaskRunner:
             exit_status = await self._end_unhealthy(container.id)
         else:
             exit_status = await self._while_wanted(self._parts.engine.wait(container.id))
-        await self._parts.stamps.end(self.task.id)
+        await self._end_writing(container)
         if exit_status.code == 0 and self._was_stopped_by_shutdown(exit_status):
             known = ContainerStatus(container_id=container.id, exit_code=0)
             self._advance(TaskEvent.EXITED_WITH_ERROR, Detail(err=SHUT_DOWN_TEXT, container=known))
@@ -397,7 +404,7 @@ class TaskRunner:
                     detail = Detail(container=ContainerStatus(container_id=container.id, exit_code=code))
                     if killed_after_seconds:
                         detail = replace(detail, err=killed_text(killed_after_seconds), cause=TaskCause.OUT_OF_GRACE)
-        await self._parts.stamps.end(self.task.id)
+        await self._end_writing(container)
         self._advance(TaskEvent.STOPPED, replace(detail, health_output=self.status.health_output))
 
     async def drain(self) -> None:
@@ -430,7 +437,18 @@ class TaskRunner:
 
     def _as_writer(self, container: Container) -> Writer:
         mounts = stamped_mounts(self.revision.spec, self.task.service_id, self.task.slot)
-        return Writer(self.task.service_id, container.id, mounts)
+        kept = {name: Mount(target=target) for target, name in self.status.kept_volumes.items()}
+        return Writer(self.task.service_id, container.id, kept | mounts)
+
+    async def _stamp(self, container_id: str) -> None:
+        await self._parts.stamps.begin(self.task.id, self._as_writer(self._parts.engine.get(container_id)))
+
+    async def _end_writing(self, container: Container | None) -> None:
+        """The report of a task's end must name what it has saved at the last moment, as Redis does."""
+        await self._volumes.stop_watching()
+        if container is not None:
+            await self._volumes.look(container.id)
+        await self._parts.stamps.end(self.task.id)
 
     async def _attach(self, host_ports: tuple[PortConfig, ...]) -> tuple[SandboxRequest, Sandbox]:
         """Create the task's namespace; return the request and the result."""
@@ -563,17 +581,3 @@ class TaskRunner:
                 await event.wait()
         except TimeoutError:
             return
-
-
-def exit_text(exit_status: ExitStatus, is_unhealthy: bool = False) -> str:
-    """Return the error message of a task whose container has exited; Docker's where it has one."""
-    if exit_status.code is None:
-        text = "task: exit code unknown, the container exited while nothing was watching it, as when its host restarts"
-    else:
-        text = f"task: non-zero exit ({exit_status.code})"
-    if is_unhealthy:
-        # exiting with code 0 when stopped for being unhealthy still counts as a failure
-        text = f"{text}: {UNHEALTHY_TEXT}" if exit_status.code else f"task: {UNHEALTHY_TEXT}"
-    if exit_status.was_below_limit:
-        return f"{text}: {KILLED_BELOW_LIMIT}"
-    return f"{text}: OOM killed" if exit_status.oom_killed else text

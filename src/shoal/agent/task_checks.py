@@ -9,9 +9,8 @@ from typing import Any
 
 from shoal.agent.backups.external import ask_saved_time
 from shoal.agent.node_parts import NodeParts
-from shoal.agent.volumes.unused import watch_unused
 from shoal.core.containers.health import check_of, is_confirmed
-from shoal.core.containers.volume import accompanying_volumes, data_of, uncovering_volumes
+from shoal.core.containers.volume import data_of
 from shoal.core.data.backups import external
 from shoal.core.settings.service import PRIMARY, PROGRESS_DEADLINE, READY
 from shoal.core.status.failed_tasks import last_failed_output
@@ -91,13 +90,11 @@ class TaskChecks:
 
     def start(self, container: Container) -> list[asyncio.Task[Any]]:
         """Keep checking a running container, until the returned tasks are cancelled."""
-        config = container.config
         watches = (
             (self.ready_command, self._check_readiness),
             (self._primary_command, self._check_primary),
             (self._saving_command, self._check_saving),
             (self._status().is_provisional, self._await_confirmation),
-            (config.mounts and (accompanying_volumes(config) or uncovering_volumes(config)), self._check_volumes),
         )
         return [asyncio.create_task(watch(container.id), name="task check") for reason, watch in watches if reason]
 
@@ -118,12 +115,6 @@ class TaskChecks:
                     self._note(is_provisional=False)
                     return
                 await asyncio.sleep(checks.PERIOD_SECONDS)
-
-    async def _check_volumes(self, container_id: str) -> None:
-        engine = self._parts.engine
-        with contextlib.suppress(NotFound):
-            async for targets in watch_unused(engine, engine.get(container_id).config):
-                self._note(unused_volumes=targets)
 
     async def _check_readiness(self, container_id: str, until_ready: bool = False) -> bool:
         failures = 0

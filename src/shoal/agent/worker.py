@@ -151,7 +151,7 @@ class Worker:
         self._has_assignments.set()
         self._parts.payloads.handle(assignments)
         for revision in assignments.revisions:
-            self._revisions[revision.id] = revision
+            self._store_revision(revision)
         for task in assignments.tasks:
             runner = self._runners.get(task.id)
             if runner is not None:
@@ -171,6 +171,15 @@ class Worker:
         if assignments.complete:
             self._remove_strays()
 
+    def _store_revision(self, revision: Revision) -> None:
+        """A known revision may have gained a kept volume."""
+        known = self._revisions.get(revision.id, revision)
+        self._revisions[revision.id] = revision
+        for runner in self._runners.values() if known != revision else ():
+            if runner.revision.id == revision.id:
+                runner.revision = revision
+                self._database.set(TaskRecord(task=runner.task, revision=revision))
+
     def end_tasks(self) -> None:
         """Stop all tasks, but keep their containers and anonymous volumes."""
         for runner in self._runners.values():
@@ -179,7 +188,7 @@ class Worker:
         self._has_assignments.set()
 
     def _change(self, runner: TaskRunner, task: Task) -> None:
-        runner.limit_drain(task)
+        runner.follow(task)
         runner.desire(task.desired_state)
         if task.is_leaving:
             runner.expect_stop()

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import ssl
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, Mapping, Sequence
 from contextlib import AbstractContextManager
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
@@ -264,6 +264,15 @@ class Volumes(Protocol):
 
     def warnings(self, config: ContainerConfig) -> tuple[str, ...]:
         """Return warnings about volume options that differ from those of an existing volume and are ignored."""
+
+    async def has_written_files(self, name: str, container: Container, target: str) -> bool:
+        """Whether the local volume that a container has at `target` has files that its image hasn't put there."""
+
+    async def keep(self, name: str, labels: Mapping[str, str]) -> None:
+        """Let an anonymous volume outlive its containers, with further labels. Raises NotFound, OSError."""
+
+    async def take_over(self, former_name: str, name: str, labels: Mapping[str, str]) -> None:
+        """Give a local volume's files to another, which is created if necessary, and remove it. Raises Conflict."""
 
     async def usage(self) -> tuple[VolumeUsage, ...]:
         """Return the disk usage of each volume."""

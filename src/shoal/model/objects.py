@@ -277,7 +277,7 @@ class Service(Struct, tag="service"):
 
 
 class Revision(Struct, tag="revision"):
-    """One version of a service's spec, valid from `spec_version` on; immutable. Its id is `service_id.spec_version`."""
+    """One version of a service's spec, valid from `spec_version` on. It changes only to gain a kept volume."""
 
     id: str
     service_id: str
@@ -332,7 +332,8 @@ class TaskStatus(Struct):
     image: ImagePin | None = None
     # the names of its volumes that the spec doesn't name, such as a VOLUME of its image, by mount point
     anonymous_volumes: dict[str, str] = {}
-    unused_volumes: tuple[str, ...] = ()  # the mount points of those that accompany another mount, and are untouched
+    unused_volumes: tuple[str, ...] = ()  # the mount points of those to which it has written nothing
+    kept_volumes: dict[str, str] = {}  # likewise, those that are no longer anonymous, since they have its data
     served_plugin_volumes: tuple[str, ...] = ()  # those for which its plugins have mounted a file server
     is_provisional: bool = False  # only an early health check has succeeded; an update awaits its confirmation
     # why the check in `shoal.ready` keeps it out of the traffic
@@ -460,6 +461,7 @@ class Task(Struct, tag="task"):
     drain_ns: int | None = None
     ends_streams_early: bool = False  # only as sent to its node: it stops, and visitors have no other task
     follows_compose: bool = False  # only as sent to its node: see core/tasks/as_in_compose.py
+    keeps_volumes: bool | None = None  # likewise: see core/data/volumes/keeping.py
     # likewise: what its node enters into its status
     hostname: str = ""
     lifetime: Lifetime = Lifetime.UNKNOWN

@@ -220,7 +220,7 @@ MUTATIONS = {
         "wait is None or task.is_restart",
     ),
     "names_only_for_healthy_tasks": Mutation("host-names-resolve", "network.names.table:_early_names", "return {}"),
-    "drains_of_the_first_revision": Mutation("drain-is-current", "agent.runner:TaskRunner.limit_drain", "return"),
+    "drains_of_the_first_revision": Mutation("drain-is-current", "agent.runner:TaskRunner.follow", "return"),
     "entries_applied_by_the_own_clock": Mutation(
         "one-log",
         "store.store:Store.apply",

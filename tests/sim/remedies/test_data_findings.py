@@ -267,13 +267,6 @@ def test_a_service_that_saves_its_own_data(swarm, reader, cause, remark, monkeyp
     reader.ends()
 
 
-def test_anonymous_data(swarm, reader):
-    swarm.create("cache", "--mount type=volume,dst=/data")
-    reader.finds("anonymous-data")
-    swarm.shoal("service update --label-add shoal.backup.skip=/data cache")
-    reader.ends()
-
-
 @pytest.mark.parametrize("filesystem", ["nfs4", "ext4"])
 def test_a_plugin_that_mounts_a_file_server(swarm, reader, monkeypatch, filesystem):
     def with_plugin(container):

@@ -326,12 +326,6 @@ def test_the_board_says_why_a_task_with_data_does_not_start(swarm):
     assert "the old task is stopping" in deploy(swarm, db=service(2, **DATA))
 
 
-def test_a_volume_that_shows_the_files_of_the_image_gets_no_warning(swarm):
-    for volumes, is_warned_of in ((["/srv/app:/app", "/app/node_modules"], False), (["/data"], True)):
-        write(web=service(1, volumes=volumes))
-        assert ("has no name" in swarm.shoal("stack config")) is is_warned_of
-
-
 def test_a_rollback_says_which_release_a_kept_service_gets(swarm):
     deploy(swarm, web=site(1, **DATA), worker=service(1))
     deploy(swarm, web=site(2, **DATA), worker=service(2, "crash:4.9"), fails=True)

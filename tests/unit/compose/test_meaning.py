@@ -168,8 +168,7 @@ OWN_NAME = "healthcheck: {test: 'curl http://a:80/'}"
 @pytest.mark.parametrize(
     ("settings", "warning"),
     [
-        ("volumes: [/data]", "services.a.volumes[0]: this volume has no name"),
-        ("volumes: [{type: volume, target: /data}]", "write NAME:/data"),
+        ("volumes: [/data]", ""),
         ("command: sleep 1 2>&1", "services.a.command: no shell runs this, so the program gets >"),
         ("entrypoint: a && b", "services.a.entrypoint: no shell runs this, so the program gets &"),
         ("""command: sh -c "a | \\"b;\\"" 'c>' \\;""", ""),

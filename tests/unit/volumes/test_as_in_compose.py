@@ -2,14 +2,9 @@
 
 from __future__ import annotations
 
-import os
-
 import pytest
 
-from shoal.agent.volumes.unused import has_changed_since
 from shoal.core.containers.health import after_early_result, after_result, check_of, early_timeout_ns
-from shoal.core.containers.volume import accompanying_volumes, uncovering_volumes, with_names
-from shoal.core.data.backups.inventory import unprotected_findings
 from shoal.core.data.backups.rehearsals import needed_service
 from shoal.core.data.backups.subjects import subjects
 from shoal.core.one_off import next_release_spec, origin_in_stack
@@ -23,10 +18,9 @@ from shoal.core.tasks.container_config import container_config
 from shoal.core.tasks.waits import new_wait, wait_message
 from shoal.errors import InvalidArgument, NotFound
 from shoal.lib.units import SECOND_NS
-from shoal.manager.control.service_plans import ended_protections
 from shoal.model.actions import PatchTask
 from shoal.model.base import replace
-from shoal.model.containers.container import ContainerConfig, Health, HealthResult, HealthStatus
+from shoal.model.containers.container import Health, HealthResult, HealthStatus
 from shoal.model.containers.spec import HealthConfig, Mount
 from shoal.model.objects import ContainerStatus, NodeDescription, Service, TaskStatus
 from shoal.model.requests import RunRequest
@@ -180,62 +174,6 @@ def test_an_anonymous_volume_lasts_until_another_mount_takes_its_place(change, i
     assert as_sent(swarm).inherited_volumes == ({"/data": "abc"} if is_kept else {})
 
 
-@pytest.mark.parametrize("by_docker", [False, True])
-@pytest.mark.parametrize(
-    "change",
-    [
-        container(env=("A=1",)),
-        container(image="next"),
-        container(mounts=(Mount(type="volume", source="named", target="/data"),)),
-        lambda spec: replace(spec, task_template=replace(spec.task_template, force_update=1)),
-        lambda spec: replace(container(env=("A=1",))(spec), update_config=UpdateConfig(order="start-first")),
-        lambda spec: replace(spec, labels=spec.labels | {"a": "b"}),
-    ],
-)
-def test_a_change_warns_exactly_if_it_leaves_an_anonymous_volume_behind(change, by_docker) -> None:
-    swarm = (DataSwarm if by_docker else deployed)(service_spec("db"))
-    old = report(swarm, swarm.running("s-db")[0], anonymous_volumes={"/data": "abc"}, container=ContainerStatus())
-    before = swarm.service("s-db")
-    warnings = ended_protections(swarm.view, before, replace(before, spec=change(before.spec), spec_version=99))
-    swarm.update("s-db", change)
-    swarm.pass_seconds(60)
-    new = as_sent(swarm)
-    is_kept = new.id == old.id or new.inherited_volumes
-    assert [f"shoal cp {old.id}:/data/. -" in each for each in warnings] == ([] if is_kept else [True])
-
-
-@pytest.mark.parametrize(("labels", "unused"), [({"shoal.backup.skip": "/data"}, ()), ({}, ("/data",))])
-def test_a_dispensable_or_empty_anonymous_volume_is_left_without_a_warning(labels, unused) -> None:
-    swarm = deployed(replace(service_spec("db"), labels=labels))
-    report(swarm, swarm.running("s-db")[0], anonymous_volumes={"/data": "abc"}, unused_volumes=unused)
-    before = swarm.service("s-db")
-    after = replace(before, spec=container(image="next")(before.spec), spec_version=99)
-    assert ended_protections(swarm.view, before, after) == []
-
-
-@pytest.mark.parametrize(
-    ("of_image", "mounted", "expected"),
-    [
-        ("/var/lib/postgresql", "/var/lib/postgresql/18/docker", True),
-        ("/data/configdb", "/data/db", True),
-        ("/var/lib/postgresql/data", "/var/lib/postgresql", False),
-        ("/data", "/logs", False),
-    ],
-)
-def test_which_anonymous_volumes_may_stay_empty(of_image, mounted, expected) -> None:
-    config = ContainerConfig(name="db", image="db", mounts=(Mount(type="volume", source="data", target=mounted),))
-    assert bool(accompanying_volumes(with_names(config, [of_image], lambda: "abc"))) == expected
-
-
-def test_one_volume_is_one_risk_and_an_unused_one_is_none() -> None:
-    swarm = deployed(spec_of("db", DATA), spec_of("worker", DATA))
-    task = report(swarm, swarm.running("s-db")[0], anonymous_volumes={"/a": "abc"}, unused_volumes=("/a",))
-    (finding,) = unprotected_findings(swarm.view)
-    assert (finding.services, "anonymous" in finding.text) == (("db", "worker"), False)
-    report(swarm, task, unused_volumes=())
-    assert "anonymous" in next(unprotected_findings(swarm.view)).text
-
-
 @pytest.mark.parametrize(("address", "count"), [("all", 1), ("10.0.0.1:5432", 0)])
 def test_a_public_database_is_a_risk(address, count) -> None:
     ports = EndpointSpec(ports=(PortConfig(target_port=5432, published_port=5432),))
@@ -291,20 +229,3 @@ def test_traefik_knows_the_tasks_of_a_site_as_replicas(spec, follows_compose, na
     task = replace(swarm.running(f"s-{spec.name}")[0], follows_compose=follows_compose)
     config = container_config(task, swarm.view.revision_of(task), "n1", NodeDescription())
     assert config.labels.get("com.docker.compose.service") == name
-
-
-def test_a_volume_that_shows_the_files_of_the_image_is_unused_until_it_is_written_to(tmp_path):
-    mounts = (Mount(type="bind", source="/srv/app", target="/app"), Mount(type="volume", target="/app/node_modules"))
-    config = with_names(
-        ContainerConfig(name="app", image="app", mounts=mounts), ["/data"], iter(("modules", "data")).__next__
-    )
-    assert uncovering_volumes(config) == {"/app/node_modules": "modules"}
-    created_at_ns, of_image = 2000 * SECOND_NS, tmp_path / "left-pad" / "index.js"
-    assert not has_changed_since(str(tmp_path), created_at_ns)
-    of_image.parent.mkdir()
-    of_image.write_text("")
-    for path in (of_image, of_image.parent, tmp_path):
-        os.utime(path, (1000, 1000))
-    assert not has_changed_since(str(tmp_path), created_at_ns)
-    of_image.write_text("patched")
-    assert has_changed_since(str(tmp_path), created_at_ns)

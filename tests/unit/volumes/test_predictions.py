@@ -8,7 +8,6 @@ from shoal.core.cluster.shutdown import connected_status
 from shoal.core.data.copies.catalog import Catalog
 from shoal.core.data.members.homes import nodes_of_other_members
 from shoal.core.data.volumes.folders import Folders, PathSurvey
-from shoal.core.data.volumes.inheritance import may_hand_over
 from shoal.core.data.volumes.moves.groups import group_of
 from shoal.core.data.volumes.moves.placement import leaves_by_move, with_availability
 from shoal.core.data.volumes.moves.requests import new_move
@@ -28,21 +27,6 @@ from shoal.model.objects import Service
 from shoal.model.requests import RunRequest
 from shoal.model.states import Availability, ShutdownStage, TaskState
 from tests.unit.volumes.swarm import DataSwarm, mount, spec_of
-
-
-def test_a_task_of_a_global_service_inherits_on_its_node():
-    swarm = DataSwarm(spec_of(replicas=None))
-    service = swarm.view.service("s-db")
-    assert [may_hand_over(swarm.view, task, service) for task in swarm.running("s-db")] == [True] * 3
-
-
-@pytest.mark.parametrize("is_there", [True, False])
-def test_a_task_inherits_nothing_if_a_new_volume_draws_it_away(is_there):
-    swarm = DataSwarm(spec_of())
-    (task,) = swarm.running("s-db")
-    swarm.list_volumes(task.node_id if is_there else "n3", add=["imported"])
-    after = replace(swarm.view.service("s-db"), spec=spec_of("db", "imported"))
-    assert may_hand_over(swarm.view, task, after) is is_there
 
 
 def test_writers_that_want_their_own_copies_get_no_common_home():

@@ -199,7 +199,6 @@ def _forecast_view(forecast: ServiceForecast) -> Json:
         "NewData": forecast.new_data,
         "Warnings": forecast.warnings,
         "IsRun": forecast.is_run,
-        "EmptiedTargets": forecast.emptied_targets,
     }
 
 

@@ -8,7 +8,9 @@ from shoal.api.views.shared import as_json, meta_view, time_text, with_labels
 from shoal.core.scaling.specs import as_shown
 from shoal.core.services.defaults import wanted_replicas
 from shoal.core.services.insert_defaults import insert_defaults
+from shoal.core.services.kept_mounts import container_as_written
 from shoal.lib.json_types import Json
+from shoal.model.base import replace
 from shoal.model.objects import JobStatus, Service, Task, UpdateStatus
 from shoal.model.specs import PortConfig, ServiceSpec, TaskSpec
 from shoal.model.states import AWAITS_NEXT_RUN, Promotion, TaskState, UpdateState
@@ -72,6 +74,8 @@ def service_spec_view(spec: ServiceSpec) -> Json:
 
 def task_spec_view(task: TaskSpec) -> Json:
     """Return a task's spec as included in tasks: without the runtime."""
+    if task.container_spec is not None:
+        task = replace(task, container_spec=container_as_written(task.container_spec))
     view = as_json(task)
     view.pop("Runtime", None)
     view["ForceUpdate"] = task.force_update

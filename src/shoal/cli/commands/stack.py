@@ -131,7 +131,7 @@ def remove(
         for item_name in found[kind]:
             delete(kind, item_name)
     for name, own in stacks.items():
-        if not any(own.values()) and name not in doomed:
+        if not any(own.values()) and not doomed.get(name):
             click.echo(f"Nothing found in stack: {name}", err=True)
         if errors and found_by_stack(client, "service", name):
             continue
@@ -148,7 +148,8 @@ def remove(
 
 def _confirmed_volumes(client: Client, stacks: tuple[str, ...], *, force: bool) -> dict[str, list[str]]:
     """Return the volumes to remove by their stacks, before anything is removed."""
-    doomed: dict[str, list[str]] = {}
+    # a server may yet save its first file when it stops
+    doomed: dict[str, list[str]] = {name: [] for name in stacks}
     lines = ["WARNING! This will remove these volumes with all their data:"]
     for name in stacks:
         volumes = client.get(f"/shoal/stacks/{name}/volumes")
@@ -156,9 +157,9 @@ def _confirmed_volumes(client: Client, stacks: tuple[str, ...], *, force: bool) 
             if reason := each.get("KeptBecause"):
                 click.echo(f"Keeping {each['Name']}: {reason}")
             else:
-                doomed.setdefault(name, []).append(each["Name"])
+                doomed[name].append(each["Name"])
                 lines.append(f"  {each['Name']} on node {each['Node']}")
-    _confirm_removal("\n".join(lines), force=force or not doomed)
+    _confirm_removal("\n".join(lines), force=force or not any(doomed.values()))
     return doomed
 
 

@@ -6,7 +6,6 @@ service to zero, and a label keeps the number of replicas for `start`.
 
 from __future__ import annotations
 
-import copy
 import math
 
 import click
@@ -19,7 +18,6 @@ from shoal.client.waiting import wait_for
 from shoal.core.settings.service import AUTOSCALE, DEPENDS_ON, has_schedule
 from shoal.core.settings.values import COMPLETED
 from shoal.errors import InvalidArgument, ShoalError
-from shoal.language.host_paths import mount_point
 from shoal.language.stack_labels import STOPPED_LABEL
 from shoal.lib.json_types import Json
 
@@ -30,10 +28,6 @@ def change_service(service: Json, action: str) -> Json:
     if action == "stop" and _has_completed(service):
         # without its task, a migration would hold up the services that wait for it, and `start` would repeat it
         return service
-    if action == "stop":
-        _refuse_loss_by_stop(service)
-    elif action == "restart":
-        _refuse_loss_by_restart(service)
     before = connect().change(f"/services/{service['ID']}", edit, {"registryAuthFrom": "spec"})
     print_warnings(before)
     return before
@@ -84,33 +78,6 @@ def _has_ended(service: Json) -> bool:
             f"{busy_nodes[0]['Description']['Hostname']}, which is down: leave its data alone until that node is back"
         )
     return not busy_nodes
-
-
-def _refuse_loss_by_restart(service: Json) -> None:
-    """A restart in Compose keeps every file. The manager knows whether these tasks would keep their volumes."""
-    name, plan = service["Spec"]["Name"], {"Services": [_restarted(copy.deepcopy(service["Spec"]))]}
-    forecasts = connect().post("/shoal/stacks/plan", plan)["Services"]
-    if targets := [target for forecast in forecasts for target in forecast.get("EmptiedTargets", ())]:
-        raise InvalidArgument(
-            f"{name} would lose the volume at {targets[0]}, which has no name: give it one, or if its files aren't "
-            f"needed, use `shoal service update --force {name}`"
-        )
-
-
-def _refuse_loss_by_stop(service: Json) -> None:
-    """A volume without a name goes with its task. Only the container shows those that come from the image."""
-    client, name = connect(), service["Spec"]["Name"]
-    mounts = service["Spec"]["TaskTemplate"]["ContainerSpec"].get("Mounts") or ()
-    named = {mount_point(mount["Target"]) for mount in mounts if mount.get("Source")}
-    tasks = client.get("/tasks", {"filters": {"service": [service["ID"]], "desired-state": ["running"]}})
-    for task in tasks:
-        container = client.find(f"/containers/{task['ID']}/json") or {}
-        for mount in container.get("Mounts") or ():
-            if mount["Type"] == "volume" and mount_point(mount["Destination"]) not in named:
-                raise InvalidArgument(
-                    f"{name} would lose the volume at {mount['Destination']}, which has no name: give it one, or if "
-                    f"its files aren't needed, use `shoal service scale {name}=0`"
-                )
 
 
 def _stopped(spec: Json) -> Json:

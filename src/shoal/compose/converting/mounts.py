@@ -9,7 +9,7 @@ from shoal.compose.converting.folders import looks_like_folder
 from shoal.compose.loading.cursor import Cursor
 from shoal.compose.loading.paths import check_is_linux_path, split_mount
 from shoal.compose.places import detail_of
-from shoal.language.host_paths import is_within, mount_point
+from shoal.language.host_paths import mount_point
 from shoal.language.mounts import PROPAGATIONS, RECURSIVE
 from shoal.language.values import parse_bytes
 from shoal.lib.json_types import Json
@@ -29,7 +29,6 @@ def convert_mounts(conversion: Conversion, name: str, fields: Fields) -> list[Js
         InvalidArgument: `volumes` is not a list.
     """
     found: dict[str, Json] = {}
-    unnamed: dict[str, str] = {}
     warn = conversion.warn
     for each in fields["volumes"].elements() if "volumes" in fields else []:
         with conversion.problems.caught():
@@ -40,16 +39,6 @@ def convert_mounts(conversion: Conversion, name: str, fields: Fields) -> list[Js
                 conversion.folders.add(mount["Source"])
             if mount["Type"] == "bind" and _asks_to_write(each):
                 conversion.written_paths.add(mount["Source"])
-            if mount["Type"] == "volume" and not mount.get("Source"):
-                unnamed[mount["Target"]] = each.where
-    binds = [mount["Target"] for mount in found.values() if mount["Type"] == "bind"]
-    for target, where in unnamed.items():
-        # such as /app/node_modules, which shows the image's files; its node reports it if it gets others
-        if not any(is_within(target, bind) for bind in binds):
-            warn(
-                f"{where}: this volume has no name, so a task on another node starts with an empty one; "
-                f"to keep its data, write NAME:{target} and define the volume"
-            )
     if "tmpfs" in fields:
         for each in fields["tmpfs"].elements():
             with conversion.problems.caught():

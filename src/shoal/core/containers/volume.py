@@ -8,9 +8,9 @@ from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 
 from shoal.errors import InvalidArgument, Unimplemented
-from shoal.language.host_paths import is_data_folder, is_within, mount_point
+from shoal.language.host_paths import is_data_folder, mount_point
 from shoal.model.base import replace
-from shoal.model.containers.container import ContainerConfig
+from shoal.model.containers.container import ContainerConfig, ImageRecord
 from shoal.model.containers.spec import Driver, Mount, VolumeOptions
 from shoal.model.containers.volume import VolumeRequest
 
@@ -19,6 +19,10 @@ MAX_NAME_BYTES = 240
 LOCAL_DRIVER = "local"
 # marks anonymous volumes
 ANONYMOUS = "com.docker.volume.anonymous"
+# marks one that has become a service's data, and no longer goes with its container
+KEPT = "shoal.kept-volume"
+# The images of Redis 8 and Valkey no longer declare the folder in which they save.
+_SAVES_UNDECLARED, _UNDECLARED_TARGET = ("redis", "valkey"), "/data"
 _NAME = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]*")
 # the options that another option of the local driver requires, as in Docker
 _NEEDED = {"type": ("device",), "device": ("type",), "o": ("device", "type")}
@@ -111,28 +115,16 @@ def anonymous_volumes(config: ContainerConfig) -> dict[str, str]:
     return {mount.target: mount.source for mount in config.mounts if is_anonymous(mount) and mount.source in plain}
 
 
-def accompanying_volumes(config: ContainerConfig) -> dict[str, str]:
-    """Return the `anonymous_volumes` that are likely to stay empty, since a mount inside or beside them has the data.
-
-    Examples are /var/lib/postgresql of PostgreSQL 18, and /data/configdb of MongoDB.
-    """
-    lasting = [each.target for each in config.mounts if each.source and not each.read_only and not is_anonymous(each)]
-
-    def accompanies(target: str) -> bool:
-        parent = posixpath.dirname(mount_point(target))
-        return any(is_within(each, target) or posixpath.dirname(mount_point(each)) == parent != "/" for each in lasting)
-
-    return {target: name for target, name in anonymous_volumes(config).items() if accompanies(target)}
-
-
-def uncovering_volumes(config: ContainerConfig) -> dict[str, str]:
-    """Return the `anonymous_volumes` inside a bind mount. Such a volume shows what the image has there.
-
-    An example is /app/node_modules inside `.:/app`.
-    """
-    binds = [mount.target for mount in config.mounts if mount.type == "bind"]
-    anonymous = anonymous_volumes(config)
-    return {target: name for target, name in anonymous.items() if any(is_within(target, bind) for bind in binds)}
+def with_undeclared_volume(config: ContainerConfig, image: ImageRecord) -> ContainerConfig:
+    """Return a task's config with an anonymous volume for a server that would otherwise save into its container."""
+    repository = config.image.partition("@")[0].rpartition("/")[2].partition(":")[0]
+    program = posixpath.basename(next(iter(image.command or ()), ""))
+    # an image that is built on one of these has another name
+    is_derived = program.removesuffix("-server") in _SAVES_UNDECLARED and image.working_dir == _UNDECLARED_TARGET
+    is_covered = not uncovered([_UNDECLARED_TARGET], config.mounts)
+    if is_covered or not (repository in _SAVES_UNDECLARED or is_derived):
+        return config
+    return replace(config, mounts=(*config.mounts, Mount(type="volume", target=_UNDECLARED_TARGET)))
 
 
 def with_inherited(config: ContainerConfig, inherited: Mapping[str, str]) -> ContainerConfig:

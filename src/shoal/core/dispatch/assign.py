@@ -36,6 +36,7 @@ class SentAssignments:
         self.sequence = 0
         self.tasks: dict[str, Task] = {}
         self.revision_uses: Counter[str] = Counter()
+        self.revision_versions: dict[str, int] = {}
         # tasks use revisions, and revisions use secrets and configs: ids by revision
         self.secret_ids: dict[str, tuple[str, ...]] = {}
         self.config_ids: dict[str, tuple[str, ...]] = {}
@@ -69,25 +70,29 @@ def diff(
     complete = sent.sequence == 0
     tasks: list[Task] = []
     revisions: list[Revision] = []
+    rewritten: list[Revision] = []
     present: set[str] = set()
     for task in wanted:
         if not belongs_to_node(task):
             continue
         present.add(task.id)
-        known = sent.tasks.get(task.id)
+        known, revision = sent.tasks.get(task.id), view.revision_of(task)
+        # it has gained a kept volume
+        if sent.revision_versions.get(revision.id, revision.meta.version) != revision.meta.version:
+            rewritten.append(revision)
+        sent.revision_versions[revision.id] = revision.meta.version
         if known is not None and _same_for_node(known, task):
             continue
         tasks.append(task)
         sent.tasks[task.id] = task
         if known is None:
-            revision = view.revision_of(task)
             if not sent.revision_uses[revision.id]:
                 revisions.append(revision)
             sent.revision_uses[revision.id] += 1
     candidates = sent.tasks.keys() if among is None else among & sent.tasks.keys()
     removed = tuple(sorted(candidates - present))
     stale = _stale_revisions(sent, removed)
-    if not complete and not tasks and not removed:
+    if not complete and not tasks and not removed and not rewritten:
         return None
     applies_to, sent.sequence = sent.sequence, sent.sequence + 1
     message = Assignments(
@@ -99,7 +104,7 @@ def diff(
         revisions=tuple(revisions),
         removed_revision_ids=tuple(sorted(stale)),
     )
-    return _with_payloads(sent, message, view)
+    return replace(_with_payloads(sent, message, view), revisions=(*revisions, *rewritten))
 
 
 def _with_payloads(
@@ -131,7 +136,7 @@ def _stale_revisions(sent: SentAssignments, removed: tuple[str, ...]) -> list[st
         id_ = revision_id(gone.service_id, gone.spec_version)
         sent.revision_uses[id_] -= 1
         if not sent.revision_uses[id_]:
-            del sent.revision_uses[id_]
+            del sent.revision_uses[id_], sent.revision_versions[id_]
             stale.append(id_)
     return stale
 
@@ -171,4 +176,5 @@ def _config_ids(container: ContainerSpec | None) -> tuple[str, ...]:
 def _same_for_node(known: Task, task: Task) -> bool:
     has_same_drain = task.drain_ns in (None, known.drain_ns)
     has_same_goal = (known.desired_state, known.is_leaving) == (task.desired_state, task.is_leaving)
-    return has_same_goal and known.attachments == task.attachments and has_same_drain
+    has_same_keeping = task.keeps_volumes in (None, known.keeps_volumes)
+    return has_same_goal and known.attachments == task.attachments and has_same_drain and has_same_keeping

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
+from shoal.core.data.volumes.keeping import is_replaceable
 from shoal.core.effects.release import Release
 from shoal.core.services.data_sources import all_mounts, may_hold_data
-from shoal.core.settings.service import BACKUP_SKIP
+from shoal.core.services.kept_mounts import is_unnamed, mount_at
 from shoal.core.tasks.data_texts import source_text
 from shoal.language.host_paths import mount_point
 from shoal.language.stack_labels import STEP_LABEL
+from shoal.model.containers.spec import Mount
 from shoal.model.specs import ServiceSpec
 from shoal.model.stacks.effects import Effect, Kind
 
@@ -25,11 +27,20 @@ def mount_effects(live: Release, wanted: Release) -> Iterator[Effect]:
         remaining = sources[name].items() if name in sources else of_new_services
         for mount in filter(may_hold_data, all_mounts(spec)):
             target = mount_point(mount.target)
-            if (target, mount.source) not in remaining:
+            if (target, mount.source) not in remaining and not _is_handed_on(mount, wanted.specs.get(name)):
                 yield _effect(name, target, mount.source, sources.get(name, {}))
         if name in sources:
             for target in sorted(sources[name].keys() - _sources_by_target(spec).keys()):
                 yield Effect(service=name, text=f"mounts {source_text(sources[name][target])} at {target}")
+
+
+def _is_handed_on(mount: Mount, wanted: ServiceSpec | None) -> bool:
+    """Whether an anonymous volume gives its files to a named one, or its owner has declared them replaceable."""
+    if wanted is None or not is_unnamed(mount):
+        return False
+    heir = mount_at(wanted, mount.target)
+    is_named = heir is not None and heir.kept is not None and heir.kept.former_name == mount.source
+    return is_named or is_replaceable(wanted, mount.target)
 
 
 def _sources_by_target(spec: ServiceSpec) -> dict[str, str]:
@@ -51,13 +62,3 @@ def _effect(service: str, target: str, source: str, new_sources: Mapping[str, st
         loss=f"the data of {service}: {text}",
         remedy="the files are kept, but not copied",
     )
-
-
-def emptied_volume(service: str, target: str) -> Effect:
-    """Only the tasks show this effect, and no spec does."""
-    what = f"the files at {target} of {service}, in an anonymous volume"
-    remedy = (
-        "to keep them, mount a named volume there and deploy: a warning then says how to copy them. "
-        f"If you never need them, list {target} in the label {BACKUP_SKIP.label} under deploy.labels"
-    )
-    return Effect(kind=Kind.FILES_ARE_DELETED, text=f"Removes {what}", loss=what, remedy=remedy)

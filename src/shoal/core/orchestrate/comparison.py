@@ -11,6 +11,7 @@ from collections.abc import Iterable
 from typing import TypeVar
 
 from shoal.core.services.defaults import restart_policy
+from shoal.core.services.kept_mounts import container_as_written
 from shoal.core.services.port_addresses import host_mode_addresses
 from shoal.core.settings.service import (
     DEFAULT_WAIT_LABEL,
@@ -110,7 +111,7 @@ def _comparable(template: TaskSpec) -> TaskSpec:
     container = template.container_spec
     return replace(
         template,
-        container_spec=_container(container) if container is not None else None,
+        container_spec=_container(container_as_written(container)) if container is not None else None,
         resources=_resources(template.resources),
         restart_policy=RestartPolicy(
             condition=policy.condition,

@@ -14,7 +14,6 @@ from collections.abc import Iterable
 from copy import copy
 
 from shoal.core.cluster.shutdown import has_said_goodbye
-from shoal.core.data.backups.anonymous_data import notice_of_left_files
 from shoal.core.data.members.homes import nodes_of_other_members
 from shoal.core.data.rebuilds import Rebuild, plan_new_home, plan_rebuild
 from shoal.core.data.volumes.companions import Companions
@@ -183,8 +182,7 @@ class DataPlacement:
         return [*catalog.plan(sorted({source for _, source in self._bound})), *self._rebuilds, *filter(None, final)]
 
     def _has_mounts(self, task: Task) -> bool:
-        """No spec mentions the volumes of an image."""
-        return bool(all_mounts(self._view.revision_of(task).spec) or previous_task_with_volumes(self._view, task))
+        return bool(all_mounts(self._view.revision_of(task).spec))
 
     def _update_bindings(self, tasks: list[Task]) -> None:
         """The loop that follows changed labels may not have run yet, for these services or their volumes' writers."""
@@ -209,7 +207,7 @@ class DataPlacement:
             notice = self._missing.notice(task, node_id)
             patch = replace(
                 patch,
-                data_notice=notice.text or notice_of_left_files(self._view, task, node_id),
+                data_notice=notice.text,
                 starts_empty=notice.starts_empty,
                 expected_data=expected,
                 refused_damage=refused,

@@ -9,6 +9,7 @@ from functools import lru_cache
 
 from shoal.core.containers.volume import ANONYMOUS, LOCAL_DRIVER
 from shoal.core.services.defaults import is_job, is_replicated, replicas_of, restart_policy, wanted_replicas
+from shoal.core.services.kept_mounts import is_unnamed
 from shoal.core.services.mount_names import names_of_mount
 from shoal.core.services.placeholders import Context, expand_name
 from shoal.core.settings.service import BACKUP_SETTINGS, HOME, ONE_OFF, has_shared_folders
@@ -160,12 +161,18 @@ def exclusive_mounts(spec: ServiceSpec, service_id: str, slot: int) -> dict[str,
 def _sources(mounts: Iterable[Mount], spec: ServiceSpec, service_id: str, slot: int) -> Iterator[DataSource]:
     for mount in mounts:
         name = expanded_source(mount.source, spec, service_id, slot)
-        if _OF_TASK not in name:
+        if _OF_TASK not in name and is_of_slot(mount, spec, slot):
+            is_private = is_unnamed(mount) and not has_one_slot(spec)
             yield DataSource(
                 name=name,
                 is_plain=mount.type == "volume" and not driver_of(mount).options,
-                is_per_slot=name != expanded_source(mount.source, spec, service_id, slot + 1),
+                is_per_slot=is_private or name != expanded_source(mount.source, spec, service_id, slot + 1),
             )
+
+
+def is_of_slot(mount: Mount, spec: ServiceSpec, slot: int) -> bool:
+    """A kept anonymous volume stays with one slot. Further replicas get their own, as in Docker."""
+    return mount.kept is None or mount.kept.is_named or has_one_slot(spec) or mount.kept.slot == slot
 
 
 def keeps_data(spec: ServiceSpec) -> bool:

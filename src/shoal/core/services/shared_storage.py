@@ -56,11 +56,15 @@ def exclusive_shared_volumes(spec: ServiceSpec) -> list[str]:
     names = shared_volumes(spec)
     if not names or not is_replicated(spec) or runs_once(spec) or has_scheduled_runs(spec):
         return []
-    may_grow = AUTOSCALE.is_set(spec.labels) and AUTOSCALE.text(spec.labels) != _AT_MOST_ONE_REPLICA
-    if has_one_slot(spec) and not may_grow:
+    if has_one_slot(spec) and not may_grow(spec):
         return names
     of_second_slot = shared_volumes(spec, slot=2)
     return [name for name in names if name not in of_second_slot]
+
+
+def may_grow(spec: ServiceSpec) -> bool:
+    """Whether load can give a service a second replica."""
+    return AUTOSCALE.is_set(spec.labels) and AUTOSCALE.text(spec.labels) != _AT_MOST_ONE_REPLICA
 
 
 def writable_mounts(spec: ServiceSpec, names: Collection[str], slot: int = 1) -> list[Mount]:

@@ -42,7 +42,10 @@ def for_its_node(view: SwarmView, task: Task) -> Task:
 
 
 def previous_task_with_volumes(view: SwarmView, task: Task) -> Task | None:
-    """Return the earlier task whose anonymous volumes a task keeps if it gets the same node, as Redis needs."""
+    """Return the earlier task whose anonymous volumes a task keeps if it gets the same node.
+
+    That serves global services, and what is `shoal.replaceable`. A kept volume is in the spec instead.
+    """
     spec = view.revision_of(task).spec
     service = view.service(task.service_id)
     if service is None or not may_inherit(service, spec):
@@ -61,6 +64,8 @@ def may_inherit(service: Service, spec: ServiceSpec) -> bool:
 
 def still_anonymous(view: SwarmView, before: Task, spec: ServiceSpec) -> dict[str, str]:
     """Return a task's anonymous volumes, except where the file has removed the mount or has another one now."""
+    if not before.anonymous_volumes:
+        return {}
     old, new = (
         {mount_point(each.target): each for each in (one.task_template.container_spec or ContainerSpec()).mounts}
         for one in (view.revision_of(before).spec, spec)

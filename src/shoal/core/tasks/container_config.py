@@ -7,7 +7,9 @@ from collections.abc import Iterator
 
 from shoal.core.containers.names import check_hostname
 from shoal.core.containers.oom_score import OWN_DATA_SCORE, SHARED_DATA_SCORE, STATELESS_SCORE, data_mounts
+from shoal.core.services.data_sources import is_of_slot
 from shoal.core.services.defaults import is_job, is_replicated, replicas_of
+from shoal.core.services.kept_mounts import mount_as_written
 from shoal.core.services.label_proxies import replica_labels
 from shoal.core.services.placeholders import Context, expand, expand_name
 from shoal.core.services.privileges import parse_privileges
@@ -103,7 +105,10 @@ def _config(
         groups=spec.groups,
         hostname=expand(spec.hostname, context, "--hostname") or task.hostname,
         labels=_container_labels(task, service, spec, context),
-        mounts=(*(_expand_mount(mount, context) for mount in spec.mounts), *_mounted_files(spec)),
+        mounts=(
+            *(_expand_mount(mount, context) for mount in _mounts_of(service, spec, task.slot)),
+            *_mounted_files(spec),
+        ),
         files=container_files(spec, payloads or Payloads(), context),
         tty=spec.tty,
         open_stdin=spec.open_stdin,
@@ -130,6 +135,14 @@ def _config(
         dns_options=spec.dns_config.options if spec.dns_config else (),
     )
     return _with_limits_and_log(_with_privileges(config, service), service.task_template)
+
+
+def _mounts_of(service: ServiceSpec, spec: ContainerSpec, slot: int) -> Iterator[Mount]:
+    for mount in spec.mounts:
+        if is_of_slot(mount, service, slot):
+            yield replace(mount, kept=None)
+        elif (written := mount_as_written(mount)) is not None:
+            yield written
 
 
 def _mounted_files(spec: ContainerSpec) -> Iterator[Mount]:

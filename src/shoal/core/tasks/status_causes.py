@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
-from shoal.model.containers.container import ExitStatus
+from shoal.model.containers.container import KILLED_BELOW_LIMIT, ExitStatus
 from shoal.model.objects import TaskStatus
 from shoal.model.states import TaskCause
+
+UNHEALTHY_TEXT = "dockerexec: unhealthy container"
 
 
 def has_cause(status: TaskStatus, *causes: TaskCause) -> bool:
@@ -33,3 +35,17 @@ def killed_text(grace_seconds: float) -> str:
         f"killed {grace_seconds:g} s after its stop signal, at the end of its grace period; "
         "if it was busy, raise stop_grace_period; if it ignores the signal, set init: true"
     )
+
+
+def exit_text(exit_status: ExitStatus, is_unhealthy: bool = False) -> str:
+    """Return the error message of a task whose container has exited; Docker's where it has one."""
+    if exit_status.code is None:
+        text = "task: exit code unknown, the container exited while nothing was watching it, as when its host restarts"
+    else:
+        text = f"task: non-zero exit ({exit_status.code})"
+    if is_unhealthy:
+        # exiting with code 0 when stopped for being unhealthy still counts as a failure
+        text = f"{text}: {UNHEALTHY_TEXT}" if exit_status.code else f"task: {UNHEALTHY_TEXT}"
+    if exit_status.was_below_limit:
+        return f"{text}: {KILLED_BELOW_LIMIT}"
+    return f"{text}: OOM killed" if exit_status.oom_killed else text

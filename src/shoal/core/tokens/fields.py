@@ -42,9 +42,11 @@ FIELDS = {
     ),
     "Privileges": ("no_new_privileges", "credential_spec selinux_context seccomp app_armor"),
     "Mount": (
-        "type source target read_only consistency bind_options volume_options tmpfs_options image_options",
+        "type source target read_only consistency bind_options volume_options tmpfs_options image_options kept",
         "cluster_options",
     ),
+    # the leader drops what a client sends here
+    "Keeping": ("is_declared is_named options slot former_name", ""),
     "BindOptions": ("non_recursive create_mountpoint read_only_non_recursive read_only_force_recursive", "propagation"),
     "VolumeOptions": ("no_copy labels subpath", "driver_config"),
     "TmpfsOptions": ("size_bytes mode options", ""),

@@ -69,7 +69,8 @@ class LocalVolumes:
         record, data = directory / RECORD_FILE, directory / DATA
         has_record = record.exists()
         if volume := read_records([record] if has_record else [], Volume).get(record):
-            self._known[directory.name] = volume
+            # a crash may have interrupted its renaming
+            self._known[directory.name] = replace(volume, name=directory.name)
         elif data.is_dir() and (not has_record or any(data.iterdir())):
             self._known[directory.name] = self._write(
                 Volume(name=directory.name, created_at_ns=directory.stat().st_ctime_ns)
@@ -118,6 +119,16 @@ class LocalVolumes:
         self.path(name).mkdir(exist_ok=True, mode=0o755)
         _log.info("volume created", name=name)
         return self._located(volume)
+
+    def set_labels(self, name: str, labels: Mapping[str, str]) -> None:
+        self._known[name] = self._write(replace(self._known[name], labels=dict(labels)))
+
+    def rename(self, former_name: str, name: str, labels: Mapping[str, str]) -> None:
+        """Give a volume a name that no other has, and new labels. A crash leaves it whole, under one of its names."""
+        check_volume(name, {})
+        (self._root / former_name).rename(self._root / name)
+        self._known[name] = replace(self._known.pop(former_name), name=name)
+        self.set_labels(name, labels)
 
     def _write(self, volume: Volume) -> Volume:
         directory = self._root / volume.name

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import posixpath
 from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
 
@@ -10,6 +11,7 @@ import structlog
 
 from shoal.core.containers.volume import (
     ANONYMOUS,
+    KEPT,
     LOCAL_DRIVER,
     is_anonymous,
     options_text,
@@ -23,7 +25,9 @@ from shoal.engine.volumes.local_volumes import LocalVolumes
 from shoal.engine.volumes.plugin_volumes import PluginVolumes
 from shoal.engine.volumes.stamp_files import StampFiles
 from shoal.engine.volumes.volume_mounts import VolumeMounts
+from shoal.engine.volumes.written_files import has_written_files, move_files
 from shoal.errors import Conflict, NotFound, ShoalError
+from shoal.language.host_paths import is_within, mount_point
 from shoal.lib.locks import NamedLocks
 from shoal.lib.threads import in_own_thread
 from shoal.model.base import replace
@@ -144,7 +148,7 @@ class NodeVolumes:
 
     async def remove_anonymous(self, config: ContainerConfig) -> None:
         """Remove the anonymous volumes of a removed container."""
-        anonymous = [mount for mount in config.mounts if is_anonymous(mount)]
+        anonymous = [mount for mount in config.mounts if is_anonymous(mount) and not self._is_kept(mount.source)]
         used = self.used() if anonymous else frozenset()
         for mount in anonymous:
             if mount.source not in used and (
@@ -156,6 +160,45 @@ class NodeVolumes:
                     continue
                 except ShoalError as error:
                     _log.warning("cannot remove a container's volume", name=mount.source, reason=error.message)
+
+    def _is_kept(self, name: str) -> bool:
+        return self._local.has(name) and KEPT in self._local.get(name).labels
+
+    async def has_written_files(self, name: str, container: Container, target: str) -> bool:
+        """Whether the local volume that a container has at `target` has files that its image hasn't put there."""
+        volume, directory, config = self._local.get(name), self._local.path(name), container.config
+        if KEPT in volume.labels:
+            return True
+        if not container.state.started_at_ns:
+            return False
+        targets = [*(mount_point(each.target) for each in config.mounts), *(each.path for each in config.files)]
+        inner = [each for each in targets if is_within(each, target)]
+        mount_points = {directory / posixpath.relpath(each, mount_point(target)) for each in inner}
+        # nothing says when a volume that an earlier container has left was filled
+        is_own = volume.created_at_ns >= container.created_at_ns
+        filled_at_ns = container.state.started_at_ns if is_own else 0
+        return await in_own_thread(has_written_files, directory, volume.created_at_ns, filled_at_ns, mount_points)
+
+    async def keep(self, name: str, labels: Mapping[str, str]) -> None:
+        """Let an anonymous volume outlive its containers, with further labels. Raises NotFound, OSError."""
+        async with self._locks[name]:
+            others = {key: value for key, value in self._local.get(name).labels.items() if key != ANONYMOUS}
+            await asyncio.to_thread(self._local.set_labels, name, {**others, **labels, KEPT: ""})
+
+    async def take_over(self, former_name: str, name: str, labels: Mapping[str, str]) -> None:
+        """Give a local volume's files to another, which is created if necessary, and remove it. Raises Conflict."""
+        async with self._locks[former_name], self._locks[name]:
+            if not self._local.has(former_name):
+                return
+            if not self._local.has(name):
+                # a container that is still running on it keeps the same directory
+                await asyncio.to_thread(self._local.rename, former_name, name, labels)
+                self._events.emit_volume_event("create", name, driver=LOCAL_DRIVER)
+            else:
+                self._refuse_if_open(former_name)
+                await in_own_thread(move_files, self._local.path(former_name), self._local.path(name))
+                await in_own_thread(self._local.remove, former_name)
+        self._events.emit_volume_event("destroy", former_name, driver=LOCAL_DRIVER)
 
     def warnings(self, config: ContainerConfig) -> tuple[str, ...]:
         """Return warnings about volume options that differ from those of existing volumes and are ignored."""

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from shoal.core.allocate.plan import Claims
 from shoal.core.allocate.ports import complete
-from shoal.core.data.backups.anonymous_data import abandoned_data
 from shoal.core.data.backups.coverage import ended_backups
 from shoal.core.data.backups.subjects import check_service_backups
+from shoal.core.data.volumes.anonymous import with_present_volumes, with_volumes_of_stack
 from shoal.core.data.volumes.changes import ignored_volume_options
 from shoal.core.data.volumes.shared.default_protection import with_kept_protection, with_present_wait
 from shoal.core.data.volumes.shared.second_writer_risk import ended_lease, further_writers
@@ -33,6 +33,7 @@ from shoal.core.scaling.specs import as_stored, first_scaling, next_scaling
 from shoal.core.services import scheduled_runs
 from shoal.core.services.cron import check_missed
 from shoal.core.services.defaults import is_job, is_replicated, replicas_of, update_config
+from shoal.core.services.kept_mounts import as_written
 from shoal.core.services.kinds import with_kind
 from shoal.core.services.payload_versions import data_by_version
 from shoal.core.services.privileges import check_allowed, parse_allowed, parse_privileges
@@ -110,9 +111,11 @@ def new_service(
     view: View, service_id: str, spec: ServiceSpec, registry_auth: str, now_ns: int, deployment_id: str = ""
 ) -> Service:
     """Return a new service for `spec`. Raises InvalidArgument, NotFound (a network), Unimplemented."""
+    spec = as_written(spec)
     prepared = _prepare(view, as_built(with_current_images(view, spec, registry_auth), is_its_build=is_built(spec)))
     prepared = without_undone_build(view, spec, with_versions(prepared, current_versions(view, prepared)))
     check_runnable(view, prepared)
+    prepared = with_volumes_of_stack(view, prepared)
     job_status = JobStatus(last_execution_ns=now_ns) if is_job(prepared) else None
     service = Service(
         id=service_id,
@@ -142,7 +145,7 @@ def updated_service(view: View, service: Service, update: ServiceUpdate, now_ns:
     if update.rollback not in ("", "none"):
         raise InvalidArgument(f'unrecognized rollback option {update.rollback}: use "previous" or "none"')
     auth = update.registry_auth or auth_to_keep(_auth_source(view, service, update.registry_auth_from), update.spec)
-    requested = with_kept_protection(view, service, update.spec)
+    requested = with_kept_protection(view, service, as_written(update.spec))
     is_deployed = is_deployment(update.spec, update.is_run)
     keeps_image = is_deployed and is_undone_build(view, service, update.spec)
     if keeps_image:
@@ -155,6 +158,7 @@ def updated_service(view: View, service: Service, update: ServiceUpdate, now_ns:
     spec = resolved(view, service, spec, is_run=update.is_run, is_deployed=is_deployed, builds=is_built(update.spec))
     if keeps_image:
         spec = with_image_of(spec, service.spec)
+    spec = with_present_volumes(view, service, spec, update.deployment_id)
     if is_deployed:
         service = replace(service, withdrawn=with_undone_build(service) if keeps_image else None)
     if update.deployment_id.startswith(CHECKED_DEPLOYMENT):
@@ -313,9 +317,9 @@ def evidence_about(spec: ServiceSpec) -> tuple[Evidence, ...]:
 
 
 def ended_protections(view: View, service: Service, changed: Service) -> list[str]:
-    """Return a warning for each backup, anonymous volume and lease that a change ends."""
+    """Return a warning for each backup and lease that a change ends."""
     of_writers = [*ended_lease(view, service, changed), *further_writers(view, service, changed)]
-    return [*ended_backups(view, service, changed), *abandoned_data(view, changed), *of_writers]
+    return [*ended_backups(view, service, changed), *of_writers]
 
 
 def _undone_by_restart(view: View, service: Service, changed: Service, *, is_deployed: bool) -> list[str]:
@@ -410,12 +414,12 @@ def start_rollback(view: View, service: Service, spec: ServiceSpec, message: str
 
 
 def as_restored(view: View, service: Service, earlier: ServiceSpec) -> ServiceSpec:
-    """Return an earlier spec with what is no part of a release: credentials, routes from Traefik's labels, the wait.
+    """Return an earlier spec with what is no part of a release: credentials, Traefik's routes, the wait, volumes.
 
     Raises:
         InvalidArgument: its labels are for another Traefik than those of the other services.
     """
-    earlier = with_present_wait(view, service, earlier)
+    earlier = with_present_volumes(view, service, with_present_wait(view, service, earlier))
     spec = without_withdrawn_routes(with_newest_auth(earlier, service.spec), service.spec, view.cluster())
     if updates_start_first(service.spec) and file_images(spec) != file_images(service.spec):
         # the old tasks may still be running, and only a start brings their files back

@@ -12,6 +12,7 @@ from collections.abc import Iterable
 from functools import partial
 
 from shoal.ca.root import issuer_of
+from shoal.core.data.volumes.anonymous import plan_keeping
 from shoal.core.dispatch.assign import SentAssignments, diff
 from shoal.core.dispatch.prefetch import upcoming_service
 from shoal.core.dispatch.session_pace import heartbeat_period_seconds, manager_silence_seconds
@@ -54,7 +55,7 @@ from shoal.model.objects import Cluster, Meta, Node, NodeDescription, NodeStatus
 from shoal.model.routes import GatewayState
 from shoal.model.states import Role, ShutdownStage, TaskState
 from shoal.rpc.link import Link, LinkClosed, may_be_network_fault
-from shoal.store.store import Store
+from shoal.store.store import Planned, Store
 from shoal.store.view import View
 
 # changes made in quick succession are sent together: the first one waits this long for more
@@ -111,6 +112,7 @@ class Session:
         self._feed = feed
         self.streams = NodeStreams(link, ids)
         self._store = store
+        self._ids = ids
         self._link = link
         self._node_id = opening.node_id
         self._certified_role = certified_role
@@ -403,7 +405,7 @@ class Session:
     def _patches(self, view: View, messages: Iterable[ReportStatus]) -> list[Action]:
         """Return the patches for reported statuses. A new session reports all tasks, and few of them have changed."""
         patches: list[Action] = []
-        patched: set[str] = set()
+        patched: dict[str, Task] = {}
         for message in messages:
             for report in message.reports:
                 task, status = view.get(Task, report.task_id), self._with_note(report)
@@ -412,8 +414,16 @@ class Session:
                     continue
                 if task.id in patched or replace(status, applied_at_ns=task.status.applied_at_ns) != task.status:
                     patches.append(PatchTask(id=task.id, status=status))
-                    patched.add(task.id)
-        return patches
+                    patched[task.id] = replace(task, status=status)
+        keeping = (task for task in patched.values() if task.status.kept_volumes)
+        return [*patches, *plan_keeping(view, keeping, self._ids.new)]
+
+    async def _write(self, messages: list[ReportStatus]) -> None:
+        if any(report.status.kept_volumes for message in messages for report in message.reports):
+            # this may write a service, which a client or a loop can change meanwhile
+            await self._store.update_with_retries(lambda view: Planned(self._patches(view, messages), None))
+        else:
+            await self._store.batch(partial(self._patches, messages=messages))
 
     async def _write_reports(self) -> None:
         """Write reported statuses; all that are queued share a log entry."""
@@ -421,7 +431,7 @@ class Session:
             reports = [await self._reports.get()]
             while not self._reports.empty():
                 reports.append(self._reports.get_nowait())
-            await self._store.batch(partial(self._patches, messages=reports))
+            await self._write(reports)
             await self._link.send(StatusAcknowledged(sequence=reports[-1].sequence))
 
 

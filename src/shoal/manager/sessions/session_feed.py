@@ -16,6 +16,7 @@ import structlog
 
 from shoal.core.cluster.recovery import REHEARSAL_VARIABLE, is_rehearsal
 from shoal.core.cluster.shutdown import shutdown_stage
+from shoal.core.data.volumes.keeping import has_keeping_changed, may_end_upgrade, with_keeping
 from shoal.core.deployments.folder_versions import with_folder_versions
 from shoal.core.dispatch.ingress import is_serving
 from shoal.core.dispatch.prefetch import has_new_image
@@ -24,6 +25,7 @@ from shoal.core.networks.kinds import OVERLAY_DRIVER
 from shoal.core.settings.service import PRIMARY
 from shoal.core.tasks.as_in_compose import for_its_node
 from shoal.core.tasks.draining import has_drain_changed, with_current_drain
+from shoal.core.versions import is_upgraded
 from shoal.lib.supervise import cancel_and_wait
 from shoal.manager.reconciler import CRASH_RETRY_SECONDS
 from shoal.manager.sessions.network_feed import NetworkChanges, NetworkFeed
@@ -190,7 +192,7 @@ class SessionFeed:
         session is notified and sends the real state.
         """
         task = with_current_drain(self._store.view, for_its_node(self._store.view, task))
-        task = with_folder_versions(self._store.view, task)
+        task = with_keeping(self._store.view, with_folder_versions(self._store.view, task))
         if is_rehearsal(self._store.view):
             task = replace(task, variables=(*task.variables, REHEARSAL_VARIABLE))
         if not task.is_wanted and (self._removals.is_held(task.id) or task.id in self._stop_order.waits):
@@ -353,15 +355,22 @@ class SessionFeed:
                             self._notify_task(node_id, change.id)
             elif change.kind == "node":
                 self._notify_node(change.id)
+                self._notify_after_upgrade(change)
                 if _managers_differ(change.old, change.new):
                     self._notify_all(node=True)
                 elif change.old is None or change.new is None:
                     self._update_pace()
             elif change.kind == "cluster":
                 self._notify_all(node=True)
-            elif has_drain_changed(change.old, change.new) or has_new_image(change.old, change.new):
+            elif any(has(change.old, change.new) for has in (has_drain_changed, has_new_image, has_keeping_changed)):
                 self._notify_tasks(tuple(task.id for task in self._store.view.tasks_of_service(change.id)))
         self._notify_network(network_changes)
+
+    def _notify_after_upgrade(self, change: Change) -> None:
+        """Let the tasks that an earlier release has started keep their anonymous volumes."""
+        view = self._store.view
+        if may_end_upgrade(change.old, change.new) and is_upgraded(view):
+            self._notify_tasks(tuple(task.id for task in view.find(Task) if task.anonymous_volumes))
 
     def _update_pace(self) -> None:
         """Tell all nodes if the number of nodes now calls for more or fewer signs of life."""

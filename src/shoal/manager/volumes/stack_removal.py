@@ -5,11 +5,12 @@ from __future__ import annotations
 from collections.abc import Collection
 
 from shoal.core.data.copies.catalog import Catalog
+from shoal.core.data.volumes.anonymous import unnamed_volumes_of
 from shoal.core.data.volumes.stack_removal import StackVolume, stack_volumes
 from shoal.core.deployments.history import has_services
 from shoal.core.tokens.missing_rights import Need, Refused
 from shoal.core.tokens.scope import scope_of_actor
-from shoal.errors import Conflict
+from shoal.errors import Conflict, NotFound
 from shoal.manager.control.node_questions import request_volumes
 from shoal.manager.sessions.remote_containers import RemoteContainers
 from shoal.manager.volumes.nodes import request_of_node
@@ -30,6 +31,14 @@ async def find_volumes(work: DataWork, containers: RemoteContainers, stack: str,
 async def remove_volumes(work: DataWork, stack: str, volumes: Collection[StackVolume]) -> None:
     if has_services(work.store.view, stack):
         raise Conflict(f"stack {stack} still has services: remove them first")
+    # a server may have saved its first file when it was stopped, after the volumes were listed
+    catalog, listed = Catalog(work.store.view), {each.name for each in volumes}
+    saved_late = [
+        StackVolume(name=name, node_id=node_id)
+        for name, node_id in unnamed_volumes_of(work.store.view, stack)
+        if name not in listed and not catalog.firm_bindings(name)
+    ]
+    volumes = [*volumes, *saved_late]
     for each in volumes:
         await request_of_node(work, each.node_id, calls.RemoveVolumes(volumes=(each.name,)))
 
@@ -40,4 +49,8 @@ async def remove_volumes(work: DataWork, stack: str, volumes: Collection[StackVo
             catalog.release(*catalog.firm_bindings_on(each.name, each.node_id))
         return Planned(catalog.plan(), None)
 
-    await work.store.update_with_retries(forget)
+    try:
+        await work.store.update_with_retries(forget)
+    except NotFound:
+        # a node's report has removed one of the records meanwhile
+        await work.store.update_with_retries(forget)

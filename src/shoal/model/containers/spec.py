@@ -60,6 +60,24 @@ class Mount(Spec):
     tmpfs_options: TmpfsOptions | None = None
     cluster_options: dict[str, Any] | None = None
     image_options: ImageOptions | None = None
+    kept: Keeping | None = None
+
+
+class Keeping(Spec):
+    """Marks the mount of an anonymous volume that has become a service's data. Only the leader sets it.
+
+    Attributes:
+        is_declared: the client has sent a mount for this path, so it isn't just a volume of the image.
+        is_named: that mount has a name. `options`: those that it has without one.
+        slot: the one that has the volume while there are several.
+        former_name: of the volume whose files this one takes over.
+    """
+
+    is_declared: bool = False
+    is_named: bool = False
+    options: VolumeOptions | None = None
+    slot: int = 0
+    former_name: str = ""
 
 
 class HealthConfig(Spec):

@@ -191,12 +191,6 @@ UNBOUND_DATA = Cause("unbound-data", kinds.DATA_RISK,
            RemedyStep("or for all {similar}:", "shoal swarm update --stateful-by-default"),
            RemedyStep("shoal.stateful=false accepts the risk")),
     severity=RISK, check="data of {name}", key="{id}/failover")
-ANONYMOUS_DATA = Cause("anonymous-data", kinds.DATA_RISK,
-    "data of {name}: its files at {paths} are in an anonymous volume, which a task loses {when}",
-    meaning="A server has an anonymous volume, such as a `VOLUME` of its image.",
-    steps=(RemedyStep("to keep the files, mount a named volume there; the update's warning says how to copy them"),
-           RemedyStep("if you never need them, list that path in the label shoal.backup.skip")),
-    severity=RISK, check="data of {name}", key="{id}/anonymous")
 SECOND_WRITER = Cause("second-writer", kinds.DATA_RISK,
     "data of {name}: if its node is cut off, a second task starts while the first still writes to volume {volume}",
     meaning="An unprotected service writes to a plugin's volume or a file server. Two servers can ruin that data.",

@@ -5,6 +5,7 @@ from __future__ import annotations
 from enum import StrEnum
 
 from shoal.model.base import Struct
+from shoal.model.containers.spec import Mount
 from shoal.model.objects import DataHome
 from shoal.model.records import RecordKind
 from shoal.model.volumes.stamps import EMPTIED_IN_USE, Damage, NodeStamps, Stamp
@@ -105,6 +106,16 @@ class UnreportedVolume(Struct):
     local_node_ids: tuple[str, ...] = ()
 
 
+class KeptVolumes(Struct):
+    """The anonymous volumes that have become the data of a stack's service. `repository`: its image, without a tag."""
+
+    stack: str
+    repository: str
+    mounts: tuple[Mount, ...]
+
+
+# by the service's name
+KEPT_VOLUMES = RecordKind("kept-volumes", KeptVolumes)
 # both by the volume's name or the folder's path
 DATA_RECORDS = RecordKind("data", DataRecord)
 REPLACEABLE_DATA = RecordKind("replaceable-data", Replaceable)

@@ -46,6 +46,10 @@ class Volumes:
         stamps.daemon_id = host.name
         stamps.exists = lambda name: name in host.engine.volumes._records or name in self.rows
         stamps.has_files = lambda name: bool(self.rows.get(name))
+        host.engine.volumes.move_files = self._move_rows
+
+    def _move_rows(self, former_name: str, name: str) -> None:
+        self.rows[name] = [*self.rows.get(name, ()), *self.rows.pop(former_name, ())]
 
     def writers(self, volume: str) -> list[Run]:
         return [run for run in self._host.engine.runs.values() if volume in data_of(run.config, written=True)]
@@ -149,6 +153,9 @@ class Daemon:
         for name in filter(self._has, call.volumes):
             self._refuse_writers(name)
             await self.remove(name)
+
+    async def _remove_volumes(self, call: calls.RemoveVolumes, *_: object) -> None:
+        await self._retire_volumes(calls.RetireVolumes(volumes=call.volumes))
 
     async def remove(self, name: str) -> None:
         await self._host.engine.volumes.remove(name)

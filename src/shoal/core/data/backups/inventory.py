@@ -10,10 +10,10 @@ from __future__ import annotations
 import zlib
 from collections.abc import Iterator
 
-from shoal.core.data.backups.anonymous_data import NAMING
 from shoal.core.data.backups.external import saved_times
 from shoal.core.data.backups.subjects import Subject, subjects
 from shoal.core.data.volumes.homes import Homes
+from shoal.core.data.volumes.keeping import is_replaceable
 from shoal.core.data.volumes.moves.groups import may_be_running
 from shoal.core.data.volumes.named_storage import mounted_spec
 from shoal.core.services.data_sources import (
@@ -53,7 +53,7 @@ _REMEDIES = {
     NO_BACKUP: RemedyStep("to back up all data:", "shoal swarm update --backup-repository SECRET --backup-all"),
     LEFT_OUT: RemedyStep("back it up by hand, which saves it or says why not"),
     ONLY_DUMP: RemedyStep("back up the files instead, unless the dump has this data"),
-    UNNAMED: RemedyStep(NAMING),
+    UNNAMED: RemedyStep("mount a named volume there, or list that path in the label shoal.replaceable"),
     NOT_REPLICATED: RemedyStep("mount it in a replicated service that is backed up"),
     NOT_PORTABLE: RemedyStep("mount a volume without options or a folder instead, or back it up by other means"),
 }
@@ -185,7 +185,8 @@ def _anonymous(view: SwarmView, service: Service) -> Iterator[DataItem]:
             if target in task.status.unused_volumes:
                 continue
             # a job isn't expected to keep anything
-            is_dispensable = is_listed_in(BACKUP_SKIP, service.spec, Mount(target=target)) or is_job(service.spec)
+            is_skipped = is_listed_in(BACKUP_SKIP, service.spec, Mount(target=target))
+            is_dispensable = is_skipped or is_replaceable(service.spec, target) or is_job(service.spec)
             gap = OPTED_OUT if is_dispensable else UNNAMED
             yield DataItem(
                 service=service, slot=task.slot, kind=ANONYMOUS, name=name, target=target, node_id=task.node_id, gap=gap

@@ -8,18 +8,17 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from shoal.core.data.backups.anonymous_data import NAMING
 from shoal.core.data.backups.losses import refuse_after_loss
 from shoal.core.data.backups.subjects import Subject
 from shoal.core.data.copies.damage import damage_obstacle
 from shoal.core.data.volumes.homes import Homes
-from shoal.core.data.volumes.inheritance import anonymous_targets
+from shoal.core.data.volumes.keeping import is_replaceable
 from shoal.core.data.volumes.moves.groups import data_of_task, tasks_using
 from shoal.core.data.volumes.moves.obstacles import conflicting_move, node_obstacle, reason_to_wait
 from shoal.core.data.volumes.moves.steps import plan_replacements
 from shoal.core.members.quorum import has_members, interrupting, reason_to_keep_any
 from shoal.core.orchestrate.plan import NewId
-from shoal.core.services.data_sources import is_folder, is_part_of, overlap
+from shoal.core.services.data_sources import is_folder, is_listed_in, is_part_of, overlap
 from shoal.core.settings.service import BACKUP_SKIP
 from shoal.core.tasks.data_texts import source_text
 from shoal.core.tasks.reachability import is_down
@@ -35,6 +34,7 @@ from shoal.errors import Conflict, OutOfSequence
 from shoal.model.actions import Action
 from shoal.model.backups import PAUSE, STOP, BackupState
 from shoal.model.base import Struct
+from shoal.model.containers.spec import Mount
 from shoal.model.objects import Service, Task
 from shoal.model.states import NodeState, TaskState
 from shoal.model.volumes.calls import FoldersFound, FoundFolder
@@ -137,7 +137,10 @@ def omissions_text(view: SwarmView, subject: Subject, unsuitable: Mapping[str, s
         for task in view.tasks_of_service(service.id):
             if task.slot != subject.slot or not task.is_wanted:
                 continue
-            reasons |= dict.fromkeys(anonymous_targets(task, service.spec), f"it is an anonymous volume, so {NAMING}")
+            for target in sorted(task.anonymous_volumes.keys() - set(task.status.unused_volumes)):
+                is_skipped = is_listed_in(BACKUP_SKIP, service.spec, Mount(target=target))
+                if not is_skipped and not is_replaceable(service.spec, target):
+                    reasons[target] = "it is an anonymous volume of one of several replicas, so mount a named one there"
     return "; ".join(f"{path} is not saved: {reason}" for path, reason in reasons.items())
 
 

@@ -20,6 +20,8 @@ from shoal.core.data.volumes.named_storage import drivers_of_shared
 from shoal.core.data.volumes.one_copy import keeps_one_copy
 from shoal.core.services.cron import parse_schedule
 from shoal.core.services.data_sources import (
+    all_mounts,
+    has_one_slot,
     has_own_backup,
     is_folder,
     is_listed_in,
@@ -261,7 +263,10 @@ def check_service_backups(view: SecretsView, spec: ServiceSpec) -> None:
         return
     if not is_replicated(spec):
         raise BACKUP_REPOSITORY.refusal("only replicated services are backed up, no jobs or global services")
-    if not settings.command and not any(source.is_portable for source in sources_of(spec, "", 1)):
+    # only its node can tell whether the image of a single replica has a volume
+    may_keep_volume = has_one_slot(spec) and not any(mount.source for mount in all_mounts(spec))
+    has_data = may_keep_volume or any(source.is_portable for source in sources_of(spec, "", 1))
+    if not settings.command and not has_data:
         raise BACKUP_REPOSITORY.refusal(
             f"the service writes to no named local volume without options "
             f"and to no folder, and other mounts aren't backed up: give it one, or set {BACKUP_COMMAND}"

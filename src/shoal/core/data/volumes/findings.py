@@ -12,10 +12,10 @@ from itertools import islice
 
 from shoal.core.cluster.node_references import node_reference
 from shoal.core.data.copies.catalog import Catalog
+from shoal.core.data.volumes.anonymous import holders_of
 from shoal.core.data.volumes.damage import damage_findings
 from shoal.core.data.volumes.extra_copies import extra_copy_findings, needs_copies
 from shoal.core.data.volumes.homes import Homes
-from shoal.core.data.volumes.inheritance import anonymous_targets
 from shoal.core.data.volumes.missing import MissingData, missing_wait
 from shoal.core.data.volumes.remedies import last_snapshot, restore_elsewhere, with_backup
 from shoal.core.data.volumes.shared.second_writer_risk import (
@@ -28,16 +28,13 @@ from shoal.core.members.quorum import has_members
 from shoal.core.services.data_sources import (
     all_mounts,
     is_volume_name,
-    keeps_data,
     mounted_volumes,
     read_volumes,
     sources_of,
 )
-from shoal.core.services.kinds import is_meant_to_end
-from shoal.core.services.stack import follows_compose
+from shoal.core.services.kept_mounts import mount_at
 from shoal.core.services.stateful import OVERLAP_REMEDY, OVERLAP_RISK, overlap_warning, owns_volume
-from shoal.core.settings.service import BACKUP_SKIP, STATEFUL
-from shoal.core.tasks.as_in_compose import may_inherit
+from shoal.core.settings.service import STATEFUL
 from shoal.core.tasks.data_texts import removal_steps, source_text
 from shoal.core.tasks.waits import (
     FOR_DAMAGED_DATA,
@@ -64,8 +61,7 @@ def data_findings(view: SwarmView, wall_ns: int = 0) -> tuple[Finding, ...]:
     damaged = {finding.subject for finding in found}
     missing = MissingData(view, homes)
     for service in view.services():
-        found += islice(_without_anonymous_files(view, service), 1)
-        found += _in_anonymous_volumes(view, service)
+        found += islice(_kept_too_late(view, service), 1)
         if not all_mounts(service.spec):
             continue
         found += islice(_blocked(view, missing, service, service.spec.name in damaged, wall_ns), 1)
@@ -208,31 +204,22 @@ def _left_behind(view: SwarmView, homes: Homes, service: Service, slot: int, tas
     ]
 
 
-def _without_anonymous_files(view: SwarmView, service: Service) -> Iterator[Finding]:
-    """Yield a risk while a task runs that has left such files behind. They may have been a mere cache."""
-    spec = service.spec
+def _kept_too_late(view: SwarmView, service: Service) -> Iterator[Finding]:
+    """Yield a risk if a task has first written to an anonymous volume when its slot had gone on without it."""
     for task in view.tasks_of_service(service.id):
-        if task.data_notice and task.is_wanted and anonymous_targets(task, spec) and not keeps_data(spec):
-            advice = [
-                RemedyStep("mount a named volume there, and fetch the files from the earlier task while it is listed"),
-                RemedyStep(f"if you don't need them, list that path in the label {BACKUP_SKIP}"),
-                RemedyStep("if the service has scheduled dumps, they go on after one by hand"),
-            ]
-            what, since_ns = f"task {spec.name}.{task.slot} {task.data_notice}", task.meta.created_at_ns
-            yield causes.ABANDONED_DATA.about(
-                service, since_ns, slot=task.slot, left="anonymous", what=what, advice=advice, is_risk=True
+        for target, name in task.status.kept_volumes.items():
+            mount = mount_at(view.revision_of(task).spec, target)
+            if (mount is not None and mount.source) or task.node_id not in holders_of(view, name):
+                continue
+            node = node_name(view.node(task.node_id), task.node_id)
+            what = (
+                f"data of {service.spec.name}.{task.slot}: an earlier task has left files at {target}, "
+                f"which are in volume {name} on node {node}"
             )
-
-
-def _in_anonymous_volumes(view: SwarmView, service: Service) -> Iterator[Finding]:
-    """Yield a risk before any such files are lost, and for as long as the next task would lose them again."""
-    spec = service.spec
-    holders = [task for task in view.tasks_of_service(service.id) if task.status.anonymous_volumes and task.is_wanted]
-    paths = sorted({target for task in holders for target in anonymous_targets(task, spec)})
-    if paths and not is_meant_to_end(service):
-        is_inherited = follows_compose(view, spec) and may_inherit(service, spec)
-        when = "if it changes its node, as in a drain or a reboot" if is_inherited else "whenever it is replaced"
-        yield causes.ANONYMOUS_DATA.about(service, service.meta.created_at_ns, paths=", ".join(paths), when=when)
+            advice = [RemedyStep("copy what you need from there"), *removal_steps(f"then, on {node}:", name)]
+            yield causes.ABANDONED_DATA.about(
+                service, task.meta.created_at_ns, slot=task.slot, left=name, what=what, advice=advice, is_risk=True
+            )
 
 
 def _holders_since_restore(catalog: Catalog, service_name: str, slot: int, volume: str) -> list[str]:

@@ -11,6 +11,7 @@ from collections.abc import Iterable
 from functools import cached_property
 
 from shoal.core.data.copies.catalog import Catalog
+from shoal.core.data.volumes.anonymous import former_names, holders_of
 from shoal.core.data.volumes.first_decision import (
     Home,
     asks_for_new_home,
@@ -83,6 +84,9 @@ class Homes:
     def of_data(self, task: Task, service: Service, spec: ServiceSpec, sources: tuple[DataSource, ...]) -> Home | None:
         """Like `of_task`, whatever `shoal.home` says."""
         view, binding = self._view, self._bound(service, task.slot, sources)
+        for source in sources if binding is None or binding.is_provisional else ():
+            if node_ids := self._with_former_volume(source.name):
+                return Home(source=source.name, node_ids=tuple(node_ids), is_own=True)
         if binding is not None and not runs_once(spec):
             return home_at(binding)
         names = single_copy_sources(view, self.catalog, service.spec, sources)
@@ -108,7 +112,19 @@ class Homes:
         for writer in self.writers_of(volume):
             for slot in planned_slots(writer):
                 node_ids.append(self.catalog.node_id(writer.spec.name, slot, volume))
-        return list(dict.fromkeys(filter(None, node_ids)))
+        return list(dict.fromkeys(filter(None, node_ids))) or self._with_former_volume(volume)
+
+    def _with_former_volume(self, volume: str) -> list[str]:
+        """Return the node of the anonymous volume whose files a newly named one has yet to take over."""
+        former_name = self._former_names.get(volume)
+        if former_name is None:
+            return []
+        bound = [binding.node_id for binding in self.catalog.surviving_bindings(former_name)]
+        return bound[:1] or holders_of(self._view, former_name)
+
+    @cached_property
+    def _former_names(self) -> dict[str, str]:
+        return former_names(self._view)
 
     def node_of(self, service: Service) -> str:
         """Return the node with the data of a service's first slot, or nothing."""

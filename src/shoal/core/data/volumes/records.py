@@ -11,6 +11,7 @@ from collections.abc import Iterable, Mapping
 from shoal.core.data.copies.catalog import Catalog
 from shoal.core.data.copies.provisional import Use, may_have, remaining_bindings, use_by
 from shoal.core.data.members.homes import members_of
+from shoal.core.data.volumes.anonymous import plan_forgetting
 from shoal.core.data.volumes.first_decision import should_wait
 from shoal.core.data.volumes.sharing import stack_label
 from shoal.core.services.data_sources import is_volume_name, keeps_data, planned_slots, sources_of
@@ -131,7 +132,7 @@ def plan_records(view: SwarmView, service_ids: Iterable[str], *, of_all_data: bo
     if not of_all_data:
         return catalog.plan()
     _limit_unused(view, catalog)
-    actions = catalog.plan()
+    actions = [*catalog.plan(), *plan_forgetting(view)]
     for source in REPLACEABLE_DATA.all(view):
         if not catalog.copies(source):
             # a later volume of that name is other data

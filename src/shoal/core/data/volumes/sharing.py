@@ -13,6 +13,7 @@ from shoal.core.data.volumes.changes import requested_volumes
 from shoal.core.services.constraint import placement_of
 from shoal.core.services.data_sources import all_mounts, has_one_slot, has_slots, is_of_node
 from shoal.core.services.defaults import replicas_of
+from shoal.core.services.kept_mounts import is_unnamed
 from shoal.core.settings.service import QUORUM, STATEFUL
 from shoal.language.host_paths import is_within
 from shoal.language.stack_labels import NAMESPACE_LABEL
@@ -39,6 +40,7 @@ def created_paths(spec: ServiceSpec) -> list[str]:
 def local_volumes(spec: ServiceSpec) -> dict[str, bool]:
     """Return the volumes that are on a node's own disk and the same for all slots, with whether they are written."""
     mounts = (mount for mount in mounts_of(spec, "volume") if is_of_node(mount) and "{{" not in mount.source)
+    mounts = (mount for mount in mounts if not is_unnamed(mount))
     # a writable mount is sorted last, and so overrules a read-only one of the same volume
     return {mount.source: not mount.read_only for mount in sorted(mounts, key=lambda mount: not mount.read_only)}
 

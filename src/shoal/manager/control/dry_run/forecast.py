@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from functools import partial
 
-from shoal.core.data.backups.anonymous_data import emptied_targets
-from shoal.core.effects.mounts import emptied_volume
 from shoal.core.orchestrate import global_, replicated
 from shoal.core.orchestrate.rollout_requests import present_tasks
 from shoal.core.orchestrate.slots import is_dirty
@@ -43,7 +41,7 @@ class ServiceForecast(Struct):
     """What happens to an existing service. Tasks are named by their slots, or by their nodes if it is global.
 
     `new_data`: its secrets and configs that change. `canaries`: how many tasks are replaced before a promotion; 0: all.
-    `is_run`: it is a job, and runs. `emptied_targets`: the paths of anonymous volumes whose files are lost.
+    `is_run`: it is a job, and runs.
     """
 
     before: ServiceSpec
@@ -56,7 +54,6 @@ class ServiceForecast(Struct):
     is_run: bool = False
     new_data: tuple[str, ...] = ()
     warnings: tuple[str, ...] = ()
-    emptied_targets: tuple[str, ...] = ()
 
 
 class Forecast(Struct):
@@ -107,7 +104,6 @@ def _effects(before: View, after: View, request: DeploymentRequest, forecasts: l
     effects = effects_of_deployment(before, after, request.stack, request.origins, names)
     for forecast in forecasts:
         name = forecast.after.name
-        effects += [emptied_volume(name, target) for target in forecast.emptied_targets]
         service, changed = before.service_named(name), after.service_named(name)
         if service is not None and changed is not None and forecast.before != forecast.after:
             warnings = ended_protections(before, service, changed)
@@ -193,7 +189,6 @@ def _with_tasks(view: View, service: Service, forecast: ServiceForecast, now_ns:
         stopped=names(stopped),
         started_count=len(created - (places - stopped)),
         canaries=canary.slots_of(len((places - stopped) | created)) if canary is not None else 0,
-        emptied_targets=emptied_targets(view, service),
     )
 
 
