@@ -164,6 +164,11 @@ class Client:
         """Send `body` as JSON; returns the decoded response, None if empty. Raises like `get`."""
         return self._call("POST", path, query, body, headers)
 
+    def post_and_wait(self, path: str, body: object = None, query: Query | None = None) -> Any:
+        """Like `post`, for work whose duration depends on the amount of data."""
+        with self.stream("POST", path, query, _encode(body), _JSON) as response:
+            return _decode(response.read())
+
     def delete(self, path: str, query: Query | None = None) -> Any:
         """Send a DELETE request; returns the decoded response, None if empty. Raises like `get`."""
         return self._call("DELETE", path, query, None, None)

@@ -226,10 +226,21 @@ class Restic:
         """Return how much a restore writes."""
         return int(json.loads(await self._checked(["stats", "--no-lock", "--json", "--", snapshot_id]))["total_size"])
 
-    async def restore(self, snapshot_id: str, directory: Path) -> None:
-        """Fill an empty directory, and read it again to compare it with the snapshot."""
+    async def size_of_path(self, snapshot_id: str, path: str) -> int | None:
+        """Return the size of a file or folder in a snapshot's data; None if that doesn't have it."""
+        full_path = f"/{DATA}/{path}"
+        listed = await self._checked(["ls", "--no-lock", "--json", "--recursive", "--", snapshot_id, full_path])
+        items = (json.loads(line) for line in listed.splitlines() if line.startswith(b"{"))
+        sizes = [item.get("size", 0) for item in items if f"{item.get('path')}/".startswith(f"{full_path}/")]
+        return sum(sizes) if sizes else None
+
+    async def restore(self, snapshot_id: str, directory: Path, path: str = "") -> None:
+        """Fill an empty directory, and read it again to compare it with the snapshot. `path`: only that of its data."""
         keeps_holes = b"--sparse" in await self._checked(["restore", "--help"])  # since restic 0.15
         options = ["--no-lock", "--quiet", "--verify", "--target=.", *["--sparse"] * keeps_holes]
+        if path:
+            pattern = re.sub(r"[\\*?\[]", r"\\\g<0>", path)
+            options.append(f"--include=/{DATA}/{pattern}")
         await self._checked(["restore", *options, "--", snapshot_id], directory)
 
     async def read(self, snapshot_id: str, name: str) -> bytes:

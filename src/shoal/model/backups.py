@@ -11,6 +11,8 @@ from shoal.model.records import RecordKind
 FILES, DUMP, STATE = "files", "dump", "state"
 # the ways to keep files still while they are read
 STOP, PAUSE, LIVE = "stop", "pause", "live"
+# follows a slot's key for the backup of the files that its dump lacks
+BESIDE_DUMP = "+files"
 
 
 def slot_key(service_name: str, slot: int) -> str:
@@ -80,7 +82,7 @@ class Rehearsal(Struct):
 
 
 class BackupState(Struct):
-    """The backups of one slot, or of the swarm. Times are those of the wall clock; 0: never.
+    """The backups that one slot leads, or those of the swarm. Times are those of the wall clock; 0: never.
 
     `is_wanted` stays set until an attempt has a result, so that a new leader repeats one that was cut short.
     `is_by_hand`: a user has asked for it. `failures`: since the last due time. `results` counts all attempts that have
@@ -119,6 +121,25 @@ class BackupState(Struct):
     has_started_empty: bool = False
 
 
+class SavedCopy(Struct):
+    """The newest snapshot that a repository has of a volume or folder.
+
+    `service_name`, `slot`: one that wrote to it. Its binding tells which copy is meant if several nodes have the name.
+    `repository`: the name of the secret. `proven_at_ns`: when a rehearsal last restored this data from there.
+    """
+
+    snapshot: Snapshot
+    service_name: str
+    slot: int
+    repository: str = ""
+    repository_id: str = ""
+    proven_at_ns: int = 0
+
+
+class SavedData(Struct):
+    copies: tuple[SavedCopy, ...] = ()
+
+
 class Protection(IntEnum):
     """How data is backed up; more is better."""
 
@@ -130,7 +151,8 @@ class Protection(IntEnum):
 class Coverage(Struct):
     """The protection that data has, and the best that it has had. Unlike `BackupState`, it outlives its service.
 
-    `is_volume`: nodes list it. `dropped_at_ns`: when the protection last became less.
+    `is_volume`: nodes list it. `dropped_at_ns`: when the protection last became less. `is_by_default`: no service
+    names a repository for it, so the swarm's has it.
     """
 
     service_name: str
@@ -138,6 +160,7 @@ class Coverage(Struct):
     best: Protection
     is_volume: bool = False
     dropped_at_ns: int = 0
+    is_by_default: bool = False
 
 
 class Retention(Struct):
@@ -171,7 +194,8 @@ class Recovery(Struct):
 
 
 BACKUPS = RecordKind("backup", BackupState)
-# by the name of the data
+# both by the name of the data
+SAVED_DATA = RecordKind("backup-saved", SavedData)
 COVERAGES = RecordKind("backup-coverage", Coverage)
 # by the name of the service
 RETENTIONS = RecordKind("backup-retention", Retention)

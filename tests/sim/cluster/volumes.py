@@ -62,7 +62,7 @@ WRITE_PERIOD_SECONDS, AIMED_SHARE = 0.4, 0.2
 BACKED_UP = {"shoal.backup.repository": "backups", "shoal.backup.schedule": "@every 45s"}
 # name, replicas, labels, volumes; the first two share one
 SERVICES = (
-    ("db", 1, BACKED_UP, ("data", "wal")),
+    ("db", 1, BACKED_UP | {"shoal.backup.consistency": "stop"}, ("data", "wal")),
     ("archiver", 1, {}, ("wal",)),
     ("members", 2, {}, ("member-{{.Task.Slot}}",)),
     ("shared", 2, {"shoal.stateful.failover": f"{LEASE_SECONDS}s"}, ()),

@@ -93,7 +93,7 @@ def test_a_one_off_command_is_told_why_it_waits(swarm):
     "command", ["volume backup data", "volume restore data", "volume move data h1", "node drain --wait h2"]
 )
 def test_housekeeping_waits_for_what_runs_once(swarm, command):
-    assert swarm.database(is_backed_up=True).name == "h2"
+    assert swarm.database("--backup-consistency stop", is_backed_up=True).name == "h2"
     swarm.shoal("service update --constraint-rm node.id!=node1 db")
     name = swarm.shoal("service run -d --with-volumes -e FLAW=crash:100 db migrate").strip()
     swarm.until(lambda: swarm.places(name))

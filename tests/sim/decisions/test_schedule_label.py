@@ -90,6 +90,7 @@ def nightly(swarm, job_seconds, minutes="15", **settings):
     """Deploy a job that is due together with the backup of its database, and wait for it to start."""
     swarm.shoal("secret create backups -", "RESTIC_REPOSITORY=/mnt/backups\nRESTIC_PASSWORD=p\n")
     backed_up = {"shoal.backup.repository": "backups", "shoal.backup.schedule": f"{minutes} * * * *"}
+    backed_up["shoal.backup.consistency"] = "stop"
     database = service(1, volumes=["data:/data"], restart="always", deploy={"labels": backed_up})
     report = service(1, f"quit:{job_seconds}", deploy={"labels": {"shoal.schedule": "15 * * * *"}}, **settings)
     # no backup may take this for a job

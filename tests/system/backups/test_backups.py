@@ -106,7 +106,7 @@ def test_a_schedule_keeps_what_it_should_and_any_snapshot_comes_back(site: Site,
     older, newer = site.snapshots("kept")
     m1.shoal("volume", "restore", "--snapshot", older["ID"], "kept")
     assert (files / "state").read_text() == "two"
-    (replaced,) = (site.w1.data_root / "volumes" / ".copies" / "old").glob("*/kept/_data/state")
+    (replaced,) = (site.w1.data_root / "volumes" / ".copies" / "replaced").glob("*/kept/_data/state")
     assert replaced.read_text() == "three"
 
     m1.shoal("service", "update", "--detach", "--no-resolve-image", "--backup-schedule", "@every 5s", "kept")
@@ -197,7 +197,7 @@ def test_what_is_wrong_is_said_before_anything_stops(site: Site, tmp_path: Path)
 
 
 def test_a_backup_that_fails_while_the_service_is_stopped_starts_it_again(site: Site, tmp_path: Path) -> None:
-    site.create("stopped", tmp_path, "--restart-condition", "none")
+    site.create("stopped", tmp_path, "--backup-consistency", "stop", "--restart-condition", "none")
     site.gate.write_text("if grep -q end log; then exit 11; fi")
     try:
         assert "rsync failed" in refusal(site.m1, "volume", "backup", "stopped")

@@ -44,7 +44,7 @@ def open_shop(operator: Operator) -> None:
     run_plain_containers(operator)
     operator.edit(f"mkdir repository; echo first >db_password; echo '{json.dumps({'services': JOBS})}' >jobs.yaml")
     operator.edit(r"printf 'RESTIC_REPOSITORY=%s\nRESTIC_PASSWORD=a long phrase\n' $PWD/repository >backups.env")
-    # a backup restarts the database, so none may become due during the test
+    # a backup of 0.8 restarts the database, so none may become due during the test
     operator.edit(r"sed -i 's/0 3 \* \* \*/@every 24h/' compose.backup.yaml")
     operator.do("docker secret create backups backups.env")
     operator.do("docker secret create alerts - <<<$WEBHOOK/alerts")

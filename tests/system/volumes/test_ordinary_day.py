@@ -54,6 +54,8 @@ def test_a_volume_moves_and_comes_back_from_its_backup(tmp_path: Path) -> None:
             "--no-resolve-image",
             "--backup-repository",
             "backups",
+            "--backup-consistency",
+            "stop",
             "--backup-check",
             "grep end /data/log",
             "db",

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import shlex
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -166,6 +167,29 @@ def test_a_recipe_brings_back_exactly_what_was_saved(tmp_path: Path, name: str) 
         reader.run(restoring)
         assert reader.orders() == [1]
         assert reader.in_task(reading) == "7\n"
+
+
+def test_postgresql_with_its_own_user_gets_a_new_version_by_a_dump(tmp_path: Path) -> None:
+    """Both names are the same stand-in here, so this shows the steps, but not that the versions are compatible."""
+    with running_lab(managers=1, workers=0) as lab:
+        manager = lab.node("m1")
+        reader = Reader(manager, tmp_path, DATABASES["PostgreSQL"])
+        manager.docker("tag", "postgres:17", "postgres:15")
+        reader.in_task("""psql -U postgres -c 'create role "the-shop" superuser login'""")
+        manager.docker("service", "create", *QUICK, "--name=shop_web", "--init", "busybox", "sleep", "9999")
+        # the stand-in's entry point knows no other user than postgres
+        server = 'initdb -U "$POSTGRES_USER" -A trust || true; exec postgres -h "*" -k /tmp'
+        prepare = f"chown postgres $PGDATA; chmod 700 $PGDATA; exec gosu postgres sh -c '{server}'"
+        variables = [f"--env-add={each}" for each in ("POSTGRES_USER=the-shop", "POSTGRES_DB=postgres", "PGHOST=/tmp")]
+        update = ("--detach", "--image=postgres:15", "--no-resolve-image", f"--args=sh -c {shlex.quote(prepare)}")
+        manager.docker("service", "update", *update, *variables, "shop_db")
+        client = "psql -U the-shop postgres -Atc"
+        reader.in_task(f"{client} {SELECT}")
+        reader.run("docker secret create backups backups.env", *printed("back-up-a-database", "text", "PostgreSQL"))
+        reader.in_task(f"{client} {INSERT.format(2)}")
+        reader.run(*printed("back-up-a-database", "text", "A new major version of PostgreSQL"))
+        reader.run("shoal service scale shop_db=1")
+        assert reader.in_task(f"{client} {SELECT}").split() == ["1", "2"]
 
 
 def test_deleted_rows_come_back_beside_newer_ones(tmp_path: Path) -> None:

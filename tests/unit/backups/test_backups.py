@@ -7,7 +7,7 @@ import subprocess
 import pytest
 
 from shoal.api.views.metrics import backup_families
-from shoal.core.data.backups import schedule, subjects
+from shoal.core.data.backups import checks, schedule, subjects
 from shoal.core.data.backups.dump import dump_arguments
 from shoal.core.data.backups.findings import OVERDUE_NS, backup_findings, good_backups
 from shoal.core.data.backups.readiness import readiness, stopping_for_backup
@@ -108,14 +108,14 @@ def test_bad_secrets_are_refused_without_quoting_them(content: bytes, text: str)
 def test_services_that_could_never_be_backed_up_are_refused() -> None:
     view = DataSwarm().view
     for spec in (spec_of(), spec_of(labels=HOURLY), spec_of("db", "/srv", labels=DUMPED)):
-        subjects.check_service_backups(view, spec)
+        checks.check_service_backups(view, spec)
     for spec, text in (
         (spec_of(replicas=None, labels=HOURLY), "only replicated services"),
         (spec_of("db", "/srv", mount("data", read_only=True), labels=HOURLY), "no named local volume"),
         (spec_of(labels={"backup.repository": "typo"}), "docker secret create typo FILE"),
     ):
         with pytest.raises(InvalidArgument, match=text):
-            subjects.check_service_backups(view, spec)
+            checks.check_service_backups(view, spec)
 
 
 def test_labels_of_the_swarm() -> None:
@@ -125,9 +125,9 @@ def test_labels_of_the_swarm() -> None:
     with pytest.raises(NotFound, match="shoal swarm update --backup-repository"):
         subjects.subjects_named(swarm.view, subjects.SWARM)
     for spec in (before, ClusterSpec(), ClusterSpec(labels=labels())):
-        subjects.check_swarm_backups(swarm.view, spec, before)
+        checks.check_swarm_backups(swarm.view, spec, before)
     with pytest.raises(InvalidArgument, match="for services only"):
-        subjects.check_swarm_backups(swarm.view, ClusterSpec(labels=labels(command="x")), before)
+        checks.check_swarm_backups(swarm.view, ClusterSpec(labels=labels(command="x")), before)
 
 
 def test_what_is_backed_up_under_which_name() -> None:
@@ -139,7 +139,7 @@ def test_what_is_backed_up_under_which_name() -> None:
         (each.kind, each.volume, each.slot) for one in subjects.subjects(swarm.view) for each in one.snapshots("r")
     ]
     files = [("files", name, slot) for slot in (1, 2) for name in (f"d-{slot}", "wal")]
-    assert saved == [("state", "(swarm)", 0), *files, ("dump", "nfs", 1)]
+    assert saved == [("state", "(swarm)", 0), ("dump", "nfs", 1), *files]
     assert [each.key for each in subjects.subjects_named(swarm.view, "wal")] == ["db/1", "db/2"]
     with pytest.raises(NotFound, match="no service backs up a volume other"):
         subjects.subjects_named(swarm.view, "other")
@@ -151,11 +151,11 @@ def test_what_is_backed_up_under_which_name() -> None:
 def test_the_secret_stays_usable() -> None:
     view = DataSwarm(spec_of(labels=HOURLY)).view
     secret = view.by_name(Secret, "backups")
-    subjects.check_repository_secret(view, object(), None)
-    subjects.check_repository_secret(view, secret, REPOSITORY)
+    checks.check_repository_secret(view, object(), None)
+    checks.check_repository_secret(view, secret, REPOSITORY)
     for data, text in ((None, "in use for the backups of service db"), (b"", "lacks RESTIC_REPOSITORY")):
         with pytest.raises(InvalidArgument, match=text):
-            subjects.check_repository_secret(view, secret, data)
+            checks.check_repository_secret(view, secret, data)
 
 
 class Scheduled(DataSwarm):
@@ -180,8 +180,10 @@ class Scheduled(DataSwarm):
 
     def end(self, error: str = "", warning: str = "") -> None:
         saved = (Snapshot(id="1", volume="data", at_ns=self.now_ns),)
-        ended = schedule.succeeded(self.state, saved, warning, self.now_ns)
-        self.apply(BACKUPS.put(self.view, "db/1", schedule.failed(self.state, error, self.now_ns) if error else ended))
+        if error:
+            self.apply(BACKUPS.put(self.view, "db/1", schedule.failed(self.state, error, self.now_ns)))
+        else:
+            self.apply(*schedule.plan_success(self.view, self.subject, self.state, saved, warning, self.now_ns))
 
     def said(self) -> list[tuple[str, str]]:
         found = map(as_check, backup_findings(self.view, self.now_ns))
@@ -236,7 +238,9 @@ def test_without_a_schedule_nothing_is_due() -> None:
 def test_writers_are_replaced_on_their_node_even_if_it_is_paused() -> None:
     on_n1 = Placement(constraints=("node.id==n1",))
     swarm = Scheduled(
-        spec_of("reader", mount("data", read_only=True), placement=on_n1), spec_of("agent", replicas=None)
+        spec_of("reader", mount("data", read_only=True), placement=on_n1),
+        spec_of("agent", replicas=None),
+        labels={**HOURLY, "backup.consistency": "stop"},
     )
     before = [swarm.running(id_)[0].id for id_ in ("s-db", "s-reader")]
     assert (swarm.ready().node_id, swarm.ready().stop_ns) == ("n1", 12 * SECOND)

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import pytest
 
+from shoal.core.data.backups.checks import check_service_backups, check_swarm_backups
 from shoal.core.data.backups.inventory import check_can_be_saved, unprotected_findings
-from shoal.core.data.backups.subjects import check_service_backups, check_swarm_backups, subjects
+from shoal.core.data.backups.subjects import subjects
 from shoal.core.data.backups.volume_listing import list_data
 from shoal.errors import InvalidArgument, NotFound
 from shoal.model.actions import Replace
@@ -86,13 +87,13 @@ def test_the_list_says_why_data_is_not_protected() -> None:
         "cache": "opted out",
         "ab12": "lost with its task",
         "sql": "no backup has run yet",
-        "files": "only a dump is saved",
+        "files": "no backup has run yet",
         "of-n1": "not a plain volume or folder",
         "nas": "not a plain volume or folder",
         "later": "no backup is set up",
     }
     risks = {each.subject: each.text for each in unprotected_findings(swarm.view)}
-    assert risks.keys() == {"db", "wiki", "agent", "media"}
+    assert risks.keys() == {"db", "agent", "media"}
     assert "anonymous volume at /db (lost with its task), directory /srv/uploads" in risks["db"]
     folders = {"n1": [FoundFolder(path="/srv/uploads", size_bytes=5)]}
     rows = {

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from shoal.core.data.backups.checks import password_warnings
 from shoal.core.data.backups.coverage import coverage_findings, ended_backups
-from shoal.core.data.backups.subjects import password_warnings
 from shoal.core.effects.comparison import Circumstances, compare
 from shoal.core.effects.harm import harmful
 from shoal.core.effects.release import Release

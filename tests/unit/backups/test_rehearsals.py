@@ -10,6 +10,7 @@ from shoal.core.data.backups.findings import rehearsal_findings
 from shoal.core.data.backups.isolation import isolated, sources_to_replace
 from shoal.core.data.backups.loading import after_load
 from shoal.core.data.backups.origins import in_order_of_saving, saving_id
+from shoal.core.data.backups.saved_data import plan_proof
 from shoal.core.data.backups.schedule import in_repository
 from shoal.core.data.backups.settings import backup_settings
 from shoal.core.settings.service import check_labels
@@ -33,6 +34,8 @@ def night(swarm: Scheduled, error: str = "") -> bool:
     swarm.end()
     swarm.after(0)
     if is_due := swarm.state.rehearsal.is_wanted:
+        if not error:
+            swarm.apply(*plan_proof(swarm.view, swarm.subject, swarm.state.snapshots, swarm.now_ns))
         swarm.apply(
             BACKUPS.put(
                 swarm.view, "db/1", rehearsals.rehearsed(swarm.state, "" if error else "ok", error, swarm.now_ns)
@@ -56,10 +59,12 @@ def test_rehearsals_follow_the_first_scheduled_backup_then_one_a_week_and_each_a
     assert severities(swarm) == []
     assert night(swarm, "no rows")
     assert severities(swarm) == ["failure"]
+    assert "kept until a rehearsal succeeds again" in swarm.said()[0][1]
     cancelled = schedule.cancelled(replace(swarm.state, rehearsal=replace(swarm.state.rehearsal, is_wanted=True)), 0)
     assert (cancelled.rehearsal.is_wanted, cancelled.rehearsal.error) == (False, "no rows")
     assert night(swarm)
     assert (severities(swarm), swarm.state.proven_at_ns) == ([], swarm.now_ns)
+    assert [level for level, _ in swarm.said()] == ["good"]
 
 
 @pytest.mark.parametrize(("when", "nights"), [("never", [False] * 4), ("@every 48h", [False, True] * 2)])

@@ -13,6 +13,7 @@ import pytest
 from shoal import __version__
 from shoal.agent.database import TaskDatabase
 from shoal.cli.backups.saved_state import fetch_state
+from shoal.core.data.backups.inventory import inventory
 from shoal.core.data.copies.catalog import Catalog
 from shoal.core.deployments.history import heads_of
 from shoal.core.images.shared import known_images
@@ -27,6 +28,7 @@ from shoal.language.predecessor import PREDECESSOR, release_of
 from shoal.lib.clock import ManualClock
 from shoal.manager.migrations import migrate_at_election
 from shoal.model.actions import PatchNode
+from shoal.model.backups import BACKUPS, SAVED_DATA
 from shoal.model.base import replace
 from shoal.model.objects import Config, Network, Node, Secret, Service, Task
 from shoal.model.states import NodeState, TaskState
@@ -106,6 +108,10 @@ def test_the_state_is_whole_and_has_one_shape(tmp_path, version, source) -> None
     if version in WITH_VOLUMES:
         binding = Catalog(view).newest_binding("shop_db", 1, "shop_data")
         assert (view.node(binding.node_id).description.hostname, binding.waits, binding.stack) == ("w1", True, "shop")
+    if version in WITH_REPOSITORIES and source is not from_repository:
+        (snapshot,) = BACKUPS.get(view, "shop_db/1").snapshots
+        assert [item.saved_at_ns for item in inventory(view) if item.name == "shop_data"] == [snapshot.at_ns]
+        assert [saved.snapshot for saved in SAVED_DATA.get(view, "shop_data").copies] == [snapshot]
     if release_of(version) >= (0, 5):
         assert [head.state.was_live for head in heads_of(view, "shop")] == [True, True]
         (built,) = {tag_name(image) for image in known_images(view.nodes()) if "app" in image.repository and image.tag}

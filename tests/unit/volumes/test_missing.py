@@ -11,7 +11,7 @@ from shoal.core.data.volumes.findings import data_findings
 from shoal.core.data.volumes.moves.outcome import restart_error
 from shoal.errors import Conflict
 from shoal.model.actions import Remove
-from shoal.model.backups import BACKUPS, RECOVERIES, BackupState, Recovery
+from shoal.model.backups import BACKUPS, RECOVERIES, SAVED_DATA, BackupState, Recovery, SavedCopy, SavedData
 from shoal.model.base import replace
 from shoal.model.containers.spec import BindOptions
 from shoal.model.states import Availability, NodeState, TaskState
@@ -34,6 +34,9 @@ def note_backup(swarm: DataSwarm, *volumes: str, **more) -> None:
     saved = tuple(snapshot("d1", volume, at_ns=swarm.now_ns) for volume in volumes)
     state = BackupState(since_ns=0, last_due_ns=0, succeeded_at_ns=swarm.now_ns, snapshots=saved, **more)
     swarm.apply(BACKUPS.put(swarm.view, "db/1", state))
+    for each in saved:
+        copy = SavedCopy(snapshot=each, service_name="db", slot=1, proven_at_ns=state.proven_at_ns)
+        swarm.apply(SAVED_DATA.put(swarm.view, each.volume, SavedData(copies=(copy,))))
 
 
 def texts(swarm: DataSwarm) -> str:

@@ -21,7 +21,7 @@ from shoal.core.placement.nodes import survey
 from shoal.errors import Conflict
 from shoal.lib.units import SECOND_NS
 from shoal.model.actions import Remove
-from shoal.model.backups import BACKUPS, BackupState, Snapshot, slot_key
+from shoal.model.backups import SAVED_DATA, SavedCopy, SavedData, Snapshot
 from shoal.model.base import replace
 from shoal.model.objects import Service
 from shoal.model.requests import RunRequest
@@ -76,7 +76,9 @@ def test_a_member_keeps_off_the_node_to_which_another_is_moving():
 def test_the_remedy_names_the_backup_of_the_lost_volume():
     swarm = DataSwarm(spec_of("db", "data", "logs"))
     saved = (Snapshot(volume="data", at_ns=1), Snapshot(volume="logs", at_ns=2))
-    swarm.apply(BACKUPS.put(swarm.view, slot_key("db", 1), BackupState(since_ns=0, last_due_ns=0, snapshots=saved)))
+    for each in saved:
+        copy = SavedCopy(snapshot=each, service_name="db", slot=1)
+        swarm.apply(SAVED_DATA.put(swarm.view, each.volume, SavedData(copies=(copy,))))
     assert last_snapshot(swarm.view, swarm.view.service("s-db"), 1, "data") == saved[0]
 
 

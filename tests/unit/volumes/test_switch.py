@@ -105,7 +105,7 @@ def test_the_answer_tells_which_data_the_node_has(tmp_path, monkeypatch, failure
             break
     assert step > len(node.names)
     assert promised == AFTER
-    assert bool(list(node.places.staging_area.old_copies())) != restarts
+    assert list(node.places.staging_area.replaced_copies()), "they stay, also after two days"
 
 
 @pytest.mark.parametrize("arrival", ["_data", "file/file"], ids=["restore", "move"])

@@ -2,21 +2,27 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Collection
+from functools import partial
 from pathlib import Path
 
 from shoal.agent.backups.scratch_containers import Trial
 from shoal.agent.node_parts import NodeParts
 from shoal.agent.volumes.progress import ProgressMeter
 from shoal.agent.volumes.staging import StagedCopies
+from shoal.agent.volumes.users import plain_volume, running_writers
+from shoal.core.services.data_sources import is_folder
 from shoal.engine.backups import DUMP_FILE, Restic
 from shoal.engine.engine import RuncEngine
 from shoal.engine.volumes.local_volumes import DATA
-from shoal.engine.volumes.transfer.folders import copy_name
-from shoal.errors import Conflict
+from shoal.engine.volumes.transfer.changes import flush
+from shoal.engine.volumes.transfer.folders import HostFolders, copy_name
+from shoal.engine.volumes.transfer.merging import Merge
+from shoal.errors import Conflict, NotFound
 from shoal.language.texts import size_text
 from shoal.lib.disk.trees import remove_tree
-from shoal.lib.threads import in_own_thread
+from shoal.lib.threads import in_own_thread, uninterrupted
 from shoal.model.backups import DUMP
 from shoal.model.volumes import calls
 
@@ -42,6 +48,33 @@ class NodeRestores:
         directory = await self._empty_copy(call.move_id, call.volume)
         async with self._places.reserving(size_bytes, _OTHERWISE):
             await self._restore(call.snapshot_id, size_bytes, directory)
+
+    async def restore_path(self, call: calls.RestorePath) -> calls.PathRestored:
+        volume = Path(plain_volume(self._engine, call.volume).mountpoint)
+        size_bytes = await self._restic.size_of_path(call.snapshot_id, call.path)
+        if size_bytes is None:
+            raise NotFound(
+                f"snapshot {call.snapshot_id[:8]} has no {call.path}: check the path, or choose an earlier --snapshot "
+                f"from shoal volume backups {call.volume}"
+            )
+        async with self._places.reserving(size_bytes, ""), self._places.for_backup() as place:
+            await self._restic.restore(call.snapshot_id, place, call.path)
+            if not os.path.lexists(place / DATA / call.path):
+                raise Conflict(f"restic could not restore {call.path} alone: name the folder that has it")
+            await in_own_thread(flush, place)
+            is_in_use = bool(running_writers(self._engine, (call.volume,)))
+            merge = Merge(place / DATA, partial(self._place_for_replaced, call.volume), is_in_use)
+            await uninterrupted(in_own_thread(merge.into, volume))
+        return calls.PathRestored(count=merge.count, kept_in=str(merge.kept_in or ""))
+
+    def _place_for_replaced(self, volume: str) -> Path:
+        staging_area, now_ns = self._places.staging_area, self._parts.clock.now_ns()
+        if not is_folder(volume):
+            return staging_area.place_for_replaced(volume, now_ns) / DATA
+        place = HostFolders(staging_area).place_for_old(volume, now_ns)
+        # the folder itself may have kept others from reading its files
+        place.mkdir(mode=0o700)
+        return place
 
     async def load(self, call: calls.LoadDump) -> calls.DumpLoaded:
         size_bytes, places = await self._restic.size_bytes(call.snapshot_id), self._places

@@ -13,6 +13,7 @@ from pathlib import Path
 from shoal.agent.backups.commands import run_command
 from shoal.agent.backups.consistent_copies import ConsistentCopies
 from shoal.agent.backups.passwords import add_password, exchange_key_files, seal_passphrases
+from shoal.agent.backups.redis import saved_memory
 from shoal.agent.backups.restores import NodeRestores
 from shoal.agent.node_parts import NodeParts
 from shoal.agent.volumes.progress import ProgressMeter
@@ -26,7 +27,7 @@ from shoal.engine.volumes.transfer.changes import usage_of
 from shoal.engine.volumes.transfer.rsync import passes_for
 from shoal.errors import Conflict, ShoalError
 from shoal.lib.threads import in_own_thread, write_in_thread
-from shoal.model.backups import DUMP, FILES, LIVE, STATE, Snapshot
+from shoal.model.backups import DUMP, FILES, LIVE, STATE, STOP, Snapshot
 from shoal.model.base import Done, replace
 from shoal.model.containers.container import TASK_ID_LABEL, RunStatus
 from shoal.model.volumes import calls
@@ -40,6 +41,7 @@ BackupCall = (
     | calls.SaveSnapshots
     | calls.ForgetSnapshots
     | calls.FetchSnapshot
+    | calls.RestorePath
     | calls.LoadDump
     | calls.RehearseRestore
 )
@@ -90,9 +92,11 @@ class NodeBackups:
             case calls.OpenRepository():
                 return calls.RepositoryOpened(id=await restic.open(call.creates), password=restic.password)
             case calls.SaveSnapshots():
-                return calls.SnapshotsFound(snapshots=await self._save(end, restic, call))
+                return await self._save(end, restic, call)
             case calls.ListSnapshots():
                 return calls.SnapshotsFound(snapshots=await restic.snapshots())
+            case calls.RestorePath():
+                return await restores.restore_path(call)
             case calls.LoadDump():
                 return await restores.load(call)
             case calls.RehearseRestore():
@@ -106,7 +110,7 @@ class NodeBackups:
                 await restores.fetch(call)
         return None
 
-    async def _save(self, end: NodeEnd, restic: Restic, call: calls.SaveSnapshots) -> tuple[Snapshot, ...]:
+    async def _save(self, end: NodeEnd, restic: Restic, call: calls.SaveSnapshots) -> calls.SnapshotsFound:
         await restic.unlock()
         kind, names = call.wanted[0].kind, [each.volume for each in call.wanted]
         await self._parts.stamps.refuse_damaged(set(names).difference(call.unchecked))
@@ -115,6 +119,9 @@ class NodeBackups:
             directories = [place / str(number) for number in range(len(names))]
             for directory in directories:
                 (directory / DATA).mkdir(parents=True)
+            warning = ""
+            if kind == FILES and call.consistency != STOP:
+                warning = await space.enter_async_context(saved_memory(self._engine, names))
             if is_live:
                 directories = [await self._live(*each) for each in zip(names, directories, strict=True)]
             elif kind == FILES:
@@ -135,7 +142,7 @@ class NodeBackups:
             saved = [
                 await self._upload(restic, directory, wanted, call.swarm_id, is_live) for directory, wanted in pairs
             ]
-        return tuple(replace(each, at_ns=at_ns) for each in saved)
+        return calls.SnapshotsFound(snapshots=tuple(replace(each, at_ns=at_ns) for each in saved), warning=warning)
 
     async def _live(self, name: str, spare: Path) -> Path:
         """Return a volume's own directory. A folder doesn't have that form, so it is copied to `spare`."""

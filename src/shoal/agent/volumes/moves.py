@@ -81,6 +81,10 @@ class NodeMoves:
                 await uninterrupted(self._switch.discard(call))
             case calls.RemoveVolumes():
                 await self._remove(call.volumes)
+            case calls.RemoveCopies():
+                return calls.CopiesRemoved(
+                    count=await in_own_thread(self.places.staging_area.remove_copies, call.volumes)
+                )
             case calls.RetireVolumes():
                 await uninterrupted(self._switch.retire(call.volumes))
                 self._passes = {name: each for name, each in self._passes.items() if name not in call.volumes}
@@ -107,7 +111,11 @@ class NodeMoves:
             calls.FoundVolume(name=path.name, size_bytes=_size_bytes(path / DATA), kept_until_ns=kept_until_ns)
             for path, kept_until_ns in self.places.staging_area.old_copies()
         ]
-        return calls.VolumesFound(volumes=tuple(found))
+        replaced = [
+            calls.ReplacedCopy(name=path.name, size_bytes=_size_bytes(path / DATA), replaced_at_ns=at_ns)
+            for path, at_ns in self.places.staging_area.replaced_copies()
+        ]
+        return calls.VolumesFound(volumes=tuple(found), replaced=tuple(replaced))
 
     async def _check_source(self, call: calls.CheckSource) -> calls.Measured:
         require("rsync")

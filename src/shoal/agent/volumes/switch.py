@@ -52,7 +52,7 @@ class VolumeSwitch:
             try:
                 if due:
                     await self._prepare(due, call)
-                    old_places = {name: await self._place_for_old(name) for name in due}
+                    old_places = {name: await self._place_for_old(name, call.replaces) for name in due}
                     await asyncio.to_thread(self._staging_area.begin_switch, call.move_id, old_places)
                 for name in due:
                     await self._replace(name, old_places[name], call)
@@ -145,7 +145,9 @@ class VolumeSwitch:
             return volume is not None and Path(volume.mountpoint).with_name(ORIGIN_FILE).read_text() == move_id
         return False
 
-    async def _place_for_old(self, name: str) -> Path:
+    async def _place_for_old(self, name: str, is_replaced: bool = False) -> Path:
+        if is_replaced and not is_folder(name):
+            return await asyncio.to_thread(self._staging_area.place_for_replaced, name, self._parts.clock.now_ns())
         owner = self._folders if is_folder(name) else self._staging_area
         return await asyncio.to_thread(owner.place_for_old, name, self._parts.clock.now_ns())
 

@@ -20,8 +20,8 @@ from shoal.api.requests import (
 from shoal.api.responses import ENCODED_SERVICES, empty_response, json_response, list_response
 from shoal.api.routing import Route, Scope
 from shoal.api.views.service import service_status, service_view
+from shoal.core.data.backups.checks import password_warnings, shared_storage_warnings
 from shoal.core.data.backups.coverage import ended_backups
-from shoal.core.data.backups.subjects import password_warnings, shared_storage_warnings
 from shoal.core.data.volumes.writers import split_warnings, writer_warnings
 from shoal.core.images.auto_update import following_warning
 from shoal.core.networks.aliases import alias_warnings

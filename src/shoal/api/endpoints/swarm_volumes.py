@@ -22,7 +22,13 @@ from shoal.manager.volumes.work import DataWork
 from shoal.model.backups import BACKUPS, LIVE, PAUSE, STOP
 from shoal.model.tokens import ADMIN, DEPLOY
 from shoal.model.volumes.moves import MOVES
-from shoal.model.volumes.requests import AcceptRequest, ImportRequest, MoveRequest, RestoreVolumeRequest
+from shoal.model.volumes.requests import (
+    AcceptRequest,
+    ImportRequest,
+    MoveRequest,
+    RestorePathRequest,
+    RestoreVolumeRequest,
+)
 
 
 async def _work(request: web.Request) -> DataWork:
@@ -63,6 +69,25 @@ async def restore(request: web.Request) -> web.Response:
     body = await read_body(request, RestoreVolumeRequest)
     move, warnings = await begin_restore(await _work(request), _name(request), body)
     return json_response({"ID": move.id, "Warnings": warnings}, 202)
+
+
+async def restore_path(request: web.Request) -> web.Response:
+    """Put one file or folder of a snapshot back into its volume, and answer when that is done."""
+    from shoal.manager.backups.paths import restore_path
+
+    body = await read_body(request, RestorePathRequest)
+    return json_response(await restore_path(await _work(request), _name(request), body))
+
+
+async def remove(request: web.Request) -> web.Response:
+    """Remove a volume from a `node`; with `replaced`, only its earlier data, by default from all nodes."""
+    from shoal.manager.volumes.removal import remove_replaced, remove_volume
+
+    node = request.query.get("node", "")
+    if not node and not flag(request, "replaced"):
+        raise InvalidArgument("node is missing: name the node that has the volume")
+    await (remove_replaced if flag(request, "replaced") else remove_volume)(await _work(request), _name(request), node)
+    return empty_response(204)
 
 
 async def begin_import(request: web.Request) -> web.Response:
@@ -246,6 +271,8 @@ ROUTES = (
     Route("GET", "/shoal/volumes", list_volumes, ADMIN, Scope.LEADER),
     Route("POST", "/shoal/volumes/{name}/move", move, ADMIN, Scope.LEADER),
     Route("POST", "/shoal/volumes/{name}/restore", restore, ADMIN, Scope.LEADER),
+    Route("POST", "/shoal/volumes/{name}/restore-path", restore_path, ADMIN, Scope.LEADER),
+    Route("POST", "/shoal/volumes/{name}/remove", remove, ADMIN, Scope.LEADER),
     Route("POST", "/shoal/volumes/{name}/accept", accept, ADMIN, Scope.LEADER),
     Route("POST", "/shoal/volumes/{name}/replaceable", set_replaceable, ADMIN, Scope.LEADER),
     Route("DELETE", "/shoal/volumes/{name}/replaceable", set_replaceable, ADMIN, Scope.LEADER),

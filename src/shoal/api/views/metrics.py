@@ -135,8 +135,9 @@ def backup_families(view: View, now_ns: int) -> Iterator[Metric]:
     age = GaugeMetricFamily("shoal_backup_age_seconds", text, labels=labels)
     failed = GaugeMetricFamily("shoal_backup_failed", "Whether the last attempt at a backup has failed", labels=labels)
     for subject, state in backup_states(view):
-        age.add_metric((subject.name, str(subject.slot)), age_seconds(state, now_ns))
-        failed.add_metric((subject.name, str(subject.slot)), bool(state.error))
+        values = (subject.name, f"{subject.slot}{subject.suffix}")
+        age.add_metric(values, age_seconds(state, now_ns))
+        failed.add_metric(values, bool(state.error))
     yield from (age, failed)
 
 

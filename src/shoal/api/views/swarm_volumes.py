@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from shoal.core.data.backups.rehearsals import rehearsal_key
+from shoal.core.data.backups.rehearsals import rehearsal_key, warning_of
 from shoal.core.data.backups.volume_listing import ListedVolume
 from shoal.core.data.volumes.moves.outcome import awaited_start, restart_error
 from shoal.core.tasks.reachability import is_down
@@ -27,6 +27,7 @@ def listed_volume_view(volume: ListedVolume) -> Json:
         "LastBackup": _time(volume.backed_up_at_ns),
         "Outdated": volume.is_outdated,
         "KeptUntil": _time(volume.kept_until_ns),
+        "ReplacedAt": _time(volume.replaced_at_ns),
         "Note": volume.note,
     }
 
@@ -86,7 +87,7 @@ def backup_view(key: str, state: BackupState, progress: Mapping[str, Progress]) 
         "Doing": progress.get(key, Progress()).text,
         "Progress": progress_view(progress.get(key)),
         "Error": state.error,
-        "Warning": state.warning,
+        "Warning": warning_of(state),
         "LastSuccess": _time(state.succeeded_at_ns),
         "Snapshots": [snapshot_view(each) for each in state.snapshots],
         "Rehearsal": {

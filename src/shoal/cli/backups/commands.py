@@ -18,10 +18,10 @@ from shoal.errors import InvalidArgument, ShoalError
 
 SWARM = "(swarm)"
 SHORT_ID_CHARACTERS = 8
-_REPOSITORY = flag("--repository", "string", "Secret that describes the repository (default: that of the service)")
+_REPOSITORY = flag("--repository", "string", "Secret that describes the repository (default: that of the volume)")
 
 
-@command("backup", "[OPTIONS] [VOLUME...]", "Back up a volume now, as the labels of its service say")
+@command("backup", "[OPTIONS] [VOLUME...]", "Back up a volume now")
 @flag("--detach", text="Don't wait for the end", short="-d")
 @flag("--new-repository", text="Start anew if the repository is gone or was replaced")
 @flag("--rehearse", text="Then prove that the backup restores")
@@ -127,17 +127,23 @@ def list_snapshots(name: str, format: str | None, node: str | None, repository: 
     print_list(shown, snapshots, format)
 
 
-@command("restore", "[OPTIONS] VOLUME", "Replace a volume with a backup, and restart its tasks")
+@command("restore", "[OPTIONS] VOLUME", "Replace a volume with a backup, or bring one file or folder back")
 @flag("--detach", text="Don't wait for the end", short="-d")
 @flag("--node", "string", "Node that gets the volume (default: the one that has it)")
+@flag("--path", "string", "Bring back only this file or folder of the volume, and restart nothing")
 @_REPOSITORY
 @flag("--snapshot", "string", "Id of the snapshot (default: the newest)")
 @flag("--to", "string", "Restore into a volume of this name instead")
 @click.argument("name", metavar="VOLUME")
-def restore(name: str, detach: bool | None, **given: str | None) -> None:
+def restore(name: str, detach: bool | None, path: str | None, **given: str | None) -> None:
     """Restore a volume."""
     client = connect()
     body = {field.capitalize(): value or "" for field, value in given.items()}
+    if path is not None:
+        if detach or body.pop("To"):
+            raise InvalidArgument("--path can't be used with --detach or --to: leave one out")
+        _restore_path(client, name, {**body, "Path": path, "Node": resolve(client, body["Node"])})
+        return
     body["To"] = full_name(body["To"])
     begun = client.post(volume_path(name, "restore"), {**body, "Node": resolve(client, body["Node"])})
     print_warnings(begun)
@@ -148,3 +154,14 @@ def restore(name: str, detach: bool | None, **given: str | None) -> None:
     for volume, snapshot_id in move["Snapshots"].items():
         click.echo(f"Restored {volume} on {move['Target']} from snapshot {snapshot_id[:SHORT_ID_CHARACTERS]}.")
     print_replaced(move)
+
+
+def _restore_path(client: Client, name: str, body: dict[str, str]) -> None:
+    restored = client.post_and_wait(volume_path(name, "restore-path"), body)
+    what, snapshot = f"{restored['Path']} in {name}", restored["Snapshot"][:SHORT_ID_CHARACTERS]
+    if not restored["Count"]:
+        click.echo(f"Nothing has changed: {what} has all that snapshot {snapshot} has.")
+        return
+    click.echo(f"Restored {what} on {restored['Node']} from snapshot {snapshot}.")
+    if restored["KeptIn"]:
+        click.echo(f"The files that it has replaced stay there in {restored['KeptIn']} until you remove them.")

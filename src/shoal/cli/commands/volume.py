@@ -10,7 +10,6 @@ from shoal.cli.session import (
     absent_column,
     confirm,
     connect,
-    delete_each,
     filter_query,
     labels_text,
     print_deleted,
@@ -30,7 +29,7 @@ PRUNE_WARNING = "WARNING! This will remove {what}local volumes not used by at le
 volume = LazyGroup(
     "volume",
     lazy={
-        "backup": (f"{_BACKUPS}:back_up", "Back up a volume now, as the labels of its service say"),
+        "backup": (f"{_BACKUPS}:back_up", "Back up a volume now"),
         "backups": (f"{_BACKUPS}:list_snapshots", "List the snapshots of a volume, or all in a repository"),
         "accept": (f"{_MOVES}:accept", "Make a copy of a volume or folder the current one, as it is"),
         "cancel": (f"{_MOVES}:cancel", "Cancel the move, restore, backup or rehearsal of a volume"),
@@ -45,8 +44,8 @@ volume = LazyGroup(
             f"{_BACKUPS}:rehearse",
             "Prove that a volume's newest backup restores, without touching its service",
         ),
-        "restore": (f"{_BACKUPS}:restore", "Replace a volume with a backup, and restart its tasks"),
-        "rm": (f"{_HERE}:remove", "Remove volumes and their data"),
+        "restore": (f"{_BACKUPS}:restore", "Replace a volume with a backup, or bring one file or folder back"),
+        "rm": ("shoal.cli.volumes.removal:remove", "Remove volumes and their data"),
     },
     aliases={"list": "ls", "remove": "rm"},
     help="Manage volumes",
@@ -101,14 +100,6 @@ def inspect(names: tuple[str, ...], format: str | None) -> None:  # noqa: A002
     """Show volume details."""
     client = connect()
     print_inspected(names, lambda name: client.get(f"/volumes/{name}"), format)
-
-
-@command("rm", "[OPTIONS] VOLUME [VOLUME...]", "Remove volumes and their data")
-@flag("--force", text="Ignore volumes that don't exist", short="-f")
-@click.argument("names", metavar="VOLUME", nargs=-1, required=True)
-def remove(names: tuple[str, ...], force: bool | None) -> None:
-    """Remove volumes."""
-    delete_each(connect(), "volumes", names, force=bool(force))
 
 
 @command("prune", "[OPTIONS]", "Remove unused volumes")

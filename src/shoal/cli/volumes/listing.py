@@ -55,7 +55,7 @@ def _last_proven(item: Mapping[str, Any]) -> str:
 
 
 def _protection(item: Mapping[str, Any]) -> str:
-    if item["LastBackup"]:
+    if item["LastBackup"] and not item.get("Unprotected"):
         return "protected" if item.get("LastProven") else "backed up"
     return "" if item["Outdated"] else ": ".join(filter(None, ["not protected", item.get("Unprotected")]))
 
@@ -65,6 +65,8 @@ def _last_backup(item: Mapping[str, Any]) -> str:
 
 
 def _status(item: Mapping[str, Any]) -> str:
+    if item.get("ReplacedAt"):
+        return f"outdated, replaced {ago(item['ReplacedAt']).lower()}, kept until volume rm --replaced"
     if item["KeptUntil"]:
         left = age_text(parse_time_ns(item["KeptUntil"]) / SECOND_NS - time.time())
         replaced_at = time.gmtime((parse_time_ns(item["KeptUntil"]) - OLD_COPY_KEPT_NS) / SECOND_NS)

@@ -135,6 +135,7 @@ def print_replaced(move: Mapping[str, Any]) -> None:
     if folders:
         click.echo("A folder that it has replaced stays beside the new one as NAME.old-TIME until you remove it.")
     if move["Source"] == move["Target"] and folders != move["Volumes"]:
-        click.echo("The data that it has replaced is kept there for a day.")
+        names = " ".join(each for each in move["Volumes"] if each not in folders)
+        click.echo(f"The data that it has replaced is kept there until you run: shoal volume rm --replaced {names}")
     elif move["Source"] not in ("", move["Target"]):
         click.echo(f"The copy on {move['Source']} is outdated now, and stays until you remove it.")

@@ -109,8 +109,8 @@ BACKUP_KEEP = Setting(SERVICE, "shoal.backup.keep", values.retention, "7d,4w,6m"
     "Backups to keep (7d,4w,6m)")
 BACKUP_COMMAND = Setting(SERVICE, "shoal.backup.command", values.command, "none", "--backup-command command",
     "Back up this command's output instead of the files", unset="")
-BACKUP_CONSISTENCY = Setting(SERVICE, "shoal.backup.consistency", choice("stop", "pause", "live"), "stop",
-    "--backup-consistency string", "How files are kept still (stop, pause, live)")
+BACKUP_CONSISTENCY = Setting(SERVICE, "shoal.backup.consistency", choice("stop", "pause", "live"), "auto",
+    "--backup-consistency string", "How files are kept still (stop, pause, live; auto: by their kind)", unset="")
 BACKUP_LOAD = Setting(SERVICE, "shoal.backup.load", values.command, "none", "--backup-load command",
     "Load a dump from standard input into an empty database", unset="", stores_default=True, needs=BACKUP_COMMAND)
 BACKUP_CHECK = Setting(SERVICE, "shoal.backup.check", values.command, "health", "--backup-check command",

@@ -12,7 +12,8 @@ from shoal.core.data.backups.retention import (
     retention_of,
     retention_text,
 )
-from shoal.core.data.backups.subjects import Subject, subjects
+from shoal.core.data.backups.subject import Subject
+from shoal.core.data.backups.subjects import subjects_meant_by
 from shoal.core.settings.service import BACKUP_KEEP, BACKUP_REPOSITORY, BACKUP_SCHEDULE
 from shoal.core.settings.swarm import BACKUP_ALL, SWARM_KEEP, SWARM_REPOSITORY
 from shoal.core.tokens.missing_rights import Need, Refused
@@ -41,13 +42,14 @@ def _overridden_retention(view: SwarmView, spec: ServiceSpec) -> tuple[str, ...]
     cluster = view.cluster()
     labels = cluster.spec.labels if cluster is not None else {}
     shares_repository = BACKUP_REPOSITORY.of(spec.labels).lower() in ("", SWARM_REPOSITORY.of(labels).lower())
-    overrides = BACKUP_ALL.of(labels) and shares_repository and BACKUP_KEEP.is_set(spec.labels)
+    is_covered = SWARM_REPOSITORY.is_set(labels) and BACKUP_ALL.of(labels)
+    overrides = is_covered and shares_repository and BACKUP_KEEP.is_set(spec.labels)
     return SWARM_KEEP.of(labels) if overrides else ()
 
 
 def subjects_for_token(view: SwarmView, scope: TokenScope, name: str, accepts_new_repository: bool) -> list[Subject]:
     """Return what a token's request for the backup of a volume saves. Raises NotFound, Refused."""
-    own = [each for each in subjects(view) if each.is_named(name) and scope.owns(each.service)]
+    own = [each for each in subjects_meant_by(view, name) if scope.owns(each.service)]
     if not own:
         raise NotFound(f"no service of this token's stacks backs up a volume {name}: its name begins with STACK_")
     needs = [

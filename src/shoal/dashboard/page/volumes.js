@@ -31,7 +31,7 @@ function loadVolumes() {
 // The states of the backups of the services that use a volume.
 function backupsOf(copy) {
   const states = Object.entries(load("/data/backups", 3).data ?? {});
-  return states.filter(([key]) => copy.Services.includes(key.replace(/\/\d+$/, ""))).map(([, state]) => state);
+  return states.filter(([key]) => copy.Services.includes(key.replace(/\/[^/]+$/, ""))).map(([, state]) => state);
 }
 
 function backupCell(copy) {
@@ -44,6 +44,7 @@ function backupCell(copy) {
 
 function stateCell(copy) {
   if (copy.KeptUntil) return [badge("quiet", text("oldCopy")), note(text("keptUntil", { time: dateTime(new Date(copy.KeptUntil)) }))];
+  if (copy.ReplacedAt) return [badge("quiet", text("oldCopy")), note(text("replacedAt", { time: dateTime(new Date(copy.ReplacedAt)) }))];
   if (copy.Outdated) return badge("warn", text("outdatedCopy"));
   if (copy.Note) return badge(isMoving(copy) ? "busy" : "warn", copy.Note);
   return copy.Services.length ? badge("good", text("inUse")) : badge("quiet", text("unused"));
@@ -51,7 +52,7 @@ function stateCell(copy) {
 
 const sizeText = (copy) => (copy.Size === null ? "–" : bytes(copy.Size));
 const nodeLink = (copy) => link("node", copy.NodeID, copy.Node);
-const keyOf = (copy) => [copy.Name, copy.NodeID, copy.KeptUntil].join();
+const keyOf = (copy) => [copy.Name, copy.NodeID, copy.KeptUntil, copy.ReplacedAt].join();
 
 function serviceLinks(copy) {
   return separated(copy.Services.map((name) => (idOf("services", name) ? link("service", idOf("services", name), name) : name)));
@@ -78,7 +79,7 @@ export function volumesOnNode(id) {
 
 export function volumeSummaries(service) {
   return loaded(loadVolumes(), (all) => {
-    const copies = all.filter((copy) => !copy.KeptUntil && (copy.Services.includes(service.name) || service.volumes.includes(copy.Name)));
+    const copies = all.filter((copy) => !copy.KeptUntil && !copy.ReplacedAt && (copy.Services.includes(service.name) || service.volumes.includes(copy.Name)));
     return copies.length ? copies.map((copy) => make("div", { class: "summary", key: keyOf(copy) },
       make("header", {}, link("volume", copy.Name, copy.Name), stateCell(copy)),
       facts([[text("node"), nodeLink(copy)], [text("size"), sizeText(copy)], [text("lastBackup"), backupCell(copy)]]))) : note(text("noVolumes"));

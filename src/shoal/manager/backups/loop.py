@@ -24,9 +24,11 @@ from shoal.core.data.backups.readiness import (
     stopping_for_backup,
     unsuitable_folders,
 )
+from shoal.core.data.backups.rehearsals import keeps_old_snapshots
 from shoal.core.data.backups.repository import password_warning
 from shoal.core.data.backups.retention import former_names, options_to_forget
-from shoal.core.data.backups.subjects import Subject, find_repository, subjects
+from shoal.core.data.backups.subject import Subject
+from shoal.core.data.backups.subjects import find_repository, subjects
 from shoal.core.data.copies.damage import sources_with_accepted_damage
 from shoal.core.settings.service import BACKUP_REPOSITORY
 from shoal.errors import Conflict, OutOfSequence, ShoalError
@@ -60,6 +62,7 @@ MAX_COPIES_PER_NODE = 3
 
 
 class _Saved(NamedTuple):
+    subject: Subject
     snapshots: tuple[Snapshot, ...]
     address: str
     repository_id: str
@@ -116,7 +119,7 @@ class Backups:
             if saved is None:
                 return [BACKUPS.put(view, key, schedule.failed(state, error, now_ns))]
             state = schedule.in_repository(state, saved.address, saved.repository_id)
-            return [BACKUPS.put(view, key, schedule.succeeded(state, saved.snapshots, saved.warning, now_ns))]
+            return schedule.plan_success(view, saved.subject, state, saved.snapshots, saved.warning, now_ns)
 
         await store_result(self._work, plan)
 
@@ -147,26 +150,28 @@ class Backups:
                 except OutOfSequence:
                     continue
                 unsuitable = unsuitable_folders(subject, state, folders, repository.address)
-                subject = replace(subject, omitted=(*subject.omitted, *unsuitable))
+                subject = replace(subject, volumes=tuple(name for name in subject.volumes if name not in unsuitable))
                 wanted = subject.snapshots(self._work.ids.new())
                 call = calls.SaveSnapshots(
                     repository=replace(repository, passwords=(opened.password,)),
                     swarm_id=saving_id(self._store.view),
                     wanted=tuple(replace(each, run_size=len(wanted)) for each in wanted),
-                    consistency=settings.consistency,
+                    consistency=ready.consistency,
                     stop_seconds=ready.stop_ns / SECOND_NS,
                     task_id=ready.task_id,
                     command=settings.command,
                     is_open=True,
                     unchecked=sources_with_accepted_damage(self._store.view, names, node_id),
                 )
-                snapshots = await self._save(subject, node_id, call)
-                if snapshots is None:
+                found = await self._save(subject, node_id, call)
+                if found is None:
                     continue
             warning = await self._apply_retention(subject, node_id, call)
             warning = warning or password_warning(repository, call.repository.password)
-            warning = "; ".join(filter(None, (omissions_text(self._store.view, subject, unsuitable), warning)))
-            return _Saved(snapshots, address_key(repository), opened.id, warning)
+            warning = "; ".join(
+                filter(None, (omissions_text(self._store.view, subject, unsuitable), found.warning, warning))
+            )
+            return _Saved(subject, found.snapshots, address_key(repository), opened.id, warning)
 
     @contextlib.asynccontextmanager
     async def _locked(self, subject: Subject, node_id: str, state: BackupState) -> AsyncIterator[None]:
@@ -236,7 +241,7 @@ class Backups:
         except TimeoutError:
             raise Conflict(f"after {MAX_WAIT_SECONDS / 60:g} minutes, {reason}") from None
 
-    async def _save(self, subject: Subject, node_id: str, call: calls.SaveSnapshots) -> tuple[Snapshot, ...] | None:
+    async def _save(self, subject: Subject, node_id: str, call: calls.SaveSnapshots) -> calls.SnapshotsFound | None:
         """Return None if a job has begun during the first copy. The service isn't stopped under it."""
         work = self._work
         if subject.service is None and work.state_source is not None:
@@ -257,7 +262,7 @@ class Backups:
                         stopping_for_backup(view, subject, node_id, work.ids.new, self._store.clock.now_ns()), None
                     )
                 )
-            return expect(frame, calls.SnapshotsFound).snapshots
+            return expect(frame, calls.SnapshotsFound)
 
     async def _apply_retention(self, subject: Subject, node_id: str, saved: calls.SaveSnapshots) -> str:
         """Remove old snapshots now, or once others are done with the repository; return a warning."""
@@ -295,8 +300,8 @@ class Backups:
                 move.is_restore and not move.has_ended for move in MOVES.all(self._store.view).values()
             ):
                 return ""
-            if state.proven_at_ns and state.rehearsal.error:
-                return "old snapshots are kept until a rehearsal succeeds again"
+            if keeps_old_snapshots(state):
+                return ""
             try:
                 await request_of_node(self._work, node_id, call)
             except ShoalError as error:

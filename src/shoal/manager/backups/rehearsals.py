@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
+from typing import NamedTuple
 
 import structlog
 
 from shoal.core.data.backups import rehearsals
 from shoal.core.data.backups.origins import in_order_of_saving, saving_id
+from shoal.core.data.backups.saved_data import plan_proof
 from shoal.core.data.backups.settings import CHECK_FILES
+from shoal.core.data.backups.subject import Subject
 from shoal.core.data.backups.subjects import find_repository
 from shoal.core.data.volumes.homes import Homes
 from shoal.errors import Conflict, ShoalError
@@ -21,7 +24,7 @@ from shoal.manager.volumes.scratch_services import subject_of, trial_service
 from shoal.manager.volumes.work import DataWork
 from shoal.manager.volumes.worker_access import repository_on
 from shoal.model.actions import Action
-from shoal.model.backups import BACKUPS, Rehearsal
+from shoal.model.backups import BACKUPS, Rehearsal, Snapshot
 from shoal.model.volumes import calls
 from shoal.model.volumes.moves import Progress
 from shoal.store.view import View
@@ -30,6 +33,12 @@ _log = structlog.get_logger(__name__)
 
 # for a node to find a new leader
 CONNECT_SECONDS = 60.0
+
+
+class _Proof(NamedTuple):
+    subject: Subject
+    snapshots: tuple[Snapshot, ...]
+    outcome: str
 
 
 class Rehearsals:
@@ -41,24 +50,27 @@ class Rehearsals:
         self._locks = NamedLocks()
 
     async def make(self, key: str, wanted: Rehearsal) -> None:
-        outcome = error = ""
+        proof, error = None, ""
         try:
-            outcome = await with_reconnections(lambda: self._attempt(key, wanted))
+            proof = await with_reconnections(lambda: self._attempt(key, wanted))
         except ShoalError as failure:
             error = failure.message
         finally:
             self._work.progress.pop(rehearsals.rehearsal_key(key), None)
+        outcome = proof.outcome if proof is not None else ""
         _log.info("restore rehearsed" if outcome else "rehearsal failed", subject=key, remark=outcome or error)
 
         def plan(view: View) -> Sequence[Action]:
             state = BACKUPS.get(view, key)
             if state is None or state.rehearsal != wanted:
                 return ()
-            return [BACKUPS.put(view, key, rehearsals.rehearsed(state, outcome, error, self._work.clock.now_ns()))]
+            now_ns = self._work.clock.now_ns()
+            proven = plan_proof(view, proof.subject, proof.snapshots, now_ns) if proof is not None else []
+            return [*proven, BACKUPS.put(view, key, rehearsals.rehearsed(state, outcome, error, now_ns))]
 
         await store_result(self._work, plan)
 
-    async def _attempt(self, key: str, wanted: Rehearsal) -> str:
+    async def _attempt(self, key: str, wanted: Rehearsal) -> _Proof:
         work, progress_key = self._work, rehearsals.rehearsal_key(key)
         node_id = await self._await_node(key, wanted)
         work.progress[progress_key] = Progress(text="waiting for its turn")
@@ -82,7 +94,9 @@ class Rehearsals:
                     else trial_service(view, subject, work.ids.new()),
                 )
                 outcome = (await follow_request(work, node_id, call, progress_key)).outcome
-                return f"{outcome}; the service was not started, since it needs {needed}" if needed else outcome
+                if needed:
+                    outcome += f"; the service was not started, since it needs {needed}"
+                return _Proof(subject, call.snapshots, outcome)
 
     async def _await_node(self, key: str, wanted: Rehearsal) -> str:
         work = self._work

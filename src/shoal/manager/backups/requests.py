@@ -7,7 +7,8 @@ import shlex
 from shoal.core.cluster.recovery import RECOVERY_KEY, recovery_of
 from shoal.core.data.backups import rehearsals, schedule
 from shoal.core.data.backups.inventory import check_can_be_saved
-from shoal.core.data.backups.subjects import Subject, subjects, subjects_named
+from shoal.core.data.backups.subject import Subject
+from shoal.core.data.backups.subjects import subjects, subjects_named
 from shoal.core.data.volumes.homes import Homes
 from shoal.core.data.volumes.moves.obstacles import conflicting_move
 from shoal.core.tokens.backups import subjects_for_token
@@ -34,7 +35,7 @@ async def begin_backups(
         named = subjects_for_token(view, scope, name, accepts_new_repository) if scope else _subjects_named(view, name)
         actions, results = _confirming_recovery(view), {}
         for subject in named:
-            state = BACKUPS.get(view, subject.key) or schedule.first_state(work.clock.now_ns())
+            state = BACKUPS.get(view, subject.key) or schedule.taken_over(view, subject, (), work.clock.now_ns())
             if state.is_by_hand or state.is_queued:
                 # it may have read the data already, so it doesn't have what the user has written since
                 doing = work.progress.get(subject.key)
@@ -83,7 +84,7 @@ async def begin_rehearsals(work: DataWork, name: str, node_reference: str) -> di
             node = rehearsals.rehearsal_node(view, Homes(view), subject, chosen_id)
             if (obstacle := rehearsals.rehearsal_obstacle(subject, node)) or node is None:
                 raise Conflict(f"cannot rehearse the restore of {name}: {obstacle}")
-            state = BACKUPS.get(view, subject.key) or schedule.first_state(now_ns)
+            state = BACKUPS.get(view, subject.key) or schedule.taken_over(view, subject, (), now_ns)
             wanted = replace(state.rehearsal, is_wanted=True, node_id=node.id, last_due_ns=now_ns)
             actions.append(BACKUPS.put(view, subject.key, replace(state, rehearsal=wanted)))
             results[subject.key] = wanted.results

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterator, Sequence
 from typing import Literal
 
-from shoal.core.data.backups.subjects import check_repository_secret
+from shoal.core.data.backups.checks import check_repository_secret
 from shoal.core.services.payload_versions import Payload
 from shoal.core.validation.payload import template_driver_refusal, validate_config, validate_secret
 from shoal.errors import InvalidArgument, OutOfSequence

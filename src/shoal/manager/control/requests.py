@@ -11,7 +11,7 @@ from typing import TypeVar
 
 import structlog
 
-from shoal.core.data.backups.subjects import check_swarm_backups
+from shoal.core.data.backups.checks import check_swarm_backups
 from shoal.core.data.volumes.relative_folders import plan_folder_record
 from shoal.core.data.volumes.reused_data import returning_data
 from shoal.core.data.volumes.shared.lost_writers import obstacle_to_removal

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from shoal.core.allocate.plan import Claims
 from shoal.core.allocate.ports import complete
+from shoal.core.data.backups.checks import check_service_backups
 from shoal.core.data.backups.coverage import ended_backups
-from shoal.core.data.backups.subjects import check_service_backups
 from shoal.core.data.volumes.anonymous import with_present_volumes, with_volumes_of_stack
 from shoal.core.data.volumes.changes import ignored_volume_options
 from shoal.core.data.volumes.shared.default_protection import with_kept_protection, with_present_wait

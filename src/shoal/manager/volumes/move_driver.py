@@ -8,7 +8,7 @@ from collections.abc import Callable, Sequence
 
 import structlog
 
-from shoal.core.data.backups.loading import after_load
+from shoal.core.data.backups.loading import after_load, files_beside_dump
 from shoal.core.data.backups.subjects import find_repository
 from shoal.core.data.volumes.moves import steps
 from shoal.core.data.volumes.moves.groups import has_volume, tasks_using
@@ -139,11 +139,13 @@ class MoveDriver:
             return (unfinished_work if move.is_restore else reason_to_wait)(view, move.volumes, move.source_id)
 
         if not move.is_import:
-            await (self._fetch(move) if move.is_restore else self._make_passes(move))
+            await (self._fetch(move, move.snapshots) if move.is_restore else self._make_passes(move))
         elif self._upload_warnings is None:
             self._report("unpacking")
             self._upload_warnings = await relay_upload(self._work, move)
         untouched = await self._load_dump(move) if move.dump_id else ()
+        if files := files_beside_dump(move, untouched):
+            await self._fetch(move, files)
         if reason(self._store.view):
             await self._until(reason, MAX_WAIT_SECONDS)
             if not move.is_restore:
@@ -208,9 +210,9 @@ class MoveDriver:
     async def _repository_of(self, move: Move) -> Repository:
         return await repository_on(self._work, move.target_id, find_repository(self._store.view, move.repository))
 
-    async def _fetch(self, move: Move) -> None:
+    async def _fetch(self, move: Move, snapshots: dict[str, str]) -> None:
         repository = await self._repository_of(move)
-        for volume, snapshot_id in move.snapshots.items():
+        for volume, snapshot_id in snapshots.items():
             if snapshot_id == move.dump_id:
                 continue
             self._report(text := f"fetching snapshot {snapshot_id[:8]}")

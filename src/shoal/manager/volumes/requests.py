@@ -10,7 +10,7 @@ from shoal.core.data.backups.inventory import ANONYMOUS, inventory
 from shoal.core.data.backups.loading import loader_of, saved_and_restored_names
 from shoal.core.data.backups.origins import in_order_of_saving, saving_id
 from shoal.core.data.backups.subjects import find_repository, repository_for
-from shoal.core.data.backups.volume_listing import ListedVolume, list_data, list_volumes
+from shoal.core.data.backups.volume_listing import ListedVolume, list_data, list_volumes, with_replaced_copies
 from shoal.core.data.volumes.damage import plan_acceptance, plan_rebuilds, plan_replaceable
 from shoal.core.data.volumes.moves import requests, steps
 from shoal.core.data.volumes.moves.drain import failed_drains
@@ -41,6 +41,7 @@ async def survey_volumes(work: DataWork, with_all_data: bool = False) -> list[Li
     """Return the volumes of all nodes, or all data; of nodes that don't answer, what they have last reported."""
     surveys: dict[str, Sequence[calls.FoundVolume]] = {}
     folders: dict[str, Sequence[calls.FoundFolder]] = {}
+    replaced: dict[str, Sequence[calls.ReplacedCopy]] = {}
     items = await work.store.view.examine(inventory) if with_all_data else []
     turns = asyncio.Semaphore(MAX_SURVEYS_AT_ONCE)
 
@@ -49,15 +50,17 @@ async def survey_volumes(work: DataWork, with_all_data: bool = False) -> list[Li
         call = calls.SurveyVolumes(anonymous=tuple(name for name, kind in kinds.items() if kind == ANONYMOUS))
         try:
             async with asyncio.timeout(SURVEY_SECONDS), turns:
-                surveys[node_id] = (await request_of_node(work, node_id, call)).volumes
+                found = await request_of_node(work, node_id, call)
+                surveys[node_id], replaced[node_id] = found.volumes, found.replaced
                 folders[node_id] = (await survey_folders(work, node_id, kinds, with_sizes=True)).folders
         except (ShoalError, TimeoutError):
             return
 
     await gather(*(survey(node.id) for node in work.store.view.nodes()))
-    return await work.store.view.examine(
+    listed = await work.store.view.examine(
         lambda view: list_data(view, surveys, folders) if with_all_data else list_volumes(view, surveys)
     )
+    return with_replaced_copies(work.store.view, listed, replaced)
 
 
 async def begin_move(work: DataWork, volume: str, request: MoveRequest) -> Move:
@@ -80,7 +83,7 @@ async def begin_restore(work: DataWork, volume: str, request: RestoreVolumeReque
     name = restores.known_spelling(view, request.to) or replaced
     holder, target = restores.restore_nodes(view, name, find_node(view, request.node) if request.node else None)
     secret = request.repository or repository_for(view, volume)
-    snapshots = in_order_of_saving(view, await _snapshots(work, target.id, secret))
+    snapshots = in_order_of_saving(view, await snapshots_in(work, target.id, secret))
     takes_dump = name != replaced or loader_of(view, name) is not None
     chosen = restores.choose_snapshot(snapshots, volume, request.snapshot, takes_dump, saving_id(view))
     run = (each for each in snapshots if each.run == chosen.run)
@@ -164,10 +167,10 @@ async def list_snapshots(work: DataWork, volume: str, secret: str, node_referenc
     usable = [node for node in nodes if node is not None and (node_reference or not node_obstacle(node))]
     if not usable:
         raise Conflict("no node is ready to open the repository")
-    snapshots = await _snapshots(work, usable[0].id, secret or repository_for(view, volume))
+    snapshots = await snapshots_in(work, usable[0].id, secret or repository_for(view, volume))
     return tuple(each for each in snapshots if volume in ("", each.volume))
 
 
-async def _snapshots(work: DataWork, node_id: str, secret: str) -> tuple[Snapshot, ...]:
+async def snapshots_in(work: DataWork, node_id: str, secret: str) -> tuple[Snapshot, ...]:
     call = calls.ListSnapshots(repository=await repository_on(work, node_id, find_repository(work.store.view, secret)))
     return (await request_of_node(work, node_id, call)).snapshots

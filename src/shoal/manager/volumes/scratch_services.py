@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from shoal.core.confinement import Confinement
 from shoal.core.data.backups.settings import CHECK_FILES, CHECK_HEALTH
-from shoal.core.data.backups.subjects import Subject, subjects
+from shoal.core.data.backups.subject import Subject
+from shoal.core.data.backups.subjects import subjects
 from shoal.core.images.pins import images_that_ran
 from shoal.core.services.payload_versions import at_version
 from shoal.core.services.stack import follows_compose

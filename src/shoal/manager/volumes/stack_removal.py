@@ -14,7 +14,9 @@ from shoal.errors import Conflict, NotFound
 from shoal.manager.control.node_questions import request_volumes
 from shoal.manager.sessions.remote_containers import RemoteContainers
 from shoal.manager.volumes.nodes import request_of_node
+from shoal.manager.volumes.removal import reachable_nodes, remove_copies
 from shoal.manager.volumes.work import DataWork
+from shoal.model.backups import SAVED_DATA
 from shoal.model.volumes import calls
 from shoal.store.store import Planned
 from shoal.store.view import View
@@ -42,12 +44,18 @@ async def remove_volumes(work: DataWork, stack: str, volumes: Collection[StackVo
     for each in volumes:
         await request_of_node(work, each.node_id, calls.RemoveVolumes(volumes=(each.name,)))
 
+    names = tuple(dict.fromkeys(each.name for each in volumes))
+    connected = [node for node in work.store.view.nodes() if work.dispatcher.session_of(node.id) is not None]
+    await remove_copies(work, names, reachable_nodes(connected) if names else ())
+
     def forget(view: View) -> Planned[None]:
         # the next stack of this name must not miss the data
         catalog = Catalog(view)
         for each in volumes:
             catalog.release(*catalog.firm_bindings_on(each.name, each.node_id))
-        return Planned(catalog.plan(), None)
+        # nor count on its backups
+        saved = [SAVED_DATA.remove(view, name) for name in names if SAVED_DATA.get(view, name) is not None]
+        return Planned([*catalog.plan(), *saved], None)
 
     try:
         await work.store.update_with_retries(forget)

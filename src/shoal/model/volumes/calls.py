@@ -33,10 +33,19 @@ class FoundVolume(Struct):
     kept_until_ns: int = 0
 
 
+class ReplacedCopy(Struct):
+    """What a restore or an import has replaced of a volume."""
+
+    name: str
+    size_bytes: int
+    replaced_at_ns: int
+
+
 class VolumesFound(Struct, tag="volumes-found"):
     """The named volumes whose data is on the node."""
 
     volumes: tuple[FoundVolume, ...]
+    replaced: tuple[ReplacedCopy, ...] = ()
 
 
 class FoundFolder(Struct):
@@ -120,14 +129,26 @@ class Rehearsed(Struct, tag="rehearsed"):
     outcome: str
 
 
+class PathRestored(Struct, tag="path-restored"):
+    """`count`: the files and folders that were missing or different. `kept_in`: where the replaced ones are."""
+
+    count: int
+    kept_in: str = ""
+
+
+class CopiesRemoved(Struct, tag="copies-removed"):
+    count: int
+
+
 class StopWanted(Struct, tag="stop-wanted"):
     """The tasks that write to the volumes should be replaced now. The node holds their successors back for a while."""
 
 
 class SnapshotsFound(Struct, tag="snapshots-found"):
-    """Snapshots, oldest first."""
+    """Snapshots, oldest first. `warning`: what those of a backup may lack."""
 
     snapshots: tuple[Snapshot, ...]
+    warning: str = ""
 
 
 # -- from the leader
@@ -209,6 +230,15 @@ class FetchSnapshot(Struct, Call[Transferred], tag="fetch-snapshot"):
     snapshot_id: str
 
 
+class RestorePath(Struct, Call[PathRestored], tag="restore-path"):
+    """Puts a file or folder of a snapshot into a volume that may be in use. `path` is relative to the volume."""
+
+    volume: str
+    path: str
+    repository: Repository
+    snapshot_id: str
+
+
 class UnpackArchive(Struct, Call[Done], tag="unpack-archive"):
     """Fills the copy of a volume from a tar archive. This and each `CopyPiece` after it are answered by `Done`."""
 
@@ -228,6 +258,12 @@ class PackArchive(Struct, Call[Done], tag="pack-archive"):
 
 class RemoveVolumes(Struct, Call[Done], tag="remove-volumes"):
     """Deletes volumes with their data."""
+
+    volumes: tuple[str, ...]
+
+
+class RemoveCopies(Struct, Call[CopiesRemoved], tag="remove-copies"):
+    """Deletes the old and the replaced copies of volumes."""
 
     volumes: tuple[str, ...]
 
@@ -414,9 +450,11 @@ DataCall = (
     | SendCopy
     | SealCopy
     | FetchSnapshot
+    | RestorePath
     | UnpackArchive
     | PackArchive
     | RemoveVolumes
+    | RemoveCopies
     | AdoptCopies
     | DiscardCopies
     | RetireVolumes
@@ -449,6 +487,8 @@ DataResponse = (
     | KeyFiles
     | DumpLoaded
     | Rehearsed
+    | PathRestored
+    | CopiesRemoved
     | StopWanted
     | SnapshotsFound
     | EnginesFound

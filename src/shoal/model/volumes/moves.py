@@ -48,6 +48,8 @@ class Move(Struct):
     # if the snapshot is a dump: its id, and the key of the slot whose command loads it
     dump_id: str = ""
     loader_key: str = ""
+    # the snapshots of files for the lost volumes that the load may turn out not to write to
+    snapshots_beside_dump: dict[str, str] = {}
     # found by the checks: the disk space of the volumes, and the labels of each
     size_bytes: int = 0
     labels: dict[str, dict[str, str]] = {}

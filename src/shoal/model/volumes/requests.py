@@ -21,6 +21,25 @@ class RestoreVolumeRequest(Spec):
     to: str = ""
 
 
+class RestorePathRequest(Spec):
+    """`path` is relative to the volume. The other fields mean the same as for a whole volume."""
+
+    path: str = ""
+    node: str = ""
+    snapshot: str = ""
+    repository: str = ""
+
+
+class RestoredPath(Spec):
+    """`count`: the files and folders that were missing or different. `kept_in`: where the replaced ones are."""
+
+    path: str
+    node: str
+    snapshot: str
+    count: int
+    kept_in: str
+
+
 class AcceptRequest(Spec):
     """`node` is needed only if several copies could be meant."""
 

@@ -17,7 +17,7 @@ from shoal.agent.streams.handlers import handler_table
 from shoal.agent.volumes.pieces import Receive
 from shoal.core.containers.volume import data_of
 from shoal.errors import Conflict, NotFound, Unavailable
-from shoal.model.backups import Snapshot
+from shoal.model.backups import STOP, Snapshot
 from shoal.model.base import Done, replace
 from shoal.model.containers.volume import VolumeRequest
 from shoal.model.volumes import calls
@@ -154,8 +154,15 @@ class Daemon:
             self._refuse_writers(name)
             await self.remove(name)
 
+    async def _survey_volumes(self, _call: calls.SurveyVolumes, *_: object) -> calls.VolumesFound:
+        names = self._host.engine.volumes._records
+        return calls.VolumesFound(volumes=tuple(calls.FoundVolume(name=name, size_bytes=1) for name in names))
+
     async def _remove_volumes(self, call: calls.RemoveVolumes, *_: object) -> None:
         await self._retire_volumes(calls.RetireVolumes(volumes=call.volumes))
+
+    async def _remove_copies(self, _call: calls.RemoveCopies, *_: object) -> calls.CopiesRemoved:
+        return calls.CopiesRemoved(count=0)
 
     async def remove(self, name: str) -> None:
         await self._host.engine.volumes.remove(name)
@@ -177,6 +184,17 @@ class Daemon:
         host, names = self._host, [each.volume for each in call.wanted]
         if not all(map(self._has, names)):
             raise NotFound(f"{host.name} lacks one of {names}")
+        if call.consistency == STOP:
+            rows = await self._copy_while_stopped(call, end, names)
+        else:
+            rows = {name: list(host.volumes.rows.get(name, ())) for name in names}
+        await self._work(3.0)
+        saved = tuple(replace(each, id=host.ids.new(), at_ns=host.clock.now_ns()) for each in call.wanted)
+        self._world.repository += [(each, rows[each.volume]) for each in saved]
+        return calls.SnapshotsFound(snapshots=saved)
+
+    async def _copy_while_stopped(self, call: calls.SaveSnapshots, end: NodeEnd, names: list[str]) -> dict[str, list]:
+        host = self._host
         async with self._parts.gates.holding(names):
             await end.send(calls.StopWanted())
             try:
@@ -189,10 +207,7 @@ class Daemon:
             await self._work(2.0)
             is_still = all(rows[name] == host.volumes.rows.get(name, []) for name in names)
             self._world.check("backup-is-of-one-moment", is_still, f"{names} are written to on {host.name}")
-        await self._work(3.0)
-        saved = tuple(replace(each, id=host.ids.new(), at_ns=host.clock.now_ns()) for each in call.wanted)
-        self._world.repository += [(each, rows[each.volume]) for each in saved]
-        return calls.SnapshotsFound(snapshots=saved)
+        return rows
 
     async def _forget_snapshots(self, _call: calls.ForgetSnapshots, *_: object) -> None:
         pass

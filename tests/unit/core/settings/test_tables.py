@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from shoal.core.data.backups.subjects import check_swarm_backups
+from shoal.core.data.backups.checks import check_swarm_backups
 from shoal.core.orchestrate.comparison import replaces_all_tasks
 from shoal.core.settings import service, swarm
 from shoal.core.settings.service import (

@@ -6,7 +6,8 @@ scheduled backup lets the job finish. The wait has a limit, since a job that han
 
 from __future__ import annotations
 
-from shoal.core.data.backups.subjects import Subject
+from shoal.core.data.backups.mount_labels import consistency_of
+from shoal.core.data.backups.subject import Subject
 from shoal.core.orchestrate.slots import has_no_place
 from shoal.core.services.cron import due_runs
 from shoal.core.services.kinds import is_declared_job
@@ -21,11 +22,11 @@ MAX_WAIT_NS = 3600 * SECOND_NS
 
 
 def awaited_job(view: SwarmView, subject: Subject, state: BackupState, now_ns: int) -> str:
-    """Return the name of an unfinished job on a network of the service that a backup stops; empty if it can begin."""
-    stops_tasks = subject.settings.consistency == STOP and not subject.settings.command
-    if subject.service is None or not stops_tasks or not _may_wait(subject, state, now_ns):
+    """Return the name of an unfinished job on a network of a service that a backup stops; empty if it can begin."""
+    if not _may_wait(subject, state, now_ns) or consistency_of(view, subject) != STOP:
         return ""
-    network_ids = _network_ids(subject.service)
+    writers = filter(None, (view.service_named(name) for name, _ in subject.writers))
+    network_ids = {network_id for writer in writers for network_id in _network_ids(writer)}
     for job in filter(is_declared_job, view.services()):
         is_neighbour = bool(network_ids & _network_ids(job))
         if is_neighbour and any(_is_at_work(view, task) for task in view.tasks_of_service(job.id)):

@@ -10,12 +10,14 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator
 
 from shoal.core.data.backups.retention import retention_warnings
-from shoal.core.data.backups.subjects import SWARM, Subject, subjects, subjects_of
+from shoal.core.data.backups.subject import SWARM, Subject
+from shoal.core.data.backups.subjects import subjects, subjects_of
 from shoal.core.data.copies.catalog import Catalog
 from shoal.core.orchestrate.plan import Plan
-from shoal.core.services.data_sources import is_volume_name, sources_of
+from shoal.core.services.data_sources import is_volume_name, mounted_data, sources_of
+from shoal.core.settings.service import BACKUP_REPOSITORY, BACKUP_SKIP
 from shoal.core.view import SwarmView
-from shoal.model.backups import COVERAGES, Coverage, Protection
+from shoal.model.backups import COVERAGES, SAVED_DATA, Coverage, Protection
 from shoal.model.base import replace
 from shoal.model.findings import causes
 from shoal.model.findings.cause import filled
@@ -41,6 +43,9 @@ def plan_coverage(
             plan.add(COVERAGES.remove(view, name), f"{name}: its data is gone")
         elif after != stored.get(name):
             plan.add(COVERAGES.put(view, name, after), f"{name}: its protection has changed")
+    for name in sorted(SAVED_DATA.all(view).keys() - stored.keys() - present.keys()):
+        # the next volume of that name has no backup
+        plan.add(SAVED_DATA.remove(view, name), f"{name}: its data is gone")
 
 
 def coverage_findings(view: SwarmView) -> Iterator[Finding]:
@@ -74,14 +79,20 @@ def _coverage_warnings(view: SwarmView, before: Service | None, after: Service) 
             recorded = COVERAGES.get(view, source.name)
             if recorded is not None and _may_exist(view, source.name, recorded):
                 earlier[source.name] = recorded
-    if not earlier:
-        return []
     own = _coverage_by(subjects_of(view, after))
-    # other services can only add protection, so they are only asked if this one gives less
-    if all(name in own and own[name].current >= coverage.best for name, coverage in earlier.items()):
+    gives_less = any(name not in own or own[name].current < coverage.best for name, coverage in earlier.items())
+    skips_more = not set(BACKUP_SKIP.of(after.spec.labels)) <= set(BACKUP_SKIP.of(before.spec.labels if before else {}))
+    # only then is it worth asking all services
+    if not gives_less and not skips_more:
         return []
-    others = (subject for subject in subjects(view) if subject.name != after.spec.name)
-    left = {name: coverage.current for name, coverage in _coverage_by([*others, *subjects_of(view, after)]).items()}
+    present = _coverage_by(subjects(view))
+    # its label also counts for the volumes that other services save, and theirs for those of this one
+    mounted = mounted_data(after.spec, after.id, 1)
+    earlier = {name: coverage for name, coverage in earlier.items() if before is None or name in present}
+    earlier |= {name: present[name] for name in mounted if name in present and name not in earlier}
+    left = {name: coverage.current for name, coverage in _coverage_by(subjects(view, changed=after)).items()}
+    # a slot that has yet to run is in no list
+    left |= {name: own[name].current for name in own.keys() - left.keys() - present.keys()}
     warnings = []
     for name, coverage in earlier.items():
         current = left.get(name, Protection.NONE)
@@ -92,13 +103,21 @@ def _coverage_warnings(view: SwarmView, before: Service | None, after: Service) 
 
 def _coverage_by(backed_up: Iterable[Subject]) -> dict[str, Coverage]:
     """Return the protection that these backups give, by the name of the data."""
-    found = {}
+    found, chosen = {}, set()
     # of services that share a volume, the best counts
     for subject in sorted(backed_up, key=lambda subject: (subject.settings.schedule is not None, subject.name)):
         level = Protection.BY_HAND if subject.settings.schedule is None else Protection.SCHEDULED
         for name in subject.volumes or subject.names:
+            if subject.service is not None and BACKUP_REPOSITORY.is_set(subject.service.spec.labels):
+                chosen.add(name)
             is_volume = bool(subject.volumes) and is_volume_name(name)
-            found[name] = Coverage(service_name=subject.name, current=level, best=level, is_volume=is_volume)
+            found[name] = Coverage(
+                service_name=subject.name,
+                current=level,
+                best=level,
+                is_volume=is_volume,
+                is_by_default=name not in chosen,
+            )
     return found
 
 

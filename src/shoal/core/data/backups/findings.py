@@ -10,8 +10,9 @@ from collections.abc import Iterator
 
 from shoal.core.cluster.recovery import holds_backups, is_rehearsal
 from shoal.core.data.backups.external import external_findings
-from shoal.core.data.backups.rehearsals import rehearsal_node, rehearsal_obstacle
-from shoal.core.data.backups.subjects import Subject, subjects
+from shoal.core.data.backups.rehearsals import rehearsal_node, rehearsal_obstacle, warning_of
+from shoal.core.data.backups.subject import Subject
+from shoal.core.data.backups.subjects import subjects
 from shoal.core.data.volumes.homes import Homes
 from shoal.core.services.cron import CronSettings, due_runs
 from shoal.core.view import SwarmView
@@ -52,7 +53,7 @@ def rehearsal_findings(view: SwarmView) -> Iterator[Finding]:
     """Yield the backups whose rehearsal has failed, or that have never been restored."""
     homes = Homes(view)
     for subject, state in backup_states(view):
-        settings, name = subject.settings, f"{subject.name}.{subject.slot}"
+        settings, name = subject.settings, subject.title
         expects_proof = subject.service is not None and (settings.rehearses_weekly or settings.rehearsal_schedule)
         if state.rehearsal.error:
             cause, obstacle = causes.FAILED_REHEARSAL, ""
@@ -99,23 +100,22 @@ def _finding(subject: Subject, state: BackupState, now_ns: int) -> Finding | Non
     elif schedule is not None and _is_overdue(schedule, since_ns, now_ns):
         cause = f"a backup has been due for more than {OVERDUE_NS // SECOND_NS // 3600} hours; {age}"
         advice = "see what it waits for"
-    elif state.warning:
-        cause, severity = f"{age}, but {state.warning}", RISK
+    elif warning := warning_of(state):
+        cause, severity = f"{age}, but {warning}", RISK
     elif not state.succeeded_at_ns:
         cause, severity, advice = age, RISK, "try one now"
     else:
         return None
-    name = f"{subject.name}.{subject.slot}" if subject.slot else "swarm"
-    what = name if subject.slot else "the swarm's state"
+    what = subject.title if subject.service is not None else "the swarm's state"
     return causes.FAILED_BACKUP.about(
-        name,
+        subject.title,
         since_ns,
         what=what,
         why=cause,
         check=_check(subject),
         advice=[RemedyStep(f"{advice}:", subject.backup_command)],
         is_risk=severity == RISK,
-        services=(subject.name,) if subject.slot else (),
+        services=(subject.name,) if subject.service is not None else (),
     )
 
 
@@ -126,7 +126,7 @@ def _is_overdue(schedule: CronSettings, since_ns: int, now_ns: int) -> bool:
 
 
 def _check(subject: Subject) -> str:
-    return f"backup of {subject.name}.{subject.slot}" if subject.slot else "backup of the swarm"
+    return f"backup of {subject.title}" if subject.service is not None else "backup of the swarm"
 
 
 def _last_success(state: BackupState, now_ns: int) -> str:

@@ -11,9 +11,13 @@ import zlib
 from collections.abc import Iterator
 
 from shoal.core.data.backups.external import saved_times
-from shoal.core.data.backups.subjects import Subject, subjects
+from shoal.core.data.backups.mount_labels import SkippedVolumes
+from shoal.core.data.backups.subject import Subject
+from shoal.core.data.backups.subjects import subjects
+from shoal.core.data.copies.catalog import Catalog
 from shoal.core.data.volumes.homes import Homes
 from shoal.core.data.volumes.keeping import is_replaceable
+from shoal.core.data.volumes.last_backup import last_saved
 from shoal.core.data.volumes.moves.groups import may_be_running
 from shoal.core.data.volumes.named_storage import mounted_spec
 from shoal.core.services.data_sources import (
@@ -25,12 +29,12 @@ from shoal.core.services.data_sources import (
     planned_slots,
     writable_sources,
 )
-from shoal.core.services.defaults import is_job, is_replicated
+from shoal.core.services.defaults import is_job
 from shoal.core.settings.service import BACKUP_SKIP, has_shared_folders
 from shoal.core.tasks.data_texts import source_text
 from shoal.core.view import SwarmView
 from shoal.errors import NotFound
-from shoal.model.backups import BACKUPS, DUMP, BackupState, slot_key
+from shoal.model.backups import BACKUPS
 from shoal.model.base import Struct, replace
 from shoal.model.containers.spec import Mount
 from shoal.model.findings import causes
@@ -47,10 +51,10 @@ NOT_YET = "no backup has run yet"
 LEFT_OUT = "not in the last backup"
 ONLY_DUMP = "only a dump is saved"
 UNNAMED = "lost with its task"
-NOT_REPLICATED = "of a job or global service"
+NOT_REPLICATED = "of a global service"
 NOT_PORTABLE = "not a plain volume or folder"
 _REMEDIES = {
-    NO_BACKUP: RemedyStep("to back up all data:", "shoal swarm update --backup-repository SECRET --backup-all"),
+    NO_BACKUP: RemedyStep("to back up all data:", "shoal swarm update --backup-repository SECRET"),
     LEFT_OUT: RemedyStep("back it up by hand, which saves it or says why not"),
     ONLY_DUMP: RemedyStep("back up the files instead, unless the dump has this data"),
     UNNAMED: RemedyStep("mount a named volume there, or list that path in the label shoal.replaceable"),
@@ -79,25 +83,30 @@ class DataItem(Struct):
 def inventory(view: SwarmView) -> list[DataItem]:
     """Return the data of all services, whether they run or not."""
     homes = Homes(view)
-    backed_up = {subject.key: subject for subject in subjects(view)}
-    # by node: what is saved there, and by whose backup
+    backed_up, skipped = list(subjects(view)), SkippedVolumes(homes.catalog)
+    dumping = {(subject.name, subject.slot) for subject in backed_up if subject.settings.command}
+    # by node: what is saved there, and by which backup
     savers: dict[str, list[tuple[str, Subject]]] = {}
-    for subject in backed_up.values():
+    for subject in backed_up:
         for name in subject.saved_volumes:
-            savers.setdefault(_place(homes, subject.name, subject.slot, name), []).append((name, subject))
+            places = (_place(homes, *writer, name) for writer in subject.writers)
+            savers.setdefault(next(filter(None, places), ""), []).append((name, subject))
+    for service in view.services():
+        skipped.add_those_of(service)
     found, external = {}, {service.id: until_ns for service, until_ns in saved_times(view)}
     for service in view.services():
         for item in (*_mounted(view, homes, service), *_anonymous(view, service)):
-            own = backed_up.get(slot_key(service.spec.name, item.slot))
-            has_dump = own is not None and bool(own.settings.command) and item.gap == NO_BACKUP
             if service.id in external:
                 until_ns = external[service.id]
                 accounted = replace(item, gap="" if until_ns else NOT_YET, saved_at_ns=until_ns)
-            elif has_dump:
+            elif skipped.has(item.name, item.node_id):
+                accounted = replace(item, gap=OPTED_OUT)
+            elif item.gap == NO_BACKUP and (service.spec.name, item.slot) in dumping:
                 accounted = replace(item, gap=ONLY_DUMP)
             else:
                 accounted = item
-            found[service.id, item.name, item.node_id] = _with_backups(view, accounted, savers.get(item.node_id, []))
+            there = savers.get(item.node_id, [])
+            found[service.id, item.name, item.node_id] = _with_backups(view, homes.catalog, accounted, there)
     return list(found.values())
 
 
@@ -129,6 +138,8 @@ def check_can_be_saved(view: SwarmView, name: str) -> None:
     gaps = {item.gap for item in inventory(view) if item.name == name}
     if gaps and gaps <= {NOT_PORTABLE, NOT_REPLICATED, UNNAMED}:
         raise NotFound(f"{source_text(name)} can't be backed up ({min(gaps)}): {_REMEDIES[min(gaps)].text}")
+    if gaps == {OPTED_OUT}:
+        raise NotFound(f"{source_text(name)} is left out of backups: remove it from the label {BACKUP_SKIP}")
 
 
 def _item_text(item: DataItem) -> str:
@@ -172,7 +183,7 @@ def _gap_of_mount(spec: ServiceSpec, mount: Mount, *, is_portable: bool) -> str:
         return OPTED_OUT
     if not is_portable:
         return NOT_PORTABLE
-    if not is_replicated(spec):
+    if not has_slots(spec):
         return NOT_REPLICATED
     return NO_BACKUP
 
@@ -199,16 +210,15 @@ def _place(homes: Homes, service_name: str, slot: int, source: str) -> str:
     return binding.node_id if binding else ""
 
 
-def _with_backups(view: SwarmView, item: DataItem, savers: list[tuple[str, Subject]]) -> DataItem:
-    """Add what the backups on an item's node say about it, whichever services they belong to."""
-    for name, subject in savers:
-        if not is_part_of(item.name, (name,)):
-            continue
-        state = BACKUPS.get(view, subject.key) or BackupState(since_ns=0, last_due_ns=0)
-        times_ns = [snapshot.at_ns for snapshot in state.snapshots if snapshot.volume == name or snapshot.kind == DUMP]
-        if times_ns:
-            proven_at_ns = max(item.proven_at_ns, state.proven_at_ns)
-            item = replace(item, gap="", saved_at_ns=max(item.saved_at_ns, *times_ns), proven_at_ns=proven_at_ns)
-        elif item.gap:
-            item = replace(item, gap=LEFT_OUT if state.snapshots else NOT_YET)
+def _with_backups(view: SwarmView, catalog: Catalog, item: DataItem, savers: list[tuple[str, Subject]]) -> DataItem:
+    """Add what has been saved of an item, and whether a backup on its node goes on saving it."""
+    covering = [(name, subject) for name, subject in savers if is_part_of(item.name, (name,))]
+    for name in dict.fromkeys((item.name, *(name for name, _ in covering))):
+        saved = last_saved(view, catalog, name, item.node_id) if item.kind != REMOTE else None
+        if saved is not None and saved.snapshot.at_ns >= item.saved_at_ns:
+            gap = "" if covering else item.gap
+            item = replace(item, gap=gap, saved_at_ns=saved.snapshot.at_ns, proven_at_ns=saved.proven_at_ns)
+    if covering and item.gap:
+        states = filter(None, (BACKUPS.get(view, subject.key) for _, subject in covering))
+        item = replace(item, gap=LEFT_OUT if any(state.snapshots for state in states) else NOT_YET)
     return item

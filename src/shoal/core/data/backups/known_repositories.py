@@ -7,6 +7,7 @@ swarm remembers the id of the repository at each address, and only a person may 
 from __future__ import annotations
 
 from shoal.core.data.backups.repository import parse_repository
+from shoal.core.data.backups.saved_data import plan_lost_repository
 from shoal.core.view import SwarmView
 from shoal.errors import InvalidArgument
 from shoal.model.actions import Action
@@ -30,7 +31,7 @@ def accepts_any(state: BackupState) -> bool:
 def may_create(view: SwarmView, repository: Repository, state: BackupState) -> bool:
     """Whether a backup may create the repository if it finds none."""
     # earlier versions didn't record where they had saved
-    has_saved_somewhere = bool(state.succeeded_at_ns) and not state.repository_address
+    has_saved_somewhere = bool(state.succeeded_at_ns) and not (state.repository_address or state.repository_id)
     return accepts_any(state) or (REPOSITORIES.get(view, address_key(repository)) is None and not has_saved_somewhere)
 
 
@@ -63,6 +64,8 @@ def plan_found_repository(view: SwarmView, repository: Repository, node_id: str,
     for slot, state in BACKUPS.all(view).items():
         if lost_id and state.repository_id == lost_id:
             actions.append(BACKUPS.put(view, slot, replace(state, error=LOST_TEXT, snapshots=(), proven_at_ns=0)))
+    if lost_id:
+        actions += plan_lost_repository(view, lost_id)
     return actions
 
 

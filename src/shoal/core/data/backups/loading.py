@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from shoal.core.data.backups.subjects import Subject, subjects
+from shoal.core.data.backups.subject import Subject
+from shoal.core.data.backups.subjects import subjects
 from shoal.core.data.volumes.moves.groups import holders
 from shoal.core.services.data_sources import is_folder
 from shoal.core.tasks.reachability import is_down
@@ -30,10 +31,15 @@ def saved_and_restored_names(view: SwarmView, name: str) -> tuple[str, str]:
     return name, name
 
 
+def files_beside_dump(move: Move, untouched: Collection[str]) -> dict[str, str]:
+    """Return the snapshots for the lost volumes that a load has left empty."""
+    return {name: snapshot_id for name, snapshot_id in move.snapshots_beside_dump.items() if name in untouched}
+
+
 def after_load(view: SwarmView, move: Move, untouched: Collection[str]) -> Move:
     """Leave out the volumes that have data of which the dump has none, such as uploads. Raises Conflict."""
-    snapshots = dict(move.snapshots)
-    for volume in untouched:
+    snapshots = move.snapshots | files_beside_dump(move, untouched)
+    for volume in (name for name in untouched if name not in move.snapshots_beside_dump):
         having = [node.id for node in holders(view, volume) if not is_down(node)]
         if move.target_id in having or (is_folder(volume) and not having):
             snapshots.pop(volume, None)

@@ -8,8 +8,9 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from shoal.core.data.backups.losses import refuse_after_loss
-from shoal.core.data.backups.subjects import Subject
+from shoal.core.data.backups.losses import refuse_after_loss, tasks_of_writers
+from shoal.core.data.backups.mount_labels import consistency_of
+from shoal.core.data.backups.subject import Subject
 from shoal.core.data.copies.damage import damage_obstacle
 from shoal.core.data.volumes.homes import Homes
 from shoal.core.data.volumes.keeping import is_replaceable
@@ -47,6 +48,7 @@ class Readiness(Struct):
     node_id: str = ""
     task_id: str = ""
     stop_ns: int = 0
+    consistency: str = ""
 
 
 def readiness(view: SwarmView, subject: Subject, service: Service, state: BackupState) -> Readiness:
@@ -55,15 +57,15 @@ def readiness(view: SwarmView, subject: Subject, service: Service, state: Backup
     tasks = homes.slots_of(service.id).get(subject.slot, [])
     if conflicting_move(view, volumes, ()) is not None:
         return Readiness(waits_for=f"volume {volumes[0]} is being moved or restored")
-    refuse_after_loss(homes, subject, state)
-    for task in tasks:
+    refuse_after_loss(view, homes, subject, state)
+    for task in tasks_of_writers(view, homes, subject):
         if wait_of(task, *FOR_MISSING_DATA, *FOR_DAMAGED_DATA):
             raise Conflict(f"its task {task.status.err}")
     running = [task for task in tasks if task.is_wanted and task.status.state == TaskState.RUNNING]
     if settings.command:
         node_id = running[-1].node_id if running else ""
     else:
-        node_id = homes.catalog.node_id(service.spec.name, subject.slot, volumes[0])
+        node_id = subject.node_of(homes.catalog, volumes[0])
     node = view.node(node_id)
     if node is None:
         return Readiness(waits_for="its task isn't running")
@@ -77,18 +79,18 @@ def readiness(view: SwarmView, subject: Subject, service: Service, state: Backup
         return Readiness(waits_for=f"member {subject.name}.{subject.slot} is not ready, so its data may be outdated")
     if settings.command:
         return Readiness(node_id=node_id, task_id=running[-1].id)
-    reason = _reason_to_leave_running(view, subject, node_id)
+    consistency = consistency_of(view, subject)
+    reason = _reason_to_leave_running(view, volumes, node_id, consistency)
     if reason:
         return Readiness(waits_for=reason)
-    return Readiness(node_id=node_id, stop_ns=longest_stop_ns(view, volumes, node_id))
+    return Readiness(node_id=node_id, stop_ns=longest_stop_ns(view, volumes, node_id), consistency=consistency)
 
 
-def _reason_to_leave_running(view: SwarmView, subject: Subject, node_id: str) -> str:
+def _reason_to_leave_running(view: SwarmView, volumes: tuple[str, ...], node_id: str, consistency: str) -> str:
     """Return why a backup of files can't stop or pause their writers now; empty if it can, or needn't."""
-    volumes = subject.volumes
-    if subject.settings.consistency == PAUSE:
+    if consistency == PAUSE:
         return reason_to_keep_any(view, _writers(view, volumes, node_id))
-    if subject.settings.consistency != STOP:
+    if consistency != STOP:
         return ""
     if any(task.status.state < TaskState.RUNNING for task in tasks_using(view, volumes, node_id)):
         return "its task is starting"
@@ -161,7 +163,7 @@ def stopping_writers(
 
 def pausing_for_backup(view: SwarmView, subject: Subject, node_id: str, state: BackupState) -> list[Action]:
     """Record that members count as absent during a backup. Raises OutOfSequence if they have become needed."""
-    pauses = subject.settings.consistency == PAUSE and not subject.settings.command
+    pauses = consistency_of(view, subject) == PAUSE
     writers = _writers(view, subject.volumes, node_id) if pauses else []
     if reason := reason_to_keep_any(view, writers):
         raise OutOfSequence(reason)

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 
 from shoal.core.data.backups.origins import of_complete_runs, of_one_swarm
 from shoal.core.data.backups.settings import CHECK_FILES
-from shoal.core.data.backups.subjects import Subject
+from shoal.core.data.backups.subject import Subject
 from shoal.core.data.volumes.homes import Homes
 from shoal.core.orchestrate.plan import Plan
 from shoal.core.services.cron import counted_from_ns, due_runs
@@ -61,7 +61,7 @@ def rehearsal_node(view: SwarmView, homes: Homes, subject: Subject, chosen_id: s
     """Return the chosen node, or the one with the slot's data: that has its image and whatever else it mounts."""
     service = subject.service
     assert service is not None, "only the data of services is rehearsed"
-    places = [homes.catalog.node_id(subject.name, subject.slot, volume) for volume in subject.volumes]
+    places = [subject.node_id(homes.catalog)]
     places += [task.node_id for task in homes.slots_of(service.id).get(subject.slot, ()) if task.is_wanted]
     return view.node(chosen_id or next(filter(None, places), ""))
 
@@ -78,12 +78,12 @@ def rehearsal_obstacle(subject: Subject, node: Node | None) -> str:
 
 def newest_run(snapshots: Sequence[Snapshot], subject: Subject, swarm_id: str) -> tuple[Snapshot, ...]:
     """Return the snapshots of a slot's newest backup. Raises NotFound, InvalidArgument."""
-    wanted = {(snapshot.kind, snapshot.volume, snapshot.slot) for snapshot in subject.snapshots("")}
-    complete = of_complete_runs(snapshots)
-    found = [snapshot for snapshot in complete if (snapshot.kind, snapshot.volume, snapshot.slot) in wanted]
-    # if there are none of this service, it may have saved them under an earlier name
-    of_service = [snapshot for snapshot in found if snapshot.service_name == subject.name]
-    own = of_one_swarm(of_service or found, swarm_id)
+    wanted = {(snapshot.kind, snapshot.volume) for snapshot in subject.snapshots("")}
+    found = [snapshot for snapshot in of_complete_runs(snapshots) if (snapshot.kind, snapshot.volume) in wanted]
+    slots = {(subject.name, subject.slot), *subject.writers}
+    of_writers = [snapshot for snapshot in found if (snapshot.service_name, snapshot.slot) in slots]
+    # if there are none of these services, they may have saved them under earlier names
+    own = of_one_swarm(of_writers or [snapshot for snapshot in found if snapshot.slot == subject.slot], swarm_id)
     run = tuple(snapshot for snapshot in own if snapshot.run == own[-1].run)
     missing = sorted(set(subject.names) - {snapshot.volume for snapshot in run})
     if run:
@@ -102,6 +102,17 @@ def rehearsed(state: BackupState, outcome: str, error: str, now_ns: int) -> Back
     if outcome:
         return replace(state, rehearsal=replace(ended, error=""), proven_at_ns=now_ns)
     return replace(state, rehearsal=replace(ended, error=error or before.error))
+
+
+def keeps_old_snapshots(state: BackupState) -> bool:
+    """Whether rehearsals used to succeed and now fail, so that only an old snapshot may be any good."""
+    return bool(state.proven_at_ns and state.rehearsal.error)
+
+
+def warning_of(state: BackupState) -> str:
+    """Return what there is to say about a backup that has succeeded."""
+    kept = "old snapshots are kept until a rehearsal succeeds again" if keeps_old_snapshots(state) else ""
+    return "; ".join(filter(None, (state.warning, kept)))
 
 
 def rehearsal_key(key: str) -> str:

@@ -14,7 +14,7 @@ from posixpath import normpath
 from shoal.core.containers.volume import check_volume
 from shoal.core.data.backups.loading import loader_of
 from shoal.core.data.backups.origins import of_complete_runs, of_one_swarm
-from shoal.core.data.backups.subjects import Subject
+from shoal.core.data.backups.subject import Subject
 from shoal.core.data.copies.catalog import Catalog
 from shoal.core.data.copies.damage import damage_obstacle
 from shoal.core.data.members.restored import has_other_data
@@ -131,13 +131,18 @@ def new_restore(
     run, best = _snapshot_ids(snapshots, chosen)
     present = {folder.path for folder in folders}
     filled = {folder.path for folder in folders if folder.has_data}
+    if loader is not None:
+        # the files beside a dump have runs of their own
+        run = {name: best[name] for name in group.volumes if name in best and name != volume}
+        lost = {name: run[name] for name in run if _lacks_current_copy(view, target, name, filled)}
+        draft = replace(draft, snapshots_beside_dump=lost | _also_lost(view, group, run, filled))
     for name in group.volumes:
         if name in ids or not _lacks_current_copy(view, target, name, filled):
             continue
         if name in best:
             ids[name] = best[name]
         elif not is_folder(name):
-            _check_without_snapshot(view, name, volume, target)
+            _check_without_snapshot(view, name, volume, target, snapshots)
         elif name not in present and draft.source_id != target.id:
             raise Conflict(
                 f"{name} belongs with {volume} but has no snapshot: copy it to that node first, or create it"
@@ -252,9 +257,13 @@ def _lacks_current_copy(view: SwarmView, node: Node, volume: str, filled_folders
     return was_used and not is_still_used
 
 
-def _check_without_snapshot(view: SwarmView, name: str, restored: str, target: Node) -> None:
+def _check_without_snapshot(
+    view: SwarmView, name: str, restored: str, target: Node, snapshots: Iterable[Snapshot]
+) -> None:
     """Refuse to leave a volume's data behind. An outdated copy will do if it is the best that can be reached."""
     having, place = holders(view, name), node_name(target, target.id)
+    if any((snapshot.kind, snapshot.volume) == (DUMP, name) for snapshot in snapshots) and loader_of(view, name):
+        raise Conflict(f"volume {name} belongs with {restored}, and has a dump: restore {name}, which brings both")
     refusal = f"volume {name} belongs with {restored} but has no snapshot"
     if having and not has_volume(view, target, name):
         raise Conflict(

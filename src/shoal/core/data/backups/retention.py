@@ -8,7 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from shoal.core.data.backups.subjects import Subject, subjects_of
+from shoal.core.data.backups.subject import Subject
+from shoal.core.data.backups.subjects import subjects_of
 from shoal.core.orchestrate.plan import Plan
 from shoal.core.settings.service import BACKUP_KEEP
 from shoal.core.view import SwarmView
@@ -79,17 +80,23 @@ def _retention(subject: Subject) -> Retention:
 
 
 def former_names(view: SwarmView, subject: Subject) -> tuple[str, ...]:
-    """Return the removed services whose snapshots of the same volumes count as the subject's own."""
+    """Return the services that have led the backup of the same volumes, and whose snapshots count as its own."""
     if subject.service is None:
         return ()
     own, recorded = _retention(subject), RETENTIONS.all(view)
+    writers = {name for name, _ in subject.writers}
+
+    def has_handed_over(name: str) -> bool:
+        # another service that still exists may have a volume of the same name on another node
+        return name != subject.name and (name in writers or view.service_named(name) is None)
+
     names: set[str] = set()
     if subject.name in recorded:
         names.update(recorded[subject.name].former_names)
     for name, earlier in recorded.items():
-        if view.service_named(name) is None and _continues(own, earlier):
+        if has_handed_over(name) and _continues(own, earlier):
             names |= {name, *earlier.former_names}
-    return tuple(sorted(name for name in names if view.service_named(name) is None))
+    return tuple(sorted(filter(has_handed_over, names)))
 
 
 def _continues(own: Retention, earlier: Retention) -> bool:

@@ -16,17 +16,21 @@ from shoal.core.data.backups.known_repositories import with_address_warning
 from shoal.core.data.backups.losses import with_loss
 from shoal.core.data.backups.rehearsals import rehearsed, with_due_rehearsal
 from shoal.core.data.backups.retention import plan_retentions
-from shoal.core.data.backups.subjects import Subject, subjects
+from shoal.core.data.backups.saved_data import saved_like, with_snapshots
+from shoal.core.data.backups.subject import Subject
+from shoal.core.data.backups.subjects import subjects
+from shoal.core.data.copies.catalog import Catalog
 from shoal.core.data.volumes.homes import Homes
 from shoal.core.orchestrate.plan import Plan
 from shoal.core.services.cron import counted_from_ns, due_runs
 from shoal.core.view import SwarmView
 from shoal.lib.units import SECOND_NS
-from shoal.model.backups import BACKUPS, BackupState, Snapshot
+from shoal.model.actions import Action
+from shoal.model.backups import BACKUPS, SAVED_DATA, BackupState, Snapshot
 from shoal.model.base import replace
 from shoal.model.objects import Secret
 
-# few, since each attempt may restart the service
+# few, since each attempt may interrupt the service
 MAX_ATTEMPTS = 3
 RETRY_NS = 15 * 60 * SECOND_NS
 
@@ -38,10 +42,12 @@ def plan_backups(
     plan, states, homes = Plan(), BACKUPS.all(view), Homes(view)
     secrets_by_name = {secret.spec.name: secret for secret in secrets}
     backed_up = list(subjects(view, confinement))
+    keys = {subject.key for subject in backed_up}
+    left_behind = {key: state for key, state in states.items() if key not in keys}
     for subject in backed_up:
-        before = states.pop(subject.key, None)
+        before = states.get(subject.key)
         with confinement.to(subject.service.id if subject.service is not None else subject.key):
-            state = with_loss(homes, subject, before or first_state(now_ns))
+            state = with_loss(view, homes, subject, before or taken_over(view, subject, left_behind.values(), now_ns))
             state = with_address_warning(state, secrets_by_name.get(subject.settings.repository))
             if not holds_backups(view):
                 state = _due(plan, subject, state, now_ns)
@@ -53,7 +59,7 @@ def plan_backups(
                 plan.add(BACKUPS.put(view, subject.key, state), f"{subject.key}: backup scheduled")
     # a record without a subject may be that of a service that was left out
     if not confinement.errors:
-        for key in states:
+        for key in left_behind:
             plan.add(BACKUPS.remove(view, key), f"{key}: no longer backed up")
     left_out = {service.spec.name for service in map(view.service, confinement.errors) if service is not None}
     plan_coverage(plan, view, backed_up, left_out, now_ns)
@@ -64,6 +70,27 @@ def plan_backups(
 def first_state(now_ns: int) -> BackupState:
     """Return the state of a schedule that starts now."""
     return BackupState(since_ns=now_ns, last_due_ns=now_ns)
+
+
+def taken_over(view: SwarmView, subject: Subject, others: Iterable[BackupState], now_ns: int) -> BackupState:
+    """Return the state of a backup that has none yet: its volumes may have had one under another slot's name."""
+    saved = saved_like(view, Catalog(view), subject)
+    known = list(filter(None, saved))
+    ids = {copy.snapshot.id for copy in known}
+    for state in others:
+        if any(snapshot.id in ids for snapshot in state.snapshots):
+            return state
+    if not known or len(known) < len(saved):
+        return first_state(now_ns)
+    # so that a backup which was missed meanwhile is made up for
+    saved_at_ns = min(now_ns, *(copy.snapshot.at_ns for copy in known))
+    return replace(
+        first_state(saved_at_ns),
+        succeeded_at_ns=saved_at_ns,
+        snapshots=tuple(copy.snapshot for copy in known),
+        proven_at_ns=min(copy.proven_at_ns for copy in known),
+        repository_id=known[0].repository_id,
+    )
 
 
 def _due(plan: Plan, subject: Subject, state: BackupState, now_ns: int) -> BackupState:
@@ -137,6 +164,19 @@ def in_repository(state: BackupState, address: str, repository_id: str) -> Backu
         repository_id=repository_id,
         proven_at_ns=state.proven_at_ns if is_same else 0,
     )
+
+
+def plan_success(
+    view: SwarmView, subject: Subject, state: BackupState, snapshots: tuple[Snapshot, ...], warning: str, now_ns: int
+) -> list[Action]:
+    """Store the result of a backup, also under each of its volumes."""
+    records = with_snapshots(view, subject, snapshots, state.repository_id)
+    lacks_proof = any(not record.copies[-1].proven_at_ns for record in records.values())
+    # after a failed rehearsal, the time of the last good one is what keeps old snapshots
+    if lacks_proof and not state.rehearsal.error:
+        state = replace(state, proven_at_ns=0)
+    actions = [SAVED_DATA.put(view, name, record) for name, record in records.items()]
+    return [*actions, BACKUPS.put(view, subject.key, succeeded(state, snapshots, warning, now_ns))]
 
 
 def succeeded(state: BackupState, snapshots: tuple[Snapshot, ...], warning: str, now_ns: int) -> BackupState:

@@ -22,6 +22,8 @@ from shoal.model.backups import STOP
 from shoal.model.base import Struct
 
 CHECK_HEALTH, CHECK_FILES = "health", "files"
+# the consistency is about a volume, whoever asks for its backup
+_OF_A_BACKUP = [setting for setting in BACKUP_SETTINGS if setting is not BACKUP_CONSISTENCY]
 
 
 class BackupSettings(Struct):
@@ -34,16 +36,25 @@ class BackupSettings(Struct):
     schedule: CronSettings | None
     keep: tuple[str, ...]
     command: str = ""
-    consistency: str = STOP
     load_command: str = ""
     check: str = CHECK_HEALTH
     rehearsal_schedule: CronSettings | None = None
     rehearses_weekly: bool = True
 
+    def saves_like(self, other: BackupSettings) -> bool:
+        """Whether one backup can serve both."""
+        return (self.repository, self.schedule, self.keep) == (other.repository, other.schedule, other.keep)
+
+
+def asks_for_backup(labels: Mapping[str, str]) -> bool:
+    """Whether a service has settings of its own, rather than just those of the swarm."""
+    return any(setting.is_set(labels) for setting in _OF_A_BACKUP)
+
 
 def backup_settings(labels: Mapping[str, str]) -> BackupSettings | None:
     """Return the settings in labels, None if there are none. Raises InvalidArgument."""
-    given = next((setting for setting in BACKUP_SETTINGS if not setting.is_default(labels)), None)
+    consistency = BACKUP_CONSISTENCY.parse(labels)
+    given = next((setting for setting in _OF_A_BACKUP if not setting.is_default(labels)), None)
     if given is None:
         return None
     if not BACKUP_REPOSITORY.of(labels):
@@ -51,14 +62,13 @@ def backup_settings(labels: Mapping[str, str]) -> BackupSettings | None:
             f"{given.subject} needs {BACKUP_REPOSITORY}: "
             "the name of a secret with RESTIC_REPOSITORY and RESTIC_PASSWORD"
         )
-    if BACKUP_COMMAND.is_set(labels) and not BACKUP_CONSISTENCY.is_default(labels):
+    if BACKUP_COMMAND.is_set(labels) and consistency not in ("", STOP):
         raise BACKUP_CONSISTENCY.refusal(f"it is for files, but {BACKUP_COMMAND} saves a dump instead: remove one")
     return BackupSettings(
         repository=BACKUP_REPOSITORY.of(labels),
         schedule=_schedule(BACKUP_SCHEDULE, labels),
         keep=BACKUP_KEEP.parse(labels),
         command=BACKUP_COMMAND.parse(labels),
-        consistency=BACKUP_CONSISTENCY.parse(labels),
         load_command=BACKUP_LOAD.parse(labels),
         check=BACKUP_CHECK.parse(labels),
         rehearsal_schedule=None if BACKUP_REHEARSE.of(labels) == "never" else _schedule(BACKUP_REHEARSE, labels),

@@ -12,13 +12,13 @@ from collections.abc import Iterator, Mapping, Sequence
 from shoal.core.data.backups.inventory import NO_BACKUP, REMOTE, VOLUME, DataItem, inventory
 from shoal.core.data.copies.catalog import Catalog
 from shoal.core.data.volumes.homes import Homes
+from shoal.core.data.volumes.last_backup import last_saved
 from shoal.core.data.volumes.moves.groups import data_of_task, may_be_running, users_on
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
-from shoal.model.backups import BACKUPS, slot_key
 from shoal.model.base import Struct, replace
 from shoal.model.objects import Node, node_name
-from shoal.model.volumes.calls import FoundFolder, FoundVolume
+from shoal.model.volumes.calls import FoundFolder, FoundVolume, ReplacedCopy
 from shoal.model.volumes.moves import MOVES
 from shoal.model.volumes.records import CopyState
 
@@ -39,6 +39,7 @@ class ListedVolume(Struct):
     target: str = ""
     proven_at_ns: int = 0
     gap: str = ""
+    replaced_at_ns: int = 0
 
 
 def list_volumes(view: SwarmView, surveys: Mapping[str, Sequence[FoundVolume]]) -> list[ListedVolume]:
@@ -75,6 +76,25 @@ def list_data(
             )
     found = (*rows.values(), *old_copies)
     return sorted(found, key=lambda volume: (volume.kind != VOLUME, volume.name, volume.is_outdated, volume.node_name))
+
+
+def with_replaced_copies(
+    view: SwarmView, listed: Sequence[ListedVolume], replaced: Mapping[str, Sequence[ReplacedCopy]]
+) -> list[ListedVolume]:
+    """Add what the nodes keep of replaced volumes, after the other rows."""
+    copies = [
+        ListedVolume(
+            name=copy.name,
+            node_id=node_id,
+            node_name=node_name(view.node(node_id), node_id),
+            size_bytes=copy.size_bytes,
+            is_outdated=True,
+            replaced_at_ns=copy.replaced_at_ns,
+        )
+        for node_id, of_node in replaced.items()
+        for copy in of_node
+    ]
+    return [*listed, *sorted(copies, key=lambda volume: (volume.name, volume.replaced_at_ns))]
 
 
 def _unlisted(view: SwarmView, item: DataItem, folders: Sequence[FoundFolder] | None) -> ListedVolume:
@@ -125,25 +145,18 @@ def _of_node(view: SwarmView, homes: Homes, node: Node, survey: Sequence[FoundVo
         running = {view.revision_of(task).spec.name for task in tasks if volume in data_of_task(view, task)}
         copy = homes.catalog.copy_on(volume, node.id)
         is_left = copy.state == CopyState.OUTDATED and not copy.is_damaged and not running
+        saved = None if is_left else last_saved(view, homes.catalog, volume, node.id)
         yield ListedVolume(
             name=volume,
             node_id=node.id,
             node_name=name,
             size_bytes=size_bytes,
             services=tuple(sorted(running.union(service for service, _ in slots))),
-            backed_up_at_ns=0 if is_left else _last_backup_ns(view, slots, volume),
+            backed_up_at_ns=saved.snapshot.at_ns if saved else 0,
+            proven_at_ns=saved.proven_at_ns if saved else 0,
             is_outdated=is_left,
             note=_note(view, homes.catalog, node, volume, survey is not None),
         )
-
-
-def _last_backup_ns(view: SwarmView, slots: Sequence[tuple[str, int]], volume: str) -> int:
-    times_ns = []
-    for service_name, slot in slots:
-        state = BACKUPS.get(view, slot_key(service_name, slot))
-        if state is not None:
-            times_ns += [snapshot.at_ns for snapshot in state.snapshots if snapshot.volume == volume]
-    return max(times_ns, default=0)
 
 
 def _note(view: SwarmView, catalog: Catalog, node: Node, volume: str, has_answered: bool) -> str:

@@ -10,26 +10,29 @@ import shlex
 from collections.abc import Iterable, Iterator
 
 from shoal.core.cluster.node_references import node_reference
+from shoal.core.data.copies.catalog import Catalog
+from shoal.core.data.volumes.last_backup import last_saved
 from shoal.core.data.volumes.moves.placement import drain_targets
 from shoal.core.services.data_sources import mounted_data
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
 from shoal.language.texts import age_text
 from shoal.lib.units import DAY_NS, SECOND_NS, format_time
-from shoal.model.backups import BACKUPS, Snapshot
+from shoal.model.backups import BACKUPS, Snapshot, slot_key
 from shoal.model.objects import Node, Service
 from shoal.model.status.remedies import Loss, RemedyStep
 
 
 def last_snapshot(view: SwarmView, service: Service, slot: int, source: str = "") -> Snapshot | None:
-    """Return that of one volume or folder, or of any of a slot's. Of the slots that share one, only one backs it up."""
-    names = [source] if source else mounted_data(service.spec, service.id, slot)
-    found = []
-    for state in BACKUPS.all(view).values():
-        for snapshot in state.snapshots:
-            is_of_slot = (snapshot.service_name, snapshot.slot) == (service.spec.name, slot)
-            if snapshot.volume in names or (is_of_slot and not source):
-                found.append(snapshot)
+    """Return that of one volume or folder, or of any of a slot's."""
+    catalog, found = Catalog(view), []
+    for name in [source] if source else mounted_data(service.spec, service.id, slot):
+        binding = catalog.newest_binding(service.spec.name, slot, name)
+        if saved := last_saved(view, catalog, name, binding.node_id if binding else ""):
+            found.append(saved.snapshot)
+    # a dump may be of data that is in no volume
+    if not source and (state := BACKUPS.get(view, slot_key(service.spec.name, slot))):
+        found += [snapshot for snapshot in state.snapshots if snapshot.volume == service.spec.name]
     return max(found, key=lambda snapshot: snapshot.at_ns, default=None)
 
 

@@ -1,7 +1,7 @@
 """Which volumes go with a stack, for `shoal stack rm --volumes`.
 
 A removal can't be undone, so only a volume that the stack has created and used alone goes. An external volume or a
-folder stays, with the reason. A volume that has backups makes the whole command fail.
+folder stays, with the reason. A volume whose service names a repository makes the whole command fail.
 """
 
 from __future__ import annotations
@@ -77,10 +77,14 @@ def _is_of_stack(binding: Binding, stack: str) -> bool:
 
 
 def _check_is_expendable(view: SwarmView, name: str, place: str) -> None:
-    """Raise Conflict if a volume is being moved, or has ever had backups."""
+    """Raise Conflict if a volume is being moved, or a service has ever named a repository for it.
+
+    That the swarm's repository covers it says nothing about its worth, since that also covers staging.
+    """
     refuse_conflicting_move(view, (name,), ())
-    if COVERAGES.get(view, name) is not None:
+    coverage = COVERAGES.get(view, name)
+    if coverage is not None and not coverage.is_by_default:
         raise Conflict(
             f"volume {name} was set up for backups, so its data seems to matter: leave out --volumes, "
-            f"and then run `shoal volume rm {name}` on node {place} if you are sure"
+            f"and then run `shoal volume rm --node {place} {name}` if you are sure"
         )

@@ -2,7 +2,8 @@
 
     unfinished/RANDOM/NAME/   being filled by a move, a restore or a backup; worthless after a restart of the daemon,
                               since a power cut may have left files with the right size and time but wrong content
-    old/TIME/NAME/            a volume that was moved away or replaced at that time, kept for a day
+    old/TIME/NAME/            a volume that was moved away at that time, kept for a day
+    replaced/TIME/NAME/       a volume or its files that a restore or an import has replaced, until a user removes them
     switches/MOVE.json        while a move replaces volumes and folders: where the earlier data of each goes
     stamps/                   see `engine/volumes/stamp_files.py`
 
@@ -47,8 +48,15 @@ class StagingArea:
         return self.root / name
 
     def place_for_old(self, name: str, now_ns: int) -> Path:
-        """Return the path that a volume gets when it becomes an old copy."""
-        directory = self.part("old") / str(now_ns)
+        """Return the path that a volume gets when it has moved away."""
+        return self._place_in("old", name, now_ns)
+
+    def place_for_replaced(self, name: str, now_ns: int) -> Path:
+        """Return the path that a volume gets when other data takes its place."""
+        return self._place_in("replaced", name, now_ns)
+
+    def _place_in(self, part: str, name: str, now_ns: int) -> Path:
+        directory = self.part(part) / str(now_ns)
         directory.mkdir(exist_ok=True)
         for each in (self.root.parent, self.root, directory.parent):
             sync_directory(each)
@@ -75,22 +83,38 @@ class StagingArea:
 
     def old_copies(self) -> Iterator[tuple[Path, int]]:
         """Yield the old copies, each with the time until which it is kept."""
-        for path in sorted(self.root.glob("old/*/*")):
+        return ((path, at_ns + OLD_COPY_KEPT_NS) for path, at_ns in self._copies_in("old"))
+
+    def replaced_copies(self) -> Iterator[tuple[Path, int]]:
+        """Yield the replaced copies, each with the time at which it was replaced."""
+        return self._copies_in("replaced")
+
+    def _copies_in(self, part: str) -> Iterator[tuple[Path, int]]:
+        for path in sorted(self.root.glob(f"{part}/*/*")):
             if path.parent.name.isdecimal():
-                yield path, int(path.parent.name) + OLD_COPY_KEPT_NS
+                yield path, int(path.parent.name)
 
     def unfinished(self) -> Collection[Path]:
         """Return the places of unfinished copies."""
         return list(self.root.glob("unfinished/*"))
 
     def remove_expired(self, now_ns: int) -> None:
-        """Remove the old copies whose day is over, unless they may have to be put back. Raises OSError."""
+        """Remove the old copies whose day is over. Raises OSError."""
+        self._remove([path for path, kept_until_ns in self.old_copies() if kept_until_ns <= now_ns])
+
+    def remove_copies(self, names: Collection[str]) -> int:
+        """Remove the old and the replaced copies of these volumes; return their number. Raises OSError."""
+        return self._remove([path for path, _ in (*self.old_copies(), *self.replaced_copies()) if path.name in names])
+
+    def _remove(self, paths: list[Path]) -> int:
+        """Remove copies, unless they may have to be put back."""
         needed = {old for file in self.root.glob("switches/*.json") for old in _read_switch(file).values()}
-        for path, kept_until_ns in list(self.old_copies()):
-            if kept_until_ns <= now_ns and path not in needed:
-                remove_tree(path)
-                with contextlib.suppress(OSError):
-                    path.parent.rmdir()
+        removable = [path for path in paths if path not in needed]
+        for path in removable:
+            remove_tree(path)
+            with contextlib.suppress(OSError):
+                path.parent.rmdir()
+        return len(removable)
 
     def free_bytes(self) -> int:
         return shutil.disk_usage(self.root.parent).free

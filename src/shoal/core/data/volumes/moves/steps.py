@@ -20,14 +20,14 @@ from shoal.core.members.quorum import interrupting
 from shoal.core.orchestrate.plan import NewId, new_task
 from shoal.core.orchestrate.ports.awaited_ports import exposed_ports_of
 from shoal.core.orchestrate.slots import age_key, is_dirty
-from shoal.core.services.data_sources import has_slots, is_folder, is_part_of, keeps_data, sources_of
+from shoal.core.services.data_sources import has_slots, is_folder, is_part_of, keeps_data, overlap, sources_of
 from shoal.core.services.label_proxies import is_label_proxy, is_site
 from shoal.core.tasks.reachability import is_down
 from shoal.core.tasks.silent_nodes import may_be_blip
 from shoal.core.view import SwarmView
 from shoal.errors import Conflict
 from shoal.model.actions import Action, Create, PatchTask
-from shoal.model.backups import BACKUPS, slot_key
+from shoal.model.backups import BACKUPS, BESIDE_DUMP, DUMP, BackupState, slot_key
 from shoal.model.base import replace
 from shoal.model.objects import Node, Task, node_name
 from shoal.model.specs import ServiceSpec
@@ -143,11 +143,19 @@ def plan_completion(view: SwarmView, move: Move, target: Node, now_ns: int) -> l
     actions = [MOVES.put(view, move.id, done), *catalog.plan(), *_stop_companions(view, move), *plan_seed(view, move)]
     if move.is_restore:
         for name, slot in move.slots:
-            key = slot_key(name, slot)
-            state = BACKUPS.get(view, key)
-            if state is not None:
-                actions.append(BACKUPS.put(view, key, replace(state, restored_at_ns=now_ns)))
+            for key in (slot_key(name, slot), slot_key(name, slot) + BESIDE_DUMP):
+                if (state := BACKUPS.get(view, key)) is not None and _restores_data_of(move, state):
+                    actions.append(BACKUPS.put(view, key, replace(state, restored_at_ns=now_ns)))
     return actions
+
+
+def _restores_data_of(move: Move, state: BackupState) -> bool:
+    """A slot may have two backups. Its restored uploads must not let the dump of an empty database be saved."""
+    saved = [snapshot.volume for snapshot in state.snapshots]
+    is_of_folder = any(
+        snapshot.kind == DUMP and snapshot.volume == snapshot.service_name for snapshot in state.snapshots
+    )
+    return not saved or is_of_folder or overlap(saved, move.volumes)
 
 
 def _moved_sources(catalog: Catalog, move: Move) -> list[str]:

@@ -1,0 +1,55 @@
+"""Finds out how to reach a Redis or Valkey server from how its container was started."""
+
+from __future__ import annotations
+
+import contextlib
+import re
+import shlex
+from collections.abc import Iterator, Sequence
+from itertools import pairwise
+
+SERVER_NAMES = ("redis-server", "valkey-server")
+MAX_PASSWORD_FILES = 8
+_PASSWORD_VARIABLE = re.compile(r"(REDIS|VALKEY)\w*_PASS(WORD)?")
+_FILE = re.compile(r"/run/secrets/[\w.-]+|/[\w./-]+\.conf\b")
+
+
+def address_options(title: str) -> list[str]:
+    """Return the client's options for a server whose process has a title such as `redis-server *:6379`."""
+    if found := re.search(r" unixsocket:(\S+)", title):
+        return ["-s", found[1]]
+    if found := re.search(r" (\S*):(\d+)\b", title):
+        is_one_address = re.fullmatch(r"[1-9][\d.]+", found[1])
+        return [*(["-h", found[1]] if is_one_address else []), "-p", found[2]]
+    return []
+
+
+def given_passwords(arguments: Sequence[str], environment: Sequence[str]) -> Iterator[str]:
+    """Yield what the command and the variables may have made the password."""
+    variables = dict(line.partition("=")[::2] for line in environment)
+    for words in (arguments, *map(_words, (*arguments, *variables.values()))):
+        for option, value in pairwise(words):
+            if option == "--requirepass":
+                yield variables.get(value.lstrip("$").strip("{}"), value) if value.startswith("$") else value
+    yield from (value for name, value in variables.items() if _PASSWORD_VARIABLE.fullmatch(name))
+
+
+def password_files(arguments: Sequence[str], environment: Sequence[str]) -> list[str]:
+    """Return the paths of the settings and secrets that the command or a variable for Redis names."""
+    own = [line for line in environment if line.startswith(("REDIS", "VALKEY"))]
+    return list(dict.fromkeys(_FILE.findall(" ".join((*arguments, *own)))))[:MAX_PASSWORD_FILES]
+
+
+def password_in(path: str, content: str) -> str:
+    """Return the password that a file sets or is; empty if there is none."""
+    lines = (_words(line) for line in content.splitlines())
+    stated = [words[1] for words in lines if len(words) > 1 and words[0].lower() == "requirepass"]
+    if stated or path.endswith(".conf"):
+        return stated[-1] if stated else ""
+    return content.strip().partition("\n")[0]
+
+
+def _words(line: str) -> list[str]:
+    with contextlib.suppress(ValueError):
+        return shlex.split(line)
+    return []
