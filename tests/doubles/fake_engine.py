@@ -48,6 +48,7 @@ from shoal.model.containers.container import (
     RemoteManifest,
     WaitCondition,
 )
+from shoal.model.containers.spec import Mount
 from shoal.model.containers.streams import AttachOptions, ContainerStats, ExecConfig, ExecRecord, ProcessTable
 from shoal.model.containers.swarm_images import SharedImage
 from shoal.model.containers.volume import Volume, VolumeRequest, VolumeUsage
@@ -540,6 +541,14 @@ class FakeEngine:
         """There are no files."""
         self.get(container)
         return ()
+
+    async def claim_volume(self, mount: Mount, owner: str, containers: Sequence[Container]) -> tuple[str, ...]:
+        """There are no files."""
+        return ()
+
+    async def follow_image(self, mount: Mount, container: Container, *, is_overlapping: bool, is_in_use: bool) -> str:
+        """There are no files."""
+        return ""
 
     async def differing_file(self, old: Container, new: Container, directory: str) -> str:
         """There are no files."""

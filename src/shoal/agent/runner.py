@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import socket
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from typing import TypeVar
 
 import structlog
@@ -20,10 +20,10 @@ from shoal.agent.node_parts import NodeParts
 from shoal.agent.stamps import Writer
 from shoal.agent.task_checks import TaskChecks
 from shoal.agent.task_sandbox import as_host_ports, confined_if_rehearsed, mesh_of, sandbox_request, with_service_names
+from shoal.agent.volumes import image_files
 from shoal.agent.volumes.anonymous import AnonymousVolumes
 from shoal.agent.volumes.expected import ExpectedData
 from shoal.agent.volumes.file_servers import served_plugin_volumes
-from shoal.agent.volumes.hidden_files import hidden_file_warnings
 from shoal.agent.volumes.project_files import filling_warnings, fillings_of
 from shoal.core.containers.hosts import with_host_gateway
 from shoal.core.containers.volume import data_of, with_inherited, with_undeclared_volume
@@ -255,7 +255,8 @@ class TaskRunner:
             request, sandbox = await self._attach(host_ports)
             task = replace(self.task, hostname=socket.gethostname() if request.host_network else self.status.hostname)
             config = container_config(task, self.revision, parts.node_id, parts.description, image_id, payloads)
-            config = with_undeclared_volume(replace(config, fillings=fillings), parts.engine.images.get(image_id))
+            config = replace(config, fillings=fillings, release=self.revision.meta.created_version)
+            config = with_undeclared_volume(config, parts.engine.images.get(image_id))
             host_address = "127.0.0.1" if request.host_network else parts.network.host_address()
             config = replace(
                 config,
@@ -274,8 +275,7 @@ class TaskRunner:
         if container.config.fillings:
             self._release_permit()
             await self._while_wanted(parts.engine.prepare_fillings(container.id))
-        hidden = await hidden_file_warnings(parts.engine, container) if self.task.follows_compose else []
-        self._set(replace(self.status, warning="; ".join((*parts.engine.volumes.warnings(container.config), *hidden))))
+        self._set(replace(self.status, warning="; ".join(parts.engine.volumes.warnings(container.config))))
         self._volumes.note(container)
         if is_routed(self.revision.spec.labels):
             image = parts.engine.images.of_container(container.image_id)
@@ -297,16 +297,18 @@ class TaskRunner:
             async with self._through_gates(container):
                 await self._acquire_start_permit()
                 await self._volumes.take_over(is_starting=True)
+                if self.task.follows_compose:
+                    self._warn(await image_files.before_start(self._parts, container))
                 await self._stamp(container.id)
                 if not self._is_attached:
                     # the host may have rebooted since the container was created, which removes the namespace
                     await self._attach(self.status.host_ports)
                 container = await self._parts.engine.start(container.id)
         self._volumes.watch(container.id)
-        if container.config.fillings and (
-            left := await asyncio.to_thread(filling_warnings, self._parts, container.config)
-        ):
-            self._set(replace(self.status, warning="; ".join(filter(None, (self.status.warning, *left)))))
+        if self.task.follows_compose:
+            await image_files.after_change(self._parts, container)
+        if container.config.fillings:
+            self._warn(await asyncio.to_thread(filling_warnings, self._parts, container.config))
         status = ContainerStatus(container_id=container.id, pid=container.state.pid)
         if container.state.health is not None or self.task.awaited_ports or self._checks.ready_command:
             # the task stays STARTING until it works, but its container is reported now
@@ -448,6 +450,8 @@ class TaskRunner:
         await self._volumes.stop_watching()
         if container is not None:
             await self._volumes.look(container.id)
+            if self.task.follows_compose and container.state.started_at_ns:
+                await image_files.after_change(self._parts, container)
         await self._parts.stamps.end(self.task.id)
 
     async def _attach(self, host_ports: tuple[PortConfig, ...]) -> tuple[SandboxRequest, Sandbox]:
@@ -552,6 +556,9 @@ class TaskRunner:
         status, instruction = advance(self.status, event, self._parts.clock.now_ns(), detail)
         self._set(replace(status, interrupted=self._is_blameless and status.state == TaskState.FAILED))
         return instruction
+
+    def _warn(self, warnings: Iterable[str]) -> None:
+        self._set(replace(self.status, warning="; ".join(filter(None, (self.status.warning, *warnings)))))
 
     def _set(self, status: TaskStatus) -> None:
         assert status.state >= self.status.state, "the state of a task only moves forward"

@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 import functools
 import os
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import aclosing, asynccontextmanager
 from pathlib import Path
 from typing import BinaryIO
@@ -29,6 +29,7 @@ from shoal.engine.runtime.root import rootfs
 from shoal.engine.runtime.root.rootfs import ContainerLayout, rewrite_resolv_conf
 from shoal.engine.runtime.root.running import hold_root, open_bare_root
 from shoal.engine.runtime.stopped_root import fill_volumes, mount_stopped
+from shoal.engine.volumes.image_files import FilledVolume, ImageTree
 from shoal.engine.volumes.node_volumes import NodeVolumes
 from shoal.engine.work import ContainerWork
 from shoal.errors import Conflict, NotFound
@@ -45,6 +46,7 @@ from shoal.model.containers.container import (
     PathStat,
     RunStatus,
 )
+from shoal.model.containers.spec import Mount
 
 _PIPE_BYTES = 64 * 1024
 # how long the news of an exit may take
@@ -145,11 +147,38 @@ class ContainerFiles:
 
     async def differing_file(self, old: Container, new: Container, directory: str) -> str:
         """Return a path below a directory that the images of two containers don't have alike; empty if none."""
+        return await in_own_thread(differing_file, self._layers_of(old), self._layers_of(new), directory)
 
-        def layers_of(container: Container) -> tuple[Path, ...]:
-            return tuple(self._layout.layer_root / name for name in layer_directories(self._images, container.image_id))
+    def _layers_of(self, container: Container) -> tuple[Path, ...]:
+        return tuple(self._layout.layer_root / name for name in layer_directories(self._images, container.image_id))
 
-        return await in_own_thread(differing_file, layers_of(old), layers_of(new), directory)
+    async def claim_volume(self, mount: Mount, owner: str, containers: Sequence[Container]) -> tuple[str, ...]:
+        """Let a volume follow an owner's images if one of these has filled it, and return all of its owners."""
+
+        def claim(data: Path) -> tuple[str, ...]:
+            volume = FilledVolume(data)
+            for container in containers:
+                if owner not in volume.ledger.owners:
+                    # an earlier image may be gone
+                    with contextlib.suppress(NotFound):
+                        volume.claim(owner, ImageTree(container.image_id, self._layers_of(container), mount.target))
+            return volume.ledger.owners
+
+        async with self._volumes.exclusively(mount.source) as data:
+            return await shielded(in_own_thread(claim, data))
+
+    async def follow_image(self, mount: Mount, container: Container, *, is_overlapping: bool, is_in_use: bool) -> str:
+        """Give the untouched directories of a claimed volume a container's files; return one that stays hidden."""
+
+        def follow(data: Path) -> str:
+            volume = FilledVolume(data)
+            if volume.ledger.image_id == container.image_id:
+                return ""
+            tree = ImageTree(container.image_id, self._layers_of(container), mount.target)
+            return volume.follow(tree, is_overlapping=is_overlapping, is_in_use=is_in_use)
+
+        async with self._volumes.exclusively(mount.source) as data:
+            return await shielded(in_own_thread(follow, data))
 
     async def commit(self, container: str, request: CommitRequest) -> ImageRecord:
         """Create an image from a container. Raises InvalidArgument."""

@@ -33,6 +33,7 @@ from shoal.model.containers.container import (
     WaitCondition,
 )
 from shoal.model.containers.project_files import Filling
+from shoal.model.containers.spec import Mount
 from shoal.model.containers.streams import AttachOptions, ContainerStats, ExecConfig, ExecRecord, Output, ProcessTable
 from shoal.model.containers.swarm_images import EndedTag, SharedImage
 from shoal.model.containers.volume import Volume, VolumeRequest, VolumeUsage
@@ -356,6 +357,16 @@ class Files(Protocol):
 
     async def diff(self, container: str) -> tuple[FileChange, ...]:
         """Return the changes to the image's files, by path."""
+
+    async def claim_volume(self, mount: Mount, owner: str, containers: Sequence[Container]) -> tuple[str, ...]:
+        """Let a local volume follow an owner's images if one of these has filled it; return all of its owners."""
+
+    async def follow_image(self, mount: Mount, container: Container, *, is_overlapping: bool, is_in_use: bool) -> str:
+        """Give the untouched directories of a claimed volume the files of a container's image. Raises OSError.
+
+        Returns the path of a file that stays hidden, or nothing. `is_overlapping`: no file is removed yet.
+        `is_in_use`: a container can write there.
+        """
 
     async def differing_file(self, old: Container, new: Container, directory: str) -> str:
         """Return a path below a directory that the images of two containers don't have alike; empty if none."""

@@ -254,6 +254,8 @@ class Service(Struct, tag="service"):
     manual_change: ManualChange | None = None
     # None until a deployment of Shoal has stored it
     deployed: DeployedService | None = None
+    # see core/data/volumes/one_copy.py; None until it has had several replicas
+    shares_one_copy: bool | None = None
 
     @property
     def as_running(self) -> Service:

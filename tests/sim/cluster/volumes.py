@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import itertools
 import sys
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable
 from typing import Any
 
@@ -43,6 +43,7 @@ from tests.sim.hash_seed import fix_hash_seed
 
 RULES = {
     "no-row-is-lost": "a task starts only on a volume that has every acknowledged row, or those of its restore",
+    "anonymous-volume-is-kept": "each task of a server with one replica gets the anonymous volume of the first",
     "one-node-writes": "a volume is never written to on two nodes, unless a restore has given one up",
     "never-two-on-shared-storage": "two tasks of a slot with a lease never run at the same time",
     "lost-task-fails-over": "a task with a lease is replaced while its node is away",
@@ -60,19 +61,20 @@ RULES = {
 EPOCHS, EPOCH_SECONDS, REST_SECONDS, LEASE_SECONDS, FAILOVER_SECONDS = 3, 70.0, 200.0, 12, 45.0
 WRITE_PERIOD_SECONDS, AIMED_SHARE = 0.4, 0.2
 BACKED_UP = {"shoal.backup.repository": "backups", "shoal.backup.schedule": "@every 45s"}
-# name, replicas, labels, volumes; the first two share one
+# name, replicas, labels, volumes; the first two share one, and the last has an anonymous one
 SERVICES = (
     ("db", 1, BACKED_UP | {"shoal.backup.consistency": "stop"}, ("data", "wal")),
     ("archiver", 1, {}, ("wal",)),
     ("members", 2, {}, ("member-{{.Task.Slot}}",)),
     ("shared", 2, {"shoal.stateful.failover": f"{LEASE_SECONDS}s"}, ()),
+    ("queue", 1, {}, ("",)),
 )
 VOLUMES = ("data", "wal", "member-1", "member-2")
 SLOTS = sorted(f"{name}.{slot + 1}" for name, replicas, _, _ in SERVICES for slot in range(replicas))
 
 
 def spec_of(name: str, replicas: int, labels: dict[str, str], volumes: tuple[str, ...]) -> ServiceSpec:
-    mounts = tuple(Mount(type="volume", source=each, target=f"/{each[:3]}") for each in volumes)
+    mounts = tuple(Mount(type="volume", source=each, target=f"/{each[:3] or name}") for each in volumes)
     quickly = UpdateConfig(parallelism=1, monitor=10**9, failure_action="continue")
     return replace(container(mounts=mounts)(service_spec(name, replicas)), labels=labels, update_config=quickly)
 
@@ -98,8 +100,9 @@ class DataWorld(LightWorld):
         self.judged: Counter[str] = Counter()
         self.repository = Repository()
         self.has_errors = False
-        self._acknowledged: dict[str, set[int]] = {name: set() for name in VOLUMES}
-        self._restored_at = dict.fromkeys(VOLUMES, -1.0)
+        self._volumes, self._slots = list(VOLUMES), list(SLOTS)
+        self._acknowledged: dict[str, set[int]] = defaultdict(set)
+        self._restored_at: dict[str, float] = defaultdict(lambda: -1.0)
         self._numbers = itertools.count(1)
         self._faults: list[asyncio.Future[None]] = []
         # tasks on a node that a restore has given up: they may go on until that node hears of it
@@ -129,6 +132,10 @@ class DataWorld(LightWorld):
         if slot_of(run).startswith("shared."):
             twins = [each.host_name for each in others if slot_of(each) == slot_of(run)]
             self.check("never-two-on-shared-storage", not twins, f"{slot_of(run)} runs on {twins} and {host.name}")
+        if slot_of(run) == "queue.1":
+            (name,) = volumes_of(run.config)
+            self._volumes[len(VOLUMES) :] = self._volumes[len(VOLUMES) :] or [name]
+            self.check("anonymous-volume-is-kept", name == self._volumes[-1], f"{host.name} has made another")
         for name in sorted(volumes_of(run.config)):
             lacking = self._acknowledged[name] - set(host.volumes.rows.get(name, ()))
             if slot_of(run) == "reader.1":
@@ -152,7 +159,7 @@ class DataWorld(LightWorld):
     async def _write(self) -> None:
         while True:
             await self.pass_time(WRITE_PERIOD_SECONDS)
-            for host, name in itertools.product(self.hosts, VOLUMES):
+            for host, name in itertools.product(self.hosts, self._volumes):
                 for run in host.volumes.writers(name):
                     host.volumes.rows.setdefault(name, []).append(number := next(self._numbers))
                     self._acknowledged[name] |= {number} if self._counts(run) else set()
@@ -226,7 +233,7 @@ class DataWorld(LightWorld):
         await self._rest()
 
     async def _operate(self) -> None:
-        node_id, volume = self.chance.choice(self.hosts).node_id, self.chance.choice(VOLUMES)
+        node_id, volume = self.chance.choice(self.hosts).node_id, self.chance.choice(self._volumes)
         name, where = self.chance.choice(SERVICES)[0], self.chance.choice(["", node_id])
 
         async def update(term: Term) -> None:
@@ -302,7 +309,7 @@ class DataWorld(LightWorld):
         def unrest() -> str:
             moves = [move for move in MOVES.all(view).values() if not move.is_tidy]
             slots = sorted(map(slot_of, self._runs()))
-            return f"{moves} {slots}" if moves or slots != SLOTS else ""
+            return f"{moves} {slots}" if moves or slots != self._slots else ""
 
         def left() -> list[str]:
             return [
@@ -322,7 +329,7 @@ class DataWorld(LightWorld):
         self.check("backups-are-made", is_backed_up(), str(BACKUPS.get(view, "db/1")))
         if drained:
             self.check("drained-node-is-empty", not left(), f"{left()} run on {drained}")
-        for name in (each for each in VOLUMES if self._restored_at[each] < 0):
+        for name in (each for each in self._volumes if self._restored_at[each] < 0):
             having = [host.name for host in self.hosts if name in host.engine.volumes._records]
             self.check("one-copy-remains", len(having) == 1, f"{name} is on {having}")
 
@@ -345,9 +352,12 @@ class DataWorld(LightWorld):
             return [each for host in self.hosts for each in host.engine.list() if volumes_of(each.config)]
 
         await self.until(lambda: not left(), REST_SECONDS, lambda: f"{left()} are removed")
-        for host, name in itertools.product(self.hosts, VOLUMES):
+        for host, name in itertools.product(self.hosts, self._volumes):
             if name in host.engine.volumes._records:
                 await Daemon(host, host.agent).remove(name)
+        # the other engine keeps no anonymous volume
+        self._volumes, services = list(VOLUMES), services[:-1]
+        self._slots.remove("queue.1")
         places = {name: self.chance.choice(self.hosts) for name in VOLUMES}
         places["wal"] = places["data"]
 

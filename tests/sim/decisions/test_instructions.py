@@ -48,15 +48,8 @@ def test_a_short_name_stands_for_the_containers_of_its_service(swarm, monkeypatc
     assert swarm.shoal("inspect web --format {{.Spec.Name}}") == "shop_web\n"
 
 
-def test_a_service_stays_stopped_until_it_is_started(swarm, monkeypatch):
+def test_a_service_stays_stopped_until_it_is_started(swarm):
     deploy(swarm, web=service(1, deploy={"replicas": 2}))
-    # the simulation can't inspect containers
-    container, find = {"Mounts": [{"Type": "volume", "Destination": "/of/image"}]}, Client.find
-    monkeypatch.setattr(
-        Client, "find", lambda client, path: container if "/containers/" in path else find(client, path)
-    )
-    assert "would lose the volume at /of/image" in swarm.shoal("stop web", fails=True)
-    container.clear()
     for _ in range(2):
         swarm.shoal("stop web")
         assert releases_of(swarm, "web") == []
@@ -120,9 +113,8 @@ def test_start_takes_no_earlier_rollback_for_its_own_failure(swarm):
 
 
 def test_restart_and_rm_take_no_files_away(swarm):
-    deploy(swarm, one=service(1, volumes=["/data"]), two=service(1, volumes=["/data"], deploy={"replicas": 2}))
+    deploy(swarm, one=service(1, volumes=["/data"]))
     swarm.journal.clear()
-    assert "would lose the volume at /data" in swarm.shoal("restart two", fails=True)
     with at_request("DELETE ", lambda: pytest.fail("a container was to be removed")):
         assert "shoal stop" in swarm.shoal("rm -f -v one")
         swarm.shoal("rm one", fails=True)

@@ -160,7 +160,7 @@ def test_an_earlier_service_keeps_its_settings_and_waits_as_long_as_with_docker(
 def test_a_volume_that_the_file_only_names_is_known_from_the_nodes(swarm):
     witness = Witness(swarm)
     define_on(swarm)
-    swarm.start("shop_db", "--mount src=shop_data,dst=/data")
+    swarm.start_unprotected("shop_db", "--mount src=shop_data,dst=/data")
     assert risks(swarm) == ["shop_db"]
     assert "waits for its data" not in swarm.shoal("status --what-if", fails=None)
     cut_at = swarm.world.loop.now

@@ -60,7 +60,7 @@ def test_data_risk(swarm, reader, command):
 
 @pytest.mark.parametrize("way", ["--failover", "--stateful"])
 def test_second_writer(swarm, reader, way):
-    swarm.start("db", f"{DATA},volume-driver=disk")
+    swarm.start_unprotected("db", f"{DATA},volume-driver=disk")
     reader.finds("second-writer")
     reader.follow(way)
     reader.ends()
@@ -71,7 +71,7 @@ def test_second_writer(swarm, reader, way):
 
 
 def test_second_writer_on_a_file_server(swarm, reader):
-    swarm.start("db", f"{DATA},volume-opt=type=nfs,volume-opt=device=:/data,volume-opt=o=addr=10.0.0.9")
+    swarm.start_unprotected("db", f"{DATA},volume-opt=type=nfs,volume-opt=device=:/data,volume-opt=o=addr=10.0.0.9")
     reader.finds("second-writer")
     assert "--failover" not in reader.remedy
     reader.follow("--stateful")

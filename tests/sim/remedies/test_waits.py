@@ -268,7 +268,7 @@ def test_lease_end(swarm, reader):
 def test_undefined_volume(swarm, reader):
     first = swarm.hosts["h2"]
     define_on(swarm, first)
-    swarm.start("db", "--mount src=shop_data,dst=/data")
+    swarm.start("db", "--mount src=shop_data,dst=/data --label shoal.stateful=false")
     first.power_off()
     reader.waits("undefined-volume")
     assert not swarm.places("db")

@@ -112,6 +112,11 @@ class Swarm:
         self.pass_seconds(10)
         return self.places(name)[0]
 
+    def start_unprotected(self, name: str, mount: str) -> None:
+        """Run a service that gets its shared storage in an update, and so has no default protection."""
+        self.start(name)
+        self.shoal(f"service update {mount.replace('--mount', '--mount-add')} {name}")
+
     def database(self, flags: str = "", *, is_backed_up: bool = False) -> Host:
         self.shoal("secret create backups -", "RESTIC_REPOSITORY=/mnt/backups\nRESTIC_PASSWORD=p\n")
         host = self.start("db", f"{DATA} {flags} {'--backup-repository backups' * is_backed_up}")

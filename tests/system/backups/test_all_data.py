@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 import shutil
 import subprocess
 from functools import partial
@@ -96,13 +95,12 @@ def test_folders_and_anonymous_volumes(tmp_path: Path) -> None:
         assert listed(m1, str(uploads))[0]["Protection"] == "not protected: no backup is set up"
         create_repository(m1, "backups", repository)
         m1.shoal("swarm", "update", "--backup-repository", "backups", "--backup-all")
-        assert "/unnamed is not saved" in m1.shoal("volume", "backup", str(uploads)).stderr
+        assert "is not saved" not in m1.shoal("volume", "backup", str(uploads)).stderr
         m1.shoal(
             "service", "update", "--detach", "--no-resolve-image", "--backup-check", "grep one /uploads/row", "shop_db"
         )
         m1.shoal("volume", "rehearse", str(uploads))
         assert listed(m1, str(uploads))[0]["Protection"] == "protected"
-        assert "(anonymous, at /unnamed)" in m1.shoal("volume", "ls", "--swarm").stdout
 
         assert f"Both nodes have the same {shared}" in m1.shoal("volume", "move", f"{uploads}/", "w1").stdout
         assert inside("cat /*/row") == ["one"] * 4
@@ -121,43 +119,7 @@ def test_folders_and_anonymous_volumes(tmp_path: Path) -> None:
         w1.kill()
         wait_for_reason(m1, "shop_db", "waits for node w1")
         m1.shoal("volume", "restore", "--node", "m1", "shop_data")
-        assert inside("cat /data/row /uploads/row /shared/row") == ["one"] * 3
-
-
-def test_the_files_of_an_anonymous_volume_reach_the_named_one_as_the_warning_says(tmp_path: Path) -> None:
-    with running_lab(1, 0) as lab:
-        m1 = lab.node("m1")
-        m1.shoal(*stack_file(tmp_path, "db", volumes=("/data",)))
-        run_in_database(lab, "echo one >/data/row; chown -R 70 /data; chmod 700 /data")
-        warning = m1.shoal(*stack_file(tmp_path, "db"), "--wait").stderr
-        remedy = warning.split("`")[1].replace("VOLUME", "shop_data")
-        subprocess.run(["bash", "-o", "pipefail", "-c", remedy], env=os.environ | {"DOCKER_HOST": m1.host}, check=True)
-        assert run_in_database(lab, "cat /data/row; stat -c %u:%a /data /data/row") == ["one", "70:700", "70:644"]
-
-
-def test_a_release_keeps_the_files_of_anonymous_volumes_or_is_refused(tmp_path: Path) -> None:
-    kinds = {
-        "everywhere": {"deploy": {"mode": "global"}},
-        "with_port": {"ports": [{"target": 80, "published": 8080, "mode": "host"}]},
-    }
-    with running_lab(1, 1) as lab:
-
-        def deploy(release: str, **more):
-            script = f"trap exit TERM; printf {release} >>/data/releases; sleep 1d & wait"
-            common = {"image": "busybox", "command": ["sh", "-c", script], "volumes": ["/data"]}
-            services = {name: common | settings for name, settings in (kinds | more).items()}
-            (path := tmp_path / "compose.yaml").write_text(json.dumps({"services": services}))
-            return lab.node("m1").shoal("deploy", "--resolve-image", "never", "-c", str(path), "shop", check=False)
-
-        def files() -> list[str]:
-            nodes = map(lab.node, ("m1", "w1"))
-            containers = [(node, each) for node in nodes for each in node.docker("ps", "-q").stdout.split()]
-            return sorted(node.docker("exec", each, "cat", "/data/releases").stdout for node, each in containers)
-
-        assert deploy("a").returncode == 0
-        assert deploy("b", pair={"deploy": {"replicas": 2}}).returncode == 0
-        assert "would lose the files at /data" in deploy("c", pair={"deploy": {"replicas": 2}}).stderr
-        assert files() == ["ab", "ab", "ab", "b", "b"]
+        assert inside("cat /*/row") == ["one"] * 4
 
 
 @pytest.fixture

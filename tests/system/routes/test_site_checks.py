@@ -1,4 +1,4 @@
-"""What no simulation shows of a deployment's checks: the request through HAProxy, and the files of real images."""
+"""What no simulation shows of a deployment's checks: the request through HAProxy."""
 
 import json
 
@@ -40,15 +40,3 @@ def test_errors_fail_a_release_and_a_maintenance_page_does_not(node, tmp_path):
     assert (code, "warning" in printed) == (0, False), printed
     container = node.docker("ps", "-q", "--filter", "name=shop_web").stdout.split()[0]
     assert "Shoal" in node.docker("exec", container, "cat", "/tmp/agents").stdout
-
-
-def test_a_volume_that_hides_the_files_of_a_new_image_is_named(node, tmp_path):
-    def release(number, page):
-        name = f"assets{number}"
-        node.docker("run", "--name", name, "busybox", "sh", "-c", f"mkdir /w; echo {page} >/w/page; echo {number} >/n")
-        node.docker("commit", name, name)
-        return deploy(node, tmp_path, "files", {"image": name, "command": "sleep 999", "volumes": ["assets:/w"]})[1]
-
-    release(1, "one")
-    assert "hides" not in release(2, "one")
-    assert "volume files_assets hides the new image's files in /w, such as 'page'" in release(3, "two")

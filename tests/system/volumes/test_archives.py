@@ -129,16 +129,14 @@ def test_a_preview_is_migrated_and_then_removed_with_its_data(lab: Lab, tmp_path
     assert not get(m2, "/shoal/status")["Alerts"]
 
 
-def test_a_new_folder_is_its_users_and_an_anonymous_volume_is_a_risk_once_it_has_files(
-    lab: Lab, tmp_path: Path
-) -> None:
+def test_a_new_folder_is_its_users_and_an_anonymous_volume_is_data_once_it_has_files(lab: Lab, tmp_path: Path) -> None:
     m2, file = lab.node("m2"), tmp_path / "compose.yaml"
     settings = "image: busybox, init: true, command: sleep 9999, user: '1000', volumes: [/pg, './rows:/pg/18/docker']"
     file.write_text(f"services: {{db: {{{settings}, healthcheck: {{test: 'true', interval: 1h}}}}}}")
     m2.shoal("stack", "deploy", "-c", str(file), "--resolve-image", "never", "--wait", "--timeout", "1m", "kit")
     m2.shoal("exec", "kit_db", "touch", "/pg/18/docker/row")
-    assert "anonymous" not in m2.shoal("status").stdout
+    before = set(m2.shoal("volume", "ls", "--swarm", "--quiet").stdout.split())
     m2.shoal("exec", "--user", "0", "kit_db", "touch", "/pg/stray")
-    wait_for(lambda: "anonymous" in m2.shoal("status").stdout, "the file is noticed")
+    wait_for(lambda: set(m2.shoal("volume", "ls", "--swarm", "--quiet").stdout.split()) - before, "the file is noticed")
     m2.shoal("service", "update", "--no-resolve-image", "--env-add", "A=1", "kit_db")
     m2.shoal("exec", "kit_db", "ls", "/pg/stray")

@@ -53,7 +53,8 @@ def replace_node(
         wait_for(lambda: not api.get(path).get("ManagerStatus"), f"{name} to be demoted", DEMOTION_SECONDS)
         forming.form(plan)
         api.change(f"/nodes/{membership_of(new).node_id}", partial(with_labels_of, dead["Spec"]))
-        api.delete(path)
+        # the losses were checked above
+        api.delete(path, {"force": True})
         click.echo(f"Removed node {name}.")
         forming.settle_firewalls(manager)
         forming.warn_of_web_ports()

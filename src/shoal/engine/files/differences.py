@@ -30,28 +30,28 @@ def differing_file(old: Layers, new: Layers, directory: str) -> str:
         path, old, new = unvisited.popleft()
         if old == new:
             continue
-        before, after = _entries(old), _entries(new)
+        before, after = entries_of(old), entries_of(new)
         if is_database_folder([*before, *after]):
             continue
         for name in sorted(before.keys() | after.keys()):
-            files = [entry for entry in (before.get(name), after.get(name)) if entry and not _is_directory(entry)]
+            files = [entry for entry in (before.get(name), after.get(name)) if entry and not is_directory(entry)]
             entry_count += 1
             read_bytes += sum(file.lstat().st_size for file in files) if len(set(files)) == 2 else 0
             if entry_count > MAX_ENTRIES or read_bytes > MAX_BYTES:
                 return ""
             if not files:
                 unvisited.append((path / name, merged_directories(old, name), merged_directories(new, name)))
-            elif not _are_alike(files) and not any(map(_is_database, files)):
+            elif not _are_alike(files) and not any(map(is_database, files)):
                 return str(path / name)
     return ""
 
 
-def _entries(layers: Layers) -> dict[str, Path]:
+def entries_of(layers: Layers) -> dict[str, Path]:
     topmost = {entry.name: entry for layer in reversed(layers) for entry in layer.iterdir()}
     return {name: entry for name, entry in topmost.items() if not is_whiteout(entry.lstat())}
 
 
-def _is_directory(entry: Path) -> bool:
+def is_directory(entry: Path) -> bool:
     return stat.S_ISDIR(entry.lstat().st_mode)
 
 
@@ -68,7 +68,7 @@ def _are_alike(files: list[Path]) -> bool:
     return kind != stat.S_IFREG or filecmp.cmp(one, other, shallow=False)
 
 
-def _is_database(file: Path) -> bool:
+def is_database(file: Path) -> bool:
     if not stat.S_ISREG(file.lstat().st_mode):
         return False
     with file.open("rb") as content:

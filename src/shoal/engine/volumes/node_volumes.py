@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import posixpath
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping
 from pathlib import Path
 
 import structlog
@@ -199,6 +200,12 @@ class NodeVolumes:
                 await in_own_thread(move_files, self._local.path(former_name), self._local.path(name))
                 await in_own_thread(self._local.remove, former_name)
         self._events.emit_volume_event("destroy", former_name, driver=LOCAL_DRIVER)
+
+    @contextlib.asynccontextmanager
+    async def exclusively(self, name: str) -> AsyncIterator[Path]:
+        """Provide the directory of a local volume, which nobody removes or replaces meanwhile. Raises NotFound."""
+        async with self._locks[name]:
+            yield Path(self._local.get(name).mountpoint)
 
     def warnings(self, config: ContainerConfig) -> tuple[str, ...]:
         """Return warnings about volume options that differ from those of existing volumes and are ignored."""

@@ -12,8 +12,10 @@ from typing import TypeVar
 import structlog
 
 from shoal.core.data.backups.checks import check_swarm_backups
+from shoal.core.data.volumes.only_copies import loss_by_removal
 from shoal.core.data.volumes.relative_folders import plan_folder_record
 from shoal.core.data.volumes.reused_data import returning_data
+from shoal.core.data.volumes.shared.default_protection import with_default_protection
 from shoal.core.data.volumes.shared.lost_writers import obstacle_to_removal
 from shoal.core.data.volumes.unreported_storage import plan_volumes_of_removed_node
 from shoal.core.data.volumes.writers import as_deployed
@@ -140,6 +142,9 @@ class Control:
 
         def plan(view: View) -> Planned[str]:
             named = spec if spec.name else replace(spec, name=self._free_name(view))
+            if not deployment_id.startswith(CHECKED_DEPLOYMENT):
+                # a deployment has asked for the protections of its whole stack
+                named = with_default_protection(view, named)
             service = new_service(view, service_id, named, registry_auth, self._clock.now_ns(), deployment_id)
             check_has_image(view, service.spec)
             return Planned([Create(object=as_deployed(view, service, deployment_id))], service.spec.name)
@@ -367,7 +372,7 @@ class Control:
                 )
             if not force and node.status.state == NodeState.READY:
                 raise InvalidArgument(f"node {node.id} is not down and can't be removed")
-            if not force and (obstacle := obstacle_to_removal(view, node)):
+            if not force and (obstacle := obstacle_to_removal(view, node) or loss_by_removal(view, node)):
                 raise InvalidArgument(obstacle)
             removal = Remove(kind="node", id=node.id, expected_version=node.meta.version)
             return Planned([removal, *plan_volumes_of_removed_node(view, node)], node.id)

@@ -8,6 +8,7 @@ from shoal.core.data.backups.checks import check_service_backups
 from shoal.core.data.backups.coverage import ended_backups
 from shoal.core.data.volumes.anonymous import with_present_volumes, with_volumes_of_stack
 from shoal.core.data.volumes.changes import ignored_volume_options
+from shoal.core.data.volumes.one_copy import check_placement, shares_one_copy
 from shoal.core.data.volumes.shared.default_protection import with_kept_protection, with_present_wait
 from shoal.core.data.volumes.shared.second_writer_risk import ended_lease, further_writers
 from shoal.core.deployments.deployed_services import after_deployment, after_other_change, of_new_service
@@ -124,7 +125,9 @@ def new_service(
         job_status=job_status,
         scaling=first_scaling(prepared),
         run_node_ids=scheduled_runs.nodes_of_run(prepared, view.nodes()),
+        shares_one_copy=shares_one_copy(view, None, prepared),
     )
+    check_placement(view, service, None, is_deployed=deployment_id.startswith(CHECKED_DEPLOYMENT))
     if deployment_id.startswith(CHECKED_DEPLOYMENT):
         service = replace(service, deployed=of_new_service(view, prepared, now_ns))
         defaults = safe_defaults(view, service, prepared)
@@ -175,6 +178,7 @@ def updated_service(view: View, service: Service, update: ServiceUpdate, now_ns:
     if is_asked_for:
         spec = scheduled_runs.as_asked_for(service.spec, spec)
     changed = with_spec(view, service, spec, now_ns, is_run=update.is_run, is_asked_for=is_asked_for)
+    check_placement(view, changed, service.spec, is_deployed=update.deployment_id.startswith(CHECKED_DEPLOYMENT))
     due_ns = service.payloads_due_ns if update.is_run else 0
     return replace(changed, job_status=next_run(changed, now_ns), payloads_due_ns=due_ns)
 
@@ -272,6 +276,7 @@ def _with_revision(view: View, service: Service, spec: ServiceSpec, now_ns: int,
         passed_over_version=next_passed_over_version(service, previous, is_run=is_run),
         images_by_revision=remembered_images(view, service) if is_changed else service.images_by_revision,
         scaled_replicas=scaled_replicas if is_on_trial else None,
+        shares_one_copy=shares_one_copy(view, service, spec),
         scaling=next_scaling(service, spec, is_release=replaces_all_tasks(service.spec, spec)),
     )
     return changed if is_job(spec) else with_rollout(changed, current.rollout_after(changed, is_target=not is_on_trial))

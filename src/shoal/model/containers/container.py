@@ -166,6 +166,8 @@ class ContainerConfig(Struct):
     labels: dict[str, str] = {}
     mounts: tuple[Mount, ...] = ()
     files: tuple[FileInContainer, ...] = ()
+    # of a task: when its revision was written, as an index of the swarm's log
+    release: int = 0
     tty: bool = False
     open_stdin: bool = False
     init: bool = False

@@ -15,6 +15,7 @@ from shoal.core.data.volumes.sharing import stack_label
 from shoal.core.orchestrate.plan import NewId, new_task
 from shoal.core.orchestrate.slots import has_run
 from shoal.core.services.data_sources import all_mounts, has_one_slot, is_volume_name
+from shoal.core.services.database_images import image_name_of
 from shoal.core.services.defaults import is_replicated
 from shoal.core.services.kept_mounts import (
     as_written,
@@ -28,7 +29,7 @@ from shoal.core.services.kept_mounts import (
 from shoal.core.view import SwarmView
 from shoal.model.actions import Action, Create, PatchTask, Replace
 from shoal.model.base import replace
-from shoal.model.containers.spec import ContainerSpec, Keeping, Mount
+from shoal.model.containers.spec import Keeping, Mount
 from shoal.model.objects import Meta, Service, Task
 from shoal.model.specs import ServiceSpec
 from shoal.model.states import TaskState
@@ -126,7 +127,7 @@ def _plan_record(view: SwarmView, spec: ServiceSpec) -> list[Action]:
     """Store the volumes under the name of their service, for a stack that is removed and deployed again."""
     if not stack_label(spec):
         return []
-    record = KeptVolumes(stack=stack_label(spec), repository=_repository(spec), mounts=tuple(kept_mounts(spec)))
+    record = KeptVolumes(stack=stack_label(spec), repository=image_name_of(spec), mounts=tuple(kept_mounts(spec)))
     return [KEPT_VOLUMES.put(view, spec.name, record)]
 
 
@@ -151,7 +152,7 @@ def with_volumes_of_stack(view: SwarmView, spec: ServiceSpec) -> ServiceSpec:
         return spec
     for mount in record.mounts:
         # the files would hide what another program has at that path
-        fits = record.repository == _repository(spec) or mount_at(spec, mount.target) is not None
+        fits = record.repository == image_name_of(spec) or mount_at(spec, mount.target) is not None
         if fits and is_unnamed(mount) and holders_of(view, mount.source):
             spec = _handed_on(view, mount, spec, slot=1, deployment_id="")
     return spec
@@ -221,9 +222,3 @@ def former_names(view: SwarmView) -> dict[str, str]:
 
 def _keeping(mount: Mount) -> Keeping:
     return mount.kept or Keeping()
-
-
-def _repository(spec: ServiceSpec) -> str:
-    """Return an image's name without registry and version."""
-    image = (spec.task_template.container_spec or ContainerSpec()).image
-    return image.partition("@")[0].rpartition("/")[2].partition(":")[0]

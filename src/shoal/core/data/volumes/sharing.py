@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 
 from shoal.core.data.volumes.changes import requested_volumes
 from shoal.core.services.constraint import placement_of
-from shoal.core.services.data_sources import all_mounts, has_one_slot, has_slots, is_of_node
+from shoal.core.services.data_sources import all_mounts, has_slots, is_of_node
 from shoal.core.services.defaults import replicas_of
 from shoal.core.services.kept_mounts import is_unnamed
 from shoal.core.settings.service import QUORUM, STATEFUL
@@ -49,17 +49,24 @@ def is_spread(spec: ServiceSpec) -> bool:
     """Whether a service's tasks are meant for several nodes, each with folders of its own."""
     if not has_slots(spec) or any("{{" in mount.source for mount in mounts_of(spec, "bind")):
         return True
-    max_per_node = placement_of(spec).max_replicas
+    return bool(spreading_setting(spec))
+
+
+def spreading_setting(spec: ServiceSpec) -> str:
+    """Return the setting that keeps a service's replicas from running on one node, or nothing."""
     ports = spec.endpoint_spec.ports if spec.endpoint_spec else ()
-    if any(port.publish_mode == "host" and port.published_port for port in ports):
-        max_per_node = 1
-    return 0 < max_per_node < replicas_of(spec)
+    if replicas_of(spec) > 1 and any(port.publish_mode == "host" and port.published_port for port in ports):
+        return "its port in host mode"
+    return "its limit of replicas per node" if 0 < placement_of(spec).max_replicas < replicas_of(spec) else ""
 
 
 def asks_for_copies(spec: ServiceSpec) -> bool:
-    """Whether a service says that each of its nodes may have its own copy of a volume."""
-    prefers_spreading = bool(placement_of(spec).preferences) and not has_one_slot(spec)
-    return is_spread(spec) or prefers_spreading or STATEFUL.of(spec.labels) is False or QUORUM.of(spec.labels)
+    """Whether each node of a service has its own copy of a volume. `one_copy.py` says who may spread its replicas."""
+    return is_spread(spec) or accepts_copies(spec)
+
+
+def accepts_copies(spec: ServiceSpec) -> bool:
+    return STATEFUL.of(spec.labels) is False or QUORUM.of(spec.labels)
 
 
 def memory_volumes(spec: ServiceSpec) -> set[str]:

@@ -17,8 +17,8 @@ from functools import cached_property
 from shoal.core.data.copies.catalog import Catalog
 from shoal.core.data.volumes.moves.groups import may_be_running
 from shoal.core.data.volumes.named_storage import mounted_spec
-from shoal.core.data.volumes.one_copy import keeps_one_copy
-from shoal.core.data.volumes.sharing import stack_label
+from shoal.core.data.volumes.one_copy import keeps_one_copy, shares_one_copy
+from shoal.core.data.volumes.sharing import asks_for_copies, stack_label
 from shoal.core.services.constraint import may_run_on
 from shoal.core.services.data_sources import (
     all_mounts,
@@ -148,7 +148,10 @@ def split_warnings(view: SwarmView, service_name: str) -> list[str]:
             if binding.service_name == spec.name or not view.service_named(binding.service_name)
         ]
         if own and all(binding.slot == 1 for binding in bindings):
-            elsewhere = "" if keeps_one_copy(view, catalog, spec) else ", or get an empty one on another node"
+            is_scaled_up = shares_one_copy(view, view.service_named(spec.name), spec) and not asks_for_copies(spec)
+            elsewhere = (
+                "" if is_scaled_up or keeps_one_copy(view, catalog, spec) else ", or get an empty one on another node"
+            )
             warnings.append(
                 f"volume {name} on node {node_name(view.node(own[0]), own[0])} has had one writer; further tasks of "
                 f"{spec.name} write to it too{elsewhere}: for a database, keep one replica"

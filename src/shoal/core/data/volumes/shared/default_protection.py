@@ -1,7 +1,7 @@
 """Which services are protected from a second writer without asking for it, and stay so.
 
-A deployment protects a new service that alone writes to a volume on shared storage. No file mentions the label that
-does it, so a second label marks it as a default.
+A new service that alone writes to a volume on shared storage is protected, whichever client creates it. No file
+mentions the label that does it, so a second label marks it as a default.
 
 On a plugin's volume, the service gets a lease. A later spec with neither label keeps both. A spec with only the mark
 has had its lease removed on purpose.
@@ -17,7 +17,7 @@ from collections.abc import Collection, Sequence
 from shoal.core.data.volumes.named_storage import drivers_of_shared, mounted_spec, reaches
 from shoal.core.data.volumes.shared.file_servers import on_file_servers
 from shoal.core.services.constraint import may_run_on
-from shoal.core.services.data_sources import keeps_data, planned_slots, runs_once, sources_of
+from shoal.core.services.data_sources import has_named_volumes, keeps_data, planned_slots, runs_once, sources_of
 from shoal.core.services.defaults import is_replicated
 from shoal.core.services.drivers import drivers_of, has_drivers
 from shoal.core.services.scheduled_runs import has_scheduled_runs, with_ending_tasks
@@ -45,7 +45,7 @@ from shoal.core.view import SwarmView
 from shoal.model.base import Spec, replace
 from shoal.model.containers.spec import Mount
 from shoal.model.objects import Node, Service
-from shoal.model.specs import ServiceSpec
+from shoal.model.specs import ReplicatedService, ServiceMode, ServiceSpec
 
 # outlasts an election, and the restart of a daemon for an upgrade
 DURATION = "60s"
@@ -85,6 +85,17 @@ def default_protections(
         if volumes and (protection := _protection(view, as_written, spec, volumes)):
             found.append(protection)
     return found
+
+
+def with_default_protection(view: SwarmView, spec: ServiceSpec) -> ServiceSpec:
+    """Return the spec of a new service whose client hasn't asked for its protection."""
+    if not has_named_volumes(spec):
+        return spec
+    # a client may leave the mode out
+    judged = replace(spec, mode=ServiceMode(replicated=ReplicatedService())) if spec.mode == ServiceMode() else spec
+    for protection in default_protections(view, [judged], (), ()):
+        spec = replace(spec, labels=spec.labels | protection.labels)
+    return spec
 
 
 def _protection(

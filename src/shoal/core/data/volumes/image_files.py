@@ -1,0 +1,45 @@
+"""Decides which directories of a volume get the files of a new image (docs/adr/0024). Pure.
+
+For example, an application shares its assets with a web server through a volume. Each directory there that is still as
+the earlier image has left it follows the new one. One in which a task has added, changed or removed a file stays.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from shoal.model.base import Struct
+
+# by the name of each entry that is no directory, a digest of its kind and content
+Files = Mapping[str, str]
+
+
+class Ledger(Struct):
+    """What images have put into a volume.
+
+    Attributes:
+        owners: the mounts whose images the volume follows. A web server's own start page must not replace the assets.
+        image_id: the image that it follows; empty while there is more to do for that.
+        directories: the files in each, by its path in the volume.
+        pending: the files of the directories that are being changed. After a crash, these have some of both.
+    """
+
+    owners: tuple[str, ...] = ()
+    image_id: str = ""
+    directories: dict[str, dict[str, str]] = {}
+    pending: dict[str, dict[str, str]] = {}
+
+
+def is_untouched(ledger: Ledger, path: str, found: Files) -> bool:
+    """Whether a directory has nothing but what images have put there, and lacks nothing of it."""
+    before = ledger.directories.get(path, {})
+    if path not in ledger.pending:
+        return found == before
+    after = ledger.pending[path]
+    is_complete = before.keys() & after.keys() <= found.keys()
+    return is_complete and all(digest in (before.get(name), after.get(name)) for name, digest in found.items())
+
+
+def wanted_files(found: Files, of_image: Files, *, is_overlapping: bool) -> dict[str, str]:
+    """Return what an untouched directory gets. It loses nothing while a task of another image may still need it."""
+    return {**found, **of_image} if is_overlapping else dict(of_image)
