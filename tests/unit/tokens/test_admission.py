@@ -8,12 +8,14 @@ import typing
 
 import msgspec
 
+from shoal.core.services.kept_mounts import kept_mounts, with_kept_volume
 from shoal.core.settings.service import SERVICE
 from shoal.core.tokens.admission import Admission
 from shoal.core.tokens.fields import FIELDS, SETTINGS
 from shoal.core.tokens.scope import OwnedSpec
 from shoal.language.golang_json import decode_body
 from shoal.language.stack_labels import NAMESPACE_LABEL
+from shoal.model.actions import Replace
 from shoal.model.base import replace
 from shoal.model.specs import ServiceSpec
 from shoal.model.tokens import TOKENS
@@ -206,3 +208,16 @@ async def test_backups_are_not_pointed_elsewhere_through_their_secret(team):
     assert (await client.call("GET", "/secrets/backups")).status == 404
     own["Data"] = base64.b64encode(b"RESTIC_REPOSITORY=/etc\nRESTIC_PASSWORD=phrase\n").decode()
     assert "repository:shop_backups" in (await update(team, client, "secrets", own)).message
+
+
+@with_team
+async def test_a_kept_volume_needs_no_grant_and_no_client_can_claim_one(team):
+    client = await team.token()
+    claimed = mounting("volume", "blog_data", Kept={"Slot": 1})
+    service_id = (await client.call("POST", "/services/create", claimed)).json["ID"]
+    assert team.store.view.service(service_id).spec.task_template.container_spec.mounts == ()
+    stored = team.store.view.service(service_id)
+    kept = replace(stored, spec=with_kept_volume(stored.spec, "/data", "a" * 64, 1), spec_version=2)
+    await team.store.update(lambda _view: [Replace(object=kept)])
+    assert (await update(team, client, "services", service(Env=["A=b"]))).status == 200
+    assert kept_mounts(team.store.view.service(service_id).spec) == kept_mounts(kept.spec)

@@ -19,6 +19,7 @@ from shoal.core.routes.references import find_auth_service
 from shoal.core.routes.traefik.routers import definitions_in
 from shoal.core.routes.view import RouteView, find_config, find_secret
 from shoal.core.services.defaults import container_of, update_config
+from shoal.core.services.kept_mounts import as_written
 from shoal.core.services.stack import stack_of
 from shoal.core.settings.service import BACKUP_REPOSITORY, DEPENDS_ON, SERVICE
 from shoal.core.settings.setting import PREFIX
@@ -138,7 +139,9 @@ class Admission:
         return self._unmet(needs)
 
     def unmet_needs(self, spec: OwnedSpec) -> list[Need]:
-        """Return what the token lacks to have a spec."""
+        """Return what the token lacks to have a spec. A kept volume is the service's own, whatever its name."""
+        if isinstance(spec, ServiceSpec):
+            spec = as_written(spec)
         needs = [
             *self._of_identity(spec),
             *(Need(path, "field", path.rpartition(".")[2]) for path in restricted_fields(spec)),
