@@ -24,6 +24,7 @@ from shoal.model.base import Struct
 CHECK_HEALTH, CHECK_FILES = "health", "files"
 # the consistency is about a volume, whoever asks for its backup
 _OF_A_BACKUP = [setting for setting in BACKUP_SETTINGS if setting is not BACKUP_CONSISTENCY]
+_LABELS = frozenset(setting.label for setting in _OF_A_BACKUP)
 
 
 class BackupSettings(Struct):
@@ -48,7 +49,7 @@ class BackupSettings(Struct):
 
 def asks_for_backup(labels: Mapping[str, str]) -> bool:
     """Whether a service has settings of its own, rather than just those of the swarm."""
-    return any(setting.is_set(labels) for setting in _OF_A_BACKUP)
+    return not _LABELS.isdisjoint(labels) and any(setting.is_set(labels) for setting in _OF_A_BACKUP)
 
 
 def backup_settings(labels: Mapping[str, str]) -> BackupSettings | None:
