@@ -91,3 +91,9 @@ def test_a_node_whose_data_nobody_misses_is_removed_without_force(swarm, why):
         other = next(name for name in ("h2", "h3") if name != home.name)
         swarm.shoal(f"volume restore --node {other} data")
     swarm.shoal(f"node rm {home.name}")
+
+
+@pytest.mark.parametrize("label", ["shoal.stateful=maybe", "shoal.stateful.failover=soon", "shoal.depends-on=:"])
+def test_a_bad_label_is_refused_before_any_protection(swarm, label):
+    flags = f"-d --no-resolve-image --name db {MOUNT},volume-driver=disk --label {label}"
+    assert label.partition("=")[0] in swarm.shoal(f"service create {flags} busybox", fails=True)
