@@ -13,7 +13,7 @@ from shoal.model.specs import ServiceSpec
 from tests.unit.compose.test_stacks import service
 
 # managers set them, or the API never shows them
-NOT_IN_FILES = {"ForceUpdate", "Runtime", "SecretID", "ConfigID", "Version", "PullOptions"}
+NOT_IN_FILES = {"Kept", "ForceUpdate", "Runtime", "SecretID", "ConfigID", "Version", "PullOptions"}
 
 
 def in_container(**fields):
