@@ -14,6 +14,7 @@ from shoal.core.data.volumes.missing import MissingData
 from shoal.core.data.volumes.moves import steps
 from shoal.core.data.volumes.writers import Writers
 from shoal.core.schedule import plan
+from shoal.manager.sessions import session
 from shoal.manager.volumes import leases, moves
 from shoal.manager.volumes.move_driver import MoveDriver
 from tests.seeds import further_seeds
@@ -51,6 +52,7 @@ async def forget_to_tidy(self: MoveDriver, move) -> None:
 
 MUTATIONS = {
     "no-row-is-lost": (MoveDriver, "_make_pass", skip_the_last_pass),
+    "anonymous-volume-is-kept": (session, "plan_keeping", lambda *_: []),
     "one-node-writes": (Homes, "waits", lambda *_: False),
     "never-two-on-shared-storage": (leases, "certain_end_ns", lambda duration_ns: duration_ns // 4),
     "lost-task-fails-over": (leases, "is_down", lambda _node: False),

@@ -6,17 +6,12 @@ from itertools import pairwise
 
 import pytest
 
+from shoal.cli.containers import stopping
 from shoal.core.tasks.stop_order import stop_rounds
 from shoal.errors import InvalidArgument
 from tests.sim.cluster.engine import slot_of
 
 ON_H2 = {"placement": {"constraints": ["node.hostname==h2"]}}
-
-
-@pytest.fixture(autouse=True)
-def no_look_at_containers(monkeypatch):
-    """A simulated node answers no question about its containers."""
-    monkeypatch.setattr("shoal.cli.containers.stopping._refuse_loss_by_stop", lambda _service: None)
 
 
 def service(stops_in, *needed):
@@ -114,12 +109,13 @@ def test_a_cycle_stops_together():
 
 
 def test_a_worker_that_cannot_be_stopped_keeps_its_database(swarm, monkeypatch):
-    def refuse(service):
-        if service["Spec"]["Name"] == "shop_worker":
-            raise InvalidArgument("it would lose a volume")
+    def refuse(spec, stopped=stopping._stopped):
+        if spec["Name"] == "shop_worker":
+            raise InvalidArgument("it scales by load")
+        return stopped(spec)
 
     runs = deploy_shop(swarm)
-    monkeypatch.setattr("shoal.cli.containers.stopping._refuse_loss_by_stop", refuse)
+    monkeypatch.setattr(stopping, "_stopped", refuse)
     assert "shop_db keeps running" in swarm.shoal("stop shop_db shop_pool shop_worker", fails=True)
     swarm.pass_seconds(30)
     assert not any(run.ended_at for run in runs.values())
