@@ -31,7 +31,7 @@ CHECKED_FLAGS = [
 
 def refusal(**given: str) -> str:
     with pytest.raises(InvalidArgument) as caught:
-        new_service(PureSwarm().view, "id", replace(service_spec(), labels=set_labels({}, given)), "", 1)
+        new_service(PureSwarm().view, "id", replace(service_spec(replicas=2), labels=set_labels({}, given)), "", 1)
     return caught.value.message
 
 
