@@ -1,8 +1,8 @@
 """The one-off task of `shoal service run`. It is a service of its own, so releases and load balancers ignore it.
 
 For example, `shoal service run web rake db:seed` creates `web-run-1a2b3c`. That has the image, variables, secrets and
-networks of `web`, but no ports, aliases, health check or restarts. It gets the volumes that `web` writes to only on
-request, and then runs on their node.
+networks of `web`, but no ports, aliases, health check or restarts. It gets the volumes of `web`, and runs on their
+node. Unless a volume just holds files, the task can only read it.
 """
 
 from __future__ import annotations
@@ -13,6 +13,7 @@ from shoal.core.data.copies.damage import damage_obstacle
 from shoal.core.data.volumes.companions import Companions
 from shoal.core.data.volumes.first_decision import labelled_home
 from shoal.core.data.volumes.homes import Homes
+from shoal.core.data.volumes.kinds import VolumeKinds
 from shoal.core.data.volumes.moves.groups import holders
 from shoal.core.data.volumes.sharing import stack_label
 from shoal.core.images.pins import images_that_ran, with_pins
@@ -47,6 +48,7 @@ from shoal.model.requests import RunRequest
 from shoal.model.specs import EndpointSpec, NetworkAttachmentConfig, Placement, Resources, RestartPolicy, ServiceSpec
 from shoal.model.stacks.deployed_services import ServiceKind
 from shoal.model.states import TaskState
+from shoal.model.volumes.kinds import VolumeKind
 
 # so that `shoal status` and notifications report a failure that nobody has watched
 FAILURE_KEPT_NS = 24 * 3600 * SECOND_NS
@@ -121,16 +123,19 @@ def _one_off(
     spec = service.spec
     template, slot = spec.task_template, planned_slots(service)[0]
     container = template.container_spec or ContainerSpec()
-    omitted = [mount for mount in container.mounts if may_hold_data(mount) and not request.with_volumes]
-    mounts = tuple(
-        replace(mount, source=expanded_source(mount.source, spec, service.id, slot))
-        for mount in container.mounts
-        if mount not in omitted
-    )
+    kinds, mounts, warnings = VolumeKinds(view, [spec]), list[Mount](), []
+    for mount in container.mounts:
+        source = expanded_source(mount.source, spec, service.id, slot)
+        is_guarded = may_hold_data(mount) and not request.with_volumes and kinds.of(source).kind != VolumeKind.FILES
+        mounts.append(replace(mount, source=source, read_only=mount.read_only or is_guarded))
+        if is_guarded:
+            warnings.append(
+                f"{mount.target} is read-only, because {spec.name} writes to it; --with-volumes allows writing"
+            )
     placement = template.placement or Placement()
     template = replace(
         template,
-        container_spec=replace(_container(service, container, request), mounts=mounts),
+        container_spec=replace(_container(service, container, request), mounts=tuple(mounts)),
         restart_policy=RestartPolicy(condition="none"),
         placement=replace(
             placement, constraints=(*placement.constraints, *_constraints(view, service, mounts, data_node_id))
@@ -143,10 +148,6 @@ def _one_off(
     labels |= {settings.ONE_OFF.label: "detached" if request.detach else "attached", settings.SHARED_DATA.label: "true"}
     labels[settings.BACKUP_SKIP.label] = "all"
     name = f"{spec.name[:50]}-run-{suffix[:6]}"
-    warnings = [
-        f"{mount.target} is not mounted, because {spec.name} writes to it; --with-volumes mounts it"
-        for mount in omitted
-    ]
     warnings += filter(None, [damage_obstacle(view, [mount.source for mount in mounts], data_node_id)])
     return ServiceSpec(
         name=name, labels=labels, task_template=template, endpoint_spec=EndpointSpec(mode="dnsrr")
@@ -187,7 +188,7 @@ def _container(service: Service, container: ContainerSpec, request: RunRequest) 
     )
 
 
-def _constraints(view: SwarmView, service: Service, mounts: tuple[Mount, ...], node_id: str) -> list[str]:
+def _constraints(view: SwarmView, service: Service, mounts: list[Mount], node_id: str) -> list[str]:
     # a provider's disk is attached to one host at a time, and another host would take it from the service
     is_attached = any(map(is_shared_volume, mounts)) and is_sole_writer_elsewhere(service.spec)
     if not (is_attached or any(map(is_of_node, mounts))) or not node_id:

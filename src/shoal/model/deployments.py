@@ -92,6 +92,10 @@ class DeploymentState(Struct):
     returns_to: int = 0
     returned: tuple[str, ...] = ()
     kept: dict[str, str] = {}
+    # those of `returned` that ran on their data; see core/deployments/refused_return.py
+    could_stay: tuple[str, ...] = ()
+    # a person's rollback has left a server on its release
+    is_partly_rolled_back: bool = False
     # it was undone, but no service has a finding that says so; a person's rollback ends this
     is_unreported: bool = False
     # why it was neither completed nor undone

@@ -80,6 +80,7 @@ class SimulatedEngine(FakeEngine):
         self._witness = witness
         # by container id, while they last
         self.runs: dict[str, Run] = {}
+        self.versions: dict[str, int] = {}
         # like the keeper's check, it comes just before the process, however long the daemon has hung until then
         self.check_start: Callable[[str], None] = lambda _container_id: None
         # whether a command that checks readiness or the primary succeeds in a container
@@ -104,6 +105,12 @@ class SimulatedEngine(FakeEngine):
                 self.events.emit_volume_event("create", volume.name, driver=volume.driver)
         return await super().create(config)
 
+    def _refuses_downgrade(self, config: ContainerConfig, release: int) -> bool:
+        """Like Nextcloud, a program notes its version in its first volume, and doesn't start on a later one."""
+        volume = config.mounts[0].source
+        self.versions[volume] = max(release, self.versions.get(volume, 0))
+        return release < self.versions[volume]
+
     async def start(self, container: str) -> Container:
         await self._take(0.3)
         self.check_start(container)
@@ -112,6 +119,8 @@ class SimulatedEngine(FakeEngine):
         self._witness.started(run)
         told = variables(record.config.env)
         flaw, _, detail = told.get("FLAW", "").partition(":")
+        if "UPGRADES" in told and self._refuses_downgrade(record.config, int(told["RELEASE"])):
+            flaw, detail = "crash", "0.3"
         if flaw == "crash" or (flaw == "node" and detail == self._name):
             self._later(float(detail) if flaw == "crash" else 0.5, run, lambda: self.exit(run, 1))
         elif flaw == "quit":

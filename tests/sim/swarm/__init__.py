@@ -18,8 +18,8 @@ A test fails if a daemon logs an unexpected exception.
 Containers run no program. They do what their variables say: `FLAW=crash:5` exits with 1 after five seconds, `FLAW=sick`
 fails its health check, `FLAW=quit:5` exits with 0 after five seconds, `EXITS=yes` completes,
 `PORT=80` listens after a random time or after `LISTENS_IN=1`, `SECOND_PORT=443` opens together with that port, and
-`STOPS_IN=8` takes that long to stop. `STREAMS=yes` has a visitor whose response never ends.
- Visitors get 200, another status with `FLAW=status:500`, or with
+`STOPS_IN=8` takes that long to stop. `STREAMS=yes` has a visitor whose response never ends. With `UPGRADES=yes`, an
+earlier `RELEASE` doesn't start on the volume of a later one. Visitors get 200, another status with `FLAW=status:500`, or with
 `PROXIES=shop_app` the answer of that service. A volume is a list in `host.volumes.rows`. Every image exists, unless
 `missing` is in its name.
 

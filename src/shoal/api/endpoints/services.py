@@ -22,6 +22,7 @@ from shoal.api.routing import Route, Scope
 from shoal.api.views.service import service_status, service_view
 from shoal.core.data.backups.checks import password_warnings, shared_storage_warnings
 from shoal.core.data.backups.coverage import ended_backups
+from shoal.core.data.volumes.overlap import overlap_warning
 from shoal.core.data.volumes.writers import split_warnings, writer_warnings
 from shoal.core.images.auto_update import following_warning
 from shoal.core.networks.aliases import alias_warnings
@@ -34,6 +35,7 @@ from shoal.language.stack_labels import CHECKED_DEPLOYMENT
 from shoal.lib.json_types import Json
 from shoal.manager.control.node_questions import check_volume_changes, record_volumes_of_plugins
 from shoal.manager.control.service_plans import ROLLBACK_PREVIOUS, ServiceUpdate, previous_spec
+from shoal.manager.control.sightings import look_before_update
 from shoal.manager.lookup import find_service
 from shoal.model.objects import Node, Service
 from shoal.model.specs import ServiceMode, ServiceSpec
@@ -122,7 +124,7 @@ def _warnings(view: View, spec: ServiceSpec) -> list[str]:
         *warnings_of(spec),
         *alias_warnings(view, spec.name),
         *split_warnings(view, spec.name),
-        *filter(None, [following_warning(spec)]),
+        *filter(None, [overlap_warning(view, spec), following_warning(spec)]),
         *password_warnings(view, spec),
         *shared_storage_warnings(view, spec),
         *route_warnings(view, spec),
@@ -154,6 +156,8 @@ async def update(request: web.Request) -> web.Response:
         else await check_volume_changes(manager.store.view, manager.remote_containers, spec)
     )
     await record_volumes_of_plugins(manager.store, manager.remote_containers, spec)
+    if not change.deployment_id.startswith(CHECKED_DEPLOYMENT):
+        await look_before_update(manager.store, manager.remote_containers, [spec])
     warnings += await control.update_service(request.match_info["id"], change, actor_of(request))
     return json_response({"Warnings": _warnings(manager.store.view, spec) + warnings or None})
 

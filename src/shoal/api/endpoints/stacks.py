@@ -13,7 +13,7 @@ from shoal.api.routing import Route, Scope
 from shoal.api.views.deployments import deployment_view, progress_view
 from shoal.core.data.volumes.relative_folders import folder_paths, plan_folder_record
 from shoal.core.deployments import history
-from shoal.core.deployments.phases import OUTCOMES
+from shoal.core.deployments.outcome import outcome_of
 from shoal.core.deployments.release_steps import running_steps
 from shoal.core.deployments.transitions import can_be_undone, plan_end_of_writes, state_after_request_to_undo
 from shoal.core.losses.live import live_release
@@ -92,7 +92,7 @@ async def take_turn(request: web.Request) -> web.Response:
     return json_response(
         {
             "Last": heads[-1].number if heads else 0,
-            "Outcome": OUTCOMES[own[-1].state.phase] if own else "",
+            "Outcome": outcome_of(own[-1].state) if own else "",
             "IsUnchecked": bool(own and own[-1].state.unchecked_sites),
             # only the command of 0.8 reads these four
             "Inputs": standing[-1].inputs if standing else (),

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from shoal.api.views.shared import time_text
 from shoal.core.deployments.history import heads_of, history_of
-from shoal.core.deployments.phases import OUTCOMES, RUNNING
+from shoal.core.deployments.outcome import outcome_of
+from shoal.core.deployments.phases import RUNNING
 from shoal.core.deployments.release_steps import running_steps
 from shoal.core.deployments.rollback_target import returns_to_failure
 from shoal.core.deployments.service_reports import ServiceReport
@@ -33,7 +34,7 @@ def head_view(deployment: DeploymentHead) -> Json:
         "CreatedAt": time_text(deployment.at_ns),
         "Author": deployment.author,
         "Note": deployment.note if deployment.is_finished else "unfinished",
-        "Outcome": OUTCOMES[state.phase],
+        "Outcome": outcome_of(state),
         "Phase": state.phase,
         "Commit": deployment.commit,
         "CommitSubject": deployment.commit_subject,

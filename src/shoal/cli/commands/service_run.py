@@ -14,7 +14,7 @@ from shoal.cli.session import connect
 
 @command("run", "[OPTIONS] SERVICE COMMAND [ARG...]", "Run a command in a one-off task", flags_end_at_argument=True)
 @one_off_flags
-@flag("--with-volumes", text="Also mount the volumes and folders that the service writes to")
+@flag("--with-volumes", text="Allow writing to all of the service's volumes and folders, not only to those of files")
 @service_argument("name")
 @click.argument("words", nargs=-1, required=True, metavar="COMMAND")
 def run(name: str, words: tuple[str, ...], **given: Any) -> None:

@@ -63,7 +63,7 @@ def wait_for_verdict(
     if failures:
         raise ShoalError("\n".join(f"{name}: {printable_line(text)}" for name, text in failures.items()))
     verdict = wording.verdict(stack, deployment, round(time.monotonic() - began_at), is_new=bool(written))
-    if deployment["Outcome"] == "undone":
+    if deployment["Phase"] in ("undone", "replaced"):
         raise ShoalError(verdict)
     if not quiet:
         say(verdict)

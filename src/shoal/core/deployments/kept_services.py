@@ -1,12 +1,12 @@
 """Says what follows for the rest of an undo when a service keeps the new release. Pure.
 
-A site with uploads keeps release 2. If that release depends on a new Redis, the Redis must stay too. If the site had
+A wiki with SQLite keeps release 2. If that release depends on a new Redis, the Redis must stay too. If the wiki had
 another name in release 1, that service must not come back beside it.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterable, Mapping
 
 from shoal.core.services.data_sources import overlap, written_mounts
 from shoal.core.settings.service import DEPENDS_ON
@@ -17,13 +17,13 @@ from shoal.model.specs import ServiceSpec
 
 
 def held_by_kept(
-    view: SwarmView, returning: Mapping[str, ServiceChange], staying: Collection[str], created: Collection[str]
+    view: SwarmView, returning: Mapping[str, ServiceChange], staying: Iterable[ServiceSpec], created: Collection[str]
 ) -> dict[str, str]:
     """Return those of `returning` that must stay as they are, each with the service of `staying` that holds it.
 
     `created`: the services that the deployment has added.
     """
-    specs = [service.spec for service in filter(None, map(view.service_named, staying))]
+    specs = list(staying)
     held: dict[str, str] = {}
     # this list grows, since a dependency may have new dependencies of its own
     for spec in specs:

@@ -1,4 +1,4 @@
-"""The phases of a deployment: the table of transitions, and the outcome that people see."""
+"""The phases of a deployment: the table of transitions."""
 
 from __future__ import annotations
 
@@ -34,13 +34,6 @@ TRANSITIONS: dict[Phase, dict[Event, Phase]] = {
     Phase.UNDONE: {},
 }
 RUNNING = (Phase.WRITING, Phase.WATCHING, Phase.UNDOING)
-OUTCOMES = {
-    **dict.fromkeys(RUNNING, "running"),
-    Phase.LIVE: "live",
-    Phase.FAILED: "failed",
-    Phase.REPLACED: "undone",
-    Phase.UNDONE: "undone",
-}
 
 
 def advance(state: DeploymentState, event: Event, now_ns: int) -> DeploymentState:

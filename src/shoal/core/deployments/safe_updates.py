@@ -6,16 +6,23 @@ The choice is stored beside the spec, because a change of the spec would show in
 
 from __future__ import annotations
 
+from shoal.core.data.volumes.kinds import KindDecision, VolumeKinds, named_mounts
+from shoal.core.data.volumes.overlap import label_for
 from shoal.core.networks.kinds import PREDEFINED_BY_NAME
-from shoal.core.services.data_sources import all_mounts, may_hold_data, runs_once
+from shoal.core.orchestrate.comparison import replaces_all_tasks
+from shoal.core.services.data_sources import all_mounts, has_one_slot, may_hold_data, runs_once
 from shoal.core.services.kinds import decide_kind, has_clients
+from shoal.core.services.mount_names import short_name_of
 from shoal.core.settings.service import DEVICES, FAILOVER, HOME, PRIMARY, QUORUM, STATEFUL
 from shoal.core.view import SwarmView
 from shoal.model.base import replace
+from shoal.model.containers.spec import Mount
 from shoal.model.objects import Service
 from shoal.model.rollouts import UpdateDefaults
 from shoal.model.specs import EndpointSpec, ServiceSpec
 from shoal.model.stacks.deployed_services import DeployedService, ServiceKind
+from shoal.model.status.finding import listed
+from shoal.model.volumes.kinds import VolumeKind
 
 
 def safe_defaults(view: SwarmView, service: Service, spec: ServiceSpec) -> UpdateDefaults:
@@ -25,9 +32,48 @@ def safe_defaults(view: SwarmView, service: Service, spec: ServiceSpec) -> Updat
         return UpdateDefaults.DOCKER
     if not _is_reached(deployed, spec) or not deployed.may_start_first:
         return UpdateDefaults.STOP_FIRST
-    if has_data(view, service) or _declares_data(spec) or _is_exclusive(spec):
+    if has_unnamed_state(view, service, spec) or _is_exclusive(spec) or _mounts_for_one_task(view, service, spec):
         return UpdateDefaults.STOP_FIRST
     return UpdateDefaults.START_FIRST
+
+
+def with_outage_notice(view: SwarmView, before: Service, after: Service) -> tuple[Service, list[str]]:
+    """Say so the first time that a site stops for an update only because Shoal doesn't know what its volumes hold."""
+    deployed, spec = after.deployed, after.spec
+    if deployed is None or deployed.knows_of_outage or not replaces_all_tasks(before.spec, spec):
+        return after, []
+    has_order = spec.update_config is not None and bool(spec.update_config.order)
+    could_start_first = _is_reached(deployed, spec) and deployed.may_start_first and not _is_exclusive(spec)
+    if after.update_defaults != UpdateDefaults.STOP_FIRST or has_order or not could_start_first:
+        return after, []
+    mounts = _mounts_for_one_task(view, after, spec)
+    is_unknown = all(each.kind == VolumeKind.OTHER and not each.is_stated for _, each in mounts)
+    if not mounts or not is_unknown or not has_one_slot(spec) or has_unnamed_state(view, after, spec):
+        return after, []
+    names = listed([short_name_of(spec, mount) for mount, _ in mounts])
+    reason = mounts[0][1].reason
+    notice = (
+        f"{spec.name} fails requests during this update and later ones: its old task stops before the new one starts, "
+        f"since {names} may be meant for one task at a time ({reason}); if two can share it, as with uploads but not "
+        f"SQLite, add {label_for(spec, [mount for mount, _ in mounts])} under deploy.labels"
+    )
+    return replace(after, deployed=replace(deployed, knows_of_outage=True)), [notice]
+
+
+def _mounts_for_one_task(view: SwarmView, service: Service, spec: ServiceSpec) -> list[tuple[Mount, KindDecision]]:
+    """Return the writable mounts of the present release and the next that don't just hold files."""
+    kinds, found = VolumeKinds(view, [spec]), {}
+    for source, mount in (*named_mounts(service), *named_mounts(replace(service, spec=spec))):
+        if may_hold_data(mount) and (decision := kinds.of(source)).kind != VolumeKind.FILES:
+            found[source] = (mount, decision)
+    return list(found.values())
+
+
+def has_unnamed_state(view: SwarmView, service: Service, spec: ServiceSpec) -> bool:
+    """Whether the tasks keep something that no mount names."""
+    is_stateful = STATEFUL.of(spec.labels) and not any(map(may_hold_data, all_mounts(spec)))
+    has_anonymous_volumes = any(task.anonymous_volumes for task in view.tasks_of_service(service.id))
+    return is_stateful or QUORUM.of(spec.labels) or has_anonymous_volumes
 
 
 def is_always_guarded(service: Service) -> bool:

@@ -2,34 +2,41 @@
 
 Going back can do harm. Say a deployment has upgraded PostgreSQL and run a migration, and then the site crashes. The
 site goes back. PostgreSQL keeps the new release, since the old one may not read its files any more. The migration stays
-too, since giving it its old spec would run it again.
+too, since giving it its old spec would run it again. Uploads hold nothing back (`core/data/volumes/kinds.py`).
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 
+from shoal.core.data.volumes.kinds import VolumeKinds
 from shoal.core.deployments.folder_versions import filled_sources
 from shoal.core.deployments.kept_services import held_by_kept
 from shoal.core.deployments.manual_changes import has_other_release_since
 from shoal.core.deployments.release_steps import has_yet_to_begin
-from shoal.core.deployments.safe_updates import has_data
+from shoal.core.deployments.safe_updates import has_data, has_unnamed_state
 from shoal.core.deployments.service_reports import Condition
 from shoal.core.deployments.verdict import reports_on
+from shoal.core.images.pins import images_that_ran, pins_of
+from shoal.core.images.shared import images_of
 from shoal.core.orchestrate.comparison import is_same_but_reached_otherwise, is_same_but_restarted
 from shoal.core.orchestrate.phase import FINISHED, is_rollback, phase_of
 from shoal.core.orchestrate.slots import is_dirty
 from shoal.core.orchestrate.trial import has_started
 from shoal.core.services.data_sources import overlap, written_mounts
-from shoal.core.services.declarations import recorded_declaration
-from shoal.core.services.kinds import as_observed, decide_kind
+from shoal.core.services.database_images import is_database_server
+from shoal.core.services.declarations import declaration_of, recorded_declaration
+from shoal.core.services.defaults import container_of
+from shoal.core.services.kinds import as_observed, decide_kind, is_meant_to_end
 from shoal.core.services.scheduled_runs import has_scheduled_runs
-from shoal.core.settings.service import STATEFUL
+from shoal.core.settings.service import QUORUM
 from shoal.core.view import SwarmView
 from shoal.model.base import Struct
 from shoal.model.deployments import DeploymentHead, DeploymentState, ServiceChange
 from shoal.model.objects import Service
+from shoal.model.specs import ServiceSpec
 from shoal.model.stacks.deployed_services import DeployedService, ServiceKind
+from shoal.model.volumes.kinds import VolumeKind
 
 KEEPS_DATA = "keeps the new release, which may have changed its data"
 KEEPS_DATA_WITH_EARLIER_FILES = f"{KEEPS_DATA}, but a folder that it shares has the earlier files again"
@@ -98,7 +105,8 @@ def _keep_what_is_held(
     # what has failed is of no use to anybody
     removable = {name: change for name, change in found.returning.items() if name != culprit}
     staying = [name for name, reason in (state.kept | found.kept).items() if reason not in RUNS_ONCE_REASONS]
-    for name, holder in held_by_kept(view, removable, [*staying, *found.undecided], created).items():
+    specs = [service.spec for service in filter(None, map(view.service_named, [*staying, *found.undecided]))]
+    for name, holder in held_by_kept(view, removable, specs, created).items():
         del found.returning[name]
         if holder in found.undecided:
             found.undecided.append(name)
@@ -108,9 +116,43 @@ def _keep_what_is_held(
 
 def _may_return(view: SwarmView, service: Service, change: ServiceChange, *, has_failed: bool) -> bool:
     """Whether its data lets a service go back. A release that fails during its own update always may."""
+    if not _may_refuse_earlier_release(view, service, change):
+        return True
     if has_failed and not _has_upgraded_data(view, service):
         return True
     return not _may_have_changed_data(view, service, change)
+
+
+def _may_refuse_earlier_release(view: SwarmView, service: Service, change: ServiceChange) -> bool:
+    """Whether a service's data may be of no use to the earlier release, going by the kinds of its volumes."""
+    spec = service.spec
+    kinds = {decision.kind for decision in VolumeKinds(view).written_by(spec).values()}
+    if has_unnamed_state(view, service, spec):
+        is_server = is_database_server(spec) or QUORUM.of(spec.labels)
+        kinds.add(VolumeKind.DATABASE if is_server else VolumeKind.OTHER)
+    if VolumeKind.DATABASE in kinds:
+        return True
+    is_own_program = bool(declaration_of(view, service).build)
+    has_same_image = change.before is not None and _runs_same_image(view, service, change.before)
+    return VolumeKind.OTHER in kinds and not is_own_program and not has_same_image
+
+
+def _runs_same_image(view: SwarmView, service: Service, before: ServiceSpec) -> bool:
+    """A tag that wasn't resolved may have moved, so the images that the tasks have got count too."""
+    spec = service.spec
+    pins = images_that_ran(spec, view.tasks_of_service(service.id), view.revision_of)
+    has_moved = bool(pins_of(before)) and not {pin.id for pin in pins} <= {pin.id for pin in pins_of(before)}
+    is_same_name = container_of(before).image == container_of(spec).image
+    return is_same_name and images_of(before) == images_of(spec) and not has_moved
+
+
+def could_stay(view: SwarmView, names: Iterable[str]) -> list[str]:
+    """Return the services whose present release runs on their data, and so is a way out if the earlier one doesn't."""
+    services = filter(None, map(view.service_named, names))
+    with_data = (
+        each for each in services if has_data(view, each) and not is_rollback(each) and not is_meant_to_end(each)
+    )
+    return [each.spec.name for each in with_data if phase_of(each) in FINISHED and _has_working_task(view, each)]
 
 
 def _with_shared_folders(
@@ -133,7 +175,7 @@ def _with_shared_folders(
             staying.remove(name)
             undecided = [other for other in undecided if other != name]
             service = view.service_named(name)
-            if service is not None and _has_data_beside_files(view, service):
+            if service is not None and _has_data_beside_folders(view, service):
                 kept[name] = KEEPS_DATA_WITH_EARLIER_FILES
             else:
                 kept.pop(name, None)
@@ -149,14 +191,16 @@ def _changed_folders(change: ServiceChange) -> set[str]:
 
 def _has_upgraded_data(view: SwarmView, service: Service) -> bool:
     """Whether the update of a service with data has succeeded. A later crash doesn't make it safe to downgrade."""
-    return phase_of(service) in FINISHED and not is_rollback(service) and _has_data_beside_files(view, service)
+    return phase_of(service) in FINISHED and not is_rollback(service) and _has_data_beside_folders(view, service)
 
 
-def _has_data_beside_files(view: SwarmView, service: Service) -> bool:
+def _has_data_beside_folders(view: SwarmView, service: Service) -> bool:
     spec = service.spec
     other_sources = written_mounts(spec, service.id, 1).keys() - filled_sources(spec).keys()
-    has_anonymous_volumes = any(task.anonymous_volumes for task in view.tasks_of_service(service.id))
-    return bool(other_sources) or has_anonymous_volumes or STATEFUL.of(spec.labels) is True
+    kinds = VolumeKinds(view)
+    return any(kinds.of(each).kind != VolumeKind.FILES for each in other_sources) or has_unnamed_state(
+        view, service, spec
+    )
 
 
 def would_run_again(view: SwarmView, service: Service | None, change: ServiceChange, now_ns: int) -> bool:
@@ -185,7 +229,7 @@ def _may_have_changed_data(view: SwarmView, service: Service, change: ServiceCha
     """Whether a task of the new release has started on a service's data."""
     before, spec = change.before, service.spec
     is_same_program = before is not None and is_same_but_reached_otherwise(before, spec) and before.mode == spec.mode
-    if is_same_program or not has_data(view, service):
+    if is_same_program:
         return False
     tasks = view.tasks_of_service(service.id)
     return any(has_started(task) and not is_dirty(task, service, view.revision_of, None) for task in tasks)

@@ -24,7 +24,10 @@ def mount_effects(live: Release, wanted: Release) -> Iterator[Effect]:
         if STEP_LABEL in spec.labels:
             # a step of `pre_start` only has the mounts of its service
             continue
-        remaining = sources[name].items() if name in sources else of_new_services
+        if name in sources:
+            remaining = set(sources[name].items())
+        else:
+            remaining = of_new_services | _left_to_others(spec, sources, of_new_services)
         for mount in filter(may_hold_data, all_mounts(spec)):
             target = mount_point(mount.target)
             if (target, mount.source) not in remaining and not _is_handed_on(mount, wanted.specs.get(name)):
@@ -41,6 +44,19 @@ def _is_handed_on(mount: Mount, wanted: ServiceSpec | None) -> bool:
     heir = mount_at(wanted, mount.target)
     is_named = heir is not None and heir.kept is not None and heir.kept.former_name == mount.source
     return is_named or is_replaceable(wanted, mount.target)
+
+
+def _left_to_others(
+    removed: ServiceSpec, sources: Mapping[str, Mapping[str, str]], of_new_services: set[tuple[str, str]]
+) -> set[tuple[str, str]]:
+    """Return the mounts of a removed service that others still have.
+
+    A new service with another volume at the same path may be its successor, which would start empty.
+    """
+    still_mounted = {source for of_service in sources.values() for source in of_service.values()}
+    new_targets = {target for target, _ in of_new_services}
+    mounts = _sources_by_target(removed).items()
+    return {(target, source) for target, source in mounts if source in still_mounted and target not in new_targets}
 
 
 def _sources_by_target(spec: ServiceSpec) -> dict[str, str]:

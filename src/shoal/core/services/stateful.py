@@ -7,7 +7,6 @@ from collections.abc import Iterable
 from shoal.core.services.data_sources import DataSource, has_one_slot, keeps_data, sources_of
 from shoal.core.services.defaults import HEARTBEAT_PERIOD_NS
 from shoal.core.services.shared_storage import exclusive_shared_volumes
-from shoal.core.services.update_order import may_overlap
 from shoal.core.settings.service import FAILOVER, HOME, QUORUM, STATEFUL
 from shoal.core.settings.swarm import FAILOVER_DELAY, STATEFUL_BY_DEFAULT
 from shoal.lib.units import SECOND_NS
@@ -93,14 +92,3 @@ def has_one_writer(spec: ServiceSpec) -> bool:
     if stated is not False and exclusive_shared_volumes(spec):
         return True
     return owns_volume(spec, sources) or (bool(sources) and stated is True)
-
-
-OVERLAP_RISK = "this service starts a new task before the old one stops, so both will write to its volume for a while"
-OVERLAP_REMEDY = "for a database, use the order stop-first in updates and rollbacks"
-
-
-def overlap_warning(spec: ServiceSpec) -> str:
-    """Return a warning if the updates of a service run two tasks on a volume that is meant for one."""
-    if not may_overlap(spec) or not has_one_writer(spec):
-        return ""
-    return f"{OVERLAP_RISK}; {OVERLAP_REMEDY}"

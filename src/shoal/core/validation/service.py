@@ -14,7 +14,6 @@ from shoal.core.services.data_sources import keeps_data
 from shoal.core.services.defaults import MAX_REPLICAS, is_replicated
 from shoal.core.services.privileges import parse_privileges
 from shoal.core.services.scheduled_runs import with_ending_tasks
-from shoal.core.services.stateful import overlap_warning
 from shoal.core.services.update_order import may_overlap
 from shoal.core.settings.service import BLUE_GREEN, FAILOVER, HOME, SERVICE, STRATEGY, check_labels, has_shared_folders
 from shoal.core.validation.members import quorum_warning, validate_members
@@ -272,7 +271,7 @@ def warnings_of(spec: ServiceSpec) -> list[str]:
         for label in sorted(container.labels if container is not None else ())
         if label not in spec.labels and SERVICE.find(label) is not None
     )
-    return [*ignored, *filter(None, [overlap_warning(spec), quorum_warning(spec)])]
+    return [*ignored, *filter(None, [quorum_warning(spec)])]
 
 
 def check_replicas(spec: ServiceSpec, stored: Service | None) -> None:

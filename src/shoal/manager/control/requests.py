@@ -23,6 +23,7 @@ from shoal.core.deployments.folder_versions import shared_folder_warnings
 from shoal.core.deployments.history import has_shown_effects
 from shoal.core.deployments.manual_changes import as_changed_by_hand
 from shoal.core.deployments.rollback_reach import further_rollback_warnings
+from shoal.core.deployments.safe_updates import with_outage_notice
 from shoal.core.migrate.adoption import plan_adoption
 from shoal.core.networks.aliases import plan_late_aliases
 from shoal.core.networks.encryption import check_setting
@@ -243,6 +244,9 @@ class Control:
             if not has_same_image(service.spec, changed.spec):
                 check_has_image(view, changed.spec)
             warnings = warnings_of_update(view, service, changed, is_deployed=is_deployed)
+            if is_deployed:
+                changed, notices = with_outage_notice(view, service, changed)
+                warnings += notices
             is_from_file = is_deployment(update.spec, update.is_run)
             warnings += kept_image_warnings(view, service, changed, is_from_file=is_from_file)
             if not update.is_run and not (is_deployed and has_shown_effects(view, service.spec)):

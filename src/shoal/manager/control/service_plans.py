@@ -9,6 +9,7 @@ from shoal.core.data.backups.coverage import ended_backups
 from shoal.core.data.volumes.anonymous import with_present_volumes, with_volumes_of_stack
 from shoal.core.data.volumes.changes import ignored_volume_options
 from shoal.core.data.volumes.one_copy import check_placement, shares_one_copy
+from shoal.core.data.volumes.overlap import check_overlap, without_overlap
 from shoal.core.data.volumes.shared.default_protection import with_kept_protection, with_present_wait
 from shoal.core.data.volumes.shared.second_writer_risk import ended_lease, further_writers
 from shoal.core.deployments.deployed_services import after_deployment, after_other_change, of_new_service
@@ -117,6 +118,7 @@ def new_service(
     prepared = without_undone_build(view, spec, with_versions(prepared, current_versions(view, prepared)))
     check_runnable(view, prepared)
     prepared = with_volumes_of_stack(view, prepared)
+    check_overlap(view, prepared)
     job_status = JobStatus(last_execution_ns=now_ns) if is_job(prepared) else None
     service = Service(
         id=service_id,
@@ -174,6 +176,7 @@ def updated_service(view: View, service: Service, update: ServiceUpdate, now_ns:
     if spec.labels != service.spec.labels:
         spec = with_port_on_trial(service.spec, replace(service, spec=spec), view.tasks_of_service(service.id))
     check_runnable(view, spec, service.spec)
+    check_overlap(view, spec)
     is_asked_for = not update.is_run and scheduled_runs.is_asked_for(service.spec, update.spec, update.deployment_id)
     if is_asked_for:
         spec = scheduled_runs.as_asked_for(service.spec, spec)
@@ -202,7 +205,7 @@ def with_new_versions(view: View, service: Service, spec: ServiceSpec, now_ns: i
     service = replace(service, deployed=after_other_change(view, service, spec, now_ns))
     if is_always_guarded(service):
         service = replace(service, update_defaults=safe_defaults(view, service, spec))
-    return with_spec(view, service, spec, now_ns)
+    return with_spec(view, service, without_overlap(view, spec), now_ns)
 
 
 def previous_spec(view: View, service: Service) -> ServiceSpec | None:
@@ -425,6 +428,7 @@ def as_restored(view: View, service: Service, earlier: ServiceSpec) -> ServiceSp
         InvalidArgument: its labels are for another Traefik than those of the other services.
     """
     earlier = with_present_volumes(view, service, with_present_wait(view, service, earlier))
+    earlier = without_overlap(view, earlier)
     spec = without_withdrawn_routes(with_newest_auth(earlier, service.spec), service.spec, view.cluster())
     if updates_start_first(service.spec) and file_images(spec) != file_images(service.spec):
         # the old tasks may still be running, and only a start brings their files back

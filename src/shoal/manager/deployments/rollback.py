@@ -91,7 +91,8 @@ def plan_rollback(
         state = replace(
             advance(state, Event.ROLL_BACK, now_ns), returns_to=target.number, accepted_runs=runs, phase_since_ns=now_ns
         )
-        actions += history.plan_state(view, last, replace(state, is_unreported=False))
+        is_partial = bool(left_out) or any(step.is_refused and step.name not in runs for step in restoring.steps)
+        actions += history.plan_state(view, last, replace(state, is_unreported=False, is_partly_rolled_back=is_partial))
     restored = by_number.get(target.number)
     release = target.number if restored is None else restored.release_number
     if record.changes:

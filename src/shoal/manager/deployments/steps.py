@@ -10,15 +10,17 @@ from shoal.core.deployments.folder_versions import are_being_applied
 from shoal.core.deployments.kept_services import lost_route_or_port
 from shoal.core.deployments.phases import Event, advance
 from shoal.core.deployments.pruning import plan_pruning
+from shoal.core.deployments.refused_return import RefusedReturn, find_refused_return
 from shoal.core.deployments.rollback_target import automatic_target
 from shoal.core.deployments.site_checks import judge_sites, pages_of, with_statuses_before
 from shoal.core.deployments.transitions import (
+    MAX_TEXT_CHARACTERS,
     state_after_interruption,
     state_after_undoing,
     state_with_sites,
     state_with_verdict,
 )
-from shoal.core.deployments.undoing import CANCELLED, RUNS_ONCE_REASONS, choose_what_to_undo
+from shoal.core.deployments.undoing import CANCELLED, RUNS_ONCE_REASONS, choose_what_to_undo, could_stay
 from shoal.core.deployments.verdict import (
     may_prune_despite_failure,
 )
@@ -90,6 +92,8 @@ def _undo(
     of_culprit = target.changes.get(failure.service)
     if of_culprit and of_culprit.before is None and now_ns < state.phase_since_ns + EVIDENCE_NS:
         return []
+    if refused_return := find_refused_return(view, deployment, target.changes, now_ns):
+        return _stop_undoing(view, deployment, refused_return, new_id, now_ns)
     undoing = choose_what_to_undo(view, deployment, target.changes, now_ns)
     restoring = Restoring(view, new_id, now_ns, state.actor)
     # in the same entry that mends what these steps wait for
@@ -104,6 +108,8 @@ def _undo(
         state, returns_to=target.number, returned=(*state.returned, *returned), kept=state.kept | undoing.kept | refused
     )
     if returned:
+        updated = [name for name in returned if target.changes[name].before is not None]
+        state = replace(state, could_stay=(*state.could_stay, *could_stay(view, updated)))
         lines = summary_lines(deployment.stack, effects_of_way_back(view, restoring.view, deployment.stack))
         state = replace(state, undo_effects=lines_to_store((*state.undo_effects, *lines)))
     unreturned = target.changes.keys() - state.returned
@@ -119,7 +125,7 @@ def _undo(
         restoring.blame(failure, returned, deployment.number)
     is_settled = not restoring.actions and not are_being_applied(view, deployment.stack, now_ns)
     if not restoring.steps and not undoing.undecided and is_settled:
-        obstacles = list(restoring.refusals)
+        obstacles = [*filter(None, [state.obstacle]), *restoring.refusals]
         if lost := lost_route_or_port(view, target.changes, state.kept):
             obstacles.append(f"{lost}; `shoal rollback --to {target.number} {deployment.stack}` returns it")
         settled = replace(deployment, state=state)
@@ -128,4 +134,15 @@ def _undo(
         )
     if state == deployment.state:
         return restoring.actions
+    return restoring.actions + history.plan_state(view, deployment, state)
+
+
+def _stop_undoing(
+    view: View, deployment: StackDeployment, refused: RefusedReturn, new_id: Callable[[], str], now_ns: int
+) -> list[Action]:
+    """Give services the newer release again. They stay among the returned ones, so that the verdict waits for them."""
+    state = deployment.state
+    restoring = Restoring(view, new_id, now_ns, state.actor)
+    restoring.restore(refused.changes, now_ns)
+    state = replace(state, kept=state.kept | refused.reasons, obstacle=refused.obstacle[: MAX_TEXT_CHARACTERS * 2])
     return restoring.actions + history.plan_state(view, deployment, state)

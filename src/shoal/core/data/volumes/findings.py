@@ -17,6 +17,7 @@ from shoal.core.data.volumes.damage import damage_findings
 from shoal.core.data.volumes.extra_copies import extra_copy_findings, needs_copies
 from shoal.core.data.volumes.homes import Homes
 from shoal.core.data.volumes.missing import MissingData, missing_wait
+from shoal.core.data.volumes.overlap import OVERLAP_REMEDY, OVERLAP_RISK, overlap_warning
 from shoal.core.data.volumes.remedies import last_snapshot, restore_elsewhere, with_backup
 from shoal.core.data.volumes.shared.second_writer_risk import (
     ended_wait_findings,
@@ -33,7 +34,7 @@ from shoal.core.services.data_sources import (
     sources_of,
 )
 from shoal.core.services.kept_mounts import mount_at
-from shoal.core.services.stateful import OVERLAP_REMEDY, OVERLAP_RISK, overlap_warning, owns_volume
+from shoal.core.services.stateful import owns_volume
 from shoal.core.settings.service import STATEFUL
 from shoal.core.tasks.data_texts import removal_steps, source_text
 from shoal.core.tasks.waits import (
@@ -66,7 +67,7 @@ def data_findings(view: SwarmView, wall_ns: int = 0) -> tuple[Finding, ...]:
             continue
         found += islice(_blocked(view, missing, service, service.spec.name in damaged, wall_ns), 1)
         found += islice(_reading_elsewhere(view, homes, service), 1)
-        found += _overlapping(service)
+        found += _overlapping(view, service)
         found += second_writer_findings(view, homes, service)
         found += ended_wait_findings(view, service)
         found += late_write_findings(view, service)
@@ -123,8 +124,8 @@ def _reading_elsewhere(view: SwarmView, homes: Homes, service: Service) -> Itera
                 )
 
 
-def _overlapping(service: Service) -> Iterator[Finding]:
-    if overlap_warning(service.spec):
+def _overlapping(view: SwarmView, service: Service) -> Iterator[Finding]:
+    if overlap_warning(view, service.spec):
         yield causes.OVERLAPPING_WRITERS.about(
             service, service.meta.created_at_ns, why=OVERLAP_RISK, advice=[RemedyStep(OVERLAP_REMEDY)]
         )

@@ -26,6 +26,7 @@ from shoal.core.services.data_sources import (
 )
 from shoal.core.services.database_images import image_name_of, is_database_server, repository_of
 from shoal.core.services.declarations import declaration_of, new_declaration
+from shoal.core.services.kept_mounts import is_unnamed
 from shoal.core.services.mount_names import names_of_mount
 from shoal.core.settings.service import AUTOSCALE, ONE_OFF, QUORUM, VOLUME_KIND
 from shoal.core.versions import is_upgraded
@@ -81,7 +82,7 @@ class VolumeKinds:
 
     def written_by(self, spec: ServiceSpec) -> dict[str, KindDecision]:
         """Return the kinds of all volumes and folders that a service can write to."""
-        service = self._as_service(spec)
+        service = self.as_service(spec)
         return {source: self.of(source) for source, mount in named_mounts(service) if may_hold_data(mount)}
 
     def _decide(self, source: str, sightings: list[Sighting]) -> KindDecision:
@@ -141,7 +142,7 @@ class VolumeKinds:
     def is_shared_by_replicas(self, spec: ServiceSpec, mount: Mount) -> bool:
         """Whether several tasks of a service can write to one copy."""
         has_several = not has_one_slot(spec) or AUTOSCALE.is_set(spec.labels)
-        if not has_several or not may_hold_data(mount) or "{{" in mount.source:
+        if not has_several or not may_hold_data(mount) or "{{" in mount.source or is_unnamed(mount):
             return False
         if not is_of_node(mount):
             return True
@@ -153,14 +154,14 @@ class VolumeKinds:
         stack = stack_label(service.spec)
         return {(stack, name) for name in (repository_of(service.spec), declaration.build) if name}
 
-    def _as_service(self, spec: ServiceSpec) -> Service:
+    def as_service(self, spec: ServiceSpec) -> Service:
         return replace(self._view.service_named(spec.name) or Service(id=spec.name), spec=spec)
 
     @cached_property
     def _users(self) -> dict[str, list[_User]]:
         stored = (service for service in self._view.services() if service.spec.name not in self._specs)
         users: dict[str, list[_User]] = {}
-        for service in (*stored, *map(self._as_service, self._specs.values())):
+        for service in (*stored, *map(self.as_service, self._specs.values())):
             if all_mounts(service.spec) and not ONE_OFF.is_set(service.spec.labels):
                 for source, mount in named_mounts(service):
                     users.setdefault(source, []).append(_User(service, mount))

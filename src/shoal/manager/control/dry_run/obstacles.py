@@ -7,6 +7,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from shoal.core.containers.volume import LOCAL_DRIVER
 from shoal.core.data.volumes.changes import new_volumes, volume_conflicts
 from shoal.core.data.volumes.folders import Folders, PathSurvey, ServiceFolders
+from shoal.core.data.volumes.overlap import overlap_obstacles
 from shoal.core.data.volumes.shared.default_protection import DefaultProtection, default_protections
 from shoal.core.data.volumes.shared.second_writer_risk import writers_of_other_stacks
 from shoal.core.data.volumes.sharing import bound_paths
@@ -175,6 +176,7 @@ def _judge(
         *taken_ports(view, specs, request.removed),
         *second_writers(view, specs, request.removed),
         *writers_of_other_stacks(view, specs),
+        *overlap_obstacles(view, specs),
         *taken_routes(view, specs, request.removed),
         *missing_permissions(view, specs),
     ]
