@@ -136,6 +136,10 @@ class _Daemon(Daemon):
         else:
             await super().handle(end, receive, call)
 
+    async def _survey_volumes(self, *_: object) -> calls.VolumesFound:
+        names = self._host.engine.volumes._records
+        return calls.VolumesFound(volumes=tuple(calls.FoundVolume(name=name, size_bytes=1) for name in names))
+
     async def _survey_folders(self, call: calls.SurveyFolders, *_: object) -> calls.FoldersFound:
         found = tuple(calls.FoundFolder(path=path, size_bytes=1) for path in call.paths if self._has(path))
         return calls.FoldersFound(folders=found, free_bytes=1 << 40)

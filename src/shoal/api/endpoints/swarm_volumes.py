@@ -45,11 +45,17 @@ def _name(request: web.Request) -> str:
 
 async def list_volumes(request: web.Request) -> web.Response:
     """Return the named volumes of all nodes; with `all`, everything that services write to and its protection."""
-    from shoal.api.views.swarm_volumes import listed_data_view, listed_volume_view
+    from shoal.api.views.swarm_volumes import kind_view, listed_data_view, listed_volume_view
+    from shoal.core.data.volumes.kinds import VolumeKinds
+    from shoal.manager.control.sightings import look_at_data
     from shoal.manager.volumes.requests import survey_volumes
 
     show = listed_data_view if flag(request, "all") else listed_volume_view
-    return json_response([show(each) for each in await survey_volumes(await _work(request), flag(request, "all"))])
+    work = await _work(request)
+    volumes = await survey_volumes(work, flag(request, "all"))
+    await look_at_data(work.store, require_manager(request).remote_containers, {each.name for each in volumes})
+    kinds = VolumeKinds(work.store.view)
+    return json_response([show(each) | kind_view(kinds.of(each.name)) for each in volumes])
 
 
 async def move(request: web.Request) -> web.Response:

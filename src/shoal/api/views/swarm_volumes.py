@@ -6,6 +6,7 @@ from collections.abc import Mapping
 
 from shoal.core.data.backups.rehearsals import rehearsal_key, warning_of
 from shoal.core.data.backups.volume_listing import ListedVolume
+from shoal.core.data.volumes.kinds import KindDecision
 from shoal.core.data.volumes.moves.outcome import awaited_start, restart_error
 from shoal.core.tasks.reachability import is_down
 from shoal.lib.json_types import Json
@@ -40,6 +41,10 @@ def listed_data_view(volume: ListedVolume) -> Json:
         "LastProven": _time(volume.proven_at_ns),
         "Unprotected": volume.gap,
     }
+
+
+def kind_view(decision: KindDecision) -> Json:
+    return {"Holds": decision.kind, "HoldsBecause": decision.reason}
 
 
 def move_view(view: View, move: Move, progress: Progress | None) -> Json:

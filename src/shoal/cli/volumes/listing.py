@@ -25,6 +25,7 @@ def list_swarm_volumes(template: str | None, quiet: bool) -> None:
         return
     shown = [
         Column("Name", "VOLUME NAME", _name),
+        Column("Kind", "KIND", lambda item: item.get("Holds", "")),
         Column("Node", "NODE", lambda item: item["Node"]),
         Column("Size", "SIZE", lambda item: "unknown" if item["Size"] is None else size_text(item["Size"])),
         Column("Service", "SERVICE", lambda item: ",".join(item["Services"])),

@@ -1,0 +1,303 @@
+"""What a volume holds decides how its services are updated and undone. These tests look at the containers."""
+
+import json
+import random
+from pathlib import Path
+
+import pytest
+
+from shoal.core.data.volumes.kinds import decide_volume_kind
+from shoal.model.volumes.kinds import Sighting
+from tests.seeds import further_seeds
+from tests.sim.cluster.engine import slot_of
+from tests.sim.decisions.project import answers, deploy, outcomes, releases_of, service, site, watching
+
+pytestmark = pytest.mark.usefixtures("images")
+
+DATA = {"volumes": ["data:/data"], "restart": "always"}
+SERVER_FILES, SQLITE = Sighting(server_directory=b"."), Sighting(database_file=b"./db.sqlite3")
+FILES_LABEL, OTHER_LABEL = {"shoal.volume-kind": "data=files"}, {"shoal.volume-kind": "other"}
+
+
+def web(release, flaw="", labels=None, deploy=None, **settings):
+    found = site(release, flaw, deploy=deploy, **(DATA | settings))
+    found["deploy"]["labels"] |= labels or {}
+    return found
+
+
+def worker(release, **settings):
+    return service(release, **(DATA | settings))
+
+
+def built(settings, release, build="."):
+    Path("Dockerfile").write_text(f"release {release}")
+    Path("Other").write_text(f"other {release}")
+    return {key: value for key, value in settings.items() if key != "image"} | {"build": build}
+
+
+def show(swarm, sighting=None, lock=""):
+    for host in swarm.hosts.values():
+        host.engine.volumes.stamps.databases["shop_data"] = sighting or Sighting()
+        host.engine.volumes.stamps.locks["/data"] = lock
+
+
+def kind(swarm):
+    return decide_volume_kind(swarm.store.view, "shop_data").kind
+
+
+def first_step(swarm, project):
+    """Deploy, and return whether the first that happens to `web` is a start or a stop."""
+    swarm.journal.clear()
+    deploy(swarm, **project)
+    return next(line[0] for line in swarm.journal if "shop_web" in line)
+
+
+PROJECTS = {
+    "a worker of its image": (lambda n: {"web": web(n), "worker": worker(n)}, "files"),
+    "a worker of its build": (lambda n: {"web": built(web(n), n), "app": built(worker(n), n)}, "files"),
+    "a worker that names its build": (
+        lambda n: {"web": built(web(n), n) | {"image": "app"}, "worker": worker(n, image="app")}, "files"),
+    "a job": (lambda n: {"web": web(n), "job": worker(n, variables=["EXITS=yes"], restart="no")}, "files"),
+    "replicas": (lambda n: {"web": web(n, deploy={"replicas": 2})}, "files"),
+    "new tags": (lambda n: {"web": web(n, image=f"app:{n}"), "app": worker(n, image=f"app:{n}")}, "files"),
+    "a label": (lambda n: {"web": web(n, labels=FILES_LABEL)}, "files"),
+    "a reader's label": (
+        lambda n: {"web": web(n), "proxy": service(1, volumes=["data:/srv:ro"], deploy={"labels": FILES_LABEL})},
+        "files"),
+    "alone": (lambda n: {"web": web(n)}, "other"),
+    "another image": (lambda n: {"web": web(n), "worker": worker(n, image="alpine")}, "other"),
+    "another build": (
+        lambda n: {"web": built(web(n), n), "app": built(worker(n), n, {"context": ".", "dockerfile": "Other"})},
+        "other"),
+    "a reader": (lambda n: {"web": web(n), "worker": worker(n, volumes=["data:/data:ro"])}, "other"),
+    "labels that disagree": (
+        lambda n: {"web": web(n, labels=FILES_LABEL), "app": worker(n, deploy={"labels": OTHER_LABEL})},
+        "other"),
+    "a known image": (lambda n: {"web": web(n, image="redis:7"), "app": worker(n, image="redis:7")}, "database"),
+}  # fmt: skip
+
+
+@pytest.mark.parametrize("name", PROJECTS)
+def test_only_a_site_with_files_starts_first(swarm, name):
+    project, expected = PROJECTS[name]
+    deploy(swarm, **project(1))
+    assert kind(swarm) == expected
+    with watching(swarm) as seen:
+        assert first_step(swarm, project(2)) == ("+" if expected == "files" else "-")
+    assert all(releases for _, releases in seen) is (expected == "files")
+    assert expected in swarm.shoal("volume ls --swarm").split()
+
+
+@pytest.mark.parametrize(
+    ("sighting", "lock", "labels", "expected"),
+    [
+        (SERVER_FILES, "", {}, "database"),
+        (SERVER_FILES, "", FILES_LABEL, "database"),
+        (SQLITE, "", {}, "files"),
+        (SQLITE, "lock", {}, "other"),
+        (None, "lock", FILES_LABEL, "files"),
+    ],
+)
+def test_what_the_node_sees_now_counts(swarm, sighting, lock, labels, expected):
+    deploy(swarm, web=web(1, labels=labels), worker=worker(1))
+    show(swarm, sighting, lock)
+    step = first_step(swarm, {"web": web(2, labels=labels), "worker": worker(2)})
+    assert (kind(swarm), step) == (expected, "+" if expected == "files" else "-")
+    assert decide_volume_kind(swarm.store.view, "shop_data").can_be_copied_live is (sighting is None)
+
+
+def test_a_hotfix_asks_the_node_too(swarm):
+    deploy(swarm, web=web(1), worker=worker(1))
+    show(swarm, lock="lock")
+    swarm.journal.clear()
+    swarm.shoal("service update --env-add HOTFIX=1 shop_web")
+    assert swarm.journal[0] == "-shop_web.1"
+
+
+def test_the_locks_of_one_upload_after_another_change_nothing(swarm):
+    deploy(swarm, web=web(1), worker=worker(1))
+    loop = swarm.world.loop
+
+    async def held_locks(_mounts):
+        return frozenset([f"upload {loop.now // 3}"])
+
+    for host in swarm.hosts.values():
+        host.engine.volumes.stamps.held_locks = held_locks
+    assert first_step(swarm, {"web": web(2), "worker": worker(2)}) == "+"
+
+
+def test_a_lock_is_forgotten_only_once_the_tasks_have_run_without_it(swarm):
+    show(swarm, lock="lock")
+    deploy(swarm, web=web(1), worker=worker(1))
+    deploy(swarm, web=web(2), worker=worker(2))
+    show(swarm)
+    assert first_step(swarm, {"web": web(3), "worker": worker(3)}) == "-"
+    swarm.until(lambda: kind(swarm) == "files", 130)
+
+
+@pytest.mark.parametrize(
+    "settings",
+    [
+        {"update_config": {"order": "start-first"}},
+        {"rollback_config": {"order": "start-first"}},
+        {"replicas": 2},
+        {"labels": {"shoal.update.strategy": "blue-green"}},
+    ],
+)
+@pytest.mark.parametrize("image", ["postgres", "my-own"])
+def test_two_servers_never_get_one_volume(swarm, image, settings):
+    deploy(swarm, db=worker(1, image=image))
+    show(swarm, SERVER_FILES if image == "my-own" else None)
+    swarm.journal.clear()
+    assert "holds a database" in deploy(swarm, db=worker(2, image=image, deploy=settings), fails=True)
+    for flags in ("--update-order start-first", "--replicas 2"):
+        assert "holds a database" in swarm.shoal(f"service update {flags} shop_db", fails=True)
+    assert not swarm.journal
+
+
+def test_a_stored_start_first_does_not_outlast_the_servers_files(swarm):
+    hasty = {"update_config": {"order": "start-first"}, "rollback_config": {"order": "start-first"}}
+    for release in (1, 2):
+        deploy(swarm, db=worker(release, deploy=hasty))
+    show(swarm, SERVER_FILES)
+    assert "holds a database" in swarm.shoal("service update --force shop_db", fails=True)
+    swarm.shoal("service update --label-add note=harmless --env-rm NOTHING shop_db")
+    swarm.journal.clear()
+    swarm.shoal("service rollback --to 1 shop_db")
+    assert swarm.journal == ["-shop_db.1", "+shop_db.1"]
+
+
+def test_a_servers_socket_is_no_database(swarm):
+    db = service(1, image="postgres", restart="always", volumes=["data:/var/run/postgresql"])
+    deploy(swarm, db=db, web=web(1, deploy={"update_config": {"order": "start-first"}}))
+    assert kind(swarm) == "other"
+
+
+@pytest.mark.parametrize(("text", "error"), [("data=file", "no kind of volume"), ("dta=files", "doesn't mount dta")])
+def test_a_misspelt_label_is_refused(swarm, text, error):
+    assert error in deploy(swarm, web=web(1, labels={"shoal.volume-kind": text}), fails=True)
+
+
+def test_a_site_that_loses_requests_is_told_once_and_the_label_helps(swarm):
+    printed = [deploy(swarm, web=web(release), db=worker(release, volumes=[])) for release in (1, 2, 3)]
+    assert [text.count('shoal.volume-kind: "data=files"') for text in printed] == [0, 1, 0]
+    assert first_step(swarm, {"web": web(4, labels=FILES_LABEL)}) == "+"
+
+
+@pytest.mark.parametrize(
+    ("project", "sighting", "returns"),
+    [
+        (lambda n, flaw: {"web": web(n, flaw, image=f"app:{n}"), "app": worker(n, image=f"app:{n}")}, None, True),
+        (lambda n, flaw: {"web": web(n, flaw)}, SQLITE, True),
+        (lambda n, flaw: {"web": built(web(n, flaw), n)}, SQLITE, True),
+        (lambda n, flaw: {"web": web(n, flaw, image=f"wiki:{n}")}, SQLITE, False),
+        (lambda n, flaw: {"web": built(web(n, flaw), n)}, SERVER_FILES, False),
+    ],
+    ids=["files", "other, same image", "other, own build", "other, pulled", "database"],
+)
+def test_a_release_that_answers_500(swarm, project, sighting, returns):
+    show(swarm, sighting)
+    deploy(swarm, **project(1, ""))
+    deploy(swarm, **project(2, "status:500"), fails=True)
+    assert answers(swarm) == [1 if returns else 2]
+    assert outcomes(swarm) == ["live", "undone" if returns else "failed"]
+
+
+@pytest.mark.parametrize("has_worker", [True, False], ids=["starts first", "stops first"])
+def test_an_undo_stops_when_the_earlier_release_refuses_to_start(swarm, has_worker):
+    def project(release, flaw=""):
+        cloud = web(release, volumes=["data:/data"], depends_on=["cache"] if flaw else [])
+        cloud["environment"].append("UPGRADES=yes")
+        other = site(release, flaw, restart="always")
+        other["deploy"]["labels"]["shoal.https"] = "other.localhost"
+        cron = {"cron": worker(release)} if has_worker else {}
+        return {"web": cloud, "other": other, **cron, **({"cache": service(release, restart="always")} if flaw else {})}
+
+    deploy(swarm, **project(1))
+    printed = deploy(swarm, **project(2, "status:500"), fails=True)
+    assert "the earlier one doesn't start any more" in printed
+    for _ in range(2):
+        running = [releases_of(swarm, name) for name in ("web", "cache", "cron", "other")]
+        assert running == [[2], [2], [2] * has_worker, [1]]
+        (home,) = swarm.places("shop_web")
+        swarm.reboot(home)
+        swarm.pass_seconds(60)
+    assert outcomes(swarm) == ["live", "failed"]
+    assert any(each.needs_person for each in swarm.findings())
+    deploy(swarm, **project(3))
+
+
+def test_a_rollback_that_leaves_a_server_out_is_not_called_undone(swarm):
+    for release in (1, 2):
+        deploy(swarm, web=web(release), worker=worker(release))
+    swarm.shoal("rollback --leave-out shop_worker")
+    assert outcomes(swarm) == ["live", "live", "live"]
+
+
+def test_removing_one_of_several_users_loses_nothing(swarm):
+    deploy(swarm, web=web(1), worker=worker(1))
+    assert "loses" not in deploy(swarm, "--dry-run --prune", web=web(1))
+    successor = worker(1, volumes=["/srv/new:/data"])
+    assert "loses" in deploy(swarm, "--dry-run --prune", web=web(1), jobs=successor, fails=None)
+
+
+@pytest.mark.parametrize(
+    ("replicas", "flags", "is_read_only"), [(2, "", False), (1, "", True), (1, "--with-volumes", False)]
+)
+def test_a_one_off_task_writes_only_to_files(swarm, replicas, flags, is_read_only):
+    deploy(swarm, web=web(1, deploy={"replicas": replicas}))
+    swarm.shoal(f"service run --detach {flags} shop_web true")
+    home = swarm.places("shop_web")[0]
+    (run,) = swarm.until(lambda: [run for run in home.engine.runs.values() if "-run-" in slot_of(run)])
+    assert [(mount.source, mount.read_only) for mount in run.config.mounts] == [("shop_data", is_read_only)]
+
+
+@pytest.mark.parametrize("seed", [1, 2, *further_seeds(3, 21, new_count=2)])
+def test_random_histories_with_volumes_of_every_kind(swarm, seed):
+    """The rules: a database or SQLite never has two tasks, uploads never cost the site, and "undone" is true."""
+    chance, shared = random.Random(seed), []
+    swarm.promote("h2", "h3")
+    for host in swarm.hosts.values():
+        host.engine.volumes.stamps.databases = {"shop_rows": SERVER_FILES, "shop_pages": SQLITE}
+
+    def note_start(run):
+        name = slot_of(run).removeprefix("shop_").partition(".")[0]
+        if name in ("db", "wiki") and len(releases_of(swarm, name)) > 1:
+            shared.append(name)
+
+    def write(release, flaws):
+        tags = {name: f"{name}:{chance.choice((1, release))}" for name in ("db", "wiki")}
+        services = {
+            "web": built(web(release, flaws.get("web", ""), deploy={"replicas": 1 + seed % 2}), release),
+            "worker": built(worker(release, flaw=flaws.get("worker", "")), release),
+            "db": worker(release, flaw=flaws.get("db", ""), image=tags["db"], volumes=["rows:/data"]),
+            "wiki": worker(
+                release, flaw=flaws.get("wiki", ""), image=tags["wiki"], volumes=["pages:/data"], expose=[80]
+            ),
+        }
+        services["wiki"]["environment"].append("PORT=80")
+        volumes = {"data": {}, "rows": {}, "pages": {}}
+        Path("compose.yaml").write_text(json.dumps({"name": "shop", "services": services, "volumes": volumes}))
+
+    def running():
+        return {name: set(releases_of(swarm, name)) for name in ("web", "worker", "db", "wiki")}
+
+    swarm.world.witness.started = note_start
+    write(1, {})
+    swarm.shoal("deploy --resolve-image never")
+    for release in range(2, 8):
+        culprit = chance.choice((None, None, "web", "web", "worker", "db", "wiki"))
+        flaw = chance.choice(("status:500", "crash:0.3")) if culprit == "web" else "crash:2"
+        before = running()
+        write(release, {culprit: flaw})
+        with watching(swarm) as seen:
+            swarm.shoal("deploy --resolve-image never", fails=bool(culprit))
+        swarm.pass_seconds(3)
+        after = running()
+        assert flaw == "crash:0.3" or all(releases for _, releases in seen)
+        assert after["web"] == after["worker"] == (before["web"] if culprit else {release})
+        assert (outcomes(swarm)[-1] == "undone") is (after == before)
+        swarm.shoal(f"service update --force shop_{chance.choice(('db', 'wiki', 'web'))}")
+        if chance.random() < 0.3:
+            swarm.change_leader()
+    assert not shared
