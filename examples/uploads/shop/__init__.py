@@ -1,0 +1,1 @@
+"""A shop whose orders come with a file. A worker writes a receipt for each."""
