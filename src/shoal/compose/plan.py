@@ -43,7 +43,8 @@ class PlannedChange(Struct):
     that it is a job which runs. `effects` and `warnings` are lines about that. `is_outside`: the service isn't in the
     files, but uses one of their secrets or configs.
     `has_new_data`: of a secret or config, None if unknown. `is_rolled_out`: services get data that they don't have.
-    `by_hand`: people have changed the service since it was deployed.
+    `by_hand`: people have changed the service since it was deployed. `awaits_build`: only its build will tell whether
+    its tasks stay.
     """
 
     kind: str
@@ -59,6 +60,7 @@ class PlannedChange(Struct):
     has_new_data: bool | None = None
     is_rolled_out: bool = False
     by_hand: ChangesByHand | None = None
+    awaits_build: bool = False
 
 
 def payload_change(
@@ -103,7 +105,8 @@ def forecast_change(
     is_changed = bool(fields or effects or is_run)
     if is_outside:
         effects.append("it isn't in the files, but uses their secrets or configs")
-    if is_built and not is_run and forecast["Kept"]:
+    awaits_build = is_built and not is_run and bool(forecast["Kept"])
+    if awaits_build:
         effects.append("all its tasks are replaced if the build changes the image")
     return PlannedChange(
         kind="service",
@@ -116,6 +119,7 @@ def forecast_change(
         effects=tuple(effects),
         warnings=tuple(forecast["Warnings"]),
         is_outside=is_outside,
+        awaits_build=awaits_build,
     )
 
 

@@ -33,6 +33,9 @@ class SwarmView(RecordView, Protocol):
     def service_named(self, name: str) -> Service | None:
         """Return a service by its name."""
 
+    def services_mounting(self, source: str) -> tuple[Service, ...]:
+        """Return the services that may mount a volume, a folder, or a folder inside that."""
+
     def task(self, task_id: str) -> Task | None:
         """Return a task by its id."""
 

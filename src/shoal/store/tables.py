@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from bisect import bisect_left, insort
 from collections.abc import Callable, Iterator
+from pathlib import PurePosixPath
 from typing import Any, Generic, TypeVar, cast
 
 from shoal.core.routes.labels import routing_of
@@ -42,6 +43,8 @@ KINDS: dict[str, type[StoreObject]] = {
     "record": Record,
 }
 KIND_BY_TYPE: dict[type, str] = {type_: kind for kind, type_ in KINDS.items()}
+# the index key of mounts whose source has a placeholder
+PLACEHOLDER_KEY = "{{"
 
 
 def kind_of(value: StoreObject) -> str:
@@ -117,6 +120,21 @@ def _unassigned_keys(task: Task) -> tuple[str, ...]:
 def _route_hosts(service: Service) -> tuple[str, ...]:
     routing = routing_of(service.spec.labels)
     return routing.hosts if routing is not None else ()
+
+
+def _mount_keys(service: Service) -> tuple[str, ...]:
+    """Return the names of a service's volumes, and the paths of its folders and of all folders above them."""
+    container = service.spec.task_template.container_spec
+    keys: list[str] = []
+    for mount in container.mounts if container is not None else ():
+        if "{{" in mount.source:
+            keys.append(PLACEHOLDER_KEY)
+        elif mount.source.startswith("/"):
+            path = PurePosixPath(mount.source)
+            keys += (mount.source, *map(str, path.parents))
+        elif mount.source:
+            keys.append(mount.source)
+    return tuple(dict.fromkeys(keys))
 
 
 def _manager_keys(node: Node) -> tuple[str, ...]:
@@ -216,6 +234,7 @@ class Tables:
             {
                 "name": _lower_name,
                 "port": _port_keys,
+                "mount": _mount_keys,
                 "address": _service_addresses,
                 "network": service_networks,
                 "host": _route_hosts,

@@ -14,7 +14,7 @@ from shoal.model.events import Event
 from shoal.model.objects import Cluster, Config, Node, Record, Revision, Secret, Service, StoreObject, Task, revision_id
 from shoal.model.states import TaskState
 from shoal.store.events import EventRing
-from shoal.store.tables import KIND_BY_TYPE, Tables, address_key, port_key, pull_key
+from shoal.store.tables import KIND_BY_TYPE, PLACEHOLDER_KEY, Tables, address_key, port_key, pull_key
 
 T = TypeVar("T", bound=StoreObject)
 Result = TypeVar("Result")
@@ -137,6 +137,12 @@ class View:
         """Return the stored revisions of a service, oldest first."""
         found = self._tables.revisions.lookup("service", service_id)
         return tuple(sorted(found, key=lambda revision: revision.spec_version))
+
+    def services_mounting(self, source: str) -> tuple[Service, ...]:
+        """Return the services that may mount a volume, a folder, or a folder inside that."""
+        services = self._tables.services
+        found = (*services.lookup("mount", source), *services.lookup("mount", PLACEHOLDER_KEY))
+        return tuple({service.id: service for service in found}.values())
 
     def port_user(self, protocol: str, published_port: int, mode: str = "ingress") -> Service | None:
         """Return a service that claims a published port, or None."""

@@ -64,10 +64,10 @@ def test_one_failure_undoes_all_and_a_rollback_ends_the_alarm(swarm, culprit):
 
 
 def test_a_database_is_not_downgraded_and_a_migration_not_undone(swarm):
-    deploy(swarm, db=service(1, **DATA), migrate=migration(1), web=site(1, **MIGRATED))
+    deploy(swarm, db=service(1, **DATA, image="postgres"), migrate=migration(1), web=site(1, **MIGRATED))
     slow = {"deploy": {"update_config": {"monitor": "20s"}}}
     bad = site(2, "crash:0.5", **MIGRATED)
-    printed = deploy(swarm, db=service(2, **DATA, **slow), migrate=migration(2), web=bad, fails=True)
+    printed = deploy(swarm, db=service(2, **DATA, **slow, image="postgres"), migrate=migration(2), web=bad, fails=True)
     assert "except for migrate, db" in verdict(printed)
     assert verdict(swarm.shoal("rollback", fails=True)).endswith("db. `shoal rollback --to 1 shop` returns that too.")
     assert (answers(swarm), releases_of(swarm, "db"), swarm.journal.count("+shop_migrate.1")) == ([1], [2], 2)
@@ -205,7 +205,7 @@ def test_a_change_by_hand_during_a_deployment_stays(swarm):
     deploy(swarm, "--timeout 1s", web=site(2, "crash:4"), a=service(2), b=service(2), job=job, fails=True)
     swarm.shoal("service update -d --env-add RELEASE=7 a")
     swarm.shoal("service rm shop_b")
-    swarm.until(lambda: outcomes(swarm) == ["live", "undone"])
+    swarm.until(lambda: outcomes(swarm) == ["live", "failed"])
     assert (releases_of(swarm, "a"), releases_of(swarm, "b")) == ([7], [])
     assert "RELEASE=1" in json.dumps(swarm.get("/services/shop_job")["Spec"])
 

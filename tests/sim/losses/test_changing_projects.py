@@ -83,7 +83,8 @@ def test_a_commit_may_make_the_live_value_the_default(team):
 
 def test_what_an_undo_has_left_in_production_counts(team):
     def with_worker(worker):
-        return compose({"volumes": ["./site:/www:ro", "data:/data"]}, {"volumes": {"data": {}}}, worker=worker)
+        web = {"volumes": ["./site:/www:ro", "data:/data"], "image": "postgres"}
+        return compose(web, {"volumes": {"data": {}}}, worker=worker)
 
     ann = team.begin(IGNORED | {"compose.yaml": with_worker(WORKER)})
     bob = team.clone("bob")

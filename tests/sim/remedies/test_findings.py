@@ -386,7 +386,8 @@ def test_a_new_service_that_was_removed_again(swarm, reader):
 def test_a_worker_that_an_undo_has_left_with_the_failed_release(swarm, reader):
     deploy(swarm, worker=service(1, volumes=["data:/data"]), web=service(1))
     for release in (2, 3):
-        deploy(swarm, worker=service(2, volumes=["data:/data"]), web=service(release, "crash:3"), fails=True)
+        worker = service(2, volumes=["data:/data"], image="busybox:2")
+        deploy(swarm, worker=worker, web=service(release, "crash:3"), fails=True)
     swarm.shoal("stack deploy --wait --resolve-image never shop", fails=True)
     swarm.shoal("rollback", fails=True)
     reader.finds("kept-release")

@@ -36,7 +36,9 @@ PACKAGES = (
     "dash coreutils grep sed libc-bin gosu tzdata nginx postgresql redis-server "
     "gunicorn python3-django python3-celery python3-psycopg2 python3-redis"
 )
-IMAGES = {name: SETTINGS[name] for name in ("nginx:1.28", "python:3.13", "postgres:17")} | {"redis:7": ("WORKDIR /data",)}
+IMAGES = {name: SETTINGS[name] for name in ("nginx:1.28", "python:3.13", "postgres:17")} | {
+    "redis:7": ("WORKDIR /data",)
+}
 ORDER_PERIOD_SECONDS = 0.2
 SETTLE_SECONDS = 180
 
@@ -58,9 +60,11 @@ class Customer:
             connection = stack.enter_context(contextlib.closing(http.client.HTTPConnection("shop.localhost")))
             try:
                 plain.connect((self.node.address, 443))
-                trusting = ssl._create_unverified_context()  # noqa: S323
+                trusting = ssl._create_unverified_context()
                 connection.sock = trusting.wrap_socket(plain, server_hostname="shop.localhost")
-                connection.request("POST" if body else "GET", path, body, {"Content-Type": "multipart/form-data; boundary=B"})
+                connection.request(
+                    "POST" if body else "GET", path, body, {"Content-Type": "multipart/form-data; boundary=B"}
+                )
                 response = connection.getresponse()
                 return response.status, response.read()
             except (OSError, http.client.HTTPException) as error:
@@ -144,7 +148,8 @@ def test_no_order_or_upload_is_lost_and_no_request_fails(tmp_path: Path) -> None
             assert b"release 2" in customer.ask("/")[1]
             views.write_text(good)
             before = containers()
-            run(rf"printf 'RESTIC_REPOSITORY={tmp_path}/repository\nRESTIC_PASSWORD=x\n' | shoal secret create backups -")
+            (tmp_path / "backups.env").write_text(f"RESTIC_REPOSITORY={tmp_path}/repository\nRESTIC_PASSWORD=x\n")
+            run("shoal secret create backups ../backups.env")
             run(backing_up)
             run(restoring)
             assert containers() == before

@@ -53,7 +53,7 @@ async def list_volumes(request: web.Request) -> web.Response:
     show = listed_data_view if flag(request, "all") else listed_volume_view
     work = await _work(request)
     volumes = await survey_volumes(work, flag(request, "all"))
-    await look_at_data(work.store, require_manager(request).remote_containers, {each.name for each in volumes})
+    await look_at_data(work.store, require_manager(request).remote_containers.request, {each.name for each in volumes})
     kinds = VolumeKinds(work.store.view)
     return json_response([show(each) | kind_view(kinds.of(each.name)) for each in volumes])
 

@@ -40,6 +40,8 @@ def show_plan(plan: PreparedDeployment) -> None:
 
 def _outcome_text(change: PlannedChange) -> str:
     what = {CREATE: "is created", UPDATE: "is updated", KEEP: "is kept", REMOVE: "is removed"}[change.action]
+    if change.awaits_build and change.action == KEEP:
+        return "depends on its build"
     if change.is_run:
         return f"{what}: the job runs" if change.action == CREATE else f"{what}: the job runs again"
     if change.kind != "service" or change.action != UPDATE:
@@ -58,8 +60,9 @@ def _print_changes(changes: list[PlannedChange]) -> None:
             click.echo(f"      {line}")
         for warning in change.warnings:
             click.echo(f"! {change.name}: {warning}")
-    counted = Counter(change.action for change in changes)
+    counted = Counter("build" if change.awaits_build and change.action == KEEP else change.action for change in changes)
+    undecided = f", {counted['build']} to update if the build changes anything" if counted["build"] else ""
     click.echo(
-        f"{counted[CREATE]} to create, {counted[UPDATE]} to update, {counted[KEEP]} to keep, "
+        f"{counted[CREATE]} to create, {counted[UPDATE]} to update{undecided}, {counted[KEEP]} to keep, "
         f"{counted[REMOVE]} to remove"
     )

@@ -12,7 +12,6 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, NamedTuple
 
 from shoal.lib.units import parse_duration_ns
-from shoal.model.volumes.kinds import VolumeKind
 
 if TYPE_CHECKING:
     from shoal.model.containers.container import Device
@@ -99,14 +98,14 @@ def mounts(text: str) -> tuple[str, ...]:
     return words(text)
 
 
-def volume_kinds(text: str) -> tuple[tuple[str, VolumeKind], ...]:
+def volume_kinds(text: str) -> tuple[tuple[str, str], ...]:
     """Mounts, each with its kind."""
     found = []
     for word in words(text):
         name, _, kind = (part.strip() for part in word.rpartition("="))
-        if kind not in tuple(VolumeKind):
+        if kind not in ("files", "database", "other"):
             raise ValueError(f'"{kind}" is no kind of volume: write files, database or other, as in uploads=files')
-        found += [(posixpath.normpath(mount), VolumeKind(kind)) for mount in mounts(name or "all")]
+        found += [(posixpath.normpath(mount), kind) for mount in mounts(name or "all")]
     return tuple(found)
 
 

@@ -38,11 +38,12 @@ from shoal.manager.background_work import BackgroundWork, Work
 from shoal.manager.backups.rehearsals import Rehearsals
 from shoal.manager.backups.repositories import Repositories
 from shoal.manager.backups.results import RETRY_SECONDS, store_result, with_reconnections
+from shoal.manager.control.sightings import look_at_data
 from shoal.manager.reconciler import Reconciler, ReconcileResult, all_at_once
 from shoal.manager.volumes.nodes import request_of_node, stream_to, survey_folders
 from shoal.manager.volumes.work import DataWork
 from shoal.model.actions import Action
-from shoal.model.backups import BACKUPS, BackupState, Snapshot
+from shoal.model.backups import BACKUPS, LIVE, BackupState, Snapshot
 from shoal.model.base import replace
 from shoal.model.objects import Secret, Service, Task
 from shoal.model.volumes import calls
@@ -139,6 +140,8 @@ class Backups:
                 folders = await survey_folders(
                     self._work, node_id, names, with_sizes=True, allows_files=not settings.command
                 )
+                if ready.consistency == LIVE:
+                    await look_at_data(self._store, partial(request_of_node, self._work), names, is_thorough=True)
                 subject, ready = self._readiness(key)
                 if (ready.node_id, subject.settings, subject.names) != (node_id, settings, names):
                     continue

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Collection, Iterable
+from collections.abc import Awaitable, Callable, Collection, Iterable
 
 from shoal.core.data.volumes.kinds import named_mounts
 from shoal.core.services.data_sources import may_hold_data
@@ -16,7 +16,7 @@ from shoal.manager.sessions.remote_containers import RemoteContainers
 from shoal.model.base import replace
 from shoal.model.objects import Service
 from shoal.model.specs import ServiceSpec
-from shoal.model.volumes.calls import LookAtData
+from shoal.model.volumes.calls import DataSeen, LookAtData
 from shoal.model.volumes.kinds import Sighting
 from shoal.model.volumes.records import NODE_STAMPS
 from shoal.store.store import Store
@@ -31,18 +31,22 @@ STORING_SECONDS = 2.0
 async def look_before_update(store: Store, containers: RemoteContainers, specs: Iterable[ServiceSpec]) -> None:
     services = (replace(store.view.service_named(spec.name) or Service(id=spec.name), spec=spec) for spec in specs)
     sources = {source for service in services for source, mount in named_mounts(service) if may_hold_data(mount)}
-    await look_at_data(store, containers, sources)
+    await look_at_data(store, containers.request, sources)
 
 
 async def look_at_data(
-    store: Store, containers: RemoteContainers, sources: Collection[str], *, is_thorough: bool = False
+    store: Store,
+    request: Callable[[str, LookAtData], Awaitable[DataSeen]],
+    sources: Collection[str],
+    *,
+    is_thorough: bool = False,
 ) -> None:
     """Return once the store has what the nodes see. `is_thorough`: they list every directory."""
 
     async def ask(node_id: str, own: list[str]) -> None:
         with contextlib.suppress(TimeoutError, ShoalError):
             async with asyncio.timeout(THOROUGH_RESPONSE_SECONDS if is_thorough else RESPONSE_SECONDS):
-                found = await containers.request(node_id, LookAtData(sources=tuple(own), is_thorough=is_thorough))
+                found = await request(node_id, LookAtData(sources=tuple(own), is_thorough=is_thorough))
             # the node reports it in its session
             follower = store.follow("record")
             async with asyncio.timeout(STORING_SECONDS):

@@ -38,7 +38,7 @@ def test_it_has_the_variables_but_gets_no_traffic_and_no_writable_volume(swarm):
     service = run(swarm, "-e", "B=2")
     container = service.spec.task_template.container_spec
     assert (container.args, container.env, container.hostname) == (("migrate",), ("A=app", "B=2"), "")
-    assert [each.source for each in container.mounts] == ["assets"]
+    assert [(each.source, each.read_only) for each in container.mounts] == [("data", True), ("assets", True)]
     assert not service.endpoint.ports
     assert swarm.running(service.id)
 

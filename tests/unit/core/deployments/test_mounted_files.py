@@ -53,7 +53,7 @@ def test_services_that_share_a_folder_go_back_together_unless_they_have_other_da
     }
     worker = changes["worker"].after
     if has_other_data:
-        worker = container(mounts=(mount("/srv/site"), mount("queue")))(worker)
+        worker = container(mounts=(mount("/srv/site"), mount("queue")), image="redis")(worker)
     swarm = DataSwarm(changes["web"].after, worker)
     state = DeploymentState(watched=tuple(changes), failure=DeploymentFailure(service="web", reason="it has crashed"))
     deployment = StackDeployment(stack="shop", number=2, at_ns=1, author="ann", changes=changes, state=state)

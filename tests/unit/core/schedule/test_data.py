@@ -6,9 +6,9 @@ import pytest
 
 from shoal.api.views.task import shown_texts
 from shoal.core.data.volumes.findings import data_findings
+from shoal.core.data.volumes.overlap import overlap_warning
 from shoal.core.data.volumes.records import plan_volume_list
 from shoal.core.services.data_sources import reported_volumes, sources_of
-from shoal.core.services.stateful import overlap_warning
 from shoal.core.status.doctor.finding_lines import as_check
 from shoal.core.validation.swarm import prepare_cluster
 from shoal.errors import InvalidArgument
@@ -436,9 +436,10 @@ def test_scaling_down_keeps_the_lowest_slots() -> None:
 
 
 def test_start_first_on_a_volume_gets_a_warning() -> None:
-    assert "both will write" in overlap_warning(SERVICES["start-first"])
-    assert not overlap_warning(db())
-    assert not overlap_warning(replace(db(VOLUME, 3), update_config=UpdateConfig(order="start-first")))
+    view = PureSwarm().view
+    assert "both will write" in overlap_warning(view, SERVICES["start-first"])
+    assert not overlap_warning(view, db())
+    assert not overlap_warning(view, replace(db(VOLUME, 3), update_config=UpdateConfig(order="start-first")))
 
 
 def test_settings_of_the_swarm_are_checked_and_survive_partial_updates() -> None:

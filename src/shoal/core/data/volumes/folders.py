@@ -197,7 +197,7 @@ class Folders:
             # the rest are mere preferences
             node_id not in self._proxy_node_ids,
             node_id not in self._data_node_ids,
-            node_id != self._near_node_id,
+            any(map(bound_paths, group)) and node_id != self._near_node_id,
             info.tasks_total,
             node_id,
         )

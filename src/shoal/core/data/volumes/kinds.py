@@ -13,12 +13,13 @@ from functools import cached_property
 from typing import NamedTuple
 
 from shoal.core.data.copies.catalog import Catalog
-from shoal.core.data.volumes.one_copy import keeps_one_copy
-from shoal.core.data.volumes.sharing import asks_for_copies, stack_label
+from shoal.core.data.volumes.one_copy import can_keep_one_copy, shares_one_copy
+from shoal.core.data.volumes.sharing import stack_label
 from shoal.core.services.data_sources import (
     all_mounts,
     expanded_source,
     has_one_slot,
+    is_folder,
     is_of_node,
     is_part_of,
     may_hold_data,
@@ -28,6 +29,7 @@ from shoal.core.services.database_images import image_name_of, is_database_serve
 from shoal.core.services.declarations import declaration_of, new_declaration
 from shoal.core.services.kept_mounts import is_unnamed
 from shoal.core.services.mount_names import names_of_mount
+from shoal.core.services.stack import follows_compose
 from shoal.core.settings.service import AUTOSCALE, ONE_OFF, QUORUM, VOLUME_KIND
 from shoal.core.versions import is_upgraded
 from shoal.core.view import SwarmView
@@ -60,6 +62,7 @@ class KindDecision(Struct):
 
 class _User(NamedTuple):
     service: Service
+    source: str
     mount: Mount
 
 
@@ -89,12 +92,14 @@ class VolumeKinds:
         if any(sighting.server_directory for sighting in sightings):
             reason = "its node has seen a database server's files in it"
             return KindDecision(kind=VolumeKind.DATABASE, reason=reason, is_certain=True)
-        if stated := self._stated(source):
+        users = self._users(source)
+        own_users = [user for user in users if user.source == source]
+        if stated := _stated(own_users):
             return stated
-        if server := self._database_server(source):
+        if server := _database_server(users):
             reason = f"{server.name} writes to it, and {image_name_of(server)} is a database server"
             return KindDecision(kind=VolumeKind.DATABASE, reason=reason)
-        sharing = self._sharing(source)
+        sharing = self._sharing(own_users)
         if not sharing:
             return KindDecision(kind=VolumeKind.OTHER, reason="no two tasks of one program write to it")
         if any(sighting.has_lasting_lock for sighting in sightings):
@@ -103,33 +108,14 @@ class VolumeKinds:
             return KindDecision(kind=VolumeKind.OTHER, reason="nodes of the earlier release don't say what it holds")
         return KindDecision(kind=VolumeKind.FILES, reason=sharing)
 
-    def _stated(self, source: str) -> KindDecision | None:
-        """If labels disagree, the most careful one counts."""
-        stated = {stated_kind(service.spec, mount): service for service, mount in self._users.get(source, ())}
-        for kind in VolumeKind:
-            if kind in stated:
-                return KindDecision(kind=kind, reason=f"a label of {stated[kind].spec.name} says so", is_stated=True)
-        return None
-
-    def _database_server(self, source: str) -> ServiceSpec | None:
-        """A folder also has the data of the servers that mount a folder inside it."""
-        for name, users in self._users.items():
-            if not is_part_of(name, [source]):
-                continue
-            for service, mount in users:
-                is_for_sockets = any(is_within(mount_point(mount.target), each) for each in _SOCKET_DIRECTORIES)
-                is_server = is_database_server(service.spec) or QUORUM.of(service.spec.labels)
-                if is_server and may_hold_data(mount) and not is_for_sockets:
-                    return service.spec
-        return None
-
-    def _sharing(self, source: str) -> str:
+    def _sharing(self, users: list[_User]) -> str:
         """Return which tasks of one program a Compose file lets write there together; empty if there are none."""
-        users = self._users.get(source, ())
         writers = {
-            service.spec.name: service for service, mount in users if may_hold_data(mount) and stack_label(service.spec)
+            service.spec.name: service
+            for service, _, mount in users
+            if may_hold_data(mount) and stack_label(service.spec)
         }
-        for service, mount in users:
+        for service, _, mount in users:
             if service.spec.name in writers and self.is_shared_by_replicas(service.spec, mount):
                 return f"the replicas of {service.spec.name} write to it together"
         if len(writers) < 2:
@@ -139,14 +125,18 @@ class VolumeKinds:
         alike = sorted(name for name, of_service in programs.items() if any(counts[each] > 1 for each in of_service))
         return f"{' and '.join(alike)} have one image or build, and write to it together" if alike else ""
 
-    def is_shared_by_replicas(self, spec: ServiceSpec, mount: Mount) -> bool:
-        """Whether several tasks of a service can write to one copy."""
+    def is_shared_by_replicas(self, spec: ServiceSpec, mount: Mount, *, is_deployed: bool = False) -> bool:
+        """Whether several tasks of a service can write to one copy. `is_deployed`: Shoal's command has sent it."""
         has_several = not has_one_slot(spec) or AUTOSCALE.is_set(spec.labels)
         if not has_several or not may_hold_data(mount) or "{{" in mount.source or is_unnamed(mount):
             return False
         if not is_of_node(mount):
             return True
-        return not asks_for_copies(spec) and keeps_one_copy(self._view, Catalog(self._view), spec)
+        view = self._view
+        is_meant = (
+            is_deployed or follows_compose(view, spec) or shares_one_copy(view, view.service_named(spec.name), spec)
+        )
+        return bool(is_meant) and can_keep_one_copy(Catalog(view), spec)
 
     def _programs(self, service: Service) -> set[tuple[str, str]]:
         """Return the image and the build of a service, each with its stack. A release may change their tags."""
@@ -157,19 +147,46 @@ class VolumeKinds:
     def as_service(self, spec: ServiceSpec) -> Service:
         return replace(self._view.service_named(spec.name) or Service(id=spec.name), spec=spec)
 
+    def _users(self, source: str) -> list[_User]:
+        """Return who mounts a volume, a folder, or a folder inside that."""
+        stored = (each for each in self._view.services_mounting(source) if each.spec.name not in self._specs)
+        users = [_User(service, name, mount) for service in stored for name, mount in named_mounts(service)]
+        if is_folder(source):
+            users += (user for of_source in self._new_users.values() for user in of_source)
+        else:
+            users += self._new_users.get(source, ())
+        of_source = (user for user in users if is_part_of(user.source, [source]))
+        return [user for user in of_source if not ONE_OFF.is_set(user.service.spec.labels)]
+
     @cached_property
-    def _users(self) -> dict[str, list[_User]]:
-        stored = (service for service in self._view.services() if service.spec.name not in self._specs)
+    def _new_users(self) -> dict[str, list[_User]]:
         users: dict[str, list[_User]] = {}
-        for service in (*stored, *map(self.as_service, self._specs.values())):
-            if all_mounts(service.spec) and not ONE_OFF.is_set(service.spec.labels):
-                for source, mount in named_mounts(service):
-                    users.setdefault(source, []).append(_User(service, mount))
+        for service in map(self.as_service, self._specs.values()):
+            for source, mount in named_mounts(service):
+                users.setdefault(source, []).append(_User(service, source, mount))
         return users
 
     @cached_property
     def _reports(self) -> list[NodeStamps]:
         return list(NODE_STAMPS.all(self._view).values())
+
+
+def _stated(users: list[_User]) -> KindDecision | None:
+    """If labels disagree, the most careful one counts."""
+    stated = {_stated_kind(service.spec, mount): service for service, _, mount in users}
+    for kind in VolumeKind:
+        if kind in stated:
+            return KindDecision(kind=kind, reason=f"a label of {stated[kind].spec.name} says so", is_stated=True)
+    return None
+
+
+def _database_server(users: list[_User]) -> ServiceSpec | None:
+    for service, _, mount in users:
+        is_for_sockets = any(is_within(mount_point(mount.target), each) for each in _SOCKET_DIRECTORIES)
+        is_server = is_database_server(service.spec) or QUORUM.of(service.spec.labels)
+        if is_server and may_hold_data(mount) and not is_for_sockets:
+            return service.spec
+    return None
 
 
 def named_mounts(service: Service) -> Iterator[tuple[str, Mount]]:
@@ -180,7 +197,7 @@ def named_mounts(service: Service) -> Iterator[tuple[str, Mount]]:
         yield from ((name, mount) for name in names if name)
 
 
-def stated_kind(spec: ServiceSpec, mount: Mount) -> VolumeKind | None:
+def _stated_kind(spec: ServiceSpec, mount: Mount) -> VolumeKind | None:
     """Return what a service's label says about one of its mounts. An entry for that mount goes before `all`."""
     stated = dict(VOLUME_KIND.of(spec.labels))
-    return next((stated[name] for name in names_of_mount(spec, mount) if name in stated), None)
+    return next((VolumeKind(stated[name]) for name in names_of_mount(spec, mount) if name in stated), None)

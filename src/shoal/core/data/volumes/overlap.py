@@ -38,7 +38,7 @@ def check_overlap(view: SwarmView, spec: ServiceSpec) -> None:
         raise InvalidArgument(f"service {spec.name}: {obstacle.text}")
 
 
-def overlap_obstacles(view: SwarmView, specs: Sequence[ServiceSpec]) -> Iterator[Remark]:
+def overlap_obstacles(view: SwarmView, specs: Sequence[ServiceSpec], *, is_deployed: bool = False) -> Iterator[Remark]:
     """Yield what would put two tasks on one database. What a service has already doesn't keep it from other changes."""
     kinds = VolumeKinds(view, specs)
     for spec in specs:
@@ -57,7 +57,9 @@ def overlap_obstacles(view: SwarmView, specs: Sequence[ServiceSpec]) -> Iterator
                     f"{holds}, and with {_overlap_setting(spec)} two tasks would write to it: use the order stop-first"
                 )
                 yield Remark(name=spec.name, text=f"{text} in updates and rollbacks{otherwise}")
-            elif kinds.is_shared_by_replicas(spec, mount) and _gains_writers(stored, spec, source):
+            elif kinds.is_shared_by_replicas(spec, mount, is_deployed=is_deployed) and _gains_writers(
+                stored, spec, source
+            ):
                 text = f"{holds}, and several replicas would write to it: keep one replica, or give each its own volume"
                 yield Remark(
                     name=spec.name,

@@ -176,7 +176,7 @@ def _judge(
         *taken_ports(view, specs, request.removed),
         *second_writers(view, specs, request.removed),
         *writers_of_other_stacks(view, specs),
-        *overlap_obstacles(view, specs),
+        *overlap_obstacles(view, specs, is_deployed=True),
         *taken_routes(view, specs, request.removed),
         *missing_permissions(view, specs),
     ]
