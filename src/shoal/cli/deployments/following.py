@@ -58,7 +58,7 @@ def follow(
             log = log_of(client, stack, deployment["Failure"]["Service"], deployment["Failure"]["TaskID"])
         has_verdict = deployment["Outcome"] != "running" or awaits_promotion(deployment)
         if has_verdict and not _is_moving(deployment, awaited):
-            may_return = deployment["Down"] and deployment["Outcome"] != "failed" and "AllServices" not in deployment
+            may_return = deployment["Down"] and deployment["Phase"] != "failed" and "AllServices" not in deployment
             if not may_return and not _recovers(deployment):
                 break
             deadline = min(deadline, time.monotonic() + RETURN_SECONDS)
@@ -74,9 +74,9 @@ def follow(
 
 def _is_moving(deployment: Json, awaited: Collection[str]) -> bool:
     """Whether a service is still on its way after the verdict, as in its own rollback after a failure."""
-    if deployment["Outcome"] == "failed" and not deployment["Obstacle"]:
+    if deployment["Phase"] == "failed" and not deployment["Obstacle"]:
         return any(map(_is_on_its_way, deployment["Progress"]))
-    if deployment["Outcome"] == "live":
+    if deployment["Phase"] == "live":
         reports = [report for report in deployment.get("AllServices", ()) if report["Name"] in awaited]
         return any(report["Condition"] in ON_THEIR_WAY for report in reports)
     return False
@@ -86,7 +86,7 @@ def _recovers(deployment: Json) -> bool:
     """Whether the leader is about to call a failed deployment live, since a late service works now."""
     conditions = {report["Condition"] for report in deployment["Progress"]}
     is_hindered = deployment["Obstacle"] or deployment.get("SiteNotes")
-    return deployment["Outcome"] == "failed" and not is_hindered and conditions == {"passed"}
+    return deployment["Phase"] == "failed" and not is_hindered and conditions == {"passed"}
 
 
 def _is_on_its_way(report: Json) -> bool:

@@ -145,9 +145,9 @@ def _write_and_follow(plan: PreparedDeployment, recording: Recording, last_numbe
             continue
         if name not in deployment["ToPrune"]:
             click.echo(f"Removing service {name}")
-        elif deployment["Outcome"] in ("running", "failed"):
+        elif deployment["Outcome"] == "running" or deployment["Phase"] == "failed":
             click.echo(f"Service {name} is removed once this deployment is live")
-    if recording.number and deployment["Outcome"] == "live":
+    if recording.number and deployment["Phase"] == "live":
         # the leader reports only on services that exist
         reported = {report["Name"] for report in deployment["Progress"]}
         removed = sorted(plan.specs.keys() - plan.current.unchanged_at.keys() - reported)

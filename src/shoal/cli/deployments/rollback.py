@@ -141,8 +141,8 @@ def _wait(client: Client, stack: str, plan: Json, given: Json, began_at: float, 
     deployment = follow(client, stack, plan["Number"], board, given["timeout"], prints_log=is_recorded)
     if is_recorded:
         print_warnings(stack, deployment)
-    if quiet and deployment["Outcome"] == "failed":
+    if quiet and deployment["Phase"] == "failed":
         say(deployment["Reason"])
     say(wording.rollback_verdict(stack, deployment, round(time.monotonic() - began_at), plan, left_out))
-    has_returned = deployment["Outcome"] == "live" or (deployment["Phase"] == "undone" and not is_recorded)
+    has_returned = deployment["Phase"] == "live" or (deployment["Phase"] == "undone" and not is_recorded)
     return has_returned and not deployment["Down"]

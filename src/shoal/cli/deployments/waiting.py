@@ -76,7 +76,7 @@ def print_left_waiting(stack: str) -> None:
 def _final_reports(deployment: Json, names: Collection[str]) -> dict[str, Json]:
     """Once a deployment is live, only the present counts."""
     reports = list(deployment["AllServices"])
-    if deployment["Outcome"] != "live":
+    if deployment["Phase"] != "live":
         reports += deployment["Progress"]
     # the last report on a service counts
     return {report["Name"]: report for report in reports if report["Name"] in names}
@@ -96,7 +96,11 @@ def _failures(deployment: Json, reports: Mapping[str, Json], names: Collection[s
             failures[name] = f"{late}; the deployment continues in the background"
         elif report["Condition"] not in _WORKING:
             failures[name] = _update_failure(report) or report["Text"]
-    if deployment["Outcome"] in ("running", "failed") and not failures and not wording.awaits_promotion(deployment):
+    if (
+        (deployment["Outcome"] == "running" or deployment["Phase"] == "failed")
+        and not failures
+        and not wording.awaits_promotion(deployment)
+    ):
         late = f"the stack has not converged within {duration_text(timeout_ns)}"
         failures[culprit.get("Service") or f"deployment {deployment['Number']}"] = culprit.get("Reason") or late
     return failures

@@ -20,7 +20,7 @@ _MARKS = {"passed": DONE, "failed": FAILED, "waiting-for-node": NOTED, "blocked"
 def rows_of(stack: str, deployment: Json, awaited: Collection[str] = ()) -> Iterator[Row]:
     """`awaited`: further services to show. After the verdict, their present state counts."""
     present = {report["Name"]: report for report in deployment.get("AllServices", ()) if report["Name"] in awaited}
-    if not present or deployment["Outcome"] != "live":
+    if not present or deployment["Phase"] != "live":
         yield from _rows_of_written(stack, deployment)
         for report in deployment["Progress"]:
             present.pop(report["Name"], None)
@@ -73,15 +73,15 @@ def awaits_promotion(deployment: Json) -> bool:
 
 
 def is_success(deployment: Json) -> bool:
-    return (deployment["Outcome"] == "live" or awaits_promotion(deployment)) and not deployment["Down"]
+    return (deployment["Phase"] == "live" or awaits_promotion(deployment)) and not deployment["Down"]
 
 
 def warnings_of(stack: str, deployment: Json, members: Collection[str] = ()) -> list[str]:
     """Return what the verdict leaves out. `members`: the services of the files, if the command has read any."""
     warnings = [f"{report['Name']}: {report['Warning']}" for report in deployment["Progress"] if report.get("Warning")]
-    if deployment["Outcome"] == "live":
+    if deployment["Phase"] == "live":
         warnings += [f"{url} {note}" for url, note in deployment.get("SiteNotes", {}).items()]
-    if members and deployment["Outcome"] == "live":
+    if members and deployment["Phase"] == "live":
         for site in deployment.get("Sites", ()):
             if site["Service"] in members:
                 continue
@@ -105,7 +105,7 @@ def _with_running_steps(text: str, stack: str, deployment: Json) -> str:
 
 def _outcome_text(stack: str, deployment: Json, seconds: int, *, is_new: bool) -> str:
     subject, down = f"Deployment {_release(deployment, deployment['Number'])}", down_text(stack, deployment)
-    if deployment["Outcome"] == "live":
+    if deployment["Phase"] == "live":
         opening = subject if is_new else f"Nothing has changed. {subject}"
         if down:
             return f"{opening} is in place, but {down}"
@@ -143,7 +143,7 @@ def _rollback_text(stack: str, deployment: Json, seconds: int, plan: Json, left_
         return f"The rollback has no verdict after {seconds} s. {goes_on(stack)}"
     if deployment["Phase"] == "replaced":
         return f"The next deployment has replaced the rollback: see `shoal stack history {stack}`"
-    if deployment["Outcome"] == "failed":
+    if deployment["Phase"] == "failed":
         others = f"`shoal stack history {stack}` lists other deployments for --to"
         failure = deployment["Failure"] or {}
         cause = f": {failure['Reason']}" if failure and not failure["Service"] else ""

@@ -13,7 +13,7 @@ def outcome_of(state: DeploymentState) -> str:
         return "running"
     if state.phase == DeploymentPhase.UNDONE and not state.is_partly_rolled_back and not kept_servers(state):
         return "undone"
-    return "live" if state.was_live else "failed"
+    return "live" if state.phase == DeploymentPhase.LIVE or state.was_live else "failed"
 
 
 def kept_servers(state: DeploymentState) -> list[str]:
