@@ -148,6 +148,7 @@ def test_no_order_or_upload_is_lost_and_no_request_fails(tmp_path: Path) -> None
             assert b"release 2" in customer.ask("/")[1]
             views.write_text(good)
             before = containers()
+            (tmp_path / "repository").mkdir()
             (tmp_path / "backups.env").write_text(f"RESTIC_REPOSITORY={tmp_path}/repository\nRESTIC_PASSWORD=x\n")
             run("shoal secret create backups ../backups.env")
             run(backing_up)

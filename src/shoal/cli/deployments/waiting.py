@@ -96,11 +96,8 @@ def _failures(deployment: Json, reports: Mapping[str, Json], names: Collection[s
             failures[name] = f"{late}; the deployment continues in the background"
         elif report["Condition"] not in _WORKING:
             failures[name] = _update_failure(report) or report["Text"]
-    if (
-        (deployment["Outcome"] == "running" or deployment["Phase"] == "failed")
-        and not failures
-        and not wording.awaits_promotion(deployment)
-    ):
+    has_not_passed = deployment["Outcome"] == "running" or deployment["Phase"] == "failed"
+    if has_not_passed and not failures and not wording.awaits_promotion(deployment):
         late = f"the stack has not converged within {duration_text(timeout_ns)}"
         failures[culprit.get("Service") or f"deployment {deployment['Number']}"] = culprit.get("Reason") or late
     return failures
