@@ -227,6 +227,14 @@ def test_an_undo_stops_when_the_earlier_release_refuses_to_start(swarm, has_work
     deploy(swarm, **project(3))
 
 
+@pytest.mark.parametrize(("sighting", "is_harmful"), [(SQLITE, False), (SERVER_FILES, True)])
+def test_going_back_is_harmful_only_where_an_undo_would_not(swarm, sighting, is_harmful):
+    show(swarm, sighting)
+    for release in (1, 2):
+        deploy(swarm, web=built(web(release), release))
+    assert ("production" in swarm.shoal("rollback --dry-run", fails=None)) is is_harmful
+
+
 def test_a_rollback_that_leaves_a_server_out_is_not_called_undone(swarm):
     for release in (1, 2):
         deploy(swarm, web=web(release), worker=worker(release))

@@ -13,7 +13,7 @@ from shoal.core.orchestrate.comparison import replaces_all_tasks
 from shoal.core.services.data_sources import all_mounts, has_one_slot, may_hold_data, runs_once
 from shoal.core.services.kinds import decide_kind, has_clients
 from shoal.core.services.mount_names import short_name_of
-from shoal.core.settings.service import DEVICES, FAILOVER, HOME, PRIMARY, QUORUM, STATEFUL
+from shoal.core.settings.service import DEVICES, FAILOVER, PRIMARY, QUORUM, STATEFUL
 from shoal.core.view import SwarmView
 from shoal.model.base import replace
 from shoal.model.containers.spec import Mount
@@ -121,16 +121,6 @@ def with_open_keys(service: Service, prepared: ServiceSpec, submitted: ServiceSp
     if rollback is not None and submitted.rollback_config is not None:
         rollback = replace(rollback, order=submitted.rollback_config.order)
     return replace(prepared, update_config=update, rollback_config=rollback)
-
-
-def has_data(view: SwarmView, service: Service) -> bool:
-    """Whether a service writes to a volume or a folder, even one that only its image names."""
-    return _declares_data(service.spec) or any(task.anonymous_volumes for task in view.tasks_of_service(service.id))
-
-
-def _declares_data(spec: ServiceSpec) -> bool:
-    has_label = STATEFUL.of(spec.labels) or QUORUM.of(spec.labels) or HOME.is_set(spec.labels)
-    return has_label or any(map(may_hold_data, all_mounts(spec)))
 
 
 def _is_exclusive(spec: ServiceSpec) -> bool:

@@ -14,7 +14,7 @@ from shoal.core.deployments.folder_versions import filled_sources
 from shoal.core.deployments.kept_services import held_by_kept
 from shoal.core.deployments.manual_changes import has_other_release_since
 from shoal.core.deployments.release_steps import has_yet_to_begin
-from shoal.core.deployments.safe_updates import has_data, has_unnamed_state
+from shoal.core.deployments.safe_updates import has_unnamed_state
 from shoal.core.deployments.service_reports import Condition
 from shoal.core.deployments.verdict import reports_on
 from shoal.core.images.pins import images_that_ran, pins_of
@@ -125,16 +125,24 @@ def _may_return(view: SwarmView, service: Service, change: ServiceChange, *, has
 
 def _may_refuse_earlier_release(view: SwarmView, service: Service, change: ServiceChange) -> bool:
     """Whether a service's data may be of no use to the earlier release, going by the kinds of its volumes."""
+    kind = kind_that_holds_back(view, service)
+    if kind == VolumeKind.OTHER:
+        return change.before is None or not _runs_same_image(view, service, change.before)
+    return kind is not None
+
+
+def kind_that_holds_back(view: SwarmView, service: Service) -> VolumeKind | None:
+    """Return the kind of data on which an earlier image may do harm; None if the service has no such data."""
     spec = service.spec
     kinds = {decision.kind for decision in VolumeKinds(view).written_by(spec).values()}
     if has_unnamed_state(view, service, spec):
         is_server = is_database_server(spec) or QUORUM.of(spec.labels)
         kinds.add(VolumeKind.DATABASE if is_server else VolumeKind.OTHER)
     if VolumeKind.DATABASE in kinds:
-        return True
-    is_own_program = bool(declaration_of(view, service).build)
-    has_same_image = change.before is not None and _runs_same_image(view, service, change.before)
-    return VolumeKind.OTHER in kinds and not is_own_program and not has_same_image
+        return VolumeKind.DATABASE
+    if VolumeKind.OTHER in kinds and not declaration_of(view, service).build:
+        return VolumeKind.OTHER
+    return None
 
 
 def _runs_same_image(view: SwarmView, service: Service, before: ServiceSpec) -> bool:
@@ -148,11 +156,12 @@ def _runs_same_image(view: SwarmView, service: Service, before: ServiceSpec) -> 
 
 def could_stay(view: SwarmView, names: Iterable[str]) -> list[str]:
     """Return the services whose present release runs on their data, and so is a way out if the earlier one doesn't."""
-    services = filter(None, map(view.service_named, names))
-    with_data = (
-        each for each in services if has_data(view, each) and not is_rollback(each) and not is_meant_to_end(each)
-    )
-    return [each.spec.name for each in with_data if phase_of(each) in FINISHED and _has_working_task(view, each)]
+    found = []
+    for service in filter(None, map(view.service_named, names)):
+        has_data = written_mounts(service.spec, service.id, 1) or has_unnamed_state(view, service, service.spec)
+        if has_data and not is_rollback(service) and not is_meant_to_end(service) and _has_working_task(view, service):
+            found.append(service.spec.name)
+    return found
 
 
 def _with_shared_folders(

@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterable, Iterator
 from functools import partial
 
 from shoal.core.deployments import history
-from shoal.core.deployments.safe_updates import has_data
+from shoal.core.deployments.undoing import kind_that_holds_back
 from shoal.core.effects.comparison import Circumstances, compare
 from shoal.core.effects.harm import harmful
 from shoal.core.effects.ledger import (
@@ -149,7 +149,8 @@ def _release(view: View, services: Iterable[Service]) -> Release:
     specs, values, runs = {}, dict[ValueKey, bytes](), {}
     for service in services:
         spec = specs[service.spec.name] = service.spec
-        values |= values_in_spec(spec, has_data=has_data(view, service) and not is_meant_to_end(service))
+        has_data = kind_that_holds_back(view, service) is not None and not is_meant_to_end(service)
+        values |= values_in_spec(spec, has_data=has_data)
         values.update(_mounted_values(view, spec))
         if service.job_status is not None:
             runs[spec.name] = service.job_status.iteration
